@@ -10,6 +10,7 @@ use api::metadata::{
 use api::reads::{self, FoundBucket, FoundObject, FoundVersion, Read, ReadResponse};
 use async_trait::async_trait;
 use consensus::Snapshot;
+use domain::change::site::{SiteChange, SiteStep};
 use domain::change::{Change, FeedChange, Renewal, Session};
 use domain::compression::Encoding;
 use domain::config::Value;
@@ -21,7 +22,7 @@ use domain::urlkey::UrlKey;
 use domain::version::ListRequest;
 use domain::view::ClusterView;
 use domain::{BucketName, ClassId, LogPosition, NodeId};
-use meta::{Command, Reply, Tables, query, usage};
+use meta::{Command, Reply, Tables, query, sites, usage};
 
 use crate::core::Core;
 use crate::leases::lifecycle_turn;
@@ -263,6 +264,16 @@ impl Coordinator {
                 ReadResponse::Forecast(meta::forecast::of_restore(tables, bucket, keys)?)
             }
             Read::Arrivals(bucket) => ReadResponse::Arrivals(query::arrivals(tables, bucket)?),
+            Read::Inbound(bucket) => ReadResponse::Inbound(sites::inbound(tables, bucket)?),
+            Read::RuleDetails(bucket) => {
+                ReadResponse::RuleDetails(meta::feed::rule_details(tables, bucket)?)
+            }
+            Read::Tombstones(name, from) => {
+                ReadResponse::Tombstones(sites::tombstones_of_key(tables, name, *from)?)
+            }
+            Read::RemovedKeys(bucket, prefix, after) => ReadResponse::RemovedKeys(
+                sites::removed_keys(tables, bucket, prefix, after.as_ref())?,
+            ),
             Read::FeedBegan(bucket) => {
                 let now_ms = self.core.clock.wall_ms();
                 ReadResponse::FeedBegan(meta::feed::began_ms(tables, bucket, now_ms)?)
@@ -489,6 +500,10 @@ fn adds_rows(change: &Change) -> bool {
             | Change::BeginUpload { .. }
             | Change::PutPart(_)
             | Change::Replica(_)
+            | Change::Site(SiteChange {
+                step: SiteStep::Supersede { .. },
+                ..
+            })
             | Change::Rewrite(_)
             | Change::Feed(
                 FeedChange::Put(..)

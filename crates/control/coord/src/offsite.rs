@@ -40,6 +40,11 @@ impl Coordinator {
                 Order::Remove(name) => (name, Step::Remove),
                 Order::Filled => (String::new(), Step::Filled),
                 Order::Resume => (String::new(), Step::Resume),
+                Order::Choose(choice) => (String::new(), Step::Choose(choice)),
+                Order::DescribeRollback => {
+                    let open = meta::sites::open_rollback(&core.read().await?);
+                    return Ok(offsite::encode(&open.map_err(api::MetaError::from)?, &[]));
+                }
             };
             match core.decide(Command::Offsite { name, step }).await {
                 Err(AdminError::NotFound(why)) => {

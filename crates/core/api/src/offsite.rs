@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use domain::backup::{BackupRef, LogPiece};
+use domain::feed::sites::RollbackChoice;
 use domain::offsite::TargetRecord;
 use domain::record::UnitRow;
 use domain::stripe::ClassUnit;
@@ -109,6 +110,11 @@ pub enum Order {
     Filled,
     /// Resumes its webhooks and lifecycle rules.
     Resume,
+    /// Like `Resume`, with the choice after a rollback. Release 0.7 refuses this order and the next
+    /// one as invalid.
+    Choose(RollbackChoice),
+    /// Returns the [rollback](domain::feed::sites::RollbackRow) that waits for a choice, if any.
+    DescribeRollback,
     /// A [`Pull`] that a server passes on to the leader, with the hash of its token.
     Forward(String, Pull),
 }

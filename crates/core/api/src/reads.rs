@@ -7,14 +7,17 @@ use domain::compression::{Compressed, Encoding};
 use domain::config::Config;
 use domain::encryption::{BucketEncryption, Envelope};
 use domain::feed::replication::{RuleState, WantedFailures};
+use domain::feed::sites::{Inbound, RuleDetails};
 use domain::feed::{Cursor, KeptChange, Page, PageQuery, Reversal, Waiting};
 use domain::located::LocatedExtent;
 use domain::record::{BucketRow, ObjectName};
 use domain::usage::{Destination, UsageRow};
+use domain::version::number::VersionNumber;
+use domain::version::tombstone::{RemovedKeys, Tombstone};
 use domain::version::{
     BucketInfo, ListRequest, Listing, PartRef, PartRow, UploadRow, VersionId, VersionRow,
 };
-use domain::{BucketName, ClassId, LogPosition, Scheme};
+use domain::{BucketName, ClassId, LogPosition, ObjectKey, Scheme};
 use serde::{Deserialize, Serialize};
 
 use crate::damage::{Damage, DamageQuery};
@@ -97,6 +100,15 @@ pub enum Read {
     Arrivals(BucketName),
     /// Whether a body is lost, or needs nodes that are down. From level 19 on.
     Damage(DamageQuery),
+    /// Whether a bucket accepts replicas. Coordinators before level 19 know none of the reads from
+    /// here on.
+    Inbound(BucketName),
+    /// The details of a bucket's replication rules.
+    RuleDetails(BucketName),
+    /// The tombstones of a key, from this number downwards.
+    Tombstones(ObjectName, VersionNumber),
+    /// The keys with this prefix, and after this key, of which clients have removed something.
+    RemovedKeys(BucketName, Vec<u8>, Option<ObjectKey>),
 }
 
 /// Stands for the known settings of a reader who needs none.
@@ -148,6 +160,10 @@ pub enum ReadResponse {
     /// In place of `PartsOfBody`, if at least one part is compressed.
     CompressedParts(Vec<(PartRef, Encoding)>),
     Damage(Damage),
+    Inbound(Inbound),
+    RuleDetails(Vec<(String, RuleDetails)>),
+    Tombstones(Vec<Tombstone>),
+    RemovedKeys(RemovedKeys),
 }
 
 /// The response to [`Read::Redundancy`].

@@ -161,6 +161,8 @@ pub enum WarningCode {
     FillNeeded,
     /// Webhooks and lifecycle rules are paused since a restore from another site.
     RulesPaused,
+    /// Another site runs release 0.7, which passes the deletes of its lifecycle rules on.
+    SiteOutdated,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -168,7 +170,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 32] = [
+    pub const ALL: [(Self, &str); 33] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -201,6 +203,7 @@ impl WarningCode {
         (Self::OffsiteBehind, "offsite-behind"),
         (Self::FillNeeded, "fill-needed"),
         (Self::RulesPaused, "rules-paused"),
+        (Self::SiteOutdated, "site-outdated"),
     ];
 
     /// Returns its name in JSON and metrics.

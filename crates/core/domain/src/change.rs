@@ -9,6 +9,7 @@ pub mod guarded;
 mod of_feed;
 pub mod replica;
 pub mod rewrite;
+pub mod site;
 
 pub use self::of_feed::{FeedChange, Forecast};
 
@@ -19,13 +20,14 @@ use self::dated::DatedChange;
 use self::guarded::BucketChange;
 use self::replica::ReplicaChange;
 use self::rewrite::Rewrite;
+use self::site::{SiteChange, SiteStep};
 use crate::backup::{BackupInfo, LogPiece};
 pub use crate::condition::Precondition;
 use crate::feed;
 use crate::keys_version::KeysVersion;
 use crate::level::{
     COMPRESSION_LEVEL, DATED_LEVEL, ENCRYPTION_LEVEL, ENFORCING_LEVEL, FALLBACK_LEVEL, FEED_LEVEL,
-    LOWEST_LEVEL, REPLICA_LEVEL, SCALE_LEVEL, VERSIONS_LEVEL,
+    LOWEST_LEVEL, REPLICA_LEVEL, SCALE_LEVEL, SITES_LEVEL, VERSIONS_LEVEL,
 };
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
 use crate::stripe::{StripeRef, Unit, rows_of};
@@ -417,16 +419,23 @@ pub enum Change {
     },
     /// Stores a [replica] of a version from another site.
     Replica(ReplicaChange),
+    /// A decision of this [site] that other sites must not undo.
+    Site(SiteChange),
 }
 
 impl Change {
     /// Returns the bucket and the keys of a [`Change::DeleteVersions`], also of a guarded or dated
-    /// one.
+    /// one, and of an expiry.
     pub fn deletions(&self) -> Option<(&BucketName, &[Deletion])> {
         let inner = match self {
             Change::DeleteVersions {
                 bucket, deletions, ..
-            } => return Some((bucket, deletions)),
+            }
+            | Change::Site(SiteChange {
+                bucket,
+                step: SiteStep::Expire { deletions, .. },
+                ..
+            }) => return Some((bucket, deletions)),
             Change::Guarded { change, .. } => change,
             Change::Dated {
                 change: DatedChange::Delete(_, change),
@@ -463,6 +472,7 @@ impl Change {
             Change::Guarded { change, .. } => change.unguarded().objects(),
             Change::Dated { change, .. } => change.undated().objects(),
             Change::Replica(change) => vec![change.name().clone()],
+            Change::Site(change) => change.objects(),
             Change::Feed(FeedChange::Put(_, put)) => vec![put.put.name.clone()],
             Change::Feed(FeedChange::RevertAs { bucket, key, .. }) => vec![ObjectName {
                 bucket: bucket.clone(),
@@ -514,6 +524,7 @@ impl Change {
     /// Returns the level that a coordinator must have to apply the change.
     pub fn level(&self) -> u32 {
         match self {
+            Change::Site(_) => SITES_LEVEL,
             Change::Replica(_) => REPLICA_LEVEL,
             _ if matches!(self.body(), Some(NewBody::Compressed { .. })) => COMPRESSION_LEVEL,
             Change::Dated { .. } => DATED_LEVEL,

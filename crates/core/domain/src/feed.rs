@@ -16,6 +16,7 @@
 pub mod replication;
 mod requests;
 mod safeguards;
+pub mod sites;
 
 use std::fmt;
 use std::str::FromStr;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::feed::sites::RollbackChoice;
 use crate::record::UnitRow;
 
 /// All backups, and the state after a restore from one.
@@ -103,10 +104,12 @@ pub enum Step {
     Report(Report),
     /// Clears [`OffsiteRow::needs_fill`].
     Filled,
-    /// Clears [`OffsiteRow::is_paused`].
+    /// Clears [`OffsiteRow::is_paused`]. After a rollback, the store then catches up.
     Resume,
     /// Stores the record of the target, which has a row of its own.
     RecordTarget(TargetRecord),
+    /// Like `Resume`, with the operator's choice after a rollback.
+    Choose(RollbackChoice),
 }
 
 impl Pin {

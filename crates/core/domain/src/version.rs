@@ -14,6 +14,7 @@
 pub mod number;
 mod origin;
 mod packed;
+pub mod tombstone;
 
 use std::fmt;
 use std::str::FromStr;
@@ -132,7 +133,16 @@ pub struct VersionRow {
     pub info: VersionInfo,
 }
 
+/// Stands in the media type of a delete marker that a lifecycle rule has written. Markers have no
+/// other use for that field, so older gateways can still read the row.
+pub const EXPIRY_MARK: &str = "expiry";
+
 impl VersionRow {
+    /// Returns whether this is a delete marker that a lifecycle rule of this site has written.
+    pub fn is_expiry(&self) -> bool {
+        self.info.is_marker && self.object.content_type == EXPIRY_MARK
+    }
+
     /// Encodes the version.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = codec::encode(&self.object);

@@ -603,6 +603,10 @@ impl Command {
                 step: offsite::Step::RecordTarget(_),
                 ..
             } => TARGET_RECORD_LEVEL,
+            Self::Offsite {
+                step: offsite::Step::Choose(_),
+                ..
+            } => domain::level::SITES_LEVEL,
             Self::Offsite { .. } => OFFSITE_LEVEL,
             Self::SaveHashCursor { .. } | Self::SaveRehearsal { .. } => PASSES_LEVEL,
             Self::PutCredential { access_key, .. } if has_further_characters(access_key) => {

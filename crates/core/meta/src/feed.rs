@@ -16,6 +16,7 @@ mod for_forks;
 mod read;
 mod replication;
 mod revert;
+mod rule_details;
 mod rules;
 mod trim;
 
@@ -31,6 +32,7 @@ pub use self::read::{
 };
 pub use self::replication::{rule_state, rule_states};
 pub(crate) use self::revert::{Wanted, wanted};
+pub use self::rule_details::rule_details;
 pub(crate) use self::rules::{describe, reply_to_operator};
 pub use self::trim::{is_due, last_given_up};
 use crate::keys;

@@ -8,6 +8,7 @@ use domain::feed::Reader;
 use domain::record::ObjectName;
 use domain::repair::Rank;
 use domain::stripe::Unit;
+use domain::version::tombstone::RemovedBy;
 use domain::{BucketName, ChunkId, ClassId, Incarnation, LogPosition, NodeId, ObjectKey, StripeId};
 
 use crate::command::Garbage;
@@ -256,6 +257,42 @@ pub fn replication_failure(bucket: &BucketName, target: &str, key: &[u8]) -> Vec
         key,
     ]
     .concat()
+}
+
+/// The details of a replication rule. With an empty `target`, the prefix of a bucket's rules.
+pub fn rule_details(bucket: &BucketName, target: &str) -> Vec<u8> {
+    format!("replication-details/{bucket}/{target}").into_bytes()
+}
+
+/// The key of the record that the store was rolled back.
+pub const ROLLBACK: &[u8] = b"rollback";
+
+/// The key of the last request from a site of release 0.7.
+pub const OUTDATED_SENDER: &[u8] = b"outdated-sender";
+
+/// Converts a key or a prefix of versions to that of their tombstones.
+pub fn tombstones(versions: &[u8]) -> Vec<u8> {
+    [b"tombstone/", versions].concat()
+}
+
+/// The tombstone of a version.
+pub fn tombstone(name: &ObjectName, version: LogPosition) -> Vec<u8> {
+    tombstones(&object(name, version))
+}
+
+/// A place in a queue of tombstones. Without a place, the row with the ends of that queue.
+pub fn tombstone_queue(by: RemovedBy, place: Option<u64>) -> Vec<u8> {
+    let mut key = match by {
+        RemovedBy::Client => b"tombstones-of-clients".to_vec(),
+        RemovedBy::Lifecycle => b"tombstones-of-rules".to_vec(),
+    };
+    key.extend(place.map(u64::to_be_bytes).into_iter().flatten());
+    key
+}
+
+/// What a bucket knows about its tombstones as a whole.
+pub fn tombstone_summary(name: &BucketName) -> Vec<u8> {
+    [name.as_str().as_bytes(), b"\0tombstones"].concat()
 }
 
 /// The numbers of delete markers and uploads in a bucket with a quota.

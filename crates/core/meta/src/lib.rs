@@ -66,6 +66,7 @@ mod replicas;
 mod restore;
 pub mod rewrites;
 mod secrets;
+pub mod sites;
 mod stamps;
 pub mod tables;
 pub mod totals;

@@ -15,6 +15,8 @@ use domain::record::{
 use domain::registry::NodeRow;
 use domain::stripe::{ClassUnit, Unit};
 use domain::version::VersionRow;
+use domain::version::number::VersionNumber;
+use domain::version::tombstone::RemovedBy;
 use domain::{ChunkId, ClassId, LogPosition, NodeId, codec};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -280,6 +282,10 @@ pub(crate) struct Machine<'a> {
     pub version_ms: u64,
     /// The number and the time of the new version, while a command stores a replica.
     pub replica: Option<Replica>,
+    /// Who deletes. It is a client, except during an expiry.
+    pub remover: RemovedBy,
+    /// New clock numbers are greater than this. It is 0, except while a rollback is kept.
+    pub number_above: VersionNumber,
     /// Cluster ticks of the entry. The row of the cluster has them in whole seconds.
     pub ticks_ms: u64,
     /// The row of the cluster, with the changes of this entry.
@@ -315,6 +321,8 @@ impl<'a> Machine<'a> {
             now_ms,
             version_ms: now_ms,
             replica: None,
+            remover: RemovedBy::Client,
+            number_above: VersionNumber::default(),
             ticks_ms: cluster.ticks_ms,
             cluster,
             totals,

@@ -30,12 +30,19 @@ impl Machine<'_> {
         self.put(Table::Settings, &keys::bucket_clock(bucket), &clock)
     }
 
-    /// Removes the clock and the count of arrivals of a bucket that is being deleted.
+    /// Returns whether a bucket takes part in replication, or has done so.
+    pub(crate) fn has_clock_numbers(&self, bucket: &BucketName) -> Result<bool, CommandError> {
+        Ok(self.bucket_clock(bucket)?.is_some())
+    }
+
+    /// Removes what a bucket that is being deleted has stored for replication. Its tombstones no
+    /// longer count without their summary, and leave their queues in due course.
     pub(crate) fn remove_bucket_clock(&mut self, bucket: &BucketName) -> Result<(), CommandError> {
         if self.bucket_clock(bucket)?.is_none() {
             return Ok(());
         }
         self.delete(Table::Settings, &keys::arrivals(bucket))?;
+        self.delete(Table::Settings, &keys::tombstone_summary(bucket))?;
         self.delete(Table::Settings, &keys::bucket_clock(bucket))
     }
 
@@ -94,6 +101,17 @@ impl Machine<'_> {
             ..Origin::default()
         });
         let newest = self.newest_number(name)?;
+        if row.is_expiry() {
+            // The marker sorts directly above the version that has expired. With the time of the
+            // clock, it would also hide a newer version that is still on its way from another site.
+            // If a client has removed an earlier such marker, other sites would refuse its number.
+            let mut number = VersionNumber(newest.0 + 1);
+            while self.has_tombstone(name, number)? {
+                number.0 += 1;
+            }
+            return Ok(number.position());
+        }
+        let newest = newest.max(self.number_above);
         Ok(self.number_after(newest, clock_ms).position())
     }
 

@@ -95,6 +95,7 @@ impl Machine<'_> {
                 return outcome;
             }
             Change::Replica(change) => return self.receive_replica(lease, change),
+            Change::Site(change) => return self.change_site(lease, change),
             Change::Confirm { late } => {
                 within("late answers", late.len(), MAX_CONFIRM)?;
                 self.confirm(late)?;

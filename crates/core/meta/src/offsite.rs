@@ -26,6 +26,9 @@ pub const MAX_SITES: usize = 16;
 pub const ROUND_IS_OVER: &str =
     "another `kvfs backup run` with this key, or a recovery, has ended the round";
 
+const NO_ROLLBACK: &str = "there is no rollback to keep, because the store was not rolled back, \
+    or has already been told to catch up";
+
 /// Returns the row.
 pub fn row(tables: &dyn Tables) -> Result<OffsiteRow, StorageError> {
     Ok(machine::get(tables, Table::Cluster, keys::OFFSITE)?.unwrap_or_default())
@@ -38,11 +41,13 @@ pub fn targets(tables: &dyn Tables) -> Result<BTreeMap<String, TargetRecord>, St
 
 /// Prepares tables that were restored from another site at `now_ms`. Unless the store
 /// `keeps_disks`, all nodes and replicas are removed, which rewrites each record. `progress` gets
-/// their number so far.
+/// their number so far. If the restore is a rollback, `rollback_ms` is the time of its point, and
+/// the store accepts no replicas until its operator has chosen (see [`crate::sites`]).
 pub fn prepare_fill(
     tables: &mut dyn TablesMut,
     (index, now_ms): (u64, u64),
     keeps_disks: bool,
+    rollback_ms: Option<u64>,
     progress: &dyn Fn(u64),
 ) -> Result<(), StorageError> {
     let cluster = query::cluster(&*tables)?;
@@ -54,6 +59,9 @@ pub fn prepare_fill(
             .forget_nodes(progress)
             .map_err(CommandError::fatal)?;
     }
+    machine
+        .note_restore(rollback_ms)
+        .map_err(CommandError::fatal)?;
     let changed = machine.change_offsite(|row| {
         row.needs_fill = true;
         row.is_paused = true;
@@ -71,6 +79,12 @@ impl Machine<'_> {
         match (step, all.sites.get_mut(name)) {
             (Step::Filled, _) => all.needs_fill = false,
             (Step::Resume, _) => all.is_paused = false,
+            (Step::Choose(choice), _) => {
+                if !self.choose_after_rollback(*choice)? {
+                    return Ok(Reply::Refused(NO_ROLLBACK.into()));
+                }
+                all.is_paused = false;
+            }
             (Step::Add { .. }, Some(_)) => {
                 return Ok(Reply::Refused(format!(
                     "the backup {name} exists. For a new key file, first run `kvfs backup remove \

@@ -17,14 +17,16 @@
 //! Each of these changes costs the same, however many versions a key has.
 
 mod received;
+pub(crate) mod tombstones;
 
 use domain::change::{Outcome, PutVersion, Refusal, SetVersion};
 use domain::feed::ChangeKind;
 use domain::record::{ObjectName, ObjectRow};
 use domain::usage::Usage;
+use domain::version::tombstone::RemovedBy;
 use domain::version::{
-    AttributeClocks, BucketInfo, Deleted, Deletion, MAX_ATTRIBUTES, MAX_DELETIONS, Origin,
-    VersionId, VersionInfo, VersionRow, Versioning,
+    AttributeClocks, BucketInfo, Deleted, Deletion, EXPIRY_MARK, MAX_ATTRIBUTES, MAX_DELETIONS,
+    Origin, VersionId, VersionInfo, VersionRow, Versioning,
 };
 use domain::{BucketName, LogPosition};
 
@@ -419,6 +421,7 @@ impl Machine<'_> {
             let feed = self.feed_with_room(name, Needs::of_version(found.table))?;
             self.recorded(feed, name, ChangeKind::Delete.into(), |machine| {
                 machine.drop_version(name, &found)?;
+                machine.add_tombstone(name, &found)?;
                 machine.promote(name).map(|()| id)
             })?;
         }
@@ -465,7 +468,10 @@ impl Machine<'_> {
             object: ObjectRow {
                 size: 0,
                 etag: String::new(),
-                content_type: String::new(),
+                content_type: match self.remover {
+                    RemovedBy::Lifecycle => EXPIRY_MARK.into(),
+                    RemovedBy::Client => String::new(),
+                },
                 user_metadata: Vec::new(),
                 body: LogPosition(0),
                 revision: 0,

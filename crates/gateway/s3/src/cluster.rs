@@ -25,6 +25,7 @@ mod replication;
 mod restores;
 mod root;
 pub mod rounds;
+mod sites;
 mod uploads;
 
 use std::sync::Arc;
@@ -64,6 +65,8 @@ pub struct Cluster {
     keys_revision: AtomicU64,
     /// Whether all gateways were seen to have [`domain::level::ENFORCING_LEVEL`].
     are_gateways_new: AtomicBool,
+    /// The length of a day for lifecycle rules. Tests and demos shorten it.
+    day_ms: AtomicU64,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
 }
@@ -90,6 +93,7 @@ impl Cluster {
             root: Default::default(),
             keys_revision: AtomicU64::new(0),
             are_gateways_new: AtomicBool::new(false),
+            day_ms: AtomicU64::new(crate::wire::lifecycle::DAY_MS),
             clock,
             entropy,
         }

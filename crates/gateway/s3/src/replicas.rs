@@ -13,18 +13,23 @@
 //! signature of the request covers the items. Each item can be repeated without harm.
 //!
 //! The sites are upgraded separately, so these records follow the format rule of ADR 121: a field
-//! never changes, and new variants go to the end.
+//! never changes, and new variants go to the end. A site of release 0.7 knows the actions up to
+//! [`Action::Abandon`], and these get only replies that it knows.
 
+pub mod comparison;
 pub mod merge;
 pub mod stream;
 
 use domain::change::replica::Replica;
+use domain::feed::sites::Suspension;
 use domain::id::hex;
 use domain::sha256::Sha256;
 use domain::version::VersionId;
+use domain::version::number::VersionNumber;
 use domain::{ObjectKey, codec};
 use serde::{Deserialize, Serialize};
 
+use self::comparison::{KeyState, Offer, Removal};
 use crate::access::lock::ObjectLock;
 use crate::store::{ObjectPart, StoredChecksum, Tags};
 use crate::wire::error::{Code, Result, S3Error};
@@ -81,6 +86,22 @@ pub enum Action {
     Undelete(VersionId),
     /// Aborts the unfinished upload of a version that the sender no longer has, if there is one.
     Abandon(VersionId),
+    /// Like `Marker` or `Offer`, but replies [`Reply::Removed`] if the receiver has removed the entry.
+    Compare(Box<Offer>),
+    /// Lets the receiver accept a version or a delete marker that it has removed.
+    Readmit(VersionNumber),
+    /// Replies [`Reply::State`], which also tells whether the entry with this number was removed.
+    Inspect(Option<VersionNumber>),
+    /// Replies [`Reply::Keys`] with the next keys that the sender has sent. The key of the item only
+    /// serves to check the permission.
+    ListReceived {
+        /// The last key of the previous page.
+        after: Option<ObjectKey>,
+        /// Only entries whose numbers have at least this time count, in Unix milliseconds.
+        since_ms: u64,
+    },
+    /// Lets the bucket accept replicas after a rollback, because an operator has asked for a resync.
+    CatchUp,
 }
 
 /// Everything about a version that is the same at all sites, apart from its bytes.
@@ -117,6 +138,26 @@ pub enum Reply {
     Upload(String, Vec<u16>),
     /// The step was refused, for this reason.
     Refused(String),
+    /// The receiver has removed the entry that was compared.
+    Removed(Removal),
+    /// The state of a key.
+    State(KeyState),
+    /// A page of keys, and the key after which the list continues.
+    Keys(Vec<ObjectKey>, Option<ObjectKey>),
+}
+
+/// Returns the sentence that tells a sender why its target accepts no replicas.
+pub fn describe_suspension(suspension: Suspension) -> &'static str {
+    match suspension {
+        Suspension::Undecided => {
+            "the target was rolled back, and accepts no changes until you run `kvfs backup resume` \
+             there, with --keep-rollback or --catch-up"
+        }
+        Suspension::Keeping => {
+            "the target keeps its rollback, and accepts changes again once its rules have compared \
+             all keys"
+        }
+    }
 }
 
 impl Action {
@@ -138,8 +179,21 @@ impl Action {
             | Self::BeginUpload(version)
             | Self::Complete(version, _) => Some(version.replica.id()),
             Self::Delete(id) | Self::Undelete(id) | Self::Abandon(id) => Some(*id),
-            Self::Part { .. } => None,
+            Self::Compare(offer) => Some(offer.entry.replica().id()),
+            Self::Part { .. }
+            | Self::Readmit(_)
+            | Self::Inspect(_)
+            | Self::ListReceived { .. }
+            | Self::CatchUp => None,
         }
+    }
+
+    /// Returns whether the step can change a version, and so must wait after a rollback.
+    pub fn changes_versions(&self) -> bool {
+        !matches!(
+            self,
+            Self::Inspect(_) | Self::ListReceived { .. } | Self::CatchUp
+        )
     }
 }
 

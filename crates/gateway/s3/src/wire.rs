@@ -4,6 +4,7 @@ pub mod address;
 pub mod checksum;
 pub mod chunked;
 pub mod cors;
+pub mod differences;
 pub mod digests;
 pub mod documents;
 pub mod encryption;

@@ -25,13 +25,16 @@ use api::{Clock, Entropy};
 use client::{Connector, Endpoint, ExternalConnector};
 use domain::feed::ChangeKind;
 use domain::feed::replication::{RuleState, RuleStep, WantedFailures};
+use domain::feed::sites::Difference;
 use domain::version::VersionId;
+use domain::version::number::VersionNumber;
 use domain::{BucketName, ObjectKey};
 use futures_util::future::BoxFuture;
 use s3::cluster::Cluster;
 use s3::cluster::rounds::{self, Follower, Pair, Pending};
 use s3::iam::Identities;
 use s3::iam::targets::Site;
+use s3::replicas::comparison::Purpose;
 use s3::wire::error::{Code, S3Error};
 use s3::wire::replication::Rule;
 
@@ -72,6 +75,8 @@ pub(crate) struct Link {
     pub bucket: BucketName,
     pub rule: Rule,
     pub job: Job,
+    /// The [id](Cluster::site_id) with which this store names itself to a kvfs target.
+    pub site_id: Option<String>,
 }
 
 /// The work on one key.
@@ -83,6 +88,29 @@ pub(crate) struct KeyTask {
     pub compares: bool,
     /// Whether versions that came from another site are sent too.
     pub with_replicas: bool,
+    pub review: Review,
+}
+
+/// The part of a task that only a comparison with a kvfs target has.
+pub(crate) struct Review {
+    pub purpose: Purpose,
+    /// The entries that the target has removed, and must accept again before they are copied.
+    pub readmits: Vec<VersionNumber>,
+    /// What the offers have found. It counts only when the task runs, because a page can end early.
+    pub differences: Vec<Difference>,
+    /// Whether the current objects of both sites are compared in the end.
+    pub verifies: bool,
+}
+
+impl Default for Review {
+    fn default() -> Self {
+        Self {
+            purpose: Purpose::Automatic,
+            readmits: Vec::new(),
+            differences: Vec::new(),
+            verifies: false,
+        }
+    }
 }
 
 /// Why a round has ended early.
@@ -271,15 +299,21 @@ impl Rules {
         let created_ms = settings.created_ms.cast_signed();
         let timeline = stamp::timeline(&state.cursor.to_string(), Some(created_ms));
 
+        let site_id = store.site_id().await?;
         let known = self.idle.lock().remove(pair);
         let mut worker = match known {
-            Some(worker) if worker.is_for(&rule, &site, &timeline) => worker,
+            Some(worker)
+                if worker.is_for(&rule, &site, &timeline) && worker.site_id() == &site_id =>
+            {
+                worker
+            }
             _ => {
                 let link = Link {
                     store: store.clone(),
                     bucket: bucket.clone(),
                     rule,
                     job: self.replicator.job(bucket, &site)?,
+                    site_id,
                 };
                 Worker::new(link, site, owner, timeline)
             }

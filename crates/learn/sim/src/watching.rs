@@ -114,6 +114,7 @@ pub fn name_of(change: &Change) -> Cow<'static, str> {
         Change::Rewrite(_) => "a rewrite".into(),
         Change::Dated { .. } => "an imported version".into(),
         Change::Replica(_) => "a version from another site".into(),
+        Change::Site(_) => "a decision of this site".into(),
         Change::Feed(_) => "a change with its feed".into(),
         Change::SetBucket { .. } => "set up a bucket".into(),
         Change::PutVersion(put) => format!("put {}", text_of(&put.put.name)).into(),

@@ -8,6 +8,7 @@ mod ls;
 mod place;
 mod prune;
 mod restore;
+mod resume;
 mod run;
 
 use anyhow::Result;
@@ -56,7 +57,7 @@ pub enum Backup {
     /// Send a running store the chunks that its disks lack. Needs the admin token.
     Fill(restore::Fill),
     /// Resume webhooks, replication and lifecycle rules after a restore.
-    Resume,
+    Resume(resume::Resume),
 }
 
 impl Backup {
@@ -75,12 +76,7 @@ impl Backup {
                     )
                 })
             }
-            Self::Resume => {
-                Store(session.admin()?).order::<()>(&Order::Resume).await?;
-                session.show(&json!({ "resumed": true }), |out, _| {
-                    writeln!(out, "replication, webhooks and lifecycle rules run")
-                })
-            }
+            Self::Resume(resume) => resume.run(session).await,
             Self::Run(run) => run.run(session).await,
             Self::List(list) => list.run(session).await,
             Self::Check(check) => check.run(session).await,

@@ -3,6 +3,7 @@
 mod access;
 mod cors;
 mod create;
+mod differences;
 mod encrypt;
 mod fork;
 mod history;

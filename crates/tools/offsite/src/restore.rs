@@ -81,6 +81,9 @@ pub async fn restore(
 
     let now_ms = context.clock.wall_ms();
     let time_ms = repository.points[&point].time_ms;
+    // The operator has gone back on purpose, so other sites must not bring the later changes back.
+    let is_rollback = is_in_place || repository.points.keys().any(|other| *other > point);
+    let rollback_ms = is_rollback.then_some(time_ms);
     let how = consensus::Restore {
         from: context.scratch.clone(),
         force,
@@ -93,7 +96,7 @@ pub async fn restore(
         let change = |summary: &Summary, tables: &mut dyn TablesMut| {
             let at = (summary.header.index(), now_ms);
             let progress = |done| context.say(format!("giving up the old disks: {done} records"));
-            meta::offsite::prepare_fill(tables, at, is_in_place, &progress)
+            meta::offsite::prepare_fill(tables, at, is_in_place, rollback_ms, &progress)
                 .map_err(io::Error::other)?;
             if !is_in_place {
                 // The old servers may still exist. This record tells them to ignore the new store.

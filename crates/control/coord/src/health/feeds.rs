@@ -1,7 +1,7 @@
 //! Reports the lag of the readers of feeds, and the histories that are at their limit.
 
 use api::history::CursorInfo;
-use api::warning::{Warning, WarningCode};
+use api::warning::{Step, Warning, WarningCode};
 use domain::feed::replication::WantedFailures;
 use domain::feed::{FeedRow, Now, Reader};
 use domain::record::StorageError;
@@ -98,7 +98,10 @@ pub(crate) fn report(
                 continue;
             }
             let has_missed = wall_ms.saturating_sub(cursor.row.missed_ms) < MISSED_FOR_MS;
-            let problem = of_reader(&info, has_missed && info.missed > 0);
+            let mut problem = of_reader(&info, has_missed && info.missed > 0);
+            if problem.is_none() && cursor.reader == Reader::Replication {
+                problem = lasting_problem(tables, &cursor, wall_ms)?;
+            }
             behind
                 .extend(problem.map(|problem| warning(WarningCode::ReaderBehind, text(&problem))));
             readers.push(info);
@@ -111,7 +114,42 @@ pub(crate) fn report(
     readers.truncate(MAX_LISTED);
     full.truncate(MAX_LISTED);
     behind.truncate(MAX_LISTED);
-    Ok((readers, [full, behind].concat()))
+    let outdated = Vec::from_iter(outdated_sender(tables, wall_ms)?);
+    Ok((readers, [full, behind, outdated].concat()))
+}
+
+/// Describes a problem that a rule has had for a while. A rule without changes to send has no lag,
+/// so nothing else would show that its target is gone.
+fn lasting_problem(
+    tables: &dyn Tables,
+    cursor: &NamedCursor,
+    wall_ms: u64,
+) -> Result<Option<String>, StorageError> {
+    let Some(problem) = &cursor.row.problem else {
+        return Ok(None);
+    };
+    let details = feed::rule_details(tables, &cursor.bucket)?;
+    let since_ms = details
+        .iter()
+        .find(|(target, _)| *target == cursor.name)
+        .and_then(|(_, details)| details.problem_since_ms);
+    let seconds = since_ms.map_or(0, |since_ms| wall_ms.abs_diff(since_ms) / 1000);
+    Ok((seconds >= BEHIND_SECONDS)
+        .then(|| format!("has failed for {} min: {problem}", seconds / 60)))
+}
+
+fn outdated_sender(tables: &dyn Tables, wall_ms: u64) -> Result<Option<Warning>, StorageError> {
+    let recent = meta::sites::outdated_sender(tables)?
+        .filter(|(_, seen_ms)| wall_ms.abs_diff(*seen_ms) / 1000 < BEHIND_SECONDS);
+    Ok(recent.map(|(bucket, _)| {
+        let text = format!(
+            "a site that runs kvfs 0.7 replicates to this store, for example to bucket {bucket}. \
+             The expiries of its lifecycle rules still delete objects here, and its comparisons \
+             bring back versions that were removed here"
+        );
+        let step = Step::by_hand("upgrade all servers of that site");
+        Warning::new(WarningCode::SiteOutdated, &bucket, text).then(step)
+    }))
 }
 
 fn of_history(feed: &FeedRow) -> Option<String> {

@@ -32,6 +32,15 @@ pub(crate) fn report(
              back",
         );
         warnings.push(Warning::new(Code::FillNeeded, "", text).then(step));
+    } else if meta::sites::open_rollback(tables)?.is_some_and(|rollback| rollback.has_sites) {
+        let text = "the store was rolled back, so it accepts no changes from other sites, and its \
+            webhooks, replication and lifecycle rules are paused";
+        let step = Step::by_hand(
+            "leave them paused if you are only testing the restore. To return the other sites to \
+             the restore point too, run `kvfs backup resume --keep-rollback`. To take their later \
+             changes instead, run `kvfs backup resume --catch-up`",
+        );
+        warnings.push(Warning::new(Code::RulesPaused, "", text).then(step));
     } else if row.is_paused {
         let text = "webhooks and lifecycle rules are paused since the restore";
         let step = Step::run(

@@ -9,11 +9,14 @@ use domain::compression::Encoding;
 use domain::config::Config;
 use domain::encryption::{BucketEncryption, Envelope};
 use domain::feed::replication::{RuleState, WantedFailures};
+use domain::feed::sites::{Inbound, RuleDetails};
 use domain::feed::{Cursor, KeptChange, Page, PageQuery, Reversal, Waiting};
 use domain::record::ObjectName;
 use domain::usage::{Destination, UsageRow};
+use domain::version::number::VersionNumber;
+use domain::version::tombstone::{RemovedKeys, Tombstone};
 use domain::version::{ListRequest, Listing, PartRef, PartRow, UploadRow, VersionId};
-use domain::{BucketName, LogPosition};
+use domain::{BucketName, LogPosition, ObjectKey};
 
 use super::{MetaError, Metadata};
 use crate::damage::{Damage, DamageQuery};
@@ -199,6 +202,22 @@ queries! {
     /// Reads the number of changes that a bucket has received from other sites.
     arrivals(bucket: BucketName) -> u64:
         Read::Arrivals(bucket), Arrivals(found) => found;
+
+    /// Reads whether a bucket accepts replicas.
+    inbound(bucket: BucketName) -> Inbound:
+        Read::Inbound(bucket), Inbound(found) => found;
+
+    /// Reads the details of a bucket's replication rules, each with the name of its target.
+    rule_details(bucket: BucketName) -> Vec<(String, RuleDetails)>:
+        Read::RuleDetails(bucket), RuleDetails(found) => found;
+
+    /// Reads the tombstones of a key, from this number downwards.
+    tombstones(name: ObjectName, from: VersionNumber) -> Vec<Tombstone>:
+        Read::Tombstones(name, from), Tombstones(found) => found;
+
+    /// Reads the next keys of which clients have removed something.
+    removed_keys(bucket: BucketName, prefix: Vec<u8>, after: Option<ObjectKey>) -> RemovedKeys:
+        Read::RemovedKeys(bucket, prefix, after), RemovedKeys(found) => found;
 
     /// Asks for the turn to apply lifecycle rules, or gives it up. Reads whether the lease has it.
     lifecycle_turn(lease: LogPosition, is_wanted: bool) -> bool:

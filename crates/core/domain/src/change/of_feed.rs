@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::rewrite::RewriteStep;
 use super::{NewBody, PutVersion, Refusal, SetVersion};
 use crate::feed::{ChangeKind, Cursor, Growth, Problem, Reversal, Room, Step};
-use crate::level::{FEED_LEVEL, HISTORY_LEVEL, REPLICATION_LEVEL};
+use crate::level::{FEED_LEVEL, HISTORY_LEVEL};
 use crate::{BucketName, LogPosition};
 
 /// A change that a gateway requests.
@@ -83,9 +83,9 @@ impl FeedChange {
                 ..
             } => HISTORY_LEVEL,
             Self::Step {
-                step: Step::Replicate(..),
+                step: Step::Replicate(_, step),
                 ..
-            } => REPLICATION_LEVEL,
+            } => step.level(),
             _ => FEED_LEVEL,
         }
     }

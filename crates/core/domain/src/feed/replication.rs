@@ -9,7 +9,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::sites::Differences;
 use super::{ChangeKind, Cursor};
+use crate::level::{REPLICATION_LEVEL, SITES_LEVEL};
 use crate::version::VersionId;
 use crate::{BucketName, LogPosition, ObjectKey};
 
@@ -44,6 +46,18 @@ impl Peer {
     /// Returns whether both are the same bucket. A kvfs bucket stays the same at a new address.
     pub fn is_same_bucket(&self, other: &Self) -> bool {
         self.identity == other.identity && (self.identity.is_some() || self.url == other.url)
+    }
+
+    /// Returns the id of the target's store, which is the first part of the identity.
+    pub fn site_id(&self) -> Option<&str> {
+        Some(self.identity.as_ref()?.split_once('-')?.0)
+    }
+
+    /// Returns the identity without its second part, the generation. So the result stays the same
+    /// when the target is recovered or restored, and changes when its bucket is replaced.
+    pub fn lineage(&self) -> Option<String> {
+        let (site, rest) = self.identity.as_ref()?.split_once('-')?;
+        Some(format!("{site}-{}", rest.split_once('-')?.1))
     }
 }
 
@@ -87,8 +101,8 @@ pub struct ProgressRow {
     pub failed: u64,
     /// The number of failures beyond [`MAX_FAILURES`]. Only a comparison finds their keys again.
     pub unlisted: u64,
-    /// The number of the last change that made an old version current again. A target that gets
-    /// only current objects lacks that version until the cursor has passed this change.
+    /// The number of the last change that made an old version current again. The target may lack
+    /// that version until the cursor has passed this change.
     pub last_revival: u64,
 }
 
@@ -138,6 +152,19 @@ pub enum RuleStep {
     },
 }
 
+impl RuleStep {
+    /// Returns the level that a coordinator must have to apply the step.
+    pub fn level(&self) -> u32 {
+        match self {
+            Self::Advance {
+                work: Work::Verified(..) | Work::RolledBack(..),
+                ..
+            } => SITES_LEVEL,
+            _ => REPLICATION_LEVEL,
+        }
+    }
+}
+
 /// A finished piece of work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Work {
@@ -147,6 +174,11 @@ pub enum Work {
     Compared(Option<ObjectKey>),
     /// These keys had failed before, and have now been copied.
     Retried(Vec<ObjectKey>),
+    /// Like `Compared`, with the differences among these keys.
+    Verified(Option<ObjectKey>, Differences),
+    /// The [pass after a rollback](super::sites::RollbackPass) has reached this key, with these
+    /// results. `None` ends the pass.
+    RolledBack(Option<ObjectKey>, Differences),
 }
 
 /// The failures that a read returns with each rule.

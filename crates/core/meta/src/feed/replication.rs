@@ -8,7 +8,9 @@ use domain::feed::replication::{
     Comparison, Depth, FAILURES_IN_PAGE, Failure, MAX_FAILURES, ProgressRow, RuleScope, RuleState,
     RuleStep, WantedFailures, Work,
 };
+use domain::feed::sites::{Differences, RuleDetails};
 use domain::feed::{ChangeKind, ChangeRow, Cursor, CursorRow, FeedRow, MAX_CHANGES, Reader};
+use domain::level::SITES_LEVEL;
 use domain::offsite::OffsiteRow;
 use domain::{BucketName, LogPosition};
 
@@ -51,6 +53,7 @@ pub fn rule_state(
         feed,
         cursor,
         progress,
+        ..
     } = Rows::read(tables, bucket, target)?.ok_or_else(|| {
         StorageError(format!(
             "a row of the replication of {bucket} to {target} is missing"
@@ -101,6 +104,7 @@ struct Rows {
     feed: FeedRow,
     cursor: CursorRow,
     progress: ProgressRow,
+    details: RuleDetails,
 }
 
 impl Rows {
@@ -113,12 +117,30 @@ impl Rows {
         let cursor: Option<CursorRow> = machine::get(tables, Table::Cursors, &key)?;
         let key = keys::replication(bucket, target);
         let progress: Option<ProgressRow> = machine::get(tables, Table::Cluster, &key)?;
+        let key = keys::rule_details(bucket, target);
+        let details: Option<RuleDetails> = machine::get(tables, Table::Cluster, &key)?;
         let all = of_bucket(tables, bucket)?.zip(cursor).zip(progress);
         Ok(all.map(|((feed, cursor), progress)| Self {
             feed,
             cursor,
             progress,
+            details: details.unwrap_or_default(),
         }))
+    }
+
+    /// Makes the details fit the cursor and the progress.
+    fn update_details(&mut self) {
+        let details = &mut self.details;
+        if self.cursor.problem.is_none() {
+            details.problem_since_ms = None;
+        }
+        if let Some(peer) = &self.progress.peer {
+            if details.delivered_to != peer.lineage() {
+                details.delivered_to = peer.lineage();
+                details.delivered = LogPosition(0);
+            }
+            details.delivered = details.delivered.max(self.progress.reached);
+        }
     }
 
     /// Begins a comparison at the first key. No version counts as replicated until it has ended.
@@ -135,6 +157,7 @@ impl Rows {
         progress.reached = LogPosition(0);
         progress.unlisted = 0;
         self.cursor.created_ms = now_ms;
+        self.details.differences = Differences::default();
     }
 }
 
@@ -163,6 +186,7 @@ impl Machine<'_> {
                     unlisted: 0,
                     last_revival: 0,
                 },
+                details: RuleDetails::default(),
             };
             return self.put_rule_rows(bucket, rows);
         };
@@ -173,6 +197,7 @@ impl Machine<'_> {
         // The cursor has passed the changes that the old settings left out.
         if !scope.prefix.starts_with(&old.prefix) || old.skips_markers && !scope.skips_markers {
             rows.begin_comparison(Depth::WithReplicas, self.now_ms);
+            rows.details.delivered = LogPosition(0);
         }
         rows.progress.scope = scope;
         self.put_rule_rows(bucket, rows)
@@ -188,11 +213,12 @@ impl Machine<'_> {
         for (key, _) in machine::scan_prefix(&*self.tables, Table::Cluster, &prefix, usize::MAX)? {
             self.delete(Table::Cluster, &key)?;
         }
+        self.delete(Table::Cluster, &keys::rule_details(bucket, target))?;
         self.delete(Table::Cluster, &keys::replication(bucket, target))
     }
 
-    /// Makes an old version pending if the change with this number has made it current again. This
-    /// concerns only the targets that get current objects, because the others have that version.
+    /// Makes an old version pending if the change with this number has made it current again. A
+    /// target that gets only current objects lacks that version, and any other may have expired it.
     pub(super) fn note_revival(
         &mut self,
         bucket: &BucketName,
@@ -208,7 +234,7 @@ impl Machine<'_> {
             machine::scan_prefix(&*self.tables, Table::Cluster, &prefix, usize::MAX)?
         {
             let mut progress: ProgressRow = decode(Table::Cluster, &value)?;
-            if !progress.has_versions() {
+            if !progress.has_versions() || self.has_level(SITES_LEVEL)? {
                 progress.reached = progress.reached.min(just_before(revived.state));
                 progress.last_revival = number;
                 self.put(Table::Cluster, &key, &progress)?;
@@ -254,6 +280,7 @@ impl Machine<'_> {
             RuleStep::Resync => {
                 rows.progress.peer = None;
                 rows.cursor.problem = None;
+                rows.details.rollback_result = Differences::default();
                 rows.begin_comparison(Depth::Resync, self.now_ms);
             }
             RuleStep::Compare(peer, depth) => {
@@ -261,7 +288,10 @@ impl Machine<'_> {
                 rows.progress.peer_position = 0;
                 rows.begin_comparison(*depth, self.now_ms);
             }
-            RuleStep::Report(problem) => rows.cursor.problem = Some(shortened(problem)),
+            RuleStep::Report(problem) => {
+                rows.cursor.problem = Some(shortened(problem));
+                rows.details.problem_since_ms.get_or_insert(self.now_ms);
+            }
             RuleStep::Advance {
                 peer_position,
                 seen,
@@ -290,12 +320,23 @@ impl Machine<'_> {
             feed,
             cursor,
             progress,
+            details,
         } = rows;
         within("failed keys", failures.len(), MAX_FAILURES as usize)?;
         match work {
             Work::Followed(to) if (cursor.after..=feed.newest).contains(to) => cursor.after = *to,
             Work::Compared(last) if progress.comparison.is_some() => {
                 progress.comparison = last.clone().map(|key| Comparison { after: Some(key) });
+            }
+            Work::Verified(last, differences) if progress.comparison.is_some() => {
+                progress.comparison = last.clone().map(|key| Comparison { after: Some(key) });
+                details.differences.add(differences);
+            }
+            Work::RolledBack(last, differences) => {
+                let mut pass = details.rollback.take().ok_or(Refusal::Changed)?;
+                pass.after.clone_from(last);
+                details.rollback = last.is_some().then_some(pass);
+                details.rollback_result.add(differences);
             }
             Work::Retried(copied) => {
                 within("copied keys", copied.len(), MAX_CHANGES)?;
@@ -308,7 +349,9 @@ impl Machine<'_> {
                     }
                 }
             }
-            Work::Followed(_) | Work::Compared(_) => return Err(Refusal::Changed.into()),
+            Work::Followed(_) | Work::Compared(_) | Work::Verified(..) => {
+                return Err(Refusal::Changed.into());
+            }
         }
         for failure in failures {
             self.add_failure(bucket, progress, failure)?;
@@ -371,7 +414,9 @@ impl Machine<'_> {
             !rows.cursor.is_comparing || rows.progress.reached == LogPosition(0),
             "no version counts as replicated during a comparison"
         );
+        rows.update_details();
         let target = &rows.progress.scope.target;
+        self.put_details(bucket, target, &rows.details)?;
         self.put_cursor(bucket, Reader::Replication, target, &rows.cursor)?;
         self.put(
             Table::Cluster,

@@ -100,18 +100,23 @@ impl Machine<'_> {
             }
             Wanted::Version(version, state) => {
                 let body = body.cloned().unwrap_or(NewBody::Share(version.object.body));
-                self.write_again(lease, name, *version, body, state)
+                let label = Label {
+                    kind: ChangeKind::Restore,
+                    restored: Some(state),
+                };
+                self.write_again(lease, name, *version, body, label)
             }
         }
     }
 
-    fn write_again(
+    /// Writes a copy of a version as the newest version of its key.
+    pub(crate) fn write_again(
         &mut self,
         lease: LogPosition,
         name: ObjectName,
         VersionRow { object, info }: VersionRow,
         body: NewBody,
-        state: LogPosition,
+        label: Label,
     ) -> Result<(), CommandError> {
         let put = PutObject {
             name,
@@ -133,10 +138,6 @@ impl Machine<'_> {
             lock: lock.unwrap_or(without_retention),
             attributes: info.gateway_attributes().to_vec(),
             ..VersionInfo::default()
-        };
-        let label = Label {
-            kind: ChangeKind::Restore,
-            restored: Some(state),
         };
         self.write_object(lease, &put, info, Some(label)).map(drop)
     }

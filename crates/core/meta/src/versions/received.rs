@@ -119,6 +119,11 @@ impl Machine<'_> {
         write: impl FnOnce(&mut Self) -> Result<Outcome, CommandError>,
     ) -> Result<Outcome, CommandError> {
         self.check_vacant(name, replica)?;
+        if self.has_tombstone(name, replica.number)? {
+            // The gateway handles this like a number that is taken, and then finds the tombstone.
+            let etag = Some(String::new());
+            return Err(Refusal::Precondition { etag }.into());
+        }
         self.check_rank(name, replica, etag)?;
         self.check_foreign_number(&name.bucket, replica.number)?;
         self.check_foreign_clocks(&name.bucket, replica.clocks)?;

@@ -82,6 +82,13 @@ impl StoredAttributes {
         ((!request.is_empty()).then(|| request.into()), source)
     }
 
+    /// Returns the retention that other sites get for a replica. The state machine adds the default
+    /// of this bucket only to its own copy of the lock, so that default is missing here.
+    pub fn shared_retention(&self) -> Option<Retention> {
+        let is_set = |retention: &Retention| retention.until_ms > Retention::NONE.until_ms;
+        self.lock.retention.filter(is_set)
+    }
+
     /// Returns what is stored with a version. Nothing is stored by the native API.
     pub fn of(row: &VersionRow) -> Result<Self> {
         decode(row.info.gateway_attributes())
@@ -369,6 +376,19 @@ pub(super) fn of_marker(marker: NewMarker) -> Vec<u8> {
             grants: Vec::new(),
         },
         source: marker.source,
+        ..Attributes::default()
+    };
+    StoredAttributes::new(&attributes, None, None).encode()
+}
+
+/// Returns what is stored with the delete marker of another site.
+pub(super) fn of_replica_marker(owner: &str, request: Option<String>) -> Vec<u8> {
+    let attributes = Attributes {
+        acl: Acl {
+            owner: owner.into(),
+            grants: Vec::new(),
+        },
+        request,
         ..Attributes::default()
     };
     StoredAttributes::new(&attributes, None, None).encode()

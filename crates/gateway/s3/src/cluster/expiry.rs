@@ -15,10 +15,12 @@
 //!
 //! The age of a replica counts from its arrival, because its own time comes from another site,
 //! which could otherwise make this site delete early. A version that a replication rule has not
-//! copied yet is spared until a later pass.
+//! copied yet is spared until a later pass. The state machine marks these deletes as expiries, which
+//! replication leaves out, because each site decides for itself how long it keeps its objects.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Weak;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::Query;
@@ -26,16 +28,18 @@ use api::pass::Share;
 use api::reads::FoundBucket;
 use axum::http::StatusCode;
 use bootstrap::audit::{Action, Audit, LogSlot, NamedKey, reserve};
+use domain::change::site::{SiteChange, SiteStep};
+use domain::change::{Change, Outcome};
 use domain::clock_history::ClockHistory;
-use domain::level::PASSES_LEVEL;
+use domain::level::{PASSES_LEVEL, SITES_LEVEL};
 use domain::record::ObjectName;
 use domain::version::{Deletion, ListRequest, Listed, MAX_DELETIONS, Origin, VersionId};
 use domain::{BucketName, LogPosition, ObjectKey};
 use tokio::time::Instant;
 
-use super::Cluster;
 use super::attributes::{self, Outline};
-use crate::store::{Bucket, Entry, NewMarker, Tags};
+use super::{Cluster, refused, unexpected};
+use crate::store::{Bucket, Deleted, Entry, NewMarker, Tags};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::lifecycle::{self, Due, Now, Rule, Seen};
 
@@ -141,6 +145,9 @@ struct Found {
 impl Cluster {
     /// Applies the rules of all buckets until the store is dropped. `day` is the length of a day.
     pub async fn apply_rules(store: Weak<Self>, day: Duration, audit: Option<Audit>) {
+        if let Some(store) = store.upgrade() {
+            store.set_day(day);
+        }
         let ask_every = FIRST_PASS_AFTER.min(day / PASSES);
         let mut pause = ask_every;
         loop {
@@ -184,6 +191,7 @@ impl Cluster {
         day: Duration,
         audit: &Option<Audit>,
     ) -> Result<RulesApplied> {
+        self.set_day(day);
         let mut applied = RulesApplied::default();
         let mut page = self.buckets_after(None).await?;
         while !page.is_empty() {
@@ -215,6 +223,50 @@ impl Cluster {
             page = self.buckets_after(page.last()).await?;
         }
         Ok(applied)
+    }
+
+    /// Returns the present time, for a forecast of what the rules would do.
+    pub(crate) fn lifecycle_now(&self) -> Now {
+        let ms = self.clock.wall_ms();
+        Now {
+            ms,
+            date_ms: ms,
+            day_ms: self.day_ms.load(Ordering::Relaxed),
+        }
+    }
+
+    fn set_day(&self, day: Duration) {
+        self.day_ms.store(day.as_millis() as u64, Ordering::Relaxed);
+    }
+
+    /// Commits deletes as those of a lifecycle rule. Returns a result for each.
+    async fn commit_expiry(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        deletions: Vec<Deletion>,
+    ) -> Result<Vec<Result<Deleted>>> {
+        let marker = NewMarker::default();
+        if !self.has_level(SITES_LEVEL).await? {
+            return self
+                .delete(name, marker, deletions, bucket.changed_at)
+                .await;
+        }
+        let change = Change::Site(SiteChange {
+            bucket: name.clone(),
+            settings: bucket.changed_at,
+            step: SiteStep::Expire {
+                deletions,
+                attributes: attributes::of_marker(marker),
+            },
+        });
+        match self.objects.commit(change).await.map_err(refused)? {
+            Outcome::Deleted(results) => Ok(results
+                .into_iter()
+                .map(|result| result.map_err(|refusal| refused(refusal.into())))
+                .collect()),
+            other => Err(unexpected(&other)),
+        }
     }
 
     async fn clock_history(&self) -> Result<ClockHistory> {
@@ -394,9 +446,7 @@ impl Cluster {
             });
             let mut keys: Vec<NamedKey> = keys.collect();
             let line = reserve(pass.audit.as_ref(), &self.clock)?;
-            let outcome = self
-                .delete(name, NewMarker::default(), first.clone(), bucket.changed_at)
-                .await;
+            let outcome = self.commit_expiry(name, bucket, first.clone()).await;
             if let Ok(results) = &outcome {
                 // A locked version stays until its lock ends, and a new one until the next pass.
                 let refused = first

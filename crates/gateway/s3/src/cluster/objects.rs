@@ -250,10 +250,11 @@ impl Cluster {
         let opened =
             opened.filter(|version| version.at.0 == object.number && !version.row.info.is_marker);
         let opened = opened.ok_or(Code::NoSuchKey)?;
-        let upload = StoredAttributes::of(&opened.row)?.upload;
+        let stored = StoredAttributes::of(&opened.row)?;
         let Object {
             mut attributes,
             checksum,
+            origin,
             ..
         } = attributes::object(opened.at, &opened.row)?;
         // The permissions of the caller depend on its ACL and its tags.
@@ -263,12 +264,17 @@ impl Cluster {
 
         let kind = kind_of(&attribute);
         attributes.set(attribute, self.clock.wall_ms())?;
+        let enforced = lock(&attributes.lock);
+        if origin.is_replica && kind != ChangeKind::Retention {
+            // Otherwise, a new tag would send this bucket's default retention to the other sites.
+            attributes.lock.retention = stored.shared_retention();
+        }
         let set = SetVersion {
             name: name.clone(),
             at: opened.at,
             seen: opened.row.info.changed_at,
-            lock: lock(&attributes.lock),
-            attributes: StoredAttributes::new(&attributes, checksum, upload).encode(),
+            lock: enforced,
+            attributes: StoredAttributes::new(&attributes, checksum, stored.upload).encode(),
         };
         if !self.has_level(FEED_LEVEL).await? {
             return self

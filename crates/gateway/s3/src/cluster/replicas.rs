@@ -15,9 +15,18 @@ use domain::{BucketName, LogPosition, ObjectKey};
 
 use super::attributes::{self, StoredAttributes};
 use super::{Cluster, Reader, refused};
+use crate::access::lock::{ObjectLock, Retention};
 use crate::replicas::Version;
-use crate::store::{Bucket, DecidedAt, ListRequest, NewMarker, VersionId};
+use crate::store::{Bucket, DecidedAt, ListRequest, Listed, VersionId};
 use crate::wire::error::{Code, Result, S3Error};
+
+/// A replica has no request id of a client. In its place, it stores this text and the beginning of
+/// its sender's id, which is long enough to tell a few sites apart.
+const SENDER_MARK: &str = "-site-";
+const SENDER_CHARS: usize = 8;
+
+/// The number of entries that [`Cluster::newest_versions`] reads.
+const NEWEST_ENTRIES: usize = 16;
 
 /// A version or a delete marker of this store, as replication sees it.
 pub struct LocalVersion {
@@ -29,6 +38,11 @@ pub struct LocalVersion {
     pub origin: Origin,
     /// Its description, or `None` for a delete marker.
     pub version: Option<Version>,
+    /// The retention that protects it here. For a replica, that can be this bucket's default, which
+    /// `version` leaves out.
+    pub retention: Option<Retention>,
+    /// The mark of the site that has sent it, if it is a replica and that site has named itself.
+    pub sender: Option<String>,
     row: VersionRow,
 }
 
@@ -42,6 +56,11 @@ impl LocalVersion {
             created_ms: object.modified_ms,
             clocks: origin.clocks,
         };
+        let mut lock = object.attributes.lock;
+        if origin.is_replica {
+            lock.retention = StoredAttributes::of(&row)?.shared_retention();
+        }
+        let is_sender = |mark: &String| origin.is_replica && mark.starts_with(SENDER_MARK);
         let version = Version {
             replica,
             size: object.size,
@@ -49,7 +68,7 @@ impl LocalVersion {
             checksum: object.checksum,
             headers: object.attributes.headers,
             tags: object.attributes.tags,
-            lock: object.attributes.lock,
+            lock,
             is_encrypted,
             lifts_hold: false,
         };
@@ -58,8 +77,26 @@ impl LocalVersion {
             replica,
             origin,
             version: (!row.info.is_marker).then_some(version),
+            retention: object.attributes.lock.retention,
+            sender: object.attributes.request.filter(is_sender),
             row,
         })
+    }
+
+    /// Returns whether this is a delete marker that a lifecycle rule of this site has written.
+    pub fn is_expiry(&self) -> bool {
+        self.row.is_expiry()
+    }
+
+    /// Returns whether this is a replica that the site with this id has sent.
+    pub fn is_from(&self, site: &str) -> bool {
+        self.sender == Some(Self::mark_of(site))
+    }
+
+    /// Returns the text with which a replica remembers the site that has sent it.
+    pub(crate) fn mark_of(site: &str) -> String {
+        let id = site.chars().filter(char::is_ascii_hexdigit);
+        SENDER_MARK.chars().chain(id.take(SENDER_CHARS)).collect()
     }
 }
 
@@ -74,11 +111,6 @@ impl Cluster {
             "{cluster_id:x}-{:x}-{:x}-{name}",
             keys.generation, bucket.created_ms
         ))
-    }
-
-    /// Returns the number of changes that a bucket has received from other sites.
-    pub(crate) async fn arrivals(&self, bucket: &BucketName) -> Result<u64> {
-        self.query(Query::arrivals(bucket.clone())).await
     }
 
     /// Returns a version with its content, if it exists.
@@ -115,6 +147,21 @@ impl Cluster {
         Ok((versions, page.more))
     }
 
+    /// Returns the first few versions and delete markers of a key, newest first.
+    pub async fn newest_versions(&self, name: &ObjectName) -> Result<Vec<LocalVersion>> {
+        let request = ListRequest {
+            what: Listed::Versions,
+            prefix: name.key.as_bytes().to_vec(),
+            delimiter: Vec::new(),
+            after: Vec::new(),
+            after_place: None,
+            limit: NEWEST_ENTRIES,
+        };
+        let (mut versions, _) = self.local_versions(&name.bucket, &request).await?;
+        versions.retain(|local| local.key == name.key);
+        Ok(versions)
+    }
+
     /// Fails while a coordinator is too old to store replicas.
     pub(crate) async fn check_replica_level(&self) -> Result<()> {
         if self.has_level(REPLICA_LEVEL).await? {
@@ -130,26 +177,28 @@ impl Cluster {
         name: &ObjectName,
         bucket: &Bucket,
         replica: Replica,
+        sender: Option<&str>,
     ) -> Result<()> {
         let change = Change::Replica(ReplicaChange::Marker {
             replica,
             name: name.clone(),
             settings: bucket.changed_at,
-            attributes: attributes::of_marker(NewMarker {
-                owner: bucket.acl.owner.clone(),
-                ..NewMarker::default()
-            }),
+            attributes: attributes::of_replica_marker(
+                &bucket.acl.owner,
+                sender.map(LocalVersion::mark_of),
+            ),
         });
         self.objects.commit(change).await.map(drop).map_err(refused)
     }
 
-    /// Gives a version the tags and the lock of `merged`. Fails with `OperationAborted` if the
-    /// version has changed since it was read as `local`.
+    /// Gives a version the tags and the lock of `merged`, with `retention` in force at this site.
+    /// Fails with `OperationAborted` if the version has changed since it was read as `local`.
     pub(crate) async fn store_merged(
         &self,
         name: &ObjectName,
         local: &LocalVersion,
         merged: Version,
+        retention: Option<Retention>,
         decided_at: DecidedAt,
     ) -> Result<()> {
         let at = local.replica.number.position();
@@ -168,7 +217,10 @@ impl Cluster {
                 name: name.clone(),
                 at,
                 seen: local.row.info.changed_at,
-                lock: attributes::lock(&merged.lock),
+                lock: attributes::lock(&ObjectLock {
+                    retention,
+                    ..merged.lock
+                }),
                 attributes: stored.encode(),
             },
             settings: decided_at,

@@ -13,10 +13,13 @@
 //! There is one deliberate exception: a site keeps its legal hold unless the sender's rule passes
 //! on deletes of versions. Otherwise, an intruder at one site could unlock the other site's data.
 //!
+//! The retention that the default of a bucket adds to a replica takes no part in this. It is that
+//! site's own decision, and must not lock the version at the site that wrote it.
+//!
 //! Source: Shapiro et al., "Conflict-free Replicated Data Types", 2011.
 
 use super::Version;
-use crate::access::lock::Mode;
+use crate::access::lock::{Mode, Retention};
 
 /// Returns `ours` with each attribute of `theirs` that is greater.
 pub fn merged(ours: &Version, theirs: &Version) -> Version {
@@ -29,13 +32,7 @@ pub fn merged(ours: &Version, theirs: &Version) -> Version {
         merged.replica.clocks.tags = their_clocks.tags;
     }
 
-    let retention = |version: &Version| {
-        let retention = version.lock.retention?;
-        Some((retention.until_ms, retention.mode == Mode::Compliance))
-    };
-    if retention(theirs) > retention(ours) {
-        merged.lock.retention = theirs.lock.retention;
-    }
+    merged.lock.retention = longer(ours.lock.retention, theirs.lock.retention);
 
     let hold = |version: &Version| {
         let is_lifted = version.lock.legal_hold.map(|is_held| !is_held);
@@ -46,6 +43,12 @@ pub fn merged(ours: &Version, theirs: &Version) -> Version {
         merged.replica.clocks.legal_hold = their_clocks.legal_hold;
     }
     merged
+}
+
+/// Returns the retention that ends later. Of two with the same end, it returns the stricter one.
+pub fn longer(one: Option<Retention>, other: Option<Retention>) -> Option<Retention> {
+    let rank = |retention: &Retention| (retention.until_ms, retention.mode == Mode::Compliance);
+    one.into_iter().chain(other).max_by_key(rank)
 }
 
 /// Returns whether `before` has a legal hold, and `after` has none.

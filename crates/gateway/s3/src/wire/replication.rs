@@ -85,6 +85,9 @@ pub struct RuleReport {
     pub failed: u64,
     /// The first of these objects.
     pub failures: Vec<FailedObject>,
+    /// Where the sites differed in the latest comparison, apart from failures.
+    #[serde(default)]
+    pub differences: super::differences::DifferenceReport,
 }
 
 /// An object that could not be copied.

@@ -129,6 +129,7 @@ impl CurrentObjects {
             changes: Vec::from_iter(overwrites.then_some((VersionId::Null, ChangeKind::Put))),
             compares: !overwrites,
             with_replicas: true,
+            review: Default::default(),
         };
         Ok((keys.into_iter().map(task).collect(), last))
     }

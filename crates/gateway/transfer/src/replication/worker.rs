@@ -3,19 +3,24 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use client::ErrorCode;
 use domain::ObjectKey;
 use domain::feed::replication::{
     Depth, FAILURES_IN_PAGE, Failure, MAX_FAILURES, Peer, RuleState, RuleStep, WantedFailures, Work,
 };
+use domain::feed::sites::{Differences, RollbackPass, RuleDetails, Suspension};
 use domain::feed::{MAX_CHANGES, MAX_PROBLEM_CHARS, Page, PageQuery, Start};
 use domain::version::VersionId;
 use s3::iam::Identities;
 use s3::iam::targets::Site;
+use s3::replicas::comparison::Purpose;
+use s3::replicas::describe_suspension;
 use s3::wire::replication::Rule;
 use tokio::time::Instant;
 
 use super::current::CurrentObjects;
-use super::{KeyTask, Link, Outcome, Stop, read_state, versions};
+use super::versions::Sender;
+use super::{KeyTask, Link, Outcome, Review, Stop, read_state, versions};
 
 /// The interval at which an idle rule checks that its target is still the same bucket.
 const PROBE_EVERY: Duration = Duration::from_secs(60);
@@ -39,6 +44,9 @@ const MIN_ROUND_KEYS: usize = 8;
 const LOST_VERSIONS: &str = "the target no longer accepts versions; enable versioning on its \
     bucket, or run `kvfs bucket replicate --resync` to send only current objects from now on";
 
+const CANNOT_KEEP: &str = "the target runs kvfs 0.7, and cannot follow the rollback; upgrade it, or \
+    give the rollback up with `kvfs backup resume --catch-up`";
+
 /// What a gateway remembers about a rule between its rounds.
 pub(super) struct Worker {
     link: Link,
@@ -50,6 +58,10 @@ pub(super) struct Worker {
     probed_at: Option<Instant>,
     /// The position that the target has reported then.
     peer_position: u64,
+    /// Whether the target has then known the actions that release 0.7 lacks.
+    is_peer_upgraded: bool,
+    /// The details of the rule at the start of this round.
+    details: RuleDetails,
     next_retry: Instant,
     retry_pause: Duration,
     /// The last failed key that the current pass over the failures has tried.
@@ -66,6 +78,8 @@ impl Worker {
             timeline,
             probed_at: None,
             peer_position: 0,
+            is_peer_upgraded: false,
+            details: RuleDetails::default(),
             next_retry: Instant::now(),
             retry_pause: FIRST_PAUSE,
             retried_up_to: None,
@@ -75,6 +89,11 @@ impl Worker {
     /// Returns whether the worker was created with these settings.
     pub fn is_for(&self, rule: &Rule, site: &Site, timeline: &str) -> bool {
         self.link.rule == *rule && self.site == *site && self.timeline == timeline
+    }
+
+    /// Returns the id with which the worker names this store to its target.
+    pub fn site_id(&self) -> &Option<String> {
+        &self.link.site_id
     }
 
     /// Returns whether a rule in this state needs a round.
@@ -97,6 +116,12 @@ impl Worker {
     /// Does a piece of each kind of work, so that new changes do not wait for the end of a long
     /// comparison. Returns whether more work waits.
     pub async fn round(&mut self, state: RuleState) -> Outcome<bool> {
+        let link = &self.link;
+        self.details = link
+            .store
+            .rule_details(&link.bucket, &link.rule.target)
+            .await?;
+
         // While the target is down, each round ends here, and reads no objects.
         let is_in_doubt = state.problem.is_some() || state.progress.peer.is_none();
         if is_in_doubt
@@ -109,6 +134,11 @@ impl Worker {
         if state.progress.failed + state.progress.unlisted == 0 {
             self.retry_pause = FIRST_PAUSE;
             self.next_retry = Instant::now() + FIRST_PAUSE;
+        }
+
+        if let Some(pass) = self.details.rollback.clone() {
+            self.keep_rollback(&pass).await?;
+            return Ok(true);
         }
 
         let mut has_more = false;
@@ -129,9 +159,29 @@ impl Worker {
     async fn probe(&mut self, state: &RuleState) -> Outcome<()> {
         let address = &self.site.address;
         let url = format!("{}/{}", address.endpoint, address.bucket);
-        let (identity, position) = versions::probe(&self.link).await?.unzip();
-        self.peer_position = position.unwrap_or(0);
         let known = state.progress.peer.as_ref();
+        let found = match (versions::probe(&self.link).await, known) {
+            // The copies are gone with their bucket, so no version may count as replicated.
+            (Err(error), Some(known))
+                if error.is_one_of(&[ErrorCode::NoSuchBucket])
+                    && state.progress.comparison.is_none() =>
+            {
+                self.step(RuleStep::Compare(known.clone(), Depth::WithReplicas))
+                    .await?;
+                return Err(error.into());
+            }
+            (found, _) => found?,
+        };
+        self.peer_position = found.as_ref().map_or(0, |found| found.arrivals);
+        self.is_peer_upgraded = found.as_ref().is_some_and(|found| found.is_upgraded);
+        let mut suspension = found.as_ref().and_then(|found| found.suspension);
+        // Only a resync that has not begun yet can have been asked for in view of the rollback.
+        let is_new_resync = known.is_none() && state.progress.depth == Depth::Resync;
+        if is_new_resync && suspension == Some(Suspension::Undecided) {
+            self.sender(state).ask_to_catch_up().await?;
+            suspension = None;
+        }
+        let identity = found.map(|found| found.identity);
         if identity.is_none() {
             // A faulty proxy can look like another kind of store. Plain copies would then add a
             // second version for each object.
@@ -146,8 +196,39 @@ impl Worker {
                 .await?;
             return Err(Stop::Outdated);
         }
+        // Keeping a rollback only reads at the target, so two sites can do it at the same time.
+        if let Some(suspension) = suspension.filter(|_| self.details.rollback.is_none()) {
+            return Err(Stop::Failed(describe_suspension(suspension).into()));
+        }
         self.probed_at = Some(Instant::now());
         Ok(())
+    }
+
+    /// Makes the target follow the rollback of this store, for the next keys.
+    async fn keep_rollback(&mut self, pass: &RollbackPass) -> Outcome<()> {
+        let state = self.state(WantedFailures::Nothing).await?;
+        let sender = self.sender(&state);
+        let (differences, last) = if !state.progress.has_versions() {
+            // Such a target sends nothing back, and a resync replaces its copies.
+            (Differences::default(), None)
+        } else if sender.has_tombstones {
+            sender.keep_rollback(pass).await?
+        } else {
+            return Err(Stop::Failed(CANNOT_KEEP.into()));
+        };
+        self.probe(&state).await?;
+        self.save(&state, Work::RolledBack(last, differences), Vec::new())
+            .await
+    }
+
+    fn sender(&self, state: &RuleState) -> Sender<'_> {
+        let peer = state.progress.peer.as_ref();
+        Sender {
+            link: &self.link,
+            has_tombstones: self.is_peer_upgraded && self.link.site_id.is_some(),
+            site_id: peer.and_then(Peer::site_id).unwrap_or_default().into(),
+            delivered: self.details.delivered,
+        }
     }
 
     /// Sends the next changes. Returns whether more changes wait.
@@ -161,7 +242,7 @@ impl Worker {
         let page = self.link.store.changes(&self.link.bucket, &query).await?;
         self.check_rule().await?;
         let (tasks, to) = tasks_in(&page);
-        let failures = self.send(state, &tasks).await?;
+        let (failures, _) = self.send(state, &tasks).await?;
         self.save(state, Work::Followed(to), failures).await?;
         Ok(to < page.newest)
     }
@@ -177,7 +258,14 @@ impl Worker {
             .after
             .as_ref();
         let (tasks, mut last) = if progress.has_versions() {
-            versions::compare(&self.link, after, progress.depth >= Depth::WithReplicas).await?
+            let purpose = if progress.depth == Depth::Resync {
+                Purpose::Resync
+            } else {
+                Purpose::Automatic
+            };
+            let with_replicas = progress.depth >= Depth::WithReplicas;
+            let sender = self.sender(&state);
+            sender.compare(after, with_replicas, purpose).await?
         } else {
             CurrentObjects::compare(&self.link, after, progress.depth == Depth::Resync).await?
         };
@@ -186,6 +274,7 @@ impl Worker {
         // the groups grow for as long as there is time.
         let begun = Instant::now();
         let mut failures = Vec::new();
+        let mut differences = Differences::default();
         let mut done = 0;
         while done < tasks.len() {
             if done > 0 && begun.elapsed() >= COMPARE_FOR {
@@ -193,11 +282,18 @@ impl Worker {
                 break;
             }
             let end = tasks.len().min(MIN_ROUND_KEYS.max(6 * done));
-            failures.extend(self.send(&state, &tasks[done..end]).await?);
+            let (failed, found) = self.send(&state, &tasks[done..end]).await?;
+            failures.extend(failed);
+            differences.add(&found);
             done = end;
         }
         let has_more = last.is_some();
-        self.save(&state, Work::Compared(last), failures).await?;
+        let work = if differences == Differences::default() {
+            Work::Compared(last)
+        } else {
+            Work::Verified(last, differences)
+        };
+        self.save(&state, work, failures).await?;
         if !has_more {
             // The comparison may have copied keys that are still recorded as failed.
             self.next_retry = Instant::now();
@@ -223,11 +319,16 @@ impl Worker {
                     changes: failure.changes.clone(),
                     compares: true,
                     with_replicas: failure.with_replicas,
+                    review: Review {
+                        purpose: Purpose::Retry,
+                        verifies: true,
+                        ..Review::default()
+                    },
                 });
             }
         }
         self.retried_up_to = keys.get(FAILURES_IN_PAGE - 1).cloned();
-        let mut failures = self.send(&state, &tasks).await?;
+        let (mut failures, _) = self.send(&state, &tasks).await?;
         keys.retain(|key| failures.iter().all(|failure| failure.key != *key));
         // A key that fails as it did before needs no commit.
         failures.retain(|failure| !state.failures.contains(failure));
@@ -252,16 +353,21 @@ impl Worker {
         Ok(())
     }
 
-    /// Runs the tasks, and returns those that have failed.
-    async fn send(&mut self, state: &RuleState, tasks: &[KeyTask]) -> Outcome<Vec<Failure>> {
+    /// Runs the tasks. Returns those that have failed, and the differences that the others have.
+    async fn send(
+        &mut self,
+        state: &RuleState,
+        tasks: &[KeyTask],
+    ) -> Outcome<(Vec<Failure>, Differences)> {
+        let mut sent = versions::Sent::default();
         if tasks.is_empty() {
-            return Ok(Vec::new());
+            return Ok((Vec::new(), sent.differences));
         }
-        let failed = if state.progress.has_versions() {
-            versions::send(&self.link, tasks).await?
+        if state.progress.has_versions() {
+            sent = self.sender(state).send(tasks).await?;
         } else {
-            self.current.send(&self.link, tasks).await?
-        };
+            sent.failures = BTreeMap::from_iter(self.current.send(&self.link, tasks).await?);
+        }
         // The results count only if the target is still the same bucket. This also tells an outage
         // of the target from the failure of single keys.
         self.probe(state).await?;
@@ -275,10 +381,8 @@ impl Worker {
                 key,
             }
         };
-        Ok(BTreeMap::from_iter(failed)
-            .into_iter()
-            .map(failure)
-            .collect())
+        let failures = sent.failures.into_iter().map(failure);
+        Ok((failures.collect(), sent.differences))
     }
 
     /// Reads the state for a further piece of work.
@@ -337,6 +441,7 @@ fn tasks_in(page: &Page) -> (Vec<KeyTask>, u64) {
             changes: Vec::new(),
             compares: false,
             with_replicas: false,
+            review: Review::default(),
         });
         task.changes
             .push((row.version.unwrap_or(VersionId::Null), row.kind));

@@ -253,5 +253,5 @@ fn show(out: &mut dyn Write, bucket: &str, rule: &RuleReport) -> io::Result<()> 
             OneLine(&failure.reason)
         )?;
     }
-    Ok(())
+    super::differences::show(out, &rule.differences)
 }

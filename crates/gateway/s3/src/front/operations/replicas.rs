@@ -1,6 +1,7 @@
 //! Receives the requests of another site (see [`crate::replicas`]).
 
 mod checks;
+mod queries;
 mod steps;
 
 use std::sync::Arc;
@@ -9,6 +10,9 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use bootstrap::audit::NamedKey;
 use bytes::Bytes;
+use domain::change::site::SiteStep;
+use domain::feed::sites::{Inbound, Suspension};
+use domain::level::SITES_LEVEL;
 use domain::record::ObjectName;
 use domain::{ObjectKey, codec};
 use futures_util::future::join_all;
@@ -18,13 +22,19 @@ use self::checks::{REPLICATE, Receiver};
 use crate::access::acl::Permission;
 use crate::front::context::{RequestContext, Resource};
 use crate::front::{document, set};
+use crate::replicas::comparison::{FEATURES, SITE_HEADER, SUSPENSION};
 use crate::replicas::stream::Sections;
 use crate::replicas::{
-    Item, MAX_BATCH_BYTES, MAX_ITEM_BYTES, Reply, TARGET_DOCUMENT, digest, parse_batch, parse_item,
+    Item, MAX_BATCH_BYTES, MAX_ITEM_BYTES, Reply, TARGET_DOCUMENT, describe_suspension, digest,
+    parse_batch, parse_item,
 };
 use crate::store::{Body, Bucket, Versioning};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::{NAMESPACE, XmlWriter};
+
+/// The interval at which the store records that a site of release 0.7 still sends to it. The status
+/// warns for five minutes after each such record.
+const NOTE_OUTDATED_EVERY_MS: u64 = 120_000;
 
 /// Tells a sender the identity of the bucket. A bucket that has never had versioning names none,
 /// and the sender then copies current objects to it, as to any other S3 store.
@@ -44,12 +54,29 @@ pub(in crate::front) async fn describe_target(call: &RequestContext<'_>) -> Resu
         admit(call, &bucket).await?;
         let name = call.bucket_name()?;
         let identity = call.store().bucket_identity(name, &bucket).await?;
-        state = Some((identity, call.store().arrivals(name).await?));
+        let inbound = call.store().inbound(name).await?;
+        if call.header(SITE_HEADER).is_none() {
+            // Release 0.7 would overlook the element that says so.
+            check_accepts_replicas(&inbound)?;
+        }
+        let is_upgraded = call.store().site_id().await?.is_some();
+        if is_upgraded && call.header(SITE_HEADER).is_none() {
+            note_outdated_sender(call, &inbound).await?;
+        }
+        state = Some((identity, inbound, is_upgraded));
     }
     let text = XmlWriter::document(TARGET_DOCUMENT, NAMESPACE, |xml| {
-        if let Some((identity, arrivals)) = &state {
+        if let Some((identity, inbound, is_upgraded)) = &state {
             xml.text("Identity", identity);
-            xml.text("Arrivals", arrivals);
+            xml.text("Arrivals", inbound.arrivals);
+            if *is_upgraded {
+                xml.text(FEATURES, SITES_LEVEL);
+            }
+            match inbound.suspension {
+                Some(Suspension::Undecided) => xml.text(SUSPENSION, "Undecided"),
+                Some(Suspension::Keeping) => xml.text(SUSPENSION, "Keeping"),
+                None => {}
+            }
         }
     });
     Ok(document(text))
@@ -64,6 +91,11 @@ pub(in crate::front) async fn receive(call: &RequestContext<'_>) -> Result<Respo
         None => read_batch(call).await?,
     };
 
+    let inbound = call.store().inbound(call.bucket_name()?).await?;
+    if items.iter().any(|(item, _)| item.action.changes_versions()) {
+        check_accepts_replicas(&inbound)?;
+    }
+
     // The items run at the same time, so that they share their disk syncs and their log entries.
     let mut keys = Vec::new();
     let mut running = Vec::new();
@@ -76,6 +108,8 @@ pub(in crate::front) async fn receive(call: &RequestContext<'_>) -> Result<Respo
         let receiver = Receiver {
             call,
             bucket: &bucket,
+            inbound: &inbound,
+            sender: call.header(SITE_HEADER),
             name: ObjectName {
                 bucket: call.bucket_name()?.clone(),
                 key,
@@ -116,6 +150,29 @@ async fn admit(call: &RequestContext<'_>, bucket: &Bucket) -> Result<()> {
         return Err(S3Error::new(Code::InvalidBucketState, message));
     }
     call.store().check_replica_level().await
+}
+
+/// Fails while the bucket accepts no replicas because its store was rolled back.
+fn check_accepts_replicas(inbound: &Inbound) -> Result<()> {
+    match inbound.suspension {
+        None => Ok(()),
+        Some(suspension) => {
+            let message = describe_suspension(suspension);
+            Err(S3Error::new(Code::InvalidBucketState, message))
+        }
+    }
+}
+
+async fn note_outdated_sender(call: &RequestContext<'_>, inbound: &Inbound) -> Result<()> {
+    let now_ms = call.front.clock.wall_ms();
+    let is_recent = |seen_ms: u64| now_ms.abs_diff(seen_ms) < NOTE_OUTDATED_EVERY_MS;
+    if inbound.outdated_sender_ms.is_some_and(is_recent) {
+        return Ok(());
+    }
+    let step = SiteStep::NoteOutdatedSender;
+    call.store()
+        .change_site(call.bucket_name()?, None, step)
+        .await
 }
 
 /// Returns a key that stands for all keys of the sender's rule.

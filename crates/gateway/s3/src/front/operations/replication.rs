@@ -148,6 +148,8 @@ async fn describe(
         key: failure.key.to_string(),
         reason: failure.reason.clone(),
     });
+    let target = &progress.scope.target;
+    let details = call.store().rule_details(&state.bucket, target).await?;
     Ok(RuleReport {
         target: progress.scope.target.clone(),
         prefix: progress.scope.prefix.clone(),
@@ -165,6 +167,7 @@ async fn describe(
         problem: state.blocker().map(String::from),
         failed: progress.failed + progress.unlisted,
         failures: failures.collect(),
+        differences: (&details).into(),
     })
 }
 

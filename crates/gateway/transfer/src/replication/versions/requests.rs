@@ -1,11 +1,13 @@
 //! The requests that carry items to another kvfs store.
 
 use bytes::Bytes;
+use domain::feed::sites::Suspension;
 use domain::{ObjectKey, codec};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use http::{HeaderMap, Method};
+use http::{HeaderMap, HeaderValue, Method};
+use s3::replicas::comparison::{FEATURES, SITE_HEADER, SUSPENSION};
 use s3::replicas::stream::{CHECKSUM_BYTES, with_checksum};
 use s3::replicas::{
     Action, Item, MAX_BATCH_BYTES, MAX_ITEMS, Reply, SUBRESOURCE, TARGET_DOCUMENT, digest,
@@ -32,9 +34,18 @@ impl Outgoing {
     }
 }
 
-/// Returns the identity of the target's bucket, and the number of changes that it has received.
-/// Returns `None` if the target takes only current objects.
-pub(in crate::replication) async fn probe(link: &Link) -> Result<Option<(String, u64)>> {
+/// What a kvfs bucket says about itself.
+pub(in crate::replication) struct TargetState {
+    pub identity: String,
+    /// The number of changes that it has received.
+    pub arrivals: u64,
+    /// Whether it knows the actions that release 0.7 lacks.
+    pub is_upgraded: bool,
+    pub suspension: Option<Suspension>,
+}
+
+/// Returns the state of the target's bucket, or `None` if the target takes only current objects.
+pub(in crate::replication) async fn probe(link: &Link) -> Result<Option<TargetState>> {
     // Other stores ignore the unknown parameter, and respond with a list of keys.
     let request = request(link, Method::GET).with("max-keys", "1");
     let target = &link.job.transfer.target;
@@ -53,7 +64,7 @@ pub(in crate::replication) async fn probe(link: &Link) -> Result<Option<(String,
     })?;
     let source = link.store.bucket(&link.bucket).await?;
     let own = link.store.bucket_identity(&link.bucket, &source).await?;
-    if state.as_ref().is_some_and(|(identity, _)| *identity == own) {
+    if state.as_ref().is_some_and(|state| state.identity == own) {
         let why = "the target is the source bucket itself: check the target's address";
         return Err(TransferError::Invalid(why.into()));
     }
@@ -167,11 +178,15 @@ fn framed(record: Vec<u8>, content: Body) -> stream::BoxStream<'static, Result<B
 
 fn request(link: &Link, method: Method) -> Request<'_> {
     // Some stores refuse an unknown parameter unless it has a value.
-    let request = link.job.request(method, "").with(SUBRESOURCE, "1");
+    let mut request = link.job.request(method, "").with(SUBRESOURCE, "1");
+    // The id consists of hex digits, so it is a valid value.
+    if let Some(Ok(id)) = link.site_id.as_ref().map(HeaderValue::try_from) {
+        request.headers.insert(SITE_HEADER, id);
+    }
     request.with("prefix", &link.rule.prefix)
 }
 
-fn state_in(document: &[u8]) -> s3::wire::error::Result<Option<(String, u64)>> {
+fn state_in(document: &[u8]) -> s3::wire::error::Result<Option<TargetState>> {
     let root = Element::parse(document, TARGET_DOCUMENT)?;
     let Some(identity) = root.text_of("Identity")? else {
         return Ok(None);
@@ -180,7 +195,16 @@ fn state_in(document: &[u8]) -> s3::wire::error::Result<Option<(String, u64)>> {
         .required("Arrivals")?
         .parse::<u64>()
         .map_err(malformed)?;
-    Ok(Some((identity.into(), arrivals)))
+    let suspension = root.text_of(SUSPENSION)?.map(|text| match text {
+        "Keeping" => Suspension::Keeping,
+        _ => Suspension::Undecided,
+    });
+    Ok(Some(TargetState {
+        identity: identity.into(),
+        arrivals,
+        is_upgraded: root.text_of(FEATURES)?.is_some(),
+        suspension,
+    }))
 }
 
 /// Returns whether a response comes from kvfs, which sends one request id under three names.

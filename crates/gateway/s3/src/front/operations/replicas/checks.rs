@@ -14,10 +14,12 @@
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use domain::change::replica::Replica;
 use domain::encryption::{Encryption, Envelope};
+use domain::feed::sites::Inbound;
 use domain::record::ObjectName;
 use domain::version::MAX_OBJECT_BYTES;
 
 use crate::access::acl::Acl;
+use crate::cluster::LocalVersion;
 use crate::front::context::{Described, RequestContext, Resource};
 use crate::front::headers::{self, LAST_DATE, MAX_TAGS};
 use crate::replicas::Version;
@@ -35,6 +37,9 @@ const MAX_DIGEST_CHARS: usize = 128;
 pub(super) struct Receiver<'a> {
     pub call: &'a RequestContext<'a>,
     pub bucket: &'a Bucket,
+    pub inbound: &'a Inbound,
+    /// The id of the sender's store. A site of release 0.7 names none.
+    pub sender: Option<&'a str>,
     pub name: ObjectName,
 }
 
@@ -189,6 +194,7 @@ impl Receiver<'_> {
             decided_at: self.bucket.changed_at,
             encryption: default.or(version.is_encrypted.then_some(Encryption::Managed)),
             replica: Some(Box::new(version.replica)),
+            request: self.sender.map(LocalVersion::mark_of),
             ..Attributes::default()
         })
     }
@@ -219,7 +225,7 @@ fn check_text(digest: &str) -> Result<()> {
     }
 }
 
-fn check_date(unix_ms: u64) -> Result<()> {
+pub(super) fn check_date(unix_ms: u64) -> Result<()> {
     if unix_ms <= LAST_DATE {
         Ok(())
     } else {

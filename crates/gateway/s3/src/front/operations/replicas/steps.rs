@@ -2,11 +2,15 @@
 
 use domain::change::Precondition;
 use domain::change::replica::Replica;
+use domain::change::site::SiteStep;
 use domain::encryption::Encryption;
+use domain::version::number::VersionNumber;
 
-use super::checks::{REPLICATE, Receiver, check_content};
+use super::checks::{REPLICATE, Receiver, check_content, check_date};
+use crate::access::lock::ObjectLock;
 use crate::cluster::Content;
-use crate::replicas::merge::merged;
+use crate::replicas::comparison::{Offer, OfferedEntry};
+use crate::replicas::merge::{longer, merged};
 use crate::replicas::{Action, Reply, Version};
 use crate::store::{
     Body, Completion, Deletion, Entry, Incoming, ListRequest, Listed, NewMarker, ObjectPart, Part,
@@ -28,11 +32,10 @@ impl Receiver<'_> {
         let store = self.call.store();
         match action {
             Action::Marker(replica) => {
-                self.allow_marker(replica)?;
-                let stored = store.put_replica_marker(&self.name, self.bucket, replica);
-                self.settle(stored.await, replica, None).await
+                self.readmit_outdated_marker(replica).await?;
+                self.put_marker(replica).await
             }
-            Action::Offer(version) => self.merge(version.replica, Some(&version)).await,
+            Action::Offer(version) => self.offer(&version).await,
             Action::Put(version) => {
                 let attributes = self.allow_version(&version).await?;
                 let content = incoming(content, version.size, summary(&version));
@@ -60,11 +63,90 @@ impl Receiver<'_> {
             }
             Action::Delete(id) => self.delete(id, false).await,
             Action::Undelete(id) => self.delete(id, true).await,
+            Action::Compare(offer) => self.compare(&offer).await,
+            Action::Readmit(number) => self.readmit(number).await.map(|()| Reply::Done),
+            Action::Inspect(asked) => self.inspect(asked).await,
+            Action::ListReceived { after, since_ms } => self.list_received(after, since_ms).await,
+            Action::CatchUp => {
+                let step = SiteStep::CatchUp;
+                store.change_site(&self.name.bucket, None, step).await?;
+                Ok(Reply::Done)
+            }
         }
     }
 
+    async fn put_marker(&self, replica: Replica) -> Result<Reply> {
+        self.allow_marker(replica)?;
+        let store = self.call.store();
+        let stored = store.put_replica_marker(&self.name, self.bucket, replica, self.sender);
+        self.settle(stored.await, replica, None).await
+    }
+
+    /// Merges the attributes of a version. Asks for its content, unless this site has removed it.
+    async fn offer(&self, version: &Version) -> Result<Reply> {
+        let number = version.replica.number;
+        let reply = self.merge(version.replica, Some(version)).await?;
+        if reply != Reply::Missing
+            || self.inbound.tombstones.is_none()
+            || self.tombstone(number).await?.is_none()
+        {
+            return Ok(reply);
+        }
+        if self.sender.is_some() {
+            return Ok(Reply::Done);
+        }
+        // Release 0.7 does not say whether an operator has asked for its comparison. Its resync
+        // must still return the version, because that is how an owner recovers from ransomware.
+        self.readmit(number).await.map(|()| Reply::Missing)
+    }
+
+    /// Accepts a removed marker from release 0.7 again, unless it would hide an undeleted object.
+    /// Otherwise, the versions that a resync of that release returns would come without their marker.
+    async fn readmit_outdated_marker(&self, marker: Replica) -> Result<()> {
+        if self.sender.is_some()
+            || self.inbound.tombstones.is_none()
+            || self.tombstone(marker.number).await?.is_none()
+        {
+            return Ok(());
+        }
+        let entries = self.call.store().newest_versions(&self.name).await?;
+        let would_hide = entries.first().is_some_and(|newest| {
+            newest.version.is_some() && newest.replica.number < marker.number
+        });
+        if would_hide {
+            return Ok(());
+        }
+        self.readmit(marker.number).await
+    }
+
+    async fn compare(&self, offer: &Offer) -> Result<Reply> {
+        let replica = offer.entry.replica();
+        check_date(replica.created_ms)?;
+        let version = match &offer.entry {
+            OfferedEntry::Version(version) => Some(version),
+            OfferedEntry::Marker(_) => None,
+        };
+        let reply = self.merge(replica, version).await?;
+        if reply != Reply::Missing {
+            return Ok(reply);
+        }
+        match self.removal(offer).await? {
+            Some(removal) => Ok(Reply::Removed(removal)),
+            None if version.is_none() => self.put_marker(replica).await,
+            None => Ok(Reply::Missing),
+        }
+    }
+
+    async fn readmit(&self, number: VersionNumber) -> Result<()> {
+        let step = SiteStep::Readmit(self.name.key.clone(), number);
+        let store = self.call.store();
+        store
+            .change_site(&self.name.bucket, self.bucket.changed_at, step)
+            .await
+    }
+
     /// Converts the result of a write. If the number was taken, the item is usually a repeat, which
-    /// can still bring newer attributes.
+    /// can still bring newer attributes. A repeat can also arrive after the removal of its version.
     async fn settle(
         &self,
         stored: Result<()>,
@@ -74,6 +156,9 @@ impl Receiver<'_> {
         match stored {
             Err(error) if error.code == Code::PreconditionFailed => {
                 match self.merge(replica, theirs).await? {
+                    Reply::Missing if self.tombstone(replica.number).await?.is_some() => {
+                        Ok(Reply::Done)
+                    }
                     // The version with this number has another id.
                     Reply::Missing => Err(conflict(replica.id())),
                     reply => Ok(reply),
@@ -102,13 +187,20 @@ impl Receiver<'_> {
         // are merged anyway, and the sender learns about the difference that remains.
         let mut new = merged(ours, theirs);
         let now_ms = self.call.front.clock.wall_ms();
-        let retention = ours.lock.allow_retention(new.lock.retention, now_ms, true);
+        let in_force = ObjectLock {
+            retention: local.retention,
+            ..ours.lock
+        };
+        let mut new_in_force = longer(local.retention, new.lock.retention);
+        let retention = in_force.allow_retention(new_in_force, now_ms, true);
         if retention.is_err() {
             new.lock.retention = ours.lock.retention;
+            new_in_force = local.retention;
         }
         if new != *ours {
             self.allow_merge(ours, &new)?;
-            let stored = store.store_merged(&self.name, &local, new, self.bucket.changed_at);
+            let decided_at = self.bucket.changed_at;
+            let stored = store.store_merged(&self.name, &local, new, new_in_force, decided_at);
             stored.await.map_err(explain_lock)?;
         }
         if retention.is_err() {

@@ -1,0 +1,69 @@
+//! Changes with which a site keeps its own decisions apart from those of other sites.
+
+use serde::{Deserialize, Serialize};
+
+use crate::record::ObjectName;
+use crate::version::Deletion;
+use crate::version::number::VersionNumber;
+use crate::{BucketName, LogPosition, ObjectKey};
+
+/// The content of [`Change::Site`](super::Change::Site).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteChange {
+    /// The bucket.
+    pub bucket: BucketName,
+    /// The position of the settings with which the gateway has decided on the change.
+    pub settings: Option<LogPosition>,
+    /// What changes.
+    pub step: SiteStep,
+}
+
+/// The kinds of [`SiteChange`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SiteStep {
+    /// Deletes objects or versions for a lifecycle rule. Replication leaves these deletes out.
+    Expire {
+        /// The keys.
+        deletions: Vec<Deletion>,
+        /// Attributes of new delete markers.
+        attributes: Vec<u8>,
+    },
+    /// Removes the [tombstone](crate::version::tombstone) of a version, so that the bucket accepts
+    /// the version again.
+    Readmit(ObjectKey, VersionNumber),
+    /// Writes the current state of a key again: a copy of its current version, or else a delete
+    /// marker. That keeps a rollback, because the new version also becomes current at other sites.
+    Supersede {
+        /// The key.
+        key: ObjectKey,
+        /// The change is refused unless this is still the greatest number of the key, or 0 if the
+        /// key has no version.
+        seen: VersionNumber,
+        /// The new version gets a greater number than this.
+        above: VersionNumber,
+        /// Attributes of a new delete marker.
+        attributes: Vec<u8>,
+    },
+    /// Lets the bucket accept replicas again after a rollback.
+    CatchUp,
+    /// Records that a site of release 0.7 sends to the bucket.
+    NoteOutdatedSender,
+}
+
+impl SiteChange {
+    /// Returns the objects that the change writes or removes.
+    pub(super) fn objects(&self) -> Vec<ObjectName> {
+        let keys = match &self.step {
+            SiteStep::Expire { deletions, .. } => {
+                deletions.iter().map(|deletion| &deletion.key).collect()
+            }
+            SiteStep::Supersede { key, .. } => vec![key],
+            SiteStep::Readmit(..) | SiteStep::CatchUp | SiteStep::NoteOutdatedSender => Vec::new(),
+        };
+        let named = |key: &ObjectKey| ObjectName {
+            bucket: self.bucket.clone(),
+            key: key.clone(),
+        };
+        keys.into_iter().map(named).collect()
+    }
+}

@@ -1,0 +1,158 @@
+//! What a site knows about its replication, besides the [progress](super::replication) of its rules:
+//! the differences that a comparison has left, and whether a bucket accepts replicas.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::version::tombstone::TombstoneSummary;
+use crate::{BucketName, LogPosition, ObjectKey};
+
+/// Maximum number of keys that a [`Differences`] lists.
+pub const MAX_EXAMPLES: usize = 100;
+
+/// Something that a comparison has found, and that is no failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Difference {
+    /// A client has removed a version at one site, and the other site still has it.
+    Removed,
+    /// A lifecycle rule has expired a version at one site, and the other site still has it.
+    Expired,
+    /// The target has a later write or delete of the key.
+    Newer,
+    /// The target had removed or expired a version, and has got it back.
+    Returned,
+    /// The target had lost the content of a version, and has got it back.
+    Healed,
+    /// A key got a new version or a delete marker, so that the target follows a rollback.
+    RolledBack,
+    /// A key was not rolled back, because a client of another site has written it.
+    Spared,
+}
+
+/// The number of each kind of [`Difference`], and the first keys that still differ.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(
+    missing_docs,
+    reason = "the variants of `Difference` have the same names"
+)]
+pub struct Differences {
+    pub removed: u64,
+    pub expired: u64,
+    pub newer: u64,
+    pub returned: u64,
+    pub healed: u64,
+    pub rolled_back: u64,
+    pub spared: u64,
+    /// At most [`MAX_EXAMPLES`] keys about which an operator may want to decide.
+    pub examples: Vec<(ObjectKey, Difference)>,
+}
+
+impl Differences {
+    /// Counts a difference.
+    pub fn count(&mut self, key: &ObjectKey, difference: Difference) {
+        let (count, is_listed) = match difference {
+            Difference::Removed => (&mut self.removed, true),
+            Difference::Newer => (&mut self.newer, true),
+            Difference::Spared => (&mut self.spared, true),
+            Difference::Expired => (&mut self.expired, false),
+            Difference::Returned => (&mut self.returned, false),
+            Difference::Healed => (&mut self.healed, false),
+            Difference::RolledBack => (&mut self.rolled_back, false),
+        };
+        *count += 1;
+        if is_listed {
+            self.list((key.clone(), difference));
+        }
+    }
+
+    /// Adds the differences of further keys.
+    pub fn add(&mut self, other: &Self) {
+        self.removed = self.removed.saturating_add(other.removed);
+        self.expired = self.expired.saturating_add(other.expired);
+        self.newer = self.newer.saturating_add(other.newer);
+        self.returned = self.returned.saturating_add(other.returned);
+        self.healed = self.healed.saturating_add(other.healed);
+        self.rolled_back = self.rolled_back.saturating_add(other.rolled_back);
+        self.spared = self.spared.saturating_add(other.spared);
+        for example in &other.examples {
+            self.list(example.clone());
+        }
+    }
+
+    fn list(&mut self, example: (ObjectKey, Difference)) {
+        if self.examples.len() < MAX_EXAMPLES && !self.examples.contains(&example) {
+            self.examples.push(example);
+        }
+    }
+}
+
+/// The state of a rule from [`SITES_LEVEL`](crate::level::SITES_LEVEL) on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleDetails {
+    /// The target has once had all versions that clients wrote here up to this position, except
+    /// those of failed keys. Unlike the progress, this position survives the start of a comparison.
+    pub delivered: LogPosition,
+    /// The [lineage](super::replication::Peer::lineage) of the bucket for which `delivered` holds.
+    pub delivered_to: Option<String>,
+    /// When the rule's current problem began, in Unix milliseconds.
+    pub problem_since_ms: Option<u64>,
+    /// What the latest comparison has found so far.
+    pub differences: Differences,
+    /// The pass that makes the target follow a rollback, until it has ended.
+    pub rollback: Option<RollbackPass>,
+    /// What that pass has done, until the next resync.
+    pub rollback_result: Differences,
+}
+
+/// A pass over all keys, which writes a new version of each key that differs at the target.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RollbackPass {
+    /// The time of the restore point, in Unix milliseconds.
+    pub point_ms: u64,
+    /// The last key that is done.
+    pub after: Option<ObjectKey>,
+}
+
+/// The record that a store was rolled back. It counts only while the rules are paused.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RollbackRow {
+    /// The time of the restore point, in Unix milliseconds.
+    pub point_ms: u64,
+    /// Whether a bucket of the restore point takes part in replication.
+    pub has_sites: bool,
+    /// The buckets for which a resync at another site has chosen catching up.
+    pub caught_up: BTreeSet<BucketName>,
+}
+
+/// What an operator wants after a rollback.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RollbackChoice {
+    /// The store takes the later changes from the other sites.
+    CatchUp,
+    /// The other sites return to the state of the restore point too.
+    Keep,
+}
+
+/// Why a bucket accepts no replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Suspension {
+    /// The store was rolled back, and its operator has not chosen yet.
+    Undecided,
+    /// The operator keeps the rollback, and a [`RollbackPass`] has not ended yet.
+    Keeping,
+}
+
+/// What a gateway needs to know before it accepts replicas for a bucket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inbound {
+    /// The number of changes that the bucket has received from other sites.
+    pub arrivals: u64,
+    /// Why the bucket accepts no replicas at the moment.
+    pub suspension: Option<Suspension>,
+    /// `None` if the bucket has never had a tombstone.
+    pub tombstones: Option<TombstoneSummary>,
+    /// When a site of release 0.7 was last noted, for any bucket, in Unix milliseconds.
+    pub outdated_sender_ms: Option<u64>,
+}

@@ -1,0 +1,189 @@
+//! Keeps other sites from undoing what this site has decided: its expiries, and its rollbacks.
+//!
+//! After a rollback, the other sites still have the later versions, and would send them back within
+//! a minute. So the store accepts no replicas until its operator has chosen. To *catch up*, it just
+//! accepts them again. To *keep the rollback*, each rule first writes a new version of every key
+//! that differs at its target. The later versions then arrive as old versions.
+
+use std::collections::BTreeSet;
+
+use domain::change::site::{SiteChange, SiteStep};
+use domain::change::{NewBody, Outcome, Refusal};
+use domain::feed::ChangeKind;
+use domain::feed::replication::WantedFailures;
+use domain::feed::sites::{
+    Differences, Inbound, RollbackChoice, RollbackPass, RollbackRow, Suspension,
+};
+use domain::record::ObjectName;
+use domain::version::number::VersionNumber;
+use domain::version::tombstone::RemovedBy;
+use domain::version::{MAX_ATTRIBUTES, Versioning};
+use domain::{BucketName, LogPosition};
+
+use crate::feed::{rule_details, rule_states};
+use crate::limits::within;
+use crate::machine::{self, CommandError, Machine};
+use crate::tables::{StorageError, Table, Tables};
+pub use crate::versions::tombstones::{QUEUE_BYTES, of_key as tombstones_of_key, removed_keys};
+use crate::versions::{arrivals, bucket_info, tombstones};
+use crate::{keys, offsite, query};
+
+/// Returns what a gateway needs to know before it accepts replicas for a bucket.
+pub fn inbound(tables: &dyn Tables, bucket: &BucketName) -> Result<Inbound, StorageError> {
+    Ok(Inbound {
+        arrivals: arrivals(tables, bucket)?,
+        suspension: suspension(tables, bucket)?,
+        tombstones: tombstones::summary(tables, bucket)?,
+        outdated_sender_ms: outdated_sender(tables)?.map(|(_, seen_ms)| seen_ms),
+    })
+}
+
+/// Returns the last bucket to which a site of release 0.7 has sent, and the time of that request.
+pub fn outdated_sender(tables: &dyn Tables) -> Result<Option<(BucketName, u64)>, StorageError> {
+    machine::get(tables, Table::Cluster, keys::OUTDATED_SENDER)
+}
+
+/// Returns the rollback about which the operator has yet to choose, if there is one.
+pub fn open_rollback(tables: &dyn Tables) -> Result<Option<RollbackRow>, StorageError> {
+    match machine::get(tables, Table::Cluster, keys::ROLLBACK)? {
+        Some(row) if offsite::row(tables)?.is_paused => Ok(Some(row)),
+        _ => Ok(None),
+    }
+}
+
+fn suspension(
+    tables: &dyn Tables,
+    bucket: &BucketName,
+) -> Result<Option<Suspension>, StorageError> {
+    if open_rollback(tables)?.is_some_and(|row| !row.caught_up.contains(bucket)) {
+        return Ok(Some(Suspension::Undecided));
+    }
+    let is_keeping = rule_details(tables, bucket)?
+        .iter()
+        .any(|(_, details)| details.rollback.is_some());
+    Ok(is_keeping.then_some(Suspension::Keeping))
+}
+
+impl Machine<'_> {
+    /// Executes [`Change::Site`](domain::change::Change::Site) for the holder of `lease`.
+    pub(crate) fn change_site(
+        &mut self,
+        lease: LogPosition,
+        change: &SiteChange,
+    ) -> Result<Outcome, CommandError> {
+        let bucket = &change.bucket;
+        self.must_exist(bucket)?;
+        self.check_settings(bucket, change.settings)?;
+        let name_of = |key: &domain::ObjectKey| ObjectName {
+            bucket: bucket.clone(),
+            key: key.clone(),
+        };
+        match &change.step {
+            SiteStep::Expire {
+                deletions,
+                attributes,
+            } => {
+                self.remover = RemovedBy::Lifecycle;
+                let outcome = self.delete_versions(bucket, deletions, attributes);
+                self.remover = RemovedBy::Client;
+                return outcome;
+            }
+            SiteStep::Readmit(key, number) => self.remove_tombstone(&name_of(key), *number)?,
+            SiteStep::Supersede {
+                key,
+                seen,
+                above,
+                attributes,
+            } => {
+                let name = name_of(key);
+                within("bytes of attributes", attributes.len(), MAX_ATTRIBUTES)?;
+                // Without versioning, the new version would replace the one that it copies.
+                let versioning = bucket_info(&*self.tables, bucket)?.versioning;
+                if versioning != Versioning::Enabled || self.newest_number(&name)? != *seen {
+                    return Err(Refusal::Changed.into());
+                }
+                self.check_foreign_number(bucket, *above)?;
+                self.number_above = *above;
+                let written = self.write_current_again(lease, name, attributes);
+                self.number_above = VersionNumber::default();
+                written?;
+            }
+            SiteStep::CatchUp => {
+                if let Some(mut row) = open_rollback(&*self.tables)? {
+                    row.caught_up.insert(bucket.clone());
+                    self.put(Table::Cluster, keys::ROLLBACK, &row)?;
+                }
+            }
+            SiteStep::NoteOutdatedSender => {
+                let row = (bucket, self.now_ms);
+                self.put(Table::Cluster, keys::OUTDATED_SENDER, &row)?;
+            }
+        }
+        Ok(Outcome::Done)
+    }
+
+    /// Records a restore to the point of `rollback_ms`. `None` stands for a restore of the newest
+    /// point on new machines, after which the other sites may send what they have.
+    pub(crate) fn note_restore(&mut self, rollback_ms: Option<u64>) -> Result<(), CommandError> {
+        let Some(point_ms) = rollback_ms else {
+            // A backup of a store whose operator had not chosen yet still needs that choice.
+            if open_rollback(&*self.tables)?.is_none() {
+                self.delete(Table::Cluster, keys::ROLLBACK)?;
+            }
+            return Ok(());
+        };
+        let mut has_sites = false;
+        for (bucket, _) in query::buckets(&*self.tables, None, usize::MAX)? {
+            has_sites |= self.has_clock_numbers(&bucket)?;
+        }
+        let row = RollbackRow {
+            point_ms,
+            has_sites,
+            caught_up: BTreeSet::new(),
+        };
+        self.put(Table::Cluster, keys::ROLLBACK, &row)
+    }
+
+    /// Carries out the operator's choice. Returns `false` if there is no rollback to keep.
+    pub(crate) fn choose_after_rollback(
+        &mut self,
+        choice: RollbackChoice,
+    ) -> Result<bool, CommandError> {
+        let open = open_rollback(&*self.tables)?;
+        let mut is_keeping = false;
+        for rule in rule_states(&*self.tables, None, &WantedFailures::Nothing)? {
+            let target = &rule.progress.scope.target;
+            let mut details = self.details_of(&rule.bucket, target)?;
+            match (choice, &open) {
+                (RollbackChoice::CatchUp, _) => details.rollback = None,
+                (RollbackChoice::Keep, Some(row)) if !row.caught_up.contains(&rule.bucket) => {
+                    details.rollback_result = Differences::default();
+                    details.rollback = Some(RollbackPass {
+                        point_ms: row.point_ms,
+                        after: None,
+                    });
+                }
+                (RollbackChoice::Keep, _) => {}
+            }
+            is_keeping |= details.rollback.is_some();
+            self.put_details(&rule.bucket, target, &details)?;
+        }
+        self.delete(Table::Cluster, keys::ROLLBACK)?;
+        Ok(choice == RollbackChoice::CatchUp || open.is_some() || is_keeping)
+    }
+
+    fn write_current_again(
+        &mut self,
+        lease: LogPosition,
+        name: ObjectName,
+        marker: &[u8],
+    ) -> Result<(), CommandError> {
+        match machine::current(&*self.tables, &name)? {
+            Some((_, version)) => {
+                let body = NewBody::Share(version.object.body);
+                self.write_again(lease, name, version, body, ChangeKind::Copy.into())
+            }
+            None => self.delete_current(&name, marker, None).map(drop),
+        }
+    }
+}

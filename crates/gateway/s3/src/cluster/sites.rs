@@ -1,0 +1,111 @@
+//! Reads and changes what this site has decided for itself: its removals, and its rollback.
+
+use api::Query;
+use domain::change::Change;
+use domain::change::site::{SiteChange, SiteStep};
+use domain::feed::sites::{Inbound, RuleDetails};
+use domain::level::SITES_LEVEL;
+use domain::record::ObjectName;
+use domain::version::number::VersionNumber;
+use domain::version::tombstone::{RemovedKeys, Tombstone};
+use domain::{BucketName, ObjectKey};
+
+use super::{Cluster, attributes, refused};
+use crate::store::{Bucket, DecidedAt, NewMarker};
+use crate::wire::error::Result;
+
+impl Cluster {
+    /// Returns the id by which other sites know this store. Returns `None` until all coordinators
+    /// have [`SITES_LEVEL`], because the store behaves like one of release 0.7 until then.
+    pub async fn site_id(&self) -> Result<Option<String>> {
+        let is_upgraded = self.has_level(SITES_LEVEL).await?;
+        Ok(is_upgraded.then(|| format!("{:x}", self.objects.view().cluster_id)))
+    }
+
+    /// Returns whether a bucket accepts replicas, and what it has received and removed.
+    pub async fn inbound(&self, bucket: &BucketName) -> Result<Inbound> {
+        // The level cannot decide whether to ask. A store that was rolled back to a backup of 0.7
+        // has the old level for its first moments, and must already refuse replicas then.
+        match self.query(Query::inbound(bucket.clone())).await {
+            Err(_) if !self.has_level(SITES_LEVEL).await? => Ok(Inbound {
+                arrivals: self.query(Query::arrivals(bucket.clone())).await?,
+                ..Inbound::default()
+            }),
+            inbound => inbound,
+        }
+    }
+
+    /// Returns the details of a replication rule.
+    pub async fn rule_details(&self, bucket: &BucketName, target: &str) -> Result<RuleDetails> {
+        if !self.has_level(SITES_LEVEL).await? {
+            return Ok(RuleDetails::default());
+        }
+        let all = self.query(Query::rule_details(bucket.clone())).await?;
+        let found = all.into_iter().find(|(name, _)| name == target);
+        Ok(found.map(|(_, details)| details).unwrap_or_default())
+    }
+
+    /// Returns the first tombstones of a key, from the number `from` downwards.
+    pub async fn tombstones(
+        &self,
+        name: &ObjectName,
+        from: VersionNumber,
+    ) -> Result<Vec<Tombstone>> {
+        if !self.has_level(SITES_LEVEL).await? {
+            return Ok(Vec::new());
+        }
+        self.query(Query::tombstones(name.clone(), from)).await
+    }
+
+    /// Returns the next keys below a prefix of which clients have removed something.
+    pub async fn removed_keys(
+        &self,
+        bucket: &BucketName,
+        prefix: &str,
+        after: Option<&ObjectKey>,
+    ) -> Result<RemovedKeys> {
+        self.query(Query::removed_keys(
+            bucket.clone(),
+            prefix.into(),
+            after.cloned(),
+        ))
+        .await
+    }
+
+    /// Writes the current state of a key again, with a greater number than `above`. Fails with
+    /// `OperationAborted` unless `seen` is still the key's greatest number.
+    pub async fn supersede(
+        &self,
+        name: &ObjectName,
+        bucket: &Bucket,
+        seen: VersionNumber,
+        above: VersionNumber,
+    ) -> Result<()> {
+        let step = SiteStep::Supersede {
+            key: name.key.clone(),
+            seen,
+            above,
+            attributes: attributes::of_marker(NewMarker {
+                owner: bucket.acl.owner.clone(),
+                ..NewMarker::default()
+            }),
+        };
+        self.change_site(&name.bucket, bucket.changed_at, step)
+            .await
+    }
+
+    /// Commits a step that has no result.
+    pub(crate) async fn change_site(
+        &self,
+        bucket: &BucketName,
+        settings: DecidedAt,
+        step: SiteStep,
+    ) -> Result<()> {
+        let change = Change::Site(SiteChange {
+            bucket: bucket.clone(),
+            settings,
+            step,
+        });
+        self.objects.commit(change).await.map(drop).map_err(refused)
+    }
+}

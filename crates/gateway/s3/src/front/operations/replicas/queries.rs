@@ -1,0 +1,151 @@
+//! Tells another site how a key differs here (see [`crate::replicas::comparison`]).
+
+use domain::ObjectKey;
+use domain::record::ObjectName;
+use domain::version::number::VersionNumber;
+use domain::version::tombstone::Tombstone;
+
+use super::checks::{REPLICATE, Receiver};
+use crate::cluster::LocalVersion;
+use crate::replicas::comparison::{
+    Expiry, KeyState, Newest, Offer, OfferedEntry, Removal, Replaced, Source,
+};
+use crate::replicas::{Reply, Version};
+use crate::store::{ListRequest, Listed};
+use crate::wire::error::Result;
+use crate::wire::lifecycle::{self, Seen};
+
+/// The number of versions among which one request looks for keys. Their names fit into a response.
+const LISTED_VERSIONS: usize = 500;
+
+impl Receiver<'_> {
+    /// Returns the tombstone of the entry with this number, if there is one.
+    pub async fn tombstone(&self, number: VersionNumber) -> Result<Option<Tombstone>> {
+        let found = self.call.store().tombstones(&self.name, number).await?;
+        Ok(found
+            .first()
+            .copied()
+            .filter(|found| found.number == number))
+    }
+
+    /// Returns why this site lacks an entry, if the site has or may have removed it.
+    pub async fn removal(&self, offer: &Offer) -> Result<Option<Removal>> {
+        let Some(summary) = self.inbound.tombstones else {
+            return Ok(None);
+        };
+        let number = offer.entry.replica().number;
+        let tombstone = self.tombstone(number).await?;
+        // An entry that has never arrived cannot have been removed, however old it is.
+        if tombstone.is_none() && !(offer.was_delivered && summary.may_have_forgotten(number)) {
+            return Ok(None);
+        }
+        Ok(Some(Removal {
+            by: tombstone.map(|tombstone| tombstone.by),
+            removed_ms: tombstone.map_or(0, |tombstone| tombstone.removed_ms),
+            would_expire: match &offer.entry {
+                OfferedEntry::Version(version) => self.would_expire(version, offer.replaced),
+                OfferedEntry::Marker(_) => false,
+            },
+        }))
+    }
+
+    /// Describes the newest entry of the key, and the removal of the entry with the number `asked`.
+    pub async fn inspect(&self, asked: Option<VersionNumber>) -> Result<Reply> {
+        let entries = self.call.store().newest_versions(&self.name).await?;
+        let newest = entries.iter().find(|local| !local.is_expiry());
+        let hidden = newest.and_then(|local| local.version.as_ref());
+        let expiry = entries.first().filter(|local| local.is_expiry());
+        let tombstone = match asked {
+            Some(number) => self.tombstone(number).await?,
+            None => None,
+        };
+        Ok(Reply::State(KeyState {
+            newest: newest.map(|local| Newest {
+                replica: local.replica,
+                is_marker: local.version.is_none(),
+                source: self.source_of(local),
+            }),
+            expiry: expiry.map(|marker| Expiry {
+                marker: marker.replica.id(),
+                is_due: hidden.is_some_and(|version| self.would_expire(version, None)),
+            }),
+            removal: tombstone.map(|tombstone| Removal {
+                by: Some(tombstone.by),
+                removed_ms: tombstone.removed_ms,
+                would_expire: false,
+            }),
+        }))
+    }
+
+    /// Lists the next keys for which the sender has sent an entry from `since_ms` or later.
+    pub async fn list_received(&self, after: Option<ObjectKey>, since_ms: u64) -> Result<Reply> {
+        let request = ListRequest {
+            what: Listed::Versions,
+            prefix: self.call.parameter("prefix").unwrap_or_default().into(),
+            delimiter: Vec::new(),
+            after: after.map_or_else(Vec::new, |key| key.as_bytes().to_vec()),
+            after_place: None,
+            limit: LISTED_VERSIONS,
+        };
+        let bucket = &self.name.bucket;
+        let (entries, has_more) = self.call.store().local_versions(bucket, &request).await?;
+        let last = entries.last().filter(|_| has_more);
+        let last = last.map(|local| local.key.clone());
+
+        let mut keys = Vec::new();
+        for local in entries {
+            let is_recent = local.replica.number.clock_ms() >= Some(since_ms);
+            if !is_recent || self.source_of(&local) == Source::Other {
+                continue;
+            }
+            let of_key = Receiver {
+                name: ObjectName {
+                    bucket: bucket.clone(),
+                    key: local.key,
+                },
+                ..*self
+            };
+            if keys.last() != Some(&of_key.name.key) && of_key.require(REPLICATE).is_ok() {
+                keys.push(of_key.name.key);
+            }
+        }
+        Ok(Reply::Keys(keys, last))
+    }
+
+    fn source_of(&self, local: &LocalVersion) -> Source {
+        if !local.origin.is_replica {
+            Source::Other
+        } else if local.sender.is_none() {
+            Source::Unknown
+        } else if self.sender.is_some_and(|site| local.is_from(site)) {
+            Source::Sender
+        } else {
+            Source::Other
+        }
+    }
+
+    /// Returns whether a lifecycle rule would have expired a version by now, had the version arrived
+    /// when it was written.
+    fn would_expire(&self, version: &Version, replaced: Option<Replaced>) -> bool {
+        let seen = Seen {
+            modified_ms: version.replica.created_ms,
+            size: Some(version.size),
+            tags: &version.tags,
+        };
+        let rules = &self.bucket.lifecycle;
+        let key = self.name.key.as_bytes();
+        let now = self.call.store().lifecycle_now();
+        let Some(replaced) = replaced else {
+            return !lifecycle::due(rules, key, &[seen], 0, now).is_empty();
+        };
+        let successor = Seen {
+            // The limit keeps the sum of this time and a rule's days from overflowing.
+            modified_ms: replaced.at_ms.min(now.ms),
+            size: None,
+            tags: &[],
+        };
+        let skipped = replaced.newer.saturating_sub(1) as usize;
+        let due = lifecycle::due(rules, key, &[successor, seen], skipped, now);
+        due.contains(&lifecycle::Due::Version(1))
+    }
+}

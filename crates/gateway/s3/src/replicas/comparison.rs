@@ -1,0 +1,123 @@
+//! The records with which two sites compare a key. Release 0.7 does not know them, so a sender uses
+//! them only with a target whose document has the element [`FEATURES`].
+
+use domain::change::replica::Replica;
+use domain::version::VersionId;
+use domain::version::tombstone::RemovedBy;
+use serde::{Deserialize, Serialize};
+
+use super::Version;
+
+/// The element of the target's document that has the target's [level](domain::level).
+pub const FEATURES: &str = "Level";
+
+/// The element of the target's document that says why the target accepts no replicas.
+pub const SUSPENSION: &str = "Suspension";
+
+/// The header in which a sender names its store. Senders of release 0.7 leave it out.
+pub const SITE_HEADER: &str = "x-kvfs-site";
+
+/// A version or a delete marker that the sender has, and that the target should have too.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offer {
+    /// The version or the delete marker.
+    pub entry: OfferedEntry,
+    /// Why the sender compares.
+    pub purpose: Purpose,
+    /// Whether the sender knows that the target once had the entry.
+    pub was_delivered: bool,
+    /// `None` if the entry is the newest of its key at the sender.
+    pub replaced: Option<Replaced>,
+}
+
+/// The subject of an [`Offer`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum OfferedEntry {
+    /// A delete marker, which the target stores at once unless it has removed that marker.
+    Marker(Replica),
+    /// A version, whose tags and lock the target merges if it has the version.
+    Version(Version),
+}
+
+impl OfferedEntry {
+    /// Returns the number and the time of the entry.
+    pub fn replica(&self) -> Replica {
+        match self {
+            Self::Marker(replica) => *replica,
+            Self::Version(version) => version.replica,
+        }
+    }
+}
+
+/// The reason for an [`Offer`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Purpose {
+    /// The servers have begun a comparison by themselves.
+    Automatic,
+    /// The key has failed before.
+    Retry,
+    /// An operator has asked for the comparison.
+    Resync,
+}
+
+/// What a lifecycle rule needs to know about an old version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replaced {
+    /// The time of the next newer version, in Unix milliseconds.
+    pub at_ms: u64,
+    /// The number of newer versions, including the current one.
+    pub newer: u32,
+}
+
+/// Why the target lacks an entry that it once had.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Removal {
+    /// Who has removed the entry. `None` if the target has dropped its tombstones of that age.
+    pub by: Option<RemovedBy>,
+    /// The time of the removal in Unix milliseconds, or 0 if it is unknown.
+    pub removed_ms: u64,
+    /// Whether a present lifecycle rule of the target would expire the version again.
+    pub would_expire: bool,
+}
+
+/// The state of a key at the target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyState {
+    /// The newest entry that a client has written, at any site.
+    pub newest: Option<Newest>,
+    /// The delete marker with which a lifecycle rule of the target hides that entry.
+    pub expiry: Option<Expiry>,
+    /// The removal of the entry about which the sender has asked, if it has a tombstone.
+    pub removal: Option<Removal>,
+}
+
+/// The newest version or delete marker of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Newest {
+    /// Its number and its time.
+    pub replica: Replica,
+    /// Whether it is a delete marker.
+    pub is_marker: bool,
+    /// Where it comes from.
+    pub source: Source,
+}
+
+/// The site from which the target has an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Source {
+    /// The site that asks.
+    Sender,
+    /// A client of the target, or a third site.
+    Other,
+    /// A site that ran release 0.7, and so did not name itself.
+    Unknown,
+}
+
+/// A delete marker that a lifecycle rule has written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expiry {
+    /// The id of the marker.
+    pub marker: VersionId,
+    /// Whether a present rule would write such a marker again.
+    pub is_due: bool,
+}

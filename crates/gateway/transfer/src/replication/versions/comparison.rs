@@ -1,0 +1,307 @@
+//! Offers the versions of a range of keys to the target, and decides which of them to copy.
+//!
+//! The target replies that it has a version, that it lacks the version, or that it has removed it.
+//! A missing version is always copied. For a removed one, the purpose of the comparison decides:
+//!
+//! | The target has | An automatic comparison | A resync |
+//! |---|---|---|
+//! | removed a version | counts it | returns it |
+//! | expired a version | counts it | returns it, unless a present rule would expire it again |
+//! | removed a delete marker | leaves it out | returns it only with a version that it hides |
+//! | expired a delete marker | returns it only with a version that it hides | does the same |
+//!
+//! A marker that came back alone would hide an object that a client of the target has undeleted. A
+//! version that came back without its marker would make a deleted object visible again.
+
+use domain::ObjectKey;
+use domain::change::replica::Replica;
+use domain::feed::ChangeKind;
+use domain::feed::sites::Difference;
+use domain::version::tombstone::{RemovedBy, RemovedKeys};
+use s3::cluster::LocalVersion;
+use s3::replicas::comparison::{Offer, OfferedEntry, Purpose, Removal, Replaced};
+use s3::replicas::{Action, MAX_ITEMS, Reply};
+
+use super::requests::{Outgoing, send_batches};
+use super::{Sender, Sent, is_sent, list_request, stays_here, without_content};
+use crate::error::Result;
+use crate::replication::{KeyTask, Review};
+
+/// The number of versions in a page of a comparison.
+const PAGE: usize = 1000;
+
+/// A page ends early once the target lacks this many bytes, because new changes wait for its end.
+const PAGE_BYTES: u64 = 1 << 30;
+
+/// The work that the replies of the target leave for one key.
+struct Plan {
+    task: KeyTask,
+    /// The length of the versions that it copies.
+    bytes: u64,
+}
+
+/// What the newer versions of a key mean for its next older one. It lasts across pages.
+#[derive(Default)]
+struct Walk {
+    /// The key of the last offer, and the place of the next older entry of that key.
+    offered: Option<(ObjectKey, Replaced)>,
+    /// The removed delete markers that would hide the next version.
+    markers: Vec<Replica>,
+    /// Whether the key's current version stays expired. An older one must not take its place.
+    is_current_expired: bool,
+}
+
+impl Sender<'_> {
+    /// Offers the next page of versions to the target. Returns the work that remains for their keys,
+    /// and the key after which the comparison continues. A comparison never deletes a version.
+    pub async fn compare(
+        &self,
+        after: Option<&ObjectKey>,
+        with_replicas: bool,
+        purpose: Purpose,
+    ) -> Result<(Vec<KeyTask>, Option<ObjectKey>)> {
+        let link = self.link;
+        let mut request = list_request(link.rule.prefix.as_bytes(), PAGE);
+        request.after = after.map_or_else(Vec::new, |key| key.as_bytes().to_vec());
+        let (mut versions, has_more) = link.store.local_versions(&link.bucket, &request).await?;
+        // A key without versions can still differ, because the target has missed its removals.
+        let mut removed = RemovedKeys::default();
+        if self.has_tombstones {
+            let prefix = &link.rule.prefix;
+            removed = link.store.removed_keys(&link.bucket, prefix, after).await?;
+        }
+        let listed = versions.last().filter(|_| has_more);
+        let last = earlier_end(listed.map(|local| local.key.clone()), removed.last);
+
+        // The page can end within the versions of its last key, so that key is compared separately.
+        let is_in_page = |key: &ObjectKey| {
+            last.as_ref().is_none_or(|last| key < last) && link.rule.covers(key.as_bytes())
+        };
+        versions.retain(|local| is_in_page(&local.key));
+        let mut verified = removed.keys;
+        verified.retain(is_in_page);
+        if self.has_tombstones && purpose == Purpose::Resync {
+            verified.extend(versions.iter().map(|local| local.key.clone()));
+        }
+        verified.sort();
+        verified.dedup();
+
+        let template = |key: &ObjectKey| KeyTask::reviewing(key.clone(), with_replicas, purpose);
+        let mut plans = self
+            .offer(versions, &template, &mut Walk::default())
+            .await?;
+        for key in verified {
+            let at = plans.partition_point(|plan| plan.task.key < key);
+            if plans.get(at).is_none_or(|plan| plan.task.key != key) {
+                let task = template(&key);
+                plans.insert(at, Plan { task, bytes: 0 });
+            }
+            plans[at].task.review.verifies = true;
+        }
+
+        let mut tasks = Vec::new();
+        let mut bytes = 0;
+        for plan in plans.into_iter().filter(|plan| plan.task.has_work()) {
+            let key = plan.task.key.clone();
+            tasks.push(plan.task);
+            bytes += plan.bytes;
+            if bytes >= PAGE_BYTES {
+                return Ok((tasks, Some(key)));
+            }
+        }
+        if let Some(key) = last.as_ref().filter(|key| link.rule.covers(key.as_bytes())) {
+            let mut task = template(key);
+            task.compares = true;
+            task.review.verifies = true;
+            tasks.push(task);
+        }
+        Ok((tasks, last))
+    }
+
+    /// Offers all versions of one key, page by page, and copies those that the target should get.
+    pub(super) async fn copy_all_versions(&self, task: &KeyTask, sent: &mut Sent) -> Result<()> {
+        let link = self.link;
+        let template = |key: &ObjectKey| {
+            KeyTask::reviewing(key.clone(), task.with_replicas, task.review.purpose)
+        };
+        let mut request = list_request(task.key.as_bytes(), MAX_ITEMS);
+        let mut walk = Walk::default();
+        loop {
+            let (mut versions, has_more) =
+                link.store.local_versions(&link.bucket, &request).await?;
+            // The list continues with the longer keys that begin with this key.
+            let last = versions
+                .last()
+                .filter(|last| has_more && last.key == task.key);
+            request.after = task.key.as_bytes().to_vec();
+            request.after_place = last.map(|last| last.replica.number.position());
+            versions.retain(|local| local.key == task.key);
+
+            let plans = self.offer(versions, &template, &mut walk).await?;
+            let tasks: Vec<KeyTask> = plans.into_iter().map(|plan| plan.task).collect();
+            self.copy_named(&tasks, sent).await?;
+            if request.after_place.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns the offer of an entry.
+    pub(super) fn offer_of(&self, local: &LocalVersion, purpose: Purpose) -> Offer {
+        // A failed key may lack any version, although the cursor has passed its changes.
+        let was_delivered = purpose != Purpose::Retry
+            && if local.origin.is_replica {
+                local.is_from(&self.site_id)
+            } else {
+                local.origin.written_at <= self.delivered
+            };
+        let entry = match without_content(self.link, local).item.action {
+            Action::Offer(version) => OfferedEntry::Version(version),
+            _ => OfferedEntry::Marker(local.replica),
+        };
+        Offer {
+            entry,
+            purpose,
+            was_delivered,
+            replaced: None,
+        }
+    }
+
+    /// Offers versions, which are in the order of a list. Returns a plan for each of their keys.
+    async fn offer(
+        &self,
+        versions: Vec<LocalVersion>,
+        template: &(dyn Fn(&ObjectKey) -> KeyTask + Sync),
+        walk: &mut Walk,
+    ) -> Result<Vec<Plan>> {
+        let mut offers = Vec::new();
+        let mut outgoing = Vec::new();
+        for local in versions {
+            if stays_here(self.link, &local) {
+                continue;
+            }
+            let task = template(&local.key);
+            let offer = Offer {
+                replaced: walk.pass(&local),
+                ..self.offer_of(&local, task.review.purpose)
+            };
+            if !is_sent(self.link, &local, task.with_replicas) {
+                continue;
+            }
+            outgoing.push(if self.has_tombstones {
+                Outgoing::new(local.key, Action::Compare(Box::new(offer.clone())))
+            } else {
+                without_content(self.link, &local)
+            });
+            offers.push(offer);
+        }
+
+        let mut plans: Vec<Plan> = Vec::new();
+        for ((item, reply), offer) in send_batches(self.link, outgoing)
+            .await?
+            .into_iter()
+            .zip(offers)
+        {
+            if plans.last().is_none_or(|plan| plan.task.key != item.key) {
+                if !plans.is_empty() {
+                    walk.markers.clear();
+                    walk.is_current_expired = false;
+                }
+                let task = template(&item.key);
+                plans.push(Plan { task, bytes: 0 });
+            }
+            let last = plans.len() - 1;
+            walk.decide(&offer, &reply, &mut plans[last]);
+        }
+        Ok(plans)
+    }
+}
+
+impl Walk {
+    /// Returns the place of the next entry among the versions of its key.
+    fn pass(&mut self, local: &LocalVersion) -> Option<Replaced> {
+        let previous = self.offered.take().filter(|(key, _)| *key == local.key);
+        let replaced = previous.map(|(_, replaced)| replaced);
+        let next = Replaced {
+            at_ms: local.replica.created_ms,
+            newer: replaced.map_or(1, |replaced| replaced.newer.saturating_add(1)),
+        };
+        self.offered = Some((local.key.clone(), next));
+        replaced
+    }
+
+    /// Adds the work for one reply to the plan of its key.
+    fn decide(&mut self, offer: &Offer, reply: &Reply, plan: &mut Plan) {
+        let replica = offer.entry.replica();
+        let is_resync = offer.purpose == Purpose::Resync;
+        let Plan { task, bytes } = plan;
+        let version = match (&offer.entry, reply) {
+            (OfferedEntry::Marker(_), Reply::Done) => return,
+            (OfferedEntry::Marker(_), Reply::Removed(removal)) => {
+                let may_return = is_resync || removal.by != Some(RemovedBy::Client);
+                if may_return && self.markers.len() < MAX_ITEMS {
+                    self.markers.push(replica);
+                }
+                return;
+            }
+            (OfferedEntry::Version(_), Reply::Done) => return self.markers.clear(),
+            (OfferedEntry::Version(version), Reply::Missing) => version,
+            (OfferedEntry::Version(version), Reply::Removed(removal)) => {
+                if !is_resync || !self.returns(offer, removal) {
+                    let is_expired =
+                        self.is_current_expired || removal.by != Some(RemovedBy::Client);
+                    task.review.differences.push(match removal.by {
+                        None if !removal.would_expire => Difference::Removed,
+                        _ if is_expired => Difference::Expired,
+                        _ => Difference::Removed,
+                    });
+                    return;
+                }
+                task.review.readmits.push(replica.number);
+                task.review.differences.push(Difference::Returned);
+                version
+            }
+            // The target has refused the entry. The attempt to copy it reports the reason.
+            _ => return task.changes.push((replica.id(), ChangeKind::Put)),
+        };
+
+        for marker in self.markers.drain(..) {
+            task.review.readmits.push(marker.number);
+            task.changes.push((marker.id(), ChangeKind::Marker));
+        }
+        task.changes.push((replica.id(), ChangeKind::Put));
+        *bytes += version.size;
+    }
+
+    /// Returns whether a resync copies a version that the target has removed.
+    fn returns(&mut self, offer: &Offer, removal: &Removal) -> bool {
+        let stays_expired = removal.would_expire && removal.by != Some(RemovedBy::Client);
+        self.is_current_expired |= stays_expired && offer.replaced.is_none();
+        !stays_expired && !self.is_current_expired
+    }
+}
+
+/// Returns the end of the range that two pages both cover. `None` stands for the end of the bucket.
+pub(super) fn earlier_end(one: Option<ObjectKey>, other: Option<ObjectKey>) -> Option<ObjectKey> {
+    one.into_iter().chain(other).min()
+}
+
+impl KeyTask {
+    /// Returns a task of a comparison that has no work yet.
+    pub(super) fn reviewing(key: ObjectKey, with_replicas: bool, purpose: Purpose) -> Self {
+        Self {
+            key,
+            changes: Vec::new(),
+            compares: false,
+            with_replicas,
+            review: Review {
+                purpose,
+                ..Review::default()
+            },
+        }
+    }
+
+    fn has_work(&self) -> bool {
+        !self.changes.is_empty() || self.review.verifies || !self.review.differences.is_empty()
+    }
+}

@@ -1,0 +1,198 @@
+//! Decides what the removal of a version or a delete marker means for the target.
+//!
+//! A rule with `deletes_versions` passes each removal on. Any other rule passes on only what destroys
+//! nothing, and only what a client has done:
+//!
+//! - A client that removes a marker above an existing version *undeletes* the object. The target
+//!   then removes its copy of the marker.
+//! - A client that removes a marker together with the versions below it *purges* the key. The target
+//!   keeps those versions, so it needs the marker, even if the marker was gone before it was sent.
+//!
+//! With both kinds of rule, a version that has become current again is offered again, because the
+//! target's lifecycle rules may have expired that version while it was old.
+
+use std::collections::BTreeSet;
+
+use domain::change::replica::Replica;
+use domain::feed::ChangeKind;
+use domain::version::VersionId;
+use domain::version::number::VersionNumber;
+use domain::version::tombstone::{RemovedBy, RemovedEntry, Tombstone};
+use domain::{LogPosition, ObjectKey};
+use futures_util::FutureExt;
+use s3::cluster::LocalVersion;
+use s3::replicas::comparison::Purpose;
+use s3::replicas::{Action, MAX_ITEMS, Reply};
+
+use super::requests::{Outgoing, expect_done, run_limited, send_batches};
+use super::{Sender, Sent, list_request, streams};
+use crate::error::Result;
+use crate::replication::KeyTask;
+
+impl Sender<'_> {
+    /// Passes the removals of the tasks on. Those of a failed key wait for the key's next attempt.
+    pub(super) async fn send_deletes(&self, tasks: &[KeyTask], sent: &mut Sent) -> Result<()> {
+        self.offer_revived(tasks, sent).await?;
+
+        let mut lookups = Vec::new();
+        for task in tasks {
+            let ids = deleted_versions(task);
+            match sent.failures.get_mut(&task.key) {
+                Some(reason) if self.link.rule.deletes_versions && !ids.is_empty() => {
+                    reason.insert_str(0, "deletes of this key wait for a failed version: ");
+                }
+                Some(_) => {}
+                None => {
+                    for id in ids {
+                        lookups.push(self.delete_item(&task.key, id).boxed());
+                    }
+                }
+            }
+        }
+        let items = run_limited(lookups, MAX_ITEMS).await?;
+        let items = items.into_iter().flatten().collect();
+        for (item, reply) in send_batches(self.link, items).await? {
+            if let Err(error) = expect_done(reply) {
+                sent.fail(item.key, error.to_string());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the step that tells the target about a removed marker, if the target should know.
+    /// `older` has the key's tombstones below that of the marker.
+    pub(super) async fn marker_action(
+        &self,
+        key: &ObjectKey,
+        marker: &Tombstone,
+        older: &[Tombstone],
+    ) -> Result<Option<Action>> {
+        let is_of_client = matches!(
+            marker.entry,
+            RemovedEntry::OwnMarker | RemovedEntry::ReplicaMarker
+        );
+        if !is_of_client || marker.by != RemovedBy::Client || self.link.rule.skips_markers {
+            return Ok(None);
+        }
+
+        // An undeleted object can have expired here before its undelete was sent.
+        let has_expired_since = older.iter().any(|tombstone| {
+            tombstone.entry == RemovedEntry::Version
+                && tombstone.by == RemovedBy::Lifecycle
+                && tombstone.removed_at > marker.removed_at
+        });
+        let number = marker.number;
+        if has_expired_since || self.has_version_below(key, number).await? {
+            return Ok(Some(Action::Undelete(VersionId::Number(number.0))));
+        }
+        let own_ms = number
+            .clock_ms()
+            .filter(|_| marker.entry == RemovedEntry::OwnMarker);
+        Ok(own_ms.map(|created_ms| {
+            Action::Marker(Replica {
+                number,
+                has_id: true,
+                created_ms,
+                clocks: Default::default(),
+            })
+        }))
+    }
+
+    /// Returns the item that passes on the removal of a version, if the rule wants that.
+    async fn delete_item(&self, key: &ObjectKey, id: VersionId) -> Result<Option<Outgoing>> {
+        let link = self.link;
+        let action = if link.rule.deletes_versions {
+            // The version can be back: a resync has returned it, or it is another version `null`.
+            let is_gone = streams::open(link, key, id).await?.is_none();
+            is_gone.then_some(Action::Delete(id))
+        } else if let VersionId::Number(number) = id {
+            let number = VersionNumber(number);
+            let tombstones = link.store.tombstones(&self.name(key), number).await?;
+            match tombstones.split_first() {
+                Some((first, older)) if first.number == number => {
+                    self.marker_action(key, first, older).await?
+                }
+                // Without a tombstone, the entry may have been a marker. The target knows.
+                _ => {
+                    let is_undelete = !link.rule.skips_markers
+                        && self.has_version_below(key, number).await?
+                        && streams::open(link, key, id).await?.is_none();
+                    is_undelete.then_some(Action::Undelete(id))
+                }
+            }
+        } else {
+            None
+        };
+        Ok(action.map(|action| Outgoing::new(key.clone(), action)))
+    }
+
+    async fn has_version_below(&self, key: &ObjectKey, number: VersionNumber) -> Result<bool> {
+        let mut request = list_request(key.as_bytes(), MAX_ITEMS);
+        request.after = key.as_bytes().to_vec();
+        request.after_place = Some(LogPosition(number.0));
+        let link = self.link;
+        let (older, _) = link.store.local_versions(&link.bucket, &request).await?;
+        let is_object = |local: &LocalVersion| local.key == *key && local.version.is_some();
+        Ok(older.iter().any(is_object))
+    }
+
+    /// Copies the versions that a removal has made current again, if the target has expired them.
+    async fn offer_revived(&self, tasks: &[KeyTask], sent: &mut Sent) -> Result<()> {
+        if !self.has_tombstones {
+            return Ok(());
+        }
+        let mut lookups = Vec::new();
+        for task in tasks {
+            let ids = deleted_versions(task);
+            if !ids.is_empty() {
+                lookups.push(self.revived(&task.key, ids).boxed());
+            }
+        }
+        let revived = run_limited(lookups, MAX_ITEMS).await?;
+        let revived: Vec<LocalVersion> = revived.into_iter().flatten().collect();
+        let offers = revived.iter().map(|local| {
+            let offer = self.offer_of(local, Purpose::Automatic);
+            Outgoing::new(local.key.clone(), Action::Compare(Box::new(offer)))
+        });
+
+        let mut copies = Vec::new();
+        let replies = send_batches(self.link, offers.collect()).await?;
+        for (local, (item, reply)) in revived.iter().zip(replies) {
+            let mut task = KeyTask::reviewing(item.key, true, Purpose::Automatic);
+            match reply {
+                Reply::Removed(removal) if removal.by != Some(RemovedBy::Client) => {
+                    task.review.readmits.push(local.replica.number);
+                }
+                // The site that wrote a replica may have removed it before it had tombstones.
+                Reply::Missing if local.origin.is_replica => continue,
+                Reply::Done | Reply::Removed(_) => continue,
+                _ => {}
+            }
+            task.changes.push((local.replica.id(), ChangeKind::Put));
+            copies.push(task);
+        }
+        self.copy_named(&copies, sent).await
+    }
+
+    /// Returns the current version of a key, if one of the removed entries may have been above it.
+    async fn revived(
+        &self,
+        key: &ObjectKey,
+        removed: BTreeSet<VersionId>,
+    ) -> Result<Option<LocalVersion>> {
+        let entries = self.link.store.newest_versions(&self.name(key)).await?;
+        Ok(entries.into_iter().next().filter(|newest| {
+            let was_above = |id: &VersionId| match *id {
+                VersionId::Null => true,
+                VersionId::Number(number) => number > newest.replica.number.0,
+            };
+            newest.version.is_some() && removed.iter().any(was_above)
+        }))
+    }
+}
+
+fn deleted_versions(task: &KeyTask) -> BTreeSet<VersionId> {
+    let changes = task.changes.iter();
+    let deletes = changes.filter(|(_, kind)| *kind == ChangeKind::Delete);
+    deletes.map(|(id, _)| *id).collect()
+}

@@ -1,0 +1,202 @@
+//! Makes the target follow a rollback of this site, without removing a version there.
+//!
+//! The target still has the versions that this site wrote after the restore point. They have the
+//! greatest numbers, so they would become current here again. For each such key, this site therefore
+//! writes its restored state once more, with a still greater number. Ordinary replication then makes
+//! that new version, or that new delete marker, current at the target.
+//!
+//! Example: the restore point has version 5 of a key, and ransomware has written version 9. This site
+//! copies version 5 to a new version 10. Both sites end with the versions 5, 9 and 10.
+//!
+//! A key whose newest entry comes from a client of another site is spared, because that write has
+//! nothing to do with this site's past.
+
+use domain::ObjectKey;
+use domain::feed::sites::{Difference, Differences, RollbackPass};
+use domain::version::number::VersionNumber;
+use domain::version::tombstone::{RemovedBy, TombstoneSummary};
+use futures_util::FutureExt;
+use s3::replicas::comparison::{KeyState, Newest, Source};
+use s3::replicas::{Action, Item, MAX_ITEMS, Reply};
+use s3::store::Bucket;
+
+use super::comparison::earlier_end;
+use super::requests::{refusal, run_limited, send_item};
+use super::verification::OwnState;
+use super::{Sender, list_request};
+use crate::error::{Result, TransferError};
+
+/// The number of our versions in a page of the pass.
+const PAGE: usize = 500;
+
+/// A version that was written after the restore point can have a number that is this much older,
+/// because the clock of a bucket follows a jump only slowly.
+const NUMBER_MARGIN_MS: u64 = 86_400_000;
+
+/// The clocks of two sites differ by at most this much, or else their signatures fail.
+const CLOCK_MARGIN_MS: u64 = 15 * 60_000;
+
+/// What decides whether an entry of the target was written after the restore point.
+struct Restored<'a> {
+    bucket: &'a Bucket,
+    point_ms: u64,
+    /// An entry with an older number is from before the point, or from a deleted bucket.
+    since_ms: u64,
+    tombstones: Option<TombstoneSummary>,
+}
+
+impl Sender<'_> {
+    /// Handles the next keys. Returns the results, and the key after which the pass continues.
+    pub async fn keep_rollback(
+        &self,
+        pass: &RollbackPass,
+    ) -> Result<(Differences, Option<ObjectKey>)> {
+        let link = self.link;
+        let bucket = link.store.bucket(&link.bucket).await?;
+        let since_ms = pass.point_ms.saturating_sub(NUMBER_MARGIN_MS);
+        let restored = Restored {
+            bucket: &bucket,
+            point_ms: pass.point_ms,
+            since_ms: since_ms.max(bucket.created_ms),
+            tombstones: link.store.inbound(&link.bucket).await?.tombstones,
+        };
+        let (keys, last) = self.keys_of_both(pass, restored.since_ms).await?;
+
+        let mut differences = Differences::default();
+        for batch in keys.chunks(MAX_ITEMS) {
+            let states = self.own_states(batch).await?;
+            let states: Vec<&OwnState> = states.iter().collect();
+            let mut writes = Vec::new();
+            for (ours, theirs) in states.iter().zip(self.inspect(&states).await?) {
+                writes.push(self.keep_key(&restored, ours, theirs?).boxed());
+            }
+            let mut results = run_limited(writes, MAX_ITEMS).await?;
+            results.sort();
+            for (key, difference) in results.into_iter().flatten() {
+                differences.count(&key, difference);
+            }
+        }
+        Ok((differences, last))
+    }
+
+    /// Returns the next keys that exist here, or that this site has sent to the target lately.
+    async fn keys_of_both(
+        &self,
+        pass: &RollbackPass,
+        since_ms: u64,
+    ) -> Result<(Vec<ObjectKey>, Option<ObjectKey>)> {
+        let link = self.link;
+        let list = Item {
+            key: self.any_key(),
+            action: Action::ListReceived {
+                after: pass.after.clone(),
+                since_ms,
+            },
+        };
+        let (mut keys, their_last) = match send_item(link, &list).await? {
+            Reply::Keys(keys, last) if last.is_none() || last > pass.after => (keys, last),
+            other => return Err(refusal(other)),
+        };
+        // The keys come from another site, and decoding does not check their length.
+        keys.retain(|key| ObjectKey::parse(key.as_bytes()).is_ok());
+
+        let mut request = list_request(link.rule.prefix.as_bytes(), PAGE);
+        request.after = (pass.after.as_ref()).map_or_else(Vec::new, |key| key.as_bytes().to_vec());
+        let (versions, has_more) = link.store.local_versions(&link.bucket, &request).await?;
+        let own_last = versions.last().filter(|_| has_more);
+        let last = earlier_end(own_last.map(|local| local.key.clone()), their_last);
+        keys.extend(versions.into_iter().map(|local| local.key));
+        keys.retain(|key| {
+            link.rule.covers(key.as_bytes()) && last.as_ref().is_none_or(|last| key <= last)
+        });
+        keys.sort();
+        keys.dedup();
+        Ok((keys, last))
+    }
+
+    /// Writes the state of a key again if the target needs that.
+    async fn keep_key(
+        &self,
+        restored: &Restored<'_>,
+        ours: &OwnState,
+        theirs: KeyState,
+    ) -> Result<Option<(ObjectKey, Difference)>> {
+        let key = &ours.key;
+        // An expiry marker at the target does not count, because it would not protect this site.
+        let is_version = theirs.newest.is_some_and(|newest| !newest.is_marker);
+        if !ours.has_object() && !is_version {
+            return Ok(None);
+        }
+        let above = match theirs.newest {
+            Some(newest) if ours.is_same(&newest) => return Ok(None),
+            Some(newest) if Some(newest.replica.number) > ours.number() => {
+                if !is_from_here(restored, &newest) {
+                    let bucket = &self.link.bucket;
+                    tracing::info!(%bucket, ?key, "the rollback spares a key of another site");
+                    return Ok(Some((key.clone(), Difference::Spared)));
+                }
+                if !self
+                    .is_after_point(restored, key, newest.replica.number)
+                    .await?
+                {
+                    return Ok(None);
+                }
+                newest.replica.number
+            }
+            // The target lacks our newest entry. A comparison sends it, unless it was removed.
+            _ => {
+                let is_removed_since = theirs.removal.is_some_and(|removal| {
+                    removal.by == Some(RemovedBy::Client)
+                        && removal.removed_ms.saturating_add(CLOCK_MARGIN_MS) >= restored.point_ms
+                });
+                if !is_removed_since || ours.hidden_by.is_some() {
+                    return Ok(None);
+                }
+                ours.greatest
+            }
+        };
+
+        let name = self.name(key);
+        let store = &self.link.store;
+        let written = store.supersede(&name, restored.bucket, ours.greatest, above);
+        written.await.map_err(|error| {
+            TransferError::Invalid(format!(
+                "the rollback cannot be kept for {key}, until you upload or delete that object: {}",
+                error.message
+            ))
+        })?;
+        Ok(Some((key.clone(), Difference::RolledBack)))
+    }
+
+    /// Returns whether this site wrote an entry after the restore point. The restored site also lacks
+    /// the entries that it had removed or expired before, and the target must keep those.
+    async fn is_after_point(
+        &self,
+        restored: &Restored<'_>,
+        key: &ObjectKey,
+        number: VersionNumber,
+    ) -> Result<bool> {
+        let is_forgotten = |summary: TombstoneSummary| summary.may_have_forgotten(number);
+        if number.clock_ms() < Some(restored.since_ms)
+            || restored.tombstones.is_some_and(is_forgotten)
+        {
+            return Ok(false);
+        }
+        let tombstones = self.link.store.tombstones(&self.name(key), number).await?;
+        Ok(tombstones
+            .first()
+            .is_none_or(|first| first.number != number))
+    }
+}
+
+fn is_from_here(restored: &Restored<'_>, newest: &Newest) -> bool {
+    match newest.source {
+        Source::Sender => true,
+        Source::Other => false,
+        // With only two sites, each replica at the target comes from this one.
+        Source::Unknown => {
+            let rules = &restored.bucket.replication;
+            rules.iter().all(|rule| rule.target == rules[0].target)
+        }
+    }
+}

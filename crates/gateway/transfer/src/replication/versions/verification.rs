@@ -1,0 +1,266 @@
+//! Proves that clients of both sites get the same current object for a key, or finds out why not.
+//!
+//! That the target has all our versions proves nothing, because a newer version or a delete marker
+//! can hide them there. So the sender asks for the newest entry of the key. It repairs what it can
+//! without destroying anything, counts the differences that a site has chosen, and fails the key if
+//! any other difference remains.
+
+use domain::ObjectKey;
+use domain::feed::ChangeKind;
+use domain::feed::sites::Difference;
+use domain::version::number::VersionNumber;
+use domain::version::tombstone::{RemovedBy, RemovedEntry};
+use futures_util::FutureExt;
+use futures_util::future::try_join_all;
+use s3::cluster::LocalVersion;
+use s3::replicas::comparison::{KeyState, Newest, Offer, OfferedEntry, Purpose};
+use s3::replicas::{Action, MAX_ITEMS, Reply};
+
+use super::requests::{Outgoing, refusal, send_batches};
+use super::{Sender, Sent, is_sent, stays_here};
+use crate::error::Result;
+use crate::replication::KeyTask;
+
+/// The number of repairs after which a key fails. Each repair can uncover one more delete marker.
+const MAX_REPAIRS: usize = 8;
+
+const STILL_DIFFERS: &str = "the current object still differs at the target";
+
+/// The state of a key at this site.
+pub(super) struct OwnState {
+    pub key: ObjectKey,
+    /// The greatest number of the key, or 0.
+    pub greatest: VersionNumber,
+    /// The newest entry that the rule can send.
+    pub newest: Option<LocalVersion>,
+    /// Why a delete marker that stays at this site hides that entry.
+    pub hidden_by: Option<Difference>,
+}
+
+impl OwnState {
+    /// Returns whether clients get an object for the key.
+    pub fn has_object(&self) -> bool {
+        let is_version = |local: &LocalVersion| local.version.is_some();
+        self.hidden_by.is_none() && self.newest.as_ref().is_some_and(is_version)
+    }
+
+    pub fn number(&self) -> Option<VersionNumber> {
+        self.newest.as_ref().map(|local| local.replica.number)
+    }
+
+    /// Returns whether the target's newest entry is ours. Two versions `null` can have different
+    /// numbers, and the offer has then compared their ETags.
+    pub fn is_same(&self, theirs: &Newest) -> bool {
+        let ours = self.newest.as_ref();
+        ours.is_some_and(|ours| ours.replica.id() == theirs.replica.id())
+    }
+}
+
+enum Verdict {
+    Equal,
+    Differs(Difference),
+    /// The key is inspected again after this step.
+    Repair(Action, Option<Difference>),
+}
+
+impl Sender<'_> {
+    /// Verifies the keys of the tasks that ask for it, unless they have failed.
+    pub(super) async fn verify(&self, tasks: &[KeyTask], sent: &mut Sent) -> Result<()> {
+        let wanted = |task: &&KeyTask| {
+            self.has_tombstones && task.review.verifies && !sent.failures.contains_key(&task.key)
+        };
+        let tasks: Vec<&KeyTask> = tasks.iter().filter(wanted).collect();
+        for batch in tasks.chunks(MAX_ITEMS) {
+            // Our state is read only once, so that the writes to a busy key cannot make it fail.
+            let keys: Vec<ObjectKey> = batch.iter().map(|task| task.key.clone()).collect();
+            let states = self.own_states(&keys).await?;
+            let mut open: Vec<(&KeyTask, &OwnState)> = batch.iter().copied().zip(&states).collect();
+            for _ in 0..MAX_REPAIRS {
+                open = self.repair(open, sent).await?;
+            }
+            for (task, _) in open {
+                sent.fail(task.key.clone(), STILL_DIFFERS.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the state of each key at this site.
+    pub(super) async fn own_states(&self, keys: &[ObjectKey]) -> Result<Vec<OwnState>> {
+        let mut reads = Vec::new();
+        for key in keys {
+            reads.push(self.own_state(key).boxed());
+        }
+        try_join_all(reads).await
+    }
+
+    /// Returns the state of each key at the target, or the reason why the target refuses to tell.
+    pub(super) async fn inspect(&self, states: &[&OwnState]) -> Result<Vec<Result<KeyState>>> {
+        let mut items = Vec::new();
+        for ours in states {
+            items.push(Outgoing::new(
+                ours.key.clone(),
+                Action::Inspect(ours.number()),
+            ));
+        }
+        let replies = send_batches(self.link, items).await?.into_iter();
+        let state = |(_, reply)| match reply {
+            Reply::State(state) => Ok(state),
+            other => Err(refusal(other)),
+        };
+        Ok(replies.map(state).collect())
+    }
+
+    async fn own_state(&self, key: &ObjectKey) -> Result<OwnState> {
+        let entries = self.link.store.newest_versions(&self.name(key)).await?;
+        let first = entries.first();
+        let greatest = first.map(|local| local.replica.number).unwrap_or_default();
+        let hidden_by = first
+            .filter(|local| stays_here(self.link, local))
+            .map(|marker| {
+                if marker.is_expiry() {
+                    Difference::Expired
+                } else {
+                    Difference::Removed
+                }
+            });
+        let mut entries = entries.into_iter();
+        Ok(OwnState {
+            key: key.clone(),
+            greatest,
+            newest: entries.find(|local| !stays_here(self.link, local)),
+            hidden_by,
+        })
+    }
+
+    /// Inspects keys, and sends one repair for each key that needs it. Returns the repaired keys.
+    async fn repair<'k>(
+        &self,
+        open: Vec<(&'k KeyTask, &'k OwnState)>,
+        sent: &mut Sent,
+    ) -> Result<Vec<(&'k KeyTask, &'k OwnState)>> {
+        let ours: Vec<&OwnState> = open.iter().map(|(_, ours)| *ours).collect();
+        let mut repairs = Vec::new();
+        let mut outgoing = Vec::new();
+        for ((task, ours), theirs) in open.into_iter().zip(self.inspect(&ours).await?) {
+            match theirs {
+                Err(error) => sent.fail(task.key.clone(), error.to_string()),
+                Ok(theirs) => match self.judge(task, ours, &theirs).await? {
+                    Verdict::Equal => {}
+                    Verdict::Differs(difference) => sent.differences.count(&task.key, difference),
+                    Verdict::Repair(action, counts_as) => {
+                        outgoing.push(Outgoing::new(task.key.clone(), action));
+                        repairs.push((task, ours, counts_as));
+                    }
+                },
+            }
+        }
+
+        let mut repaired = Vec::new();
+        let mut copies = Vec::new();
+        let replies = send_batches(self.link, outgoing).await?;
+        for ((task, ours, counts_as), (item, reply)) in repairs.into_iter().zip(replies) {
+            let is_version = matches!(&item.action,
+                Action::Compare(offer) if matches!(offer.entry, OfferedEntry::Version(_)));
+            match (reply, item.action.version_id()) {
+                (Reply::Done, _) => {
+                    if let Some(difference) = counts_as {
+                        sent.differences.count(&task.key, difference);
+                    }
+                }
+                (Reply::Missing, Some(id)) => {
+                    let purpose = task.review.purpose;
+                    let mut copy = KeyTask::reviewing(item.key, task.with_replicas, purpose);
+                    copy.changes.push((id, ChangeKind::Put));
+                    copies.push(copy);
+                }
+                // The offers of the comparison have already counted that version.
+                (Reply::Removed(_), _) if is_version => continue,
+                (Reply::Removed(_), _) => {
+                    sent.differences.count(&task.key, Difference::Removed);
+                    continue;
+                }
+                (other, _) => sent.fail(item.key, refusal(other).to_string()),
+            }
+            repaired.push((task, ours));
+        }
+        self.copy_named(&copies, sent).await?;
+        repaired.retain(|(task, _)| !sent.failures.contains_key(&task.key));
+        Ok(repaired)
+    }
+
+    async fn judge(&self, task: &KeyTask, ours: &OwnState, theirs: &KeyState) -> Result<Verdict> {
+        let is_version = theirs.newest.is_some_and(|newest| !newest.is_marker);
+        if !ours.has_object() && (!is_version || theirs.expiry.is_some()) {
+            return Ok(Verdict::Equal);
+        }
+        let purpose = task.review.purpose;
+        let their_number = theirs.newest.map(|newest| newest.replica.number);
+        Ok(match (theirs.newest, &ours.newest) {
+            (Some(newest), _) if ours.is_same(&newest) => match (theirs.expiry, ours.hidden_by) {
+                // The rule that has expired the object is gone, or has been corrected.
+                (Some(expiry), _) if purpose == Purpose::Resync && !expiry.is_due => {
+                    Verdict::Repair(Action::Undelete(expiry.marker), Some(Difference::Returned))
+                }
+                (Some(_), _) => Verdict::Differs(Difference::Expired),
+                (None, Some(difference)) => Verdict::Differs(difference),
+                (None, None) => Verdict::Equal,
+            },
+            (Some(newest), _) if their_number > ours.number() => {
+                self.judge_newer(&task.key, &newest, purpose).await?
+            }
+            (_, Some(local)) if is_sent(self.link, local, task.with_replicas) => {
+                let offer = self.offer_of(local, purpose);
+                Verdict::Repair(Action::Compare(Box::new(offer)), None)
+            }
+            // This task does not concern replicas, which are for their own site to send.
+            _ => Verdict::Equal,
+        })
+    }
+
+    /// Explains an entry of the target that is newer than all of ours. Either a client has written
+    /// it there, or we have removed it, and the target has not followed.
+    async fn judge_newer(
+        &self,
+        key: &ObjectKey,
+        theirs: &Newest,
+        purpose: Purpose,
+    ) -> Result<Verdict> {
+        let number = theirs.replica.number;
+        let store = &self.link.store;
+        let all = store
+            .tombstones(&self.name(key), VersionNumber(u64::MAX))
+            .await?;
+        for (at, marker) in all.iter().enumerate() {
+            if marker.number < number || marker.entry == RemovedEntry::Version {
+                continue;
+            }
+            match self.marker_action(key, marker, &all[at + 1..]).await? {
+                Some(undelete @ Action::Undelete(_))
+                    if marker.number == number && theirs.replica.has_id =>
+                {
+                    return Ok(Verdict::Repair(undelete, None));
+                }
+                Some(Action::Marker(replica)) if !theirs.is_marker => {
+                    let offer = Offer {
+                        entry: OfferedEntry::Marker(replica),
+                        purpose,
+                        was_delivered: marker.removed_at <= self.delivered,
+                        replaced: None,
+                    };
+                    return Ok(Verdict::Repair(Action::Compare(Box::new(offer)), None));
+                }
+                _ => {}
+            }
+        }
+
+        let tombstone = all.iter().find(|tombstone| tombstone.number == number);
+        Ok(Verdict::Differs(
+            match tombstone.map(|tombstone| tombstone.by) {
+                Some(RemovedBy::Client) => Difference::Removed,
+                Some(RemovedBy::Lifecycle) => Difference::Expired,
+                None => Difference::Newer,
+            },
+        ))
+    }
+}

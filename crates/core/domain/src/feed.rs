@@ -13,6 +13,7 @@
 //!
 //! Source: Kleppmann, "Designing Data-Intensive Applications", 2017, chapter 11.
 
+pub mod prefixes;
 pub mod replication;
 mod requests;
 mod safeguards;

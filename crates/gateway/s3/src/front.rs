@@ -54,7 +54,7 @@ use budget::DocumentBudget;
 use context::RequestContext;
 use operations::{
     bucket_policy, buckets, changes, copy, deletes, forms, identities, list, notifications,
-    objects, properties, replication, revert, uploads, website,
+    objects, properties, replication, replication_for_mc, revert, uploads, website,
 };
 pub use origin::ReplicationReader;
 pub use recognition::is_for_bucket;
@@ -391,6 +391,8 @@ async fn dispatch(
         }
         GetBucketReplicationStatus => replication::report(call).await,
         ResetBucketReplication => replication::resync(call).await,
+        GetBucketReplicationMetrics => replication_for_mc::metrics(call).await,
+        GetBucketReplicationResetStatus => replication_for_mc::resync_status(call).await,
 
         PostObject => forms::post(call).await,
         GetBucketWebsite | PutBucketWebsite | DeleteBucketWebsite => website::setting(call).await,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use domain::change::Precondition;
 use domain::change::replica::Replica;
 use domain::encryption::{BucketEncryption, Encryption, Envelope};
-use domain::level::{BUCKET_RULES_LEVEL, REPLICATION_LEVEL, WEBSITE_LEVEL};
+use domain::level::{BUCKET_RULES_LEVEL, WEBSITE_LEVEL};
 use domain::record::ObjectName;
 use domain::version::Origin;
 pub use domain::version::{Deleted, Deletion, ListRequest, Listed, VersionId, Versioning};
@@ -127,7 +127,7 @@ impl Setting {
                 let blocks = settings.blocked == Some(encryption::Blocked::ClientKeys);
                 blocks.then_some(BUCKET_RULES_LEVEL)
             }
-            Self::Replication(rules) if !rules.is_empty() => Some(REPLICATION_LEVEL),
+            Self::Replication(rules) => replication::level(rules),
             Self::Website(Some(_)) => Some(WEBSITE_LEVEL),
             _ => None,
         }

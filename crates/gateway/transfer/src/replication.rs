@@ -26,12 +26,12 @@ use client::{Connector, Endpoint, ExternalConnector};
 use domain::feed::ChangeKind;
 use domain::feed::replication::{RuleState, RuleStep, WantedFailures};
 use domain::feed::sites::Difference;
-use domain::version::VersionId;
 use domain::version::number::VersionNumber;
+use domain::version::{ListRequest, VersionId};
 use domain::{BucketName, ObjectKey};
 use futures_util::future::BoxFuture;
-use s3::cluster::Cluster;
 use s3::cluster::rounds::{self, Follower, Pair, Pending};
+use s3::cluster::{Cluster, LocalVersion};
 use s3::iam::Identities;
 use s3::iam::targets::Site;
 use s3::replicas::comparison::Purpose;
@@ -73,10 +73,36 @@ pub struct Replicator {
 pub(crate) struct Link {
     pub store: Arc<Cluster>,
     pub bucket: BucketName,
+    /// The [merged](Rule::merged) rules for the target.
     pub rule: Rule,
     pub job: Job,
     /// The [id](Cluster::site_id) with which this store names itself to a kvfs target.
     pub site_id: Option<String>,
+}
+
+impl Link {
+    /// Returns a page of the versions that the rule covers, and whether there are more. It lists
+    /// one prefix after the other, so it never reads the keys between them. The prefix in `request`
+    /// is ignored.
+    async fn covered_versions(&self, request: &ListRequest) -> Result<(Vec<LocalVersion>, bool)> {
+        let mut versions = Vec::new();
+        for prefix in self.rule.prefixes() {
+            let part = ListRequest {
+                prefix: prefix.clone().into_bytes(),
+                limit: request.limit - versions.len(),
+                ..request.clone()
+            };
+            if part.limit == 0 {
+                return Ok((versions, true));
+            }
+            let (found, has_more) = self.store.local_versions(&self.bucket, &part).await?;
+            versions.extend(found);
+            if has_more {
+                return Ok((versions, true));
+            }
+        }
+        Ok((versions, false))
+    }
 }
 
 /// The work on one key.
@@ -286,11 +312,7 @@ impl Rules {
         }
         let state = read_state(store, bucket, target, WantedFailures::Nothing).await?;
         let settings = store.bucket(bucket).await?;
-        let rule = settings
-            .replication
-            .iter()
-            .find(|rule| rule.target == *target);
-        let rule = rule.ok_or(Stop::Outdated)?.clone();
+        let rule = Rule::merged(&settings.replication, target).ok_or(Stop::Outdated)?;
         let owner = settings.acl.owner.clone();
         let site = store
             .directory()

@@ -43,7 +43,7 @@ export async function readSetting(bucket, key, name) {
 
 /**
  * Stores a setting. Without a body, removes it.
- * @type {(bucket: string, key: string, name: string, body?: string) => Promise<unknown>}
+ * @type {(bucket: string, key: string, name: string, body?: string) => Promise<XMLHttpRequest>}
  */
 export const writeSetting = (bucket, key, name, body) =>
   send(body ? 'PUT' : 'DELETE', bucket, key, { parameters: { [name]: '' }, body });

@@ -100,6 +100,7 @@ routes! {
     PUT "set-remote-target" Needs::RootKey, remote_targets::set;
     GET "list-remote-targets" Needs::RootKey, remote_targets::list;
     DELETE "remove-remote-target" Needs::RootKey, remote_targets::remove;
+    GET "replication/mrf" Needs::RootKey, remote_targets::backlog;
 
     PUT "set-bucket-quota" Needs::RootKey, operator::set_quota;
     GET "get-bucket-quota" Needs::RootKey, operator::quota;

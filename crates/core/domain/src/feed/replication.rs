@@ -24,7 +24,8 @@ pub const MAX_FAILURES: u64 = 10_000;
 pub struct RuleScope {
     /// The name of the target.
     pub target: String,
-    /// Only keys that begin with this text are copied.
+    /// Only keys that begin with this text are copied. In a [`ProgressRow`], this is the common
+    /// prefix of [all rules for the target](super::prefixes).
     pub prefix: String,
     /// Whether delete markers are left out.
     pub skips_markers: bool,

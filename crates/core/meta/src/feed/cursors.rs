@@ -62,9 +62,7 @@ impl Machine<'_> {
         for (reader, name) in unwanted {
             self.remove_cursor(bucket, reader, &name)?;
         }
-        rules
-            .into_iter()
-            .try_for_each(|rule| self.follow_rule(bucket, rule))
+        self.follow_rules(bucket, rules)
     }
 
     /// Removes a cursor. An event says so if a target has not got all its changes.

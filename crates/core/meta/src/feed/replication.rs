@@ -3,7 +3,10 @@
 //! One command moves the cursor and records the keys that have failed. So there is no moment at
 //! which a change is behind the cursor, missing at the target, and not known to have failed.
 
+use std::collections::BTreeMap;
+
 use domain::change::{Outcome, Refusal};
+use domain::feed::prefixes::Prefixes;
 use domain::feed::replication::{
     Comparison, Depth, FAILURES_IN_PAGE, Failure, MAX_FAILURES, ProgressRow, RuleScope, RuleState,
     RuleStep, WantedFailures, Work,
@@ -17,9 +20,11 @@ use domain::{BucketName, LogPosition};
 use super::cursors::shortened;
 use super::read::{cluster, live_worker, no_cursor};
 use super::{change, of_bucket};
+use crate::bucket_settings::replication_in;
 use crate::keys;
 use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, damaged_key, decode};
+use crate::query::bucket_attributes;
 use crate::tables::{StorageError, Table, Tables};
 
 /// Returns the states of the rules of one bucket, or of all buckets.
@@ -162,11 +167,40 @@ impl Rows {
 }
 
 impl Machine<'_> {
-    /// Makes the progress of a rule fit its new settings. The rule already has its cursor.
-    pub(super) fn follow_rule(
+    /// Makes the progress for each target fit the new rules. The bucket still has its old settings,
+    /// but each target already has its cursor.
+    pub(super) fn follow_rules(
+        &mut self,
+        bucket: &BucketName,
+        rules: Vec<RuleScope>,
+    ) -> Result<(), CommandError> {
+        if rules.is_empty() || !self.has_level(SITES_LEVEL)? {
+            let mut rules = rules.into_iter();
+            return rules.try_for_each(|rule| self.follow_rule(bucket, rule, false));
+        }
+
+        let old_rules = replication_in(&bucket_attributes(&*self.tables, bucket)?);
+        let mut merged: BTreeMap<&str, RuleScope> = BTreeMap::new();
+        for rule in &rules {
+            let scope = merged.entry(&rule.target).or_insert_with(|| rule.clone());
+            scope.is_disabled &= rule.is_disabled;
+        }
+        for (target, mut scope) in merged {
+            let prefixes = prefixes_for(&rules, target);
+            scope.prefix = prefixes.common();
+            let has_more_keys = !prefixes_for(&old_rules, target).includes(&prefixes);
+            self.follow_rule(bucket, scope, has_more_keys)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the progress for one target fit its new scope. `has_more_keys` says that the rules
+    /// cover further keys, which their common prefix does not always show.
+    fn follow_rule(
         &mut self,
         bucket: &BucketName,
         scope: RuleScope,
+        has_more_keys: bool,
     ) -> Result<(), CommandError> {
         let Some(mut rows) = Rows::read(&*self.tables, bucket, &scope.target)? else {
             self.use_clock_numbers(bucket)?;
@@ -191,11 +225,14 @@ impl Machine<'_> {
             return self.put_rule_rows(bucket, rows);
         };
         let old = &rows.progress.scope;
-        if *old == scope {
+        if *old == scope && !has_more_keys {
             return Ok(());
         }
         // The cursor has passed the changes that the old settings left out.
-        if !scope.prefix.starts_with(&old.prefix) || old.skips_markers && !scope.skips_markers {
+        if has_more_keys
+            || !scope.prefix.starts_with(&old.prefix)
+            || old.skips_markers && !scope.skips_markers
+        {
             rows.begin_comparison(Depth::WithReplicas, self.now_ms);
             rows.details.delivered = LogPosition(0);
         }
@@ -424,6 +461,11 @@ impl Machine<'_> {
             &rows.progress,
         )
     }
+}
+
+fn prefixes_for(rules: &[RuleScope], target: &str) -> Prefixes {
+    let rules = rules.iter().filter(|rule| rule.target == target);
+    Prefixes::of_rules(rules.map(|rule| (rule.prefix.as_str(), rule.is_disabled)))
 }
 
 fn just_before(position: LogPosition) -> LogPosition {

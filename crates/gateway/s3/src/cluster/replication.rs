@@ -16,6 +16,7 @@ use super::{Cluster, ObjectLookup};
 use crate::iam::Identities;
 use crate::store::{Bucket, DecidedAt, Object};
 use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::replication::Rule;
 
 /// The time for which a gateway reuses the progress of a bucket's rules.
 const REUSE_FOR: Duration = Duration::from_millis(200);
@@ -96,7 +97,8 @@ impl Cluster {
         }
         let states = self.states_for_key(name, bucket, key).await;
         !states.is_ok_and(|states| {
-            covering(&states, key).all(|state| state.status(key, changed_at) == Status::Completed)
+            covering(&states, bucket, key)
+                .all(|state| state.status(key, changed_at) == Status::Completed)
         })
     }
 
@@ -136,7 +138,7 @@ impl Cluster {
                 is_current = current.object.number == object.number;
             }
         }
-        Ok(covering(&states, key)
+        Ok(covering(&states, bucket, key)
             .filter(|state| is_current || !gets_only_current(state))
             .map(|state| state.status(key, object.origin.changed_at))
             .max())
@@ -184,10 +186,18 @@ impl Cluster {
     }
 }
 
-fn covering<'a>(states: &'a [RuleState], key: &'a [u8]) -> impl Iterator<Item = &'a RuleState> {
-    states
-        .iter()
-        .filter(move |state| key.starts_with(state.progress.scope.prefix.as_bytes()))
+/// Returns the states of the targets that get a key. A state knows only the common prefix of its
+/// rules, so the settings of the bucket decide about the keys below that prefix.
+fn covering<'a>(
+    states: &'a [RuleState],
+    bucket: &'a Bucket,
+    key: &'a [u8],
+) -> impl Iterator<Item = &'a RuleState> {
+    states.iter().filter(move |state| {
+        let scope = &state.progress.scope;
+        key.starts_with(scope.prefix.as_bytes())
+            && Rule::merged(&bucket.replication, &scope.target).is_some_and(|rule| rule.covers(key))
+    })
 }
 
 fn gets_only_current(state: &RuleState) -> bool {

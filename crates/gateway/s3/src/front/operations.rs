@@ -14,6 +14,7 @@ pub(super) mod objects;
 pub(super) mod properties;
 pub(super) mod replicas;
 pub(super) mod replication;
+pub(super) mod replication_for_mc;
 pub(super) mod revert;
 pub(super) mod uploads;
 pub(super) mod website;

@@ -66,6 +66,10 @@ operations! {
     GetBucketPolicy,
     GetBucketPolicyStatus,
     GetBucketReplication,
+    /// Reads the counts for `mc replicate status`. This operation is MinIO's.
+    GetBucketReplicationMetrics,
+    /// Reads whether the comparisons with the targets have ended. This operation is MinIO's.
+    GetBucketReplicationResetStatus,
     /// Reads the progress and the failures of the replication rules. Only kvfs has this operation.
     GetBucketReplicationStatus,
     GetBucketTagging,
@@ -140,13 +144,13 @@ enum On {
 /// the other parameters that it takes.
 type Route = (Method, On, &'static str, Operation, &'static [&'static str]);
 
-/// Subresources of buckets that this store lacks. The last three are MinIO's.
+/// Subresources of buckets that this store lacks. The last one is MinIO's.
 #[rustfmt::skip]
 const LACKING_ON_BUCKETS: &[&str] = &[
     "abac", "accelerate", "analytics", "default-storage-class", "intelligent-tiering", "inventory",
     "logging", "metadataAnnotationTable", "metadataConfiguration", "metadataInventoryTable",
     "metadataJournalTable", "metadataTable", "metrics", "requestPayment", "session",
-    "replication-check", "replication-metrics", "replication-reset-status",
+    "replication-check",
 ];
 
 /// Subresources of objects that this store lacks.
@@ -246,6 +250,8 @@ const ROUTES: &[Route] = &[
     (Method::GET, On::Bucket, "replication", Operation::GetBucketReplication, &[]),
     (Method::PUT, On::Bucket, "replication", Operation::PutBucketReplication, &[]),
     (Method::DELETE, On::Bucket, "replication", Operation::DeleteBucketReplication, &[]),
+    (Method::GET, On::Bucket, "replication-metrics", Operation::GetBucketReplicationMetrics, &[]),
+    (Method::GET, On::Bucket, "replication-reset-status", Operation::GetBucketReplicationResetStatus, &["arn"]),
     (Method::PUT, On::Bucket, "replication-reset", Operation::ResetBucketReplication, &["arn", "reset-id"]),
     (Method::GET, On::Bucket, "replication-status", Operation::GetBucketReplicationStatus, &[]),
     (Method::GET, On::Bucket, "tagging", Operation::GetBucketTagging, &[]),
@@ -322,8 +328,12 @@ pub fn identify(
     for (name, is_empty) in &pairs {
         let is_taken = name == selecting || parameters.contains(&name.as_str());
         if !is_taken && could_select(name, *is_empty) {
+            refuse_minio_replication(headers)?;
             return Err(unknown(method, name));
         }
+    }
+    if *operation == Operation::GetBucketVersioning {
+        refuse_minio_replication(headers)?;
     }
 
     let copies = headers.named("x-amz-copy-source").is_some();
@@ -371,6 +381,20 @@ fn subresources(on: On) -> impl Iterator<Item = &'static str> {
 pub(super) fn is_header(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     name.starts_with("x-amz-") || name.starts_with("content-")
+}
+
+/// Fails if a request comes from the replication of a MinIO server. Its writes name their version
+/// ids, which this store cannot keep. MinIO reads the versioning of a new target, and shows the
+/// error of that request to its operator. So a refusal there makes the setup fail.
+fn refuse_minio_replication(headers: &HeaderMap) -> Result<()> {
+    let agent = headers.get(http::header::USER_AGENT);
+    let agent = agent.and_then(|agent| agent.to_str().ok());
+    if agent.is_some_and(|agent| agent.contains("minio-replication-target")) {
+        let message = "This store is kvfs, which cannot be a target of MinIO's replication. To \
+            copy MinIO's buckets with their versions, run `kvfs import --from URL s3://`.";
+        return Err(S3Error::new(Code::NotImplemented, message));
+    }
+    Ok(())
 }
 
 fn unknown(method: &Method, parameter: &str) -> S3Error {

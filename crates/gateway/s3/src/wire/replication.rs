@@ -4,8 +4,14 @@
 //! forms name the target `site-b`: `arn:kvfs:s3:::site-b`, `arn:aws:s3:::site-b`, and
 //! `arn:minio:replication::site-b:BUCKET`.
 
+mod extras;
+mod merged;
+
+use domain::feed::prefixes::Prefixes;
 use serde::{Deserialize, Serialize};
 
+use self::extras::Extras;
+pub use self::merged::level;
 use super::error::{Code, Result, S3Error};
 use super::xml::{Element, NAMESPACE, XmlWriter, malformed};
 
@@ -23,7 +29,7 @@ const ROOT: &str = "ReplicationConfiguration";
 pub struct Rule {
     /// The name that the client has given to the rule.
     pub id: String,
-    /// The name of the target. A bucket has at most one rule for each target.
+    /// The name of the target. The rules for one target are [merged](Self::merged).
     pub target: String,
     /// Only keys that begin with this text are copied.
     pub prefix: String,
@@ -33,6 +39,12 @@ pub struct Rule {
     pub skips_markers: bool,
     /// Whether deletes that destroy data at the target are passed on.
     pub deletes_versions: bool,
+    /// Whether the client wants the existing objects left out. A rule always copies them, so it is
+    /// stored with this flag only if there are none.
+    pub skips_existing: bool,
+    /// The exact prefixes of a [merged](Self::merged) rule. Such a rule is never stored.
+    #[serde(skip)]
+    pub merged_prefixes: Option<Prefixes>,
     /// How the client has written the rule.
     pub spelling: Spelling,
 }
@@ -49,6 +61,8 @@ pub struct Spelling {
     names_storage_class: bool,
     names_existing_objects: bool,
     names_replica_changes: bool,
+    #[serde(skip_serializing_if = "Extras::is_empty")]
+    extras: Extras,
 }
 
 /// The response to `GET /BUCKET?replication-status`.
@@ -58,13 +72,19 @@ pub struct Report {
     pub rules: Vec<RuleReport>,
 }
 
-/// The progress of a rule.
+/// The progress of the rules for one target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleReport {
     /// See [`Rule::target`].
     pub target: String,
-    /// See [`Rule::prefix`].
+    /// The text with which all [`Self::prefixes`] begin.
     pub prefix: String,
+    /// See [`Rule::prefixes`]. It is empty in the response of a server before 0.8.
+    #[serde(default)]
+    pub prefixes: Vec<String>,
+    /// See [`Rule::skips_markers`].
+    #[serde(default)]
+    pub skips_markers: bool,
     /// See [`Rule::deletes_versions`].
     pub deletes_versions: bool,
     /// Whether the target gets all versions, or only current objects. `None` until it responds.
@@ -123,22 +143,13 @@ pub fn parse(document: &[u8]) -> Result<Vec<Rule>> {
     let root = Element::parse(document, ROOT)?;
     root.only(&["Role", "Rule"])?;
     let role = short_text(&root, "Role")?;
-    let mut rules: Vec<Rule> = Vec::new();
-    for element in root.all("Rule") {
-        let rule = Rule::parse(element, &role)?;
-        if rules
-            .iter()
-            .any(|other| other.target == rule.target || other.id == rule.id)
-        {
-            return Err(invalid(
-                "Each replication rule of a bucket needs its own ID and its own target.",
-            ));
-        }
-        rules.push(rule);
-    }
+    let rules = root.all("Rule").map(|rule| Rule::parse(rule, &role));
+    let mut rules = rules.collect::<Result<Vec<Rule>>>()?;
     if !(1..=MAX_RULES).contains(&rules.len()) {
         return Err(malformed(format!("expected 1 to {MAX_RULES} rules")));
     }
+    merged::assign_ids(&mut rules)?;
+    merged::check_options(&rules)?;
     Ok(rules)
 }
 
@@ -156,9 +167,13 @@ pub fn document(rules: &[Rule]) -> String {
 }
 
 impl Rule {
-    /// Returns whether the rule applies to a key.
-    pub fn covers(&self, key: &[u8]) -> bool {
-        key.starts_with(self.prefix.as_bytes())
+    /// Returns a copy without the id and the priority, which no two rules should share.
+    #[must_use]
+    pub fn unnamed(&self) -> Self {
+        let mut rule = self.clone();
+        rule.id.clear();
+        rule.spelling.priority = None;
+        rule
     }
 
     /// Returns the ARN by which the rule names its target.
@@ -184,7 +199,15 @@ impl Rule {
         ])?;
         let destination = rule.child("Destination")?;
         let destination = destination.ok_or_else(|| malformed("Rule has no Destination"))?;
-        destination.only(&["Bucket", "StorageClass"])?;
+        destination.only(&[
+            "Bucket",
+            "StorageClass",
+            "Account",
+            "AccessControlTranslation",
+            "EncryptionConfiguration",
+            "Metrics",
+            "ReplicationTime",
+        ])?;
         let arn = short_text(destination, "Bucket")?;
         let target = target_in(arn.trim())?.to_string();
         let class = short_text(destination, "StorageClass")?;
@@ -196,28 +219,30 @@ impl Rule {
 
         let existing = switch(rule, "ExistingObjectReplication")?;
         let mut replica_changes = None;
-        if let Some(criteria) = rule.child("SourceSelectionCriteria")? {
-            criteria.only(&["ReplicaModifications"])?;
+        let criteria = rule.child("SourceSelectionCriteria")?;
+        if let Some(criteria) = criteria {
+            criteria.only(&["ReplicaModifications", "SseKmsEncryptedObjects"])?;
             replica_changes = switch(criteria, "ReplicaModifications")?;
         }
-        if existing == Some(false) || replica_changes == Some(false) {
+        if replica_changes == Some(false) {
             return Err(unsupported(
-                "ExistingObjectReplication and ReplicaModifications cannot be disabled. With mc, \
-                 add existing-objects and metadata-sync to --replicate.",
+                "ReplicaModifications cannot be disabled. With mc, add metadata-sync to \
+                 --replicate.",
             ));
         }
 
-        let id = short_text(rule, "ID")?;
         let priority = rule
             .text_of("Priority")?
             .map(|text| text.trim().parse::<u32>());
         Ok(Self {
-            id: if id.is_empty() { target.clone() } else { id },
+            id: short_text(rule, "ID")?,
             target,
             prefix: prefix_in(rule)?,
             is_disabled: !is_enabled(rule)?,
             skips_markers: switch(rule, "DeleteMarkerReplication")? == Some(false),
             deletes_versions: switch(rule, "DeleteReplication")? == Some(true),
+            skips_existing: existing == Some(false),
+            merged_prefixes: None,
             spelling: Spelling {
                 role: role.into(),
                 arn: Some(arn),
@@ -228,12 +253,12 @@ impl Rule {
                 names_storage_class: !class.is_empty(),
                 names_existing_objects: existing.is_some(),
                 names_replica_changes: replica_changes.is_some(),
+                extras: Extras::parse(destination, criteria)?,
             },
         })
     }
 
     fn write(&self, xml: &mut XmlWriter) {
-        let status = |is_on: bool| if is_on { "Enabled" } else { "Disabled" };
         let switch = |xml: &mut XmlWriter, name: &str, is_on: bool| {
             xml.element(name, |xml| xml.text("Status", status(is_on)));
         };
@@ -252,12 +277,17 @@ impl Rule {
             switch(xml, "DeleteMarkerReplication", !self.skips_markers);
         }
         switch(xml, "DeleteReplication", self.deletes_versions);
-        if spelling.names_existing_objects {
-            switch(xml, "ExistingObjectReplication", true);
+        if spelling.names_existing_objects || self.skips_existing {
+            switch(xml, "ExistingObjectReplication", !self.skips_existing);
         }
-        if spelling.names_replica_changes {
+        if spelling.names_replica_changes || spelling.extras.names_kms_objects {
             xml.element("SourceSelectionCriteria", |xml| {
-                switch(xml, "ReplicaModifications", true)
+                if spelling.extras.names_kms_objects {
+                    switch(xml, "SseKmsEncryptedObjects", true);
+                }
+                if spelling.names_replica_changes {
+                    switch(xml, "ReplicaModifications", true);
+                }
             });
         }
         xml.element("Destination", |xml| {
@@ -265,6 +295,7 @@ impl Rule {
             if spelling.names_storage_class {
                 xml.text("StorageClass", "STANDARD");
             }
+            spelling.extras.write_destination(xml);
         });
     }
 }
@@ -308,6 +339,10 @@ fn switch(parent: &Element<'_>, name: &str) -> Result<Option<bool>> {
         return Ok(None);
     }
     is_enabled(feature).map(Some)
+}
+
+fn status(is_enabled: bool) -> &'static str {
+    if is_enabled { "Enabled" } else { "Disabled" }
 }
 
 fn is_enabled(element: &Element<'_>) -> Result<bool> {

@@ -48,17 +48,19 @@ const FOR_RULE: Advice = Advice {
 
 /// Copies the current objects of a bucket.
 pub(super) struct CurrentObjects {
-    copier: Copier,
+    /// One copier for each prefix of the rule, because a copier sends requests for further keys
+    /// below its prefix. There is at least one.
+    copiers: Vec<Copier>,
     /// The keys whose copies the target has altered. A retry does not upload them again.
     altered: Mutex<BTreeSet<String>>,
 }
 
 impl CurrentObjects {
     /// Returns a sender that writes this [timeline](crate::stamp) into its copies.
-    pub fn new(link: &Link, timeline: String) -> Self {
-        let options = MirrorOptions {
+    pub fn new(link: &Link, timeline: &str) -> Self {
+        let options = |prefix: &String| MirrorOptions {
             bucket: link.bucket.to_string(),
-            prefix: link.rule.prefix.clone(),
+            prefix: prefix.clone(),
             // Lists leave out the test object for encryption only if its name has this form.
             name: "replication-00000000".into(),
             jobs: JOBS,
@@ -69,33 +71,41 @@ impl CurrentObjects {
             overwrites: false,
             allows_plaintext: false,
         };
-        let copier = Copier {
+        let copier = |options: MirrorOptions| Copier {
             job: Job::new(link.job.transfer.clone(), &options.bucket),
             options,
             advice: FOR_RULE,
-            timeline,
+            timeline: timeline.into(),
             has_earlier_copies: false.into(),
             encryption: Default::default(),
         };
         Self {
-            copier,
+            copiers: link
+                .rule
+                .prefixes()
+                .iter()
+                .map(options)
+                .map(copier)
+                .collect(),
             altered: Mutex::default(),
         }
     }
 
     /// Forgets whether the target encrypts, because its operator may have changed that.
     pub fn forget_encryption(&mut self) {
-        self.copier.encryption.take();
+        for copier in &mut self.copiers {
+            copier.encryption.take();
+        }
     }
 
     /// Fails unless the target has the bucket, and accepts the access key.
     pub async fn check_target(&self) -> Result<()> {
-        let job = &self.copier.job;
+        let job = &self.copiers[0].job;
         let request = job
             .request(Method::GET, "")
             .with("list-type", "2")
             .with("max-keys", "1")
-            .with("prefix", &self.copier.options.prefix);
+            .with("prefix", &self.copiers[0].options.prefix);
         job.transfer
             .target
             .send_request(&request, b"", "ListBucketResult", |_| Ok(()))
@@ -117,13 +127,9 @@ impl CurrentObjects {
             after_place: None,
             limit: VERSIONS_IN_A_ROUND,
         };
-        let page = link.store.browse(&link.bucket, &request).await?;
-        let keys: BTreeSet<ObjectKey> = page
-            .entries
-            .iter()
-            .filter_map(|entry| ObjectKey::parse(entry.name()).ok())
-            .collect();
-        let last = keys.last().filter(|_| page.more).cloned();
+        let (versions, has_more) = link.covered_versions(&request).await?;
+        let keys: BTreeSet<ObjectKey> = versions.into_iter().map(|local| local.key).collect();
+        let last = keys.last().filter(|_| has_more).cloned();
         let task = |key| KeyTask {
             key,
             changes: Vec::from_iter(overwrites.then_some((VersionId::Null, ChangeKind::Put))),
@@ -211,7 +217,7 @@ impl CurrentObjects {
         if link.rule.deletes_versions {
             return Ok(true);
         }
-        let job = &self.copier.job;
+        let job = &self.copiers[0].job;
         let request = job.request(Method::GET, "").with("versioning", "");
         let read = |root: &Element<'_>| {
             root.text_of("Status")
@@ -228,12 +234,18 @@ impl CurrentObjects {
         }
     }
 
+    fn copier_of(&self, key: &str) -> &Copier {
+        let mut copiers = self.copiers.iter();
+        let found = copiers.find(|copier| key.starts_with(&copier.options.prefix));
+        found.unwrap_or(&self.copiers[0])
+    }
+
     /// Runs `jobs` tasks at a time. Returns the keys that have failed, with their reasons.
     async fn run_all(&self, tasks: Vec<Task>, jobs: usize) -> Result<Vec<(String, String)>> {
         let mut runs = Vec::new();
         for mut task in tasks {
             let run = async move {
-                let done = self.copier.run(&mut task).await;
+                let done = self.copier_of(&task.key).run(&mut task).await;
                 (task, done)
             };
             runs.push(run.boxed());
@@ -253,7 +265,11 @@ impl CurrentObjects {
                 self.altered.lock().insert(task.key.clone());
             }
             let hidden = match done {
-                Ok(done) => self.copier.hidden(&task.key, &done, &folders).await,
+                Ok(done) => {
+                    self.copier_of(&task.key)
+                        .hidden(&task.key, &done, &folders)
+                        .await
+                }
                 Err(error) => Err(error),
             };
             match hidden {

@@ -136,7 +136,7 @@ impl Sender<'_> {
 
     /// Returns a key that stands for all keys of the rule, for an item that concerns no single key.
     fn any_key(&self) -> ObjectKey {
-        ObjectKey::parse(self.link.rule.prefix.as_bytes())
+        ObjectKey::parse(self.link.rule.prefixes()[0].as_bytes())
             .or_else(|_| ObjectKey::parse(b"*"))
             .expect("one character is a valid key")
     }

@@ -71,7 +71,7 @@ pub(super) struct Worker {
 impl Worker {
     pub fn new(link: Link, site: Site, owner: String, timeline: String) -> Self {
         Self {
-            current: CurrentObjects::new(&link, timeline.clone()),
+            current: CurrentObjects::new(&link, &timeline),
             link,
             site,
             owner,
@@ -239,7 +239,9 @@ impl Worker {
             limit: MAX_CHANGES,
             is_for_restore: false,
         };
-        let page = self.link.store.changes(&self.link.bucket, &query).await?;
+        let mut page = self.link.store.changes(&self.link.bucket, &query).await?;
+        page.changes
+            .retain(|change| self.link.rule.covers(change.row.key.as_bytes()));
         self.check_rule().await?;
         let (tasks, to) = tasks_in(&page);
         let (failures, _) = self.send(state, &tasks).await?;
@@ -400,10 +402,9 @@ impl Worker {
     /// delete could be passed on although the operator had switched that off before the delete.
     async fn check_rule(&self) -> Outcome<()> {
         let settings = self.link.store.bucket(&self.link.bucket).await?;
-        settings
-            .replication
-            .contains(&self.link.rule)
-            .then_some(())
+        Rule::merged(&settings.replication, &self.link.rule.target)
+            .filter(|rule| *rule == self.link.rule)
+            .map(drop)
             .ok_or(Stop::Outdated)
     }
 

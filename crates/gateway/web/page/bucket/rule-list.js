@@ -8,13 +8,14 @@ const ROOTS = { cors: 'CORSConfiguration', notification: 'NotificationConfigurat
 export const readRules = async (bucket, name) => [...(await readSetting(bucket, '', name))?.children ?? []];
 
 /**
- * Adds or removes one rule. It reads the others again, so those that somebody has added meanwhile stay.
- * @type {(bucket: string, name: keyof typeof ROOTS, change: { add?: string, remove?: Element }) => Promise<unknown>}
+ * Adds one rule, or removes some. It reads the others again, so those that somebody has added meanwhile stay.
+ * @type {(bucket: string, name: keyof typeof ROOTS, change: { add?: string, remove?: Element | Element[] }) => Promise<XMLHttpRequest>}
  */
-export async function changeRules(bucket, name, { add, remove }) {
+export async function changeRules(bucket, name, { add, remove = [] }) {
   const present = await readRules(bucket, name);
-  const rules = present.filter(it => !remove?.isEqualNode(it)).map(sourceOf);
-  if (remove && rules.length === present.length) throw new Error('Somebody has changed or removed this rule. Nothing was saved.');
+  const removed = [remove].flat();
+  const rules = present.filter(it => !removed.some(rule => rule.isEqualNode(it))).map(sourceOf);
+  if (removed.length && rules.length === present.length) throw new Error('Somebody has changed or removed this rule. Nothing was saved.');
   if (add) rules.push(add);
   // S3 refuses an empty list for CORS and replication, and has no DELETE for notifications.
   const isEmpty = rules.length === present.filter(it => it.localName === 'Role').length;

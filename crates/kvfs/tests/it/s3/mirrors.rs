@@ -52,7 +52,10 @@ fn unusual_objects_round_trip_through_other_stores_soak() {
 
 #[test]
 fn replication_rules_are_set_by_commands_and_files() {
-    scenario::run(&[BOTO3], scripts::python("replication_rules.py commands"));
+    scenario::run(
+        &[BOTO3],
+        scripts::python("replication_rules.py commands options"),
+    );
 }
 
 #[test]
@@ -67,7 +70,7 @@ fn replication_rules_work_with_other_clients_and_stores_soak() {
     ];
     scenario::run(
         &needs,
-        scripts::python("replication_rules.py aws mc minio garage"),
+        scripts::python("replication_rules.py aws mc mc_folders minio garage"),
     );
 }
 

@@ -43,7 +43,7 @@ ABSENT = {
     r"\.Checksum(?!CRC32$|Type|Algorithm)\w+$": "the samples use CRC32",
     r"Transitions\.|\.Restore|\.ArchiveStatus$": "archived objects",
     r"\.ReplicationStatus$": "replicated objects, which replication_rules.py checks",
-    r"^GetBucketReplication\..*\.(Tag|And|Not|SseKms\w+|Destination\.(?!Bucket|StorageClass)\w+)\b": "options of replication that are refused",
+    r"^GetBucketReplication\..*\.(Tag|And|Not|EncryptionConfiguration)\b": "options of replication that are refused",
     r"\.(MFADelete|MissingMeta)$|EventHold": "features that are refused",
     r"\.(BucketArn|BucketLocation\w+)$|PutObject\.Size$": "directory buckets",
     r"^(\w+Multipart\w+(\.Uploads)?|ListParts|UploadPart\w*)(?<!CompleteMultipartUpload)\.VersionId$": "a version gets its id at its completion",

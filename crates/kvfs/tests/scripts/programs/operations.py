@@ -35,9 +35,12 @@ ROUTES = [
 ]
 WEBSITE = dict(IndexDocument={"Suffix": "index.html"}, ErrorDocument={"Key": "404.html"}, RoutingRules=ROUTES)
 ON = {"Status": "Enabled"}
+DESTINATION = dict(Bucket="arn:aws:s3:::site", StorageClass="STANDARD", Account="123456789012", AccessControlTranslation={"Owner": "Destination"},
+                   Metrics=dict(ON, EventThreshold={"Minutes": 15}), ReplicationTime=dict(ON, Time={"Minutes": 15}))
+CRITERIA = dict(ReplicaModifications=dict(ON), SseKmsEncryptedObjects=dict(ON))
 REPLICATION = dict(Role="unused", Rules=[
-    dict(ON, ID="new", Priority=1, Filter={"Prefix": "a"}, Destination={"Bucket": "arn:aws:s3:::site", "StorageClass": "STANDARD"},
-         DeleteMarkerReplication=dict(ON), ExistingObjectReplication=dict(ON), SourceSelectionCriteria={"ReplicaModifications": dict(ON)}),
+    dict(ON, ID="new", Priority=1, Filter={"Prefix": "a"}, Destination=DESTINATION,
+         DeleteMarkerReplication=dict(ON), ExistingObjectReplication=dict(ON), SourceSelectionCriteria=CRITERIA),
     dict(ON, ID="old", Prefix="b", Destination={"Bucket": "arn:aws:s3:::other-site"}),
 ])
 NUMBERS = itertools.count()
@@ -49,6 +52,7 @@ def supported():
     names = re.findall(r"^\| `[A-Z]+ /[^|]*\| (\w+) \|", manual, re.M)
     unknown_to_boto3 = {"PostObject", "PutObjectSource", "GetReplicaTarget", "PutReplicas", "ListChanges", "MoveMirror", "RevertChanges"}
     unknown_to_boto3 |= {"ListenBucketNotification", "GetBucketReplicationStatus", "ResetBucketReplication"}
+    unknown_to_boto3 |= {"GetBucketReplicationMetrics", "GetBucketReplicationResetStatus"}
     return sorted({*names, "CopyObject", "UploadPartCopy"} - unknown_to_boto3)
 
 

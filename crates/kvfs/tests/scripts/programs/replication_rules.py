@@ -17,13 +17,13 @@ def server(name):
     return Store(f"http://{address}", name, secret).wait()
 
 
-def run(*command, at=None, code=0):
+def run(*command, at=None, code=0, with_notes=False):
     """Runs a program with the key of a store, checks its exit code, and returns its output."""
     at = at or source
     more = {"AWS_ENDPOINT_URL": at.url, "AWS_REGION": at.region, "AWS_EC2_METADATA_DISABLED": "true", "CHECKPOINT_DISABLE": "1"}
     done = subprocess.run(command, env=at.variables() | at.as_own() | more, capture_output=True, text=True, check=False)
     assert done.returncode == code, f"{command}: exit code {done.returncode}, not {code}\n{done.stdout}{done.stderr}"
-    return done.stdout + (done.stderr if code else "")
+    return done.stdout + (done.stderr if code or with_notes else "")
 
 
 def create(bucket, *sites):
@@ -45,6 +45,10 @@ def rules(bucket, *options):
 
 def status(bucket, key):
     return source.s3.head_object(Bucket=bucket, Key=key).get("ReplicationStatus")
+
+
+def keys(site, bucket):
+    return [it["Key"] for it in site.s3.list_objects_v2(Bucket=bucket).get("Contents", [])]
 
 
 def check_copies(bucket, site, has_versions=True):
@@ -76,6 +80,37 @@ def commands():
     Path("store.toml").write_text("[buckets.photos]\nversions = false\nreplicate = []\n")
     run(KVFS, "apply", "store.toml")
     run(KVFS, "target", "remove", "photos")
+
+
+def options():
+    """The command keeps the options that it does not name, and reports what else it changes."""
+    create("options", target)
+    add_target("options", target)
+    rule = {"Status": "Enabled", "Filter": {"Prefix": "in/"}, "DeleteMarkerReplication": {"Status": "Disabled"}}
+    wanted = {"Role": "unused", "Rules": [rule | {"Destination": {"Bucket": "arn:aws:s3:::options"}}]}
+    source.s3.put_bucket_replication(Bucket="options", ReplicationConfiguration=wanted)
+
+    def replicate(*more):
+        return run(KVFS, "bucket", "replicate", "options", "--to", "options", "--wait", "2m", *more, with_notes=True)
+
+    assert "delete markers are not sent" in replicate()
+    source.s3.delete_object(Bucket="options", Key="in/old")
+    for key in ("mail/a", "private/a"):
+        source.s3.put_object(Bucket="options", Key=key)
+    output = replicate("--prefix", "in/", "--prefix", "mail/", "--delete-versions")
+    assert "options/in/*, options/mail/* to options" in output and "note:" not in output, output
+    assert keys(target, "options") == ["in/old", "mail/a"]
+
+    assert "note:" not in replicate("--resync")
+    assert "deletes of versions are no longer sent" in replicate()
+    assert [(it["prefixes"], it["deletes_versions"]) for it in rules("options")] == [(["in/", "mail/"], False)]
+    assert "options/in/* is no longer replicated" in replicate("--prefix", "mail/")
+
+    folders = ", ".join(f'{{ to = "options", prefix = "{prefix}" }}' for prefix in ("in/", "mail/"))
+    Path("store.toml").write_text(f"[buckets.options]\nversions = true\nreplicate = [{folders}]\n")
+    run(KVFS, "apply", "store.toml")
+    assert [(it["prefixes"], it["skips_markers"]) for it in rules("options")] == [(["in/", "mail/"], True)]
+    assert rules("options", "--to", "options", "--off") == []
 
 
 def aws():
@@ -111,6 +146,45 @@ def mc():
     assert [it["deletes_versions"] for it in rules("by-mc")] == [False]
     run("mc", "replicate", "rm", "a/by-mc", "--all", "--force")
     assert rules("by-mc") == []
+
+
+def mc_folders():
+    """`mc` replicates two folders to one bucket, and shows their state. A refused command changes nothing."""
+    create("folders", target)
+    ours, theirs = (it.url.replace("//", f"//{it.key}:{it.secret}@") for it in (source, target))
+    os.environ.update(MC_HOST_a=ours, MC_CONFIG_DIR="mc")
+
+    def add(folder, remote, priority, code=0):
+        options = ["--remote-bucket", remote, "--id", folder, "--priority", priority, "--replicate", "delete"]
+        return run("mc", "replicate", "add", f"a/folders/{folder}/", *options, code=code)
+
+    def mc_status():
+        return json.loads(run("mc", "replicate", "status", "a/folders", "--json"))
+
+    assert "existing-objects" in add("in", f"{theirs}/folders", "1", code=1)
+    add("mail", f"{theirs}/folders", "1")
+    add("scans", f"{theirs}/folders", "2")
+
+    # This key is valid, but the priority is taken. So the command fails after it has sent the key.
+    other = run(KVFS, "user", "add", "second-key", "--replicate", "folders", at=target).strip()
+    add("third", target.url.replace("//", f"//{other}@") + "/folders", "2", code=1)
+    assert [it["credentials"]["accessKey"] for it in mc_status()["remoteTargets"]] == [target.key]
+
+    for key in ("mail/a", "private/a", "scans/a"):
+        source.s3.put_object(Bucket="folders", Key=key)
+    rules("folders", "--wait", "2m")
+    assert keys(target, "folders") == ["mail/a", "scans/a"]
+    shown = run("mc", "replicate", "status", "a/folders")
+    assert "online" in shown and "2 objects" in shown, shown
+    assert "Completed" in run("mc", "replicate", "resync", "status", "a/folders")
+
+    run(KVFS, "bucket", "quota", "folders", "--objects", "2", at=target)
+    source.s3.put_object(Bucket="folders", Key="mail/refused")
+    until(lambda: mc_status()["replicationstats"]["currStats"]["failed"]["totals"]["count"] == 1)
+    assert json.loads(run("mc", "replicate", "backlog", "a/folders", "--json"))["object"] == "mail/refused"
+
+    run("mc", "replicate", "rm", "a/folders", "--id", "mail")
+    assert [it["prefixes"] for it in rules("folders")] == [["scans/"]]
 
 
 def tofu():
@@ -165,5 +239,5 @@ def garage():
 
 source, target = server("source"), server("target")
 for part in sys.argv[1:]:
-    {it.__name__: it for it in (commands, aws, mc, tofu, minio, garage)}[part]()
+    {it.__name__: it for it in (commands, options, aws, mc, mc_folders, tofu, minio, garage)}[part]()
     print(f"{part}: passed", flush=True)

@@ -254,7 +254,7 @@ async fn differences(settings: &Settings<'_>, wanted: &Bucket) -> Result<Vec<Cha
     }
     if let Some(rules) = &wanted.replicate {
         let old = settings.replication().await?;
-        let new: Vec<_> = rules.iter().map(|rule| rule.applied_to(&old)).collect();
+        let new = crate::bucket::replicate::WantedRule::all_applied_to(rules, &old);
         if new != old {
             // Rules need versioning, so they are removed before it ends, and added after it begins.
             let at = if new.is_empty() { 0 } else { changes.len() };

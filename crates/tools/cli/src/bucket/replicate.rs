@@ -34,17 +34,20 @@ Add the target first, with `kvfs target add`. The bucket needs versioning. A new
 the existing objects. For both directions, set up a rule at each site.
 Examples:
   kvfs bucket replicate photos --to site-b
+  kvfs bucket replicate photos --to site-b --prefix mail/ --prefix scans/
   kvfs bucket replicate photos --wait 10m
   kvfs bucket replicate photos --to site-b --off")]
 pub struct Replicate {
     /// Name of the bucket.
     bucket: String,
-    /// Replicate the bucket to this target. An existing rule for it keeps only its prefix.
+    /// Replicate the bucket to this target. An existing rule keeps its options, except that
+    /// --delete-versions must be given again.
     #[arg(long, value_name = "TARGET")]
     to: Option<String>,
-    /// Replicate only the keys that begin with this text.
+    /// Replicate only the keys that begin with this text. Repeat it for several folders. The
+    /// prefixes replace those that the target had before.
     #[arg(long, requires = "to")]
-    prefix: Option<String>,
+    prefix: Vec<String>,
     /// Also pass on what can destroy data at the target: deletes of versions, the removal of legal
     /// holds, and all deletes if the target has no versioning.
     #[arg(long, requires = "to")]
@@ -74,16 +77,43 @@ pub(crate) struct WantedRule {
 }
 
 impl WantedRule {
-    /// Returns the rule. It keeps the id of the rule for the same target in `old`.
-    pub fn applied_to(&self, old: &[Rule]) -> Rule {
-        let old = old.iter().find(|rule| rule.target == self.to);
+    /// Returns the wanted rules. What the options do not name is taken from the old rules for the
+    /// same target, and each old rule passes its id on to at most one new rule.
+    pub fn all_applied_to(wanted: &[Self], old: &[Rule]) -> Vec<Rule> {
+        let mut unused: Vec<&Rule> = old.iter().collect();
+        let mut rules = Vec::new();
+        for new in wanted {
+            let has_target = |rule: &Rule| rule.target == new.to;
+            let is_obsolete = |rule: &Rule| !wanted.iter().any(|other| other.describes(rule));
+            let same = unused.iter().position(|rule| new.describes(rule));
+            let replaced = unused
+                .iter()
+                .position(|rule| has_target(rule) && is_obsolete(rule));
+            let base = match same.or(replaced) {
+                Some(at) => unused.remove(at).clone(),
+                None => {
+                    let sibling = old.iter().find(|rule| has_target(rule));
+                    sibling.map(Rule::unnamed).unwrap_or_default()
+                }
+            };
+            rules.push(new.applied_to(base));
+        }
+        rules
+    }
+
+    fn describes(&self, rule: &Rule) -> bool {
+        rule.target == self.to && rule.prefix == self.prefix
+    }
+
+    fn applied_to(&self, old: Rule) -> Rule {
         Rule {
             target: self.to.clone(),
             prefix: self.prefix.clone(),
             deletes_versions: self.delete_versions,
             is_disabled: false,
-            skips_markers: false,
-            ..old.cloned().unwrap_or_default()
+            // The existing objects of a new prefix are always copied.
+            skips_existing: old.skips_existing && self.describes(&old),
+            ..old
         }
     }
 }
@@ -156,26 +186,25 @@ impl Replicate {
         let bucket = self.bucket.as_str();
         let settings = Settings::of(s3, bucket);
         let mut rules = settings.replication().await?;
-        // A forgotten --prefix must not send the rest of the bucket to the other site.
-        let old = rules.iter().find(|rule| rule.target == target);
-        let old_prefix = old.map(|rule| rule.prefix.clone());
-        let wanted = WantedRule {
-            to: target.into(),
-            prefix: self.prefix.clone().or(old_prefix).unwrap_or_default(),
-            delete_versions: self.delete_versions,
-        };
-        let new = wanted.applied_to(&rules);
-        match rules.iter().position(|rule| rule.target == target) {
-            Some(at) if self.off => drop(rules.remove(at)),
-            Some(_) if self.resync => {}
-            Some(at) => rules[at] = new,
-            None if self.off => {
-                let why = format!("the bucket {bucket} has no rule for the target {target:?}");
-                return Err(NotFound(why).into());
-            }
-            None => rules.push(new),
+        let at = rules.iter().position(|rule| rule.target == target);
+        if self.off && at.is_none() {
+            let why = format!("the bucket {bucket} has no rule for the target {target:?}");
+            return Err(NotFound(why).into());
+        }
+        let mut notes = Vec::new();
+        if self.off {
+            rules.retain(|rule| rule.target != target);
+        } else if !self.resync || at.is_none() {
+            let old: Vec<Rule> = rules.extract_if(.., |rule| rule.target == target).collect();
+            let new = self.new_rules(target, &old);
+            notes = side_effects(bucket, target, &old, &new);
+            let at = at.unwrap_or(rules.len());
+            rules.splice(at..at, new);
         }
         settings.set(Change::Replication(rules)).await?;
+        for note in notes {
+            eprintln!("note: {}", OneLine(&note));
+        }
 
         if self.resync {
             let arn = arn_of(target);
@@ -189,6 +218,64 @@ impl Replicate {
         }
         Ok(())
     }
+
+    /// Returns the rules that replace the `old` rules for the target.
+    fn new_rules(&self, target: &str, old: &[Rule]) -> Vec<Rule> {
+        // A forgotten --prefix must not send the rest of the bucket to the other site.
+        let keeps_prefixes = self.prefix.is_empty() && !old.is_empty();
+        let prefixes = if keeps_prefixes {
+            old.iter().map(|rule| rule.prefix.clone()).collect()
+        } else if self.prefix.is_empty() {
+            vec![String::new()]
+        } else {
+            self.prefix.clone()
+        };
+        let wanted = |prefix| WantedRule {
+            to: target.into(),
+            prefix,
+            delete_versions: self.delete_versions,
+        };
+        let wanted: Vec<WantedRule> = prefixes.into_iter().map(wanted).collect();
+        let mut new = WantedRule::all_applied_to(&wanted, old);
+
+        // Nor must it send a folder whose rule is disabled, while the target gets other folders.
+        if keeps_prefixes && old.iter().any(|rule| !rule.is_disabled) {
+            for (new, old) in new.iter_mut().zip(old) {
+                new.is_disabled = old.is_disabled;
+            }
+        }
+        new
+    }
+}
+
+/// Describes the changes of the rules for a target that the command line has not named.
+fn side_effects(bucket: &str, target: &str, old: &[Rule], new: &[Rule]) -> Vec<String> {
+    let (Some(old), Some(new)) = (Rule::merged(old, target), Rule::merged(new, target)) else {
+        return Vec::new();
+    };
+    let mut notes = Vec::new();
+    for prefix in old.prefixes() {
+        if !new.covers(prefix.as_bytes()) {
+            let keeps_part = new.prefixes().iter().any(|kept| kept.starts_with(prefix));
+            let keys = if keeps_part { "the rest of " } else { "" };
+            notes.push(format!(
+                "{keys}{bucket}/{prefix}* is no longer replicated to {target}; to replicate \
+                 several folders, repeat --prefix"
+            ));
+        }
+    }
+    if old.deletes_versions && !new.deletes_versions {
+        notes.push(format!(
+            "deletes of versions are no longer sent to {target}, because --delete-versions was \
+             not given"
+        ));
+    }
+    if old.is_disabled {
+        notes.push(format!(
+            "the rule for {target} was disabled, and is now enabled"
+        ));
+    }
+    notes
 }
 
 fn has_copied(rule: &RuleReport, change: u64) -> bool {
@@ -226,21 +313,42 @@ fn state(rule: &RuleReport) -> String {
     parts.join("; ")
 }
 
+/// Describes what a rule sends to its target.
+fn sends(rule: &RuleReport) -> &'static str {
+    let Some(has_versions) = rule.has_versions else {
+        return "nothing until the target responds";
+    };
+    match (has_versions, rule.skips_markers, rule.deletes_versions) {
+        (true, false, false) => "all versions, but no deletes of versions; delete markers are sent",
+        (true, false, true) => "all versions, and deletes of versions; delete markers are sent",
+        (true, true, false) => {
+            "all versions, but no deletes of versions; delete markers are not sent"
+        }
+        (true, true, true) => "all versions, and deletes of versions; delete markers are not sent",
+        (false, false, false) => "current objects, and deletes only if the target has versioning",
+        (false, false, true) => "current objects, and all deletes",
+        (false, true, _) => "current objects, but no deletes, because delete markers are not sent",
+    }
+}
+
+/// Returns the keys of a rule as patterns, such as `photos/mail/*, photos/scans/*`.
+fn patterns(bucket: &str, rule: &RuleReport) -> String {
+    let pattern = |prefix: &String| format!("{bucket}/{}*", OneLine(prefix));
+    if rule.prefixes.is_empty() {
+        return pattern(&rule.prefix);
+    }
+    let patterns: Vec<String> = rule.prefixes.iter().map(pattern).collect();
+    patterns.join(", ")
+}
+
 fn show(out: &mut dyn Write, bucket: &str, rule: &RuleReport) -> io::Result<()> {
     writeln!(
         out,
-        "rule      {bucket}/{}* to {}",
-        OneLine(&rule.prefix),
+        "rule      {} to {}",
+        patterns(bucket, rule),
         OneLine(&rule.target)
     )?;
-    let sends = match (rule.has_versions, rule.deletes_versions) {
-        (None, _) => "nothing until the target responds",
-        (Some(true), false) => "all versions, but no deletes of versions",
-        (Some(true), true) => "all versions, and deletes of versions",
-        (Some(false), false) => "current objects, and deletes only if the target has versioning",
-        (Some(false), true) => "current objects, and all deletes",
-    };
-    writeln!(out, "sends     {sends}")?;
+    writeln!(out, "sends     {}", sends(rule))?;
     writeln!(out, "state     {}", state(rule))?;
     if let Some(problem) = &rule.problem {
         writeln!(out, "problem   {}", OneLine(problem))?;

@@ -1,16 +1,18 @@
 //! The calls with which `mc replicate` manages the targets of replication rules.
 //!
 //! In MinIO, a remote target belongs to one bucket and has no name. Here it becomes a target of the
-//! store, whose name follows from the bucket and the address. So a repeated call changes the same
-//! target.
+//! store, whose name follows from the bucket and the address. So all rules of a bucket with the
+//! same remote bucket share one target.
 
 use api::endpoints::{PUT_TARGET, REMOVE_TARGET, TARGETS};
 use api::history::{NewTarget, Target, WhichTarget};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use domain::BucketName;
+use domain::feed::replication::WantedFailures;
 use http::StatusCode;
 use s3::iam::Identities;
+use s3::wire::error::Code;
 use s3::wire::replication::{Rule, target_in};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -52,7 +54,8 @@ pub(super) async fn set(call: &Call<'_>) -> Result<Response> {
     };
     let remote_bucket = text("/targetbucket");
     let mut url = format!("s3+{scheme}://{}/{remote_bucket}", text("/endpoint"));
-    let name = if call.optional("update") == "true" {
+    let is_update = call.optional("update") == "true";
+    let name = if is_update {
         target_in(&text("/arn"))?.to_string()
     } else {
         name_prefix(&bucket) + &short_hash(&url)
@@ -73,8 +76,20 @@ pub(super) async fn set(call: &Call<'_>) -> Result<Response> {
             text("/credentials/secretKey")
         )),
     };
-    call.store.admin().send(&PUT_TARGET, &new).await?;
+    // `mc replicate add` stores its rule in a later request, which can fail. So, as in MinIO, only
+    // an update changes a target that a rule already uses.
+    if is_update || !is_in_use(call, &new.target.name).await? {
+        call.store.admin().send(&PUT_TARGET, &new).await?;
+    }
     Ok(Json(arn).into_response())
+}
+
+async fn is_in_use(call: &Call<'_>, target: &str) -> Result<bool> {
+    match call.store.buckets().check_target_is_unused(target).await {
+        Ok(()) => Ok(false),
+        Err(error) if error.code == Code::InvalidBucketState => Ok(true),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Lists the targets that `mc` has added for a bucket, and those that the bucket's rules name.
@@ -83,6 +98,11 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
     let settings = call.store.buckets().bucket(&bucket).await?;
     let targets = call.store.admin().fetch(&TARGETS).await?;
     let directory = call.store.buckets().directory();
+    let states = call
+        .store
+        .buckets()
+        .rule_states(Some(&bucket), WantedFailures::Nothing)
+        .await?;
     let mut listed = Vec::new();
     for Target { name, .. } in targets {
         let rule = settings.replication.iter().find(|rule| rule.target == name);
@@ -91,6 +111,10 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
         {
             let address = site.address;
             let (scheme, endpoint) = address.endpoint.split_once("://").unwrap_or_default();
+            let is_online = states.iter().any(|state| {
+                let has_responded = state.progress.peer.is_some();
+                state.progress.scope.target == name && has_responded && state.blocker().is_none()
+            });
             listed.push(json!({
                 "sourcebucket": bucket.as_str(),
                 "endpoint": endpoint,
@@ -102,6 +126,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
                 "type": "replication",
                 "api": "s3v4",
                 "path": "auto",
+                "isOnline": is_online,
             }));
         }
     }
@@ -111,14 +136,31 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
 pub(super) async fn remove(call: &Call<'_>) -> Result<Response> {
     let name = target_in(&call.required("arn")?)?.to_string();
     // `mc` removes the target together with a rule. A target from `kvfs target add` stays, because
-    // it does not belong to this bucket.
-    if name.starts_with(&name_prefix(&bucket_of(call)?)) {
+    // it does not belong to this bucket. So does a target that another rule still uses.
+    if name.starts_with(&name_prefix(&bucket_of(call)?)) && !is_in_use(call, &name).await? {
         call.store
             .admin()
             .query(&REMOVE_TARGET, &WhichTarget { name })
             .await?;
     }
     Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// Lists the first failed objects of each target, one in each line, for `mc replicate backlog`.
+pub(super) async fn backlog(call: &Call<'_>) -> Result<Response> {
+    let bucket = bucket_of(call)?;
+    let buckets = call.store.buckets();
+    buckets.bucket(&bucket).await?;
+    let states = buckets
+        .rule_states(Some(&bucket), WantedFailures::After(None))
+        .await?;
+    let mut lines = String::new();
+    for failure in states.iter().flat_map(|state| &state.failures) {
+        let object = failure.key.to_string();
+        let line = json!({ "nodeName": "kvfs", "bucket": bucket.as_str(), "object": object });
+        lines += &format!("{line}\n");
+    }
+    Ok(lines.into_response())
 }
 
 fn bucket_of(call: &Call<'_>) -> Result<BucketName> {

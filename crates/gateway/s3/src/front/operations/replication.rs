@@ -11,12 +11,12 @@ use crate::access::{AccessRequest, Budget, Caller, Case, authorize};
 use crate::front::context::RequestContext;
 use crate::front::{document, empty, json};
 use crate::iam::Identities;
-use crate::store::{Bucket, Object, Setting, Versioning};
+use crate::store::{Bucket, ListRequest, Listed, Object, Setting, Versioning};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
 use crate::wire::replication::{self, FailedObject, Report, Rule, RuleReport};
 
-const GET_RULES: &str = "s3:GetReplicationConfiguration";
+pub(super) const GET_RULES: &str = "s3:GetReplicationConfiguration";
 const PUT_RULES: &str = "s3:PutReplicationConfiguration";
 
 pub(in crate::front) async fn rules(call: &RequestContext<'_>) -> Result<Response> {
@@ -53,6 +53,7 @@ pub(in crate::front) async fn rules(call: &RequestContext<'_>) -> Result<Respons
     let directory = call.store().fresh_directory().await?;
     for rule in &rules {
         check_may_read(call, &bucket, rule)?;
+        check_existing_objects(call, &bucket, rule).await?;
         let site = directory.site(&rule.target, &bucket.acl.owner);
         site.map_err(|why| invalid(format!("The rule cannot be used, because {why}.")))?;
     }
@@ -77,6 +78,35 @@ fn check_may_read(call: &RequestContext<'_>, bucket: &Bucket, rule: &Rule) -> Re
     }
     let message = "A replication rule needs the permission s3:GetObjectVersion for all its keys.";
     Err(S3Error::new(Code::AccessDenied, message))
+}
+
+/// Fails if a new rule asks to leave out existing objects, and there are such objects. The rule
+/// would copy them against the will of its owner.
+async fn check_existing_objects(
+    call: &RequestContext<'_>,
+    bucket: &Bucket,
+    rule: &Rule,
+) -> Result<()> {
+    let is_known = |old: &Rule| old.target == rule.target && old.covers(rule.prefix.as_bytes());
+    if !rule.skips_existing || bucket.replication.iter().any(is_known) {
+        return Ok(());
+    }
+    let request = ListRequest {
+        what: Listed::Versions,
+        prefix: rule.prefix.clone().into_bytes(),
+        delimiter: Vec::new(),
+        after: Vec::new(),
+        after_place: None,
+        limit: 1,
+    };
+    let page = call.store().browse(call.bucket_name()?, &request).await?;
+    if page.entries.is_empty() {
+        return Ok(());
+    }
+    let message = "The bucket already has objects that this rule covers, and a rule cannot leave \
+        them out. Enable ExistingObjectReplication, or with mc, add existing-objects to \
+        --replicate.";
+    Err(S3Error::new(Code::NotImplemented, message))
 }
 
 pub(in crate::front) async fn resync(call: &RequestContext<'_>) -> Result<Response> {
@@ -150,13 +180,17 @@ async fn describe(
     });
     let target = &progress.scope.target;
     let details = call.store().rule_details(&state.bucket, target).await?;
+    // The settings were read before the state, so they can lack a new rule.
+    let rule = Rule::merged(&bucket.replication, &progress.scope.target).unwrap_or_else(|| Rule {
+        prefix: progress.scope.prefix.clone(),
+        ..Rule::default()
+    });
     Ok(RuleReport {
         target: progress.scope.target.clone(),
         prefix: progress.scope.prefix.clone(),
-        deletes_versions: bucket
-            .replication
-            .iter()
-            .any(|rule| rule.target == progress.scope.target && rule.deletes_versions),
+        prefixes: rule.prefixes().to_vec(),
+        skips_markers: progress.scope.skips_markers,
+        deletes_versions: rule.deletes_versions,
         has_versions: progress.peer.as_ref().map(|_| progress.has_versions()),
         is_comparing: comparison.is_some() || state.is_lost,
         compared_up_to: comparison

@@ -63,7 +63,7 @@ impl Sender<'_> {
         let link = self.link;
         let mut request = list_request(link.rule.prefix.as_bytes(), PAGE);
         request.after = after.map_or_else(Vec::new, |key| key.as_bytes().to_vec());
-        let (mut versions, has_more) = link.store.local_versions(&link.bucket, &request).await?;
+        let (mut versions, has_more) = link.covered_versions(&request).await?;
         // A key without versions can still differ, because the target has missed its removals.
         let mut removed = RemovedKeys::default();
         if self.has_tombstones {

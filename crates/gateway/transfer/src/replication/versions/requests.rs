@@ -183,7 +183,8 @@ fn request(link: &Link, method: Method) -> Request<'_> {
     if let Some(Ok(id)) = link.site_id.as_ref().map(HeaderValue::try_from) {
         request.headers.insert(SITE_HEADER, id);
     }
-    request.with("prefix", &link.rule.prefix)
+    // The target checks the permission for this prefix. It may not grant the common prefix.
+    request.with("prefix", &link.rule.prefixes()[0])
 }
 
 fn state_in(document: &[u8]) -> s3::wire::error::Result<Option<TargetState>> {

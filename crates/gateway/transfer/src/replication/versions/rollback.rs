@@ -102,7 +102,7 @@ impl Sender<'_> {
 
         let mut request = list_request(link.rule.prefix.as_bytes(), PAGE);
         request.after = (pass.after.as_ref()).map_or_else(Vec::new, |key| key.as_bytes().to_vec());
-        let (versions, has_more) = link.store.local_versions(&link.bucket, &request).await?;
+        let (versions, has_more) = link.covered_versions(&request).await?;
         let own_last = versions.last().filter(|_| has_more);
         let last = earlier_end(own_last.map(|local| local.key.clone()), their_last);
         keys.extend(versions.into_iter().map(|local| local.key));

@@ -2,6 +2,8 @@
 //!
 //! The bucket `copy` has no versioning, so it gets current objects, as any other S3 store does.
 
+mod forms;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

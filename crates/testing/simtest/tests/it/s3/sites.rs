@@ -7,6 +7,7 @@
 mod clocks;
 mod convergence;
 mod links;
+mod prefixes;
 mod protection;
 mod versions;
 

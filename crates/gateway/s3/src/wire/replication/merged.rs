@@ -1,0 +1,94 @@
+//! Treats the rules of a bucket for one target as [one rule](domain::feed::prefixes).
+
+use std::slice;
+
+use domain::feed::prefixes::Prefixes;
+use domain::level::{REPLICATION_LEVEL, SITES_LEVEL};
+
+use super::Rule;
+use crate::wire::error::{Code, Result, S3Error};
+
+impl Rule {
+    /// Returns one rule that copies what all rules for a target copy. Its `prefix` is their common
+    /// prefix, so only [`Self::covers`] can tell whether it applies to a key.
+    pub fn merged(rules: &[Self], target: &str) -> Option<Self> {
+        let of_target = || rules.iter().filter(|rule| rule.target == target);
+        let first = of_target().next()?;
+        let prefixes = of_target().map(|rule| (rule.prefix.as_str(), rule.is_disabled));
+        let prefixes = Prefixes::of_rules(prefixes);
+        Some(Self {
+            prefix: prefixes.common(),
+            is_disabled: of_target().all(|rule| rule.is_disabled),
+            merged_prefixes: Some(prefixes),
+            ..first.clone()
+        })
+    }
+
+    /// Returns the prefixes of the keys that the rule copies, in order. There is at least one.
+    pub fn prefixes(&self) -> &[String] {
+        match &self.merged_prefixes {
+            Some(prefixes) => prefixes.as_slice(),
+            None => slice::from_ref(&self.prefix),
+        }
+    }
+
+    /// Returns whether the rule applies to a key.
+    pub fn covers(&self, key: &[u8]) -> bool {
+        let mut prefixes = self.prefixes().iter();
+        prefixes.any(|prefix| key.starts_with(prefix.as_bytes()))
+    }
+}
+
+/// Returns the level that coordinators and gateways need for these rules. An older one would obey
+/// only one of the rules for a target, and would drop the elements that it does not know.
+pub fn level(rules: &[Rule]) -> Option<u32> {
+    let level_of = |(at, rule): (usize, &Rule)| {
+        let shares_target = rules[..at].iter().any(|other| other.target == rule.target);
+        if shares_target || rule.skips_existing || !rule.spelling.extras.is_empty() {
+            SITES_LEVEL
+        } else {
+            REPLICATION_LEVEL
+        }
+    };
+    rules.iter().enumerate().map(level_of).max()
+}
+
+/// Fails unless the rules for each target treat deletes in the same way.
+pub(super) fn check_options(rules: &[Rule]) -> Result<()> {
+    let options = |rule: &Rule| (rule.skips_markers, rule.deletes_versions);
+    for (at, rule) in rules.iter().enumerate() {
+        let differs =
+            |other: &&Rule| other.target == rule.target && options(other) != options(rule);
+        if let Some(other) = rules[..at].iter().find(differs) {
+            let message = format!(
+                "The rules {:?} and {:?} have the same target, so they need the same \
+                 DeleteMarkerReplication and DeleteReplication (with mc, the same --replicate). \
+                 Change all rules for the target at once, or remove one of them first.",
+                other.id, rule.id
+            );
+            return Err(S3Error::new(Code::NotImplemented, message));
+        }
+    }
+    Ok(())
+}
+
+/// Gives each rule without an id the name of its target, with a number if that name is taken.
+pub(super) fn assign_ids(rules: &mut [Rule]) -> Result<()> {
+    for at in 0..rules.len() {
+        if rules[at].id.is_empty() {
+            let target = &rules[at].target;
+            let mut id = target.clone();
+            let mut number = 1;
+            while rules.iter().any(|other| other.id == id) {
+                number += 1;
+                id = format!("{target}-{number}");
+            }
+            rules[at].id = id;
+        } else if rules[..at].iter().any(|other| other.id == rules[at].id) {
+            return Err(super::invalid(
+                "Each replication rule of a bucket needs its own ID.",
+            ));
+        }
+    }
+    Ok(())
+}

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
+use domain::timestamp::parse_http_date;
 use tokio::time::Instant;
+
+/// The longest `Retry-After` that is obeyed, in seconds. After this lag, the status warns.
+const MAX_RETRY_AFTER_S: u64 = 300;
 
 /// The failed attempts of an operation so far.
 #[derive(Clone, Copy, Debug)]
@@ -33,5 +37,34 @@ pub async fn retry<T, E, Final, F: Future<Output = Result<T, E>>>(
             }
         };
         tokio::time::sleep(pause).await;
+    }
+}
+
+/// Returns the seconds that a header `Retry-After` asks for. It has a number, or a date.
+pub fn retry_after_s(text: &str, now_ms: u64) -> Option<u64> {
+    let until_date = || {
+        u64::try_from(parse_http_date(text)?)
+            .ok()?
+            .checked_sub(now_ms / 1000)
+    };
+    let seconds: u64 = text.parse().ok().or_else(until_date)?;
+    Some(seconds.min(MAX_RETRY_AFTER_S))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retry_after_is_a_duration_or_a_date() {
+        for (text, expected) in [
+            ("30", Some(30)),
+            ("18446744073709551615", Some(300)),
+            ("Thu, 01 Jan 1970 00:01:00 GMT", Some(50)),
+            ("Thu, 01 Jan 1970 00:00:01 GMT", None),
+            ("soon", None),
+        ] {
+            assert_eq!(retry_after_s(text, 10_000), expected, "{text}");
+        }
     }
 }

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::http_client::{HttpClient, IgnoreBody};
+use api::retry::retry_after_s;
 use api::sync::Mutex;
 use domain::BucketName;
 use domain::encryption::Parent;
 use domain::feed::Listed;
 use domain::record::ObjectName;
-use domain::timestamp::parse_http_date;
 use domain::version::VersionId;
 use futures_util::{FutureExt, StreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
@@ -26,9 +26,6 @@ const ROUND: Duration = Duration::from_secs(1);
 
 /// Maximum number of open requests of a round.
 const MAX_REQUESTS: usize = 16;
-
-/// The longest `Retry-After` that is obeyed, in seconds. After this lag, the status warns.
-const MAX_RETRY_AFTER_S: u64 = 300;
 
 /// A change that a rule wants.
 pub(super) struct Event<'a> {
@@ -202,34 +199,5 @@ impl Delivery<'_> {
             .rule
             .describe(&mut event.document, object.size, &object.etag, headers);
         Ok(())
-    }
-}
-
-/// Reads a number of seconds, or a date.
-fn retry_after_s(text: &str, now_ms: u64) -> Option<u64> {
-    let until_date = || {
-        u64::try_from(parse_http_date(text)?)
-            .ok()?
-            .checked_sub(now_ms / 1000)
-    };
-    let seconds: u64 = text.parse().ok().or_else(until_date)?;
-    Some(seconds.min(MAX_RETRY_AFTER_S))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retry_after_is_a_duration_or_a_date() {
-        for (text, expected) in [
-            ("30", Some(30)),
-            ("18446744073709551615", Some(300)),
-            ("Thu, 01 Jan 1970 00:01:00 GMT", Some(50)),
-            ("Thu, 01 Jan 1970 00:00:01 GMT", None),
-            ("soon", None),
-        ] {
-            assert_eq!(retry_after_s(text, 10_000), expected, "{text}");
-        }
     }
 }

@@ -145,6 +145,10 @@ pub struct Target {
     pub url: String,
     /// The accounts whose buckets may use it. `*` stands for all.
     pub accounts: Vec<String>,
+    /// The bytes per second that a gateway sends to a replication target at most, for all rules
+    /// together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<u64>,
 }
 
 impl Target {

@@ -40,6 +40,10 @@ pub const SUBRESOURCE: &str = "kvfs-replicas";
 /// The root of the document with which a bucket describes itself as a target.
 pub const TARGET_DOCUMENT: &str = "ReplicaTarget";
 
+/// The header of a response that lists the items which were refused for lack of space, as in `0,3`.
+/// It is not a kind of [`Reply`], so that a sender of 0.7.0 can still read the replies.
+pub const FULL_HEADER: &str = "x-kvfs-full";
+
 /// Maximum number of items in a batch. The receiver works on all of them at once.
 pub const MAX_ITEMS: usize = 64;
 

@@ -6,6 +6,7 @@
 
 use std::ops::Range;
 
+use api::sync::Mutex;
 use bytes::Bytes;
 use client::{Download, ErrorCode, Payload};
 use domain::id::{hex, unhex};
@@ -16,6 +17,8 @@ use s3::wire::checksum::Algorithm;
 
 use crate::encryption::Encryption;
 use crate::error::{Result, TransferError};
+use crate::headers::{encode_metadata, other_header, own_headers};
+use crate::interrupted::{FinishedParts, UploadPlan};
 use crate::job::{Job, MARK, Transfer};
 use crate::parts::{
     MAX_PARTS, MAX_WHOLE, MIN_PART, PARTS_AT_ONCE, Upload, Written, even_parts, is_hashed,
@@ -25,13 +28,6 @@ use crate::plan::Version;
 use crate::properties::Properties;
 use crate::remote::{Remote, Request, SHORT_BYTES, text};
 use crate::stamp;
-
-/// Headers of an object that are copied, besides `x-amz-meta-…`.
-#[rustfmt::skip]
-const COPIED: [&str; 7] = [
-    "cache-control", "content-disposition", "content-encoding", "content-language", "content-type",
-    "expires", s3::wire::website::REDIRECT_LOCATION,
-];
 
 /// The memory that the streams of one copy take at most. It is an estimate.
 const STREAM_BYTES: u64 = 8 << 20;
@@ -98,7 +94,10 @@ impl Job {
         }
         if count.is_some() && version.bytes > 0 || version.bytes > MAX_WHOLE {
             let count = count.unwrap_or(0);
-            let sizes = self.part_sizes(new, count).await?;
+            let sizes = match self.interrupted.sizes(new.key, &version.etag) {
+                Some(sizes) => sizes,
+                None => self.part_sizes(new, count).await?,
+            };
             let is_uneven = sizes.iter().rev().skip(1).any(|size| *size != sizes[0])
                 || sizes.last() > sizes.first();
             return match self.copy_parts(new, count, &sizes).await {
@@ -127,11 +126,12 @@ impl Job {
             tally,
             ..
         } = &self.transfer;
+        let _slot = target.upload_slot().await;
         if let Some((headers, bytes)) = self.read_short(new).await {
             let request = self.whole_put(new, &headers, md5)?;
-            let response = target.send(&request, Payload::Bytes(bytes)).await?;
+            let (response, _) = target.exchange_bytes(&request, bytes).await?;
             tally.moved.lock().add(0, new.version.bytes);
-            return Ok(written(&response.headers));
+            return Ok(written(&response));
         }
         let found = self.read(source, new.key, new.version, None).await?;
         let request = self.whole_put(new, &found.headers, md5)?;
@@ -182,6 +182,9 @@ impl Job {
     ) -> Result<Request<'r>> {
         let mut request = self.request(method, new.key);
         request.headers = own_headers(found);
+        if self.transfer.target.is_aws() {
+            encode_metadata(&mut request.headers);
+        }
         let encryption = new
             .encryption
             .clone()
@@ -214,10 +217,28 @@ impl Job {
                 request = request.header("x-amz-checksum-type", "FULL_OBJECT")?;
             }
         }
-        let upload = Upload::begin(target, request).await?;
+        let plan = UploadPlan {
+            etag: new.version.etag.clone(),
+            sizes: sizes.to_vec(),
+            headers: request.headers.clone(),
+        };
+        let (upload, finished) = match self.interrupted.take(new.key, &plan) {
+            Some((begun, finished)) => (Upload::resume(target, &request, begun), finished),
+            None => (Upload::begin(target, request).await?, FinishedParts::new()),
+        };
 
         let is_checkable = is_hashed(&found) && sizes.len() as u64 == count;
-        let copied = self.fill(new, &upload, sizes, is_checkable).await;
+        let finished = Mutex::new(finished);
+        let copied = self
+            .fill(new, &upload, sizes, is_checkable, &finished)
+            .await;
+        if copied.as_ref().is_err_and(TransferError::is_interruption) {
+            let finished = std::mem::take(&mut *finished.lock());
+            self.interrupted
+                .keep(new.key, plan, upload.suspend(), finished)
+                .await;
+            return copied;
+        }
         upload.end(copied).await
     }
 
@@ -260,20 +281,21 @@ impl Job {
         Ok(even_parts(bytes, count))
     }
 
-    /// Copies the parts of an upload, and completes it.
+    /// Copies the parts of an upload that are not `finished` yet, and completes it.
     async fn fill(
         &self,
         new: &NewCopy<'_>,
         upload: &Upload<'_>,
         sizes: &[u64],
         is_checkable: bool,
+        finished: &Mutex<FinishedParts>,
     ) -> Result<Written> {
         let source = &self.transfer.source;
         let range = |at: usize| {
             let start: u64 = sizes[..at].iter().sum();
             start..start + sizes[at]
         };
-        let part = |at: usize| {
+        let copy_part = |at: usize| {
             source.retrying(move || async move {
                 // No range is empty.
                 if sizes[at] == 0 {
@@ -282,11 +304,21 @@ impl Job {
                         &self.transfer.target.exchange(&request, b"").await?.0,
                     ));
                 }
+                let _slot = self.transfer.target.upload_slot().await;
                 let found = self
                     .read(source, new.key, new.version, Some(range(at)))
                     .await?;
                 self.write(upload.part(at), new, found, range(at)).await
             })
+        };
+        let part = |at: usize| async move {
+            let earlier = finished.lock().get(&at).cloned();
+            if let Some(part) = earlier {
+                return Ok(part);
+            }
+            let part = copy_part(at).await?;
+            finished.lock().insert(at, part.clone());
+            Ok::<_, TransferError>(part)
         };
         let parts = stream::iter(0..sizes.len())
             .map(part)
@@ -302,6 +334,7 @@ impl Job {
                 }
                 let again = self.hash::<Md5>(source, new.key, new.version, Some(range(at)));
                 if hex(&again.await?) != *tag {
+                    finished.lock().remove(&at);
                     return Err(source.broken(format!("two reads of part {} differ", at + 1)));
                 }
             }
@@ -356,8 +389,8 @@ impl Job {
         let body = pieces
             .map_err(move |error| source.failed(error))
             .inspect_ok(move |bytes| tally.moved.lock().add(0, bytes.len() as u64));
-        let response = self.transfer.target.upload(&request, body).await?;
-        Ok(written(&response.headers))
+        let (response, _) = self.transfer.target.upload(&request, body).await?;
+        Ok(written(&response))
     }
 
     /// Begins to read a version, or a range of it, as it is stored.
@@ -389,7 +422,7 @@ impl Job {
                 Some(tag) if tag != version.etag => return Err(TransferError::Changed),
                 None if !version.etag.is_empty() => {
                     let body = found.bytes(1 << 16).await.unwrap_or_default();
-                    return Err(store.refusal(&request, StatusCode::OK, &body));
+                    return Err(store.refusal(&request, &found, &body));
                 }
                 _ if found.length() == Some(expected) => return Ok(found),
                 _ => length = found.length(),
@@ -478,33 +511,6 @@ impl Job {
         let (theirs, ours) = tokio::try_join!(hash(source, theirs), hash(target, ours))?;
         Ok(theirs == ours)
     }
-}
-
-/// Returns the name of a header in which a copy differs. A store may add a default type.
-pub(crate) fn other_header(original: &HeaderMap, copy: &HeaderMap) -> Option<String> {
-    let theirs = own_headers(original);
-    let ours = own_headers(copy);
-    let added = ours.keys().filter(|name| *name != header::CONTENT_TYPE);
-    let other = theirs
-        .keys()
-        .chain(added)
-        .find(|name| theirs.get_all(*name) != ours.get_all(*name));
-    other.map(ToString::to_string)
-}
-
-/// Returns the headers that the author of an object has chosen.
-fn own_headers(found: &HeaderMap) -> HeaderMap {
-    let mut own = HeaderMap::new();
-    for (name, value) in found {
-        let is_framing =
-            name == header::CONTENT_ENCODING && (value.is_empty() || value == "aws-chunked");
-        if COPIED.contains(&name.as_str()) && !is_framing
-            || name.as_str().starts_with("x-amz-meta-") && name != stamp::HEADER
-        {
-            own.append(name, value.clone());
-        }
-    }
-    own
 }
 
 fn checksum(headers: &HeaderMap) -> Option<(Algorithm, &str)> {

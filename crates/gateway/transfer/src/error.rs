@@ -1,9 +1,13 @@
 //! Why a request to one of the two stores has failed.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{ErrorCode, NativeError};
 use http::StatusCode;
+
+/// The codes with which stores report an exceeded quota. For full disks, they send status 507.
+const QUOTA_CODES: [&str; 2] = ["QuotaExceeded", "XMinioAdminBucketQuotaExceeded"];
 
 /// An error of a transfer.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -32,6 +36,16 @@ pub enum TransferError {
         code: ErrorCode,
         /// The store's explanation.
         message: String,
+        /// The pause that the store asks for in `Retry-After`.
+        retry_after: Option<Duration>,
+    },
+    /// The store has no space for an upload, or has had none for a shorter one.
+    #[error("{store} is full, so uploads are tried one at a time: {reason}")]
+    Full {
+        /// The store, with its address.
+        store: String,
+        /// The store's explanation.
+        reason: String,
     },
     /// A request to the native API or the body of a download has failed.
     #[error("{0}")]
@@ -99,6 +113,29 @@ impl TransferError {
                 ErrorCode::OperationAborted,
                 ErrorCode::RequestTimeout,
             ])
+    }
+
+    /// Returns the least pause before the next attempt, if the store has asked to slow down.
+    pub(crate) fn requested_pause(&self) -> Option<Duration> {
+        let Self::Refused { retry_after, .. } = self else {
+            return None;
+        };
+        let is_throttled = self.status() == Some(StatusCode::TOO_MANY_REQUESTS)
+            || self.is_one_of(&[ErrorCode::Other("SlowDown".into())]);
+        retry_after.or(is_throttled.then_some(Duration::ZERO))
+    }
+
+    /// Returns whether the store lacks the space for an upload.
+    pub(crate) fn is_full(&self) -> bool {
+        matches!(self, Self::Full { .. })
+            || self.status() == Some(StatusCode::INSUFFICIENT_STORAGE)
+            || self.is_one_of(&QUOTA_CODES.map(|code| ErrorCode::Other(code.into())))
+    }
+
+    /// Returns whether a multipart upload can be continued after this error. An error after status
+    /// 200 can mean anything, such as an invalid part.
+    pub(crate) fn is_interruption(&self) -> bool {
+        self.is_full() || self.is_transient() && self.status() != Some(StatusCode::OK)
     }
 
     /// Returns whether a condition such as `If-None-Match` has failed.

@@ -8,6 +8,7 @@ use tokio::sync::{OnceCell, Semaphore};
 
 use crate::encryption::Encryption;
 use crate::error::Result;
+use crate::interrupted::Interrupted;
 use crate::plan::{NULL, Version};
 use crate::properties::Access;
 use crate::remote::{Remote, Request};
@@ -152,6 +153,8 @@ pub(crate) struct Job {
     pub would_expose: bool,
     /// The free part of [`BUFFER_BYTES`].
     pub buffer: Semaphore,
+    /// The multipart uploads that a later attempt can continue.
+    pub interrupted: Interrupted,
 }
 
 impl Job {
@@ -170,6 +173,7 @@ impl Job {
             scope: Scope::Bucket,
             would_expose: false,
             buffer: Semaphore::new(BUFFER_BYTES),
+            interrupted: Interrupted::default(),
         }
     }
 

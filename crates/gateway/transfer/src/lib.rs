@@ -23,6 +23,8 @@ mod encryption;
 mod encryption_choice;
 mod error;
 pub mod files;
+mod headers;
+mod interrupted;
 mod job;
 mod key;
 mod listing;

@@ -188,9 +188,6 @@ impl Listing {
         request = request
             .with("encoding-type", "url")
             .with("prefix", &self.prefix);
-        if self.wants_metadata {
-            request = request.with("metadata", "true");
-        }
         let groups_folders = self.groups_folders;
         if groups_folders {
             request = request.with("delimiter", "/");
@@ -203,8 +200,19 @@ impl Listing {
             }
             Ok((page, text(headers, "date").and_then(parse_http_date)))
         };
-        let asking = self.remote.ask_with_headers(&request, b"", root, read);
-        let (mut page, date) = asking.await?;
+        let remote = &self.remote;
+        let (mut page, date) = loop {
+            // The parameter is an extension of MinIO. Most stores ignore it, but R2 refuses it.
+            let asks_metadata = self.wants_metadata && !remote.has_plain_lists();
+            let mut request = request.clone();
+            if asks_metadata {
+                request = request.with("metadata", "true");
+            }
+            match remote.ask_with_headers(&request, b"", root, read).await {
+                Err(error) if asks_metadata && error.is_unsupported() => remote.set_plain_lists(),
+                listed => break listed?,
+            }
+        };
         for (_, version) in &mut page.entries {
             let left = date.and_then(|date| version.ambiguous_for(date));
             version.ambiguous_until = left.map(|left| Instant::now() + left);

@@ -71,9 +71,19 @@ pub struct MirrorOptions {
     pub overwrites: bool,
     /// Whether the target's default alone decides about encryption.
     pub allows_plaintext: bool,
+    /// Whether an interrupted multipart upload stays in the target, for the next attempt.
+    pub keeps_uploads: bool,
 }
 
 impl MirrorOptions {
+    pub(crate) fn job(&self, transfer: Transfer) -> Job {
+        let mut job = Job::new(transfer, &self.bucket);
+        if self.keeps_uploads {
+            job.interrupted.enable();
+        }
+        job
+    }
+
     fn omits(&self, omission: Omission) -> bool {
         match omission {
             Omission::Deletes => !self.deletes,
@@ -151,7 +161,7 @@ impl Mirror {
         Self {
             failures: Failures::new(stamp::list_key(&options.prefix, &options.name)),
             copier: Copier {
-                job: Job::new(transfer, &options.bucket),
+                job: options.job(transfer),
                 options,
                 advice: keys::FOR_COMMAND,
                 timeline: String::new(),
@@ -216,6 +226,7 @@ impl Mirror {
             None => self.resume().await?,
         };
         if waits && self.failures.is_pass_due() {
+            self.copier.job.transfer.target.space().begin_pass();
             self.begin_pass(&mut place);
         }
         let mut round = if place.is_comparing {

@@ -23,6 +23,7 @@ pub(crate) const USUAL_PART: u64 = 64 << 20;
 pub(crate) const MAX_WHOLE: u64 = 5 << 30;
 
 /// The id and the ETag of a new version.
+#[derive(Clone)]
 pub struct Written {
     /// `None` in a bucket without versions.
     pub id: Option<String>,
@@ -37,8 +38,20 @@ pub(crate) struct Upload<'a> {
     store: &'a Remote,
     bucket: &'a str,
     key: &'a str,
+    begun: Begun,
+}
+
+/// The part of an upload that a later attempt needs in order to continue it.
+pub(crate) struct Begun {
     id: String,
-    _unfinished: Unfinished,
+    unfinished: Unfinished,
+}
+
+impl Begun {
+    /// Removes the upload from the store.
+    pub async fn abort(self) {
+        self.unfinished.remove().await;
+    }
 }
 
 impl<'a> Upload<'a> {
@@ -52,19 +65,28 @@ impl<'a> Upload<'a> {
             .await?;
         let owned = store.clone();
         let [bucket, key, upload] = [request.bucket, request.key, &id].map(String::from);
-        Ok(Self {
-            _unfinished: Unfinished::new(
-                async move { abort(&owned, &bucket, &key, &upload).await },
-            ),
+        let unfinished =
+            Unfinished::new(async move { abort(&owned, &bucket, &key, &upload).await });
+        Ok(Self::resume(store, &request, Begun { id, unfinished }))
+    }
+
+    /// Continues an upload that has begun with the same `request`.
+    pub fn resume(store: &'a Remote, request: &Request<'a>, begun: Begun) -> Self {
+        Self {
             store,
             bucket: request.bucket,
             key: request.key,
-            id,
-        })
+            begun,
+        }
+    }
+
+    /// Leaves the upload in the store, for [`Self::resume`].
+    pub fn suspend(self) -> Begun {
+        self.begun
     }
 
     pub fn request(&self, method: Method) -> Request<'a> {
-        Request::new(method, self.bucket, self.key).with("uploadId", &self.id)
+        Request::new(method, self.bucket, self.key).with("uploadId", &self.begun.id)
     }
 
     /// Returns the request for the part with this index, counted from 0.
@@ -92,7 +114,7 @@ impl<'a> Upload<'a> {
     /// Passes on `outcome`, and aborts the upload if that is an error.
     pub async fn end(&self, outcome: Result<Written>) -> Result<Written> {
         if outcome.is_err() {
-            abort(self.store, self.bucket, self.key, &self.id).await;
+            abort(self.store, self.bucket, self.key, &self.begun.id).await;
         }
         outcome
     }

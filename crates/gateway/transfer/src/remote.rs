@@ -1,18 +1,21 @@
 //! The S3 client of `client`, for a store that may be far away, slow, or in another region.
 //!
 //! This layer repeats requests after transient errors, with exponential backoff, follows a bucket
-//! to its region and host, and renews temporary credentials.
+//! to its region and host, and renews temporary credentials. It also keeps to a [`Bandwidth`], and
+//! remembers whether the store has [`Space`].
 
+mod bandwidth;
 mod credentials;
 mod plain;
 mod request;
+mod space;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::retry::retry;
+use api::retry::{retry, retry_after_s};
 use api::sync::Mutex;
 use api::{Clock, Entropy};
 use bootstrap::{SystemClock, SystemEntropy};
@@ -24,12 +27,16 @@ use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use s3::wire::xml::Element;
+use tokio::sync::SemaphorePermit;
 
+pub(crate) use bandwidth::{Bandwidth, Bandwidths};
 pub use credentials::Credentials;
 pub use plain::Ranged;
 pub(crate) use request::Request;
+pub(crate) use space::Space;
 
 use crate::error::{Result, TransferError};
+use bandwidth::Throttle;
 use request::Place;
 
 /// Attempts of a request, and the pause after the first. The pauses double, and add up to about
@@ -39,6 +46,10 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
 /// Attempts while a store has never responded. Its address is probably wrong.
 const FIRST_ATTEMPTS: u32 = 3;
+
+/// A store that asks to slow down gets further attempts until their pauses add up to this time.
+/// No single pause is longer. The value is a guess.
+const THROTTLED_FOR: Duration = Duration::from_secs(60);
 
 /// Maximum size of a document, in bytes. A page of a list with metadata has up to 12 MiB.
 const MAX_DOCUMENT: usize = 64 << 20;
@@ -97,6 +108,12 @@ struct Shared {
     /// The attempts of a request, once the store has responded.
     attempts: u32,
     is_unordered: AtomicBool,
+    /// Whether the store has responded to the replication protocol of kvfs.
+    is_kvfs: AtomicBool,
+    /// Whether the store has refused a list with the parameter `metadata`.
+    has_plain_lists: AtomicBool,
+    space: Space,
+    throttle: OnceLock<Throttle>,
     shortcut: OnceLock<Arc<dyn Shortcut>>,
     dialect: OnceLock<Dialect>,
 }
@@ -104,8 +121,10 @@ struct Shared {
 impl Remote {
     /// Creates a client. It connects at its first request.
     pub fn new(settings: Settings) -> Self {
+        let space = Space::of(settings.name.clone());
         Self::build(
             settings,
+            space,
             Arc::new(SystemClock::new()),
             Arc::new(SystemEntropy),
             ATTEMPTS,
@@ -119,11 +138,14 @@ impl Remote {
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
     ) -> Self {
-        Self::build(settings, clock, entropy, FIRST_ATTEMPTS)
+        let address = settings.endpoint.address();
+        let space = Space::of(format!("{} at {address}", settings.name));
+        Self::build(settings, space, clock, entropy, FIRST_ATTEMPTS)
     }
 
     fn build(
         settings: Settings,
+        space: Space,
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
         attempts: u32,
@@ -133,6 +155,10 @@ impl Remote {
             settings,
             places: Mutex::default(),
             is_unordered: AtomicBool::new(false),
+            is_kvfs: AtomicBool::new(false),
+            has_plain_lists: AtomicBool::new(false),
+            space,
+            throttle: OnceLock::new(),
             shortcut: OnceLock::new(),
             dialect: OnceLock::new(),
             clock,
@@ -159,6 +185,21 @@ impl Remote {
 
     pub(crate) fn dialect(&self) -> Option<&Dialect> {
         self.0.dialect.get()
+    }
+
+    /// Makes this client and its clones keep to a bandwidth limit.
+    pub(crate) fn limit(&self, bandwidth: Arc<Bandwidth>) {
+        self.0.throttle.get_or_init(|| Throttle::new(bandwidth));
+    }
+
+    /// Waits until the bandwidth limit allows a further upload, which lasts until the result is
+    /// dropped. Call this before the content is opened, so that no timeout runs during the wait.
+    pub(crate) async fn upload_slot(&self) -> Option<SemaphorePermit<'_>> {
+        self.0.throttle.get()?.slot().await
+    }
+
+    pub(crate) fn space(&self) -> &Space {
+        &self.0.space
     }
 
     /// Returns whether the store is Amazon S3.
@@ -205,6 +246,24 @@ impl Remote {
         self.0.is_unordered.store(true, Ordering::Relaxed);
     }
 
+    /// Returns whether the store is known to understand the replication protocol of kvfs.
+    pub(crate) fn is_kvfs(&self) -> bool {
+        self.0.is_kvfs.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_kvfs(&self, is_kvfs: bool) {
+        self.0.is_kvfs.store(is_kvfs, Ordering::Relaxed);
+    }
+
+    /// Returns whether the store is known to refuse lists with the metadata of their objects.
+    pub(crate) fn has_plain_lists(&self) -> bool {
+        self.0.has_plain_lists.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_plain_lists(&self) {
+        self.0.has_plain_lists.store(true, Ordering::Relaxed);
+    }
+
     /// Returns whether an error is a refusal by this store.
     pub(crate) fn has_sent(&self, error: &TransferError) -> bool {
         matches!(error, TransferError::Refused { store, .. } if *store == self.0.settings.name)
@@ -226,19 +285,30 @@ impl Remote {
     where
         F: Future<Output = Result<T>>,
     {
-        retry(attempt, |error: TransferError, failures| {
+        let mut paused = Duration::ZERO;
+        retry(attempt, move |error: TransferError, failures| {
             let is_known = !self.0.places.lock().is_empty();
             let attempts = if is_known {
                 self.0.attempts
             } else {
                 FIRST_ATTEMPTS
             };
-            if !error.is_transient() || failures.count >= attempts {
+            let requested = error.requested_pause();
+            let is_over = match requested {
+                Some(_) => paused >= THROTTLED_FOR,
+                None => failures.count >= attempts,
+            };
+            if !error.is_transient() || is_over {
                 return Err(error);
             }
             // The random part keeps parallel requests from returning at the same moment.
             let share = 0.5 + (self.0.entropy.u64() % 1000) as f64 / 2000.0;
-            Ok((FIRST_PAUSE * (1 << (failures.count - 1))).mul_f64(share))
+            let backoff = (FIRST_PAUSE * (1 << (failures.count - 1))).mul_f64(share);
+            let pause = backoff
+                .max(requested.unwrap_or_default())
+                .min(THROTTLED_FOR);
+            paused += pause;
+            Ok(pause)
         })
         .await
     }
@@ -293,33 +363,44 @@ impl Remote {
             .await
     }
 
-    async fn exchange_bytes(
+    /// Like [`Self::exchange`], without a copy of the body.
+    pub(crate) async fn exchange_bytes(
         &self,
         request: &Request<'_>,
         bytes: Bytes,
     ) -> Result<(HeaderMap, Bytes)> {
-        let mut download = self.send(request, Payload::Bytes(bytes)).await?;
+        let download = self.send(request, Payload::Bytes(bytes)).await?;
+        self.finish(request, download).await
+    }
+
+    /// Reads a response to its end.
+    async fn finish(
+        &self,
+        request: &Request<'_>,
+        mut download: Download,
+    ) -> Result<(HeaderMap, Bytes)> {
         let body = download.bytes(MAX_DOCUMENT).await;
         let body = body.map_err(|error| self.failed(error))?;
         // A store that has sent status 200 can still fail.
         if Element::parse(&body[..body.len().min(MAX_ERROR_BYTES)], "Error").is_ok() {
-            return Err(self.refusal(request, download.status, &body));
+            return Err(self.refusal(request, &download, &body));
         }
         Ok((download.headers, body))
     }
 
-    /// Sends a request once, with a body that is read from another store.
+    /// Like [`Self::exchange`], with a body that is read from another store.
     pub(crate) async fn upload(
         &self,
         request: &Request<'_>,
         body: impl Stream<Item = Result<Bytes>> + Send + 'static,
-    ) -> Result<Download> {
+    ) -> Result<(HeaderMap, Bytes)> {
         // If the other store fails, this connection breaks too. Report the cause.
         let cause = Arc::new(Mutex::new(None));
         let noted = cause.clone();
         let body = body.inspect_err(move |error| *noted.lock() = Some(error.clone()));
         let sent = self.send(request, Payload::stream(body)).await;
-        sent.map_err(|error| cause.lock().take().unwrap_or(error))
+        let download = sent.map_err(|error| cause.lock().take().unwrap_or(error))?;
+        self.finish(request, download).await
     }
 
     /// Sends a request without backoff, and returns the beginning of a successful response.
@@ -344,7 +425,7 @@ impl Remote {
 
         // The status alone is a response too.
         let body = download.bytes(MAX_ERROR_BYTES).await.unwrap_or_default();
-        let error = self.refusal(request, download.status, &body);
+        let error = self.refusal(request, &download, &body);
         if error.is_one_of(&[ErrorCode::ExpiredToken]) {
             settings.credentials.forget().await;
         }
@@ -364,11 +445,15 @@ impl Remote {
         payload: Payload,
     ) -> Result<Download> {
         let key = self.0.settings.credentials.get().await?;
-        let headers = request.headers.clone();
+        let mut headers = request.headers.clone();
         let timeout = match payload {
             Payload::Bytes(_) => self.0.settings.timeout + request.work_time,
             // The read from the other store has a timeout too, which should end first.
             Payload::Stream(_) => 2 * self.0.settings.timeout,
+        };
+        let payload = match self.0.throttle.get() {
+            Some(throttle) => throttle.pace(payload, &mut headers),
+            None => payload,
         };
         let settings = Arc::new(place.settings(request.bucket, &key, timeout));
         let s3 = S3::on(self.0.transport.clone(), self.0.clock.clone(), settings);
@@ -390,9 +475,12 @@ impl Remote {
     pub(crate) fn refusal(
         &self,
         request: &Request<'_>,
-        status: StatusCode,
+        response: &Download,
         body: &[u8],
     ) -> TransferError {
+        let status = response.status;
+        let seconds = text(&response.headers, "retry-after")
+            .and_then(|value| retry_after_s(value, self.now_ms()));
         let document = ErrorDocument(body);
         let message = document.field("Message").unwrap_or_default();
         let mut message: String = message.chars().take(300).collect();
@@ -406,6 +494,7 @@ impl Remote {
             status,
             code: document.code(status),
             message,
+            retry_after: seconds.map(Duration::from_secs),
         }
     }
 

@@ -12,6 +12,7 @@
 //! commit records its key as failed.
 
 mod current;
+mod recognition;
 mod versions;
 mod worker;
 
@@ -41,7 +42,7 @@ use s3::wire::replication::Rule;
 use self::worker::Worker;
 use crate::error::{Result, TransferError};
 use crate::job::{Job, Options, Transfer};
-use crate::remote::{Credentials, Remote, Settings};
+use crate::remote::{Bandwidths, Credentials, Remote, Settings};
 use crate::stamp;
 
 /// The time after which a request without any progress has failed.
@@ -81,6 +82,11 @@ pub(crate) struct Link {
 }
 
 impl Link {
+    /// Returns the client for the target.
+    pub fn target(&self) -> &Remote {
+        &self.job.transfer.target
+    }
+
     /// Returns a page of the versions that the rule covers, and whether there are more. It lists
     /// one prefix after the other, so it never reads the keys between them. The prefix in `request`
     /// is ignored.
@@ -171,6 +177,7 @@ impl Replicator {
         let rules = Rules {
             replicator: self,
             idle: Mutex::default(),
+            bandwidths: Bandwidths::default(),
         };
         Box::pin(rounds::run(store, rules))
     }
@@ -228,6 +235,7 @@ struct Rules {
     replicator: Replicator,
     /// The workers that are between two rounds. They keep their connections and their timers.
     idle: Mutex<BTreeMap<Pair, Worker>>,
+    bandwidths: Bandwidths,
 }
 
 impl Follower for Rules {
@@ -337,6 +345,7 @@ impl Rules {
                     job: self.replicator.job(bucket, &site)?,
                     site_id,
                 };
+                link.target().limit(self.bandwidths.of(store, target));
                 Worker::new(link, site, owner, timeline)
             }
         };

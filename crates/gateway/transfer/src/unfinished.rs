@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use api::sync::Mutex;
 use futures_util::future::{BoxFuture, join_all};
 
-/// Has at most one entry for each running job.
+/// Has at most one entry for each running job, and one for each interrupted upload.
 static REMOVALS: Mutex<BTreeMap<u64, BoxFuture<'static, ()>>> = Mutex::new(BTreeMap::new());
 
 static IS_CLEANING: AtomicBool = AtomicBool::new(false);
@@ -40,6 +40,14 @@ impl Unfinished {
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         REMOVALS.lock().insert(number, Box::pin(removal));
         Self(number)
+    }
+
+    /// Runs the removal now, unless [`clean_up`] has taken it.
+    pub(crate) async fn remove(self) {
+        let removal = REMOVALS.lock().remove(&self.0);
+        if let Some(removal) = removal {
+            removal.await;
+        }
     }
 }
 

@@ -47,6 +47,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "container_volumes.py",
     "ended_access.py",
     "expected_responses.py",
+    "foreign_targets.py",
     "helm.py",
     "identity_speed.py",
     "installed_wheel.py",

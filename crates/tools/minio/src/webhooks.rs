@@ -121,6 +121,7 @@ impl Webhook {
             name,
             url,
             accounts: vec![ADMIN.into()],
+            bandwidth: None,
         };
         admin
             .send(

@@ -19,6 +19,10 @@ const MAX_ACCOUNTS: usize = 100;
 /// The longest URL, token or name of an account, in bytes.
 const MAX_TEXT: usize = 2048;
 
+/// The lowest bandwidth limit, in bytes per second. Several rules can share it, and each request
+/// must stay above [`api::pace::SLOWEST`], or a kvfs would close its connection.
+const MIN_BANDWIDTH: u64 = 16 << 10;
+
 /// Where events go.
 pub struct Webhook {
     /// The address.
@@ -122,6 +126,11 @@ impl Directory {
         Site::parse(&target.url, token.as_deref()).map_err(String::from)
     }
 
+    /// Returns the bandwidth limit of a target, in bytes per second.
+    pub fn bandwidth(&self, name: &str) -> Option<u64> {
+        self.targets.get(name)?.0.target.bandwidth
+    }
+
     /// Returns a target with its token.
     fn target_for(
         &self,
@@ -166,6 +175,10 @@ pub async fn put(store: &dyn Identities, new: &NewTarget) -> Result<Vec<Target>>
         site.map_err(|why| invalid(why.to_string()))?;
         // An older gateway would take the target for a webhook.
         require_level(store, domain::level::REPLICATION_LEVEL).await?;
+    }
+    if new.target.bandwidth.is_some() {
+        // An older gateway could not read the row.
+        require_level(store, domain::level::SITES_LEVEL).await?;
     }
     let stored = StoredTarget {
         target: new.target.clone(),
@@ -244,6 +257,11 @@ fn check(NewTarget { target, token }: &NewTarget) -> std::result::Result<(), Str
         ))
     } else if !(1..=MAX_ACCOUNTS).contains(&target.accounts.len()) {
         Err(format!("Name 1 to {MAX_ACCOUNTS} accounts, or * for all."))
+    } else if target.bandwidth.is_some() && !target.is_bucket() {
+        Err("Only a replication target can have a bandwidth limit.".into())
+    } else if target.bandwidth.is_some_and(|rate| rate < MIN_BANDWIDTH) {
+        let kib = MIN_BANDWIDTH >> 10;
+        Err(format!("A bandwidth limit must be at least {kib} KiB/s."))
     } else {
         Ok(())
     }

@@ -39,6 +39,9 @@ pub struct Rule {
     pub skips_markers: bool,
     /// Whether deletes that destroy data at the target are passed on.
     pub deletes_versions: bool,
+    /// Whether a target that gets only current objects gets them without their tags.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub skips_tags: bool,
     /// Whether the client wants the existing objects left out. A rule always copies them, so it is
     /// stored with this flag only if there are none.
     pub skips_existing: bool,
@@ -194,6 +197,7 @@ impl Rule {
             "Destination",
             "DeleteMarkerReplication",
             "DeleteReplication",
+            "TagReplication",
             "ExistingObjectReplication",
             "SourceSelectionCriteria",
         ])?;
@@ -241,6 +245,7 @@ impl Rule {
             is_disabled: !is_enabled(rule)?,
             skips_markers: switch(rule, "DeleteMarkerReplication")? == Some(false),
             deletes_versions: switch(rule, "DeleteReplication")? == Some(true),
+            skips_tags: switch(rule, "TagReplication")? == Some(false),
             skips_existing: existing == Some(false),
             merged_prefixes: None,
             spelling: Spelling {
@@ -277,6 +282,9 @@ impl Rule {
             switch(xml, "DeleteMarkerReplication", !self.skips_markers);
         }
         switch(xml, "DeleteReplication", self.deletes_versions);
+        if self.skips_tags {
+            switch(xml, "TagReplication", false);
+        }
         if spelling.names_existing_objects || self.skips_existing {
             switch(xml, "ExistingObjectReplication", !self.skips_existing);
         }

@@ -3,7 +3,6 @@
 use std::io::Read;
 
 use bytes::Bytes;
-use client::Payload;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Method, header};
@@ -144,13 +143,10 @@ impl Uploader {
         request
             .headers
             .insert(header::CONTENT_LENGTH, part.bytes.len().into());
-        let attempt = || {
-            self.store
-                .send(&request, Payload::Bytes(part.bytes.clone()))
-        };
-        let response = self.store.retrying(attempt).await?;
+        let attempt = || self.store.exchange_bytes(&request, part.bytes.clone());
+        let (headers, _) = self.store.retrying(attempt).await?;
         (self.on_sent)(part.bytes.len() as u64);
-        Ok(written(&response.headers))
+        Ok(written(&headers))
     }
 }
 

@@ -3,21 +3,23 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use client::ErrorCode;
+use futures_util::FutureExt;
 use http::{HeaderMap, Method, StatusCode};
 use tokio::sync::OnceCell;
 
 use super::MirrorOptions;
 use super::failures::Known;
-use crate::content::{NewCopy, other_header};
+use crate::content::NewCopy;
 use crate::encryption::Encryption;
 use crate::error::{Result, TransferError};
+use crate::headers::other_header;
 use crate::job::Job;
 use crate::listing::Listing;
-use crate::parts::is_hashed;
+use crate::parts::{Written, is_hashed};
 use crate::plan::Version;
 use crate::properties::{Kind, Properties};
 use crate::remote::{Remote, text};
-use crate::stamp::{Stamp, probe_key};
+use crate::stamp::{self, Stamp, probe_key};
 
 pub(crate) const RENAMED: &str = "the target stores this name as another key";
 
@@ -58,6 +60,32 @@ pub(crate) enum Done {
     Nothing,
 }
 
+/// An object that the target has acknowledged.
+struct Sent {
+    written: Written,
+    stamp: Option<String>,
+}
+
+impl Sent {
+    /// Returns whether the target's object with these headers is this one, and not an earlier one.
+    fn is(&self, copy: &HeaderMap, version: &Version) -> bool {
+        // Some stores keep no metadata, so a missing stamp proves nothing.
+        let has_other_stamp =
+            text(copy, stamp::HEADER).is_some_and(|found| Some(found) != self.stamp.as_deref());
+        let expected = match self.written.etag.as_str() {
+            "" if is_hashed(copy) => version.etag.as_str(),
+            acknowledged => acknowledged,
+        };
+        let expected = bare_etag(expected);
+        let found = bare_etag(text(copy, "etag").unwrap_or_default());
+        // Stores compute the ETag of a multipart upload in different ways.
+        let is_comparable = !found.is_empty() && !expected.is_empty() && !expected.contains('-');
+        let has_other_etag = is_comparable && !found.eq_ignore_ascii_case(expected);
+        let has_other_length = length(copy).is_some_and(|bytes| bytes != version.bytes);
+        !(has_other_stamp || has_other_etag || has_other_length)
+    }
+}
+
 /// The part of a mirror that the work on all keys shares.
 pub(crate) struct Copier {
     pub job: Job,
@@ -92,6 +120,14 @@ impl Copier {
     }
 
     pub async fn mirror(&self, task: &mut Task) -> Result<Done> {
+        let done = self.reconcile(task).await;
+        if !done.as_ref().is_err_and(TransferError::is_interruption) {
+            self.job.interrupted.abort(&task.key).await;
+        }
+        done
+    }
+
+    async fn reconcile(&self, task: &mut Task) -> Result<Done> {
         let copy = self.copy_in_target(&task.key).await?;
         let stamp = copy.as_ref().map(Stamp::of);
         let earlier = stamp.filter(|stamp| stamp.may_be_newer(&self.timeline));
@@ -191,24 +227,23 @@ impl Copier {
                 Err(TransferError::Changed)
             }
         };
-        match difference {
-            Ok(()) if self.options.skips_tags || self.tags_of_copy(key).await? == tags => {
+        let sent = match difference {
+            Ok(()) if self.options.skips_tags || self.has_tags(key, &tags).await? => {
                 return Ok(Done::Equal);
             }
             _ if is_kept => return Err(invalid(self.advice.newer)),
             Ok(()) => return self.set_tags(key, &tags).await.map(|()| Done::Updated),
             Err(error) if task.known.is_altered => return Err(error),
             Err(_) => self.copy(key, version, &original, &tags).await?,
-        }
+        };
 
         // Some stores accept what they do not keep.
         let copy = self.copy_in_target(key).await?;
-        let copy =
-            copy.filter(|headers| length(headers).is_none_or(|bytes| bytes == version.bytes));
+        let copy = copy.filter(|headers| sent.is(headers, version));
         let copy = copy.ok_or_else(|| invalid("the target did not keep its content"))?;
         self.check(&original, &copy)
             .inspect_err(|_| task.known.is_altered = true)?;
-        if !tags.is_empty() && self.tags_of_copy(key).await? != tags {
+        if !tags.is_empty() && !self.has_tags(key, &tags).await? {
             self.set_tags(key, &tags).await?;
         }
         Ok(Done::Copied(version.bytes))
@@ -265,7 +300,7 @@ impl Copier {
         version: &Version,
         original: &HeaderMap,
         tags: &str,
-    ) -> Result<()> {
+    ) -> Result<Sent> {
         let job = &self.job;
         let mut encryption = Encryption::default();
         if job.must_encrypt(original) {
@@ -290,23 +325,30 @@ impl Copier {
         };
         new.properties.0[Kind::Tags as usize] = tags.into();
 
-        let mut copied = job.copy(&new).await;
+        let space = job.transfer.target.space();
+        let mut copied = space.admit(version.bytes, job.copy(&new).boxed()).await;
         if copied
             .as_ref()
             .is_err_and(|error| error.is_one_of(&[ErrorCode::MetadataTooLarge]))
         {
             new.stamp = None;
-            copied = job.copy(&new).await;
+            copied = space.admit(version.bytes, job.copy(&new).boxed()).await;
         }
         match copied {
             Err(error) if !tags.is_empty() && job.transfer.target.has_sent(&error) => {
                 Err(advised(error, self.advice.no_tags))
             }
-            copied => copied.map(|_| job.transfer.tally.moved.lock().add(1, 0)),
+            Err(error) => Err(error),
+            Ok(written) => {
+                job.transfer.tally.moved.lock().add(1, 0);
+                let stamp = new.stamp;
+                Ok(Sent { written, stamp })
+            }
         }
     }
 
-    async fn tags_of_copy(&self, key: &str) -> Result<String> {
+    /// Returns whether the copy of a key has exactly these tags.
+    async fn has_tags(&self, key: &str, tags: &str) -> Result<bool> {
         let (subresource, root) = Kind::Tags.names();
         let request = self.job.request(Method::GET, key).with(subresource, "");
         let target = &self.job.transfer.target;
@@ -315,9 +357,14 @@ impl Copier {
             .await
         {
             Err(error) if error.is_unsupported() || error.is_one_of(&[ErrorCode::NoSuchTagSet]) => {
-                Ok(String::new())
+                Ok(tags.is_empty())
             }
-            found => found.map_err(|error| advised(error, self.advice.no_tags)),
+            // An object without tags needs no permission for them.
+            Err(error) if tags.is_empty() && error.is_one_of(&[ErrorCode::AccessDenied]) => {
+                Ok(true)
+            }
+            Err(error) => Err(advised(error, self.advice.no_tags)),
+            Ok(found) => Ok(found == tags),
         }
     }
 
@@ -335,7 +382,7 @@ impl Copier {
             .call(&request, document.as_bytes())
             .await;
         sent.map_err(|error| advised(error, self.advice.no_tags))?;
-        if self.tags_of_copy(key).await? != tags {
+        if !self.has_tags(key, tags).await? {
             return Err(invalid(format!(
                 "its copy has other tags; {}",
                 self.advice.no_tags
@@ -343,6 +390,10 @@ impl Copier {
         }
         Ok(())
     }
+}
+
+fn bare_etag(etag: &str) -> &str {
+    etag.trim_start_matches("W/").trim_matches('"')
 }
 
 fn length(headers: &HeaderMap) -> Option<u64> {

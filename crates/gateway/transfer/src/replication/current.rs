@@ -15,7 +15,6 @@ use s3::wire::xml::Element;
 
 use super::{KeyTask, Link};
 use crate::error::{Result, TransferError};
-use crate::job::Job;
 use crate::listing::UNNAMED;
 use crate::mirror::MirrorOptions;
 use crate::mirror::failures::{Known, MAX_KEYS};
@@ -43,7 +42,8 @@ const FOR_RULE: Advice = Advice {
     only_copy: KEPT,
     plaintext: "the object is encrypted, but the target does not encrypt; set up server-side \
         encryption at the target",
-    no_tags: "the target may not support tags, or its access key may lack the permission for them",
+    no_tags: "if the target has no tags, add --no-tags to `kvfs bucket replicate`; otherwise its \
+        access key needs s3:GetObjectTagging, s3:PutObjectTagging and s3:DeleteObjectTagging",
 };
 
 /// Copies the current objects of a bucket.
@@ -67,12 +67,13 @@ impl CurrentObjects {
             deletes: true,
             prunes: false,
             compares: false,
-            skips_tags: false,
+            skips_tags: link.rule.skips_tags,
             overwrites: false,
             allows_plaintext: false,
+            keeps_uploads: true,
         };
         let copier = |options: MirrorOptions| Copier {
-            job: Job::new(link.job.transfer.clone(), &options.bucket),
+            job: options.job(link.job.transfer.clone()),
             options,
             advice: FOR_RULE,
             timeline: timeline.into(),

@@ -17,6 +17,7 @@
 
 mod comparison;
 mod deletes;
+mod full;
 mod requests;
 mod rollback;
 mod streams;
@@ -222,6 +223,7 @@ async fn read(link: &Link, wanted: &Wanted) -> Result<Option<(Outgoing, bool)>> 
     if let Action::Offer(version) = &outgoing.item.action
         && wanted.is_new
         && may_copy
+        && link.target().space().may_fit(version.size)
         && let Some(bytes) = short_content(&content, version.size).await
     {
         outgoing.item.action = Action::Put(version.clone());

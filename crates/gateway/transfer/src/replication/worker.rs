@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::current::CurrentObjects;
 use super::versions::Sender;
-use super::{KeyTask, Link, Outcome, Review, Stop, read_state, versions};
+use super::{KeyTask, Link, Outcome, Review, Stop, read_state, recognition, versions};
 
 /// The interval at which an idle rule checks that its target is still the same bucket.
 const PROBE_EVERY: Duration = Duration::from_secs(60);
@@ -134,6 +134,7 @@ impl Worker {
         if state.progress.failed + state.progress.unlisted == 0 {
             self.retry_pause = FIRST_PAUSE;
             self.next_retry = Instant::now() + FIRST_PAUSE;
+            self.link.target().space().forget();
         }
 
         if let Some(pass) = self.details.rollback.clone() {
@@ -142,7 +143,8 @@ impl Worker {
         }
 
         let mut has_more = false;
-        if state.waiting > 0 || state.problem.is_some() {
+        let is_full = self.link.target().space().problem().is_some();
+        if state.waiting > 0 || state.problem.is_some() && !is_full {
             has_more |= self.follow(&state).await?;
         }
         if state.progress.comparison.is_some() {
@@ -151,14 +153,23 @@ impl Worker {
         if self.is_retry_due(&state) {
             self.retry().await?;
         }
-        Ok(has_more)
+        // A reported problem delays the next round, so it waits until no other work is left.
+        match self.link.target().space().problem() {
+            Some(problem) if !has_more && self.retried_up_to.is_none() => Err(problem.into()),
+            _ => Ok(has_more),
+        }
     }
 
     /// Checks that the target is the bucket for which the progress holds. If it is another bucket,
     /// or was restored, a comparison begins and the round ends.
     async fn probe(&mut self, state: &RuleState) -> Outcome<()> {
         let address = &self.site.address;
-        let url = format!("{}/{}", address.endpoint, address.bucket);
+        let mut url = format!("{}/{}", address.endpoint, address.bucket);
+        if self.link.rule.skips_tags {
+            // This makes it another peer, so that a comparison begins once the rule sends tags.
+            url.push_str("#no-tags");
+        }
+        recognition::recall(&self.link, state.progress.peer.as_ref());
         let known = state.progress.peer.as_ref();
         let found = match (versions::probe(&self.link).await, known) {
             // The copies are gone with their bucket, so no version may count as replicated.
@@ -308,6 +319,10 @@ impl Worker {
         // The pause is set first, so that it also applies if this attempt ends with an error.
         self.next_retry = Instant::now() + self.retry_pause;
         self.current.forget_encryption();
+        if self.retried_up_to.is_none() {
+            self.link.target().space().begin_pass();
+        }
+        let was_full = self.link.target().space().problem().is_some();
         let state = self
             .state(WantedFailures::After(self.retried_up_to.clone()))
             .await?;
@@ -331,6 +346,9 @@ impl Worker {
         }
         self.retried_up_to = keys.get(FAILURES_IN_PAGE - 1).cloned();
         let (mut failures, _) = self.send(&state, &tasks).await?;
+        if was_full && self.link.target().space().problem().is_none() {
+            self.retry_pause = FIRST_PAUSE;
+        }
         keys.retain(|key| failures.iter().all(|failure| failure.key != *key));
         // A key that fails as it did before needs no commit.
         failures.retain(|failure| !state.failures.contains(failure));

@@ -51,6 +51,11 @@ fn unusual_objects_round_trip_through_other_stores_soak() {
 }
 
 #[test]
+fn rules_and_mirrors_cope_with_the_limits_of_other_stores() {
+    scenario::run(&[BOTO3], scripts::python("foreign_targets.py"));
+}
+
+#[test]
 fn replication_rules_are_set_by_commands_and_files() {
     scenario::run(
         &[BOTO3],

@@ -11,7 +11,7 @@ import strict_store
 from botocore.exceptions import ClientError, ResponseStreamingError
 
 MIB = 1 << 20
-MOCKS = {"aws": ["lock", "kms", "short metadata"], "r2": ["no tags", "even parts", "folders"]}
+MOCKS = {"aws": ["lock", "kms", "short metadata"], "r2": ["no tags", "known parameters", "even parts", "folders"]}
 KEYS = ["a b/ü+%20&=\U0001f600", "q?x#y", "tab\there", "\x1b[31m", "<&>", "long" * 200, "logs.txt", "logs-old/a"]
 PATHS = ["a", "a/b", "/a", "/b", "c//d", "e/../a", "back\\slash", "folder/", "full folder/", ".uploads/z", "v.versions/z", "x__XLDIR__"]
 HEADERS = {

@@ -141,7 +141,8 @@ def mc():
     run("mc", "replicate", "update", "a/by-mc", "--id", "one", "--state", "disable")
     assert rules("by-mc")[0]["problem"] == "the rule is disabled"
 
-    run(*add, f"{theirs}/second", "--priority", "2", "--replicate", "delete-marker,existing-objects")
+    run(*add, f"{theirs}/second", "--priority", "2", "--replicate", "delete-marker,existing-objects", "--bandwidth", "800Mi")
+    assert "at most" in run(KVFS, "target", "list")
     run("mc", "replicate", "rm", "a/by-mc", "--id", "one")
     assert [it["deletes_versions"] for it in rules("by-mc")] == [False]
     run("mc", "replicate", "rm", "a/by-mc", "--all", "--force")

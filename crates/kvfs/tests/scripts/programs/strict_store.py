@@ -7,6 +7,8 @@
 | archive | objects cannot be read | AWS with Glacier |
 | short metadata | user metadata has at most 2 KiB | AWS |
 | no tags | tags are refused | R2 |
+| known parameters | a list with an unknown parameter is refused | R2 |
+| encoded words | user metadata that is not ASCII is returned as in RFC 2047 | AWS |
 | even parts | all parts but the last have one length, and the last is not longer | R2 |
 | folders | `logs/a` is listed before `logs.txt` | SeaweedFS |
 | replacing | a put of `a/b` removes `a` | SeaweedFS |
@@ -28,6 +30,7 @@ from stores import Store
 
 KEPT = ("cache-control", "content-disposition", "content-encoding", "content-language", "content-type", "expires", "x-amz-meta-")
 PAGE = 4
+LIST_PARAMETERS = {"list-type", "prefix", "delimiter", "max-keys", "encoding-type", "continuation-token", "start-after"}
 
 
 class Handler(BaseHTTPRequestHandler):
@@ -49,8 +52,8 @@ class Handler(BaseHTTPRequestHandler):
         if self.command != "HEAD":
             self.wfile.write(body)
 
-    def refuse(self, status, code):
-        self.reply(status, f"<Error><Code>{code}</Code><Message>No.</Message></Error>")
+    def refuse(self, status, code, headers=None):
+        self.reply(status, f"<Error><Code>{code}</Code><Message>No.</Message></Error>", headers)
 
     def do_GET(self):
         path, _, query = self.path.partition("?")
@@ -58,6 +61,8 @@ class Handler(BaseHTTPRequestHandler):
         self.body, self.store = self.rfile.read(int(self.headers.get("content-length", 0))), self.server.store
         bucket, _, key = urllib.parse.unquote(path[1:]).partition("/")
         self.objects, self.rules = self.store.buckets.setdefault(bucket, {}), self.store.rules
+        if fault := self.store.fault(self.command, key, self.query):
+            return self.refuse(*fault)
         if self.store.refuses(self.command, key):
             return self.refuse(403, "AccessDenied")
         if "no tags" in self.rules and ("tagging" in self.query or "x-amz-tagging" in self.headers):
@@ -74,6 +79,8 @@ class Handler(BaseHTTPRequestHandler):
     def bucket(self):
         if "list-type" not in self.query:
             return self.refuse(501, "NotImplemented") if self.query else self.reply(200)
+        if "known parameters" in self.rules and not LIST_PARAMETERS.issuperset(self.query):
+            return self.refuse(501, "NotImplemented")
         order = (lambda key: key.split("/")) if "folders" in self.rules else str
         after, objects = bytes.fromhex(self.query.get("continuation-token", "")).decode(), dict(self.objects)
         keys = sorted((it for it in objects if it.startswith(self.query.get("prefix", "")) and order(it) > order(after)), key=order)
@@ -109,6 +116,8 @@ class Handler(BaseHTTPRequestHandler):
         headers = {name.lower(): value for name, value in self.headers.items() if name.lower().startswith(KEPT)}
         if "short metadata" in self.rules and sum(len(name + value) - len(KEPT[-1]) for name, value in headers.items() if KEPT[-1] in name) > 2048:
             return self.refuse(400, "MetadataTooLarge")
+        if "encoded words" in self.rules:
+            headers |= {name: encoded_word(value) for name, value in headers.items() if KEPT[-1] in name and not value.isascii()}
         said = {"etag": f'"{md5.hexdigest()}"'}
         if "kms" in self.rules:
             said = {"etag": f'"{os.urandom(16).hex()}"', "x-amz-server-side-encryption": "aws:kms"}
@@ -134,11 +143,19 @@ class Handler(BaseHTTPRequestHandler):
         return self.reply(200, "", said)
 
 
+def encoded_word(text):
+    return f"=?UTF-8?B?{base64.b64encode(text.encode()).decode()}?="
+
+
 def start(*rules):
-    """Returns the store. A test can change its `rules`, its `buckets`, and the requests that it `refuses`."""
+    """Returns the store. A test can change its `rules`, its `buckets`, and the requests that it `refuses`.
+
+    Its `fault` gets the method, the key and the query of each request, and can return the status, the code and the headers of an error.
+    """
     ThreadingHTTPServer.request_queue_size = 128
     server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     store = server.store = Store(f"http://127.0.0.1:{server.server_port}", "strict", "strict-secret")
     store.rules, store.buckets, store.uploads, store.refuses = set(rules), {}, {}, lambda *_: False
+    store.fault = lambda *_: None
     threading.Thread(target=server.serve_forever, daemon=True).start()
     return store

@@ -41,7 +41,7 @@ pub struct Replicate {
     /// Name of the bucket.
     bucket: String,
     /// Replicate the bucket to this target. An existing rule keeps its options, except that
-    /// --delete-versions must be given again.
+    /// --delete-versions and --no-tags must be given again.
     #[arg(long, value_name = "TARGET")]
     to: Option<String>,
     /// Replicate only the keys that begin with this text. Repeat it for several folders. The
@@ -52,6 +52,10 @@ pub struct Replicate {
     /// holds, and all deletes if the target has no versioning.
     #[arg(long, requires = "to")]
     delete_versions: bool,
+    /// Leave out the tags of objects, for a target that refuses tags. A kvfs bucket with versioning
+    /// always gets them.
+    #[arg(long, requires = "to", conflicts_with_all = ["resync", "off"])]
+    no_tags: bool,
     /// Compare all objects with the target again, including those that came from other sites. An
     /// existing rule keeps its options.
     #[arg(long, requires = "to", conflicts_with_all = ["prefix", "delete_versions"])]
@@ -74,6 +78,8 @@ pub(crate) struct WantedRule {
     prefix: String,
     #[serde(default)]
     delete_versions: bool,
+    #[serde(default)]
+    no_tags: bool,
 }
 
 impl WantedRule {
@@ -110,6 +116,7 @@ impl WantedRule {
             target: self.to.clone(),
             prefix: self.prefix.clone(),
             deletes_versions: self.delete_versions,
+            skips_tags: self.no_tags,
             is_disabled: false,
             // The existing objects of a new prefix are always copied.
             skips_existing: old.skips_existing && self.describes(&old),
@@ -234,6 +241,7 @@ impl Replicate {
             to: target.into(),
             prefix,
             delete_versions: self.delete_versions,
+            no_tags: self.no_tags,
         };
         let wanted: Vec<WantedRule> = prefixes.into_iter().map(wanted).collect();
         let mut new = WantedRule::all_applied_to(&wanted, old);

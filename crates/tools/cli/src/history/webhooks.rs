@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use api::endpoints::requests::{Nothing, WhichBucket};
 use api::endpoints::{CHANGE_HISTORY, PUT_TARGET, REMOVE_TARGET, TARGETS};
 use api::history::{HistoryChange, NewTarget, Target, WhichTarget};
+use bootstrap::sizes::{self, InvalidSize};
 use clap::Subcommand;
 use domain::BucketName;
 use serde_json::json;
@@ -49,6 +50,10 @@ With the tools of AWS, its Destination is arn:aws:s3:::site-b.")]
         /// An account whose buckets may use the target, or `*` for all. Can be repeated.
         #[arg(long = "account", value_name = "NAME", default_value = domain::usage::NATIVE_OWNER)]
         accounts: Vec<String>,
+        /// Send at most this many bytes per second to a replication target, such as 10MiB. All
+        /// rules in a server share the limit. Without this option, the target has no limit.
+        #[arg(long, value_name = "SIZE", value_parser = parse_bandwidth)]
+        bandwidth: Option<u64>,
     },
     /// List the targets. `kvfs status -v` shows the changes that wait for them.
     List,
@@ -81,11 +86,13 @@ impl Webhooks {
                 token_file,
                 token_env,
                 accounts,
+                bandwidth,
             } => {
                 let target = Target {
                     name,
                     url,
                     accounts,
+                    bandwidth,
                 };
                 ensure!(
                     target.is_bucket() == key_file.is_some(),
@@ -109,6 +116,13 @@ impl Webhooks {
         };
         session.show(&json!({ "targets": targets }), |out, _| show(out, &targets))
     }
+}
+
+fn parse_bandwidth(text: &str) -> Result<u64, InvalidSize> {
+    if let Some(warning) = sizes::bits_warning(text) {
+        eprintln!("warning: {warning}");
+    }
+    sizes::parse_rate(text)
 }
 
 /// Returns the access key in a file, as `ID:SECRET`.
@@ -161,13 +175,16 @@ fn show(out: &mut dyn Write, targets: &[Target]) -> io::Result<()> {
             name,
             url,
             accounts,
+            bandwidth,
         } = target;
+        let limit = bandwidth.map(|rate| format!("  at most {}/s", sizes::human(rate)));
         let service = if target.is_bucket() { "s3" } else { "sqs" };
         writeln!(
             out,
-            "arn:kvfs:{service}:::{name}  {}  for {}",
+            "arn:kvfs:{service}:::{name}  {}  for {}{}",
             OneLine(url),
-            OneLine(accounts.join(", "))
+            OneLine(accounts.join(", ")),
+            limit.unwrap_or_default()
         )?;
     }
     Ok(())

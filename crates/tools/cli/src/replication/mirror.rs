@@ -169,6 +169,7 @@ impl Mirror {
             overwrites: self.overwrite,
             allows_plaintext: self.allow_plaintext,
             skips_tags: self.no_tags,
+            keeps_uploads: !self.once,
         };
         let target = self.other.remote("target", to, Some(bucket.bucket)).await?;
         Ok(transfer::Mirror::new(source, target, options))

@@ -33,7 +33,6 @@ pub(super) async fn set(call: &Call<'_>) -> Result<Response> {
     };
     for (option, is_used) in [
         ("--sync", wanted["replicationSync"] == true),
-        ("--bandwidth", wanted["bandwidthlimit"].as_u64() > Some(0)),
         ("--path off", text("/path") == "off"),
         (
             "a session token",
@@ -69,6 +68,7 @@ pub(super) async fn set(call: &Call<'_>) -> Result<Response> {
             name,
             url,
             accounts: vec![settings.acl.owner.clone()],
+            bandwidth: wanted["bandwidthlimit"].as_u64().filter(|rate| *rate > 0),
         },
         token: Some(format!(
             "{}:{}",
@@ -123,6 +123,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
                 "targetbucket": address.bucket,
                 "region": address.region,
                 "arn": rule.map_or_else(|| arn(&name, &address.bucket), Rule::arn),
+                "bandwidthlimit": directory.bandwidth(&name).unwrap_or(0),
                 "type": "replication",
                 "api": "s3v4",
                 "path": "auto",

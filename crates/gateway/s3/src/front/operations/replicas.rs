@@ -25,8 +25,8 @@ use crate::front::{document, set};
 use crate::replicas::comparison::{FEATURES, SITE_HEADER, SUSPENSION};
 use crate::replicas::stream::Sections;
 use crate::replicas::{
-    Item, MAX_BATCH_BYTES, MAX_ITEM_BYTES, Reply, TARGET_DOCUMENT, describe_suspension, digest,
-    parse_batch, parse_item,
+    FULL_HEADER, Item, MAX_BATCH_BYTES, MAX_ITEM_BYTES, Reply, TARGET_DOCUMENT,
+    describe_suspension, digest, parse_batch, parse_item,
 };
 use crate::store::{Body, Bucket, Versioning};
 use crate::wire::error::{Code, Result, S3Error};
@@ -123,9 +123,11 @@ pub(in crate::front) async fn receive(call: &RequestContext<'_>) -> Result<Respo
         key.error = result.as_ref().err().map(|error| error.code.name());
     }
     *call.audit.keys.lock() = keys;
+    let full = items_without_space(&results);
     let replies = results.into_iter().map(reply).collect::<Result<Vec<_>>>()?;
     let mut response = Response::new(codec::encode(&replies).into());
     set(&mut response, "content-type", "application/octet-stream");
+    set(&mut response, FULL_HEADER, &full);
     Ok(response)
 }
 
@@ -214,6 +216,18 @@ fn check_digest(call: &RequestContext<'_>, bytes: &[u8]) -> Result<()> {
     } else {
         Err(Code::BadDigest.into())
     }
+}
+
+/// Returns the value of [`FULL_HEADER`].
+fn items_without_space(results: &[Result<Reply>]) -> String {
+    let mut indexes = Vec::new();
+    for (index, result) in results.iter().enumerate() {
+        let code = result.as_ref().err().map(|error| error.code);
+        if matches!(code, Some(Code::InsufficientStorage | Code::QuotaExceeded)) {
+            indexes.push(index.to_string());
+        }
+    }
+    indexes.join(",")
 }
 
 /// Converts the result of an item. A transient error fails the whole request, so that the sender

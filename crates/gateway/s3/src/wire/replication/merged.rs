@@ -44,7 +44,11 @@ impl Rule {
 pub fn level(rules: &[Rule]) -> Option<u32> {
     let level_of = |(at, rule): (usize, &Rule)| {
         let shares_target = rules[..at].iter().any(|other| other.target == rule.target);
-        if shares_target || rule.skips_existing || !rule.spelling.extras.is_empty() {
+        if shares_target
+            || rule.skips_existing
+            || rule.skips_tags
+            || !rule.spelling.extras.is_empty()
+        {
             SITES_LEVEL
         } else {
             REPLICATION_LEVEL
@@ -53,17 +57,18 @@ pub fn level(rules: &[Rule]) -> Option<u32> {
     rules.iter().enumerate().map(level_of).max()
 }
 
-/// Fails unless the rules for each target treat deletes in the same way.
+/// Fails unless the rules for each target treat deletes and tags in the same way.
 pub(super) fn check_options(rules: &[Rule]) -> Result<()> {
-    let options = |rule: &Rule| (rule.skips_markers, rule.deletes_versions);
+    let options = |rule: &Rule| (rule.skips_markers, rule.deletes_versions, rule.skips_tags);
     for (at, rule) in rules.iter().enumerate() {
         let differs =
             |other: &&Rule| other.target == rule.target && options(other) != options(rule);
         if let Some(other) = rules[..at].iter().find(differs) {
             let message = format!(
                 "The rules {:?} and {:?} have the same target, so they need the same \
-                 DeleteMarkerReplication and DeleteReplication (with mc, the same --replicate). \
-                 Change all rules for the target at once, or remove one of them first.",
+                 DeleteMarkerReplication and DeleteReplication (with mc, the same --replicate), \
+                 and the same TagReplication. Change all rules for the target at once, or remove \
+                 one of them first.",
                 other.id, rule.id
             );
             return Err(S3Error::new(Code::NotImplemented, message));

@@ -1,5 +1,7 @@
 //! The requests that carry items to another kvfs store.
 
+use std::slice;
+
 use bytes::Bytes;
 use domain::feed::sites::Suspension;
 use domain::{ObjectKey, codec};
@@ -15,9 +17,10 @@ use s3::replicas::{
 use s3::store::Body;
 use s3::wire::xml::{Element, malformed};
 
+use super::full;
 use crate::error::{Result, TransferError};
 use crate::remote::{Request, text};
-use crate::replication::Link;
+use crate::replication::{Link, recognition};
 
 /// An item of a batch, with the content that follows it.
 pub(super) struct Outgoing {
@@ -46,10 +49,11 @@ pub(in crate::replication) struct TargetState {
 
 /// Returns the state of the target's bucket, or `None` if the target takes only current objects.
 pub(in crate::replication) async fn probe(link: &Link) -> Result<Option<TargetState>> {
-    // Other stores ignore the unknown parameter, and respond with a list of keys.
     let request = request(link, Method::GET).with("max-keys", "1");
     let target = &link.job.transfer.target;
-    let (headers, body) = target.retrying(|| target.exchange(&request, b"")).await?;
+    let Some((headers, body)) = recognition::ask_kvfs(link, &request).await? else {
+        return Ok(None);
+    };
     if Element::parse(&body, "ListBucketResult").is_ok() {
         if !is_from_kvfs(&headers) {
             return Ok(None);
@@ -80,23 +84,23 @@ pub(super) async fn send_batches(link: &Link, all: Vec<Outgoing>) -> Result<Vec<
         let record = codec::encode(&item);
         let count = items.len() - replies.len();
         if count == MAX_ITEMS || batch.len() + record.len() + content.len() > MAX_BATCH_BYTES {
-            replies.extend(send_batch(link, &batch, count).await?);
+            replies.extend(send_batch(link, &batch, &items[replies.len()..]).await?);
             batch.clear();
         }
         batch.extend(record);
         batch.extend(content);
         items.push(item);
     }
-    let count = items.len() - replies.len();
-    if count > 0 {
-        replies.extend(send_batch(link, &batch, count).await?);
+    if items.len() > replies.len() {
+        replies.extend(send_batch(link, &batch, &items[replies.len()..]).await?);
     }
     Ok(items.into_iter().zip(replies).collect())
 }
 
 /// Sends one item that has no content.
 pub(super) async fn send_item(link: &Link, item: &Item) -> Result<Reply> {
-    Ok(send_batch(link, &codec::encode(item), 1).await?.remove(0))
+    let replies = send_batch(link, &codec::encode(item), slice::from_ref(item)).await;
+    Ok(replies?.remove(0))
 }
 
 /// Sends one item with content of any length, in one attempt.
@@ -109,10 +113,8 @@ pub(super) async fn send_stream(link: &Link, item: &Item, content: Body) -> Resu
         .header("content-length", &length.to_string())?;
 
     let target = &link.job.transfer.target;
-    let mut response = target.upload(&request, framed(record, content)).await?;
-    let body = response.bytes(MAX_BATCH_BYTES).await;
-    let body = body.map_err(|error| target.failed(error))?;
-    Ok(parse_replies(link, &body, 1)?.remove(0))
+    let (headers, body) = target.upload(&request, framed(record, content)).await?;
+    Ok(parse_replies(link, &headers, &body, slice::from_ref(item))?.remove(0))
 }
 
 /// Fails unless the target has confirmed a step.
@@ -150,17 +152,26 @@ pub(super) async fn run_limited<T>(
     Ok(results)
 }
 
-async fn send_batch(link: &Link, batch: &[u8], count: usize) -> Result<Vec<Reply>> {
+async fn send_batch(link: &Link, batch: &[u8], items: &[Item]) -> Result<Vec<Reply>> {
     let request = request(link, Method::POST).with("digest", digest(batch));
     let target = &link.job.transfer.target;
-    let (_, body) = target.retrying(|| target.exchange(&request, batch)).await?;
-    parse_replies(link, &body, count)
+    let _slot = target.upload_slot().await;
+    let (headers, body) = target.retrying(|| target.exchange(&request, batch)).await?;
+    parse_replies(link, &headers, &body, items)
 }
 
-/// Returns exactly `count` replies. The status 200 alone, as from a proxy, confirms nothing.
-fn parse_replies(link: &Link, body: &[u8], count: usize) -> Result<Vec<Reply>> {
+/// Returns one reply for each item. The status 200 alone, as from a proxy, confirms nothing.
+fn parse_replies(
+    link: &Link,
+    headers: &HeaderMap,
+    body: &[u8],
+    items: &[Item],
+) -> Result<Vec<Reply>> {
     match codec::decode::<Vec<Reply>>(body) {
-        Ok(replies) if replies.len() == count => Ok(replies),
+        Ok(mut replies) if replies.len() == items.len() => {
+            full::note_refusals(link.target().space(), headers, items, &mut replies);
+            Ok(replies)
+        }
         _ => {
             let why = "its response does not confirm the versions that were sent";
             Err(link.job.transfer.target.broken(why.into()))

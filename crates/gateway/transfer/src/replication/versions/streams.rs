@@ -138,7 +138,12 @@ impl Copying<'_> {
         let item = self.item(action);
         let target = &self.link.job.transfer.target;
         let attempt = || self.attempt(&item, content, start).boxed();
-        expect_done(target.retrying(attempt).await?)
+        let upload = async {
+            let _slot = target.upload_slot().await;
+            expect_done(target.retrying(attempt).await?)
+        };
+        let bytes = item.action.content_bytes();
+        target.space().admit(bytes, upload.boxed()).await
     }
 
     async fn attempt(&self, item: &Item, content: &Reader, start: u64) -> Result<Reply> {

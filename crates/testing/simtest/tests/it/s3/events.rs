@@ -129,6 +129,7 @@ async fn subscribe(gateway: &Gateway) {
         name: "hook".into(),
         url: "http://hook.test/".into(),
         accounts: vec!["alice".into()],
+        bandwidth: None,
     };
     s3::iam::targets::put(
         &*gateway.store,

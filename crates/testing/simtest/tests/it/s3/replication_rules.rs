@@ -50,6 +50,7 @@ async fn prepare(run: &mut Run) {
             name: "site".into(),
             url: "s3+http://site.test/copy".into(),
             accounts: vec!["alice".into()],
+            bandwidth: None,
         },
         token: Some(format!("alice:{}", secret("alice"))),
     };

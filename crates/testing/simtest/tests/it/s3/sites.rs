@@ -4,6 +4,7 @@
 //! permissions of `kvfs user add --replicate`. The gateways always have the right time, so that
 //! signatures stay valid while a test sets the clocks of a site's coordinators wrong.
 
+mod capacity;
 mod clocks;
 mod convergence;
 mod links;
@@ -164,6 +165,7 @@ impl Sites {
                     name: name.clone(),
                     url: format!("s3+http://{name}:9000/docs"),
                     accounts: vec!["alice".into()],
+                    bandwidth: None,
                 };
                 let token = Some(format!("ann:{}", secret("ann")));
                 let new = NewTarget { target, token };

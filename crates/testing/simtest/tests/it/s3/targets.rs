@@ -144,6 +144,7 @@ async fn subscribe(gateway: &Gateway, name: &str, buckets: usize) {
         name: name.into(),
         url: format!("http://{name}/"),
         accounts: vec!["alice".into()],
+        bandwidth: None,
     };
     let new = NewTarget {
         target,

@@ -34,6 +34,8 @@ pub enum Fault {
     ForgetsAnArrival,
     /// The link is cut after this many further streams.
     CutAfterStreams(usize),
+    /// The responses lack this header.
+    DropsHeader(&'static str),
 }
 
 /// A bug that the convergence test must find.
@@ -62,6 +64,10 @@ pub struct State {
     pub posts: usize,
     /// The number of streams that have arrived.
     pub streams: usize,
+    /// The length of the bodies of all requests.
+    pub bytes: usize,
+    /// The number of lists, with which senders recognize their targets.
+    pub lists: usize,
 }
 
 impl Links {
@@ -95,6 +101,8 @@ impl Links {
         let Ok(mut body) = to_bytes(body, usize::MAX).await.map(Vec::from) else {
             return StatusCode::BAD_GATEWAY.into_response();
         };
+        self.state.lock().bytes += body.len();
+        self.state.lock().lists += usize::from(parts.uri.to_string().contains("list-type"));
         pass(20 * MS).await;
         let is_post = parts.method == Method::POST;
         let is_stream = parts
@@ -125,7 +133,10 @@ impl Links {
             Request::from_parts(parts, Body::from(body))
         };
 
-        let response = front.router.clone().oneshot(request).await.unwrap();
+        let mut response = front.router.clone().oneshot(request).await.unwrap();
+        if let Some(Fault::DropsHeader(name)) = fault {
+            response.headers_mut().remove(name);
+        }
         if fault == Some(Fault::LosesResponses) && is_post {
             return StatusCode::BAD_GATEWAY.into_response();
         }

@@ -1,0 +1,72 @@
+//! Tells kvfs from other stores, before a rule sends a request that only kvfs understands.
+//!
+//! Some stores, such as R2, refuse a request with an unknown parameter. So an unknown target first
+//! gets an ordinary list, whose headers show whether it is kvfs. That costs a kvfs one request,
+//! because the result is remembered.
+
+use bytes::Bytes;
+use domain::feed::replication::Peer;
+use http::{HeaderMap, Method};
+use s3::wire::xml::Element;
+
+use super::Link;
+use crate::error::Result;
+use crate::remote::{Request, text};
+
+/// Applies what the metadata knows about the target of a rule.
+pub(super) fn recall(link: &Link, peer: Option<&Peer>) {
+    match peer {
+        // After a resync, another store may be at the same address.
+        None => link.target().set_kvfs(false),
+        Some(peer) if peer.identity.is_some() => link.target().set_kvfs(true),
+        Some(_) => {}
+    }
+}
+
+/// Returns the response to a request that only kvfs understands, or `None` if the target is another
+/// store.
+pub(super) async fn ask_kvfs(
+    link: &Link,
+    request: &Request<'_>,
+) -> Result<Option<(HeaderMap, Bytes)>> {
+    let target = link.target();
+    let mut refusal = None;
+    if !target.is_kvfs() {
+        let list = link
+            .job
+            .request(Method::GET, "")
+            .with("list-type", "2")
+            .with("max-keys", "1")
+            .with("prefix", &link.rule.prefixes()[0]);
+        match target.retrying(|| target.exchange(&list, b"")).await {
+            Ok((headers, body)) if is_list(&body) && !may_be_kvfs(&headers) => return Ok(None),
+            Ok(_) => {}
+            Err(error) if error.is_transient() => return Err(error),
+            // A key from `kvfs user add --replicate` may not list the bucket. No other store works
+            // without that permission, so the request below cannot spoil anything.
+            Err(error) => refusal = Some(error),
+        }
+    }
+
+    match target.retrying(|| target.exchange(request, b"")).await {
+        Err(error) if error.is_unsupported() => {
+            target.set_kvfs(false);
+            refusal.map_or(Ok(None), Err)
+        }
+        Err(error) => Err(error),
+        Ok((headers, body)) => {
+            target.set_kvfs(!is_list(&body));
+            Ok(Some((headers, body)))
+        }
+    }
+}
+
+fn is_list(body: &[u8]) -> bool {
+    Element::parse(body, "ListBucketResult").is_ok()
+}
+
+/// kvfs sends the same id in both headers. It also sends `x-request-id`, but proxies replace that.
+fn may_be_kvfs(headers: &HeaderMap) -> bool {
+    let id = text(headers, "x-amz-request-id");
+    id.is_some() && id == text(headers, "x-amz-id-2")
+}

@@ -1,0 +1,44 @@
+//! Finds the items that another kvfs store has refused for lack of space.
+
+use http::HeaderMap;
+use s3::replicas::{Action, FULL_HEADER, Item, Reply};
+
+use crate::remote::{Space, text};
+
+/// The beginnings of the reasons with which 0.7.0 refuses an item for lack of space. That release
+/// sends no [`FULL_HEADER`].
+const OLD_REASONS: [&str; 3] = [
+    "the cluster is full",
+    "the coordinator's disk is full",
+    "this write would exceed the quota of bucket",
+];
+
+/// Records these refusals in `space`, and makes their reasons say which store is full. `headers`
+/// are those of the response with the replies.
+pub(super) fn note_refusals(
+    space: &Space,
+    headers: &HeaderMap,
+    items: &[Item],
+    replies: &mut [Reply],
+) {
+    for (index, (item, reply)) in items.iter().zip(replies).enumerate() {
+        let Reply::Refused(reason) = reply else {
+            continue;
+        };
+        let is_full = match text(headers, FULL_HEADER) {
+            Some(list) => list.split(',').any(|entry| entry.parse() == Ok(index)),
+            None => OLD_REASONS.iter().any(|start| reason.starts_with(start)),
+        };
+        if !is_full {
+            continue;
+        }
+        // An item without content costs no traffic, so it is never held back.
+        let bytes = item.action.content_bytes();
+        let error = if bytes > 0 || matches!(item.action, Action::Put(_)) {
+            space.note_refusal(bytes, reason.clone())
+        } else {
+            space.error(reason)
+        };
+        *reason = error.to_string();
+    }
+}

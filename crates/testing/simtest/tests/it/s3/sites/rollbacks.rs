@@ -1,0 +1,214 @@
+//! After a rollback, the operator chooses whether the other site's changes come back.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use api::Disk;
+use api::offsite::{Order, encode};
+use domain::feed::sites::RollbackChoice;
+use sim::cluster::{META, on_one_thread};
+use sim::process_id::ProcessId;
+use simio::sim_disk::SimDisk;
+
+use super::expiries::{EXPIRE, OLD_VERSIONS};
+use super::{Site, Sites};
+use crate::support::{MS, SECOND, leader, pass};
+
+/// The metadata of a site at one moment.
+pub struct RestorePoint {
+    metadata: Vec<u8>,
+    time_ms: u64,
+}
+
+impl Site {
+    pub(super) async fn restore_point(&self) -> RestorePoint {
+        let mut stream = leader(&self.cluster).await.backup().await.unwrap();
+        let mut point = RestorePoint {
+            metadata: Vec::new(),
+            time_ms: self.cluster.clock().wall_ms(),
+        };
+        while let Some(block) = stream.next().await.unwrap() {
+            point.metadata.extend_from_slice(&block);
+        }
+        point
+    }
+
+    /// Sends an order of `kvfs backup`, and returns whether the store has accepted it.
+    pub(super) async fn order(&self, order: Order) -> bool {
+        let admin = leader(&self.cluster).await;
+        admin.serve_offsite(encode(&order, &[])).await.is_ok()
+    }
+}
+
+impl RestorePoint {
+    /// Returns a coordinator's disk with this metadata, as `kvfs backup restore` writes it.
+    pub fn restored(&self, now_ms: u64, is_rollback: bool) -> SimDisk {
+        let restored = SimDisk::new(0);
+        let disk: Arc<dyn Disk> = Arc::new(restored.clone());
+        api::disk::replace(&*disk, Path::new("/backup"), &self.metadata).unwrap();
+        let how = consensus::Restore {
+            from: "/backup".into(),
+            force: false,
+            now_ms,
+            own: None,
+        };
+        let settings = consensus::Settings::simulated(META);
+        let rollback_ms = is_rollback.then_some(self.time_ms);
+        consensus::restore_with(&settings, &disk, &how, |summary, tables| {
+            let at = (summary.header.index(), now_ms);
+            meta::offsite::prepare_fill(tables, at, true, rollback_ms, &|_| {}).unwrap();
+            Ok("restored".into())
+        })
+        .unwrap();
+        restored
+    }
+}
+
+impl Sites {
+    /// Restores the first site. Its data disks still have the chunks of the point.
+    async fn restore_first(&mut self, point: &RestorePoint, is_rollback: bool) {
+        let cluster = self.all[0].cluster.clone();
+        self.all[0].replicator.abort();
+        cluster.power_cut();
+        pass(50 * MS).await;
+        let restored = point.restored(cluster.clock().wall_ms(), is_rollback);
+        cluster.power().disk(ProcessId::Coordinator(0)).restore(&restored);
+        cluster.restart().await.unwrap();
+        cluster.objects().unwrap().until_ready(true).await;
+        self.all[0] = self.serve(0, cluster).await;
+        assert!(self.all[0].order(Order::Filled).await);
+    }
+
+    /// Returns two sites whose key `k` ransomware has overwritten. The first is rolled back.
+    async fn rolled_back() -> Self {
+        let mut sites = Self::pair(false).await;
+        sites.all[0].put("k", "good").await;
+        sites.settle().await;
+        let point = sites.all[0].restore_point().await;
+        sites.all[0].put("k", "bad").await;
+        sites.settle().await;
+        sites.restore_first(&point, true).await;
+        sites
+    }
+
+    /// Waits until each rule has checked its target again, and has done the work that follows.
+    async fn settle_after_probes(&self) {
+        pass(70 * SECOND).await;
+        self.settle().await;
+    }
+}
+
+#[test]
+fn the_other_site_waits_for_the_choice_and_a_plain_resume_catches_up() {
+    on_one_thread(async {
+        let sites = Sites::rolled_back().await;
+        sites.all[1].put("later", "x").await;
+        pass(70 * SECOND).await;
+        assert_eq!(sites.all[0].paths("").await.len(), 1);
+        let problem = sites.all[1].rules().await.remove(0).problem.unwrap();
+        assert!(problem.contains("--keep-rollback"), "{problem}");
+        let outdated = sites.all[0].send_as("ann", "GET /docs?kvfs-replicas=1", Vec::new());
+        assert_eq!(outdated.await.status, 409);
+
+        assert!(sites.all[0].order(Order::Resume).await);
+        sites.settle_after_probes().await;
+        assert_eq!(sites.all[0].read("k").await, "bad");
+        sites.compare().await.unwrap();
+        assert!(!sites.all[0].order(Order::Choose(RollbackChoice::Keep)).await);
+    });
+}
+
+#[test]
+fn a_resync_at_the_other_site_chooses_catching_up() {
+    on_one_thread(async {
+        let sites = Sites::rolled_back().await;
+        let reset = "PUT /docs?replication-reset&arn=arn:kvfs:s3:::site-0";
+        sites.all[1].ok(reset, "").await;
+        pass(40 * SECOND).await;
+        assert_eq!(sites.all[0].read("k").await, "bad");
+    });
+}
+
+#[test]
+fn keeping_a_rollback_changes_only_the_keys_that_this_site_has_damaged() {
+    for deletes_versions in [false, true] {
+        on_one_thread(async {
+            let mut sites = Sites::pair(deletes_versions).await;
+            let keys = ["deleted", "equal", "overwritten", "purged", "theirs", "undeleted"];
+            for key in keys {
+                sites.all[0].put(key, "good").await;
+            }
+            sites.all[0].ok("DELETE /docs/undeleted", "").await;
+            sites.settle().await;
+            let point = sites.all[0].restore_point().await;
+            for key in ["created", "overwritten", "theirs"] {
+                sites.all[0].put(key, "bad").await;
+            }
+            sites.all[0].ok("DELETE /docs/deleted", "").await;
+            sites.all[0].remove_newest("purged").await;
+            sites.all[0].remove_newest("undeleted").await;
+            sites.settle().await;
+            sites.all[1].put("theirs", "theirs").await;
+            sites.settle().await;
+            let before = sites.all[1].paths("").await;
+
+            sites.restore_first(&point, true).await;
+            assert!(sites.all[0].order(Order::Choose(RollbackChoice::Keep)).await);
+            sites.settle_after_probes().await;
+            let found = sites.differences(0, 1).await;
+            let written = 4 + u64::from(deletes_versions);
+            assert_eq!((found.rolled_back, found.spared), (written, 1), "{found:?}");
+            assert_eq!(found.keys[0].key, "theirs");
+            for site in &sites.all {
+                let mut read = vec![site.read("created").await];
+                for key in keys {
+                    read.push(site.read(key).await);
+                }
+                assert_eq!(read, ["404", "good", "good", "good", "good", "theirs", "404"]);
+            }
+            let after = sites.all[1].paths("").await;
+            assert!(before.iter().all(|path| after.contains(path)));
+            assert_eq!(after.len() as u64, before.len() as u64 + written);
+        });
+    }
+}
+
+#[test]
+fn keeping_a_rollback_leaves_what_this_site_had_expired_before_the_point() {
+    on_one_thread(async {
+        let mut sites = Sites::pair(false).await;
+        let path = sites.all[0].put("archived", "x").await;
+        sites.settle().await;
+        sites.all[0].expire_with(&[EXPIRE, OLD_VERSIONS], 3).await;
+        assert!(sites.all[0].paths("").await.is_empty());
+        let point = sites.all[0].restore_point().await;
+
+        sites.restore_first(&point, true).await;
+        assert!(sites.all[0].order(Order::Choose(RollbackChoice::Keep)).await);
+        sites.settle_after_probes().await;
+        assert_eq!(sites.all[1].paths("").await, [path]);
+    });
+}
+
+#[test]
+fn the_old_markers_of_a_restored_site_do_not_hide_an_undeleted_object() {
+    on_one_thread(async {
+        let mut sites = Sites::pair(false).await;
+        sites.all[0].put("k", "x").await;
+        sites.all[0].ok("DELETE /docs/k", "").await;
+        sites.settle().await;
+        let point = sites.all[0].restore_point().await;
+        sites.all[0].remove_newest("k").await;
+        sites.all[0].put("later", "x").await;
+        sites.settle().await;
+
+        // The newest point is no rollback, so the site accepts replicas at once.
+        sites.restore_first(&point, false).await;
+        pass(70 * SECOND).await;
+        assert_eq!(sites.all[0].read("later").await, "x");
+        assert!(sites.all[0].order(Order::Resume).await);
+        sites.settle_after_probes().await;
+        assert_eq!(sites.all[1].read("k").await, "x");
+        sites.compare().await.unwrap();
+    });
+}

@@ -7,9 +7,12 @@
 mod capacity;
 mod clocks;
 mod convergence;
+mod expiries;
 mod links;
 mod prefixes;
 mod protection;
+mod removals;
+mod rollbacks;
 mod versions;
 
 use std::sync::Arc;

@@ -17,7 +17,10 @@ pub const OLD_VERSIONS: &str =
 impl Site {
     /// Stores a lifecycle rule with these actions, and applies it `passes` times, two days apart.
     pub(super) async fn expire_with(&self, actions: &[&str], passes: usize) {
-        let rule = format!("<Status>Enabled</Status><Filter></Filter>{}", actions.concat());
+        let rule = format!(
+            "<Status>Enabled</Status><Filter></Filter>{}",
+            actions.concat()
+        );
         let rules = format!("<LifecycleConfiguration><Rule>{rule}</Rule></LifecycleConfiguration>");
         self.ok("PUT /docs?lifecycle", &rules).await;
         for _ in 0..passes {
@@ -32,17 +35,19 @@ impl Site {
 fn an_expiry_stays_at_its_site_also_in_a_resync() {
     on_one_thread(async {
         let sites = Sites::pair(false).await;
-        let [main, small] = &sites.all[..] else { panic!() };
+        let [main, small] = &sites.all[..] else {
+            panic!()
+        };
         let path = main.put("k", "kept").await;
         sites.settle().await;
         small.expire_with(&[EXPIRE], 1).await;
-        assert_eq!(small.read("k").await, "404");
+        assert_eq!(small.content("k").await, "404");
 
         assert_eq!(sites.resync(1, 0).await.expired, 1);
         assert_eq!(sites.resync(0, 1).await.expired, 1);
         main.expire_with(&[OLD_VERSIONS], 2).await;
         assert_eq!(main.paths("").await, [path]);
-        assert_eq!(small.read("k").await, "404");
+        assert_eq!(small.content("k").await, "404");
     });
 }
 
@@ -56,10 +61,10 @@ fn a_rule_that_deletes_versions_passes_expiries_on() {
         for _ in 0..2 {
             sites.all[0].expire_with(&[EXPIRE], 1).await;
             sites.settle().await;
-            assert_eq!(sites.all[1].read("k").await, "404");
+            assert_eq!(sites.all[1].content("k").await, "404");
             sites.all[0].remove_newest("k").await;
             sites.settle().await;
-            assert_eq!(sites.all[1].read("k").await, "x");
+            assert_eq!(sites.all[1].content("k").await, "x");
         }
         sites.all[0].expire_with(&[EXPIRE, OLD_VERSIONS], 3).await;
         sites.settle().await;
@@ -76,11 +81,11 @@ fn an_expiry_does_not_hide_a_newer_version_that_arrives_later() {
         sites.links.fail(0, 1, Fault::Cut);
         sites.all[0].put("k", "new").await;
         sites.all[1].expire_with(&[EXPIRE], 1).await;
-        assert_eq!(sites.all[1].read("k").await, "404");
+        assert_eq!(sites.all[1].content("k").await, "404");
 
         sites.links.mend();
         sites.settle().await;
-        assert_eq!(sites.all[1].read("k").await, "new");
+        assert_eq!(sites.all[1].content("k").await, "new");
     });
 }
 
@@ -103,7 +108,7 @@ fn only_a_resync_repairs_the_damage_of_a_wrong_rule() {
             assert_eq!(target.paths("").await, left, "{passes}");
             let found = sites.resync(0, 1).await;
             assert_eq!((found.expired, found.returned), (0, 1), "{passes}");
-            assert_eq!(target.read("k").await, "x");
+            assert_eq!(target.content("k").await, "x");
         });
     }
 }
@@ -112,7 +117,9 @@ fn only_a_resync_repairs_the_damage_of_a_wrong_rule() {
 fn an_undeleted_version_is_sent_again_after_the_target_has_expired_it() {
     on_one_thread(async {
         let sites = Sites::pair(false).await;
-        let [source, target] = &sites.all[..] else { panic!() };
+        let [source, target] = &sites.all[..] else {
+            panic!()
+        };
         let path = source.put("k", "x").await;
         source.ok("DELETE /docs/k", "").await;
         sites.settle().await;
@@ -122,10 +129,13 @@ fn an_undeleted_version_is_sent_again_after_the_target_has_expired_it() {
         sites.links.fail(0, 1, Fault::Cut);
         source.remove_newest("k").await;
         pass(SECOND).await;
-        assert_eq!(source.head(&path).await.header("x-amz-replication-status"), "PENDING");
+        assert_eq!(
+            source.head(&path).await.header("x-amz-replication-status"),
+            "PENDING"
+        );
         sites.links.mend();
         sites.settle().await;
-        assert_eq!(target.read("k").await, "x");
+        assert_eq!(target.content("k").await, "x");
     });
 }
 
@@ -150,7 +160,9 @@ fn a_rule_for_old_versions_removes_no_marker_at_the_other_site() {
 fn a_default_retention_travels_only_from_the_site_that_wrote_the_version() {
     on_one_thread(async {
         let sites = Sites::pair(false).await;
-        let [main, vault] = &sites.all[..] else { panic!() };
+        let [main, vault] = &sites.all[..] else {
+            panic!()
+        };
         let lock = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule>\
             <DefaultRetention><Mode>COMPLIANCE</Mode><Years>10</Years></DefaultRetention></Rule>\
             </ObjectLockConfiguration>";
@@ -168,7 +180,10 @@ fn a_default_retention_travels_only_from_the_site_that_wrote_the_version() {
         sites.resync(1, 0).await;
 
         let mode = async |site: &Site, path| {
-            site.head(path).await.header("x-amz-object-lock-mode").to_string()
+            site.head(path)
+                .await
+                .header("x-amz-object-lock-mode")
+                .to_string()
         };
         assert_eq!(mode(main, &of_main).await, "");
         assert_eq!(mode(vault, &of_main).await, "COMPLIANCE");

@@ -26,18 +26,32 @@ impl Sites {
         let site = &self.all[from];
         let target = format!("site-{to}");
         let rules = site.rules().await;
-        let rule = rules.iter().find(|rule| rule.progress.scope.target == target).unwrap();
+        let rule = rules
+            .iter()
+            .find(|rule| rule.progress.scope.target == target)
+            .unwrap();
         let step = RuleStep::Compare(rule.progress.peer.clone().unwrap(), Depth::WithReplicas);
-        site.run.store.step_rule(&rule.bucket, &target, step).await.unwrap();
+        site.run
+            .store
+            .step_rule(&rule.bucket, &target, step)
+            .await
+            .unwrap();
         self.differences(from, to).await
     }
 
     pub(super) async fn differences(&self, from: usize, to: usize) -> DifferenceReport {
         self.settle().await;
-        let body = self.all[from].ok("GET /docs?replication-status", "").await.body;
+        let body = self.all[from]
+            .ok("GET /docs?replication-status", "")
+            .await
+            .body;
         let report: Report = serde_json::from_str(&body).unwrap();
         let target = format!("site-{to}");
-        let rule = report.rules.into_iter().find(|rule| rule.target == target).unwrap();
+        let rule = report
+            .rules
+            .into_iter()
+            .find(|rule| rule.target == target)
+            .unwrap();
         assert_eq!((rule.failed, &rule.problem), (0, &None), "{rule:?}");
         rule.differences
     }
@@ -45,7 +59,7 @@ impl Sites {
 
 impl Site {
     /// Returns the content of an object, or else the status.
-    pub(super) async fn read(&self, key: &str) -> String {
+    pub(super) async fn content(&self, key: &str) -> String {
         let response = self.send(&format!("GET /docs/{key}"), "").await;
         match response.status {
             200 => response.body,
@@ -62,7 +76,10 @@ impl Site {
     /// Returns the texts of the status's warnings of one kind.
     async fn warnings_of_kind(&self, code: WarningCode) -> Vec<String> {
         let status = leader(&self.cluster).await.status().await.unwrap();
-        let found = status.warnings.into_iter().filter(|warning| warning.code == code);
+        let found = status
+            .warnings
+            .into_iter()
+            .filter(|warning| warning.code == code);
         found.map(|warning| warning.text).collect()
     }
 }
@@ -78,7 +95,7 @@ fn only_a_resync_returns_a_removed_version() {
         site.remove_newest("k").await;
 
         assert_eq!(sites.compare_automatically(1, 0).await.removed, 1);
-        assert_eq!(site.read("k").await, "good");
+        assert_eq!(site.content("k").await, "good");
         let found = sites.resync(0, 1).await;
         assert_eq!((found.removed, found.keys[0].key.as_str()), (1, "k"));
         assert_eq!(sites.resync(1, 0).await.returned, 1);
@@ -115,7 +132,9 @@ fn a_repeated_request_does_not_bring_a_removed_version_back() {
 fn a_resync_returns_a_removed_marker_only_with_the_version_that_it_hides() {
     on_one_thread(async {
         let sites = Sites::pair(false).await;
-        let [source, target] = &sites.all[..] else { panic!() };
+        let [source, target] = &sites.all[..] else {
+            panic!()
+        };
         for key in ["purged", "undeleted"] {
             source.put(key, "x").await;
             source.ok(&format!("DELETE /docs/{key}"), "").await;
@@ -129,7 +148,7 @@ fn a_resync_returns_a_removed_marker_only_with_the_version_that_it_hides() {
         let found = sites.resync(0, 1).await;
         assert_eq!((found.returned, found.removed), (1, 1));
         assert_eq!(target.paths("purged").await, source.paths("purged").await);
-        assert_eq!(target.read("undeleted").await, "x");
+        assert_eq!(target.content("undeleted").await, "x");
     });
 }
 
@@ -139,7 +158,9 @@ fn a_delete_arrives_although_its_marker_was_purged_first() {
     for has_new_rule in [false, true] {
         on_one_thread(async {
             let sites = Sites::pair(false).await;
-            let [source, target] = &sites.all[..] else { panic!() };
+            let [source, target] = &sites.all[..] else {
+                panic!()
+            };
             let path = source.put("k", "x").await;
             source.put("undeleted", "x").await;
             source.ok("DELETE /docs/undeleted", "").await;
@@ -156,9 +177,9 @@ fn a_delete_arrives_although_its_marker_was_purged_first() {
 
             sites.links.mend();
             sites.settle().await;
-            assert_eq!(target.read("k").await, "404");
+            assert_eq!(target.content("k").await, "404");
             assert_eq!(target.head(&path).await.status, 200);
-            assert_eq!(target.read("undeleted").await, "x");
+            assert_eq!(target.content("undeleted").await, "x");
         });
     }
 }
@@ -167,7 +188,9 @@ fn a_delete_arrives_although_its_marker_was_purged_first() {
 fn a_resync_lists_the_keys_that_are_newer_at_the_target() {
     on_one_thread(async {
         let sites = Sites::pair(false).await;
-        let [source, target] = &sites.all[..] else { panic!() };
+        let [source, target] = &sites.all[..] else {
+            panic!()
+        };
         target.ok("DELETE /docs?replication", "").await;
         for key in ["deleted", "equal", "overwritten"] {
             source.put(key, "x").await;
@@ -188,7 +211,9 @@ async fn push_out_tombstones(site: &Site) {
     site.ok("PUT /filler?versioning", VERSIONING).await;
     // A rule gives the bucket its tombstones. It is disabled, so that it sends nothing.
     let rules = site.ok("GET /docs?replication", "").await.body;
-    let rules = rules.replacen("Enabled", "Disabled", 1).replace("site-0<", "site-0/docs<");
+    let rules = rules
+        .replacen("Enabled", "Disabled", 1)
+        .replace("site-0<", "site-0/docs<");
     site.ok("PUT /filler?replication", &rules).await;
     site.ok("DELETE /filler?replication", "").await;
 
@@ -207,7 +232,10 @@ async fn push_out_tombstones(site: &Site) {
         for (deletion, marker) in deletions.iter_mut().zip(markers.await.unwrap()) {
             deletion.version = marker.unwrap().version;
         }
-        store.delete(&bucket, Default::default(), deletions, None).await.unwrap();
+        store
+            .delete(&bucket, Default::default(), deletions, None)
+            .await
+            .unwrap();
     }
 }
 
@@ -215,7 +243,9 @@ async fn push_out_tombstones(site: &Site) {
 fn a_site_that_has_forgotten_its_removals_gets_only_what_it_never_had() {
     on_one_thread(async {
         let sites = Sites::pair(false).await;
-        let [source, target] = &sites.all[..] else { panic!() };
+        let [source, target] = &sites.all[..] else {
+            panic!()
+        };
         source.put("removed", "x").await;
         sites.settle().await;
         sites.links.fail(0, 1, Fault::Cut);
@@ -227,7 +257,12 @@ fn a_site_that_has_forgotten_its_removals_gets_only_what_it_never_had() {
         target.remove_newest("own").await;
         push_out_tombstones(target).await;
         let docs = BucketName::parse("docs").unwrap();
-        let removed = target.run.store.removed_keys(&docs, "", None).await.unwrap();
+        let removed = target
+            .run
+            .store
+            .removed_keys(&docs, "", None)
+            .await
+            .unwrap();
         assert!(removed.keys.is_empty(), "{removed:?}");
 
         // The cursor skips the unsent version, as after an overflow of the feed.
@@ -235,12 +270,30 @@ fn a_site_that_has_forgotten_its_removals_gets_only_what_it_never_had() {
             bucket: docs.clone(),
             key: ObjectKey::parse(b"unsent").unwrap(),
         };
-        let unsent = source.run.store.newest_versions(&name).await.unwrap().remove(0);
-        let summary = target.run.store.inbound(&docs).await.unwrap().tombstones.unwrap();
+        let unsent = source
+            .run
+            .store
+            .newest_versions(&name)
+            .await
+            .unwrap()
+            .remove(0);
+        let summary = target
+            .run
+            .store
+            .inbound(&docs)
+            .await
+            .unwrap()
+            .tombstones
+            .unwrap();
         assert!(summary.may_have_forgotten(unsent.replica.number));
         let peer = source.rules().await.remove(0).progress.peer.unwrap();
         let compare = RuleStep::Compare(peer, Depth::WithReplicas);
-        source.run.store.step_rule(&docs, "site-1", compare).await.unwrap();
+        source
+            .run
+            .store
+            .step_rule(&docs, "site-1", compare)
+            .await
+            .unwrap();
         let rule = source.rules().await.remove(0);
         let skip = RuleStep::Advance {
             seen: rule.progress.changed_at,
@@ -248,7 +301,12 @@ fn a_site_that_has_forgotten_its_removals_gets_only_what_it_never_had() {
             work: Work::Followed(rule.cursor.after + rule.waiting),
             failures: Vec::new(),
         };
-        source.run.store.step_rule(&docs, "site-1", skip).await.unwrap();
+        source
+            .run
+            .store
+            .step_rule(&docs, "site-1", skip)
+            .await
+            .unwrap();
 
         sites.links.mend();
         assert_eq!(sites.differences(0, 1).await.removed, 2);
@@ -264,7 +322,9 @@ async fn send_as_outdated_site(site: &Site, action: Action) -> Reply {
     let batch = codec::encode(&Item { key, action });
     let head = format!("POST /docs?kvfs-replicas=1&digest={}", digest(&batch));
     let body = site.send_as("ann", &head, batch).await.body;
-    codec::decode::<Vec<Reply>>(body.as_bytes()).unwrap().remove(0)
+    codec::decode::<Vec<Reply>>(body.as_bytes())
+        .unwrap()
+        .remove(0)
 }
 
 #[test]
@@ -275,7 +335,12 @@ fn a_site_of_release_0_7_gets_replies_that_it_knows_and_raises_a_warning() {
         sites.all[0].put("k", "x").await;
         sites.all[0].ok("DELETE /docs/k", "").await;
         sites.settle().await;
-        assert!(target.warnings_of_kind(WarningCode::SiteOutdated).await.is_empty());
+        assert!(
+            target
+                .warnings_of_kind(WarningCode::SiteOutdated)
+                .await
+                .is_empty()
+        );
         target.ok("DELETE /docs?replication", "").await;
         let name = domain::record::ObjectName {
             bucket: BucketName::parse("docs").unwrap(),
@@ -286,14 +351,22 @@ fn a_site_of_release_0_7_gets_replies_that_it_knows_and_raises_a_warning() {
         target.remove_newest("k").await;
         let marker = Action::Marker(entries[0].replica);
         assert_eq!(send_as_outdated_site(target, marker).await, Reply::Done);
-        assert_eq!(target.read("k").await, "x");
+        assert_eq!(target.content("k").await, "x");
         target.remove_newest("k").await;
         let offer = Action::Offer(entries[1].version.clone().unwrap());
         assert_eq!(send_as_outdated_site(target, offer).await, Reply::Missing);
 
-        let probe = target.send_as("ann", "GET /docs?kvfs-replicas=1", Vec::new()).await;
+        let probe = target
+            .send_as("ann", "GET /docs?kvfs-replicas=1", Vec::new())
+            .await;
         assert_eq!(probe.status, 200);
-        assert_eq!(target.warnings_of_kind(WarningCode::SiteOutdated).await.len(), 1);
+        assert_eq!(
+            target
+                .warnings_of_kind(WarningCode::SiteOutdated)
+                .await
+                .len(),
+            1
+        );
     });
 }
 
@@ -301,14 +374,19 @@ fn a_site_of_release_0_7_gets_replies_that_it_knows_and_raises_a_warning() {
 fn a_lost_target_of_an_idle_rule_ends_completed_and_raises_a_warning() {
     on_one_thread(async {
         let sites = Sites::pair(false).await;
-        let [source, target] = &sites.all[..] else { panic!() };
+        let [source, target] = &sites.all[..] else {
+            panic!()
+        };
         let path = source.put("k", "x").await;
         sites.settle().await;
         sites.links.fail(1, 0, Fault::Cut);
         target.remove_newest("k").await;
         target.ok("DELETE /docs", "").await;
         pass(400 * SECOND).await;
-        assert_eq!(source.head(&path).await.header("x-amz-replication-status"), "PENDING");
+        assert_eq!(
+            source.head(&path).await.header("x-amz-replication-status"),
+            "PENDING"
+        );
         let warnings = source.warnings_of_kind(WarningCode::ReaderBehind).await;
         assert!(warnings[0].contains("NoSuchBucket"), "{warnings:?}");
     });
@@ -322,7 +400,12 @@ fn a_problem_of_an_idle_rule_becomes_a_warning_after_five_minutes() {
         sites.settle().await;
         sites.links.cut(0, 1);
         pass(200 * SECOND).await;
-        assert!(source.warnings_of_kind(WarningCode::ReaderBehind).await.is_empty());
+        assert!(
+            source
+                .warnings_of_kind(WarningCode::ReaderBehind)
+                .await
+                .is_empty()
+        );
         pass(200 * SECOND).await;
         let warnings = source.warnings_of_kind(WarningCode::ReaderBehind).await;
         assert!(warnings[0].contains("has failed for"), "{warnings:?}");

@@ -72,7 +72,10 @@ impl Sites {
         cluster.power_cut();
         pass(50 * MS).await;
         let restored = point.restored(cluster.clock().wall_ms(), is_rollback);
-        cluster.power().disk(ProcessId::Coordinator(0)).restore(&restored);
+        cluster
+            .power()
+            .disk(ProcessId::Coordinator(0))
+            .restore(&restored);
         cluster.restart().await.unwrap();
         cluster.objects().unwrap().until_ready(true).await;
         self.all[0] = self.serve(0, cluster).await;
@@ -112,9 +115,13 @@ fn the_other_site_waits_for_the_choice_and_a_plain_resume_catches_up() {
 
         assert!(sites.all[0].order(Order::Resume).await);
         sites.settle_after_probes().await;
-        assert_eq!(sites.all[0].read("k").await, "bad");
+        assert_eq!(sites.all[0].content("k").await, "bad");
         sites.compare().await.unwrap();
-        assert!(!sites.all[0].order(Order::Choose(RollbackChoice::Keep)).await);
+        assert!(
+            !sites.all[0]
+                .order(Order::Choose(RollbackChoice::Keep))
+                .await
+        );
     });
 }
 
@@ -125,7 +132,7 @@ fn a_resync_at_the_other_site_chooses_catching_up() {
         let reset = "PUT /docs?replication-reset&arn=arn:kvfs:s3:::site-0";
         sites.all[1].ok(reset, "").await;
         pass(40 * SECOND).await;
-        assert_eq!(sites.all[0].read("k").await, "bad");
+        assert_eq!(sites.all[0].content("k").await, "bad");
     });
 }
 
@@ -134,7 +141,14 @@ fn keeping_a_rollback_changes_only_the_keys_that_this_site_has_damaged() {
     for deletes_versions in [false, true] {
         on_one_thread(async {
             let mut sites = Sites::pair(deletes_versions).await;
-            let keys = ["deleted", "equal", "overwritten", "purged", "theirs", "undeleted"];
+            let keys = [
+                "deleted",
+                "equal",
+                "overwritten",
+                "purged",
+                "theirs",
+                "undeleted",
+            ];
             for key in keys {
                 sites.all[0].put(key, "good").await;
             }
@@ -153,18 +167,25 @@ fn keeping_a_rollback_changes_only_the_keys_that_this_site_has_damaged() {
             let before = sites.all[1].paths("").await;
 
             sites.restore_first(&point, true).await;
-            assert!(sites.all[0].order(Order::Choose(RollbackChoice::Keep)).await);
+            assert!(
+                sites.all[0]
+                    .order(Order::Choose(RollbackChoice::Keep))
+                    .await
+            );
             sites.settle_after_probes().await;
             let found = sites.differences(0, 1).await;
             let written = 4 + u64::from(deletes_versions);
             assert_eq!((found.rolled_back, found.spared), (written, 1), "{found:?}");
             assert_eq!(found.keys[0].key, "theirs");
             for site in &sites.all {
-                let mut read = vec![site.read("created").await];
+                let mut read = vec![site.content("created").await];
                 for key in keys {
-                    read.push(site.read(key).await);
+                    read.push(site.content(key).await);
                 }
-                assert_eq!(read, ["404", "good", "good", "good", "good", "theirs", "404"]);
+                assert_eq!(
+                    read,
+                    ["404", "good", "good", "good", "good", "theirs", "404"]
+                );
             }
             let after = sites.all[1].paths("").await;
             assert!(before.iter().all(|path| after.contains(path)));
@@ -184,7 +205,11 @@ fn keeping_a_rollback_leaves_what_this_site_had_expired_before_the_point() {
         let point = sites.all[0].restore_point().await;
 
         sites.restore_first(&point, true).await;
-        assert!(sites.all[0].order(Order::Choose(RollbackChoice::Keep)).await);
+        assert!(
+            sites.all[0]
+                .order(Order::Choose(RollbackChoice::Keep))
+                .await
+        );
         sites.settle_after_probes().await;
         assert_eq!(sites.all[1].paths("").await, [path]);
     });
@@ -205,10 +230,10 @@ fn the_old_markers_of_a_restored_site_do_not_hide_an_undeleted_object() {
         // The newest point is no rollback, so the site accepts replicas at once.
         sites.restore_first(&point, false).await;
         pass(70 * SECOND).await;
-        assert_eq!(sites.all[0].read("later").await, "x");
+        assert_eq!(sites.all[0].content("later").await, "x");
         assert!(sites.all[0].order(Order::Resume).await);
         sites.settle_after_probes().await;
-        assert_eq!(sites.all[1].read("k").await, "x");
+        assert_eq!(sites.all[1].content("k").await, "x");
         sites.compare().await.unwrap();
     });
 }

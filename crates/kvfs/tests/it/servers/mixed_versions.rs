@@ -13,8 +13,16 @@ use super::upgrade::{read, until_refused, work};
 use crate::releases::LAST_RELEASE;
 use crate::s3_load::retry::Gateways;
 
-/// A command that needs a higher level than the last release has.
-const NEW_FEATURE: &[&str] = &["cluster", "compression", "on"];
+/// A command that needs a higher level than the last release has. No rule uses this target, so no
+/// server connects to it.
+#[rustfmt::skip]
+const NEW_FEATURE: &[&str] = &[
+    "target", "add", "other", "s3+http://other.invalid/docs", "--key-file", KEY_FILE,
+    "--bandwidth", "10MiB",
+];
+
+/// The file with the key of that target, in the directory of each server.
+const KEY_FILE: &str = "target.key";
 
 /// Restarts in which a server must get the leadership, or a snapshot. Both depend on chance.
 const ATTEMPTS: usize = 20;
@@ -31,6 +39,8 @@ async fn roll() -> Result<()> {
     let mut servers = Servers::new(3, 1)?;
     for machine in servers.iter_mut() {
         machine.binary.clone_from(&old);
+        std::fs::create_dir_all(&machine.dir)?;
+        std::fs::write(machine.dir.join(KEY_FILE), "id:the-secret-of-the-target")?;
     }
     servers.set("KVFS_LOG_KEEP", "1s");
     servers.set("KVFS_LOG", "info,access=warn");
@@ -106,8 +116,14 @@ impl Roll<'_> {
     }
 
     async fn check_new_feature_is_refused(&mut self) -> Result<()> {
+        let new = harness::binary()?;
         for machine in self.servers.iter_mut() {
-            until_refused(machine, NEW_FEATURE, "upgrade").await?;
+            let why = if machine.binary == new {
+                "Upgrade all servers"
+            } else {
+                "unknown field `bandwidth`"
+            };
+            until_refused(machine, NEW_FEATURE, why).await?;
         }
         Ok(())
     }

@@ -456,9 +456,12 @@ def check_upgrade():
 
         server.stop()
         server.binary = KVFS
-        server.start().ready().until("compression is on", lambda report: report["setting"] == "on", "cluster", "compression", "on")
-        # The gateway learns of the setting a moment later.
-        until(lambda: put("after the upgrade") or server.run("cluster compression")["store"]["compressed_bytes"])
+        server.start().ready()
+        # A limit of the bandwidth needs the new level. No rule uses this target, so the server never connects to it.
+        Path("target.key").write_text("id:the-secret-of-the-target")
+        add = ["target", "add", "other", "s3+http://other.invalid/docs", "--key-file", "../target.key", "--bandwidth", "10MiB"]
+        server.until("the new level is in use", lambda listed: listed["targets"], *add)
+        put("after the upgrade")
         until_point("early")
         until_point("late")
 

@@ -15,3 +15,4 @@ mod minio;
 mod mirrors;
 mod responses;
 mod upgrade;
+mod upgraded_sites;

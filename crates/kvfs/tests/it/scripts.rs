@@ -76,6 +76,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "tails.py",
     "three_servers.py",
     "upgraded_access.py",
+    "upgraded_sites.py",
     "webhooks.py",
 ];
 

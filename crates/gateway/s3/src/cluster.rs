@@ -41,6 +41,8 @@ use domain::change::{Outcome, Precondition, Refusal};
 use domain::encryption::{Encryption, Envelope};
 use domain::feed::Problem;
 
+pub use ::objects::{ContentState, Healing};
+
 use self::buckets::RecentBuckets;
 pub use self::content::{Content, ObjectLookup, Opened, Reader};
 pub use self::expiry::RulesApplied;

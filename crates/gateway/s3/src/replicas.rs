@@ -20,6 +20,8 @@ pub mod comparison;
 pub mod merge;
 pub mod stream;
 
+use std::ops::Range;
+
 use domain::change::replica::Replica;
 use domain::feed::sites::Suspension;
 use domain::id::hex;
@@ -106,6 +108,8 @@ pub enum Action {
     },
     /// Lets the bucket accept replicas after a rollback, because an operator has asked for a resync.
     CatchUp,
+    /// Restores lost content of a version. The bytes that [`Reply::Lost`] has named follow the item.
+    Heal(VersionId, Range<u64>),
 }
 
 /// Everything about a version that is the same at all sites, apart from its bytes.
@@ -148,6 +152,10 @@ pub enum Reply {
     State(KeyState),
     /// A page of keys, and the key after which the list continues.
     Keys(Vec<ObjectKey>, Option<ObjectKey>),
+    /// The receiver has the version, but has lost content in this range of its bytes.
+    Lost(Range<u64>),
+    /// The receiver has the version, but cannot read it for this reason, which no copy removes.
+    Unreadable(String),
 }
 
 /// Returns the sentence that tells a sender why its target accepts no replicas.
@@ -170,6 +178,7 @@ impl Action {
         match self {
             Self::Put(version) => version.size,
             Self::Part { part, .. } => part.size,
+            Self::Heal(_, range) => range.end.saturating_sub(range.start),
             _ => 0,
         }
     }
@@ -182,7 +191,9 @@ impl Action {
             | Self::Put(version)
             | Self::BeginUpload(version)
             | Self::Complete(version, _) => Some(version.replica.id()),
-            Self::Delete(id) | Self::Undelete(id) | Self::Abandon(id) => Some(*id),
+            Self::Delete(id) | Self::Undelete(id) | Self::Abandon(id) | Self::Heal(id, _) => {
+                Some(*id)
+            }
             Self::Compare(offer) => Some(offer.entry.replica().id()),
             Self::Part { .. }
             | Self::Readmit(_)

@@ -35,6 +35,7 @@ use s3::cluster::rounds::{self, Follower, Pair, Pending};
 use s3::cluster::{Cluster, LocalVersion};
 use s3::iam::Identities;
 use s3::iam::targets::Site;
+use s3::replicas::Reply;
 use s3::replicas::comparison::Purpose;
 use s3::wire::error::{Code, S3Error};
 use s3::wire::replication::Rule;
@@ -132,6 +133,8 @@ pub(crate) struct Review {
     pub differences: Vec<Difference>,
     /// Whether the current objects of both sites are compared in the end.
     pub verifies: bool,
+    /// The versions that the target has but cannot read, each with the reply that says so.
+    pub unreadable: Vec<(VersionId, Reply)>,
 }
 
 impl Default for Review {
@@ -141,6 +144,7 @@ impl Default for Review {
             readmits: Vec::new(),
             differences: Vec::new(),
             verifies: false,
+            unreadable: Vec::new(),
         }
     }
 }

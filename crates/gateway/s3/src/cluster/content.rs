@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use ::objects::{ObjectReader, PartList};
+use ::objects::{ContentState, Healing, ObjectReader, PartList};
 use domain::encryption::{ClientKey, Encryption, Envelope};
 use domain::{BucketName, LogPosition};
 use futures_util::StreamExt;
@@ -64,6 +64,16 @@ impl Reader {
         Ok(body
             .map(|frame| frame.map_err(|error| error.to_string()))
             .boxed())
+    }
+
+    /// Returns whether it can be read, as far as the metadata tells.
+    pub async fn state(&self) -> Result<ContentState> {
+        self.0.state().await.map_err(refused)
+    }
+
+    /// Restores its lost chunks from the bytes in a range that [`Self::state`] has named.
+    pub(crate) async fn heal(&self, range: Range<u64>, bytes: Body) -> Result<Healing> {
+        self.0.heal(range, bytes).await.map_err(refused)
     }
 
     /// Returns its parts, if it was uploaded in parts.

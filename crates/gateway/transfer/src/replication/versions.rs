@@ -6,7 +6,7 @@
 //!
 //! 1. Short new versions and delete markers are sent in batches. All other versions are *offered*:
 //!    the target merges their attributes, or replies that it lacks them.
-//! 2. The versions that the target lacks are streamed.
+//! 2. The versions that the target lacks are streamed, and so is content that it has lost.
 //! 3. Deletes of versions are passed on, if the rule says so. They come last, so that the target
 //!    never gives up an old version before it has the version that has replaced it (`deletes`).
 //! 4. A comparison checks that the current objects are equal (`verification`).
@@ -18,6 +18,7 @@
 mod comparison;
 mod deletes;
 mod full;
+mod remedies;
 mod requests;
 mod rollback;
 mod streams;
@@ -125,7 +126,8 @@ impl Sender<'_> {
             }
         }
         let wanted: Vec<Wanted> = tasks.iter().flat_map(named_versions).collect();
-        copy(self.link, &wanted, &mut sent.failures).await
+        copy(self.link, &wanted, &mut sent.failures).await?;
+        streams::heal_all(self.link, tasks, sent).await
     }
 
     fn name(&self, key: &ObjectKey) -> ObjectName {

@@ -1,6 +1,7 @@
 //! Receives the requests of another site (see [`crate::replicas`]).
 
 mod checks;
+mod healing;
 mod queries;
 mod steps;
 

@@ -245,6 +245,13 @@ impl Walk {
                 return;
             }
             (OfferedEntry::Version(_), Reply::Done) => return self.markers.clear(),
+            (OfferedEntry::Version(version), Reply::Lost(_) | Reply::Unreadable(_)) => {
+                if matches!(reply, Reply::Lost(_)) {
+                    *bytes += version.size;
+                }
+                task.review.unreadable.push((replica.id(), reply.clone()));
+                return self.markers.clear();
+            }
             (OfferedEntry::Version(version), Reply::Missing) => version,
             (OfferedEntry::Version(version), Reply::Removed(removal)) => {
                 if !is_resync || !self.returns(offer, removal) {
@@ -302,6 +309,9 @@ impl KeyTask {
     }
 
     fn has_work(&self) -> bool {
-        !self.changes.is_empty() || self.review.verifies || !self.review.differences.is_empty()
+        !self.changes.is_empty()
+            || !self.review.unreadable.is_empty()
+            || self.review.verifies
+            || !self.review.differences.is_empty()
     }
 }

@@ -3,10 +3,11 @@
 //! A version that was uploaded in parts is sent in the same parts. So readers at the target can ask
 //! for the same part numbers and checksums, and an interrupted copy continues with the next part.
 
+mod healing;
+
 use std::collections::BTreeSet;
 
 use domain::ObjectKey;
-use domain::encryption::Parent;
 use domain::record::ObjectName;
 use domain::version::VersionId;
 use futures_util::FutureExt;
@@ -15,6 +16,8 @@ use s3::replicas::{Action, Item, Reply, Version};
 use s3::store::ObjectPart;
 use tokio::sync::Semaphore;
 
+pub(super) use self::healing::heal_all;
+use super::remedies::{AtTarget, explain, has_client_key};
 use super::requests::{expect_done, probe, refusal, run_limited, send_item, send_stream};
 use crate::error::{Result, TransferError};
 use crate::replication::Link;
@@ -67,11 +70,22 @@ impl Copying<'_> {
         let Err(error) = self.copy(id).await else {
             return Ok(None);
         };
+        let reason = self.reason(id, AtTarget::Missing, error).await?;
+        Ok(Some((self.key, reason)))
+    }
+
+    /// Returns the reason for the failure of a version. Fails if one of the stores is unavailable.
+    async fn reason(
+        &self,
+        id: VersionId,
+        at_target: AtTarget,
+        error: TransferError,
+    ) -> Result<String> {
         // If both stores respond, the cause lies in this version, and the others must not wait.
         if error.is_transient() {
             probe(self.link).await?;
         }
-        Ok(Some((self.key, error.to_string())))
+        explain(self.link, &self.key, id, at_target, &error).await
     }
 
     async fn copy(&self, id: VersionId) -> Result<()> {
@@ -80,17 +94,15 @@ impl Copying<'_> {
         let Some((mut version, content)) = found else {
             return Ok(());
         };
-        let parent = content.envelope().map(|envelope| &envelope.parent);
-        if matches!(parent, Some(Parent::Client { .. })) {
-            let why =
-                "an object with SSE-C cannot be replicated, because only its client has the key";
+        if has_client_key(&content) {
+            let why = "only its client has the key";
             return Err(TransferError::Invalid(why.into()));
         }
 
         version.lifts_hold = self.link.rule.deletes_versions;
         let parts = content.parts().await?;
         if parts.is_empty() {
-            self.stream(Action::Put(version), &content, 0).await
+            expect_done(self.stream(Action::Put(version), &content, 0).await?)
         } else {
             self.copy_parts(version, &content, parts).await
         }
@@ -123,14 +135,17 @@ impl Copying<'_> {
                 sends.push(self.stream(action, content, start).boxed());
             }
         }
-        run_limited(sends, STREAMS).await?;
+        for reply in run_limited(sends, STREAMS).await? {
+            expect_done(reply)?;
+        }
 
         let complete = self.item(Action::Complete(version, upload));
         expect_done(send_item(self.link, &complete).await?)
     }
 
-    /// Sends an item with its content, which begins at the byte `start` of the version.
-    async fn stream(&self, action: Action, content: &Reader, start: u64) -> Result<()> {
+    /// Sends an item with its content, which begins at the byte `start` of the version. A
+    /// refusal is an error, so that it ends the other streams of the version.
+    async fn stream(&self, action: Action, content: &Reader, start: u64) -> Result<Reply> {
         let permits = action.content_bytes().div_ceil(PERMIT_BYTES);
         let permits = permits.clamp(1, MAX_PERMITS) as u32;
         // The semaphore is never closed, so this cannot fail.
@@ -140,7 +155,7 @@ impl Copying<'_> {
         let attempt = || self.attempt(&item, content, start).boxed();
         let upload = async {
             let _slot = target.upload_slot().await;
-            expect_done(target.retrying(attempt).await?)
+            unless_refused(target.retrying(attempt).await?)
         };
         let bytes = item.action.content_bytes();
         target.space().admit(bytes, upload.boxed()).await
@@ -155,5 +170,12 @@ impl Copying<'_> {
     fn item(&self, action: Action) -> Item {
         let key = self.key.clone();
         Item { key, action }
+    }
+}
+
+fn unless_refused(reply: Reply) -> Result<Reply> {
+    match reply {
+        Reply::Refused(_) => Err(refusal(reply)),
+        reply => Ok(reply),
     }
 }

@@ -8,7 +8,7 @@ use meta::{Command, ForkStep, Reply};
 
 use super::*;
 
-const CLIENT_KEY: &str = "x-amz-server-side-encryption-customer-algorithm:AES256 \
+pub(super) const CLIENT_KEY: &str = "x-amz-server-side-encryption-customer-algorithm:AES256 \
     x-amz-server-side-encryption-customer-key:YWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWFhYWE= \
     x-amz-server-side-encryption-customer-key-md5:Xsqb0+sHwAbNQ65I395/0w==";
 

@@ -8,6 +8,7 @@ mod capacity;
 mod clocks;
 mod convergence;
 mod expiries;
+mod healing;
 mod links;
 mod prefixes;
 mod protection;

@@ -9,7 +9,7 @@ use domain::version::number::VersionNumber;
 use super::checks::{REPLICATE, Receiver, check_content, check_date};
 use crate::access::lock::ObjectLock;
 use crate::cluster::Content;
-use crate::replicas::comparison::{Offer, OfferedEntry};
+use crate::replicas::comparison::{Offer, OfferedEntry, Purpose};
 use crate::replicas::merge::{longer, merged};
 use crate::replicas::{Action, Reply, Version};
 use crate::store::{
@@ -63,6 +63,7 @@ impl Receiver<'_> {
             }
             Action::Delete(id) => self.delete(id, false).await,
             Action::Undelete(id) => self.delete(id, true).await,
+            Action::Heal(id, range) => self.heal(id, range, content).await,
             Action::Compare(offer) => self.compare(&offer).await,
             Action::Readmit(number) => self.readmit(number).await.map(|()| Reply::Done),
             Action::Inspect(asked) => self.inspect(asked).await,
@@ -127,6 +128,9 @@ impl Receiver<'_> {
             OfferedEntry::Marker(_) => None,
         };
         let reply = self.merge(replica, version).await?;
+        if reply == Reply::Done && version.is_some() && offer.purpose != Purpose::Automatic {
+            return self.check_content(replica.id()).await;
+        }
         if reply != Reply::Missing {
             return Ok(reply);
         }

@@ -1,0 +1,65 @@
+//! Tells a sender whether the content of a version can be read here, and accepts lost content.
+//!
+//! Healing needs no permission beyond `s3:ReplicateObject`, and ignores locks, because it can only
+//! bring back the bytes that the version has always had (see [`objects::ObjectReader::heal`]).
+
+use std::ops::Range;
+
+use domain::version::VersionId;
+
+use super::checks::Receiver;
+use crate::cluster::{ContentState, Healing, Reader};
+use crate::replicas::Reply;
+use crate::store::Body;
+use crate::wire::error::{Code, Result, S3Error};
+
+impl Receiver<'_> {
+    /// Replies [`Reply::Done`] if clients can read the content of a version.
+    pub(super) async fn check_content(&self, id: VersionId) -> Result<Reply> {
+        match self.content(id).await? {
+            Some(content) => Ok(reply(id, content.state().await?)),
+            // A client has just removed the version. Another attempt finds its tombstone.
+            None => Err(Code::OperationAborted.into()),
+        }
+    }
+
+    /// Restores lost content from a range of the sender's copy, and replies what is still needed.
+    pub(super) async fn heal(
+        &self,
+        id: VersionId,
+        range: Range<u64>,
+        bytes: Body,
+    ) -> Result<Reply> {
+        let Some(content) = self.content(id).await? else {
+            return Ok(Reply::Missing);
+        };
+        match content.heal(range, bytes).await? {
+            Healing::Accepted(state) => Ok(reply(id, state)),
+            Healing::Differs => {
+                let message = "The content stays lost at the target, because the bytes from this \
+                    site do not match the hashes that the target has stored. Keep this site's \
+                    copy, and check it against the original.";
+                Err(S3Error::new(Code::BadDigest, message))
+            }
+        }
+    }
+
+    async fn content(&self, id: VersionId) -> Result<Option<Reader>> {
+        let found = self.call.store().local_version(&self.name, id).await?;
+        Ok(found.and_then(|(local, content)| local.version.map(|_| content)))
+    }
+}
+
+fn reply(id: VersionId, state: ContentState) -> Reply {
+    match state {
+        ContentState::Readable => Reply::Done,
+        ContentState::Lost(range) => Reply::Lost(range),
+        ContentState::Unavailable => Reply::Unreadable(format!(
+            "version {id} cannot be read at the target, because disks are down there. Bring them \
+            back, or replace them so that this site can send the content again"
+        )),
+        ContentState::NoKey(error) => Reply::Unreadable(format!(
+            "version {id} cannot be read at the target, because {error}"
+        )),
+    }
+}

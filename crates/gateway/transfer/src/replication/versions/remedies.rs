@@ -1,0 +1,134 @@
+//! Explains why the content of a version could not be sent, and what ends that failure.
+//!
+//! One such version keeps its whole key failed, even if it is an old one. Deleting the version ends
+//! the failure, but cannot be undone. So a reason first names the remedies that lose nothing, and
+//! leaves the delete out if a rule would pass it on to a site that may have the last good copy.
+
+use domain::ObjectKey;
+use domain::encryption::Parent;
+use domain::feed::MAX_PROBLEM_CHARS;
+use domain::record::ObjectName;
+use domain::version::VersionId;
+use s3::cluster::{ContentState, LocalVersion, Reader};
+use s3::wire::replication::Rule;
+
+use crate::error::{Result, TransferError};
+use crate::replication::Link;
+
+/// The longest reason with the key in its command. The rest is room for the note on waiting deletes.
+const MAX_REASON_CHARS: usize = MAX_PROBLEM_CHARS - 50;
+
+/// What the target has of a version that could not be sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AtTarget {
+    Missing,
+    /// It has the version without its content.
+    Lost,
+}
+
+/// Returns the reason for a key whose version has failed with `error`.
+pub(super) async fn explain(
+    link: &Link,
+    key: &ObjectKey,
+    id: VersionId,
+    at_target: AtTarget,
+    error: &TransferError,
+) -> Result<String> {
+    let name = ObjectName {
+        bucket: link.bucket.clone(),
+        key: key.clone(),
+    };
+    let Some((local, content)) = link.store.local_version(&name, id).await? else {
+        return Ok(format!("version {id}: {error}"));
+    };
+    if has_client_key(&content) {
+        let start = format!(
+            "version {id} has SSE-C and cannot be replicated, because only its client has the key. \
+            If you no longer need it"
+        );
+        return Ok(with_delete(&start, &name, &local));
+    }
+
+    // The state only improves the reason. If it is not known, the original error is reported.
+    Ok(match content.state().await {
+        Ok(ContentState::Lost(_)) => {
+            let settings = link.store.bucket(&link.bucket).await?;
+            let mut rules = settings.replication.clone();
+            rules.retain(|rule| rule.covers(key.as_bytes()));
+            explain_loss(link, &rules, at_target, &name, &local)
+        }
+        Ok(ContentState::Unavailable) => format!(
+            "version {id} cannot be read here, because disks are down. Bring them back, and do not \
+            delete the version"
+        ),
+        _ => format!("version {id}: {error}"),
+    })
+}
+
+/// Returns whether a version has SSE-C.
+pub(super) fn has_client_key(content: &Reader) -> bool {
+    let parent = content.envelope().map(|envelope| &envelope.parent);
+    matches!(parent, Some(Parent::Client { .. }))
+}
+
+/// Explains a version whose content is lost here. `rules` are all rules that cover its key.
+fn explain_loss(
+    link: &Link,
+    rules: &[Rule],
+    at_target: AtTarget,
+    name: &ObjectName,
+    local: &LocalVersion,
+) -> String {
+    let id = local.replica.id();
+    let place = match at_target {
+        AtTarget::Missing => "here, and the target lacks it",
+        AtTarget::Lost => "here and at the target",
+    };
+    let loss = format!("version {id} is lost {place}");
+    let resync = "If another site has it, a resync from there heals it";
+
+    // A target that has the version would also pass its delete on to its own targets.
+    let may_destroy = |rule: &&Rule| {
+        rule.deletes_versions && (rule.target != link.rule.target || at_target == AtTarget::Lost)
+    };
+    if let Some(rule) = rules.iter().find(may_destroy) {
+        return format!(
+            "{loss}. {resync}. Do not delete the version before you have tried that, because the \
+            rule for {} has --delete-versions, and would delete the other copies too",
+            rule.target
+        );
+    }
+
+    let may_be_elsewhere =
+        local.origin.is_replica || rules.len() > 1 || at_target == AtTarget::Lost;
+    let start = if may_be_elsewhere {
+        format!("{loss}. {resync}. If no site or backup has it")
+    } else {
+        format!("{loss}. If no backup or old disk has it")
+    };
+    with_delete(&start, name, local)
+}
+
+/// Completes a sentence with the command that deletes a version.
+fn with_delete(start: &str, name: &ObjectName, local: &LocalVersion) -> String {
+    let id = local.replica.id();
+    let has_hold = |version: &s3::replicas::Version| version.lock.legal_hold == Some(true);
+    let is_locked = local.retention.is_some() || local.version.as_ref().is_some_and(has_hold);
+    let when = if is_locked {
+        " once it is unlocked"
+    } else {
+        ""
+    };
+    let reason =
+        |path: &str| format!("{start}, `kvfs rm {path} --version {id}` ends this failure{when}");
+
+    // Any client chooses keys, so only one that means nothing to a shell goes into the command.
+    let path = format!("{}/{}", name.bucket, name.key);
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+,-./:=_".contains(&byte);
+    let complete = reason(&path);
+    if path.bytes().all(is_plain) && complete.len() <= MAX_REASON_CHARS {
+        complete
+    } else {
+        reason("BUCKET/KEY")
+    }
+}

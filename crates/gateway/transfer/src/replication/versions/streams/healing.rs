@@ -1,0 +1,92 @@
+//! Sends the content that the target has lost, for versions whose metadata it still has.
+//!
+//! The target names one range at a time, which is a damaged part or else the whole version. So its
+//! intact parts are not sent, and an interrupted attempt continues with the next lost part.
+
+use domain::ObjectKey;
+use domain::feed::sites::Difference;
+use domain::version::VersionId;
+use futures_util::FutureExt;
+use s3::replicas::{Action, Reply};
+use tokio::sync::Semaphore;
+
+use super::{Copying, STREAMS, open};
+use crate::error::{Result, TransferError};
+use crate::replication::versions::Sent;
+use crate::replication::versions::remedies::AtTarget;
+use crate::replication::versions::requests::{refusal, run_limited};
+use crate::replication::{KeyTask, Link};
+
+/// Heals the versions that the target has reported as unreadable, or fails their keys.
+pub(in crate::replication::versions) async fn heal_all(
+    link: &Link,
+    tasks: &[KeyTask],
+    sent: &mut Sent,
+) -> Result<()> {
+    let streams = &Semaphore::new(STREAMS);
+    let mut attempts = Vec::new();
+    for task in tasks {
+        for (id, reply) in &task.review.unreadable {
+            let key = task.key.clone();
+            let copying = Copying { link, streams, key };
+            attempts.push(copying.run_healing(*id, reply.clone()).boxed());
+        }
+    }
+
+    for (key, outcome) in run_limited(attempts, STREAMS).await? {
+        match outcome {
+            Outcome::Healed => sent.differences.count(&key, Difference::Healed),
+            Outcome::Removed => {}
+            Outcome::Failed(reason) => sent.fail(key, reason),
+        }
+    }
+    Ok(())
+}
+
+enum Outcome {
+    Healed,
+    /// One of the sites has removed the version in the meantime.
+    Removed,
+    Failed(String),
+}
+
+impl Copying<'_> {
+    async fn run_healing(self, id: VersionId, reply: Reply) -> Result<(ObjectKey, Outcome)> {
+        let outcome = match self.heal(id, reply).await {
+            Ok(outcome) => outcome,
+            Err(error) => Outcome::Failed(self.reason(id, AtTarget::Lost, error).await?),
+        };
+        Ok((self.key, outcome))
+    }
+
+    /// Sends the ranges that the target asks for, beginning with its `reply` to the comparison.
+    async fn heal(&self, id: VersionId, mut reply: Reply) -> Result<Outcome> {
+        let found = open(self.link, &self.key, id).await?;
+        let found = found.and_then(|(local, content)| Some((local.version?.size, content)));
+        let Some((size, content)) = found else {
+            return Ok(Outcome::Removed);
+        };
+
+        let mut sent_up_to = 0;
+        loop {
+            let range = match reply {
+                Reply::Done => return Ok(Outcome::Healed),
+                Reply::Missing => return Ok(Outcome::Removed),
+                Reply::Unreadable(reason) => return Ok(Outcome::Failed(reason)),
+                Reply::Lost(range) if !range.is_empty() && range.end <= size => range,
+                other => return Err(refusal(other)),
+            };
+            // Each byte is sent at most once, so that a faulty target cannot keep the rule busy.
+            if range.start < sent_up_to {
+                let why =
+                    "some of its content is still lost at the target, and is sent again later";
+                return Err(TransferError::Invalid(why.into()));
+            }
+            sent_up_to = range.end;
+            let start = range.start;
+            reply = self
+                .stream(Action::Heal(id, range), &content, start)
+                .await?;
+        }
+    }
+}

@@ -8,6 +8,7 @@ mod capacity;
 mod clocks;
 mod convergence;
 mod expiries;
+mod features;
 mod healing;
 mod links;
 mod prefixes;

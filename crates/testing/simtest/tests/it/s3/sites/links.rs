@@ -1,6 +1,6 @@
 //! The links between simulated sites. They can fail, and they can imitate bugs of the sender.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
@@ -15,6 +15,7 @@ use client::{Connector, Stream};
 use domain::codec;
 use http::{Method, StatusCode};
 use s3::replicas::{Action, Reply, digest, parse_batch};
+use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
@@ -51,6 +52,30 @@ pub enum Bug {
 pub struct Links {
     fronts: Mutex<BTreeMap<usize, Arc<Run>>>,
     pub state: Mutex<State>,
+    /// While this queue exists, each request waits in it until the test delivers the request.
+    pub held: Mutex<Option<VecDeque<HeldRequest>>>,
+}
+
+/// A request that has not reached its target yet. It fails if it is dropped.
+pub struct HeldRequest {
+    pub from: usize,
+    pub to: usize,
+    /// Whether the request is a GET, which changes nothing.
+    pub is_probe: bool,
+    admit: oneshot::Sender<Turn>,
+}
+
+/// The permission to run a request. Dropping it tells the test that the request has ended.
+type Turn = oneshot::Sender<()>;
+
+impl HeldRequest {
+    /// Lets the target execute the request, and waits until it has done so.
+    pub async fn deliver(self) {
+        let (turn, ended) = oneshot::channel();
+        // If the sender has given up, the turn is dropped at once.
+        drop(self.admit.send(turn));
+        ended.await.expect_err("a turn is only dropped");
+    }
 }
 
 #[derive(Default)]
@@ -96,6 +121,18 @@ impl Links {
         self.state.lock().faults.clear();
     }
 
+    /// Adds a request to the queue, if requests are held.
+    fn hold(&self, from: usize, to: usize, is_probe: bool) -> Option<oneshot::Receiver<Turn>> {
+        let (admit, admitted) = oneshot::channel();
+        self.held.lock().as_mut()?.push_back(HeldRequest {
+            from,
+            to,
+            is_probe,
+            admit,
+        });
+        Some(admitted)
+    }
+
     async fn carry(self: Arc<Self>, from: usize, to: usize, request: Request) -> Response {
         let (parts, body) = request.into_parts();
         let Ok(mut body) = to_bytes(body, usize::MAX).await.map(Vec::from) else {
@@ -104,6 +141,13 @@ impl Links {
         self.state.lock().bytes += body.len();
         self.state.lock().lists += usize::from(parts.uri.to_string().contains("list-type"));
         pass(20 * MS).await;
+        let _turn = match self.hold(from, to, parts.method == Method::GET) {
+            None => None,
+            Some(admitted) => match admitted.await {
+                Ok(turn) => Some(turn),
+                Err(_) => return StatusCode::BAD_GATEWAY.into_response(),
+            },
+        };
         let is_post = parts.method == Method::POST;
         let is_stream = parts
             .uri

@@ -110,13 +110,13 @@ pub enum Order {
     Filled,
     /// Resumes its webhooks and lifecycle rules.
     Resume,
+    /// A [`Pull`] that a server passes on to the leader, with the hash of its token.
+    Forward(String, Pull),
     /// Like `Resume`, with the choice after a rollback. Release 0.7 refuses this order and the next
     /// one as invalid.
     Choose(RollbackChoice),
     /// Returns the [rollback](domain::feed::sites::RollbackRow) that waits for a choice, if any.
     DescribeRollback,
-    /// A [`Pull`] that a server passes on to the leader, with the hash of its token.
-    Forward(String, Pull),
 }
 
 /// The response to [`Pull::Describe`].

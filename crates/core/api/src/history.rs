@@ -141,7 +141,8 @@ pub enum HistoryChange {
 pub struct Target {
     /// Its name, as in `arn:kvfs:sqs:::NAME`.
     pub name: String,
-    /// Its address. A replication target has the form `s3+https://HOST:PORT/BUCKET`.
+    /// Its address. A replication target has the form `s3+https://HOST:PORT/BUCKET`, or no bucket
+    /// if it is a whole site.
     pub url: String,
     /// The accounts whose buckets may use it. `*` stands for all.
     pub accounts: Vec<String>,
@@ -175,6 +176,21 @@ pub struct NewTarget {
     /// The bearer token of a webhook, or the access key of a replication target as `ID:SECRET`.
     #[serde(default)]
     pub token: Option<String>,
+}
+
+/// A rule that replicates all buckets with versioning to a whole site, including later ones.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SiteRule {
+    /// The name of a target whose URL names no bucket. The rule covers the target's accounts.
+    pub target: String,
+    /// Whether deletes that destroy data at the target are passed on.
+    #[serde(default)]
+    pub deletes_versions: bool,
+    /// Existing buckets to leave out. Each bucket remembers that itself, so no response lists them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub except: Vec<String>,
 }
 
 /// Names a target.

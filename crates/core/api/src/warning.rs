@@ -118,6 +118,8 @@ pub enum WarningCode {
     HistoryFull,
     /// A target or a mirror is far behind, or has missed changes.
     ReaderBehind,
+    /// Replication rules copy several buckets into the same bucket at another site.
+    BucketsMerged,
     /// A backup on the data nodes is from before a change of a secret or key.
     BackupOutdated,
     /// The store has generated its cluster secret, and no operator has confirmed a copy of it.
@@ -170,7 +172,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 33] = [
+    pub const ALL: [(Self, &str); 34] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -182,6 +184,7 @@ impl WarningCode {
         (Self::NearLimit, "near-limit"),
         (Self::HistoryFull, "history-full"),
         (Self::ReaderBehind, "reader-behind"),
+        (Self::BucketsMerged, "buckets-merged"),
         (Self::BackupOutdated, "backup-outdated"),
         (Self::SecretUnconfirmed, "secret-unconfirmed"),
         (Self::RestoreFails, "restore-fails"),

@@ -75,7 +75,8 @@ impl Respond for Gate {
             };
             if route.name == STATUS.route.name && response.status().is_success() {
                 let keys = self.named_keys.for_status().await;
-                return crate::status::complete_response(response, keys).await;
+                let warnings = crate::merge_warnings(&self.front.store).await;
+                return crate::status::complete_response(response, keys, warnings).await;
             }
             response
         })

@@ -54,7 +54,12 @@ pub async fn list_targets(call: Call, _: Nothing, _: Nothing) -> Outcome<Vec<Tar
 }
 
 pub async fn put_target(call: Call, _: Nothing, new: NewTarget) -> Outcome<Vec<Target>> {
-    targets::put(&*call.front.store, &new).await.map_err(failed)
+    let store = &*call.front.store;
+    store
+        .check_target_change(&new.target)
+        .await
+        .map_err(failed)?;
+    targets::put(store, &new).await.map_err(failed)
 }
 
 pub async fn remove_target(call: Call, which: WhichTarget, _: Nothing) -> Outcome<Vec<Target>> {

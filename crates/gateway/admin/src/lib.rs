@@ -22,6 +22,7 @@ mod local;
 mod named_keys;
 mod requests;
 mod rewrites;
+mod sites;
 mod status;
 pub mod traffic;
 
@@ -39,6 +40,7 @@ pub use crate::gate::Gate;
 pub use crate::local::{Local, OtherServers, Topic};
 pub use crate::named_keys::KeyService;
 pub use crate::requests::record_authors;
+pub use crate::sites::merge_warnings;
 pub use crate::status::complete_status;
 
 /// Returns the paths of the endpoints that every gateway serves itself, and their router.
@@ -57,6 +59,9 @@ pub fn router(context: Context, token: &Secret) -> (Vec<&'static str>, Router) {
         .serve(&endpoints::TARGETS, identities::list_targets)
         .serve(&endpoints::PUT_TARGET, identities::put_target)
         .serve(&endpoints::REMOVE_TARGET, identities::remove_target)
+        .serve(&endpoints::SITE_RULES, sites::list_rules)
+        .serve(&endpoints::PUT_SITE_RULE, sites::put_rule)
+        .serve(&endpoints::REMOVE_SITE_RULE, sites::remove_rule)
         .serve(&endpoints::CALLER, keys::caller)
         .serve(&endpoints::ALL_KEYS, keys::list)
         .serve(&endpoints::SWITCH_USER_KEY, keys::switch)

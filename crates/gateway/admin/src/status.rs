@@ -2,6 +2,7 @@
 
 use api::admin::ClusterStatus;
 use api::kms::NamedKeys;
+use api::warning::Warning;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -23,10 +24,14 @@ pub fn complete_status(status: &mut ClusterStatus, keys: Option<&NamedKeys>) {
     status.health = Some(summary);
 }
 
-/// Applies [`complete_status`] to a successful response of the leader.
-pub(crate) async fn complete_response(response: Response, keys: Option<NamedKeys>) -> Response {
+/// Applies [`complete_status`] to a successful response of the leader, and adds `warnings`.
+pub(crate) async fn complete_response(
+    response: Response,
+    keys: Option<NamedKeys>,
+    warnings: Vec<Warning>,
+) -> Response {
     let body = axum::body::to_bytes(response.into_body(), usize::MAX).await;
-    match complete_json(&body.unwrap_or_default(), keys.as_ref()) {
+    match complete_json(&body.unwrap_or_default(), keys.as_ref(), &warnings) {
         Ok(status) => Json(status).into_response(),
         Err(error) => {
             let problem = format!("the leader has sent an invalid status: {error}");
@@ -36,9 +41,16 @@ pub(crate) async fn complete_response(response: Response, keys: Option<NamedKeys
 }
 
 /// Changes only the fields that a gateway knows better, so that those of a newer leader survive.
-fn complete_json(body: &[u8], keys: Option<&NamedKeys>) -> serde_json::Result<Value> {
+fn complete_json(
+    body: &[u8],
+    keys: Option<&NamedKeys>,
+    warnings: &[Warning],
+) -> serde_json::Result<Value> {
     let fields: Map<String, Value> = serde_json::from_slice(body)?;
     let mut document = Value::Object(fields);
+    if let Some(Value::Array(all)) = document.get_mut("warnings") {
+        all.extend(warnings.iter().map(|warning| json!(warning)));
+    }
     let mut status = ClusterStatus::deserialize(&document)?;
     complete_status(&mut status, keys);
 

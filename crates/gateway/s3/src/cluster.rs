@@ -15,6 +15,7 @@ mod attributes;
 mod buckets;
 mod compat;
 mod content;
+mod destinations;
 mod expiry;
 mod feeds;
 mod identities;
@@ -25,11 +26,12 @@ mod replication;
 mod restores;
 mod root;
 pub mod rounds;
+mod site_rules;
 mod sites;
 mod uploads;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Weak};
 
 use ::objects::encryption::KeyError;
 use ::objects::{FollowedKeys, ObjectError, Objects};
@@ -45,6 +47,7 @@ pub use ::objects::{ContentState, Healing};
 
 use self::buckets::RecentBuckets;
 pub use self::content::{Content, ObjectLookup, Opened, Reader};
+pub use self::destinations::{Contact, Route, Sample, TargetClient};
 pub use self::expiry::RulesApplied;
 pub use self::notify::Notifier;
 pub use self::replicas::LocalVersion;
@@ -62,6 +65,8 @@ pub struct Cluster {
     directory: Arc<identities::Followed>,
     buckets: RecentBuckets,
     rule_states: replication::RecentStates,
+    /// The client keeps the store alive, so the store must not keep the client alive.
+    target_client: api::sync::Mutex<Option<Weak<dyn TargetClient>>>,
     root: api::sync::Mutex<root::RootRecord>,
     /// The revision of the keys when `buckets` was last emptied.
     keys_revision: AtomicU64,
@@ -92,6 +97,7 @@ impl Cluster {
             directory,
             buckets: RecentBuckets::default(),
             rule_states: Default::default(),
+            target_client: Default::default(),
             root: Default::default(),
             keys_revision: AtomicU64::new(0),
             are_gateways_new: AtomicBool::new(false),

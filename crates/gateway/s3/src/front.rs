@@ -389,6 +389,7 @@ async fn dispatch(
         GetBucketReplication | PutBucketReplication | DeleteBucketReplication => {
             replication::rules(call).await
         }
+        CheckBucketReplication => Box::pin(replication::check(call)).await,
         GetBucketReplicationStatus => replication::report(call).await,
         ResetBucketReplication => replication::resync(call).await,
         GetBucketReplicationMetrics => replication_for_mc::metrics(call).await,
@@ -404,6 +405,7 @@ async fn dispatch(
         GetObjectRetention | PutObjectRetention => properties::retention(call).await,
         GetReplicaTarget => Box::pin(operations::replicas::describe_target(call)).await,
         PutReplicas => Box::pin(operations::replicas::receive(call)).await,
+        PairBucket => Box::pin(operations::replicas::pairing::pair(call)).await,
         PutObjectSource => properties::source(call).await,
         GetObjectLegalHold | PutObjectLegalHold => properties::legal_hold(call).await,
     }

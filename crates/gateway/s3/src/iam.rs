@@ -27,6 +27,7 @@ pub mod minio_names;
 mod named_policies;
 pub mod oidc;
 pub mod operators;
+pub mod pairings;
 pub mod parameters;
 mod profiles;
 mod providers;

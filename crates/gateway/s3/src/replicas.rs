@@ -18,6 +18,7 @@
 
 pub mod comparison;
 pub mod merge;
+pub mod pairing;
 pub mod stream;
 
 use std::ops::Range;

@@ -17,6 +17,7 @@ use crate::access::acl::Acl;
 use crate::access::lock::{BucketLock, ObjectLock, Retention};
 use crate::access::policy::Policy;
 use crate::access::{BucketRules, Ownership, PublicAccess, Scope};
+use crate::replicas::pairing::SiteLinks;
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::Result;
 use crate::wire::website::Website;
@@ -77,6 +78,9 @@ pub struct Bucket {
     /// The rules that copy it to other sites. The state machine reads them too.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replication: Vec<replication::Rule>,
+    /// What it remembers about the whole sites that it is replicated to or from.
+    #[serde(skip_serializing_if = "SiteLinks::is_empty")]
+    pub sites: SiteLinks,
     /// How it is served as a website.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub website: Option<Website>,
@@ -115,6 +119,8 @@ pub enum Setting {
     Notifications(Vec<notification::Rule>),
     Website(Option<Website>),
     Replication(Vec<replication::Rule>),
+    /// A change that the servers make for a whole site. It never counts as a choice of the owner.
+    Sites(Vec<replication::Rule>, SiteLinks),
 }
 
 impl Setting {
@@ -128,6 +134,7 @@ impl Setting {
                 blocks.then_some(BUCKET_RULES_LEVEL)
             }
             Self::Replication(rules) => replication::level(rules),
+            Self::Sites(..) => Some(domain::level::SITES_LEVEL),
             Self::Website(Some(_)) => Some(WEBSITE_LEVEL),
             _ => None,
         }
@@ -170,6 +177,10 @@ impl Bucket {
             }
             Setting::Notifications(rules) => self.notifications = rules,
             Setting::Replication(rules) => self.replication = rules,
+            Setting::Sites(rules, links) => {
+                self.replication = rules;
+                self.sites = links;
+            }
             Setting::Website(site) => self.website = site,
             Setting::Cors(rules) => self.cors = rules,
             Setting::Lifecycle(rules, minimum) => {

@@ -17,6 +17,7 @@ pub mod operation;
 pub mod pattern;
 pub mod query;
 pub mod replication;
+pub mod rule_warnings;
 pub mod sigv2;
 pub mod sigv4;
 pub mod website;

@@ -11,6 +11,7 @@
 //! **Guarantee:** the cursor passes a change only if the target has that change, or if the same
 //! commit records its key as failed.
 
+mod contact;
 mod current;
 mod recognition;
 mod versions;
@@ -32,11 +33,12 @@ use domain::version::{ListRequest, VersionId};
 use domain::{BucketName, ObjectKey};
 use futures_util::future::BoxFuture;
 use s3::cluster::rounds::{self, Follower, Pair, Pending};
-use s3::cluster::{Cluster, LocalVersion};
+use s3::cluster::{Cluster, LocalVersion, TargetClient};
 use s3::iam::Identities;
 use s3::iam::targets::Site;
 use s3::replicas::Reply;
 use s3::replicas::comparison::Purpose;
+use s3::store::Bucket;
 use s3::wire::error::{Code, S3Error};
 use s3::wire::replication::Rule;
 
@@ -80,6 +82,8 @@ pub(crate) struct Link {
     pub job: Job,
     /// The [id](Cluster::site_id) with which this store names itself to a kvfs target.
     pub site_id: Option<String>,
+    /// The id of the bucket, which each request to a whole site names as its source.
+    pub copy_of: Option<String>,
 }
 
 impl Link {
@@ -178,12 +182,39 @@ impl Replicator {
     /// Runs the rules until the future is dropped.
     pub fn run(self) -> BoxFuture<'static, ()> {
         let store = self.store.clone();
+        let replicator = Arc::new(self);
+        if let Some(store) = store.upgrade() {
+            store.set_target_client(&(replicator.clone() as Arc<dyn TargetClient>));
+        }
         let rules = Rules {
-            replicator: self,
+            replicator,
             idle: Mutex::default(),
             bandwidths: Bandwidths::default(),
         };
-        Box::pin(rounds::run(store, rules))
+        Box::pin(async move {
+            let site_rules = Cluster::follow_site_rules(store.clone());
+            tokio::join!(rounds::run(store, rules), site_rules);
+        })
+    }
+
+    /// Creates the link for a rule of the bucket `name`, which has these settings.
+    async fn link(
+        &self,
+        store: &Arc<Cluster>,
+        name: &BucketName,
+        settings: &Bucket,
+        rule: Rule,
+        site: &Site,
+    ) -> Result<Link> {
+        let is_whole_site = site.address.bucket.is_none();
+        Ok(Link {
+            store: store.clone(),
+            bucket: name.clone(),
+            rule,
+            job: self.job(name, site)?,
+            site_id: store.site_id().await?,
+            copy_of: is_whole_site.then(|| store.source_id(settings)),
+        })
     }
 
     /// Creates the clients for a bucket and its target.
@@ -206,7 +237,7 @@ impl Replicator {
             credentials: Credentials::fixed(site.key_id.clone(), site.secret.clone()),
             region: address.region.as_deref().unwrap_or("us-east-1").into(),
             is_virtual: None,
-            bucket: Some(address.bucket.clone()),
+            bucket: Some(address.bucket_for(bucket).into()),
             timeout: TIMEOUT,
         };
         // The connector itself carries the permission, so the address and the key are not used.
@@ -236,7 +267,7 @@ impl Replicator {
 
 /// The rules on which this gateway works.
 struct Rules {
-    replicator: Replicator,
+    replicator: Arc<Replicator>,
     /// The workers that are between two rounds. They keep their connections and their timers.
     idle: Mutex<BTreeMap<Pair, Worker>>,
     bandwidths: Bandwidths,
@@ -335,25 +366,29 @@ impl Rules {
 
         let site_id = store.site_id().await?;
         let known = self.idle.lock().remove(pair);
+        let known = known.filter(|worker| {
+            worker.is_for(&rule, &site, &timeline) && worker.site_id() == &site_id
+        });
+        // A whole site refuses requests for a bucket that is not paired, which is then a problem.
+        let is_in_doubt = state.problem.is_some() || state.progress.peer.is_none();
+        let asks_to_pair = site.address.bucket.is_none() && (known.is_none() || is_in_doubt);
         let mut worker = match known {
-            Some(worker)
-                if worker.is_for(&rule, &site, &timeline) && worker.site_id() == &site_id =>
-            {
-                worker
-            }
-            _ => {
-                let link = Link {
-                    store: store.clone(),
-                    bucket: bucket.clone(),
-                    rule,
-                    job: self.replicator.job(bucket, &site)?,
-                    site_id,
-                };
+            Some(worker) => worker,
+            None => {
+                let link = self.replicator.link(store, bucket, &settings, rule, &site);
+                let link = link.await?;
                 link.target().limit(self.bandwidths.of(store, target));
-                Worker::new(link, site, owner, timeline)
+                Worker::new(link, site.clone(), owner, timeline)
             }
         };
-        let outcome = worker.round(state).await;
+        let mut outcome = Ok(false);
+        if asks_to_pair {
+            let paired = contact::pair(worker.link(), &site, &state).await;
+            outcome = paired.map(|()| false).map_err(Stop::from);
+        }
+        if outcome.is_ok() {
+            outcome = worker.round(state).await;
+        }
         self.idle.lock().insert(pair.clone(), worker);
         outcome
     }

@@ -78,6 +78,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "upgraded_access.py",
     "upgraded_sites.py",
     "webhooks.py",
+    "whole_sites.py",
 ];
 
 /// Scripts that test a command or an API, and not the cluster. All others get three servers.

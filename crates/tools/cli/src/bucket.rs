@@ -14,6 +14,7 @@ mod lock;
 mod notify;
 pub(crate) mod quota;
 pub(crate) mod replicate;
+mod replicate_all;
 mod rewrite;
 pub(crate) mod usage;
 mod versions;

@@ -9,9 +9,12 @@ use http::{HeaderMap, Method, StatusCode};
 use s3::access::PublicAccess;
 use s3::access::lock::BucketLock;
 use s3::wire::lifecycle::{self, Rule};
+use s3::wire::rule_warnings::{self, Checked, RuleWarning};
 use s3::wire::website::Website;
 use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
 use s3::wire::{cors, encryption, notification, replication};
+
+use crate::output::terminal::OneLine;
 
 /// The settings of one bucket.
 pub struct Settings<'a> {
@@ -137,7 +140,34 @@ impl<'a> Settings<'a> {
         }
     }
 
+    /// Returns the warnings that the server would give for these rules, or fails with its refusal.
+    /// Nothing is stored, and the bucket need not exist yet.
+    pub async fn check_replication(&self, rules: &[replication::Rule]) -> Result<Vec<RuleWarning>> {
+        if rules.is_empty() {
+            return Ok(Vec::new());
+        }
+        let document = replication::document(rules);
+        match self.send(Method::POST, "replication-check", document).await {
+            // An earlier release has no checks.
+            Err(NativeError::Refused {
+                status: StatusCode::NOT_IMPLEMENTED,
+                message,
+                ..
+            }) if message.contains("replication-check") => Ok(Vec::new()),
+            response => Ok(serde_json::from_slice::<Checked>(&response?)?.warnings),
+        }
+    }
+
+    /// Changes a setting, and prints the warnings of the server.
     pub async fn set(&self, change: Change) -> Result<()> {
+        for warning in self.set_quietly(change).await? {
+            eprintln!("warning: {}", OneLine(&warning));
+        }
+        Ok(())
+    }
+
+    /// Changes a setting, and returns the warnings of the server.
+    pub async fn set_quietly(&self, change: Change) -> Result<Vec<String>> {
         let (subresource, document) = match change {
             Change::Versioning { is_enabled } => {
                 let status = if is_enabled { "Enabled" } else { "Suspended" };
@@ -145,7 +175,7 @@ impl<'a> Settings<'a> {
                 let document = XmlWriter::document("VersioningConfiguration", NAMESPACE, write);
                 ("versioning", Some(document))
             }
-            Change::Encryption(new) => return self.set_encryption(new).await,
+            Change::Encryption(new) => return self.set_encryption(new).await.map(|()| Vec::new()),
             Change::Lock(lock) => {
                 let write = |xml: &mut XmlWriter| lock.write(xml);
                 let document = XmlWriter::document("ObjectLockConfiguration", NAMESPACE, write);
@@ -172,9 +202,8 @@ impl<'a> Settings<'a> {
         };
 
         let method = document.as_ref().map_or(Method::DELETE, |_| Method::PUT);
-        self.send(method, subresource, document.unwrap_or_default())
-            .await?;
-        Ok(())
+        let response = self.exchange(method, subresource, document.unwrap_or_default());
+        Ok(rule_warnings::in_headers(&response.await?.0))
     }
 
     /// Changes the default encryption, and keeps a block of SSE-C, which is in the same document.
@@ -198,14 +227,22 @@ impl<'a> Settings<'a> {
         subresource: &str,
         document: String,
     ) -> Result<Bytes, NativeError> {
+        Ok(self.exchange(method, subresource, document).await?.1)
+    }
+
+    async fn exchange(
+        &self,
+        method: Method,
+        subresource: &str,
+        document: String,
+    ) -> Result<(HeaderMap, Bytes), NativeError> {
         let target = S3Path {
             bucket: self.bucket,
             key: b"",
             query: &[(subresource, "")],
         };
-        let asked = self
-            .s3
-            .send_request(method, target, HeaderMap::new(), document);
-        Ok(asked.await?.1)
+        self.s3
+            .send_request(method, target, HeaderMap::new(), document)
+            .await
     }
 }

@@ -20,7 +20,7 @@ use crate::compression::{CompressionReport, NewCompression, WhichCompression};
 use crate::diagnostics::{Authorship, Events, Heartbeat, ObjectRecord, RoleInfo};
 use crate::doctor::Findings;
 use crate::forks::{ForkList, ForkReport, NewFork};
-use crate::history::{HistoryChange, HistoryReport, NewTarget, Target, WhichTarget};
+use crate::history::{HistoryChange, HistoryReport, NewTarget, SiteRule, Target, WhichTarget};
 use crate::keys::{AccessKeyInfo, AccountInfo, AllKeys, NewAccessKey, Rotation, UrlKeyInfo};
 use crate::kms::{KeyChange, KeyUsage, NamedKeys, WhichKeyVersion};
 use crate::meta_admin::{BackupHistory, HoldAudit, StateHash};
@@ -320,6 +320,16 @@ endpoints! {
         example: r#"{"target": {"name": "thumbs", "url": "https://…", "accounts": ["admin"]}}"#;
     /// Removes a target, unless a replication rule names it. Events for a removed webhook wait.
     REMOVE_TARGET: DELETE "/v1/admin/targets" (WhichTarget, Nothing) -> Vec<Target>,
+        by: Gateway;
+    /// Lists the rules that replicate all buckets to a whole site.
+    SITE_RULES: GET "/v1/admin/site-rules" (Nothing, Nothing) -> Vec<SiteRule>,
+        by: Gateway, needs: Operate;
+    /// Adds or changes such a rule, and gives each bucket with versioning a rule for the target.
+    PUT_SITE_RULE: POST "/v1/admin/site-rules" (Nothing, SiteRule) -> Vec<SiteRule>,
+        by: Gateway,
+        example: r#"{"target": "site-b"}"#;
+    /// Removes the rule for all buckets of a target, and the rules that it has added.
+    REMOVE_SITE_RULE: DELETE "/v1/admin/site-rules" (WhichTarget, Nothing) -> Vec<SiteRule>,
         by: Gateway;
 
     /// Lists the URL keys.

@@ -76,6 +76,12 @@ impl Cluster {
         self.learn(&found.ok_or(Code::NoSuchBucket)?)
     }
 
+    /// Returns a bucket, or `None` if it does not exist.
+    pub async fn bucket_if_any(&self, name: &BucketName) -> Result<Option<Arc<Bucket>>> {
+        let found = self.query(Query::bucket(name.clone())).await?;
+        found.map(|found| self.learn(&found)).transpose()
+    }
+
     /// Creates a bucket. If it exists, returns that instead of changing it.
     pub async fn create_bucket(
         &self,
@@ -86,14 +92,8 @@ impl Cluster {
             self.new_envelope(Some(&Encryption::Managed)).await?;
             bucket.encryption = Some(BucketEncryption::default());
         }
-        let change = Change::SetBucket {
-            bucket: name.clone(),
-            seen: None,
-            versioning: bucket.versioning,
-            attributes: attributes::encode_bucket(&bucket)?,
-        };
-        match self.objects.commit(change).await {
-            Ok(_) => Ok(None),
+        match self.commit_settings(name, None, &bucket).await? {
+            Ok(()) => Ok(None),
             Err(ObjectError::Refused(Refusal::BucketExists { .. })) => {
                 self.bucket(name).await.map(Some)
             }
@@ -118,16 +118,41 @@ impl Cluster {
             require_level(self, level).await?;
         }
         let mut bucket = seen.clone();
+        let sets_rules = matches!(setting, Setting::Replication(_));
         bucket.set(setting);
-        let change = Change::SetBucket {
-            bucket: name.clone(),
-            seen: Some(seen.changed_at.unwrap_or_default()),
-            versioning: bucket.versioning,
-            attributes: attributes::encode_bucket(&bucket)?,
-        };
-        let result = self.objects.commit(change).await;
+        if sets_rules {
+            self.note_own_rules(&seen.replication, &mut bucket).await?;
+        }
+        let seen = Some(seen.changed_at.unwrap_or_default());
+        let result = self.commit_settings(name, seen, &bucket).await?;
         self.buckets.forget(name);
-        result.map(drop).map_err(refused)
+        result.map_err(refused)
+    }
+
+    /// Commits the settings of a bucket, with the rules that it gets from [site
+    /// rules](super::site_rules). The inner result is that of the commit.
+    async fn commit_settings(
+        &self,
+        name: &BucketName,
+        seen: DecidedAt,
+        bucket: &Bucket,
+    ) -> Result<std::result::Result<(), ObjectError>> {
+        let change = |bucket: &Bucket| -> Result<Change> {
+            Ok(Change::SetBucket {
+                bucket: name.clone(),
+                seen,
+                versioning: bucket.versioning,
+                attributes: attributes::encode_bucket(bucket)?,
+            })
+        };
+        if let Some(covered) = self.with_site_rules(bucket).await? {
+            match self.objects.commit(change(&covered)?).await {
+                // A store that has no room for a further rule must still accept the other settings.
+                Err(ObjectError::Refused(Refusal::Feed { .. })) => {}
+                result => return Ok(result.map(drop)),
+            }
+        }
+        Ok(self.objects.commit(change(bucket)?).await.map(drop))
     }
 
     /// Removes a bucket without objects. Its uploads are aborted.

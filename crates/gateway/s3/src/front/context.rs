@@ -3,6 +3,7 @@
 mod conditions;
 mod permissions;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use api::headers::Named;
@@ -85,6 +86,8 @@ pub(super) struct RequestContext<'a> {
     new_lock: OnceLock<ObjectLock>,
     /// The location in the document of a new bucket.
     pub location: OnceLock<String>,
+    /// The value of the condition key `kvfs:PairedBucket`.
+    is_paired: AtomicBool,
     /// Shared with the puts that this request stands for.
     budget: Arc<Budget>,
     listener: &'a Listener,
@@ -131,6 +134,7 @@ impl<'a> RequestContext<'a> {
             envelope: None,
             new_lock: OnceLock::new(),
             location: OnceLock::new(),
+            is_paired: AtomicBool::new(false),
             budget: Arc::default(),
             listener,
             document: OnceLock::new(),
@@ -291,10 +295,20 @@ impl<'a> RequestContext<'a> {
             envelope: None,
             new_lock: OnceLock::new(),
             location: OnceLock::new(),
+            is_paired: AtomicBool::new(self.is_paired()),
             budget: self.budget.clone(),
             listener: self.listener,
             document: OnceLock::new(),
         })
+    }
+
+    /// Sets whether the following decisions treat the bucket as paired with the caller's site.
+    pub fn set_paired(&self, is_paired: bool) {
+        self.is_paired.store(is_paired, Ordering::Relaxed);
+    }
+
+    fn is_paired(&self) -> bool {
+        self.is_paired.load(Ordering::Relaxed)
     }
 
     pub fn store(&self) -> &'a Cluster {

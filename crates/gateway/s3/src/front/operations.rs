@@ -16,5 +16,6 @@ pub(super) mod replicas;
 pub(super) mod replication;
 pub(super) mod replication_for_mc;
 pub(super) mod revert;
+mod rule_checks;
 pub(super) mod uploads;
 pub(super) mod website;

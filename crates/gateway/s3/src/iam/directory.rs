@@ -232,6 +232,11 @@ impl Directory {
         self.rows.contains_key(path)
     }
 
+    /// Returns the document of a row that is not kept in parsed form.
+    pub(super) fn document<T: DeserializeOwned>(&self, path: &str) -> Option<T> {
+        read(self.rows.get(path)?)
+    }
+
     pub(super) fn account(&self, name: &str) -> &Account {
         static EMPTY: LazyLock<Account> = LazyLock::new(Account::default);
         self.accounts.get(name).map_or(&EMPTY, |account| account)
@@ -306,7 +311,7 @@ impl Directory {
             "target" => drop(self.targets.insert(name.into(), (read(value)?, secret))),
             "token" => self.token_key = secret,
             "revoked" => drop(self.revoked.insert(path.into(), Arc::new(read(value)?))),
-            "level" => {}
+            "level" | super::pairings::TABLE => {}
             "former" => {
                 let former: FormerName = read(value)?;
                 self.note_number(&former.account);

@@ -6,6 +6,7 @@
 //! | `iam/ACCOUNT/policy/NAME` | [`Managed`] | |
 //! | `iam/ACCOUNT/profile/NAME` | [`Profile`] | |
 //! | `iam/ACCOUNT/provider/HOST` | [`Provider`] | |
+//! | `iam/ACCOUNT/pairing/ID/BUCKET` | [`Pairing`](super::pairings::Pairing) | |
 //! | `iam//key/ID` | [`UserKey`] | the secret access key |
 //! | `iam//issuer/HOST` | [`Issuer`](api::sign_on::Issuer) | that of the console's client |
 //! | `iam//target/NAME` | a [webhook](super::targets) | its bearer token |
@@ -193,6 +194,16 @@ pub(super) struct StoredTarget {
     pub target: api::history::Target,
     /// Tells a row without a secret from one whose secret cannot be opened.
     pub has_token: bool,
+    /// The rule that replicates all buckets to the target, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub site_rule: Option<StoredSiteRule>,
+}
+
+/// The options of a rule for all buckets.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct StoredSiteRule {
+    pub deletes_versions: bool,
 }
 
 impl Kind {

@@ -1,13 +1,15 @@
-//! The targets of a store: webhooks that buckets send events to, and buckets at other sites that
-//! they are replicated to. Only the operator changes this list, so no client can make a gateway
-//! call an address of its choice.
+//! The targets of a store: webhooks that buckets send events to, and the sites or single buckets
+//! that they are replicated to. Only the operator changes this list, so no client can make a
+//! gateway call an address of its choice.
 
-use api::history::{NewTarget, Target};
+use api::history::{NewTarget, SiteRule, Target};
+use domain::BucketName;
+use domain::level::{REPLICATION_LEVEL, SITES_LEVEL};
 use domain::secret::is_key_name;
 
 use super::parameters::{invalid, shown};
 use super::request::{at_most, missing};
-use super::rows::{self, StoredTarget};
+use super::rows::{self, StoredSiteRule, StoredTarget};
 use super::{Directory, Identities, change, require_level};
 use crate::wire::address::is_region;
 use crate::wire::error::Result;
@@ -31,10 +33,10 @@ pub struct Webhook {
     pub authorization: Option<String>,
 }
 
-/// A bucket at another site, with the access key for it.
+/// Another site or one of its buckets, with the access key for it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Site {
-    /// The address of the bucket.
+    /// The address of the site or the bucket.
     pub address: SiteAddress,
     /// The id of the access key.
     pub key_id: String,
@@ -47,8 +49,8 @@ pub struct Site {
 pub struct SiteAddress {
     /// The URL of the store, such as `https://b.example.org:9000`.
     pub endpoint: String,
-    /// The name of the bucket.
-    pub bucket: String,
+    /// The name of the bucket. `None` stands for the whole site.
+    pub bucket: Option<String>,
     /// The region to sign requests with.
     pub region: Option<String>,
 }
@@ -57,7 +59,10 @@ impl SiteAddress {
     /// Parses the URL of a replication target.
     pub fn parse(url: &str) -> Option<Self> {
         let uri: http::Uri = url.strip_prefix("s3+")?.parse().ok()?;
-        let bucket = domain::BucketName::parse(uri.path().trim_matches('/')).ok()?;
+        let bucket = match uri.path().trim_matches('/') {
+            "" => None,
+            name => Some(BucketName::parse(name).ok()?.to_string()),
+        };
         let region = match uri.query() {
             Some(query) => Some(
                 query
@@ -68,16 +73,32 @@ impl SiteAddress {
         };
         Some(Self {
             endpoint: format!("{}://{}", uri.scheme_str()?, uri.authority()?),
-            bucket: bucket.to_string(),
+            bucket,
             region: region.map(String::from),
         })
+    }
+
+    /// Returns the name of the bucket to which a rule of the bucket `source` goes.
+    pub fn bucket_for<'a>(&'a self, source: &'a BucketName) -> &'a str {
+        self.bucket.as_deref().unwrap_or(source.as_str())
+    }
+
+    /// Returns a text that is the same for all rules that go to the same bucket at the same host.
+    pub fn destination(&self, source: &BucketName) -> String {
+        let endpoint = self.endpoint.to_ascii_lowercase();
+        let is_tls = endpoint.starts_with("https:");
+        let endpoint = endpoint.trim_end_matches(if is_tls { ":443" } else { ":80" });
+        format!("{endpoint}/{}", self.bucket_for(source))
     }
 }
 
 impl Site {
-    fn parse(url: &str, token: Option<&str>) -> std::result::Result<Self, &'static str> {
-        let address = SiteAddress::parse(url)
-            .ok_or("Expected the URL of a bucket, such as s3+https://b.example.org:9000/photos.")?;
+    /// Parses the URL of a replication target, and its access key in the form `ID:SECRET`.
+    pub fn parse(url: &str, token: Option<&str>) -> std::result::Result<Self, &'static str> {
+        let address = SiteAddress::parse(url).ok_or(
+            "Expected the URL of a site, such as s3+https://b.example.org:9000, or that of a \
+             bucket, such as s3+https://b.example.org:9000/photos.",
+        )?;
         let (key_id, secret) = token
             .and_then(|token| token.split_once(':'))
             .filter(|(id, secret)| !id.is_empty() && !secret.is_empty())
@@ -103,6 +124,38 @@ impl Directory {
         self.targets
             .values()
             .any(|entry| entry.0.target.is_bucket())
+    }
+
+    /// Returns the address of a replication target.
+    pub fn address_of(&self, name: &str) -> Option<SiteAddress> {
+        SiteAddress::parse(&self.targets.get(name)?.0.target.url)
+    }
+
+    /// Returns whether a target is a whole site, whose URL names no bucket.
+    pub fn is_whole_site(&self, name: &str) -> bool {
+        let address = self.address_of(name);
+        address.is_some_and(|address| address.bucket.is_none())
+    }
+
+    /// Returns whether any target has a rule for all buckets.
+    pub fn has_site_rules(&self) -> bool {
+        let mut targets = self.targets.values();
+        targets.any(|(stored, _)| stored.site_rule.is_some())
+    }
+
+    /// Returns the rules that cover all buckets of an account, or those of all accounts.
+    pub fn site_rules(&self, account: Option<&str>) -> Vec<SiteRule> {
+        let targets = self.targets.values().map(|(stored, _)| stored);
+        targets
+            .filter(|stored| account.is_none_or(|account| stored.target.admits(account)))
+            .filter_map(|stored| {
+                Some(SiteRule {
+                    deletes_versions: stored.site_rule?.deletes_versions,
+                    target: stored.target.name.clone(),
+                    except: Vec::new(),
+                })
+            })
+            .collect()
     }
 
     /// Returns a webhook, or why the buckets of this account cannot use it.
@@ -170,26 +223,40 @@ pub async fn list(store: &dyn Identities) -> Result<Vec<Target>> {
 /// Adds or changes a target. Returns all targets.
 pub async fn put(store: &dyn Identities, new: &NewTarget) -> Result<Vec<Target>> {
     check(new).map_err(invalid)?;
+    let mut is_whole_site = false;
     if new.target.is_bucket() {
         let site = Site::parse(&new.target.url, new.token.as_deref());
-        site.map_err(|why| invalid(why.to_string()))?;
-        // An older gateway would take the target for a webhook.
-        require_level(store, domain::level::REPLICATION_LEVEL).await?;
+        let site = site.map_err(|why| invalid(why.to_string()))?;
+        is_whole_site = site.address.bucket.is_none();
+        // An older gateway would take the target for a webhook, or could not parse its URL.
+        let level = if is_whole_site {
+            SITES_LEVEL
+        } else {
+            REPLICATION_LEVEL
+        };
+        require_level(store, level).await?;
     }
     if new.target.bandwidth.is_some() {
         // An older gateway could not read the row.
-        require_level(store, domain::level::SITES_LEVEL).await?;
+        require_level(store, SITES_LEVEL).await?;
     }
-    let stored = StoredTarget {
-        target: new.target.clone(),
-        has_token: new.token.is_some(),
-    };
     let name = &new.target.name;
     change(store, |directory| {
         let old = directory.targets.get(name);
         if old.is_some_and(|old| old.0.target.is_bucket() != new.target.is_bucket()) {
             return Err(invalid(format!(
                 "The name {name} belongs to a target of another kind. Choose another name."
+            )));
+        }
+        let stored = StoredTarget {
+            target: new.target.clone(),
+            has_token: new.token.is_some(),
+            site_rule: old.and_then(|old| old.0.site_rule),
+        };
+        if stored.site_rule.is_some() && !is_whole_site {
+            return Err(invalid(format!(
+                "All buckets are replicated to {name}, so its URL cannot name a bucket. Choose \
+                 another name for the new target."
             )));
         }
         let others = directory
@@ -206,6 +273,45 @@ pub async fn put(store: &dyn Identities, new: &NewTarget) -> Result<Vec<Target>>
     })
     .await?;
     list(store).await
+}
+
+/// Adds or changes the rule for all buckets of a target, or removes it with `None`.
+pub(crate) async fn set_site_rule(
+    store: &dyn Identities,
+    name: &str,
+    deletes_versions: Option<bool>,
+) -> Result<()> {
+    change(store, |directory| {
+        check_whole_site(directory, name)?;
+        let (old, secret) = &directory.targets[name];
+        // The row is written as a whole, so it would lose a key that this gateway cannot read.
+        if secret.is_none() {
+            return Err(invalid(format!(
+                "The access key of the target {name} cannot be decrypted. Add the target again."
+            )));
+        }
+        let stored = StoredTarget {
+            site_rule: deletes_versions.map(|deletes_versions| StoredSiteRule { deletes_versions }),
+            ..old.clone()
+        };
+        let row = rows::row(rows::path("", "target", name), &stored, secret.clone());
+        Ok((vec![row], ()))
+    })
+    .await
+}
+
+/// Fails unless a target exists, and is a whole site.
+pub(crate) fn check_whole_site(directory: &Directory, name: &str) -> Result<()> {
+    if !directory.targets.contains_key(name) {
+        return Err(missing("target", name));
+    }
+    if directory.is_whole_site(name) {
+        return Ok(());
+    }
+    Err(invalid(format!(
+        "A rule for all buckets needs a target whose URL names no bucket, such as \
+         s3+https://b.example.org:9000, and {name} is not such a target."
+    )))
 }
 
 /// Removes a target. Returns the remaining ones.

@@ -136,6 +136,10 @@ codes! {
     XAmzContentSHA256Mismatch BAD_REQUEST "The provided 'x-amz-content-sha256' header does not \
         match what was computed.",
 
+    // Replication.
+    BucketNotPaired FORBIDDEN "The bucket is not paired with the source. To pair them, run `kvfs \
+        user add NAME --replicate BUCKET` at the target.",
+
     // The change feed.
     ChangesGone GONE "The feed no longer has these changes.",
     NoSuchFeed NOT_FOUND "The bucket has no change feed, history or cursor of this name.",

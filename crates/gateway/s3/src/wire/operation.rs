@@ -39,6 +39,8 @@ macro_rules! operations {
 
 operations! {
     AbortMultipartUpload,
+    /// Checks replication rules without storing them. Only kvfs has this operation.
+    CheckBucketReplication,
     CompleteMultipartUpload,
     CopyObject,
     CreateBucket,
@@ -99,6 +101,8 @@ operations! {
     ListParts,
     /// Moves or removes the cursor of a mirror. Only kvfs has this operation.
     MoveMirror,
+    /// Pairs a bucket with one at another site. Only kvfs has this operation.
+    PairBucket,
     PostObject,
     /// The question of a browser whether another site may send a request.
     Preflight,
@@ -188,7 +192,9 @@ const CHANGES: &[&str] = &[
     "prefix", "after", "since", "snapshot", "last", "history", "wait",
 ];
 const MIRROR: &[&str] = &["mirror", "step", "prefix", "to", "missed", "problem"];
-const REPLICAS: &[&str] = &["prefix", "digest", "length"];
+const TARGET: &[&str] = &["prefix", "copy-of", "sample"];
+const REPLICAS: &[&str] = &["prefix", "copy-of", "digest", "length"];
+const PAIRING: &[&str] = &["prefix", "copy-of", "user"];
 const VERSION: &[&str] = &["versionId"];
 /// A reader can choose the headers of the response, for example the name of the downloaded file.
 #[rustfmt::skip]
@@ -218,8 +224,9 @@ const ROUTES: &[Route] = &[
     (Method::GET, On::Bucket, "changes", Operation::ListChanges, CHANGES),
     (Method::PUT, On::Bucket, "changes", Operation::MoveMirror, MIRROR),
     (Method::POST, On::Bucket, "revert", Operation::RevertChanges, &["prefix"]),
-    (Method::GET, On::Bucket, "kvfs-replicas", Operation::GetReplicaTarget, &["prefix"]),
+    (Method::GET, On::Bucket, "kvfs-replicas", Operation::GetReplicaTarget, TARGET),
     (Method::POST, On::Bucket, "kvfs-replicas", Operation::PutReplicas, REPLICAS),
+    (Method::POST, On::Bucket, "kvfs-pairing", Operation::PairBucket, PAIRING),
     (Method::GET, On::Bucket, "events", Operation::ListenBucketNotification, &[]),
     (Method::GET, On::Bucket, "notification", Operation::GetBucketNotificationConfiguration, &[]),
     (Method::PUT, On::Bucket, "notification", Operation::PutBucketNotificationConfiguration, &[]),
@@ -254,6 +261,7 @@ const ROUTES: &[Route] = &[
     (Method::GET, On::Bucket, "replication-reset-status", Operation::GetBucketReplicationResetStatus, &["arn"]),
     (Method::PUT, On::Bucket, "replication-reset", Operation::ResetBucketReplication, &["arn", "reset-id"]),
     (Method::GET, On::Bucket, "replication-status", Operation::GetBucketReplicationStatus, &[]),
+    (Method::POST, On::Bucket, "replication-check", Operation::CheckBucketReplication, &[]),
     (Method::GET, On::Bucket, "tagging", Operation::GetBucketTagging, &[]),
     (Method::PUT, On::Bucket, "tagging", Operation::PutBucketTagging, &[]),
     (Method::DELETE, On::Bucket, "tagging", Operation::DeleteBucketTagging, &[]),

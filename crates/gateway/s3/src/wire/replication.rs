@@ -2,7 +2,8 @@
 //!
 //! A rule names its target by an ARN. Tools check the form of an ARN before they send it, so three
 //! forms name the target `site-b`: `arn:kvfs:s3:::site-b`, `arn:aws:s3:::site-b`, and
-//! `arn:minio:replication::site-b:BUCKET`.
+//! `arn:minio:replication::site-b:BUCKET`. The first two can end with `/BUCKET`, which confirms the
+//! destination at the target.
 
 mod extras;
 mod merged;
@@ -13,10 +14,11 @@ use serde::{Deserialize, Serialize};
 use self::extras::Extras;
 pub use self::merged::level;
 use super::error::{Code, Result, S3Error};
+use super::rule_warnings::RuleWarning;
 use super::xml::{Element, NAMESPACE, XmlWriter, malformed};
 
 /// Maximum number of rules of a bucket.
-const MAX_RULES: usize = 16;
+pub(crate) const MAX_RULES: usize = 16;
 
 /// Maximum length of an id, a prefix, an ARN or a role, in bytes.
 const MAX_TEXT: usize = 1024;
@@ -111,6 +113,12 @@ pub struct RuleReport {
     /// Where the sites differed in the latest comparison, apart from failures.
     #[serde(default)]
     pub differences: super::differences::DifferenceReport,
+    /// The name of the bucket at the target. A server before 0.8 does not report it.
+    #[serde(default)]
+    pub destination: Option<String>,
+    /// The reasons for which the rule may not do what its author expects.
+    #[serde(default)]
+    pub warnings: Vec<RuleWarning>,
 }
 
 /// An object that could not be copied.
@@ -129,7 +137,8 @@ pub fn arn_of(target: &str) -> String {
 
 /// Returns the name of the target in an ARN.
 pub fn target_in(arn: &str) -> Result<&str> {
-    match arn.split(':').collect::<Vec<_>>()[..] {
+    let without_bucket = arn.split_once('/').map_or(arn, |(target, _)| target);
+    match without_bucket.split(':').collect::<Vec<_>>()[..] {
         ["arn", _, "s3", "", "", name] | ["arn", "minio", "replication", _, name, _]
             if domain::secret::is_key_name(name) =>
         {
@@ -185,6 +194,23 @@ impl Rule {
             .arn
             .clone()
             .unwrap_or_else(|| arn_of(&self.target))
+    }
+
+    /// Returns the bucket at the target that the rule's ARN names, if it names one.
+    pub fn named_bucket(&self) -> Option<&str> {
+        let arn = self.spelling.arn.as_deref()?.trim();
+        let separator = if arn.starts_with("arn:minio:replication:") {
+            ':'
+        } else {
+            '/'
+        };
+        Some(arn.rsplit_once(separator)?.1)
+    }
+
+    /// Returns the rule with an ARN that names this bucket at the target.
+    pub fn naming(mut self, bucket: &str) -> Self {
+        self.spelling.arn = Some(format!("{}/{bucket}", arn_of(&self.target)));
+        self
     }
 
     fn parse(rule: &Element<'_>, role: &str) -> Result<Self> {

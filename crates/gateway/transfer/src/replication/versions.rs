@@ -37,8 +37,8 @@ use futures_util::{FutureExt, TryStreamExt};
 use s3::cluster::{LocalVersion, Reader};
 use s3::replicas::{Action, Item, MAX_ITEMS, Reply, Version};
 
-pub(super) use self::requests::probe;
 use self::requests::{Outgoing, run_limited, send_batches};
+pub(super) use self::requests::{probe, request};
 use super::{KeyTask, Link};
 use crate::error::Result;
 

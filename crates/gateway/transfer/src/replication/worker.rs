@@ -86,6 +86,10 @@ impl Worker {
         }
     }
 
+    pub fn link(&self) -> &Link {
+        &self.link
+    }
+
     /// Returns whether the worker was created with these settings.
     pub fn is_for(&self, rule: &Rule, site: &Site, timeline: &str) -> bool {
         self.link.rule == *rule && self.site == *site && self.timeline == timeline
@@ -164,7 +168,8 @@ impl Worker {
     /// or was restored, a comparison begins and the round ends.
     async fn probe(&mut self, state: &RuleState) -> Outcome<()> {
         let address = &self.site.address;
-        let mut url = format!("{}/{}", address.endpoint, address.bucket);
+        let destination = address.bucket_for(&self.link.bucket);
+        let mut url = format!("{}/{destination}", address.endpoint);
         if self.link.rule.skips_tags {
             // This makes it another peer, so that a comparison begins once the rule sends tags.
             url.push_str("#no-tags");

@@ -64,6 +64,11 @@ fn replication_rules_are_set_by_commands_and_files() {
 }
 
 #[test]
+fn six_commands_pair_two_sites() {
+    scenario::run(&[BOTO3], scripts::python("whole_sites.py"));
+}
+
+#[test]
 #[ignore = "soak test"]
 fn replication_rules_work_with_other_clients_and_stores_soak() {
     let needs = [

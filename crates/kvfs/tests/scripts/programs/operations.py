@@ -53,6 +53,7 @@ def supported():
     unknown_to_boto3 = {"PostObject", "PutObjectSource", "GetReplicaTarget", "PutReplicas", "ListChanges", "MoveMirror", "RevertChanges"}
     unknown_to_boto3 |= {"ListenBucketNotification", "GetBucketReplicationStatus", "ResetBucketReplication"}
     unknown_to_boto3 |= {"GetBucketReplicationMetrics", "GetBucketReplicationResetStatus"}
+    unknown_to_boto3 |= {"CheckBucketReplication", "PairBucket"}
     return sorted({*names, "CopyObject", "UploadPartCopy"} - unknown_to_boto3)
 
 

@@ -133,6 +133,7 @@ def mc():
     os.environ.update(MC_HOST_a=ours, MC_CONFIG_DIR="mc")
     add = ["mc", "replicate", "add", "a/by-mc", "--remote-bucket"]
     assert "--sync" in run(*add, f"{theirs}/by-mc", "--sync", code=1)
+    assert "SignatureDoesNotMatch" in run(*add, theirs.replace("@", "-mistyped@") + "/by-mc", code=1)
     run(*add, f"{theirs}/by-mc", "--id", "one")
     check_copies("by-mc", target)
     assert target.url.removeprefix("http://") + "/by-mc" in run("mc", "replicate", "ls", "a/by-mc")

@@ -1,5 +1,6 @@
 //! `kvfs bucket replicate`: the rules that copy a bucket to other sites, and their progress.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
+use super::replicate_all::{AllRules, SiteChange};
 use crate::bucket_settings::{Change, Settings};
 use crate::errors::NotFound;
 use crate::output::progress::Progress;
@@ -21,47 +23,58 @@ use crate::output::terminal::OneLine;
 use crate::session::Session;
 
 /// The interval between two looks at the progress.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// The time for which the command waits for the first response of a new target, so that it can
 /// show a wrong address or key at once.
-const FIRST_CONTACT: Duration = Duration::from_secs(3);
+pub(super) const FIRST_CONTACT: Duration = Duration::from_secs(3);
 
 /// Show how a bucket is replicated to other sites. With options, change it.
 #[derive(Args)]
-#[command(after_help = "\
+#[command(group = clap::ArgGroup::new("scope"), after_help = "\
 Add the target first, with `kvfs target add`. The bucket needs versioning. A new rule also copies \
 the existing objects. For both directions, set up a rule at each site.
 Examples:
+  kvfs bucket replicate --all --to site-b
+  kvfs bucket replicate --wait 1h
   kvfs bucket replicate photos --to site-b
   kvfs bucket replicate photos --to site-b --prefix mail/ --prefix scans/
   kvfs bucket replicate photos --wait 10m
   kvfs bucket replicate photos --to site-b --off")]
 pub struct Replicate {
-    /// Name of the bucket.
-    bucket: String,
+    /// Name of the bucket. Without it, the command shows the rules of all buckets.
+    #[arg(group = "scope")]
+    bucket: Option<String>,
+    /// Replicate all buckets with versioning, including later ones, to a target that is a whole
+    /// site.
+    #[arg(long, group = "scope", requires = "to", conflicts_with = "prefix")]
+    all: bool,
+    /// With --all, leave this bucket out. Can be repeated.
+    #[arg(long, value_name = "BUCKET", requires = "all", conflicts_with_all = ["bucket", "off"])]
+    except: Vec<String>,
     /// Replicate the bucket to this target. An existing rule keeps its options, except that
-    /// --delete-versions and --no-tags must be given again.
+    /// --delete-versions and --no-tags must be given again. `TARGET/BUCKET` confirms a destination
+    /// to which another bucket is already replicated.
     #[arg(long, value_name = "TARGET")]
     to: Option<String>,
     /// Replicate only the keys that begin with this text. Repeat it for several folders. The
     /// prefixes replace those that the target had before.
-    #[arg(long, requires = "to")]
+    #[arg(long, requires_all = ["to", "scope"])]
     prefix: Vec<String>,
     /// Also pass on what can destroy data at the target: deletes of versions, the removal of legal
     /// holds, and all deletes if the target has no versioning.
-    #[arg(long, requires = "to")]
+    #[arg(long, requires_all = ["to", "scope"])]
     delete_versions: bool,
     /// Leave out the tags of objects, for a target that refuses tags. A kvfs bucket with versioning
     /// always gets them.
-    #[arg(long, requires = "to", conflicts_with_all = ["resync", "off"])]
+    #[arg(long, requires_all = ["to", "scope"], conflicts_with_all = ["resync", "off", "all"])]
     no_tags: bool,
     /// Compare all objects with the target again, including those that came from other sites. An
     /// existing rule keeps its options.
-    #[arg(long, requires = "to", conflicts_with_all = ["prefix", "delete_versions"])]
+    #[arg(long, conflicts_with_all = ["prefix", "delete_versions"])]
     resync: bool,
     /// Remove the rule. The target keeps the objects that it has.
-    #[arg(long, requires = "to")]
+    #[arg(long, requires_all = ["to", "scope"])]
     #[arg(conflicts_with_all = ["prefix", "delete_versions", "resync", "wait"])]
     off: bool,
     /// Wait for up to this long until the targets have all earlier changes, or else fail.
@@ -89,7 +102,7 @@ impl WantedRule {
         let mut unused: Vec<&Rule> = old.iter().collect();
         let mut rules = Vec::new();
         for new in wanted {
-            let has_target = |rule: &Rule| rule.target == new.to;
+            let has_target = |rule: &Rule| rule.target == target_of(&new.to);
             let is_obsolete = |rule: &Rule| !wanted.iter().any(|other| other.describes(rule));
             let same = unused.iter().position(|rule| new.describes(rule));
             let replaced = unused
@@ -108,12 +121,12 @@ impl WantedRule {
     }
 
     fn describes(&self, rule: &Rule) -> bool {
-        rule.target == self.to && rule.prefix == self.prefix
+        rule.target == target_of(&self.to) && rule.prefix == self.prefix
     }
 
     fn applied_to(&self, old: Rule) -> Rule {
-        Rule {
-            target: self.to.clone(),
+        let rule = Rule {
+            target: target_of(&self.to).into(),
             prefix: self.prefix.clone(),
             deletes_versions: self.delete_versions,
             skips_tags: self.no_tags,
@@ -121,17 +134,36 @@ impl WantedRule {
             // The existing objects of a new prefix are always copied.
             skips_existing: old.skips_existing && self.describes(&old),
             ..old
+        };
+        match self.to.split_once('/') {
+            Some((_, destination)) => rule.naming(destination),
+            None => rule,
         }
     }
+}
+
+/// Returns the name of the target in `TARGET` or `TARGET/BUCKET`.
+pub(crate) fn target_of(to: &str) -> &str {
+    to.split_once('/').map_or(to, |(target, _)| target)
 }
 
 impl Replicate {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let Some(bucket) = &self.bucket else {
+            return self.of_all_buckets().run(session).await;
+        };
         let s3 = session.s3()?;
-        let bucket = &self.bucket;
-        if let Some(target) = &self.to {
-            self.change(&s3, target).await?;
+        if let Some(to) = &self.to {
+            self.change(&s3, bucket, to).await?;
+        } else if self.resync {
+            let rules = Settings::of(&s3, bucket).replication().await?;
+            let targets: BTreeSet<&str> = rules.iter().map(|rule| rule.target.as_str()).collect();
+            let why = format!("the bucket {bucket} has no replication rule to resync");
+            ensure!(!targets.is_empty(), NotFound(why));
+            for target in targets {
+                begin_resync(&s3, bucket, target).await?;
+            }
         }
 
         let begun = Instant::now();
@@ -181,16 +213,34 @@ impl Replicate {
         Ok(())
     }
 
+    fn of_all_buckets(&self) -> AllRules {
+        let change = if self.off {
+            SiteChange::Remove
+        } else {
+            SiteChange::Set {
+                deletes_versions: self.delete_versions,
+                except: self.except.clone(),
+            }
+        };
+        AllRules {
+            target: self.to.clone(),
+            change: self.all.then_some(change),
+            resync: self.resync,
+            wait: self.wait,
+        }
+    }
+
     fn waits_for(&self, rule: &RuleReport, newest: u64) -> bool {
-        let is_named = self.to.as_ref() == Some(&rule.target);
+        let is_named = self.to.as_deref().map(target_of) == Some(rule.target.as_str());
         match self.wait {
             Some(_) => (is_named || self.to.is_none()) && !has_copied(rule, newest),
             None => is_named && rule.has_versions.is_none() && rule.problem.is_none(),
         }
     }
 
-    async fn change(&self, s3: &S3, target: &str) -> Result<()> {
-        let bucket = self.bucket.as_str();
+    /// Changes the rules for a target, and prints the warnings of the server.
+    async fn change(&self, s3: &S3, bucket: &str, to: &str) -> Result<()> {
+        let target = target_of(to);
         let settings = Settings::of(s3, bucket);
         let mut rules = settings.replication().await?;
         let at = rules.iter().position(|rule| rule.target == target);
@@ -203,31 +253,34 @@ impl Replicate {
             rules.retain(|rule| rule.target != target);
         } else if !self.resync || at.is_none() {
             let old: Vec<Rule> = rules.extract_if(.., |rule| rule.target == target).collect();
-            let new = self.new_rules(target, &old);
+            let new = self.new_rules(to, &old);
             notes = side_effects(bucket, target, &old, &new);
             let at = at.unwrap_or(rules.len());
             rules.splice(at..at, new);
         }
-        settings.set(Change::Replication(rules)).await?;
+        let warnings = settings.set_quietly(Change::Replication(rules)).await?;
+        // The report that follows shows the lasting warnings.
+        let report = settings.get("replication-status").await.ok().flatten();
+        let report: Report =
+            serde_json::from_slice(&report.unwrap_or_default()).unwrap_or_default();
+        let lasting = Vec::from_iter(report.rules.iter().flat_map(|rule| &rule.warnings));
+        for warning in warnings {
+            if lasting.iter().all(|shown| shown.message != warning) {
+                eprintln!("warning: {}", OneLine(&warning));
+            }
+        }
         for note in notes {
             eprintln!("note: {}", OneLine(&note));
         }
 
         if self.resync {
-            let arn = arn_of(target);
-            let path = S3Path {
-                bucket,
-                key: b"",
-                query: &[("replication-reset", ""), ("arn", arn.as_str())],
-            };
-            s3.send_request(Method::PUT, path, HeaderMap::new(), "")
-                .await?;
+            begin_resync(s3, bucket, target).await?;
         }
         Ok(())
     }
 
     /// Returns the rules that replace the `old` rules for the target.
-    fn new_rules(&self, target: &str, old: &[Rule]) -> Vec<Rule> {
+    fn new_rules(&self, to: &str, old: &[Rule]) -> Vec<Rule> {
         // A forgotten --prefix must not send the rest of the bucket to the other site.
         let keeps_prefixes = self.prefix.is_empty() && !old.is_empty();
         let prefixes = if keeps_prefixes {
@@ -238,7 +291,7 @@ impl Replicate {
             self.prefix.clone()
         };
         let wanted = |prefix| WantedRule {
-            to: target.into(),
+            to: to.into(),
             prefix,
             delete_versions: self.delete_versions,
             no_tags: self.no_tags,
@@ -254,6 +307,19 @@ impl Replicate {
         }
         new
     }
+}
+
+/// Lets the rule of a bucket compare all objects with its target.
+pub(super) async fn begin_resync(s3: &S3, bucket: &str, target: &str) -> Result<()> {
+    let arn = arn_of(target);
+    let path = S3Path {
+        bucket,
+        key: b"",
+        query: &[("replication-reset", ""), ("arn", arn.as_str())],
+    };
+    s3.send_request(Method::PUT, path, HeaderMap::new(), "")
+        .await?;
+    Ok(())
 }
 
 /// Describes the changes of the rules for a target that the command line has not named.
@@ -286,12 +352,12 @@ fn side_effects(bucket: &str, target: &str, old: &[Rule], new: &[Rule]) -> Vec<S
     notes
 }
 
-fn has_copied(rule: &RuleReport, change: u64) -> bool {
+pub(super) fn has_copied(rule: &RuleReport, change: u64) -> bool {
     !rule.is_comparing && rule.position >= change && rule.failed == 0 && rule.problem.is_none()
 }
 
 /// Describes the progress of a rule in one line.
-fn state(rule: &RuleReport) -> String {
+pub(super) fn state(rule: &RuleReport) -> String {
     let mut parts = Vec::new();
     if rule.problem.is_some() {
         parts.push("interrupted".to_string());
@@ -340,7 +406,7 @@ fn sends(rule: &RuleReport) -> &'static str {
 }
 
 /// Returns the keys of a rule as patterns, such as `photos/mail/*, photos/scans/*`.
-fn patterns(bucket: &str, rule: &RuleReport) -> String {
+pub(super) fn patterns(bucket: &str, rule: &RuleReport) -> String {
     let pattern = |prefix: &String| format!("{bucket}/{}*", OneLine(prefix));
     if rule.prefixes.is_empty() {
         return pattern(&rule.prefix);
@@ -350,16 +416,22 @@ fn patterns(bucket: &str, rule: &RuleReport) -> String {
 }
 
 fn show(out: &mut dyn Write, bucket: &str, rule: &RuleReport) -> io::Result<()> {
+    let destination = rule.destination.as_ref();
+    let destination = destination.map(|name| format!(", bucket {}", OneLine(name)));
     writeln!(
         out,
-        "rule      {} to {}",
+        "rule      {} to {}{}",
         patterns(bucket, rule),
-        OneLine(&rule.target)
+        OneLine(&rule.target),
+        destination.unwrap_or_default()
     )?;
     writeln!(out, "sends     {}", sends(rule))?;
     writeln!(out, "state     {}", state(rule))?;
     if let Some(problem) = &rule.problem {
         writeln!(out, "problem   {}", OneLine(problem))?;
+    }
+    for warning in &rule.warnings {
+        writeln!(out, "warning   {}", OneLine(&warning.message))?;
     }
     for failure in &rule.failures {
         writeln!(

@@ -20,21 +20,26 @@ use crate::session::Session;
 /// Webhooks and replication targets: add, list, remove, skip.
 #[derive(Subcommand)]
 pub enum Webhooks {
-    /// Register a webhook or a bucket at another site, or change it. Rules can then name it.
+    /// Register a webhook, another site or one of its buckets, or change such a target.
     #[command(after_help = "\
 A webhook:
   kvfs target add thumbs https://app.example.org/hook --token-file token
   kvfs bucket notify photos --target thumbs --events put
 With the tools of AWS, its QueueArn is arn:kvfs:sqs:::thumbs.
 
-A replication target:
-  kvfs target add site-b s3+https://b.example.org:9000/photos --key-file key
-  kvfs bucket replicate photos --to site-b
-With the tools of AWS, its Destination is arn:aws:s3:::site-b.")]
+Another kvfs store, at which each bucket goes to the bucket of the same name:
+  kvfs target add site-b s3+https://b.example.org:9000 --key-file key
+  kvfs bucket replicate --all --to site-b
+
+One bucket of any S3 store:
+  kvfs target add photos-b s3+https://b.example.org:9000/photos --key-file key
+  kvfs bucket replicate photos --to photos-b
+With the tools of AWS, its Destination is arn:aws:s3:::photos-b.")]
     Add {
         /// Name of the target.
         name: String,
-        /// URL of the webhook, or `s3+https://HOST:PORT/BUCKET` for a replication target.
+        /// URL of the webhook. For replication, `s3+https://HOST:PORT` names a whole site, and
+        /// `s3+https://HOST:PORT/BUCKET` one bucket.
         url: String,
         /// Read the access key of a replication target from this file. The file contains
         /// `ID:SECRET`, or the output of `kvfs user add`.
@@ -97,7 +102,7 @@ impl Webhooks {
                 ensure!(
                     target.is_bucket() == key_file.is_some(),
                     "a replication target needs both --key-file and a URL such as \
-                     s3+https://HOST:9000/BUCKET"
+                     s3+https://HOST:9000 or s3+https://HOST:9000/BUCKET"
                 );
                 let token = match key_file {
                     Some(path) => Some(read_access_key(&path)?),

@@ -1,26 +1,37 @@
-//! `kvfs user add --replicate`: the permissions of a site that replicates into a bucket.
+//! `kvfs user add --replicate`: the permissions of a site that replicates into buckets.
 //!
 //! The other site stores the user's key, so an intruder there has the key too. Therefore the user
 //! can only add versions and delete markers. It cannot read, list, overwrite or delete objects.
 
 use anyhow::{Context, Result};
 use clap::Args;
+use client::s3::S3Path;
+use client::{NativeError, S3};
 use domain::BucketName;
+use http::{HeaderMap, Method, StatusCode};
+use s3::replicas::pairing::{PAIRING, SITE_POLICY, site_policy};
 use serde_json::json;
 
 /// The arguments of `kvfs user add` that concern replication.
 #[derive(Args)]
+#[command(group = clap::ArgGroup::new("replicated").multiple(true))]
 pub(super) struct ReplicationPermissions {
-    /// Let another kvfs store replicate into this bucket with the user's key.
-    #[arg(long, value_name = "BUCKET")]
+    /// Let another kvfs store replicate into this bucket with the user's key. This pairs the bucket
+    /// with that store's bucket of the same name, also after one of them was deleted.
+    #[arg(long, value_name = "BUCKET", group = "replicated")]
     replicate: Vec<String>,
-    /// With --replicate, also let that store delete versions and lift legal holds.
-    #[arg(long, requires = "replicate")]
+    /// Let another kvfs store create copies of its buckets with the user's key, and replicate into
+    /// the buckets that are paired with its own.
+    #[arg(long, group = "replicated")]
+    replicate_site: bool,
+    /// With --replicate or --replicate-site, also let that store delete versions and lift legal
+    /// holds.
+    #[arg(long, requires = "replicated")]
     delete_versions: bool,
 }
 
 impl ReplicationPermissions {
-    /// Returns the name and the text of an inline policy for each bucket.
+    /// Returns the name and the text of an inline policy for each bucket, and for the whole site.
     pub fn policies(&self) -> Result<Vec<(String, String)>> {
         let mut actions = vec!["s3:ReplicateObject", "s3:ReplicateDelete"];
         if self.delete_versions {
@@ -28,10 +39,10 @@ impl ReplicationPermissions {
         }
 
         let mut policies = Vec::new();
-        for name in &self.replicate {
-            let name = name.strip_prefix("s3://").unwrap_or(name);
-            let bucket = BucketName::parse(name.trim_end_matches('/'))
-                .context("--replicate needs the name of a bucket")?;
+        if self.replicate_site {
+            policies.push((SITE_POLICY.into(), site_policy(self.delete_versions)));
+        }
+        for bucket in self.buckets()? {
             let statement = json!({
                 "Effect": "Allow",
                 "Action": actions,
@@ -41,5 +52,38 @@ impl ReplicationPermissions {
             policies.push((format!("replicate-{bucket}"), policy.to_string()));
         }
         Ok(policies)
+    }
+
+    /// Pairs the named buckets with the user's site. Call it after the policies are stored.
+    pub async fn pair(&self, s3: &S3, user: &str) -> Result<()> {
+        for bucket in self.buckets()? {
+            let path = S3Path {
+                bucket: bucket.as_str(),
+                key: b"",
+                query: &[(PAIRING, ""), ("user", user)],
+            };
+            match s3
+                .send_request(Method::POST, path, HeaderMap::new(), "")
+                .await
+            {
+                // An earlier release has no pairings, and the policy alone decides there.
+                Ok(_)
+                | Err(NativeError::Refused {
+                    status: StatusCode::NOT_IMPLEMENTED,
+                    ..
+                }) => {}
+                Err(error) => return Err(error).context(format!("pair the bucket {bucket}")),
+            }
+        }
+        Ok(())
+    }
+
+    fn buckets(&self) -> Result<Vec<BucketName>> {
+        let parse = |name: &String| {
+            let name = name.strip_prefix("s3://").unwrap_or(name);
+            BucketName::parse(name.trim_end_matches('/'))
+                .context("--replicate needs the name of a bucket")
+        };
+        self.replicate.iter().map(parse).collect()
     }
 }

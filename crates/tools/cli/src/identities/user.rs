@@ -36,7 +36,8 @@ Examples:
   kvfs user add ci --policy policy.json
   kvfs user add backup --write backups --format rclone --expires 90d
   kvfs user add me --policy admin --policy operator            for all daily tasks
-  kvfs user add site-a --replicate photos                      for another site
+  kvfs user add from-a --replicate-site                        for another site
+  kvfs user add from-a --replicate photos                      for one bucket of that site
   kvfs user add app --write data --id ID --secret-file FILE    a key from another store")]
     Add(Add),
     /// List the users with their groups, permissions and keys.
@@ -257,6 +258,7 @@ impl Add {
             for (name, text) in inline.iter().chain(&replication) {
                 user.set_inline(&mut iam, name, Some(text)).await?;
             }
+            self.replication.pair(&iam.s3, &self.name).await?;
             user.attach(&mut iam, &attached).await?;
             user.join(&mut iam, &self.group).await?;
             user.add_buckets(&mut iam, &new_rights).await?;

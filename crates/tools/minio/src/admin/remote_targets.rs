@@ -12,6 +12,7 @@ use domain::BucketName;
 use domain::feed::replication::WantedFailures;
 use http::StatusCode;
 use s3::iam::Identities;
+use s3::iam::targets::Site;
 use s3::wire::error::Code;
 use s3::wire::replication::{Rule, target_in};
 use serde_json::{Value, json};
@@ -76,12 +77,24 @@ pub(super) async fn set(call: &Call<'_>) -> Result<Response> {
             text("/credentials/secretKey")
         )),
     };
+    check_reachable(call, &bucket, &new).await?;
     // `mc replicate add` stores its rule in a later request, which can fail. So, as in MinIO, only
     // an update changes a target that a rule already uses.
     if is_update || !is_in_use(call, &new.target.name).await? {
         call.store.admin().send(&PUT_TARGET, &new).await?;
     }
     Ok(Json(arn).into_response())
+}
+
+/// Refuses a target that cannot work, as MinIO does. `mc` would not show a warning.
+async fn check_reachable(call: &Call<'_>, bucket: &BucketName, new: &NewTarget) -> Result<()> {
+    let site = Site::parse(&new.target.url, new.token.as_deref()).map_err(Refusal::invalid)?;
+    if site.address.bucket.is_none() {
+        return Err(Refusal::invalid("The remote target needs a bucket."));
+    }
+    let contact = call.store.buckets().contact_target(&site, bucket, "").await;
+    let refusal = |why| Refusal::invalid(format!("The remote bucket cannot be used: {why}"));
+    contact.map(drop).map_err(refusal)
 }
 
 async fn is_in_use(call: &Call<'_>, target: &str) -> Result<bool> {
@@ -120,9 +133,9 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
                 "endpoint": endpoint,
                 "secure": scheme == "https",
                 "credentials": { "accessKey": site.key_id },
-                "targetbucket": address.bucket,
+                "targetbucket": address.bucket_for(&bucket),
                 "region": address.region,
-                "arn": rule.map_or_else(|| arn(&name, &address.bucket), Rule::arn),
+                "arn": rule.map_or_else(|| arn(&name, address.bucket_for(&bucket)), Rule::arn),
                 "bandwidthlimit": directory.bandwidth(&name).unwrap_or(0),
                 "type": "replication",
                 "api": "s3v4",

@@ -52,7 +52,9 @@ const TABLE: &[(Support, &[&str])] = &[
         "s3:x-amz-object-ownership", ENCRYPTION, KMS_KEY, CLIENT_ALGORITHM,
         "s3:x-amz-storage-class", "s3:x-amz-website-redirect-location",
     ]),
-    (InIdentityPolicies, &["iam:policyarn", "jwt:email", "jwt:preferred_username", "jwt:sub"]),
+    (InIdentityPolicies, &[
+        "iam:policyarn", "jwt:email", "jwt:preferred_username", "jwt:sub", "kvfs:pairedbucket",
+    ]),
     (InTrustPolicies, &["sts:externalid", "sts:rolesessionname"]),
     (Refused("there are no VPCs; use aws:SourceIp"), &[
         "aws:ec2instancesourceprivateipv4", "aws:ec2instancesourcevpc", "aws:sourcevpc",

@@ -19,7 +19,7 @@ use crate::wire::address::{is_region, problem_with_name};
 use crate::wire::error::{Code, REGION, Result, S3Error};
 use crate::wire::operation::Operation;
 use crate::wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
-use crate::wire::{cors, documents, lifecycle};
+use crate::wire::{cors, documents, lifecycle, rule_warnings};
 
 /// Maximum size of a document with a setting, in bytes.
 pub(super) const MAX_DOCUMENT: usize = 64 << 10;
@@ -573,7 +573,9 @@ pub(in crate::front) async fn lifecycle(call: &RequestContext<'_>) -> Result<Res
             }
             let rules = lifecycle::parse(call.document(MAX_LIFECYCLE).await?)?;
             let stored = (minimum != MINIMUMS[0]).then(|| minimum.to_string());
+            let warnings = super::rule_checks::of_lifecycle(&bucket, &rules);
             let mut response = change(call, &bucket, Setting::Lifecycle(rules, stored)).await?;
+            rule_warnings::add_headers(response.headers_mut(), &warnings);
             set(&mut response, MINIMUM, minimum);
             Ok(response)
         }

@@ -2,6 +2,7 @@
 
 mod checks;
 mod healing;
+pub(in crate::front) mod pairing;
 mod queries;
 mod steps;
 
@@ -24,6 +25,7 @@ use crate::access::acl::Permission;
 use crate::front::context::{RequestContext, Resource};
 use crate::front::{document, set};
 use crate::replicas::comparison::{FEATURES, SITE_HEADER, SUSPENSION};
+use crate::replicas::pairing::COPY_OF;
 use crate::replicas::stream::Sections;
 use crate::replicas::{
     FULL_HEADER, Item, MAX_BATCH_BYTES, MAX_ITEM_BYTES, Reply, TARGET_DOCUMENT,
@@ -40,7 +42,7 @@ const NOTE_OUTDATED_EVERY_MS: u64 = 120_000;
 /// Tells a sender the identity of the bucket. A bucket that has never had versioning names none,
 /// and the sender then copies current objects to it, as to any other S3 store.
 pub(in crate::front) async fn describe_target(call: &RequestContext<'_>) -> Result<Response> {
-    let bucket = call.any_bucket().await?;
+    let bucket = pairing::receiving_bucket(call).await?;
     let read = Some((&bucket.acl, Permission::Read));
     let key = key_under_prefix(call)?;
     let target = Resource {
@@ -48,6 +50,7 @@ pub(in crate::front) async fn describe_target(call: &RequestContext<'_>) -> Resu
         ..call.target()?
     };
     let takes_copies = bucket.versioning == Versioning::Never
+        && call.parameter(COPY_OF).is_none()
         && call.is_authorized(&bucket, "s3:ListBucket", read, target);
 
     let mut state = None;
@@ -66,7 +69,11 @@ pub(in crate::front) async fn describe_target(call: &RequestContext<'_>) -> Resu
         }
         state = Some((identity, inbound, is_upgraded));
     }
+    let has_own_objects = !takes_copies && pairing::has_own_objects(call).await?;
     let text = XmlWriter::document(TARGET_DOCUMENT, NAMESPACE, |xml| {
+        if has_own_objects {
+            xml.text("HasOwnObjects", true);
+        }
         if let Some((identity, inbound, is_upgraded)) = &state {
             xml.text("Identity", identity);
             xml.text("Arrivals", inbound.arrivals);
@@ -85,7 +92,7 @@ pub(in crate::front) async fn describe_target(call: &RequestContext<'_>) -> Resu
 
 /// Executes the items of a batch or a stream, and responds with a reply for each.
 pub(in crate::front) async fn receive(call: &RequestContext<'_>) -> Result<Response> {
-    let bucket: Arc<Bucket> = call.any_bucket().await?;
+    let bucket: Arc<Bucket> = pairing::receiving_bucket(call).await?;
     admit(call, &bucket).await?;
     let items = match call.number("length")? {
         Some(length) => vec![read_stream(call, length).await?],

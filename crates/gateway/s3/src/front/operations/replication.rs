@@ -1,12 +1,16 @@
 //! The replication rules of a bucket, their progress, and the replication status of a version.
 
+use std::sync::Arc;
+
 use axum::http::StatusCode;
 use axum::response::Response;
 use domain::feed::replication::{RuleState, WantedFailures};
 use domain::feed::{PageQuery, Start};
 
 use super::buckets::{MAX_DOCUMENT, change};
-use super::changes::{READ, invalid};
+use super::changes::READ;
+use super::rule_checks::Checker;
+use crate::access::acl::Acl;
 use crate::access::{AccessRequest, Budget, Caller, Case, authorize};
 use crate::front::context::RequestContext;
 use crate::front::{document, empty, json};
@@ -15,6 +19,7 @@ use crate::store::{Bucket, ListRequest, Listed, Object, Setting, Versioning};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
 use crate::wire::replication::{self, FailedObject, Report, Rule, RuleReport};
+use crate::wire::rule_warnings::{Checked, RuleWarning, add_headers};
 
 pub(super) const GET_RULES: &str = "s3:GetReplicationConfiguration";
 const PUT_RULES: &str = "s3:PutReplicationConfiguration";
@@ -50,14 +55,54 @@ pub(in crate::front) async fn rules(call: &RequestContext<'_>) -> Result<Respons
         );
         return Err(S3Error::new(Code::InvalidRequest, message));
     }
-    let directory = call.store().fresh_directory().await?;
-    for rule in &rules {
-        check_may_read(call, &bucket, rule)?;
-        check_existing_objects(call, &bucket, rule).await?;
-        let site = directory.site(&rule.target, &bucket.acl.owner);
-        site.map_err(|why| invalid(format!("The rule cannot be used, because {why}.")))?;
+    let warnings = check_rules(call, &bucket, &rules).await?;
+    let mut response = change(call, &bucket, Setting::Replication(rules)).await?;
+    add_headers(response.headers_mut(), &warnings);
+    Ok(response)
+}
+
+/// Responds with the refusal or the warnings that rules would get. `kvfs apply` asks before it has
+/// created the bucket or enabled its versioning, so neither is required.
+pub(in crate::front) async fn check(call: &RequestContext<'_>) -> Result<Response> {
+    let name = call.bucket_name()?;
+    let bucket = match call.bucket(PUT_RULES, None).await {
+        Err(error) if error.code == Code::NoSuchBucket => {
+            let may = |action| call.own_right(action, name.as_str()).is_allowed();
+            let owner = call.caller.account();
+            let owner = owner.filter(|_| may("s3:CreateBucket") && may(PUT_RULES));
+            Arc::new(Bucket {
+                acl: Acl::private(owner.ok_or(error)?),
+                ..Bucket::default()
+            })
+        }
+        found => found?,
+    };
+    let rules = replication::parse(call.document(MAX_DOCUMENT).await?)?;
+    let warnings = check_rules(call, &bucket, &rules).await?;
+    json(&Checked { warnings })
+}
+
+async fn check_rules(
+    call: &RequestContext<'_>,
+    bucket: &Bucket,
+    rules: &[Rule],
+) -> Result<Vec<RuleWarning>> {
+    for rule in rules {
+        check_may_read(call, bucket, rule)?;
+        if bucket.changed_at.is_some() {
+            check_existing_objects(call, bucket, rule).await?;
+        }
     }
-    change(call, &bucket, Setting::Replication(rules)).await
+    let directory = call.store().fresh_directory().await?;
+    checker(call, bucket)?.check(&directory, rules).await
+}
+
+fn checker<'a>(call: &'a RequestContext<'_>, bucket: &'a Bucket) -> Result<Checker<'a>> {
+    Ok(Checker {
+        store: call.store(),
+        name: call.bucket_name()?,
+        bucket,
+    })
 }
 
 /// Fails unless the caller may read every version that the rule would copy. Otherwise, the caller
@@ -185,6 +230,12 @@ async fn describe(
         prefix: progress.scope.prefix.clone(),
         ..Rule::default()
     });
+    let address = call.store().directory().address_of(&progress.scope.target);
+    let mut warnings = Vec::new();
+    if let Some(address) = &address {
+        let checker = checker(call, bucket)?;
+        warnings = checker.of_target(&progress.scope.target, address).await?;
+    }
     Ok(RuleReport {
         target: progress.scope.target.clone(),
         prefix: progress.scope.prefix.clone(),
@@ -202,6 +253,8 @@ async fn describe(
         failed: progress.failed + progress.unlisted,
         failures: failures.collect(),
         differences: (&details).into(),
+        destination: address.map(|address| address.bucket_for(&state.bucket).into()),
+        warnings,
     })
 }
 

@@ -10,6 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderValue, Method};
 use s3::replicas::comparison::{FEATURES, SITE_HEADER, SUSPENSION};
+use s3::replicas::pairing::COPY_OF;
 use s3::replicas::stream::{CHECKSUM_BYTES, with_checksum};
 use s3::replicas::{
     Action, Item, MAX_BATCH_BYTES, MAX_ITEMS, Reply, SUBRESOURCE, TARGET_DOCUMENT, digest,
@@ -187,7 +188,8 @@ fn framed(record: Vec<u8>, content: Body) -> stream::BoxStream<'static, Result<B
         .boxed()
 }
 
-fn request(link: &Link, method: Method) -> Request<'_> {
+/// Returns a request of the protocol between sites.
+pub(in crate::replication) fn request(link: &Link, method: Method) -> Request<'_> {
     // Some stores refuse an unknown parameter unless it has a value.
     let mut request = link.job.request(method, "").with(SUBRESOURCE, "1");
     // The id consists of hex digits, so it is a valid value.
@@ -195,7 +197,11 @@ fn request(link: &Link, method: Method) -> Request<'_> {
         request.headers.insert(SITE_HEADER, id);
     }
     // The target checks the permission for this prefix. It may not grant the common prefix.
-    request.with("prefix", &link.rule.prefixes()[0])
+    let request = request.with("prefix", &link.rule.prefixes()[0]);
+    match &link.copy_of {
+        Some(source) => request.with(COPY_OF, source),
+        None => request,
+    }
 }
 
 fn state_in(document: &[u8]) -> s3::wire::error::Result<Option<TargetState>> {

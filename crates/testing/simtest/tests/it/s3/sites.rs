@@ -15,7 +15,9 @@ mod prefixes;
 mod protection;
 mod removals;
 mod rollbacks;
+mod rule_checks;
 mod versions;
+mod whole;
 
 use std::sync::Arc;
 

@@ -1,0 +1,52 @@
+//! The endpoints for rules that cover all buckets, and the status of rules that merge buckets.
+
+use std::time::Duration;
+
+use api::endpoints::requests::Nothing;
+use api::history::{SiteRule, WhichTarget};
+use api::warning::{Warning, WarningCode};
+use s3::cluster::{Cluster, Route};
+use s3::iam::Identities;
+
+use crate::context::{Call, Outcome, failed};
+
+/// The time for which a status waits for the rules. It is needed most while the store is slow.
+const RULES_WITHIN: Duration = Duration::from_secs(1);
+
+/// Maximum number of warnings about merged buckets in a status.
+const MAX_WARNINGS: usize = 100;
+
+pub async fn list_rules(call: Call, _: Nothing, _: Nothing) -> Outcome<Vec<SiteRule>> {
+    let directory = call.front.store.fresh_directory().await.map_err(failed)?;
+    Ok(directory.site_rules(None))
+}
+
+pub async fn put_rule(call: Call, _: Nothing, rule: SiteRule) -> Outcome<Vec<SiteRule>> {
+    let store = &call.front.store;
+    store.put_site_rule(&rule).await.map_err(failed)?;
+    list_rules(call, Nothing {}, Nothing {}).await
+}
+
+pub async fn remove_rule(call: Call, which: WhichTarget, _: Nothing) -> Outcome<Vec<SiteRule>> {
+    let store = &call.front.store;
+    store.remove_site_rule(&which.name).await.map_err(failed)?;
+    list_rules(call, Nothing {}, Nothing {}).await
+}
+
+/// Returns a warning for each bucket at another site into which rules merge several buckets.
+pub async fn merge_warnings(store: &Cluster) -> Vec<Warning> {
+    // If the rules cannot be read, the rest of the status says why.
+    let Ok(Ok(merges)) = tokio::time::timeout(RULES_WITHIN, store.unintended_merges()).await else {
+        return Vec::new();
+    };
+    let warning = |routes: &Vec<Route>| {
+        let Route { source, target, .. } = &routes[0];
+        let text = format!(
+            "the buckets {} are replicated into the same bucket at the target {target}, where \
+             their objects can replace each other: give each bucket a destination of its own",
+            Route::sources(routes)
+        );
+        Warning::new(WarningCode::BucketsMerged, source, text)
+    };
+    merges.iter().take(MAX_WARNINGS).map(warning).collect()
+}

@@ -1,0 +1,204 @@
+//! Finds the buckets at other sites that replication rules write to, and asks what is there.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use api::history::Target;
+use domain::BucketName;
+use domain::feed::replication::WantedFailures;
+use futures_util::future::BoxFuture;
+
+use super::Cluster;
+use crate::iam::Identities;
+use crate::iam::targets::{Site, SiteAddress};
+use crate::store::{Bucket, ListRequest, Listed};
+use crate::wire::error::{Code, Result, S3Error};
+
+/// The time for a contact. A client waits meanwhile, and an unreachable target is only a warning.
+const CONTACT_WITHIN: Duration = Duration::from_secs(3);
+
+/// The number of versions in a [`Sample`].
+const SAMPLE_SIZE: usize = 100;
+
+/// Maximum number of buckets that a message names.
+const MAX_NAMED: usize = 5;
+
+/// What a target has, as far as a first look shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Contact {
+    /// Nothing is known that would be in the way of a rule.
+    Ready,
+    /// It keeps versions with their ids, and its own clients have written some.
+    HasOwnVersions,
+    /// It takes only current objects, and is not empty.
+    HasObjects,
+}
+
+/// The part of a gateway that can send requests to other sites.
+pub trait TargetClient: Send + Sync {
+    /// Looks at the bucket to which a rule would copy the keys of `source` that begin with
+    /// `prefix`. It changes nothing. The error says why such a rule could not work now.
+    fn contact<'a>(
+        &'a self,
+        site: &'a Site,
+        source: &'a BucketName,
+        prefix: &'a str,
+    ) -> BoxFuture<'a, std::result::Result<Contact, String>>;
+}
+
+/// The origins of the first versions below a prefix.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Sample {
+    /// Whether a client of this site has written one of them.
+    pub has_own: bool,
+    /// Whether one of them has come from another site.
+    pub has_replicas: bool,
+}
+
+/// A rule, and the bucket that it writes to.
+#[derive(Clone, Debug)]
+pub struct Route {
+    /// The bucket of the rule.
+    pub source: BucketName,
+    /// The name of its target.
+    pub target: String,
+    /// See [`SiteAddress::destination`].
+    pub destination: String,
+}
+
+impl Cluster {
+    /// Lets [`Self::contact_target`] use this client for as long as it exists.
+    pub fn set_target_client(&self, client: &Arc<dyn TargetClient>) {
+        *self.target_client.lock() = Some(Arc::downgrade(client));
+    }
+
+    /// Calls [`TargetClient::contact`] with a timeout. A gateway that runs no rules cannot send
+    /// requests to other sites, and finds nothing wrong.
+    pub async fn contact_target(
+        &self,
+        site: &Site,
+        source: &BucketName,
+        prefix: &str,
+    ) -> std::result::Result<Contact, String> {
+        let client = self.target_client.lock().as_ref().and_then(Weak::upgrade);
+        let Some(client) = client else {
+            return Ok(Contact::Ready);
+        };
+        let contact = tokio::time::timeout(CONTACT_WITHIN, client.contact(site, source, prefix));
+        let seconds = CONTACT_WITHIN.as_secs();
+        let late = |_| format!("the target has not responded within {seconds} s");
+        contact.await.map_err(late)?
+    }
+
+    /// Looks at the first versions whose keys begin with `prefix`.
+    pub async fn sample(&self, bucket: &BucketName, prefix: &str) -> Result<Sample> {
+        let request = ListRequest {
+            what: Listed::Versions,
+            prefix: prefix.into(),
+            delimiter: Vec::new(),
+            after: Vec::new(),
+            after_place: None,
+            limit: SAMPLE_SIZE,
+        };
+        let (versions, _) = self.local_versions(bucket, &request).await?;
+        Ok(Sample {
+            has_own: versions.iter().any(|local| !local.origin.is_replica),
+            has_replicas: versions.iter().any(|local| local.origin.is_replica),
+        })
+    }
+
+    /// Returns the destinations of all rules.
+    pub async fn routes(&self) -> Result<Vec<Route>> {
+        let directory = self.directory();
+        if !directory.has_sites() {
+            return Ok(Vec::new());
+        }
+        let states = self.rule_states(None, WantedFailures::Nothing).await?;
+        let routes = states.into_iter().filter_map(|state| {
+            let target = state.progress.scope.target;
+            Some(Route {
+                destination: directory.address_of(&target)?.destination(&state.bucket),
+                source: state.bucket,
+                target,
+            })
+        });
+        Ok(routes.collect())
+    }
+
+    /// Returns the groups of rules that merge several buckets into one, although none of these
+    /// rules names that destination.
+    pub async fn unintended_merges(&self) -> Result<Vec<Vec<Route>>> {
+        let mut groups: BTreeMap<String, Vec<Route>> = BTreeMap::new();
+        for route in self.routes().await? {
+            let group = groups.entry(route.destination.clone()).or_default();
+            group.push(route);
+        }
+        let is_merge = |group: &[Route]| group.iter().any(|route| route.source != group[0].source);
+
+        let mut merges = Vec::new();
+        for group in groups.into_values().filter(|group| is_merge(group)) {
+            let mut unnamed = Vec::new();
+            for route in group {
+                let bucket = self.bucket_if_any(&route.source).await?;
+                if bucket.is_some_and(|bucket| !self.names_destination(&bucket, &route.target)) {
+                    unnamed.push(route);
+                }
+            }
+            if is_merge(&unnamed) {
+                merges.push(unnamed);
+            }
+        }
+        Ok(merges)
+    }
+
+    /// Fails if the new URL of a target would send an existing rule to a bucket of another name.
+    pub async fn check_target_change(&self, new: &Target) -> Result<()> {
+        let old = self.fresh_directory().await?.address_of(&new.name);
+        let Some((old, address)) = old.zip(SiteAddress::parse(&new.url)) else {
+            return Ok(());
+        };
+        if old.bucket == address.bucket {
+            return Ok(());
+        }
+        let mut moved = self.routes().await?;
+        moved.retain(|Route { source, target, .. }| {
+            *target == new.name && old.bucket_for(source) != address.bucket_for(source)
+        });
+        let Some(Route { source, .. }) = moved.first() else {
+            return Ok(());
+        };
+        let message = format!(
+            "The target {} is in use by the rules of these buckets: {}. The new URL would send \
+             {source} to the bucket {} in place of {}. Add a target with another name, or use a \
+             URL without a bucket, so that each bucket goes to the bucket of the same name. To \
+             move a rule, first remove it with `kvfs bucket replicate {source} --to {} --off`.",
+            new.name,
+            Route::sources(&moved),
+            address.bucket_for(source),
+            old.bucket_for(source),
+            new.name,
+        );
+        Err(S3Error::new(Code::InvalidBucketState, message))
+    }
+
+    fn names_destination(&self, bucket: &Bucket, target: &str) -> bool {
+        let address = self.directory().address_of(target);
+        let named = address.and_then(|address| address.bucket);
+        let mut rules = bucket.replication.iter();
+        named.is_some()
+            && rules.any(|rule| rule.target == target && rule.named_bucket() == named.as_deref())
+    }
+}
+
+impl Route {
+    /// Lists the first source buckets of these routes for a message.
+    pub fn sources(routes: &[Self]) -> String {
+        let names = routes.iter().map(|route| route.source.as_str());
+        let listed = names.take(MAX_NAMED).collect::<Vec<_>>().join(", ");
+        match routes.len().saturating_sub(MAX_NAMED) {
+            0 => listed,
+            more => format!("{listed} and {more} more"),
+        }
+    }
+}

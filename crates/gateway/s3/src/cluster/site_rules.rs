@@ -1,0 +1,238 @@
+//! Gives each bucket with versioning an ordinary replication rule for each target that has a rule
+//! for all buckets, a *site rule*.
+//!
+//! A bucket gets that rule in the commit that enables its versioning. A periodic pass finds the
+//! buckets that have appeared in other ways, such as forks. If an owner removes the rule, the
+//! bucket remembers that, and the rule is not added again.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use api::history::SiteRule;
+use domain::BucketName;
+use domain::id::hex;
+
+use super::Cluster;
+use crate::iam::{Directory, Identities, targets};
+use crate::replicas::pairing::{SiteLink, SiteLinks};
+use crate::store::{Bucket, Setting, Versioning};
+use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::replication::{MAX_RULES, Rule};
+
+/// The interval between two passes over all buckets.
+const PASS_EVERY: Duration = Duration::from_secs(60);
+
+/// Attempts to change a bucket while others change it too.
+const ATTEMPTS: usize = 5;
+
+/// Maximum number of buckets that one request can leave out.
+const MAX_EXCEPTIONS: usize = 1000;
+
+impl Rule {
+    /// Returns whether the servers have added the rule, because its target has a site rule.
+    pub fn is_from_site_rule(&self) -> bool {
+        self.id == rule_id(&self.target)
+    }
+}
+
+impl Cluster {
+    /// Adds or changes the site rule of a target, and applies it to the existing buckets.
+    pub async fn put_site_rule(&self, rule: &SiteRule) -> Result<()> {
+        let target = rule.target.as_str();
+        targets::check_whole_site(&*self.fresh_directory().await?, target)?;
+        if rule.except.len() > MAX_EXCEPTIONS {
+            let message = format!("At most {MAX_EXCEPTIONS} buckets can be left out at once.");
+            return Err(S3Error::new(Code::InvalidArgument, message));
+        }
+        // The exceptions come first, because a rule begins to copy as soon as it exists.
+        for name in &rule.except {
+            let missing = || {
+                let message = format!("There is no bucket {name:?} that could be left out.");
+                S3Error::new(Code::NoSuchBucket, message)
+            };
+            let name = BucketName::parse(name).map_err(|_| missing())?;
+            self.bucket_if_any(&name).await?.ok_or_else(missing)?;
+            self.edit_bucket(&name, |bucket| {
+                remove_added(bucket, target);
+                self.link(&mut bucket.sites, target).is_off = true;
+            })
+            .await?;
+        }
+
+        targets::set_site_rule(self, target, Some(rule.deletes_versions)).await?;
+        let directory = self.fresh_directory().await?;
+        self.edit_buckets(|bucket| {
+            self.add_site_rules(&directory, bucket);
+            // An owner can have split the added rule into folders, which must have equal options.
+            if has_added(bucket, target) {
+                let rules = bucket.replication.iter_mut();
+                for own in rules.filter(|own| own.target == target) {
+                    own.deletes_versions = rule.deletes_versions;
+                }
+            }
+        })
+        .await
+    }
+
+    /// Removes the site rule of a target, and the rules that it has added.
+    pub async fn remove_site_rule(&self, target: &str) -> Result<()> {
+        targets::set_site_rule(self, target, None).await?;
+        self.edit_buckets(|bucket| remove_added(bucket, target))
+            .await
+    }
+
+    /// Adds the missing rules from time to time, until the store is dropped.
+    pub async fn follow_site_rules(store: Weak<Self>) {
+        loop {
+            tokio::time::sleep(PASS_EVERY).await;
+            let Some(store) = store.upgrade() else {
+                return;
+            };
+            if !store.directory().has_site_rules() {
+                continue;
+            }
+            let add = |bucket: &mut Bucket| store.add_site_rules(&store.directory(), bucket);
+            if let Err(error) = store.edit_buckets(add).await {
+                tracing::warn!(error = %error.message,
+                    "failed to add the replication rule of a bucket, will retry");
+            }
+        }
+    }
+
+    /// Changes what a bucket remembers about a target, and returns the result.
+    pub async fn edit_link(
+        &self,
+        name: &BucketName,
+        target: &str,
+        edit: impl Fn(&mut SiteLink),
+    ) -> Result<Bucket> {
+        self.edit_bucket(name, |bucket| edit(self.link(&mut bucket.sites, target)))
+            .await
+    }
+
+    /// Returns the id by which other sites recognize a bucket. Unlike the bucket's identity, it
+    /// stays the same when the store is restored.
+    pub fn source_id(&self, bucket: &Bucket) -> String {
+        let cluster_id = self.objects.view().cluster_id;
+        format!("{cluster_id:x}-{:x}", bucket.created_ms)
+    }
+
+    /// Notes which rules for whole sites an owner adds and removes by replacing the rules `old`.
+    pub(super) async fn note_own_rules(&self, old: &[Rule], bucket: &mut Bucket) -> Result<()> {
+        let directory = self.fresh_directory().await?;
+        let links = &mut bucket.sites;
+        links
+            .targets
+            .retain(|target, _| directory.is_whole_site(target));
+
+        let has = |rules: &[Rule], target: &str| rules.iter().any(|rule| rule.target == target);
+        for Rule { target, .. } in old.iter().chain(&bucket.replication) {
+            let has_rule = has(&bucket.replication, target);
+            if directory.is_whole_site(target) && has_rule != has(old, target) {
+                let link = self.link(links, target);
+                link.is_off = !has_rule;
+                // A new rule of the owner is a new decision to trust that site with the bucket.
+                link.had_conflict &= !has_rule;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the bucket with the rules that it lacks, or `None` if it lacks none.
+    pub(super) async fn with_site_rules(&self, bucket: &Bucket) -> Result<Option<Bucket>> {
+        if bucket.versioning != Versioning::Enabled || !self.directory().has_site_rules() {
+            return Ok(None);
+        }
+        let mut covered = bucket.clone();
+        self.add_site_rules(&*self.fresh_directory().await?, &mut covered);
+        Ok((covered != *bucket).then_some(covered))
+    }
+
+    fn add_site_rules(&self, directory: &Directory, bucket: &mut Bucket) {
+        if bucket.versioning != Versioning::Enabled {
+            return;
+        }
+        for site_rule in directory.site_rules(Some(&bucket.acl.owner)) {
+            let target = site_rule.target;
+            let id = rule_id(&target);
+            let link = bucket.sites.targets.get(&target);
+            let is_taken = |rule: &Rule| rule.target == target || rule.id == id;
+            if link.is_some_and(|link| link.is_off)
+                || bucket.replication.iter().any(is_taken)
+                || bucket.replication.len() >= MAX_RULES
+            {
+                continue;
+            }
+            self.link(&mut bucket.sites, &target);
+            bucket.replication.push(Rule {
+                id,
+                target,
+                deletes_versions: site_rule.deletes_versions,
+                ..Rule::default()
+            });
+        }
+    }
+
+    /// Returns the link to a target. A new one gets its secret.
+    fn link<'a>(&self, links: &'a mut SiteLinks, target: &str) -> &'a mut SiteLink {
+        let new = || SiteLink {
+            secret: hex(&self.generate()),
+            ..SiteLink::default()
+        };
+        links.targets.entry(target.into()).or_insert_with(new)
+    }
+
+    /// Applies `edit` to all buckets. A bucket that fails does not keep the others from changing.
+    async fn edit_buckets(&self, edit: impl Fn(&mut Bucket)) -> Result<()> {
+        let mut first_error = None;
+        let mut page = self.bucket_page(None).await?;
+        while let Some((last, _)) = page.last() {
+            for (name, bucket) in &page {
+                let mut edited = bucket.clone();
+                edit(&mut edited);
+                if edited != *bucket
+                    && let Err(error) = self.edit_bucket(name, &edit).await
+                    && error.code != Code::NoSuchBucket
+                {
+                    let message = format!("The bucket {name} was not changed: {}", error.message);
+                    first_error.get_or_insert(S3Error::new(error.code, message));
+                }
+            }
+            page = self.bucket_page(Some(last.to_string())).await?;
+        }
+        first_error.map_or(Ok(()), Err)
+    }
+
+    /// Applies `edit` to the rules and the links of a bucket, and returns the result.
+    async fn edit_bucket(&self, name: &BucketName, edit: impl Fn(&mut Bucket)) -> Result<Bucket> {
+        for _ in 0..ATTEMPTS {
+            let seen = self.bucket(name).await?;
+            let mut edited = Bucket::clone(&seen);
+            edit(&mut edited);
+            if edited == *seen {
+                return Ok(edited);
+            }
+            let setting = Setting::Sites(edited.replication.clone(), edited.sites.clone());
+            match self.set_bucket(name, &seen, setting).await {
+                Err(error) if error.code == Code::OperationAborted => {}
+                result => return result.map(|()| edited),
+            }
+        }
+        Err(Code::OperationAborted.into())
+    }
+}
+
+fn rule_id(target: &str) -> String {
+    format!("all-buckets-{target}")
+}
+
+fn has_added(bucket: &Bucket, target: &str) -> bool {
+    let mut rules = bucket.replication.iter();
+    rules.any(|rule| rule.target == target && rule.is_from_site_rule())
+}
+
+fn remove_added(bucket: &mut Bucket, target: &str) {
+    if has_added(bucket, target) {
+        bucket.replication.retain(|rule| rule.target != target);
+    }
+}

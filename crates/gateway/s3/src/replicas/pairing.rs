@@ -1,0 +1,184 @@
+//! Pairs a bucket with the bucket of the same name at another site.
+//!
+//! A target that is a whole site has one access key for all buckets. An equal name proves nothing,
+//! because another user may own that bucket, and it may be public. So the receiver records for each
+//! bucket and each site's user [which bucket it is paired with](crate::iam::pairings), and accepts
+//! replicas only from that source. A sender asks for such a record with a [`PairingRequest`], and
+//! gets it in three cases:
+//!
+//! - The bucket does not exist, and the request creates it as a copy.
+//! - The sender proves that one of the two buckets was created as the copy of the other.
+//! - The receiver's operator has named the bucket in a policy of the site's user.
+//!
+//! The proof rests on a random secret, which the source keeps and gives to its copy at the
+//! creation. Everything else in a request is only a claim. It protects against mistakes, such as a
+//! source that was deleted and created again, but an intruder at the other site can lie about it.
+//!
+//! **Guarantee:** the key of a site's user writes to an existing bucket only if this site has given
+//! out the bucket's secret, or if its operator has named the bucket.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use subtle::ConstantTimeEq;
+
+use super::digest;
+
+/// The parameter that selects the requests about pairing.
+pub const PAIRING: &str = "kvfs-pairing";
+
+/// The parameter with the id of the sender's bucket. Only requests to a whole site have it.
+pub const COPY_OF: &str = "copy-of";
+
+/// The condition key that is true while a site replicates into a bucket that is paired with it, or
+/// asks for a copy to be created.
+pub const PAIRED_KEY: &str = "kvfs:pairedbucket";
+
+/// The name of the inline policy with the text of [`site_policy`].
+pub const SITE_POLICY: &str = "replicate-site";
+
+/// What a bucket remembers about other sites. No API shows it, and a fork does not inherit it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SiteLinks {
+    /// The secret that the bucket has got from its source, if a rule has created it as a copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inherited: Option<String>,
+    /// The whole sites for which the bucket has or had a rule, by the names of their targets.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub targets: BTreeMap<String, SiteLink>,
+}
+
+/// What a bucket remembers about one target.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SiteLink {
+    /// The secret for a copy at that site. It is sent only with the request to create the copy.
+    pub secret: String,
+    /// Whether that site had an unrelated bucket of this name. An intruder there could delete that
+    /// bucket and ask for the secret, so the secret no longer opens the way back.
+    pub had_conflict: bool,
+    /// Whether the owner has removed the rule, so that a rule for all buckets leaves it out.
+    pub is_off: bool,
+}
+
+/// The JSON body of `POST /BUCKET?kvfs-pairing&copy-of=ID`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PairingRequest {
+    /// A [`proof`] for each secret that the source may share with the receiver's bucket.
+    pub proofs: Vec<String>,
+    /// The copy to create if the bucket does not exist.
+    pub create: Option<NewCopy>,
+    /// Whether the receiver only says what it would do.
+    pub is_dry_run: bool,
+}
+
+/// The settings of a bucket that a rule creates.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct NewCopy {
+    /// The secret that it shares with its source.
+    pub secret: String,
+    /// Whether it gets object lock.
+    pub has_lock: bool,
+}
+
+/// The JSON body of the response to a [`PairingRequest`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "pairing", rename_all = "kebab-case")]
+pub enum PairingReply {
+    /// The bucket accepts replicas of the source.
+    Paired {
+        /// Whether clients have written to the bucket at its own site. Only a dry run finds out.
+        has_own_objects: bool,
+    },
+    /// The bucket does not exist, and the sender may create it.
+    Missing,
+    /// A bucket of this name exists, but it is not paired with the source.
+    Conflict {
+        /// The explanation for the sender's status, with the remedy.
+        reason: String,
+    },
+    /// The bucket that was paired with the source has been deleted.
+    Suspended {
+        /// The explanation for the sender's status, with the remedy.
+        reason: String,
+    },
+}
+
+impl SiteLinks {
+    /// Returns whether there is nothing to store.
+    pub fn is_empty(&self) -> bool {
+        self.inherited.is_none() && self.targets.is_empty()
+    }
+
+    /// Returns the proofs for a target, whose requests are signed with the key `key_id`.
+    pub fn proofs(&self, target: &str, key_id: &str) -> Vec<String> {
+        let own = self.targets.get(target).map(|link| &link.secret);
+        let secrets = self.inherited.iter().chain(own);
+        secrets.map(|secret| proof(secret, key_id)).collect()
+    }
+
+    /// Returns whether the holder of the key `key_id` has proved that it knows a secret.
+    pub fn accepts(&self, proofs: &[String], key_id: &str) -> bool {
+        let open = self.targets.values().filter(|link| !link.had_conflict);
+        let mut secrets = self.inherited.iter().chain(open.map(|link| &link.secret));
+        secrets.any(|secret| {
+            let expected = proof(secret, key_id);
+            let is_expected = |given: &String| given.as_bytes().ct_eq(expected.as_bytes()).into();
+            proofs.iter().any(is_expected)
+        })
+    }
+}
+
+/// Returns the proof that the holder of an access key knows a secret. A third site that sees the
+/// proof cannot use it, because that site signs with another key.
+pub fn proof(secret: &str, key_id: &str) -> String {
+    digest(format!("{key_id}\n{secret}").as_bytes())
+}
+
+/// Returns the policy of the user with which another site replicates any number of buckets.
+pub fn site_policy(deletes_versions: bool) -> String {
+    let mut actions = vec![
+        "s3:CreateBucket",
+        "s3:ReplicateObject",
+        "s3:ReplicateDelete",
+    ];
+    actions.extend(deletes_versions.then_some("s3:DeleteObjectVersion"));
+    let statement = json!({
+        "Effect": "Allow",
+        "Action": actions,
+        "Resource": "*",
+        "Condition": { "Bool": { "kvfs:PairedBucket": "true" } },
+    });
+    json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_proof_holds_only_for_its_key_and_until_a_conflict() {
+        let link = SiteLink {
+            secret: "secret".into(),
+            ..SiteLink::default()
+        };
+        let mut source = SiteLinks {
+            inherited: None,
+            targets: [("site-b".to_string(), link)].into(),
+        };
+        let copy = SiteLinks {
+            inherited: Some("secret".into()),
+            ..SiteLinks::default()
+        };
+        let proofs = copy.proofs("site-a", "from-b");
+        assert!(source.accepts(&proofs, "from-b"));
+        assert!(!source.accepts(&proofs, "from-c"));
+        assert!(!SiteLinks::default().accepts(&[proof("", "from-b")], "from-b"));
+
+        source.targets.get_mut("site-b").unwrap().had_conflict = true;
+        assert!(!source.accepts(&proofs, "from-b"));
+    }
+}

@@ -1,0 +1,305 @@
+//! `kvfs bucket replicate` without a bucket: the rule for all buckets, and the view of all rules.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use api::endpoints::requests::Nothing;
+use api::endpoints::{BUCKETS, PUT_SITE_RULE, REMOVE_SITE_RULE, SITE_RULES};
+use api::history::{SiteRule, WhichTarget};
+use api::summary::{BucketBrief, BucketPage};
+use client::{ErrorCode, S3};
+use domain::plural::counted;
+use futures_util::future::try_join_all;
+use s3::wire::replication::{Report, RuleReport};
+use serde::Serialize;
+use tokio::time::Instant;
+
+use super::replicate::{FIRST_CONTACT, LOOK_EVERY, begin_resync, has_copied, state};
+use crate::bucket_settings::Settings;
+use crate::errors::NotFound;
+use crate::output::Column::Left;
+use crate::output::Table;
+use crate::output::progress::Progress;
+use crate::output::terminal::OneLine;
+use crate::session::Session;
+
+/// The number of buckets whose reports are read at the same time.
+const AT_ONCE: usize = 16;
+
+/// What the command does with the rules of all buckets.
+pub(super) struct AllRules {
+    /// Only the rules for this target are meant.
+    pub target: Option<String>,
+    /// The change of that target's rule for all buckets.
+    pub change: Option<SiteChange>,
+    pub resync: bool,
+    pub wait: Option<Duration>,
+}
+
+/// A change of the rule for all buckets.
+pub(super) enum SiteChange {
+    Set {
+        deletes_versions: bool,
+        except: Vec<String>,
+    },
+    Remove,
+}
+
+/// The result of the command.
+#[derive(Default, Serialize)]
+struct Overview {
+    /// The rules for all buckets. They are `None` if the caller may not read them.
+    site_rules: Option<Vec<SiteRule>>,
+    buckets: Vec<Replicated>,
+    unprotected: Vec<Unprotected>,
+    /// The buckets whose rules the caller may not read.
+    unknown: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Replicated {
+    bucket: String,
+    rules: Vec<RuleReport>,
+    /// The newest change at the first look. A busy bucket always has later ones that wait.
+    #[serde(skip)]
+    newest: u64,
+}
+
+#[derive(Serialize)]
+struct Unprotected {
+    bucket: String,
+    reason: Reason,
+}
+
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "kebab-case")]
+enum Reason {
+    NoVersioning,
+    NoRule,
+}
+
+impl AllRules {
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        let s3 = session.s3()?;
+        let site_rules = self.change_site_rule(session).await?;
+        let buckets = list_buckets(session).await?;
+        let mut overview = self.look(&s3, &buckets).await?;
+        if self.resync {
+            for Replicated { bucket, rules, .. } in &overview.buckets {
+                for rule in rules {
+                    begin_resync(&s3, bucket, &rule.target).await?;
+                }
+            }
+            overview = self.look(&s3, &buckets).await?;
+        }
+        overview.site_rules = site_rules;
+
+        let open = self.wait_for(session, &s3, &mut overview.buckets).await?;
+        session.show(&overview, show)?;
+        if self.wait.is_some() {
+            ensure!(
+                !overview.buckets.is_empty() || self.change.is_some(),
+                NotFound("there is no replication rule to wait for".into())
+            );
+            ensure!(
+                open == 0,
+                "the replication of {} has not caught up within the time of --wait",
+                counted(open, "bucket")
+            );
+        }
+        Ok(())
+    }
+
+    /// Makes the change, if there is one. Returns the rules for all buckets.
+    async fn change_site_rule(&self, session: &Session<'_>) -> Result<Option<Vec<SiteRule>>> {
+        let (Some(target), Some(change)) = (&self.target, &self.change) else {
+            // A user who is no operator can still see the rules of single buckets.
+            return Ok(session.as_caller()?.fetch(&SITE_RULES).await.ok());
+        };
+        let admin = session.gateway_admin()?;
+        let before = admin.fetch(&SITE_RULES).await?;
+        let old = before.iter().find(|rule| rule.target == *target);
+        let SiteChange::Set {
+            deletes_versions,
+            except,
+        } = change
+        else {
+            let which = WhichTarget {
+                name: target.clone(),
+            };
+            return Ok(Some(
+                admin.call(&REMOVE_SITE_RULE, &which, &Nothing {}).await?,
+            ));
+        };
+
+        let had_deletes = old.is_some_and(|old| old.deletes_versions);
+        let rule = SiteRule {
+            target: target.clone(),
+            deletes_versions: *deletes_versions || self.resync && had_deletes,
+            except: except.clone(),
+        };
+        let after = admin.call(&PUT_SITE_RULE, &Nothing {}, &rule).await?;
+        if had_deletes && !rule.deletes_versions {
+            eprintln!(
+                "note: deletes of versions are no longer sent to {}, because --delete-versions \
+                 was not given",
+                OneLine(target)
+            );
+        }
+        Ok(Some(after))
+    }
+
+    /// Reads the rules of the buckets.
+    async fn look(&self, s3: &S3, buckets: &[BucketBrief]) -> Result<Overview> {
+        let mut overview = Overview::default();
+        for group in buckets.chunks(AT_ONCE) {
+            let reads = group.iter().map(|brief| self.rules_of(s3, &brief.name));
+            for (brief, rules) in group.iter().zip(try_join_all(reads).await?) {
+                let bucket = brief.name.clone();
+                let Some(rules) = rules else {
+                    overview.unknown.push(bucket);
+                    continue;
+                };
+                if let Some(first) = rules.first() {
+                    let newest = first.position + first.waiting;
+                    overview.buckets.push(Replicated {
+                        bucket,
+                        rules,
+                        newest,
+                    });
+                } else if brief.versioning == "enabled" {
+                    let reason = Reason::NoRule;
+                    overview.unprotected.push(Unprotected { bucket, reason });
+                } else {
+                    let reason = Reason::NoVersioning;
+                    overview.unprotected.push(Unprotected { bucket, reason });
+                }
+            }
+        }
+        Ok(overview)
+    }
+
+    /// Returns the rules of a bucket, or `None` if the caller may not read them.
+    async fn rules_of(&self, s3: &S3, bucket: &str) -> Result<Option<Vec<RuleReport>>> {
+        let document = match Settings::of(s3, bucket).get("replication-status").await {
+            Ok(document) => document.unwrap_or_default(),
+            Err(error) => match error.code() {
+                Some(ErrorCode::AccessDenied) => return Ok(None),
+                // The bucket was deleted after it was listed.
+                Some(ErrorCode::NoSuchBucket) => return Ok(Some(Vec::new())),
+                _ => return Err(error).context(format!("read the rules of {bucket}")),
+            },
+        };
+        let Report { mut rules, .. } = serde_json::from_slice(&document)
+            .context("this server does not support replication; upgrade it")?;
+        rules.retain(|rule| self.target.as_ref().is_none_or(|to| *to == rule.target));
+        Ok(Some(rules))
+    }
+
+    /// Reads the reports again until no bucket is open, or until the time is over. Returns the
+    /// number of buckets that are still open.
+    async fn wait_for(
+        &self,
+        session: &Session<'_>,
+        s3: &S3,
+        buckets: &mut [Replicated],
+    ) -> Result<usize> {
+        let begun = Instant::now();
+        let progress = Progress::of_text().delayed().unless_json(session.output);
+        loop {
+            let mut open: Vec<&mut Replicated> = buckets.iter_mut().collect();
+            open.retain(|bucket| self.is_open(bucket));
+            if open.is_empty() || begun.elapsed() >= self.wait.unwrap_or(FIRST_CONTACT) {
+                progress.end();
+                return Ok(open.len());
+            }
+            progress.show(format!("waiting for {}", counted(open.len(), "bucket")));
+            tokio::time::sleep(LOOK_EVERY).await;
+
+            for group in open.chunks_mut(AT_ONCE) {
+                let reads = group.iter().map(|open| self.rules_of(s3, &open.bucket));
+                let reports = try_join_all(reads).await?;
+                for (open, rules) in group.iter_mut().zip(reports) {
+                    let denied = || format!("the rules of {} can no longer be read", open.bucket);
+                    open.rules = rules.with_context(denied)?;
+                }
+            }
+        }
+    }
+
+    fn is_open(&self, bucket: &Replicated) -> bool {
+        bucket.rules.iter().any(|rule| match self.wait {
+            Some(_) => !has_copied(rule, bucket.newest),
+            None => self.change.is_some() && rule.has_versions.is_none() && rule.problem.is_none(),
+        })
+    }
+}
+
+/// Returns the buckets that the caller may see or use.
+async fn list_buckets(session: &Session<'_>) -> Result<Vec<BucketBrief>> {
+    let admin = session.as_caller()?;
+    let mut buckets = Vec::new();
+    let mut page = BucketPage::default();
+    loop {
+        let found = admin.query(&BUCKETS, &page).await?;
+        buckets.extend(found.buckets);
+        page.after = found.next;
+        if page.after.is_none() {
+            return Ok(buckets);
+        }
+    }
+}
+
+fn show(out: &mut dyn Write, overview: &Overview) -> io::Result<()> {
+    for rule in overview.site_rules.iter().flatten() {
+        let deletes = if rule.deletes_versions {
+            "with"
+        } else {
+            "without"
+        };
+        writeln!(
+            out,
+            "Each bucket with versioning gets a rule for {}, {deletes} deletes of versions.",
+            OneLine(&rule.target)
+        )?;
+    }
+    if overview.buckets.len() + overview.unprotected.len() + overview.unknown.len() == 0 {
+        return writeln!(out, "there are no buckets");
+    }
+
+    let mut table = Table::new(&[Left("BUCKET"), Left("TARGET"), Left("STATE")]);
+    for Replicated { bucket, rules, .. } in &overview.buckets {
+        for rule in rules {
+            let keys = match rule.prefix.as_str() {
+                "" if rule.prefixes.len() <= 1 => bucket.clone(),
+                _ => super::replicate::patterns(bucket, rule),
+            };
+            let target = match &rule.destination {
+                Some(destination) => format!("{}/{destination}", rule.target),
+                None => rule.target.clone(),
+            };
+            table.row(&[&keys, &target, &state(rule)]);
+            if let Some(problem) = &rule.problem {
+                table.note(format!("problem: {problem}"));
+            }
+            if let Some(first) = rule.failures.first() {
+                table.note(format!("failed: {}: {}", first.key, first.reason));
+            }
+            for warning in &rule.warnings {
+                table.note(format!("warning: {}", warning.message));
+            }
+        }
+    }
+    for Unprotected { bucket, reason } in &overview.unprotected {
+        let state = match reason {
+            Reason::NoVersioning => "unprotected, because it has no versioning",
+            Reason::NoRule => "unprotected, because it has no rule",
+        };
+        table.row(&[bucket, &"-", &state]);
+    }
+    for bucket in &overview.unknown {
+        table.row(&[bucket, &"?", &"you may not read its rules"]);
+    }
+    table.write(out)
+}

@@ -163,6 +163,7 @@ impl Coordinator {
             warnings,
             notes: Vec::new(),
             readers,
+            replication: Some(health::sites::report(tables, self.core.clock.wall_ms())?),
             offsite,
             tails: self.core.tails.current_report(),
             backup_age_seconds: backup_age.map(|age| age.as_secs()),

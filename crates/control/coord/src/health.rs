@@ -29,6 +29,7 @@ mod incomplete;
 pub(crate) mod margin;
 pub(crate) mod offsite;
 mod passes;
+pub(crate) mod sites;
 pub(crate) mod survey;
 pub(crate) mod warnings;
 

@@ -179,6 +179,9 @@ pub struct ClusterStatus {
     /// The 100 targets and mirrors of buckets that are furthest behind.
     #[serde(default)]
     pub readers: Vec<crate::history::CursorInfo>,
+    /// The replication to other sites. `None` if the leader is older than 0.8.
+    #[serde(default)]
+    pub replication: Option<crate::replication::ReplicationReport>,
 }
 
 /// A backup at another site, in the status.

@@ -34,6 +34,10 @@ pub struct HealthSummary {
     pub metadata: Option<String>,
     /// The backups at other sites. `None` without a leader.
     pub backup: Option<String>,
+    /// The state of each site that buckets are replicated to, and then the number of buckets
+    /// without a rule. Empty if no bucket has a replication rule.
+    #[serde(default)]
+    pub sites: Vec<String>,
     /// The numbers in these sentences.
     pub counts: HealthCounts,
 }

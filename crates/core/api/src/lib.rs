@@ -42,6 +42,7 @@ pub mod rate_limit;
 pub mod reads;
 pub mod recovery;
 pub mod repair;
+pub mod replication;
 pub mod request_id;
 pub mod restore_plan;
 pub mod retry;

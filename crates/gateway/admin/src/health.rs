@@ -10,6 +10,7 @@
 mod compat;
 mod failures;
 mod figures;
+mod sites;
 
 use api::admin::ClusterStatus;
 use api::health::{HealthCounts, HealthSummary};
@@ -53,6 +54,7 @@ pub fn summarize(status: &ClusterStatus) -> HealthSummary {
         repair: repair(&status.data),
         metadata: Some(figures::metadata(status)),
         backup: Some(figures::backup(status)),
+        sites: sites::describe(status),
         counts,
     }
 }

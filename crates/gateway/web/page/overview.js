@@ -168,6 +168,7 @@ export function evidence(status) {
   const progress = control.problem ?? checkProgress(data.check);
   const rows = [
     ['Backup', prose(health.backup)],
+    health.sites?.length && ['Other sites', prose(health.sites.join('. '))],
     ['Metadata', health.metadata],
     tails && ['Newest changes', tails.disks.length ? `also on ${tails.disks.join(' and ')}` : 'only in the data directory'],
     ['Search for missing files', compared === null ? 'not finished yet' : `finished ${span(compared)} ago`],

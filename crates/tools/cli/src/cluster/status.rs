@@ -209,7 +209,8 @@ fn figures(out: &mut dyn Write, status: &ClusterStatus, summary: &HealthSummary)
             [format!("OUTDATED, changes are rejected: {reason}")],
         )?;
     }
-    lines(out, "backup", &summary.backup)
+    lines(out, "backup", &summary.backup)?;
+    lines(out, "sites", &summary.sites)
 }
 
 /// Writes the lines of `--verbose`.

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::history::{NewTarget, Target};
+use api::replication::ReplicationReport;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn};
@@ -157,6 +158,68 @@ fn a_version_is_completed_only_while_the_target_has_it() {
             alice HEAD /docs/old -> 200 status:COMPLETED
             alice GET /docs?replication-status -> 200 "waiting":0 "problem":null"#;
         script(&mut run, lines).await;
+    });
+}
+
+async fn replication_report(run: &Run) -> ReplicationReport {
+    let leader = leader_of(run.cluster.as_ref().unwrap());
+    leader.status().await.unwrap().replication.unwrap()
+}
+
+/// Returns how many buckets of the only site are up to date, behind, failing and paused.
+async fn states(run: &Run) -> [u64; 4] {
+    let sites = replication_report(run).await.sites;
+    let [site] = &sites[..] else {
+        panic!("expected one site: {sites:?}");
+    };
+    [site.up_to_date, site.behind, site.failing, site.paused]
+}
+
+#[test]
+fn the_status_counts_the_buckets_of_each_site_by_their_state() {
+    on_one_thread(async {
+        let mut run = Run::simulated().await;
+        prepare(&mut run).await;
+        let report = replication_report(&run).await;
+        assert_eq!((report.sites.len(), report.buckets_without_rule), (0, 2));
+
+        // No change is waiting, but the target has never responded.
+        run.line(&(put_rule("") + " -> 200")).await;
+        assert_eq!(states(&run).await, [0, 1, 0, 0]);
+        assert_eq!(replication_report(&run).await.buckets_without_rule, 1);
+
+        let (is_down, _) = replicate(&run);
+        script(&mut run, "settle").await;
+        assert_eq!(states(&run).await, [1, 0, 0, 0]);
+
+        is_down.store(true, Ordering::Relaxed);
+        script(&mut run, "alice PUT /docs/new | x -> 200\nsettle").await;
+        assert_eq!(states(&run).await, [0, 0, 1, 0]);
+        assert!(replication_report(&run).await.sites[0].lag_seconds > 0);
+
+        let disabled = put_rule("<Prefix>in/</Prefix>").replace("Enabled", "Disabled");
+        run.line(&(disabled + " -> 200")).await;
+        assert_eq!(states(&run).await, [0, 0, 0, 1]);
+        assert_eq!(replication_report(&run).await.sites[0].partial, 1);
+    });
+}
+
+#[test]
+fn the_status_counts_the_rules_beyond_its_list_of_readers() {
+    on_one_thread(async {
+        let mut run = Run::simulated().await;
+        prepare(&mut run).await;
+        for nth in 0..101 {
+            let bucket = format!("/docs-{nth}");
+            // A destination that the rule names itself may be shared by several buckets.
+            let rule = put_rule("").replace("aws:s3:::site", "minio:replication::site:copy");
+            for line in ["alice PUT /docs".into(), versioning("Enabled"), rule] {
+                run.line(&(line.replace("/docs", &bucket) + " -> 200"))
+                    .await;
+            }
+        }
+        assert_eq!(states(&run).await, [0, 101, 0, 0]);
+        assert_eq!(replication_report(&run).await.buckets_without_rule, 2);
     });
 }
 

@@ -1,0 +1,41 @@
+//! The state of the replication to other sites, as the status reports it.
+
+use serde::{Deserialize, Serialize};
+
+/// The state of all replication rules. Unlike the list of readers, it leaves out no rule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ReplicationReport {
+    /// The other sites. Those with a problem come first.
+    pub sites: Vec<SiteReport>,
+    /// The number of buckets in this store.
+    pub buckets: u64,
+    /// The number of these buckets that have no replication rule.
+    pub buckets_without_rule: u64,
+}
+
+/// The buckets that are replicated to one site. Each bucket counts in exactly one of the four
+/// states, which is the worst state of its rules for that site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SiteReport {
+    /// The names of the targets that have responded at the site's address. A target that has never
+    /// responded counts as a site of its own.
+    pub targets: Vec<String>,
+    /// The number of buckets that have a rule for the site.
+    pub buckets: u64,
+    /// The buckets whose changes the site has all acknowledged.
+    pub up_to_date: u64,
+    /// The buckets whose changes are waiting, or whose existing objects are being compared.
+    pub behind: u64,
+    /// The buckets whose replication is interrupted, or has failed for some objects.
+    pub failing: u64,
+    /// The buckets whose rule is disabled, or is paused since a restore.
+    pub paused: u64,
+    /// The buckets whose rules cover only some prefixes, in any of the states.
+    pub partial: u64,
+    /// The age of the oldest waiting change, or of the oldest running comparison.
+    pub lag_seconds: u64,
+}

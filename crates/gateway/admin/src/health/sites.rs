@@ -1,0 +1,126 @@
+//! The sentences of the health summary about the replication to other sites.
+
+use std::collections::BTreeSet;
+
+use api::admin::ClusterStatus;
+use api::history::CursorInfo;
+use api::replication::{ReplicationReport, SiteReport};
+use bootstrap::durations::span;
+use domain::feed::Reader;
+use domain::plural::{counted, counted_as};
+
+use super::figures::some_of;
+
+/// Maximum number of sites that get a sentence.
+const SHOWN_SITES: usize = 10;
+
+/// Returns a sentence for each other site, and one about the buckets without a rule. A store
+/// without any rule gets no sentence.
+pub(super) fn describe(status: &ClusterStatus) -> Vec<String> {
+    match &status.replication {
+        Some(report) => of_report(report),
+        None => Vec::from_iter(of_readers(&status.readers)),
+    }
+}
+
+fn of_report(report: &ReplicationReport) -> Vec<String> {
+    let mut sentences: Vec<_> = report.sites.iter().take(SHOWN_SITES).map(of_site).collect();
+    if report.sites.len() > SHOWN_SITES {
+        let further = counted(report.sites.len() - SHOWN_SITES, "further site");
+        sentences.push(format!("`kvfs status --output json` lists {further}"));
+    }
+    if !report.sites.is_empty() && report.buckets_without_rule > 0 {
+        let without = report.buckets_without_rule;
+        let verb = if without == 1 { "has" } else { "have" };
+        let all = counted(report.buckets, "bucket");
+        sentences.push(format!("{without} of {all} {verb} no replication rule"));
+    }
+    sentences
+}
+
+fn of_site(site: &SiteReport) -> String {
+    let states = [
+        (site.failing, "failing"),
+        (site.paused, "paused"),
+        (site.behind, "behind"),
+        (site.up_to_date, "up to date"),
+    ];
+    let mut parts = Vec::new();
+    for (count, state) in states.into_iter().filter(|(count, _)| *count > 0) {
+        let subject = if parts.is_empty() {
+            counted_as(count, "bucket is", "buckets are")
+        } else {
+            counted_as(count, "is", "are")
+        };
+        parts.push(format!("{subject} {state}"));
+    }
+
+    let targets = some_of(&site.targets, "and");
+    let mut text = format!("{targets}: {}", some_of(&parts, "and"));
+    if site.lag_seconds > 0 {
+        text += &format!("; the lag is up to {}", span(site.lag_seconds));
+    }
+    if site.partial > 0 {
+        let partial = counted_as(site.partial, "bucket is", "buckets are");
+        text += &format!("; {partial} replicated only in part");
+    }
+    text
+}
+
+/// A leader before 0.8 lists only its first 100 readers, and does not say which rules are paused.
+/// So this sentence gives a lower bound, and claims no state.
+fn of_readers(readers: &[CursorInfo]) -> Option<String> {
+    let rules = readers
+        .iter()
+        .filter(|reader| reader.kind == Reader::Replication.name());
+    let buckets: BTreeSet<_> = rules.clone().map(|rule| &rule.bucket).collect();
+    let targets: BTreeSet<_> = rules.map(|rule| rule.name.clone()).collect();
+    (!targets.is_empty()).then(|| {
+        format!(
+            "{}: at least {} replicated; the leader is older than 0.8, so see `kvfs status -v` \
+             for their state",
+            some_of(&Vec::from_iter(targets), "and"),
+            counted_as(buckets.len(), "bucket is", "buckets are")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_site_gets_a_sentence_with_its_worst_state_first() {
+        let good = SiteReport {
+            targets: vec!["site-c".into()],
+            up_to_date: 3,
+            ..SiteReport::default()
+        };
+        let bad = SiteReport {
+            targets: vec!["invoices-b".into(), "photos-b".into()],
+            up_to_date: 2,
+            behind: 1,
+            failing: 1,
+            partial: 1,
+            lag_seconds: 43,
+            ..SiteReport::default()
+        };
+        let mut report = ReplicationReport {
+            sites: vec![bad, good],
+            buckets: 6,
+            buckets_without_rule: 2,
+        };
+        assert_eq!(
+            of_report(&report),
+            [
+                "invoices-b and photos-b: 1 bucket is failing, 1 is behind and 2 are up to date; \
+                 the lag is up to 43 s; 1 bucket is replicated only in part",
+                "site-c: 3 buckets are up to date",
+                "2 of 6 buckets have no replication rule",
+            ]
+        );
+
+        report.sites.clear();
+        assert!(of_report(&report).is_empty());
+    }
+}

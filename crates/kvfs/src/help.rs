@@ -27,7 +27,7 @@ const GROUPS: &Groups = &[
         &["put", "get", "cp", "sync", "mv", "ls", "du", "stat", "tag", "rm", "share", "sign",
           "import"]),
     ("Buckets and keys", &["mb", "rb", "bucket", "usage", "keys", "urlkey", "kms"]),
-    ("Changes", &["undo", "restore", "snapshot", "watch", "target", "mirror"]),
+    ("Changes", &["undo", "restore", "snapshot", "watch", "target", "compare", "mirror"]),
     ("Users", &["account", "user", "oidc", "apply"]),
     ("Repair and backup",
         &["backup", "node", "repair", "gc", "inspect", "meta", "fsck", "recover", "migrate"]),

@@ -46,6 +46,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "container_users.py",
     "container_volumes.py",
     "ended_access.py",
+    "equal_sites.py",
     "expected_responses.py",
     "foreign_targets.py",
     "helm.py",

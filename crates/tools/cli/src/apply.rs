@@ -1,25 +1,36 @@
 //! `kvfs apply`: sets up what a file describes. It compares first, so it can be repeated.
 
 mod buckets;
+mod documents;
 mod file;
+mod holders;
+mod keys;
+mod mistakes;
+mod replication;
+mod settings;
+mod targets;
+mod values;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::Args;
-use client::ErrorCode;
+use s3::iam::targets::SiteAddress;
 
+use self::buckets::Surroundings;
 use self::file::{Entity, File};
-use crate::identities::iam::rights::{self, BucketRights, Holder};
-use crate::identities::iam::{Iam, has_code};
-use crate::identities::user::{key_ids, set_key, show_changes};
+use self::targets::Targets;
+use crate::identities::iam::Iam;
+use crate::identities::iam::rights::{self, Holder};
+use crate::identities::user::show_changes;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 
 /// Maximum number of versions that a managed policy can have.
 const MAX_VERSIONS: usize = 5;
 
-/// Set up the buckets, policies, groups, users and keys of a file.
+/// Set up the buckets, policies, groups, users, keys and targets of a file.
 #[derive(Args)]
 #[command(after_help = "\
 It can be repeated, and deletes no bucket, policy, group, user or key. An example of a file:
@@ -41,7 +52,7 @@ pub struct Apply {
 impl Apply {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let file = File::read(&self.file)?;
+        let file = File::read(&self.file, session.store.profile.as_deref())?;
         let mut iam = Iam::new(session.s3()?);
         iam.is_dry_run = self.dry_run;
         let applied = apply(session, &mut iam, &file).await;
@@ -56,15 +67,16 @@ impl Apply {
 }
 
 async fn apply(session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> {
-    let groups = file
-        .groups
-        .iter()
-        .map(|(name, group)| (Holder::group(name), group));
-    let users = file
-        .users
-        .iter()
-        .map(|(name, user)| (Holder::user(name), user));
-    let holders: Vec<_> = groups.chain(users).collect();
+    let mut holders: Vec<(Holder<'_>, &Entity)> = Vec::new();
+    for (kind, section) in [
+        ("Group", &file.groups),
+        ("User", &file.users),
+        ("Role", &file.roles),
+    ] {
+        for (name, wanted) in section {
+            holders.push((Holder { kind, name }, wanted));
+        }
+    }
 
     // Find unknown names before the first change. New policies have no ARN yet.
     let mut all = rights::all_policies(iam).await?;
@@ -87,18 +99,42 @@ async fn apply(session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> 
         }
     }
 
-    // The policy of a bucket can name these users.
+    let targets = Targets::read(session, file).await?;
+    check_targets(file, &targets, iam.is_dry_run)?;
+
+    // The policy of a bucket can name these accounts, users and roles.
+    for (name, account) in &file.accounts {
+        for key in &account.keys {
+            key.set_for_account(session, iam, name).await?;
+        }
+    }
     let mut new_users = Vec::new();
-    for (holder, _) in &holders {
+    for (holder, wanted) in &holders {
         let before = iam.changes.len();
-        holder.create(iam).await?;
+        if holder.kind == "Role" {
+            holders::set_role(iam, *holder, wanted).await?;
+        } else {
+            holder.create(iam).await?;
+        }
         if iam.changes.len() > before && holder.kind == "User" {
             new_users.push(holder.name);
         }
     }
+
+    targets.apply(session, iam, file).await?;
+    buckets::create_kms_keys(session, iam, file).await?;
+    let around = Surroundings {
+        targets: &targets,
+        new_users: &new_users,
+    };
+    let mut new_buckets = Vec::new();
     for (name, wanted) in &file.buckets {
-        buckets::apply(session, iam, name, wanted, &new_users).await?;
+        if buckets::apply(session, iam, name, wanted, &around).await? {
+            new_buckets.push(name.as_str());
+        }
     }
+    targets::set_site_rules(session, iam, file).await?;
+    holders::warn_about_unpaired(file, &new_buckets);
     for (name, policy) in &file.policies {
         let arn = all
             .iter()
@@ -110,7 +146,42 @@ async fn apply(session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> 
         all = rights::all_policies(iam).await?;
     }
     for (holder, wanted) in holders {
-        set_holder(session, iam, holder, wanted, &all).await?;
+        holders::set(session, iam, holder, wanted, &all, &new_buckets).await?;
+    }
+    Ok(())
+}
+
+/// Fails if a rule names a target that neither the store nor the file has.
+fn check_targets(file: &File, targets: &Targets, is_dry_run: bool) -> Result<()> {
+    let mut first_sources = BTreeMap::new();
+    for (name, bucket) in &file.buckets {
+        let wanted = bucket.replicate.as_deref().unwrap_or_default();
+        for rule in replication::rules_after(wanted, &[]) {
+            let checked = targets.check(&rule.target, true);
+            checked.with_context(|| format!("buckets.{name}.replicate"))?;
+
+            // The server's check of one bucket cannot see the rules that a dry run only plans.
+            let address = targets
+                .get(&rule.target)
+                .and_then(|target| SiteAddress::parse(&target.url));
+            let first = *first_sources.entry(rule.target.clone()).or_insert(name);
+            if let Some(destination) = address.and_then(|address| address.bucket)
+                && is_dry_run
+                && first != name
+                && rule.named_bucket().is_none()
+            {
+                eprintln!(
+                    "warning: {first} and {name} would both be replicated to the bucket \
+                     {destination} at {}, so the server refuses a new rule for {name}. Use a \
+                     target whose URL names no bucket",
+                    rule.target
+                );
+            }
+        }
+        for rule in bucket.notify.iter().flatten() {
+            let checked = targets.check(&rule.target, false);
+            checked.with_context(|| format!("buckets.{name}.notify"))?;
+        }
     }
     Ok(())
 }
@@ -154,58 +225,4 @@ async fn set_policy(iam: &mut Iam, name: &str, arn: &str, text: &str) -> Result<
         &pairs,
     )
     .await
-}
-
-async fn set_holder(
-    session: &Session<'_>,
-    iam: &mut Iam,
-    holder: Holder<'_>,
-    wanted: &Entity,
-    all: &[(String, String)],
-) -> Result<()> {
-    // Policies can contain a Deny, so they come before the permissions that they limit.
-    let policies = rights::resolve(all, &wanted.policies)?;
-    holder.attach(iam, &policies).await?;
-    let mut others: Vec<_> = holder.attached(iam).await?.into_keys().collect();
-    others.retain(|name| !rights::has_name(policies.iter().map(|policy| &policy.0), name));
-    if holder.kind == "User" {
-        holder.join(iam, &wanted.groups).await?;
-        let groups = holder.groups(iam).await?.into_iter();
-        others.extend(groups.filter(|group| !rights::has_name(&wanted.groups, group)));
-    }
-    let buckets = rights::bucket_rights(&wanted.read, &wanted.write)?;
-    let replace = |rights: &mut BucketRights| {
-        rights.clone_from(&buckets);
-        Ok(())
-    };
-    holder.edit_buckets(iam, replace).await?;
-    if let Some(key) = &wanted.key {
-        let ids = key_ids(iam, holder.name).await?.into_iter();
-        others.extend(ids.filter(|id| *id != key.id));
-    }
-    if !others.is_empty() {
-        let others = others.join(", ");
-        eprintln!(
-            "warning: the {holder} keeps these policies, groups or keys, although the file does \
-             not list them: {others}"
-        );
-    }
-
-    let Some(key) = &wanted.key else {
-        return Ok(());
-    };
-    if !iam.is_dry_run {
-        return set_key(iam, holder.name, &key.id, &key.secret).await;
-    }
-    // No action returns a secret, but a request shows whether it is the same.
-    let with_key = Iam::new(session.s3_with(&key.id, &key.secret)?);
-    let differs = async || {
-        let refused = with_key.call("GetCallerIdentity", &[]).await.err();
-        refused.is_some_and(|error| has_code(&error, ErrorCode::SignatureDoesNotMatch))
-    };
-    if !key_ids(iam, holder.name).await?.contains(&key.id) || differs().await {
-        iam.changes
-            .push(format!("set the key {} of the {holder}", key.id));
-    }
-    Ok(())
 }

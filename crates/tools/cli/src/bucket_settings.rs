@@ -1,5 +1,8 @@
 //! Reads and changes the settings of a bucket over S3, for `kvfs bucket` and `kvfs apply`.
 
+mod access;
+pub mod words;
+
 use anyhow::Result;
 use bytes::Bytes;
 use client::s3::S3Path;
@@ -26,7 +29,9 @@ pub struct Settings<'a> {
 
 /// The new value of a setting. `None` and an empty list remove it.
 pub enum Change {
-    Versioning { is_enabled: bool },
+    Versioning {
+        is_enabled: bool,
+    },
     Encryption(Option<BucketEncryption>),
     Policy(Option<String>),
     PublicAccess(Option<PublicAccess>),
@@ -36,6 +41,8 @@ pub enum Change {
     Cors(Vec<cors::Rule>),
     Notifications(Vec<notification::Rule>),
     Replication(Vec<replication::Rule>),
+    /// Any other subresource, with its document.
+    Document(&'static str, Option<String>),
 }
 
 /// Returns the id of the lifecycle rule that commands write for a prefix.
@@ -123,6 +130,7 @@ impl<'a> Settings<'a> {
                 code:
                     ErrorCode::NoSuchBucketPolicy
                     | ErrorCode::NoSuchLifecycleConfiguration
+                    | ErrorCode::NoSuchTagSet
                     | ErrorCode::NoSuchWebsiteConfiguration
                     | ErrorCode::ServerSideEncryptionConfigurationNotFoundError,
                 ..
@@ -131,6 +139,8 @@ impl<'a> Settings<'a> {
                 code: ErrorCode::Other(code),
                 ..
             }) if code == "NoSuchCORSConfiguration"
+                || code == "NoSuchPublicAccessBlockConfiguration"
+                || code == "OwnershipControlsNotFoundError"
                 || code == "ReplicationConfigurationNotFoundError"
                 || code == "ObjectLockConfigurationNotFoundError" =>
             {
@@ -193,6 +203,7 @@ impl<'a> Settings<'a> {
             ),
             Change::Website(site) => ("website", site.map(|site| site.document())),
             Change::PublicAccess(block) => ("publicAccessBlock", block.map(PublicAccess::document)),
+            Change::Document(subresource, document) => (subresource, document),
             Change::Policy(text) => ("policy", text),
             Change::Lifecycle(rules) => {
                 let write = |xml: &mut XmlWriter| lifecycle::write(&rules, xml);

@@ -97,6 +97,15 @@ impl Incomplete {
 })]
 pub(crate) struct DifferentCopies(pub u64);
 
+/// The reason why two sites do not count as equal. Its number is the exit code.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(crate) enum NotEqual {
+    #[error("the sites differ")]
+    Different = 10,
+    #[error("the sites could not be compared completely")]
+    Incomplete = 12,
+}
+
 /// A restore has left keys as they are.
 #[derive(Debug, thiserror::Error)]
 #[error("{} {} not restored", .0, match .0 {
@@ -248,6 +257,9 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
     if let Some(objection) = error.downcast_ref::<MustNotStop>() {
         return *objection as u8;
     }
+    if let Some(reason) = error.downcast_ref::<NotEqual>() {
+        return *reason as u8;
+    }
     if let Some(fault) = error.downcast_ref::<BackupFault>() {
         return match fault {
             BackupFault::Damaged | BackupFault::DisksDown => 10,
@@ -297,6 +309,11 @@ fn is_token_refused(error: &anyhow::Error) -> bool {
         code_of(error),
         Some(ErrorCode::InvalidToken | ErrorCode::ExpiredToken)
     )
+}
+
+/// Returns whether the store could not serve a request, as opposed to refusing it.
+pub(crate) fn is_unavailable(error: &anyhow::Error) -> bool {
+    exit_code(error) == 5
 }
 
 pub(crate) fn is_missing_bucket(error: &anyhow::Error) -> bool {

@@ -8,7 +8,7 @@ mod key_list;
 pub(crate) mod keys;
 pub(crate) mod kms;
 pub(crate) mod oidc;
-mod replicate;
+pub(crate) mod replicate;
 pub(crate) mod urlkey;
 pub(crate) mod user;
 pub(crate) mod users;

@@ -10,6 +10,7 @@ pub mod bench;
 mod bucket;
 mod bucket_settings;
 mod cluster;
+mod compare;
 mod compression;
 pub mod container;
 mod diagnosis;
@@ -136,6 +137,8 @@ pub enum Command {
     Oidc(identities::oidc::Oidc),
     /// Set up the buckets, policies, groups, users and keys that a file describes.
     Apply(apply::Apply),
+    /// List the buckets, users, access keys and bucket settings that differ between two sites.
+    Compare(compare::Compare),
     /// Show the results of the health probes of each data node.
     Heartbeat,
     /// Show whether this gateway accepts changes, or which one does.
@@ -252,6 +255,7 @@ impl Command {
                 Command::User(user) => user.run(session).await,
                 Command::Oidc(oidc) => oidc.run(session).await,
                 Command::Apply(apply) => apply.run(session).await,
+                Command::Compare(compare) => compare.run(session).await,
                 Command::Heartbeat => cluster::diagnostics::heartbeat(session).await,
                 Command::Role => cluster::diagnostics::role(session).await,
                 Command::Inspect(inspect) => inspect.run(session).await,

@@ -26,6 +26,7 @@ use client::{
 use domain::sigv4::AccessKey;
 use serde::Serialize;
 
+pub(crate) use self::profiles::parse_name as parse_store_name;
 use self::sources::Found;
 use crate::errors::{NoAccessKey, NoKey, NoStore};
 use crate::link::{self, Link};

@@ -69,6 +69,21 @@ fn six_commands_pair_two_sites() {
 }
 
 #[test]
+fn one_file_makes_two_sites_equal() {
+    scenario::run(&[BOTO3], scripts::python("equal_sites.py"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn one_file_makes_a_site_equal_to_one_of_the_last_release_soak() {
+    let release = Need::Variable("KVFS_LAST_RELEASE_BIN", "the binary of the last release");
+    scenario::run(
+        &[BOTO3, release],
+        scripts::python("equal_sites.py released"),
+    );
+}
+
+#[test]
 #[ignore = "soak test"]
 fn replication_rules_work_with_other_clients_and_stores_soak() {
     let needs = [

@@ -1,35 +1,56 @@
 //! The buckets of `kvfs apply`, and their settings.
 
 use anyhow::{Context, Result};
-use api::endpoints::SET_QUOTA;
+use api::compression::{NewCompression, WhichCompression};
 use api::endpoints::requests::WhichBucket;
+use api::endpoints::{
+    CHANGE_HISTORY, CHANGE_NAMED_KEYS, COMPRESSION, HISTORY, NAMED_KEYS, SET_COMPRESSION, SET_QUOTA,
+};
+use api::history::{HistoryChange, HistoryReport};
+use api::kms::KeyChange;
 use api::usage::QuotaJson;
 use client::s3::S3Path;
 use client::{NativeError, S3};
 use domain::BucketName;
-use domain::encryption::BucketEncryption;
+use domain::encryption::{DEFAULT_KEY, key_name};
+use domain::feed;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use s3::wire::lifecycle::{Expire, Rule};
+use s3::wire::lifecycle::Rule;
 
-use super::file::{Bucket, Limit};
-use crate::bucket::lifecycle::{actions, describe};
+use super::file::{Bucket, File};
+use super::replication;
+use super::settings::{Planner, Step};
+use super::targets::Targets;
+use super::values::Limit;
+use crate::bucket::history;
+use crate::bucket::lifecycle::describe;
 use crate::bucket::quota::usage_of;
-use crate::bucket_settings::{Change, Settings, rule_id};
+use crate::bucket::replicate::WantedRule;
+use crate::bucket_settings::{Settings, rule_id, words};
 use crate::errors::needing_operator;
 use crate::gate::{Ask, Loss, counted};
 use crate::identities::iam::Iam;
 use crate::output::human;
 use crate::session::Session;
 
+/// What the buckets depend on in the rest of the file.
+pub(super) struct Surroundings<'a> {
+    pub targets: &'a Targets,
+    /// The users that this run has created.
+    pub new_users: &'a [&'a str],
+}
+
+/// Sets up a bucket. Returns whether it was created.
 pub(super) async fn apply(
     session: &Session<'_>,
     iam: &mut Iam,
     name: &str,
     wanted: &Bucket,
-    new_users: &[&str],
-) -> Result<()> {
+    around: &Surroundings<'_>,
+) -> Result<bool> {
     let reading = || format!("reading the bucket {name}");
-    let mut settings = Settings::of(&iam.s3, name);
+    let s3 = iam.s3.clone();
+    let mut settings = Settings::of(&s3, name);
     let exists = match settings.get("location").await {
         Err(NativeError::Refused {
             status: StatusCode::NOT_FOUND,
@@ -40,70 +61,127 @@ pub(super) async fn apply(
     settings.is_planned = !exists && iam.is_dry_run;
     if !exists {
         if !iam.is_dry_run {
-            create(&iam.s3, name)
+            create(&s3, name)
                 .await
                 .with_context(|| format!("create the bucket {name}"))?;
         }
         iam.changes.push(format!("create the bucket {name}"));
     }
-    let mut changes = differences(&settings, wanted).await.with_context(reading)?;
-    // Its statements may be bound to earlier users with these names.
-    if let Some(policy) = &wanted.policy
-        && new_users.iter().any(|user| names_user(&policy.text, user))
-        && !changes
-            .iter()
-            .any(|change| matches!(change, Change::Policy(_)))
-    {
-        changes.push(Change::Policy(Some(policy.text.clone())));
+
+    // The statements of its policy may be bound to earlier users with these names.
+    let mut new_users = around.new_users.iter();
+    let renews_policy = match &wanted.policy {
+        Limit::Set(policy) => new_users.any(|user| names_user(&policy.text, user)),
+        _ => false,
+    };
+    let planner = Planner {
+        settings: &settings,
+        name,
+        wanted,
+        renews_policy,
+    };
+    let steps = planner.steps().await.with_context(reading)?;
+    let run = Run {
+        session,
+        settings: &settings,
+        name,
+        existed: exists,
+    };
+    // Rules need versioning, so they are removed before it ends, and added after it begins.
+    let rules = wanted.replicate.as_deref();
+    if let Some(none @ []) = rules {
+        run.set_rules(iam, none, around.targets).await?;
     }
-    for change in changes {
-        if let Change::Lifecycle(rules) = &change
-            && let Some(rule) = rules.iter().find(|rule| rule.id == rule_id(""))
-            && exists
-            && rule.deletes_versions()
-        {
-            let loss = Loss::of(format!("set a rule for {}", describe(name, rule)));
-            loss.pass(session, Ask::InDoubt.or_dry_run(iam.is_dry_run))?;
-        }
-        let what = describe_change(name, &change);
-        if !iam.is_dry_run {
-            settings.set(change).await.context(what.clone())?;
-        }
-        iam.changes.push(what);
+    for step in steps {
+        run.take(iam, step).await?;
     }
+    if let Some(some @ [_, ..]) = rules {
+        run.set_rules(iam, some, around.targets).await?;
+    }
+
     if exists {
         warn_about_rest(session, &settings, name, wanted).await;
     }
-    set_quota(session, iam, name, wanted, exists).await
+    set_quota(session, iam, name, wanted, exists).await?;
+    set_history(session, iam, name, wanted, exists).await?;
+    set_compression(session, iam, name, wanted, exists).await?;
+    Ok(!exists)
 }
 
-/// Returns a line of the plan, with the value as it was understood.
-fn describe_change(bucket: &str, change: &Change) -> String {
-    let switch = |is_on: bool| format!(" to {}", if is_on { "on" } else { "off" });
-    let (setting, value) = match change {
-        Change::Versioning { is_enabled } => ("versioning", switch(*is_enabled)),
-        Change::Encryption(default) => ("encryption", switch(default.is_some())),
-        Change::Lifecycle(rules) => {
-            let own = rules.iter().find(|rule| rule.id == rule_id(""));
-            let value = own.map(|rule| format!(" to delete {}", actions(rule)));
-            ("lifecycle rule", value.unwrap_or_else(|| " to none".into()))
+/// Takes the steps for one bucket.
+struct Run<'a, 'out> {
+    session: &'a Session<'out>,
+    settings: &'a Settings<'a>,
+    name: &'a str,
+    existed: bool,
+}
+
+impl Run<'_, '_> {
+    async fn take(&self, iam: &mut Iam, step: Step) -> Result<()> {
+        if let Some(what) = step.loss.filter(|_| self.existed) {
+            Loss::of(what).pass(self.session, Ask::InDoubt.or_dry_run(iam.is_dry_run))?;
         }
-        Change::Website(None) => ("website", switch(false)),
-        Change::Website(Some(site)) => {
-            let mut value = format!(" to the index page {}", site.index);
-            if let Some(page) = &site.error {
-                value += &format!(" and the error page {page}");
-            }
-            ("website", value)
+        if !iam.is_dry_run {
+            let set = self.settings.set(step.change).await;
+            set.with_context(|| step.lines.join(", and "))?;
         }
-        Change::Policy(_) => ("policy", String::new()),
-        Change::PublicAccess(_) => ("public access block", String::new()),
-        Change::Lock(_) => ("object lock", String::new()),
-        Change::Cors(_) => ("CORS rules", String::new()),
-        Change::Replication(_) => ("replication rules", String::new()),
-        Change::Notifications(_) => ("notifications", String::new()),
+        iam.changes.extend(step.lines);
+        Ok(())
+    }
+
+    /// Reads the old rules only now, because enabling versioning can have added one.
+    async fn set_rules(
+        &self,
+        iam: &mut Iam,
+        wanted: &[WantedRule],
+        targets: &Targets,
+    ) -> Result<()> {
+        let name = self.name;
+        let step = replication::plan(self.settings, name, wanted, targets, iam.is_dry_run).await;
+        match step
+            .with_context(|| format!("checking the replication rules of the bucket {name}"))?
+        {
+            Some(step) => self.take(iam, step).await,
+            None => Ok(()),
+        }
+    }
+}
+
+/// Creates the KMS keys that the buckets of a file encrypt with. Each site has its own secrets.
+pub(super) async fn create_kms_keys(
+    session: &Session<'_>,
+    iam: &mut Iam,
+    file: &File,
+) -> Result<()> {
+    let mut names = Vec::new();
+    for bucket in file.buckets.values() {
+        if let Limit::Set(encrypt) = &bucket.encrypt {
+            names.extend(encrypt.key.as_deref().map(key_name));
+        }
+    }
+    names.retain(|name| *name != DEFAULT_KEY);
+    names.sort_unstable();
+    names.dedup();
+    if names.is_empty() {
+        return Ok(());
+    }
+
+    let admin = session.gateway_admin()?;
+    // The owner of a bucket can name a key without the permission to list the keys.
+    let Ok(known) = admin.fetch(&NAMED_KEYS).await else {
+        return Ok(());
     };
-    format!("set the {setting} of the bucket {bucket}{value}")
+    names.retain(|name| known.keys.iter().all(|key| key.name != *name));
+    for name in names {
+        let what = format!("create the KMS key {name}");
+        if !iam.is_dry_run {
+            let change = KeyChange::Create { name: name.into() };
+            let sent = admin.send(&CHANGE_NAMED_KEYS, &change).await;
+            sent.context(what.clone())?;
+        }
+        iam.changes.push(what);
+    }
+    Ok(())
 }
 
 /// Names what deletes, limits or publishes objects without the file, if the caller may see it.
@@ -117,7 +195,7 @@ async fn warn_about_rest(
         return;
     };
     let mut rules = Vec::new();
-    if summary.lifecycle_rules > Some(0) {
+    if summary.lifecycle_rules > Some(0) && wanted.lifecycle_rules.is_none() {
         rules = settings.lifecycle().await.unwrap_or_default();
     }
     let mut own = Rule::default();
@@ -144,11 +222,7 @@ async fn warn_about_rest(
             own.old_versions.is_some(),
             wanted.old_versions_days.is_named(),
         ),
-        (
-            "quota",
-            quota.bytes.is_some(),
-            wanted.quota_bytes.is_named(),
-        ),
+        ("quota", quota.bytes.is_some(), wanted.quota.is_named()),
         (
             "max_objects",
             quota.objects.is_some(),
@@ -162,7 +236,7 @@ async fn warn_about_rest(
             );
         }
     }
-    if summary.brief.is_public && wanted.policy.is_none() {
+    if summary.brief.is_public && !wanted.policy.is_named() && wanted.acl.is_none() {
         eprintln!("warning: the bucket {name} stays public; see `kvfs bucket access {name}`");
     }
 }
@@ -181,7 +255,7 @@ async fn set_quota(
     wanted: &Bucket,
     existed: bool,
 ) -> Result<()> {
-    if !wanted.quota_bytes.is_named() && !wanted.max_objects.is_named() {
+    if !wanted.quota.is_named() && !wanted.max_objects.is_named() {
         return Ok(());
     }
     let admin = session.admin()?;
@@ -197,7 +271,7 @@ async fn set_quota(
         QuotaJson::default()
     };
     let new = QuotaJson {
-        bytes: wanted.quota_bytes.after(old.bytes),
+        bytes: wanted.quota.after(old.bytes),
         objects: wanted.max_objects.after(old.objects),
     };
     if new != old {
@@ -227,72 +301,99 @@ async fn create(s3: &S3, bucket: &str) -> Result<()> {
     Ok(())
 }
 
-async fn differences(settings: &Settings<'_>, wanted: &Bucket) -> Result<Vec<Change>> {
-    let mut changes = Vec::new();
-    if let Some(is_enabled) = wanted.versions
-        && is_enabled != (settings.versioning().await? == "Enabled")
-    {
-        changes.push(Change::Versioning { is_enabled });
+async fn set_history(
+    session: &Session<'_>,
+    iam: &mut Iam,
+    name: &str,
+    wanted: &Bucket,
+    existed: bool,
+) -> Result<()> {
+    if !wanted.history.is_named() {
+        return Ok(());
     }
-    if let Some(encrypts) = wanted.encrypt
-        && encrypts != settings.encryption().await?.is_some()
-    {
-        changes.push(Change::Encryption(encrypts.then(BucketEncryption::default)));
+    let admin = session.admin()?;
+    let which = WhichBucket::new(&BucketName::parse(name)?);
+    let what = format!("set the history of the bucket {name}");
+    let mut old = HistoryReport::default();
+    if existed {
+        let found = admin.query(&HISTORY, &which).await;
+        old = found.map_err(needing_operator).context(what.clone())?;
     }
-    if let Some(policy) = &wanted.policy
-        && settings
-            .get("policy")
-            .await?
-            .is_none_or(|current| current != policy.text)
-    {
-        changes.push(Change::Policy(Some(policy.text.clone())));
+
+    let mut new = HistoryReport::default();
+    let mut change = HistoryChange::Off;
+    if let Limit::Set(rule) = &wanted.history {
+        let has_history = old.restorable_since.is_some();
+        let max_changes = rule
+            .max_changes
+            .after(has_history.then_some(old.max_changes));
+        new = HistoryReport {
+            restorable_since: Some(String::new()),
+            keep_seconds: rule.keep_seconds,
+            max_changes: max_changes.unwrap_or(feed::Rule::default().max_changes),
+            max_bytes: rule
+                .max_bytes
+                .after(old.max_bytes)
+                .filter(|bytes| *bytes > 0),
+            is_strict: rule.strict.unwrap_or(has_history && old.is_strict),
+            ..new
+        };
+        change = HistoryChange::Keep {
+            seconds: Some(new.keep_seconds),
+            max_changes: Some(new.max_changes),
+            is_strict: Some(new.is_strict).filter(|is_strict| *is_strict != old.is_strict),
+            max_bytes: Some(new.max_bytes.unwrap_or(0)),
+            now: false,
+        };
     }
-    if let Some(pages) = &wanted.website {
-        let old = settings.website().await?;
-        let new = Some(pages.applied_to(old.clone())?);
-        changes.extend((new != old).then_some(Change::Website(new)));
+    let value = words::history(&new);
+    if value == words::history(&old) {
+        return Ok(());
     }
-    if let Some(rules) = &wanted.replicate {
-        let old = settings.replication().await?;
-        let new = crate::bucket::replicate::WantedRule::all_applied_to(rules, &old);
-        if new != old {
-            // Rules need versioning, so they are removed before it ends, and added after it begins.
-            let at = if new.is_empty() { 0 } else { changes.len() };
-            changes.insert(at, Change::Replication(new));
-        }
+
+    if let Some((lost, ask)) = history::loss(name, &change, &old) {
+        Loss::of(lost).pass(session, ask.or_dry_run(iam.is_dry_run))?;
     }
-    if wanted.expire_days.is_named() || wanted.old_versions_days.is_named() {
-        changes.extend(with_rule(settings.lifecycle().await?, wanted));
+    if !iam.is_dry_run {
+        let sent = admin.call(&CHANGE_HISTORY, &which.into(), &change).await;
+        sent.context(what.clone())?;
     }
-    Ok(changes)
+    let value = value.unwrap_or_else(|| "none".into());
+    iam.changes.push(format!("{what} to {value}"));
+    Ok(())
 }
 
-/// Changes the rule for the whole bucket. Returns `None` if it is as wanted.
-fn with_rule(mut rules: Vec<Rule>, wanted: &Bucket) -> Option<Change> {
-    let id = rule_id("");
-    let old = rules
-        .iter()
-        .position(|rule| rule.id == id)
-        .map(|at| rules.remove(at));
-    let mut rule = old.clone().unwrap_or_default();
-    rule.id = id;
-    // To remove one time must not enable the other.
-    rule.is_enabled |= [wanted.expire_days, wanted.old_versions_days]
-        .iter()
-        .any(|days| matches!(days, Limit::Set(_)));
-    if wanted.expire_days.is_named() {
-        rule.expire = wanted.expire_days.after(None).map(Expire::Days);
-        rule.all_versions &= rule.expire.is_some();
+async fn set_compression(
+    session: &Session<'_>,
+    iam: &mut Iam,
+    name: &str,
+    wanted: &Bucket,
+    existed: bool,
+) -> Result<()> {
+    if !wanted.compression.is_named() {
+        return Ok(());
     }
-    rule.old_versions = wanted.old_versions_days.after(rule.old_versions);
-    if wanted.old_versions_days == Limit::Removed {
-        // Without days, this number would delete all further versions at once.
-        rule.keep_versions = 0;
+    let admin = session.admin()?;
+    let which = WhichCompression {
+        bucket: Some(name.into()),
+    };
+    let what = format!("set the compression of the bucket {name}");
+    let mut old = None;
+    if existed {
+        let found = admin.query(&COMPRESSION, &which).await;
+        let report = found.map_err(needing_operator).context(what.clone())?;
+        old = (!report.is_inherited).then_some(report.setting);
     }
-    let new = Some(rule).filter(|rule| rule.deletes_versions() || rule.uploads.is_some());
-    if old == new {
-        return None;
+
+    let setting = wanted.compression.after(old);
+    if setting != old {
+        if !iam.is_dry_run {
+            let new = NewCompression { setting };
+            let sent = admin.call(&SET_COMPRESSION, &which, &new).await;
+            sent.context(what.clone())?;
+        }
+        let value = setting.map_or("that of the store".into(), |mode| mode.to_string());
+        iam.changes.push(format!("{what} to {value}"));
     }
-    rules.extend(new);
-    Some(Change::Lifecycle(rules))
+    Ok(())
 }

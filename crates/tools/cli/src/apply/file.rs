@@ -4,15 +4,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use bootstrap::{sizes, text};
+use bootstrap::text;
+use domain::compression::CompressionMode;
+use s3::access::Ownership;
+use s3::access::policy::Kind;
+use s3::iam::DISABLED;
 use s3::iam::parameters::is_in_names;
-use s3::wire::replication;
+use s3::wire::website::Website;
+use s3::wire::{cors, lifecycle, replication};
 use serde::{Deserialize, Deserializer};
 
-use crate::bucket::{lifecycle, quota};
+use super::documents::Document;
+use super::keys::Key;
+use super::mistakes::explain;
+use super::replication::rules_after;
+use super::targets::WantedTarget;
+use super::values::{
+    self, Block, CorsRule, Encrypt, Grants, History, LifecycleRule, Limit, Lock, Notify, Rules,
+    Short, Site,
+};
+use crate::bucket::replicate::WantedRule;
+use crate::bucket_settings::Settings;
 use crate::identities::iam::rights;
 use crate::identities::user::check_key;
-use crate::secrets::read_given_secret;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -21,39 +35,19 @@ pub(super) struct File {
     pub policies: BTreeMap<String, Policy>,
     pub groups: BTreeMap<String, Entity>,
     pub users: BTreeMap<String, Entity>,
+    pub roles: BTreeMap<String, Entity>,
+    pub accounts: BTreeMap<String, Account>,
+    pub targets: BTreeMap<String, WantedTarget>,
+    /// The sections that apply to only one site, by the name of its login.
+    sites: BTreeMap<String, SiteSection>,
 }
 
-/// A number in the file, or its absence.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Limit<T> {
-    #[default]
-    Unnamed,
-    /// The file says `"none"`.
-    Removed,
-    Set(T),
-}
-
-impl<T> Limit<T> {
-    /// Returns the value that follows `old`.
-    pub fn after(self, old: Option<T>) -> Option<T> {
-        match self {
-            Self::Unnamed => old,
-            Self::Removed => None,
-            Self::Set(new) => Some(new),
-        }
-    }
-
-    pub fn is_named(&self) -> bool {
-        !matches!(self, Self::Unnamed)
-    }
-
-    fn read<E>(value: &toml::Value, parse: fn(&str) -> Result<T, E>) -> Result<Self, E> {
-        match value.as_str() {
-            Some("none") => Ok(Self::Removed),
-            Some(text) => parse(text).map(Self::Set),
-            None => parse(&value.to_string()).map(Self::Set),
-        }
-    }
+/// What differs between two sites by design: each one's target, and the user for the other site.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct SiteSection {
+    users: BTreeMap<String, Entity>,
+    targets: BTreeMap<String, WantedTarget>,
 }
 
 /// A setting that the file does not name stays as it is.
@@ -61,21 +55,51 @@ impl<T> Limit<T> {
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Bucket {
     pub versions: Option<bool>,
-    pub encrypt: Option<bool>,
-    #[serde(deserialize_with = "days")]
+    #[serde(deserialize_with = "values::removable")]
+    pub lock: Limit<Lock>,
+    #[serde(deserialize_with = "values::removable")]
+    pub history: Limit<History>,
+    #[serde(deserialize_with = "values::removable")]
+    pub encrypt: Limit<Encrypt>,
+    pub block_sse_c: Option<bool>,
+    #[serde(deserialize_with = "values::compression")]
+    pub compression: Limit<CompressionMode>,
+
+    #[serde(deserialize_with = "values::days")]
     pub expire_days: Limit<u32>,
-    #[serde(deserialize_with = "days")]
+    #[serde(deserialize_with = "values::days")]
     pub old_versions_days: Limit<u32>,
-    /// A size such as `"500GiB"`, or a number of bytes.
-    quota: Option<toml::Value>,
+    lifecycle: Option<Rules<LifecycleRule>>,
     #[serde(skip)]
-    pub quota_bytes: Limit<u64>,
-    #[serde(deserialize_with = "count")]
+    pub lifecycle_rules: Option<Vec<lifecycle::Rule>>,
+    /// A size such as `"500GiB"`, or a number of bytes.
+    #[serde(deserialize_with = "values::size")]
+    pub quota: Limit<u64>,
+    #[serde(deserialize_with = "values::count")]
     pub max_objects: Limit<u64>,
-    pub website: Option<crate::bucket::website::Pages>,
-    pub policy: Option<Policy>,
+
+    #[serde(deserialize_with = "values::removable")]
+    pub policy: Limit<Policy>,
+    #[serde(deserialize_with = "values::named")]
+    pub acl: Option<Grants>,
+    #[serde(deserialize_with = "values::named")]
+    pub block_public: Option<Block>,
+    #[serde(deserialize_with = "values::removable")]
+    pub ownership: Limit<Ownership>,
+    cors: Option<Rules<CorsRule>>,
+    #[serde(skip)]
+    pub cors_rules: Option<Vec<cors::Rule>>,
+    #[serde(deserialize_with = "values::removable")]
+    pub website: Limit<Site>,
+    #[serde(skip)]
+    pub website_in_file: Option<Website>,
+
+    pub tags: Option<BTreeMap<String, String>>,
+    #[serde(deserialize_with = "values::list")]
+    pub notify: Option<Vec<Notify>>,
     /// All replication rules of the bucket. An empty list removes them.
-    pub replicate: Option<Vec<crate::bucket::replicate::WantedRule>>,
+    #[serde(deserialize_with = "values::list")]
+    pub replicate: Option<Vec<WantedRule>>,
 }
 
 /// A document, in a file or in this one.
@@ -87,57 +111,86 @@ pub(super) struct Policy {
     pub text: String,
 }
 
-/// A user or a group.
+impl Short for Policy {}
+
+/// A user, a group or a role.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Entity {
     pub read: Vec<String>,
     pub write: Vec<String>,
     pub policies: Vec<String>,
+    pub inline_policies: BTreeMap<String, Policy>,
+
     pub groups: Vec<String>,
-    pub key: Option<Key>,
+    /// It is moved into `keys` when the file is read.
+    key: Option<Key>,
+    pub keys: Vec<Key>,
+    pub enabled: Option<bool>,
+    /// All buckets into which another site may replicate with the user's keys.
+    pub replicate: Option<Vec<String>>,
+    /// Whether that site may also create copies of its buckets.
+    pub replicate_site: Option<bool>,
+    pub delete_versions: bool,
+
+    pub trust: Option<Policy>,
+    /// The longest session of a role, in seconds.
+    #[serde(deserialize_with = "session_seconds")]
+    pub max_session: Option<u64>,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Key {
-    pub id: String,
-    secret_env: Option<String>,
-    secret_file: Option<PathBuf>,
-    #[serde(skip)]
-    pub secret: String,
+/// The keys of an account itself, as `kvfs keys create` makes them.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Account {
+    key: Option<Key>,
+    pub keys: Vec<Key>,
 }
 
 impl File {
-    /// Reads the file, and the policies and secrets that it names. Paths in it are relative to it.
-    pub fn read(path: &Path) -> Result<Self> {
+    /// Reads the file for the login `site`, with the documents and secrets that it names. Paths in
+    /// it are relative to it.
+    pub fn read(path: &Path, site: Option<&str>) -> Result<Self> {
         let text = text::read(path).with_context(|| format!("reading {}", path.display()))?;
-        let mut file: Self = toml::from_str(&text).map_err(|error| {
-            let before = error
-                .span()
-                .and_then(|span| text.get(..span.start))
-                .unwrap_or_default();
-            let line = before.matches('\n').count() + 1;
-            let content = text.lines().nth(line - 1).unwrap_or_default();
-            let why = explain(error.message(), content);
-            anyhow!("{}, line {line}: {why}", path.display())
-        })?;
-        let checked = file.complete(path.parent().unwrap_or(Path::new("")));
+        let mut file: Self = toml::from_str(&text)
+            .map_err(|error| anyhow!("{}, {}", path.display(), explain(&text, &error)))?;
+        let dir = path.parent().unwrap_or(Path::new(""));
+        let checked = file.choose_site(site).and_then(|()| file.complete(dir));
         checked.with_context(|| path.display().to_string())?;
         Ok(file)
     }
 
+    /// Adds the sections of one site. The secrets of the other sites are never read.
+    fn choose_site(&mut self, site: Option<&str>) -> Result<()> {
+        if self.sites.is_empty() {
+            return Ok(());
+        }
+        let names = Vec::from_iter(self.sites.keys().cloned()).join(", ");
+        let Some(own) = site.and_then(|name| self.sites.remove(name)) else {
+            bail!(
+                "it has sections for these sites: {names}. Choose one with --store NAME, after \
+                 `kvfs login --store NAME URL`"
+            );
+        };
+        for (name, user) in own.users {
+            let is_new = self.users.insert(name.clone(), user).is_none();
+            ensure!(is_new, "users: {name} appears twice");
+        }
+        for (name, target) in own.targets {
+            let is_new = self.targets.insert(name.clone(), target).is_none();
+            ensure!(is_new, "targets: {name} appears twice");
+        }
+        Ok(())
+    }
+
     fn complete(&mut self, dir: &Path) -> Result<()> {
-        let count = self.buckets.len() + self.policies.len() + self.groups.len() + self.users.len();
+        let identities = self.groups.len() + self.users.len() + self.roles.len();
+        let others = self.policies.len() + self.accounts.len() + self.targets.len();
         ensure!(
-            count > 0,
+            self.buckets.len() + identities + others > 0,
             "it has no [buckets.NAME], [policies.NAME], [groups.NAME] or [users.NAME]"
         );
         check_names("policies", self.policies.keys())?;
-        check_names("groups", self.groups.keys())?;
-        check_names("users", self.users.keys())?;
-        let keys = self.users.values().filter_map(|user| user.key.as_ref());
-        check_names("key ids", keys.map(|key| &key.id))?;
         for (name, bucket) in &mut self.buckets {
             bucket
                 .complete(name, dir)
@@ -149,79 +202,36 @@ impl File {
                 .and_then(|()| rights::check_policy(&policy.text));
             read.with_context(|| format!("policies.{name}"))?;
         }
-        for (name, group) in &mut self.groups {
-            let is_plain = group.groups.is_empty() && group.key.is_none();
-            ensure!(is_plain, "groups.{name}: only users have groups and keys");
-            group
-                .complete(dir)
-                .with_context(|| format!("groups.{name}"))?;
+        for (section, entities) in [
+            ("groups", &mut self.groups),
+            ("users", &mut self.users),
+            ("roles", &mut self.roles),
+        ] {
+            check_names(section, entities.keys())?;
+            for (name, entity) in entities {
+                let read = entity.complete(section, dir);
+                read.with_context(|| format!("{section}.{name}"))?;
+            }
         }
-        for (name, user) in &mut self.users {
-            user.complete(dir)
-                .with_context(|| format!("users.{name}"))?;
+        check_names("accounts", self.accounts.keys())?;
+        for (name, account) in &mut self.accounts {
+            let read = account.complete(dir);
+            read.with_context(|| format!("accounts.{name}"))?;
         }
-        Ok(())
+        check_names("targets", self.targets.keys())?;
+        for (name, target) in &mut self.targets {
+            let read = target.complete(dir);
+            read.with_context(|| format!("targets.{name}"))?;
+        }
+
+        let of_users = self.users.values().flat_map(|user| &user.keys);
+        let of_accounts = self.accounts.values().flat_map(|account| &account.keys);
+        check_names("key ids", of_users.chain(of_accounts).map(|key| &key.id))
     }
 }
 
-/// Reads days as the flags of `kvfs bucket lifecycle` do: `30`, `"30d"` or `"2w"`.
-fn days<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Limit<u32>, D::Error> {
-    let value = toml::Value::deserialize(deserializer)?;
-    Limit::read(&value, lifecycle::days).map_err(serde::de::Error::custom)
-}
-
-fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Limit<u64>, D::Error> {
-    let value = toml::Value::deserialize(deserializer)?;
-    Limit::read(&value, quota::count).map_err(serde::de::Error::custom)
-}
-
-/// Rewords a message of the parser about a line. It quotes no value, which can be a misplaced
-/// secret.
-fn explain(message: &str, line: &str) -> String {
-    if line.trim_start().starts_with("[[") {
-        return "expected a table in single brackets, such as [users.NAME]".into();
-    }
-    let is_about_value =
-        message.starts_with("invalid type") || message.starts_with("invalid value");
-    if is_about_value && let Some((_, expected)) = message.rsplit_once(", expected ") {
-        let expected = match expected {
-            "a boolean" => "true or false, without quotes",
-            "a string" | "path string" => "a quoted string",
-            "a sequence" => "a list such as [\"a\", \"b\"]",
-            "struct Key" => "a table such as { id = \"app\", secret_env = \"SECRET\" }",
-            "struct Policy" => "a table such as { file = \"policy.json\" }",
-            _ => "a table such as [users.NAME] or [buckets.NAME], with its settings below it",
-        };
-        return format!("expected {expected}");
-    }
-    let is_typographic = |character: &char| {
-        !character.is_ascii() && (character.is_whitespace() || "‘’“”„".contains(*character))
-    };
-    if let Some(found) = line.chars().find(is_typographic) {
-        let code = u32::from(found);
-        return format!("{message}; the line has U+{code:04X} in place of a plain space or quote");
-    }
-    match with_quoted_name(line) {
-        Some(header) => format!("{message}; if this is one name, it needs quotes: {header}"),
-        None => message.into(),
-    }
-}
-
-/// Returns `[users."ann.lee"]` for `[users.ann.lee]`. `None` if the line needs no such quotes.
-fn with_quoted_name(line: &str) -> Option<String> {
-    let (header, _) = line.trim_start().strip_prefix('[')?.split_once(']')?;
-    let (kind, rest) = header.split_once('.')?;
-    let inner = match kind {
-        "users" => ".key",
-        "buckets" => ".policy",
-        "groups" | "policies" => "",
-        _ => return None,
-    };
-    let (name, inner) = rest
-        .strip_suffix(inner)
-        .map_or((rest, ""), |start| (start, inner));
-    let needs_quotes = name.contains(['.', '@', '+', '=', ',']) && !name.contains(['"', '\'']);
-    needs_quotes.then(|| format!("[{kind}.\"{name}\"{inner}]"))
+fn session_seconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    values::seconds(from).map(Some)
 }
 
 /// Returns the error if IAM would refuse a name, or take two for the same.
@@ -245,21 +255,43 @@ impl Bucket {
         if let Some(problem) = s3::wire::address::problem_with_name(name) {
             bail!("{problem}");
         }
+        let has_versions = self.versions == Some(true);
         if let Some(wanted) = self.replicate.as_ref().filter(|rules| !rules.is_empty()) {
+            ensure!(has_versions, "replicate needs versions = true");
+            let document = replication::document(&rules_after(wanted, &[]));
+            replication::parse(document.as_bytes()).context("replicate")?;
+        }
+        if let Limit::Set(lock) = &self.lock {
+            ensure!(has_versions, "lock needs versions = true");
+            lock.applied_to(None).context("lock")?;
+        }
+        if let Some(rules) = &self.lifecycle {
             ensure!(
-                self.versions == Some(true),
-                "replicate needs versions = true"
+                !self.expire_days.is_named() && !self.old_versions_days.is_named(),
+                "lifecycle lists all rules, so move expire_days and old_versions_days into it"
             );
-            let rules: Vec<_> = wanted.iter().map(|rule| rule.applied_to(&[])).collect();
-            replication::parse(replication::document(&rules).as_bytes())?;
+            self.lifecycle_rules = Some(rules.resolve(dir).context("lifecycle")?);
         }
-        if let Some(pages) = &self.website {
-            pages.applied_to(None)?;
+        if let Some(rules) = &self.cors {
+            self.cors_rules = Some(rules.resolve(dir).context("cors")?);
         }
-        if let Some(value) = &self.quota {
-            self.quota_bytes = Limit::read(value, sizes::parse)?;
+        match &self.website {
+            Limit::Set(Site::Pages(pages)) => {
+                pages.applied_to(None)?;
+            }
+            Limit::Set(Site::File(file)) => {
+                let site = Document::Website.read(&dir.join(file), Website::parse)?;
+                self.website_in_file = Some(site);
+            }
+            Limit::Unnamed | Limit::Removed => {}
         }
-        if let Some(policy) = &mut self.policy {
+        if let Some(tags) = &self.tags {
+            Settings::check_tags(&Vec::from_iter(tags.clone())).context("tags")?;
+        }
+        if let Some(rules) = &self.notify {
+            Notify::rules(rules).context("notify")?;
+        }
+        if let Limit::Set(policy) = &mut self.policy {
             policy.read(dir)?;
             let parsed =
                 s3::access::policy::Policy::for_bucket(policy.text.clone(), None, &|_| true)?;
@@ -270,7 +302,7 @@ impl Bucket {
 }
 
 impl Policy {
-    fn read(&mut self, dir: &Path) -> Result<()> {
+    pub fn read(&mut self, dir: &Path) -> Result<()> {
         ensure!(
             self.file.is_some() == self.text.is_empty(),
             "expected either `file` or `document`"
@@ -283,20 +315,68 @@ impl Policy {
 }
 
 impl Entity {
-    fn complete(&mut self, dir: &Path) -> Result<()> {
-        rights::bucket_rights(&self.read, &self.write)?;
-        let Some(key) = &mut self.key else {
-            return Ok(());
-        };
-        let path = key.secret_file.as_ref().map(|file| dir.join(file));
+    fn complete(&mut self, section: &str, dir: &Path) -> Result<()> {
+        self.keys.extend(self.key.take());
+        let replicates = self.replicate.is_some() || self.replicate_site.is_some();
+        let is_plain =
+            self.groups.is_empty() && self.keys.is_empty() && self.enabled.is_none() && !replicates;
         ensure!(
-            path.is_some() != key.secret_env.is_some(),
-            "a key needs either `secret_env` or `secret_file`"
+            is_plain || section == "users",
+            "only users have groups and keys, and the fields `enabled` and `replicate`"
         );
-        key.secret =
-            read_given_secret(key.secret_env.as_deref(), path.as_deref())?.unwrap_or_default();
-        check_key(&key.id, &key.secret)
+        ensure!(
+            replicates || !self.delete_versions,
+            "`delete_versions` needs `replicate` or `replicate_site`"
+        );
+        let is_role = section == "roles";
+        ensure!(
+            self.trust.is_some() == is_role && (is_role || self.max_session.is_none()),
+            "a role needs `trust`, and only roles have `trust` and `max_session`"
+        );
+
+        rights::bucket_rights(&self.read, &self.write)?;
+        for bucket in self.replicate.iter_mut().flatten() {
+            *bucket = rights::place(bucket)?;
+            ensure!(
+                !bucket.contains('/'),
+                "`replicate` needs the names of buckets"
+            );
+        }
+        if let Some(trust) = &mut self.trust {
+            trust.read(dir)?;
+            s3::access::policy::Policy::of_kind(Kind::Trust, &trust.text)?;
+        }
+        check_names("inline_policies", self.inline_policies.keys())?;
+        for (name, policy) in &mut self.inline_policies {
+            ensure!(
+                name != rights::BUCKETS && name != DISABLED,
+                "kvfs writes the inline policy {name} itself; choose another name"
+            );
+            policy.read(dir)?;
+            rights::check_policy(&policy.text)?;
+        }
+        complete_keys(&mut self.keys, dir)
     }
+}
+
+impl Account {
+    fn complete(&mut self, dir: &Path) -> Result<()> {
+        self.keys.extend(self.key.take());
+        ensure!(!self.keys.is_empty(), "an account needs `key` or `keys`");
+        ensure!(
+            !self.keys.iter().any(Key::needs_user),
+            "only the keys of users have `expires`, `description` and `policy`"
+        );
+        complete_keys(&mut self.keys, dir)
+    }
+}
+
+fn complete_keys(keys: &mut [Key], dir: &Path) -> Result<()> {
+    for key in keys {
+        key.complete(dir)?;
+        check_key(&key.id, &key.secret)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -306,7 +386,7 @@ mod tests {
     fn read(text: &str) -> Result<File> {
         let file = tempfile::NamedTempFile::new()?;
         std::fs::write(file.path(), text)?;
-        File::read(file.path())
+        File::read(file.path(), None)
     }
 
     #[test]
@@ -326,6 +406,12 @@ mod tests {
             ("[[users]]\nname = 'ann'",             "in single brackets"),
             ("users = 'ann'",                       "expected a table such as [users.NAME]"),
             ("[buckets.logs]\nversions =\u{a0}true", "U+00A0"),
+            ("[buckets.logs]\nreplicate = [7]",     r#"[{ to = "site-b""#),
+            ("[buckets.logs]\nreplicate = [{}]",    "missing field `to`; the field takes a list"),
+            ("[[buckets.logs.replicate]]\nat = 1",  "unknown field `at`"),
+            ("[buckets.logs]\nwebsite = 'sesame'",  "expected a table such as { index"),
+            ("[buckets.logs]\nownership = 'sesame'", "BucketOwnerEnforced"),
+            ("[sites.a.users.b]\nkeys = 'sesame'",  "expected a list such as [{ id"),
             ("[buckets.logs]\nquota = “5GB”",       "U+201C"),
         ];
         for (text, expected) in table {

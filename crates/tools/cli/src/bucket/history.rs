@@ -120,7 +120,11 @@ impl History {
 }
 
 /// Returns what a change gives up, if anything.
-fn loss(bucket: &str, change: &HistoryChange, before: &HistoryReport) -> Option<(String, Ask)> {
+pub(crate) fn loss(
+    bucket: &str,
+    change: &HistoryChange,
+    before: &HistoryReport,
+) -> Option<(String, Ask)> {
     let snapshots = before
         .cursors
         .iter()
@@ -162,7 +166,7 @@ fn bytes(text: &str) -> Result<u64> {
     Ok(bytes)
 }
 
-fn seconds(text: &str) -> Result<u64, &'static str> {
+pub(crate) fn seconds(text: &str) -> Result<u64, &'static str> {
     let seconds = durations::parse(text)
         .ok()
         .map(|duration| duration.as_secs());

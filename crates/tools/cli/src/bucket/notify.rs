@@ -108,7 +108,7 @@ impl Notify {
     }
 }
 
-fn event(name: &str) -> Result<String, &'static str> {
+pub(crate) fn event(name: &str) -> Result<String, &'static str> {
     match name {
         "put" => Ok("s3:ObjectCreated:*".into()),
         "delete" => Ok("s3:ObjectRemoved:*".into()),

@@ -71,7 +71,7 @@ pub const HARMLESS: &[&str] = &[
     "role", "server", "share", "sign", "snapshot create", "snapshot list", "stat", "status",
     "target add", "target list", "trace", "ui", "undo", "up", "urlkey list", "urlkey rotate",
     "usage", "user add", "user check", "user detach", "user list", "user revoke", "version",
-    "watch", "whoami", "why", "tag", "user disable", "user enable", "user info",
+    "watch", "whoami", "why", "tag", "user disable", "user enable", "user info", "compare",
 ];
 
 /// Takes a command of [`NAMED`] through the gate. Fails unless it may continue.

@@ -131,14 +131,21 @@ fn parse_bandwidth(text: &str) -> Result<u64, InvalidSize> {
 }
 
 /// Returns the access key in a file, as `ID:SECRET`.
-fn read_access_key(path: &Path) -> Result<String> {
+pub(crate) fn read_access_key(path: &Path) -> Result<String> {
     let text = String::from_utf8_lossy(&read_key_file(path)?).into_owned();
     let document: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
-    let field = |name: &str, label: &str| {
-        let in_line = text.lines().find_map(|line| line.strip_prefix(label));
-        Some(document[name].as_str().or(in_line)?.trim().to_string())
+    let field = |names: [&str; 4]| {
+        let in_json = names.iter().find_map(|name| document[*name].as_str());
+        let in_line = || text.lines().find_map(|line| value_in(line, &names[1..]));
+        in_json.or_else(in_line)
     };
-    let printed = field("id", "access key id:").zip(field("secret", "secret access key:"));
+    let printed =
+        field(["id", "access key id", "AWS_ACCESS_KEY_ID", "access_key_id"]).zip(field([
+            "secret",
+            "secret access key",
+            "AWS_SECRET_ACCESS_KEY",
+            "secret_access_key",
+        ]));
     let line = text.trim();
     let is_pair = document.is_null() && line.contains(':') && !line.contains('\n');
     let key = printed.map(|(id, secret)| format!("{id}:{secret}"));
@@ -148,6 +155,17 @@ fn read_access_key(path: &Path) -> Result<String> {
             path.display()
         )
     })
+}
+
+/// Returns the value in a line such as `NAME: VALUE` or `export NAME='VALUE'`, if it has one of
+/// these names.
+fn value_in<'a>(line: &'a str, names: &[&str]) -> Option<&'a str> {
+    let (name, value) = line.split_once([':', '='])?;
+    let name = name.trim().trim_start_matches("export ");
+    let value = value.trim();
+    let unquoted = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
+    let is_wanted = names.iter().any(|known| known.eq_ignore_ascii_case(name));
+    is_wanted.then(|| unquoted('\'').or(unquoted('"')).unwrap_or(value))
 }
 
 async fn skip(session: &mut Session<'_>, name: String, bucket: &str, all: bool) -> Result<()> {

@@ -15,19 +15,19 @@ use serde_json::json;
 /// The arguments of `kvfs user add` that concern replication.
 #[derive(Args)]
 #[command(group = clap::ArgGroup::new("replicated").multiple(true))]
-pub(super) struct ReplicationPermissions {
+pub(crate) struct ReplicationPermissions {
     /// Let another kvfs store replicate into this bucket with the user's key. This pairs the bucket
     /// with that store's bucket of the same name, also after one of them was deleted.
     #[arg(long, value_name = "BUCKET", group = "replicated")]
-    replicate: Vec<String>,
+    pub replicate: Vec<String>,
     /// Let another kvfs store create copies of its buckets with the user's key, and replicate into
     /// the buckets that are paired with its own.
     #[arg(long, group = "replicated")]
-    replicate_site: bool,
+    pub replicate_site: bool,
     /// With --replicate or --replicate-site, also let that store delete versions and lift legal
     /// holds.
     #[arg(long, requires = "replicated")]
-    delete_versions: bool,
+    pub delete_versions: bool,
 }
 
 impl ReplicationPermissions {

@@ -1,7 +1,7 @@
 //! `kvfs user`: users within the caller's account. The commands call the IAM API.
 
 mod show;
-mod suspend;
+pub(crate) mod suspend;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -263,7 +263,7 @@ impl Add {
             user.join(&mut iam, &self.group).await?;
             user.add_buckets(&mut iam, &new_rights).await?;
             match &given {
-                Some((id, secret)) => set_key(&mut iam, &self.name, id, secret).await,
+                Some((id, secret)) => set_key(&mut iam, &self.name, id, secret, &[]).await,
                 None => Ok(()),
             }
         };
@@ -321,8 +321,15 @@ pub(crate) fn check_key(id: &str, secret: &str) -> Result<()> {
     key.problem().map_or(Ok(()), |problem| bail!(problem))
 }
 
-/// Gives a user a key that an application has already.
-pub(crate) async fn set_key(iam: &mut Iam, user: &str, id: &str, secret: &str) -> Result<()> {
+/// Gives a user a key that an application has already. `properties` are further parameters of
+/// `CreateAccessKey`.
+pub(crate) async fn set_key(
+    iam: &mut Iam,
+    user: &str,
+    id: &str,
+    secret: &str,
+    properties: &[(&str, &str)],
+) -> Result<()> {
     let pairs = [
         ("UserName", user),
         ("KvfsAccessKeyId", id),
@@ -330,7 +337,7 @@ pub(crate) async fn set_key(iam: &mut Iam, user: &str, id: &str, secret: &str) -
     ];
     let what = format!("set the key {id} of the user {user}");
     let result = iam
-        .call("CreateAccessKey", &pairs)
+        .call("CreateAccessKey", &[&pairs[..], properties].concat())
         .await
         .context(what.clone())?;
     if result.get("KvfsChanged") != "false" {

@@ -185,11 +185,7 @@ impl<'a> Holder<'a> {
             }
 
             let mut all = statements_in(old.as_deref().unwrap_or_default());
-            all.retain(|statement| {
-                !statement["Sid"]
-                    .as_str()
-                    .is_some_and(|sid| sid.starts_with("kvfs-"))
-            });
+            all.retain(|statement| !is_generated(statement));
             all.extend(
                 rights
                     .iter()
@@ -374,7 +370,13 @@ pub(crate) fn check_policy(text: &str) -> Result<()> {
     Ok(())
 }
 
-fn statements_in(policy: &str) -> Vec<Value> {
+/// Returns whether a statement of the policy [`BUCKETS`] stands for a [`Right`].
+pub(crate) fn is_generated(statement: &Value) -> bool {
+    let sid = statement["Sid"].as_str();
+    sid.is_some_and(|sid| sid.starts_with("kvfs-"))
+}
+
+pub(crate) fn statements_in(policy: &str) -> Vec<Value> {
     // Without such a policy, the text is empty.
     let mut policy: Value = serde_json::from_str(policy).unwrap_or_default();
     match policy.get_mut("Statement").map(Value::take) {

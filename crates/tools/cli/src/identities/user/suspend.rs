@@ -13,7 +13,7 @@ use crate::identities::iam::rights::Holder;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 
-pub(super) async fn disable(session: &Session<'_>, iam: &mut Iam, name: &str) -> Result<()> {
+pub(crate) async fn disable(session: &Session<'_>, iam: &mut Iam, name: &str) -> Result<()> {
     let ids = key_ids(iam, name).await?;
     ensure!(
         !ids.contains(&session.access_key()?.id),
@@ -30,7 +30,7 @@ pub(super) async fn disable(session: &Session<'_>, iam: &mut Iam, name: &str) ->
         .await
 }
 
-pub(super) async fn enable(iam: &mut Iam, name: &str) -> Result<()> {
+pub(crate) async fn enable(iam: &mut Iam, name: &str) -> Result<()> {
     let user = Holder::user(name);
     iam.call("GetUser", &[user.pair()]).await?;
     if user.inline(iam, DISABLED).await?.is_some() {

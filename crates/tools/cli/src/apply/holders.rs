@@ -1,0 +1,224 @@
+//! The users, groups and roles of `kvfs apply`, and their permissions.
+
+use anyhow::Result;
+use s3::iam::DISABLED;
+use s3::replicas::pairing::{SITE_POLICY, site_policy};
+
+use super::file::{Entity, File};
+use crate::identities::iam::Iam;
+use crate::identities::iam::rights::{self, BucketRights, Holder};
+use crate::identities::replicate::ReplicationPermissions;
+use crate::identities::user::suspend;
+use crate::session::Session;
+
+/// The beginning of the names of the inline policies that let another site replicate.
+const REPLICATE: &str = "replicate-";
+
+/// Creates a role, or changes who may assume it and for how long.
+pub(super) async fn set_role(iam: &mut Iam, role: Holder<'_>, wanted: &Entity) -> Result<()> {
+    let trust = wanted.trust.as_ref().map_or("", |policy| &policy.text);
+    let seconds = wanted.max_session.map(|seconds| seconds.to_string());
+    let duration = seconds.as_deref().map(|text| ("MaxSessionDuration", text));
+    let Some(found) = iam.find("GetRole", &[role.pair()]).await? else {
+        let mut pairs = vec![role.pair(), ("AssumeRolePolicyDocument", trust)];
+        pairs.extend(duration);
+        let what = format!("create the {role}");
+        return iam.change(what, "CreateRole", &pairs).await;
+    };
+
+    let old = found.child("Role");
+    if old.policy("AssumeRolePolicyDocument") != trust {
+        let what = format!("set the trust policy of the {role}");
+        let pairs = [role.pair(), ("PolicyDocument", trust)];
+        iam.change(what, "UpdateAssumeRolePolicy", &pairs).await?;
+    }
+    if let Some((name, seconds)) = duration.filter(|(name, new)| old.get(name) != *new) {
+        let what = format!("limit the sessions of the {role} to {seconds} s");
+        let pairs = [role.pair(), (name, seconds)];
+        iam.change(what, "UpdateRole", &pairs).await?;
+    }
+    Ok(())
+}
+
+/// Gives a user, a group or a role its permissions and keys. `all` has the managed policies.
+pub(super) async fn set(
+    session: &Session<'_>,
+    iam: &mut Iam,
+    holder: Holder<'_>,
+    wanted: &Entity,
+    all: &[(String, String)],
+    new_buckets: &[&str],
+) -> Result<()> {
+    let is_disabled = wanted.enabled.is_some() && holder.inline(iam, DISABLED).await?.is_some();
+    if wanted.enabled == Some(false) && !is_disabled {
+        suspend::disable(session, iam, holder.name).await?;
+    }
+
+    // Policies can contain a Deny, so they come before the permissions that they limit.
+    let policies = rights::resolve(all, &wanted.policies)?;
+    holder.attach(iam, &policies).await?;
+    for (name, policy) in &wanted.inline_policies {
+        holder.set_inline(iam, name, Some(&policy.text)).await?;
+    }
+    let mut others: Vec<_> = holder.attached(iam).await?.into_keys().collect();
+    others.retain(|name| !rights::has_name(policies.iter().map(|policy| &policy.0), name));
+    if holder.kind == "User" {
+        holder.join(iam, &wanted.groups).await?;
+        let groups = holder.groups(iam).await?.into_iter();
+        others.extend(groups.filter(|group| !rights::has_name(&wanted.groups, group)));
+    }
+    let buckets = rights::bucket_rights(&wanted.read, &wanted.write)?;
+    let replace = |rights: &mut BucketRights| {
+        rights.clone_from(&buckets);
+        Ok(())
+    };
+    holder.edit_buckets(iam, replace).await?;
+    set_site_policy(iam, holder, wanted).await?;
+    set_replicated_buckets(iam, holder, wanted, new_buckets).await?;
+
+    let mut known = Vec::new();
+    if !wanted.keys.is_empty() {
+        let user = [holder.pair()];
+        known = iam
+            .list("ListAccessKeys", &user, "AccessKeyMetadata")
+            .await?;
+    }
+    let ids = known.iter().map(|key| key.get("AccessKeyId").to_string());
+    others.extend(ids.filter(|id| wanted.keys.iter().all(|key| key.id != *id)));
+    if !others.is_empty() {
+        let others = others.join(", ");
+        eprintln!(
+            "warning: the {holder} keeps these policies, groups or keys, although the file does \
+             not list them: {others}"
+        );
+    }
+    for key in &wanted.keys {
+        key.set_for_user(session, iam, holder.name, &known).await?;
+    }
+
+    if wanted.enabled == Some(true) && is_disabled {
+        suspend::enable(iam, holder.name).await?;
+    }
+    Ok(())
+}
+
+/// Warns if the file has created a bucket that another site can then neither create nor write to.
+pub(super) fn warn_about_unpaired(file: &File, new_buckets: &[&str]) {
+    for (name, user) in &file.users {
+        let mut unpaired = new_buckets.to_vec();
+        unpaired.retain(|bucket| {
+            file.buckets[*bucket].versions == Some(true)
+                && user
+                    .replicate
+                    .iter()
+                    .flatten()
+                    .all(|named| named.as_str() != *bucket)
+        });
+        if user.replicate_site == Some(true) && !unpaired.is_empty() {
+            eprintln!(
+                "warning: the user {name} cannot replicate into these new buckets, because they \
+                 are not paired with its site. To pair them, list them in its `replicate`: {}",
+                unpaired.join(", ")
+            );
+        }
+    }
+}
+
+/// Sets the policies of `kvfs user add --replicate-site`.
+async fn set_site_policy(iam: &mut Iam, user: Holder<'_>, wanted: &Entity) -> Result<()> {
+    let Some(is_allowed) = wanted.replicate_site else {
+        return Ok(());
+    };
+    let old = user.inline(iam, SITE_POLICY).await?;
+    let new = site_policy(wanted.delete_versions);
+    if is_allowed && old.as_ref() != Some(&new) {
+        let deletes = deletes(wanted);
+        let what = format!("let the {user} create and replicate copies of buckets, {deletes}");
+        put_policy(iam, user, what, (SITE_POLICY, &new)).await?;
+    } else if !is_allowed && old.is_some() {
+        let what = format!("stop the {user} from replicating a whole site");
+        let pairs = [user.pair(), ("PolicyName", SITE_POLICY)];
+        iam.change(what, "DeleteUserPolicy", &pairs).await?;
+    }
+    Ok(())
+}
+
+/// Sets the policies of `kvfs user add --replicate`, and removes those of other buckets.
+async fn set_replicated_buckets(
+    iam: &mut Iam,
+    user: Holder<'_>,
+    wanted: &Entity,
+    new_buckets: &[&str],
+) -> Result<()> {
+    let Some(buckets) = &wanted.replicate else {
+        return Ok(());
+    };
+    for name in user.inline_names(iam).await? {
+        if let Some(bucket) = name.strip_prefix(REPLICATE)
+            && buckets.iter().all(|named| named != bucket)
+            && is_generated(bucket, user.inline(iam, &name).await?)
+        {
+            let what = format!("stop the {user} from replicating into {bucket}");
+            let pairs = [user.pair(), ("PolicyName", name.as_str())];
+            iam.change(what, "DeleteUserPolicy", &pairs).await?;
+        }
+    }
+
+    for bucket in buckets {
+        let permissions = for_bucket(bucket, wanted.delete_versions);
+        for (name, text) in permissions.policies()? {
+            // A repeated run must not pair a bucket that somebody else has created in the meantime.
+            if user.inline(iam, &name).await?.as_ref() == Some(&text)
+                && !new_buckets.contains(&bucket.as_str())
+            {
+                continue;
+            }
+            let what = format!(
+                "let the {user} replicate into {bucket}, {}",
+                deletes(wanted)
+            );
+            put_policy(iam, user, what, (&name, &text)).await?;
+            if !iam.is_dry_run {
+                permissions.pair(&iam.s3, user.name).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn put_policy(
+    iam: &mut Iam,
+    user: Holder<'_>,
+    what: String,
+    (name, text): (&str, &str),
+) -> Result<()> {
+    let pairs = [user.pair(), ("PolicyName", name), ("PolicyDocument", text)];
+    iam.change(what, "PutUserPolicy", &pairs).await
+}
+
+fn deletes(user: &Entity) -> &'static str {
+    if user.delete_versions {
+        "with deletes of versions"
+    } else {
+        "without deletes of versions"
+    }
+}
+
+fn for_bucket(bucket: &str, delete_versions: bool) -> ReplicationPermissions {
+    ReplicationPermissions {
+        replicate: vec![bucket.into()],
+        replicate_site: false,
+        delete_versions,
+    }
+}
+
+/// Returns whether kvfs has written this policy for a bucket. Any other policy stays.
+fn is_generated(bucket: &str, text: Option<String>) -> bool {
+    [false, true].into_iter().any(|delete_versions| {
+        // The rest of the policy's name need not be the name of a bucket.
+        let generated = for_bucket(bucket, delete_versions)
+            .policies()
+            .unwrap_or_default();
+        generated.first().map(|policy| &policy.1) == text.as_ref()
+    })
+}

@@ -1,0 +1,215 @@
+//! The access keys in the file of `kvfs apply`, which are the same at each site that applies it.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use api::Clock;
+use api::endpoints::requests::{AccessKeySwitch, Nothing};
+use api::endpoints::{ALL_KEYS, PUT_ACCESS_KEY, SWITCH_ACCESS_KEY};
+use api::keys::NewAccessKey;
+use bootstrap::SystemClock;
+use client::ErrorCode;
+use client::iam::Node;
+use domain::timestamp::{parse_rfc3339, rfc3339};
+use serde::Deserialize;
+
+use super::file::Policy;
+use crate::errors::is_unavailable;
+use crate::history::webhooks::read_access_key;
+use crate::identities::iam::{Iam, has_code, rights};
+use crate::identities::user::set_key;
+use crate::secrets::read_given_secret;
+use crate::session::Session;
+
+/// An access key. The store keeps the properties that the file does not name.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Key {
+    pub id: String,
+    secret_env: Option<String>,
+    secret_file: Option<PathBuf>,
+    /// A file with both the id and the secret, such as the output of `kvfs user add`.
+    file: Option<PathBuf>,
+    #[serde(skip)]
+    pub secret: String,
+    pub enabled: Option<bool>,
+    expires: Option<toml::Value>,
+    #[serde(skip)]
+    expires_ms: Option<u64>,
+    description: Option<String>,
+    policy: Option<Policy>,
+}
+
+impl Key {
+    /// Reads the secret, and the policy that the key names.
+    pub fn complete(&mut self, dir: &Path) -> Result<()> {
+        let path = self.secret_file.as_ref().map(|file| dir.join(file));
+        let sources = [
+            path.is_some(),
+            self.secret_env.is_some(),
+            self.file.is_some(),
+        ];
+        ensure!(
+            sources.iter().filter(|is_given| **is_given).count() == 1,
+            "a key needs either `secret_env` or `secret_file`, or a `file` with its id and secret"
+        );
+        ensure!(
+            self.id.is_empty() == self.file.is_some(),
+            "a key needs either `id`, or a `file` with its id and secret"
+        );
+        if let Some(file) = &self.file {
+            let pair = read_access_key(&dir.join(file))?;
+            let (id, secret) = pair.split_once(':').unwrap_or_default();
+            self.id = id.into();
+            self.secret = secret.into();
+        } else {
+            let secret = read_given_secret(self.secret_env.as_deref(), path.as_deref())?;
+            self.secret = secret.unwrap_or_default();
+        }
+
+        self.expires_ms = self.expires.as_ref().map(time_ms).transpose()?;
+        if let Some(policy) = &mut self.policy {
+            policy.read(dir)?;
+            rights::check_policy(&policy.text)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether it has a property that only the key of a user can have.
+    pub fn needs_user(&self) -> bool {
+        self.expires.is_some() || self.description.is_some() || self.policy.is_some()
+    }
+
+    /// Gives the key to a user, who has the keys `known`.
+    pub async fn set_for_user(
+        &self,
+        session: &Session<'_>,
+        iam: &mut Iam,
+        user: &str,
+        known: &[Node],
+    ) -> Result<()> {
+        let id = self.id.as_str();
+        let now_ms = SystemClock::new().wall_ms();
+        if self.expires_ms.is_some_and(|end_ms| end_ms <= now_ms) {
+            eprintln!(
+                "warning: the key {id} is left as it is, because its `expires` is in the past"
+            );
+            return Ok(());
+        }
+
+        let end = self.expires_ms.map(rfc3339);
+        let policy = self.policy.as_ref().map(|policy| policy.text.as_str());
+        let mut properties = Vec::new();
+        properties.extend(end.as_deref().map(|end| ("KvfsExpires", end)));
+        properties.extend(
+            self.description
+                .as_deref()
+                .map(|text| ("Description", text)),
+        );
+        properties.extend(policy.map(|text| ("KvfsPolicy", text)));
+        let old = known.iter().find(|key| key.get("AccessKeyId") == id);
+        if iam.is_dry_run {
+            let has_properties = old.is_some_and(|old| {
+                properties.iter().all(|(name, value)| match *name {
+                    "KvfsPolicy" => old.policy(name) == *value,
+                    _ => old.get(name) == *value,
+                })
+            });
+            if !has_properties || self.has_other_secret(session).await? {
+                let what = format!("set the key {id} of the user {user}");
+                iam.changes.push(what);
+            }
+        } else {
+            set_key(iam, user, id, &self.secret, &properties).await?;
+        }
+
+        let was_enabled = old.is_none_or(|old| old.get("Status") == "Active");
+        if let Some(is_enabled) = self.enabled.filter(|new| *new != was_enabled) {
+            let status = if is_enabled { "Active" } else { "Inactive" };
+            let pairs = [("UserName", user), ("AccessKeyId", id), ("Status", status)];
+            iam.change(switching(id, is_enabled), "UpdateAccessKey", &pairs)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// Gives the key to an account, which is created if it has no key yet.
+    pub async fn set_for_account(
+        &self,
+        session: &Session<'_>,
+        iam: &mut Iam,
+        account: &str,
+    ) -> Result<()> {
+        let id = self.id.as_str();
+        let what = format!("set the key {id} of the account {account}");
+        let all = session.gateway_admin()?.fetch(&ALL_KEYS).await;
+        let all = all.context(what.clone())?.keys;
+        let old = all.iter().find(|key| key.id == id);
+        // The store would replace any key that has this id.
+        ensure!(
+            old.is_none_or(|old| old.account == account && old.user.is_none() && !old.is_root),
+            "cannot {what}, because the root key, a user or another account has this id"
+        );
+
+        let admin = session.admin()?;
+        let mut is_enabled = old.is_some_and(|old| old.is_enabled);
+        let wants_enabled = self.enabled.unwrap_or(is_enabled || old.is_none());
+        // A disabled key does not show whether its secret is the same, so enabling sets it again.
+        let is_set = old.is_some()
+            && (is_enabled || !wants_enabled)
+            && !self.has_other_secret(session).await?;
+        if !is_set {
+            let new = NewAccessKey {
+                id: id.into(),
+                secret: self.secret.clone(),
+                user: account.into(),
+            };
+            if !iam.is_dry_run {
+                let sent = admin.send(&PUT_ACCESS_KEY, &new).await;
+                sent.context(what.clone())?;
+            }
+            iam.changes.push(what);
+            is_enabled = true;
+        }
+        if is_enabled && !wants_enabled {
+            let switch = AccessKeySwitch {
+                id: id.into(),
+                enabled: false,
+            };
+            if !iam.is_dry_run {
+                let sent = admin.call(&SWITCH_ACCESS_KEY, &switch, &Nothing {}).await;
+                sent.with_context(|| switching(id, false))?;
+            }
+            iam.changes.push(switching(id, false));
+        }
+        Ok(())
+    }
+
+    /// No action returns a secret, but a request shows whether it is the same.
+    async fn has_other_secret(&self, session: &Session<'_>) -> Result<bool> {
+        let with_key = Iam::new(session.s3_with(&self.id, &self.secret)?);
+        match with_key.call("GetCallerIdentity", &[]).await {
+            Ok(_) => Ok(false),
+            Err(error) if is_unavailable(&error) => Err(error),
+            Err(error) => Ok(has_code(&error, ErrorCode::SignatureDoesNotMatch)),
+        }
+    }
+}
+
+fn switching(id: &str, is_enabled: bool) -> String {
+    let verb = if is_enabled { "enable" } else { "disable" };
+    format!("{verb} the key {id}")
+}
+
+/// Parses a time, with or without quotes. A date alone means its beginning in UTC.
+fn time_ms(value: &toml::Value) -> Result<u64> {
+    let text = match value {
+        toml::Value::Datetime(time) => time.to_string(),
+        other => other.as_str().unwrap_or_default().into(),
+    };
+    let seconds = parse_rfc3339(&text).or_else(|| parse_rfc3339(&format!("{text}T00:00:00Z")));
+    let seconds = seconds.and_then(|seconds| u64::try_from(seconds).ok());
+    let seconds =
+        seconds.context("`expires` must be a time such as 2030-12-24 or 2030-12-24T12:00:00Z")?;
+    Ok(seconds * 1000)
+}

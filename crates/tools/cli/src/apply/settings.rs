@@ -1,0 +1,321 @@
+//! Plans the changes of the bucket settings that S3 stores, in an order that the store accepts.
+
+use anyhow::{Result, bail};
+use domain::encryption::BucketEncryption;
+use s3::access::lock::Mode;
+use s3::access::{Ownership, PublicAccess};
+use s3::wire::encryption::{Blocked, Configuration};
+use s3::wire::lifecycle::{Expire, Rule};
+use s3::wire::xml::{NAMESPACE, XmlWriter};
+
+use super::file::Bucket;
+use super::values::{Limit, Notify, Site};
+use crate::bucket::lifecycle::{actions, describe};
+use crate::bucket_settings::{Change, Settings, rule_id, words};
+
+/// One request that changes a setting.
+pub(super) struct Step {
+    /// The lines of the plan, with the values as they were understood.
+    pub lines: Vec<String>,
+    /// What the step destroys, or makes irreversible.
+    pub loss: Option<String>,
+    pub change: Change,
+}
+
+/// Compares a bucket with the file.
+pub(super) struct Planner<'a> {
+    pub settings: &'a Settings<'a>,
+    pub name: &'a str,
+    pub wanted: &'a Bucket,
+    /// Whether the policy is stored again even if its text is the same.
+    pub renews_policy: bool,
+}
+
+impl Planner<'_> {
+    /// Returns the steps for all settings but the replication rules.
+    pub async fn steps(&self) -> Result<Vec<Step>> {
+        let mut steps = Vec::new();
+        steps.extend(self.versioning().await?);
+        steps.extend(self.lock().await?);
+        steps.extend(self.encryption().await?);
+        steps.extend(self.client_keys().await?);
+        steps.extend(self.access().await?);
+        steps.extend(self.website().await?);
+        steps.extend(self.cors().await?);
+        steps.extend(self.tags().await?);
+        steps.extend(self.notifications().await?);
+        steps.extend(self.lifecycle().await?);
+        Ok(steps)
+    }
+
+    fn step(&self, setting: &str, values: &[String], change: Change) -> Step {
+        let value = match values {
+            [] => "none".into(),
+            values => values.join("; "),
+        };
+        let name = self.name;
+        Step {
+            lines: vec![format!("set the {setting} of the bucket {name} to {value}")],
+            loss: None,
+            change,
+        }
+    }
+
+    async fn versioning(&self) -> Result<Option<Step>> {
+        let Some(is_enabled) = self.wanted.versions else {
+            return Ok(None);
+        };
+        let differs = is_enabled != (self.settings.versioning().await? == "Enabled");
+        let change = Change::Versioning { is_enabled };
+        Ok(differs.then(|| self.step("versioning", &switch(is_enabled), change)))
+    }
+
+    async fn lock(&self) -> Result<Option<Step>> {
+        if !self.wanted.lock.is_named() {
+            return Ok(None);
+        }
+        let old = self.settings.lock().await?;
+        let new = match &self.wanted.lock {
+            Limit::Set(wanted) => wanted.applied_to(old)?,
+            _ if old.is_some() => bail!(
+                "object lock cannot be switched off; to remove the default retention, write \
+                 lock = {{ days = \"none\" }}"
+            ),
+            _ => return Ok(None),
+        };
+        let value = words::lock(new);
+        if old.map(words::lock).as_ref() == Some(&value) {
+            return Ok(None);
+        }
+
+        let name = self.name;
+        let loss = if new.default.is_some_and(|new| new.mode == Mode::Compliance) {
+            Some(format!(
+                "lock new versions in {name} for {value}, so that not even root can delete them"
+            ))
+        } else {
+            old.is_none()
+                .then(|| format!("enable object lock in {name} permanently"))
+        };
+        let step = self.step("object lock", &[value], Change::Lock(new));
+        Ok(Some(Step { loss, ..step }))
+    }
+
+    async fn encryption(&self) -> Result<Option<Step>> {
+        if !self.wanted.encrypt.is_named() {
+            return Ok(None);
+        }
+        let old = self.settings.encryption().await?;
+        let (new, value) = match &self.wanted.encrypt {
+            Limit::Set(wanted) if wanted.accepts_any && old.is_some() => return Ok(None),
+            Limit::Set(wanted) => {
+                let new = BucketEncryption {
+                    is_kms: wanted.key.is_some(),
+                    key_id: wanted.key.clone(),
+                    has_bucket_key: false,
+                };
+                let value = format!("on, as {}", words::encryption(&new));
+                (Some(new), [value])
+            }
+            _ => (None, switch(false)),
+        };
+        let differs = old.as_ref().map(words::encryption) != new.as_ref().map(words::encryption);
+        Ok(differs.then(|| self.step("encryption", &value, Change::Encryption(new))))
+    }
+
+    async fn client_keys(&self) -> Result<Option<Step>> {
+        let Some(blocks) = self.wanted.block_sse_c else {
+            return Ok(None);
+        };
+        let old = self.settings.encryption_settings().await?.blocked;
+        let blocked = if blocks {
+            Blocked::ClientKeys
+        } else {
+            Blocked::Nothing
+        };
+        // A document without a default encryption keeps the current default.
+        let new = Configuration {
+            default: None,
+            blocked: Some(blocked),
+        };
+        let change = Change::Document("encryption", new.document());
+        let differs = blocked != old.unwrap_or(Blocked::Nothing);
+        Ok(differs.then(|| self.step("block of SSE-C", &switch(blocks), change)))
+    }
+
+    /// The public access block and the ownership can refuse a policy or an ACL. So they change
+    /// first if they become weaker, and last if they become stricter.
+    async fn access(&self) -> Result<Vec<Step>> {
+        let mut steps = Vec::new();
+        steps.extend(self.policy().await?);
+        steps.extend(self.acl().await?);
+
+        if self.wanted.ownership.is_named() {
+            let new = self.wanted.ownership.after(None);
+            if new != self.settings.ownership().await? {
+                let document = new.map(|ownership| {
+                    XmlWriter::document("OwnershipControls", NAMESPACE, |xml| {
+                        xml.element("Rule", |xml| xml.text("ObjectOwnership", ownership.name()));
+                    })
+                });
+                let value = Vec::from_iter(new.map(|ownership| ownership.name().to_string()));
+                let change = Change::Document("ownershipControls", document);
+                let is_stricter = new == Some(Ownership::BucketOwnerEnforced);
+                let at = if is_stricter { steps.len() } else { 0 };
+                steps.insert(at, self.step("ownership", &value, change));
+            }
+        }
+
+        if let Some(wanted) = &self.wanted.block_public {
+            let new = wanted.setting();
+            let old = self.settings.public_access().await?;
+            if new != old {
+                let change = Change::PublicAccess((new != PublicAccess::default()).then_some(new));
+                let step = self.step("public access block", &words::public_access(new), change);
+                let is_weaker =
+                    old.block_acls && !new.block_acls || old.block_policy && !new.block_policy;
+                let at = if is_weaker { 0 } else { steps.len() };
+                steps.insert(at, step);
+            }
+        }
+        Ok(steps)
+    }
+
+    async fn policy(&self) -> Result<Option<Step>> {
+        let new = match &self.wanted.policy {
+            Limit::Unnamed => return Ok(None),
+            Limit::Removed => None,
+            Limit::Set(policy) => Some(policy.text.clone()),
+        };
+        if new == self.settings.policy().await? && !self.renews_policy {
+            return Ok(None);
+        }
+        let verb = if new.is_some() { "set" } else { "remove" };
+        Ok(Some(Step {
+            lines: vec![format!("{verb} the policy of the bucket {}", self.name)],
+            loss: None,
+            change: Change::Policy(new),
+        }))
+    }
+
+    async fn acl(&self) -> Result<Option<Step>> {
+        let Some(wanted) = &self.wanted.acl else {
+            return Ok(None);
+        };
+        let old = self.settings.acl().await?;
+        let new = wanted.acl_of(&old.owner);
+        let document = XmlWriter::document("AccessControlPolicy", NAMESPACE, |xml| new.write(xml));
+        let change = Change::Document("acl", Some(document));
+        let grants = words::acl(&new);
+        Ok((grants != words::acl(&old)).then(|| self.step("ACL grants", &grants, change)))
+    }
+
+    async fn website(&self) -> Result<Option<Step>> {
+        if !self.wanted.website.is_named() {
+            return Ok(None);
+        }
+        let old = self.settings.website().await?;
+        let new = match &self.wanted.website {
+            Limit::Set(Site::Pages(pages)) => Some(pages.applied_to(old.clone())?),
+            _ => self.wanted.website_in_file.clone(),
+        };
+        let parts = new.as_ref().map(words::website).unwrap_or_default();
+        Ok((new != old).then(|| self.step("website", &parts, Change::Website(new))))
+    }
+
+    async fn cors(&self) -> Result<Option<Step>> {
+        let Some(new) = &self.wanted.cors_rules else {
+            return Ok(None);
+        };
+        let rules = words::cors(new);
+        let differs = rules != words::cors(&self.settings.cors().await?);
+        Ok(differs.then(|| self.step("CORS rules", &rules, Change::Cors(new.clone()))))
+    }
+
+    async fn tags(&self) -> Result<Option<Step>> {
+        let Some(wanted) = &self.wanted.tags else {
+            return Ok(None);
+        };
+        let new = Vec::from_iter(wanted.clone());
+        let document = (!new.is_empty()).then(|| Settings::tags_document(&new));
+        let tags = words::tags(&new);
+        let differs = tags != words::tags(&self.settings.tags().await?);
+        Ok(differs.then(|| self.step("tags", &tags, Change::Document("tagging", document))))
+    }
+
+    async fn notifications(&self) -> Result<Option<Step>> {
+        let Some(wanted) = &self.wanted.notify else {
+            return Ok(None);
+        };
+        let new = Notify::rules(wanted)?;
+        let rules = words::notifications(&new);
+        let differs = rules != words::notifications(&self.settings.notifications().await?);
+        Ok(differs.then(|| self.step("notifications", &rules, Change::Notifications(new))))
+    }
+
+    async fn lifecycle(&self) -> Result<Option<Step>> {
+        let wanted = self.wanted;
+        let has_days = wanted.expire_days.is_named() || wanted.old_versions_days.is_named();
+        if !has_days && wanted.lifecycle_rules.is_none() {
+            return Ok(None);
+        }
+        let old = self.settings.lifecycle().await?;
+        let new = match &wanted.lifecycle_rules {
+            Some(all) => Some(all.clone()).filter(|all| *all != old),
+            None => with_rule(old.clone(), wanted),
+        };
+        let Some(new) = new else {
+            return Ok(None);
+        };
+
+        let added = new.iter().filter(|rule| !old.contains(rule));
+        let deleting = added.filter(|rule| rule.deletes_versions());
+        let deleting: Vec<_> = deleting.map(|rule| describe(self.name, rule)).collect();
+        let loss = (!deleting.is_empty())
+            .then(|| format!("set a rule for {}", deleting.join(", and for ")));
+        let (setting, values) = if has_days {
+            let own = new.iter().filter(|rule| rule.id == rule_id(""));
+            let value = own.map(|rule| format!("delete {}", actions(rule)));
+            ("lifecycle rule", Vec::from_iter(value))
+        } else {
+            let all = new.iter().map(|rule| describe(self.name, rule));
+            ("lifecycle rules", Vec::from_iter(all))
+        };
+        let step = self.step(setting, &values, Change::Lifecycle(new));
+        Ok(Some(Step { loss, ..step }))
+    }
+}
+
+fn switch(is_on: bool) -> [String; 1] {
+    [if is_on { "on" } else { "off" }.into()]
+}
+
+/// Changes the rule for the whole bucket. Returns `None` if it is as wanted.
+fn with_rule(mut rules: Vec<Rule>, wanted: &Bucket) -> Option<Vec<Rule>> {
+    let id = rule_id("");
+    let old = rules
+        .iter()
+        .position(|rule| rule.id == id)
+        .map(|at| rules.remove(at));
+    let mut rule = old.clone().unwrap_or_default();
+    rule.id = id;
+    // To remove one time must not enable the other.
+    rule.is_enabled |= [wanted.expire_days, wanted.old_versions_days]
+        .iter()
+        .any(|days| matches!(days, Limit::Set(_)));
+    if wanted.expire_days.is_named() {
+        rule.expire = wanted.expire_days.after(None).map(Expire::Days);
+        rule.all_versions &= rule.expire.is_some();
+    }
+    rule.old_versions = wanted.old_versions_days.after(rule.old_versions);
+    if wanted.old_versions_days == Limit::Removed {
+        // Without days, this number would delete all further versions at once.
+        rule.keep_versions = 0;
+    }
+    let new = Some(rule).filter(|rule| rule.deletes_versions() || rule.uploads.is_some());
+    if old == new {
+        return None;
+    }
+    rules.extend(new);
+    Some(rules)
+}

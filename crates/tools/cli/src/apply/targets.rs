@@ -1,0 +1,284 @@
+//! The replication targets and webhooks of `kvfs apply`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use api::AdminErrorKind;
+use api::endpoints::requests::Nothing;
+use api::endpoints::{PUT_SITE_RULE, PUT_TARGET, REMOVE_SITE_RULE, SITE_RULES, TARGETS};
+use api::history::{NewTarget, SiteRule, Target, WhichTarget};
+use s3::iam::targets::SiteAddress;
+use serde::Deserialize;
+
+use super::file::File;
+use super::keys::Key;
+use super::values::{self, Limit, Short};
+use crate::bucket_settings::Settings;
+use crate::errors::is_missing_bucket;
+use crate::gate::{Ask, Loss};
+use crate::identities::iam::Iam;
+use crate::output::human;
+use crate::secrets::read_given_secret;
+use crate::session::Session;
+
+/// A target, with the options of `kvfs target add`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct WantedTarget {
+    url: String,
+    /// The access key of a replication target.
+    key: Option<Key>,
+    token_env: Option<String>,
+    token_file: Option<PathBuf>,
+    accounts: Option<Vec<String>>,
+    /// Bytes per second.
+    #[serde(default, deserialize_with = "values::rate")]
+    bandwidth: Limit<u64>,
+    #[serde(default, deserialize_with = "values::removable")]
+    all_buckets: Limit<AllBuckets>,
+    /// The token of a webhook, or the access key as `ID:SECRET`.
+    #[serde(skip)]
+    token: Option<String>,
+}
+
+/// The options of `kvfs bucket replicate --all`.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct AllBuckets {
+    delete_versions: bool,
+    except: Vec<String>,
+}
+
+impl Short for AllBuckets {
+    fn read(value: toml::Value) -> Result<Self, toml::de::Error> {
+        values::or_true(value)
+    }
+}
+
+impl WantedTarget {
+    /// Checks the target, and reads its secret.
+    pub fn complete(&mut self, dir: &Path) -> Result<()> {
+        ensure!(
+            self.url.starts_with("s3+") == self.key.is_some(),
+            "a replication target needs both `key` and a URL such as s3+https://HOST:9000"
+        );
+        let path = self.token_file.as_ref().map(|file| dir.join(file));
+        let secrets = [self.key.is_some(), self.token_env.is_some(), path.is_some()];
+        ensure!(
+            secrets.iter().filter(|is_given| **is_given).count() <= 1,
+            "expected only one of `key`, `token_env` and `token_file`"
+        );
+        let is_whole_site = SiteAddress::parse(&self.url).is_some_and(|site| site.bucket.is_none());
+        ensure!(
+            is_whole_site || !matches!(self.all_buckets, Limit::Set(_)),
+            "`all_buckets` needs a URL without a bucket, such as s3+https://HOST:9000"
+        );
+        let Some(key) = &mut self.key else {
+            self.token = read_given_secret(self.token_env.as_deref(), path.as_deref())?;
+            return Ok(());
+        };
+
+        ensure!(
+            !self.url.contains('@') && SiteAddress::parse(&self.url).is_some(),
+            "expected a URL such as s3+https://HOST:9000 or s3+https://HOST:9000/BUCKET, without \
+             a user or password"
+        );
+        ensure!(
+            !key.needs_user() && key.enabled.is_none(),
+            "the key of a target has only an id and a secret"
+        );
+        key.complete(dir)?;
+        self.token = Some(format!("{}:{}", key.id, key.secret));
+        Ok(())
+    }
+
+    /// Returns the new target. It keeps what the file does not name from the old one.
+    fn applied_to(&self, name: &str, old: Option<&Target>) -> Target {
+        let accounts = self.accounts.clone();
+        let accounts = accounts.or(old.map(|old| old.accounts.clone()));
+        Target {
+            name: name.into(),
+            url: self.url.clone(),
+            accounts: accounts.unwrap_or_else(|| vec![domain::usage::NATIVE_OWNER.into()]),
+            bandwidth: self.bandwidth.after(old.and_then(|old| old.bandwidth)),
+        }
+    }
+}
+
+/// The targets that the rules of a file can name.
+#[derive(Default)]
+pub(super) struct Targets {
+    /// `None` if the caller may not list them, or the file does not need them.
+    stored: Option<Vec<Target>>,
+    wanted: BTreeMap<String, Target>,
+}
+
+impl Targets {
+    pub async fn read(session: &Session<'_>, file: &File) -> Result<Self> {
+        let mut buckets = file.buckets.values();
+        let has_rules = buckets.any(|bucket| bucket.replicate.is_some() || bucket.notify.is_some());
+        if file.targets.is_empty() && !has_rules {
+            return Ok(Self::default());
+        }
+        let stored = match session.gateway_admin()?.fetch(&TARGETS).await {
+            Ok(stored) => Some(stored),
+            // The owner of a bucket can name a target without the permission to list the targets.
+            Err(error) if error.kind() == AdminErrorKind::Refused && file.targets.is_empty() => {
+                None
+            }
+            Err(error) => return Err(error).context("reading the targets"),
+        };
+
+        let mut targets = Self {
+            stored,
+            wanted: BTreeMap::new(),
+        };
+        for (name, wanted) in &file.targets {
+            let target = wanted.applied_to(name, targets.stored(name));
+            targets.wanted.insert(name.clone(), target);
+        }
+        Ok(targets)
+    }
+
+    /// Returns a target as it will be once the file is applied.
+    pub fn get(&self, name: &str) -> Option<&Target> {
+        self.wanted.get(name).or_else(|| self.stored(name))
+    }
+
+    /// Returns whether the file adds or changes a target.
+    pub fn changes(&self, name: &str) -> bool {
+        self.get(name) != self.stored(name)
+    }
+
+    /// Fails if a rule cannot use the target with this name.
+    pub fn check(&self, name: &str, is_for_replication: bool) -> Result<()> {
+        if self.stored.is_none() {
+            return Ok(());
+        }
+        let target = self.get(name).with_context(|| {
+            format!(
+                "there is no target {name:?}; describe it in a section [targets.{name}], or \
+                 register it with `kvfs target add`"
+            )
+        })?;
+        ensure!(
+            target.is_bucket() == is_for_replication,
+            "the target {name} is of the wrong kind: `replicate` needs another store, and \
+             `notify` needs a webhook"
+        );
+        Ok(())
+    }
+
+    /// Stores the targets of the file. The store does not reveal a target's secret, so the secret
+    /// is stored each time, and that alone is not listed as a change.
+    pub async fn apply(&self, session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> {
+        for (target, wanted) in self.wanted.values().zip(file.targets.values()) {
+            let what = describe(target);
+            if !iam.is_dry_run {
+                let new = NewTarget {
+                    target: target.clone(),
+                    token: wanted.token.clone(),
+                };
+                let sent = session.gateway_admin()?.send(&PUT_TARGET, &new).await;
+                sent.context(what.clone())?;
+            }
+            if self.changes(&target.name) {
+                iam.changes.push(what);
+            }
+        }
+        Ok(())
+    }
+
+    fn stored(&self, name: &str) -> Option<&Target> {
+        self.stored.iter().flatten().find(|old| old.name == name)
+    }
+}
+
+/// Sets or removes the rules for all buckets. The buckets to leave out must exist by now.
+pub(super) async fn set_site_rules(
+    session: &Session<'_>,
+    iam: &mut Iam,
+    file: &File,
+) -> Result<()> {
+    for (name, target) in file
+        .targets
+        .iter()
+        .filter(|(_, target)| target.all_buckets.is_named())
+    {
+        let admin = session.gateway_admin()?;
+        let stored = admin.fetch(&SITE_RULES).await;
+        let stored = stored.context("reading the rules for all buckets, which need kvfs 0.8")?;
+        let old = stored.iter().find(|rule| rule.target == *name);
+        let Limit::Set(wanted) = &target.all_buckets else {
+            if old.is_some() {
+                let what = format!("stop replicating all buckets to {name}");
+                if !iam.is_dry_run {
+                    let which = WhichTarget { name: name.clone() };
+                    let sent = admin.call(&REMOVE_SITE_RULE, &which, &Nothing {}).await;
+                    sent.context(what.clone())?;
+                }
+                iam.changes.push(what);
+            }
+            continue;
+        };
+
+        let mut lines = Vec::new();
+        if old.is_none_or(|old| old.deletes_versions != wanted.delete_versions) {
+            let with = if wanted.delete_versions {
+                "and with"
+            } else {
+                "but without"
+            };
+            lines.push(format!(
+                "replicate all buckets with versioning to {name}, with delete markers {with} \
+                 deletes of versions"
+            ));
+            if wanted.delete_versions {
+                let loss = Loss::of(format!("let deletes in all buckets destroy data at {name}"));
+                loss.pass(session, Ask::InDoubt.or_dry_run(iam.is_dry_run))?;
+            }
+        }
+        for bucket in &wanted.except {
+            let rules = match Settings::of(&iam.s3, bucket).replication().await {
+                Err(error) if is_missing_bucket(&error) && file.buckets.contains_key(bucket) => {
+                    Vec::new()
+                }
+                rules => rules.with_context(|| format!("reading the bucket {bucket}"))?,
+            };
+            let mut of_target = rules.iter().filter(|rule| rule.target == *name);
+            if old.is_none() || of_target.any(|rule| rule.is_from_site_rule()) {
+                lines.push(format!(
+                    "leave the bucket {bucket} out of the rule for {name}"
+                ));
+            }
+        }
+        // A bucket without versioning has no rule yet, but must remember that it is left out.
+        if !iam.is_dry_run && (!lines.is_empty() || !wanted.except.is_empty()) {
+            let rule = SiteRule {
+                target: name.clone(),
+                deletes_versions: wanted.delete_versions,
+                except: wanted.except.clone(),
+            };
+            let sent = admin.send(&PUT_SITE_RULE, &rule).await;
+            sent.with_context(|| format!("replicate all buckets to {name}"))?;
+        }
+        iam.changes.extend(lines);
+    }
+    Ok(())
+}
+
+fn describe(target: &Target) -> String {
+    let name = &target.name;
+    let accounts = target.accounts.join(", ");
+    // The URL of a webhook often contains its secret.
+    if !target.is_bucket() {
+        return format!("set the webhook {name}, for the buckets of {accounts}");
+    }
+    let url = &target.url;
+    let limit = target
+        .bandwidth
+        .map(|rate| format!(", at most {}/s", human(rate)));
+    let limit = limit.unwrap_or_default();
+    format!("set the target {name} to {url}, for the buckets of {accounts}{limit}")
+}

@@ -1,0 +1,211 @@
+//! Finds the buckets that no replication rule copies between the two sites.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Result;
+use api::caller::CallerInfo;
+use api::endpoints::TARGETS;
+use client::{Endpoint, S3};
+use futures_util::{StreamExt, stream};
+use s3::wire::replication::{Report, RuleReport};
+use serde::Serialize;
+
+use super::inventory::{CONCURRENCY, Inventory, some_names};
+use crate::bucket_settings::Settings;
+use crate::remotes::{own_endpoint, split_url};
+use crate::session::Session;
+
+#[derive(Serialize)]
+pub(super) struct Unprotected {
+    pub bucket: String,
+    pub reason: String,
+}
+
+/// The replication rules of a site, and where they lead.
+pub(super) struct Links {
+    site: String,
+    /// The `host:port` of the login.
+    pub address: String,
+    /// All addresses at which the site is known to be, as `host:port`.
+    addresses: BTreeSet<String>,
+    /// The replication targets, by name. Empty if the login may not list them.
+    targets: BTreeMap<String, Destination>,
+    /// The rules of each bucket. `None` if the login may not read them.
+    rules: BTreeMap<String, Option<Vec<RuleReport>>>,
+}
+
+struct Destination {
+    address: String,
+    /// Empty for a whole site, and if the login may see only the address.
+    bucket: String,
+}
+
+/// What the rules of one site do for a bucket.
+enum Cover {
+    Complete,
+    /// There is a rule for the other site, which falls short for this reason.
+    Flawed(String),
+    Nothing,
+    Unknown,
+}
+
+impl Links {
+    pub async fn read(
+        session: &Session<'_>,
+        caller: &CallerInfo,
+        buckets: &[String],
+        inventory: &mut Inventory,
+    ) -> Result<Self> {
+        let address = own_endpoint(session)?.address();
+        let urls = caller.urls.iter().chain(&caller.public_url);
+        let others = urls.filter_map(|url| Some(Endpoint::parse(url)?.address()));
+        let addresses = others.chain([address.clone()]).collect();
+
+        let listed = session.gateway_admin()?.fetch(&TARGETS).await;
+        let listed = inventory.attempt("the replication targets", listed)?;
+        let mut targets = BTreeMap::new();
+        for target in listed.unwrap_or_default() {
+            if let Some(destination) = Destination::parse(&target.url) {
+                targets.insert(target.name, destination);
+            }
+        }
+
+        let s3 = session.s3()?;
+        let reads = buckets.iter().map(|bucket| rules_of(&s3, bucket));
+        let mut results = stream::iter(reads)
+            .buffered(CONCURRENCY)
+            .zip(stream::iter(buckets));
+        let mut rules = BTreeMap::new();
+        while let Some((result, bucket)) = results.next().await {
+            let found = inventory.attempt("`replicate` of a bucket", result)?;
+            rules.insert(bucket.clone(), found);
+        }
+        Ok(Self {
+            site: inventory.site.clone(),
+            address,
+            addresses,
+            targets,
+            rules,
+        })
+    }
+
+    /// Returns whether some target has an address at which the other site is known to be.
+    fn knows(&self, other: &Self) -> bool {
+        let mut targets = self.targets.values();
+        targets.any(|target| other.addresses.contains(&target.address))
+    }
+
+    fn cover(&self, bucket: &str, other: &Self) -> Cover {
+        let rules = match self.rules.get(bucket) {
+            Some(Some(rules)) => rules,
+            Some(None) => return Cover::Unknown,
+            None => return Cover::Nothing,
+        };
+        let mut cover = Cover::Nothing;
+        for rule in rules {
+            let target = self.targets.get(&rule.target);
+            // Sites can reach each other at internal addresses, which the logins do not know.
+            let is_elsewhere = self.knows(other)
+                && target.is_some_and(|target| !other.addresses.contains(&target.address));
+            if is_elsewhere {
+                continue;
+            }
+            let Some(flaw) = flaw(bucket, rule, target) else {
+                return Cover::Complete;
+            };
+            cover = Cover::Flawed(format!("its rule at {} {flaw}", self.site));
+        }
+        cover
+    }
+}
+
+impl Destination {
+    /// Parses the URL of a replication target. Returns `None` for a webhook.
+    fn parse(url: &str) -> Option<Self> {
+        let without_query = url.strip_prefix("s3+")?.split('?').next()?;
+        let (endpoint, path) = split_url(without_query)?;
+        Some(Self {
+            address: endpoint.address(),
+            bucket: path.trim_matches('/').into(),
+        })
+    }
+}
+
+/// Returns the unprotected buckets, and notes about the protection of the others.
+pub(super) fn judge(first: &Links, second: &Links) -> (Vec<Unprotected>, Vec<String>) {
+    let buckets: BTreeSet<_> = first.rules.keys().chain(second.rules.keys()).collect();
+    let mut unprotected = Vec::new();
+    let mut only_from_first = Vec::new();
+    let mut only_from_second = Vec::new();
+    for bucket in buckets {
+        let reason = match (first.cover(bucket, second), second.cover(bucket, first)) {
+            (Cover::Flawed(reason), _) | (_, Cover::Flawed(reason)) => reason,
+            (Cover::Nothing, Cover::Nothing) => "no rule replicates it between these sites".into(),
+            (Cover::Complete, Cover::Nothing) => {
+                only_from_first.push(bucket);
+                continue;
+            }
+            (Cover::Nothing, Cover::Complete) => {
+                only_from_second.push(bucket);
+                continue;
+            }
+            _ => continue,
+        };
+        unprotected.push(Unprotected {
+            bucket: bucket.clone(),
+            reason,
+        });
+    }
+
+    let mut notes = Vec::new();
+    for (from, to, one_way) in [
+        (first, second, only_from_first),
+        (second, first, only_from_second),
+    ] {
+        if !one_way.is_empty() {
+            notes.push(format!(
+                "these buckets are replicated only from {} to {}: {}",
+                from.site,
+                to.site,
+                some_names(one_way)
+            ));
+        }
+        if !from.targets.is_empty() && !from.knows(to) {
+            notes.push(format!(
+                "no target of {} has the address {}, so check that these targets lead to {}: {}",
+                from.site,
+                to.address,
+                to.site,
+                some_names(from.targets.keys())
+            ));
+        }
+    }
+    (unprotected, notes)
+}
+
+async fn rules_of(s3: &S3, bucket: &str) -> Result<Vec<RuleReport>> {
+    let document = Settings::of(s3, bucket).get("replication-status").await?;
+    let report: Report = serde_json::from_slice(&document.unwrap_or_default())?;
+    Ok(report.rules)
+}
+
+/// Says why a rule does not keep a complete copy in the bucket of the same name.
+fn flaw(bucket: &str, rule: &RuleReport, target: Option<&Destination>) -> Option<String> {
+    // A server of 0.7 reports neither the destination nor a list of prefixes.
+    let in_url = target.map_or("", |target| target.bucket.as_str());
+    let destination = rule.destination.as_deref().unwrap_or(in_url);
+    let mut prefixes = rule.prefixes.iter().chain([&rule.prefix]);
+    if !destination.is_empty() && destination != bucket {
+        Some(format!("copies it to the bucket {destination}"))
+    } else if let Some(problem) = &rule.problem {
+        Some(format!("copies nothing at the moment: {problem}"))
+    } else if rule.failed > 0 {
+        Some(format!("could not copy {} of its objects", rule.failed))
+    } else if prefixes.any(|prefix| !prefix.is_empty()) {
+        Some("covers only some prefixes".into())
+    } else if rule.is_comparing || rule.has_versions.is_none() {
+        Some("has not copied all existing objects yet".into())
+    } else {
+        None
+    }
+}

@@ -144,17 +144,49 @@ fn a_low_bandwidth_limit_delays_uploads_but_ends_none() {
 }
 
 #[test]
+fn the_rules_for_a_target_share_its_bandwidth() {
+    on_one_thread(async {
+        const RATE: usize = 32 << 10;
+        let sites = Sites::start(1, 2, 1).await;
+        let source = &sites.all[0];
+        let target = &sites.all[1];
+        let buckets = ["photos", "videos"];
+        for bucket in buckets {
+            source.create_with(bucket, "a").await;
+        }
+        target.admit_site().await;
+        source.join_site(1, &[]).await;
+        set_bandwidth(source, Some(RATE as u64)).await;
+
+        let content = "x".repeat(15 * RATE);
+        let time = timed(async {
+            for bucket in buckets {
+                source.ok(&format!("PUT /{bucket}/b"), &content).await;
+            }
+            for bucket in buckets {
+                let has_both = async || target.keys_in(bucket).await.as_deref() == Some("a b");
+                until("the objects arrive", has_both).await;
+            }
+        })
+        .await;
+        assert!((29..40).contains(&time.as_secs()), "{time:?}");
+    });
+}
+
+#[test]
 fn a_kvfs_target_is_recognized_once() {
     on_one_thread(async {
         let mut sites = Sites::pair(false).await;
         sites.settle().await;
-        // Each site has sent one list, which its key was not allowed to read.
-        assert_eq!(sites.links.state.lock().lists, 2);
+        // The check of a new rule and its first round can each send a list, which the replication
+        // key may not read.
+        let lists = sites.links.state.lock().lists;
+        assert!((2..=4).contains(&lists), "{lists}");
 
         sites.restart_gateway(0).await;
         let path = sites.all[0].put("k", "x").await;
         sites.settle().await;
         assert_eq!(sites.all[1].head(&path).await.status, 200);
-        assert_eq!(sites.links.state.lock().lists, 2);
+        assert_eq!(sites.links.state.lock().lists, lists);
     });
 }

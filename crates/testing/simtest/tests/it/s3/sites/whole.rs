@@ -65,7 +65,7 @@ impl Site {
     }
 
     /// Runs the three commands with which a site joins the other one.
-    async fn join_site(&self, other: usize, except: &[&str]) {
+    pub(super) async fn join_site(&self, other: usize, except: &[&str]) {
         self.admit_site().await;
         let url = format!("s3+http://site-{other}:9000");
         self.add_target("other", &url).await.unwrap();

@@ -99,8 +99,9 @@ fn explain_loss(
         );
     }
 
+    let has_other_target = rules.iter().any(|rule| rule.target != link.rule.target);
     let may_be_elsewhere =
-        local.origin.is_replica || rules.len() > 1 || at_target == AtTarget::Lost;
+        local.origin.is_replica || has_other_target || at_target == AtTarget::Lost;
     let start = if may_be_elsewhere {
         format!("{loss}. {resync}. If no site or backup has it")
     } else {

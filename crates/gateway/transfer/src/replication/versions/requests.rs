@@ -104,6 +104,13 @@ pub(super) async fn send_item(link: &Link, item: &Item) -> Result<Reply> {
     Ok(replies?.remove(0))
 }
 
+/// Sends one item that asks about the keys below one of the rule's prefixes.
+pub(super) async fn send_query(link: &Link, prefix: &str, item: &Item) -> Result<Reply> {
+    let request = request_below(link, Method::POST, prefix);
+    let replies = send_with(link, request, &codec::encode(item), slice::from_ref(item)).await;
+    Ok(replies?.remove(0))
+}
+
 /// Sends one item with content of any length, in one attempt.
 pub(super) async fn send_stream(link: &Link, item: &Item, content: Body) -> Result<Reply> {
     let record = codec::encode(item);
@@ -154,7 +161,16 @@ pub(super) async fn run_limited<T>(
 }
 
 async fn send_batch(link: &Link, batch: &[u8], items: &[Item]) -> Result<Vec<Reply>> {
-    let request = request(link, Method::POST).with("digest", digest(batch));
+    send_with(link, request(link, Method::POST), batch, items).await
+}
+
+async fn send_with(
+    link: &Link,
+    request: Request<'_>,
+    batch: &[u8],
+    items: &[Item],
+) -> Result<Vec<Reply>> {
+    let request = request.with("digest", digest(batch));
     let target = &link.job.transfer.target;
     let _slot = target.upload_slot().await;
     let (headers, body) = target.retrying(|| target.exchange(&request, batch)).await?;
@@ -190,14 +206,18 @@ fn framed(record: Vec<u8>, content: Body) -> stream::BoxStream<'static, Result<B
 
 /// Returns a request of the protocol between sites.
 pub(in crate::replication) fn request(link: &Link, method: Method) -> Request<'_> {
+    // The target checks the permission for this prefix. It may not grant the common prefix.
+    request_below(link, method, &link.rule.prefixes()[0])
+}
+
+fn request_below<'a>(link: &'a Link, method: Method, prefix: &'a str) -> Request<'a> {
     // Some stores refuse an unknown parameter unless it has a value.
     let mut request = link.job.request(method, "").with(SUBRESOURCE, "1");
     // The id consists of hex digits, so it is a valid value.
     if let Some(Ok(id)) = link.site_id.as_ref().map(HeaderValue::try_from) {
         request.headers.insert(SITE_HEADER, id);
     }
-    // The target checks the permission for this prefix. It may not grant the common prefix.
-    let request = request.with("prefix", &link.rule.prefixes()[0]);
+    let request = request.with("prefix", prefix);
     match &link.copy_of {
         Some(source) => request.with(COPY_OF, source),
         None => request,

@@ -21,7 +21,7 @@ use s3::replicas::{Action, Item, MAX_ITEMS, Reply};
 use s3::store::Bucket;
 
 use super::comparison::earlier_end;
-use super::requests::{refusal, run_limited, send_item};
+use super::requests::{refusal, run_limited, send_query};
 use super::verification::OwnState;
 use super::{Sender, list_request};
 use crate::error::{Result, TransferError};
@@ -93,10 +93,21 @@ impl Sender<'_> {
                 since_ms,
             },
         };
-        let (mut keys, their_last) = match send_item(link, &list).await? {
-            Reply::Keys(keys, last) if last.is_none() || last > pass.after => (keys, last),
-            other => return Err(refusal(other)),
-        };
+        // The target lists one prefix at a time. The page ends in the first that has more keys.
+        let mut keys = Vec::new();
+        let mut their_last = None;
+        for prefix in link.rule.prefixes() {
+            match send_query(link, prefix, &list).await? {
+                Reply::Keys(found, last) if last.is_none() || last > pass.after => {
+                    keys.extend(found);
+                    their_last = last;
+                }
+                other => return Err(refusal(other)),
+            }
+            if their_last.is_some() {
+                break;
+            }
+        }
         // The keys come from another site, and decoding does not check their length.
         keys.retain(|key| ObjectKey::parse(key.as_bytes()).is_ok());
 

@@ -6,8 +6,8 @@ use sim::cluster::on_one_thread;
 
 use super::{Site, Sites};
 
-/// Gives site 0 one rule for each prefix. A leading `-` disables the rule.
-async fn set_rules(site: &Site, prefixes: &[&str]) {
+/// Gives a site one rule to `site-1` for each prefix. A leading `-` disables the rule.
+pub(super) async fn set_rules(site: &Site, prefixes: &[&str]) {
     let rule = |prefix: &&str| Rule {
         target: "site-1".into(),
         prefix: prefix.trim_start_matches('-').into(),

@@ -11,6 +11,7 @@ use sim::process_id::ProcessId;
 use simio::sim_disk::SimDisk;
 
 use super::expiries::{EXPIRE, OLD_VERSIONS};
+use super::prefixes::set_rules;
 use super::{Site, Sites};
 use crate::support::{MS, SECOND, leader, pass};
 
@@ -192,6 +193,30 @@ fn keeping_a_rollback_changes_only_the_keys_that_this_site_has_damaged() {
             assert_eq!(after.len() as u64, before.len() as u64 + written);
         });
     }
+}
+
+#[test]
+fn keeping_a_rollback_finds_the_created_keys_in_each_folder() {
+    on_one_thread(async {
+        let mut sites = Sites::pair(false).await;
+        set_rules(&sites.all[0], &["a/", "b/"]).await;
+        sites.settle().await;
+        let point = sites.all[0].restore_point().await;
+        for key in ["a/created", "b/created"] {
+            sites.all[0].put(key, "bad").await;
+        }
+        sites.settle().await;
+        assert_eq!(sites.all[1].content("b/created").await, "bad");
+
+        sites.restore_first(&point, true).await;
+        let keep = Order::Choose(RollbackChoice::Keep);
+        assert!(sites.all[0].order(keep).await);
+        sites.settle_after_probes().await;
+        for site in &sites.all {
+            assert_eq!(site.content("a/created").await, "404");
+            assert_eq!(site.content("b/created").await, "404");
+        }
+    });
 }
 
 #[test]

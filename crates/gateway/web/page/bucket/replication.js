@@ -114,9 +114,9 @@ const add = (bucket, targets, rules) => askToChange({
     return command('kvfs bucket replicate', bucket, '--to', target || 'NAME', flags, old?.deletes_versions ? ['--delete-versions'] : []);
   },
   run: async ({ target, prefix }) => {
-    // The rules for one target must agree in their destination, and in their treatment of deletes.
+    // The rules for one target must agree in their destination, and in their treatment of deletes and tags.
     const old = (await readRules(bucket, 'replication')).find(rule => targetOf(rule) === target);
-    const shared = old?.querySelectorAll(':scope > :is(Destination, DeleteMarkerReplication, DeleteReplication)');
+    const shared = old?.querySelectorAll(':scope > :is(Destination, DeleteMarkerReplication, DeleteReplication, TagReplication)');
     const response = await changeRules(bucket, 'replication', { add: tag('Rule', [
       tag('Status', 'Enabled'),
       tag('Filter', [tag('Prefix', prefix)]),

@@ -79,9 +79,13 @@ def unknown_parameters():
     replicate("to-r2", "--no-tags")
     assert target.objects["tagged"].tags == []
 
-    # Without the option, the rule sends the tags that it has left out.
+    # The rule keeps the option when a later command does not name it.
+    put("to-r2", "later", Tagging="a=b")
+    assert replicate("to-r2")["failed"] == 0
+
+    # Once the option is off, the rule sends the tags that it has left out.
     target.rules.remove("no tags")
-    rule("to-r2", "--to", "to-r2")
+    rule("to-r2", "--to", "to-r2", "--no-tags=false")
     until(lambda: target.objects["tagged"].tags == [("a", "b")])
 
 

@@ -167,6 +167,7 @@ def mc_folders():
     add("mail", f"{theirs}/folders", "1")
     add("scans", f"{theirs}/folders", "2")
 
+    assert "SignatureDoesNotMatch" in add("third", theirs.replace("@", "-mistyped@") + "/folders", "3", code=1)
     # This key is valid, but the priority is taken. So the command fails after it has sent the key.
     other = run(KVFS, "user", "add", "second-key", "--replicate", "folders", at=target).strip()
     add("third", target.url.replace("//", f"//{other}@") + "/folders", "2", code=1)
@@ -185,6 +186,9 @@ def mc_folders():
     until(lambda: mc_status()["replicationstats"]["currStats"]["failed"]["totals"]["count"] == 1)
     assert json.loads(run("mc", "replicate", "backlog", "a/folders", "--json"))["object"] == "mail/refused"
 
+    # An update is not refused for a target that cannot be used, so its problem shows in the status.
+    run("mc", "replicate", "update", "a/folders/mail/", "--id", "mail", "--remote-bucket", theirs.replace("@", "-mistyped@") + "/folders")
+    until(lambda: "offline" in run("mc", "replicate", "status", "a/folders"))
     run("mc", "replicate", "rm", "a/folders", "--id", "mail")
     assert [it["prefixes"] for it in rules("folders")] == [["scans/"]]
 

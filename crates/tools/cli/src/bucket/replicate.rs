@@ -53,8 +53,8 @@ pub struct Replicate {
     #[arg(long, value_name = "BUCKET", requires = "all", conflicts_with_all = ["bucket", "off"])]
     except: Vec<String>,
     /// Replicate the bucket to this target. An existing rule keeps its options, except that
-    /// --delete-versions and --no-tags must be given again. `TARGET/BUCKET` confirms a destination
-    /// to which another bucket is already replicated.
+    /// --delete-versions must be given again. `TARGET/BUCKET` confirms a destination to
+    /// which another bucket is already replicated.
     #[arg(long, value_name = "TARGET")]
     to: Option<String>,
     /// Replicate only the keys that begin with this text. Repeat it for several folders. The
@@ -66,9 +66,11 @@ pub struct Replicate {
     #[arg(long, requires_all = ["to", "scope"])]
     delete_versions: bool,
     /// Leave out the tags of objects, for a target that refuses tags. A kvfs bucket with versioning
-    /// always gets them.
+    /// always gets them. --no-tags=false sends them again.
     #[arg(long, requires_all = ["to", "scope"], conflicts_with_all = ["resync", "off", "all"])]
-    no_tags: bool,
+    #[arg(value_name = "BOOL", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "true")]
+    no_tags: Option<bool>,
     /// Compare all objects with the target again, including those that came from other sites. An
     /// existing rule keeps its options.
     #[arg(long, conflicts_with_all = ["prefix", "delete_versions"])]
@@ -290,11 +292,12 @@ impl Replicate {
         } else {
             self.prefix.clone()
         };
+        let has_no_tags = old.iter().any(|rule| rule.skips_tags);
         let wanted = |prefix| WantedRule {
             to: to.into(),
             prefix,
             delete_versions: self.delete_versions,
-            no_tags: self.no_tags,
+            no_tags: self.no_tags.unwrap_or(has_no_tags),
         };
         let wanted: Vec<WantedRule> = prefixes.into_iter().map(wanted).collect();
         let mut new = WantedRule::all_applied_to(&wanted, old);

@@ -77,22 +77,52 @@ pub(super) async fn set(call: &Call<'_>) -> Result<Response> {
             text("/credentials/secretKey")
         )),
     };
-    check_reachable(call, &bucket, &new).await?;
-    // `mc replicate add` stores its rule in a later request, which can fail. So, as in MinIO, only
-    // an update changes a target that a rule already uses.
-    if is_update || !is_in_use(call, &new.target.name).await? {
-        call.store.admin().send(&PUT_TARGET, &new).await?;
+    if !is_update {
+        // `mc` does not say which folder the rule will have. An earlier rule shows one for which
+        // a key with narrow permissions is valid.
+        let rule = Rule::merged(&settings.replication, &new.target.name);
+        let prefix = rule.as_ref().map_or("", |rule| rule.prefixes()[0].as_str());
+        check_reachable(call, &bucket, &new, prefix).await?;
+
+        // `mc replicate add` stores its rule in a later request, which can fail. So, as in MinIO,
+        // only an update changes a target that a rule already uses.
+        if is_in_use(call, &new.target.name).await? {
+            check_bandwidth(call, &new.target)?;
+            return Ok(Json(arn).into_response());
+        }
     }
+    call.store.admin().send(&PUT_TARGET, &new).await?;
     Ok(Json(arn).into_response())
 }
 
+/// Refuses a limit that the existing target of this name does not have.
+fn check_bandwidth(call: &Call<'_>, wanted: &Target) -> Result<()> {
+    let current = call.store.buckets().directory().bandwidth(&wanted.name);
+    if wanted.bandwidth.is_some() && wanted.bandwidth != current {
+        return Err(Refusal::invalid(
+            "All rules for one remote bucket share its bandwidth limit. Add the rule without \
+             --bandwidth, and change the limit with `mc replicate update`.",
+        ));
+    }
+    Ok(())
+}
+
 /// Refuses a target that cannot work, as MinIO does. `mc` would not show a warning.
-async fn check_reachable(call: &Call<'_>, bucket: &BucketName, new: &NewTarget) -> Result<()> {
+async fn check_reachable(
+    call: &Call<'_>,
+    bucket: &BucketName,
+    new: &NewTarget,
+    prefix: &str,
+) -> Result<()> {
     let site = Site::parse(&new.target.url, new.token.as_deref()).map_err(Refusal::invalid)?;
     if site.address.bucket.is_none() {
         return Err(Refusal::invalid("The remote target needs a bucket."));
     }
-    let contact = call.store.buckets().contact_target(&site, bucket, "").await;
+    let contact = call
+        .store
+        .buckets()
+        .contact_target(&site, bucket, prefix)
+        .await;
     let refusal = |why| Refusal::invalid(format!("The remote bucket cannot be used: {why}"));
     contact.map(drop).map_err(refusal)
 }

@@ -259,6 +259,12 @@ function table(tab, store, b, servers) {
       before: () => store.shell(`echo id:secret | kvfs target add ${b}-site s3+http://127.0.0.1:9/copy --key-file /dev/stdin`),
       at: settings, browser: () => tab.dialog('Add a site', { target: `${b}-site`, prefix: 'in/' }),
       check: stored(`/${b}?replication`, /<Prefix>in\/<.*-site</) },
+    { task: 'replicate a second folder', command: `kvfs bucket replicate ${b} --to ${b}-site --prefix in/ --prefix out/`,
+      at: settings, browser: async () => {
+        await tab.dialog('Add a site', { target: `${b}-site`, prefix: 'out/' });
+        await tab.shows('[aria-label=Replication]', /“in\/” or “out\/”.*Warning: the rule for \S+ copies nothing for now/s);
+      },
+      check: stored(`/${b}?replication`, /<Prefix>in\/<.*<Prefix>out\/</) },
     { task: 'stop the replication', command: `kvfs bucket replicate ${b} --to ${b}-site --off`,
       at: settings, browser: () => tab.dialog(`Stop replicating to ${b}-site`),
       check: () => gets(404, store.session, 'GET', '?replication') },

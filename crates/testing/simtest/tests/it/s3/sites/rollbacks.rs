@@ -67,7 +67,7 @@ impl RestorePoint {
 
 impl Sites {
     /// Restores the first site. Its data disks still have the chunks of the point.
-    async fn restore_first(&mut self, point: &RestorePoint, is_rollback: bool) {
+    pub(super) async fn restore_first(&mut self, point: &RestorePoint, is_rollback: bool) {
         let cluster = self.all[0].cluster.clone();
         self.all[0].replicator.abort();
         cluster.power_cut();

@@ -1,6 +1,7 @@
 //! Targets that are whole sites: the rule for all buckets, and the pairing of buckets.
 
 use api::history::{NewTarget, SiteRule, Target};
+use api::offsite::Order;
 use domain::change::replica::Replica;
 use domain::version::number::VersionNumber;
 use domain::{BucketName, ObjectKey, codec};
@@ -9,14 +10,10 @@ use s3::replicas::{Action, Item, digest};
 use s3::wire::replication::{Report, RuleReport};
 use serde_json::json;
 use sim::cluster::on_one_thread;
-use sim::process_id::ProcessId;
-use simio::sim_disk::SimDisk;
 
 use super::{Response, Site, Sites, VERSIONING};
 use crate::s3::secret;
 use crate::support::{SECOND, pass};
-
-const COORDINATOR: ProcessId = ProcessId::Coordinator(0);
 
 const PUBLIC: &str = r#"{"Statement":[{"Effect":"Allow","Principal":"*","Action":"s3:*",
     "Resource":["arn:aws:s3:::photos","arn:aws:s3:::photos/*"]}]}"#;
@@ -171,18 +168,6 @@ impl Sites {
             self.all[1].keys_in(bucket).await,
         ];
         found.map(|keys| keys.unwrap_or("-".into()))
-    }
-
-    /// Sets the metadata of a site back to an image of its disk.
-    async fn set_back(&mut self, nth: usize, image: &SimDisk) {
-        let cluster = self.all[nth].cluster.clone();
-        self.all[nth].replicator.abort();
-        cluster.power_cut();
-        pass(SECOND).await;
-        cluster.power().disk(COORDINATOR).restore(image);
-        cluster.restart().await.unwrap();
-        cluster.objects().unwrap().until_ready(true).await;
-        self.all[nth] = self.serve(nth, cluster).await;
     }
 }
 
@@ -365,6 +350,9 @@ fn a_deleted_copy_suspends_the_pairing() {
         let sites = Sites::joined().await;
         let [a, b] = [&sites.all[0], &sites.all[1]];
         b.destroy("photos").await;
+        look_again().await;
+        let status = a.head("/photos/a").await;
+        assert_eq!(status.header("x-amz-replication-status"), "PENDING");
         a.ok("PUT /photos/later", "x").await;
         let resync = "PUT /photos?replication-reset&arn=arn%3Akvfs%3As3%3A%3A%3Aother";
         a.ok(resync, "").await;
@@ -411,20 +399,24 @@ fn a_source_that_is_created_again_is_not_merged_with_its_old_copy() {
 }
 
 #[test]
-fn a_rollback_does_not_pair_different_buckets() {
+fn a_rollback_pairs_no_other_bucket_and_gets_no_copy_before_the_choice() {
     on_one_thread(async {
         let mut sites = Sites::joined().await;
-        let image = sites.all[0].cluster.power().disk(COORDINATOR).image();
+        let point = sites.all[0].restore_point().await;
         for site in &sites.all {
             site.destroy("photos").await;
         }
         sites.all[0].create_with("photos", "new").await;
+        sites.all[0].create_with("later", "l").await;
         catch_up().await;
         assert_eq!(sites.both("photos").await, ["new", "new"]);
 
-        sites.set_back(0, &image).await;
+        sites.restore_first(&point, true).await;
         look_again().await;
+        assert_eq!(sites.both("later").await, ["-", "l"]);
+        assert!(sites.all[0].order(Order::Resume).await);
         look_again().await;
+        assert_eq!(sites.both("later").await, ["l", "l"]);
         assert_eq!(sites.both("photos").await, ["a", "new"]);
         for site in &sites.all {
             let problem = site.problem_of("photos").await;

@@ -128,7 +128,10 @@ async fn run(seed: u64) -> Oracle {
     let has_lock = random.chance(600);
     let settings = (0..count).map(|nth| Settings::draw(&mut random, nth, has_lock));
     let oracle = Oracle::new(settings.collect());
+    // All senders sign as Ann, and a bucket can be paired with only one source for each user.
+    let has_whole_sites = count == 2 && random.chance(400);
     let mut program = Program {
+        has_whole_sites,
         sites: Sites::start(seed, count, 1).await,
         random,
         oracle,
@@ -148,6 +151,8 @@ async fn run(seed: u64) -> Oracle {
 }
 
 struct Program {
+    /// Whether the targets are whole sites, whose buckets must be paired.
+    has_whole_sites: bool,
     sites: Sites,
     random: Random,
     oracle: Oracle,
@@ -165,6 +170,7 @@ impl Program {
         for nth in self.all() {
             self.configure(nth).await;
         }
+        self.pair_buckets().await;
         for _ in 0..FIRST_WRITES {
             self.take(Step::Write).await;
         }

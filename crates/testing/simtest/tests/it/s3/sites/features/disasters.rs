@@ -102,6 +102,7 @@ impl Program {
         self.paused.retain(|paused| *paused != nth);
         self.paused.push(nth);
         self.oracle.restore(nth, backup.model, is_rollback);
+        self.pair_buckets().await;
         self.observe(nth, Cause::Maintenance).await;
     }
 
@@ -115,6 +116,7 @@ impl Program {
         self.oracle.empty(nth);
         self.oracle.sites[nth].awaits_choice = false;
         self.configure(nth).await;
+        self.pair_buckets().await;
     }
 
     /// Deletes the bucket with all its versions, unless one is locked, and creates it again.
@@ -141,9 +143,13 @@ impl Program {
         self.drop_requests_of(nth);
         self.oracle.empty(nth);
 
-        self.deliver_for(500 * MS).await;
+        // A whole site's rule that has not reached the bucket since its pairing would create it.
+        if !self.has_whole_sites {
+            self.deliver_for(500 * MS).await;
+        }
         self.sites.all[nth].ok("PUT /docs", "").await;
         self.configure(nth).await;
+        self.pair_buckets().await;
     }
 
     async fn switch_off(&mut self, nth: usize) -> Cluster {

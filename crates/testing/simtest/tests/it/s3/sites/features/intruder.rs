@@ -25,6 +25,8 @@ enum Attack {
     Overwrite,
     /// Points the rule at the unpaired bucket.
     Redirect,
+    /// Replicates a bucket with the name of the unpaired bucket to the whole site.
+    Impersonate,
     /// Sends ordinary S3 requests with the replication key.
     UseKey,
     /// Sends items of the replication protocol that no honest sender would send.
@@ -62,13 +64,21 @@ impl Program {
             .await;
         for _ in 0..ATTACKS {
             use Attack::*;
-            let attacks = [DestroyOwnSite, Overwrite, Redirect, UseKey, ForgeItems];
+            let attacks = [
+                DestroyOwnSite,
+                Overwrite,
+                Redirect,
+                Impersonate,
+                UseKey,
+                ForgeItems,
+            ];
             let attack = *self.random.pick(&attacks);
             self.oracle.journal.note(format!("  {attack:?}"));
             let bucket = *self.random.pick(&["docs", "docs", UNPAIRED]);
             match attack {
                 DestroyOwnSite => {
-                    aim(own, victim, "docs").await;
+                    own.point_target_at(victim, Some("docs")).await;
+                    send_with_deletes(own, victim, "docs").await;
                     destroy(own, "alice", "docs").await;
                 }
                 Overwrite => {
@@ -76,7 +86,15 @@ impl Program {
                         own.send(&format!("PUT /docs/{key}"), "ransom").await;
                     }
                 }
-                Redirect => aim(own, victim, UNPAIRED).await,
+                Redirect => {
+                    own.point_target_at(victim, Some(UNPAIRED)).await;
+                    send_with_deletes(own, victim, "docs").await;
+                }
+                Impersonate => {
+                    create_unpaired(own, "ransom").await;
+                    own.point_target_at(victim, None).await;
+                    send_with_deletes(own, victim, UNPAIRED).await;
+                }
                 UseKey => destroy(other, "ann", bucket).await,
                 ForgeItems => forge_items(other, bucket).await,
             }
@@ -100,10 +118,7 @@ impl Program {
 
     async fn find_protected(&self, victim: usize) -> Protected {
         let site = &self.sites.all[victim];
-        site.ok(&format!("PUT /{UNPAIRED}"), "").await;
-        site.ok(&format!("PUT /{UNPAIRED}?versioning"), VERSIONING)
-            .await;
-        site.ok(&format!("PUT /{UNPAIRED}/a"), "private").await;
+        create_unpaired(site, "private").await;
 
         let mut locked = Vec::new();
         for version in site.view("docs").await.objects() {
@@ -116,6 +131,7 @@ impl Program {
             }
         }
         let unpaired = site.view(UNPAIRED).await;
+        assert_eq!(unpaired.versions.len(), 1);
         Protected { locked, unpaired }
     }
 
@@ -149,14 +165,22 @@ impl Program {
     }
 }
 
-/// Lets the captured site resync a bucket of the victim, with a rule that deletes versions. The
-/// responses to the intruder do not matter here or below, because only the damage counts.
-async fn aim(own: &Site, victim: usize, bucket: &str) {
-    own.point_target_at(victim, bucket).await;
-    own.send("PUT /docs?replication", &rules_document(&[victim], true))
+async fn create_unpaired(site: &Site, content: &str) {
+    site.send(&format!("PUT /{UNPAIRED}"), "").await;
+    site.ok(&format!("PUT /{UNPAIRED}?versioning"), VERSIONING)
         .await;
-    let reset = format!("PUT /docs?replication-reset&arn=arn%3Akvfs%3As3%3A%3A%3Asite-{victim}");
-    own.send(&reset, "").await;
+    site.ok(&format!("PUT /{UNPAIRED}/a"), content).await;
+}
+
+/// Resyncs a bucket of the captured site to the victim, with a rule that deletes versions. The
+/// responses to the intruder do not matter here or below, because only the damage counts.
+async fn send_with_deletes(own: &Site, victim: usize, bucket: &str) {
+    let rules = rules_document(&[victim], true);
+    own.send(&format!("PUT /{bucket}?replication"), &rules)
+        .await;
+    let arn = format!("arn%3Akvfs%3As3%3A%3A%3Asite-{victim}");
+    own.send(&format!("PUT /{bucket}?replication-reset&arn={arn}"), "")
+        .await;
 }
 
 /// Tries to unlock and delete each version of a bucket, and then the bucket.

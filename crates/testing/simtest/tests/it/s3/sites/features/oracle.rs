@@ -52,10 +52,6 @@ pub struct SiteModel {
     pub had: BTreeSet<Version>,
     /// The versions that the site no longer has.
     pub removed: BTreeMap<Version, Remover>,
-    /// The delete markers that clients have removed here when no older version was left.
-    pub purged_markers: BTreeSet<Version>,
-    /// Whether the site was restored, or its bucket replaced, at some time of the run.
-    pub has_lost_data: bool,
     /// Whether the site was rolled back, and its operator has not chosen yet.
     pub awaits_choice: bool,
 }
@@ -79,6 +75,9 @@ pub struct Oracle {
     pub travelling: BTreeMap<Version, Remover>,
     /// The delete markers of lifecycle rules that a rule with `--delete-versions` has passed on.
     passed_on: BTreeSet<Version>,
+    /// The delete markers that a client has removed when no older version was left, each with its
+    /// site. A site that loses data may forget such a delete, so that clears the set.
+    pub purged_markers: BTreeSet<(usize, Version)>,
     /// The versions that have become current again, each with its site.
     revived: BTreeSet<(usize, Version)>,
     /// The resyncs by sender and target.
@@ -105,8 +104,6 @@ impl SiteModel {
             view: View::default(),
             had: BTreeSet::new(),
             removed: BTreeMap::new(),
-            purged_markers: BTreeSet::new(),
-            has_lost_data: false,
             awaits_choice: false,
         }
     }
@@ -120,6 +117,7 @@ impl Oracle {
             written: BTreeMap::new(),
             travelling: BTreeMap::new(),
             passed_on: BTreeSet::new(),
+            purged_markers: BTreeSet::new(),
             revived: BTreeSet::new(),
             resyncs: BTreeMap::new(),
             keeping: None,
@@ -137,8 +135,8 @@ impl Oracle {
 
     /// Records that a site has returned to a backup.
     pub fn restore(&mut self, nth: usize, model: SiteModel, is_rollback: bool) {
+        self.purged_markers.clear();
         self.sites[nth] = SiteModel {
-            has_lost_data: true,
             awaits_choice: is_rollback || model.awaits_choice,
             ..model
         };
@@ -152,8 +150,8 @@ impl Oracle {
             }
         }
         let old = &self.sites[nth];
+        self.purged_markers.clear();
         self.sites[nth] = SiteModel {
-            has_lost_data: true,
             awaits_choice: old.awaits_choice,
             ..SiteModel::new(old.settings.clone())
         };
@@ -218,10 +216,9 @@ impl Oracle {
         }
         for version in &change.gone {
             self.record_removal(change.site, version, Remover::Client);
-            let model = &mut self.sites[change.site];
-            let mut left = model.view.versions.iter();
+            let mut left = self.sites[change.site].view.versions.iter();
             if version.is_marker && !left.any(|older| older.is_object_below(version)) {
-                model.purged_markers.insert(version.clone());
+                self.purged_markers.insert((change.site, version.clone()));
             }
         }
     }

@@ -169,13 +169,13 @@ impl Program {
                 found.push((Kind::NeverDelivered, version));
             }
         }
-        if !sender.has_lost_data && !target.has_lost_data {
-            for marker in sender.purged_markers.iter().filter(is_owed) {
-                let served = target.view.current(&marker.key);
-                let is_purged = |old: &Version| sender.removed.get(old) == Some(&Remover::Client);
-                if served.is_some_and(|old| old.is_object_below(marker) && is_purged(old)) {
-                    found.push((Kind::DeleteLost, marker));
-                }
+        let purged = oracle.purged_markers.iter();
+        let purged = purged.filter_map(|(site, marker)| (*site == from).then_some(marker));
+        for marker in purged.filter(is_owed) {
+            let served = target.view.current(&marker.key);
+            let is_purged = |old: &Version| sender.removed.get(old) == Some(&Remover::Client);
+            if served.is_some_and(|old| old.is_object_below(marker) && is_purged(old)) {
+                found.push((Kind::DeleteLost, marker));
             }
         }
         for (kind, version) in found {
@@ -184,20 +184,21 @@ impl Program {
         }
     }
 
-    /// Checks that lost content or a lock explains why a key has failed.
+    /// Checks that a key has failed only because its content is lost at the sender, or because of
+    /// a lock at the target. Content that only the target has lost must have been healed.
     async fn check_failure(&mut self, from: usize, to: usize, key: &str) {
-        let deletes_versions = self.oracle.sites[from].settings.deletes_versions;
-        for nth in [from, to] {
-            let site = &self.sites.all[nth];
-            let versions = self.oracle.sites[nth].view.of_key(key);
-            for version in versions.iter().filter(|version| !version.is_marker) {
-                let lock = site.lock_of(version).await;
-                let refuses_delete = deletes_versions && (lock.is_held || lock.year.is_some());
-                if nth == to && (lock.is_compliance || refuses_delete)
-                    || site.read(&version.path()).await == Read::Unreadable
-                {
-                    return;
-                }
+        let sender = &self.oracle.sites[from];
+        for version in sender.view.of_key(key) {
+            let path = version.path();
+            if !version.is_marker && self.sites.all[from].read(&path).await == Read::Unreadable {
+                return;
+            }
+        }
+        for version in self.oracle.sites[to].view.of_key(key) {
+            let lock = self.sites.all[to].lock_of(&version).await;
+            let is_locked = lock.is_held || lock.year.is_some();
+            if lock.is_compliance || is_locked && sender.settings.deletes_versions {
+                return;
             }
         }
         let text = format!("{key} fails from site {from} to site {to}");

@@ -9,6 +9,7 @@ use domain::compression::CompressionMode;
 use domain::policy::{Redundancy, StoragePolicy};
 use futures_util::FutureExt;
 use s3::cluster::Cluster;
+use s3::replicas::pairing::site_policy;
 use s3::wire::replication::{Rule, document};
 use sim::random::Random;
 
@@ -99,7 +100,11 @@ impl Program {
             .journal
             .note(format!("site {nth}: {settings:?}"));
         let site = &self.sites.all[nth];
-        site.permit_replicas(self.oracle.permits_deletes(nth)).await;
+        let permits_deletes = self.oracle.permits_deletes(nth);
+        site.permit_replicas(permits_deletes).await;
+        if self.has_whole_sites {
+            site.put_policy("site", &site_policy(permits_deletes)).await;
+        }
         site.ok("PUT /docs?versioning", VERSIONING).await;
         if settings.has_lock {
             site.enable_lock(settings.default_retention).await;
@@ -126,13 +131,25 @@ impl Program {
 
         let others = Vec::from_iter(self.all().filter(|other| *other != nth));
         for other in &others {
-            site.point_target_at(*other, "docs").await;
+            let bucket = (!self.has_whole_sites).then_some("docs");
+            site.point_target_at(*other, bucket).await;
         }
         let rules = rules_document(&others, settings.deletes_versions);
         site.ok("PUT /docs?replication", &rules).await;
         if !settings.sends {
             // The rule has given the bucket version ids that all sites can compare.
             site.ok("DELETE /docs?replication", "").await;
+        }
+    }
+
+    /// Pairs the buckets of whole sites by name. The operators do that again whenever one of the
+    /// buckets has been replaced.
+    pub(super) async fn pair_buckets(&mut self) {
+        if self.has_whole_sites {
+            self.oracle.journal.note("  whole sites are paired".into());
+            for site in &self.sites.all {
+                site.ok("POST /docs?kvfs-pairing&user=ann", "").await;
+            }
         }
     }
 
@@ -178,8 +195,12 @@ impl Site {
         let policy = serde_json::json!({ "Statement": [
             { "Effect": "Allow", "Action": actions, "Resource": "arn:aws:s3:::docs/*" }
         ]});
+        self.put_policy("docs", &policy.to_string()).await;
+    }
+
+    async fn put_policy(&self, name: &str, policy: &str) {
         let form =
-            format!("Action=PutUserPolicy&UserName=ann&PolicyName=p&PolicyDocument={policy}");
+            format!("Action=PutUserPolicy&UserName=ann&PolicyName={name}&PolicyDocument={policy}");
         self.ok("POST /", &form).await;
     }
 
@@ -239,11 +260,12 @@ impl Site {
         }
     }
 
-    /// Registers a bucket of another site as a target, with Ann's access key.
-    pub(super) async fn point_target_at(&self, other: usize, bucket: &str) {
+    /// Registers another site, or one of its buckets, as a target, with Ann's access key.
+    pub(super) async fn point_target_at(&self, other: usize, bucket: Option<&str>) {
+        let path = bucket.map_or_else(String::new, |bucket| format!("/{bucket}"));
         let target = Target {
             name: format!("site-{other}"),
-            url: format!("s3+http://site-{other}:9000/{bucket}"),
+            url: format!("s3+http://site-{other}:9000{path}"),
             accounts: vec!["alice".into()],
             bandwidth: None,
         };

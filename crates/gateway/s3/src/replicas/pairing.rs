@@ -36,7 +36,7 @@ pub const COPY_OF: &str = "copy-of";
 pub const PAIRED_KEY: &str = "kvfs:pairedbucket";
 
 /// The name of the inline policy with the text of [`site_policy`].
-pub const SITE_POLICY: &str = "replicate-site";
+pub const SITE_POLICY: &str = "kvfs-replicate-site";
 
 /// What a bucket remembers about other sites. No API shows it, and a fork does not inherit it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

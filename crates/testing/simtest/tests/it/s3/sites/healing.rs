@@ -504,6 +504,9 @@ fn compression_still_produces_the_frames_of_earlier_releases() {
         until_safe(&site.cluster).await;
 
         let ids = site.cluster.chunks_on(0).into_iter().map(|id| id.to_hex());
-        assert_eq!(digest(ids.collect::<String>().as_bytes()), "PIN");
+        assert_eq!(
+            digest(ids.collect::<String>().as_bytes()),
+            "0a5f346ebf220ad742a6a7c6198a73f95ac53741b4359c082c4023a3c4237fbd"
+        );
     });
 }

@@ -73,6 +73,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "one_server.py",
     "replication_rules.py",
     "reports.py",
+    "rolled_back_site.py",
     "rollout.py",
     "tails.py",
     "three_servers.py",

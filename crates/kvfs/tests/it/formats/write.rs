@@ -5,6 +5,7 @@ mod compression;
 mod policy_claim;
 mod replicas;
 mod replication_rules;
+mod sites;
 
 use std::fs;
 use std::path::Path;
@@ -49,6 +50,7 @@ pub fn store(to: &Path) {
         requests.extend(write_feeds(&store));
         requests.extend(bucket_rules::write(&store));
         requests.extend(replication_rules::write(&store));
+        requests.extend(sites::write(&store));
         requests.extend(write_safeguards(&store));
         requests.extend(write_forks(&store));
         requests.extend(write_fallback(&store));

@@ -69,6 +69,11 @@ fn six_commands_pair_two_sites() {
 }
 
 #[test]
+fn a_site_that_was_rolled_back_waits_for_its_operator() {
+    scenario::run(&[BOTO3], scripts::python("rolled_back_site.py"));
+}
+
+#[test]
 fn one_file_makes_two_sites_equal() {
     scenario::run(&[BOTO3], scripts::python("equal_sites.py"));
 }

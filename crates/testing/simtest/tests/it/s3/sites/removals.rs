@@ -2,6 +2,7 @@
 
 use api::warning::WarningCode;
 use domain::feed::replication::{Depth, RuleStep, Work};
+use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey, codec};
 use s3::replicas::{Action, Item, Reply, digest};
 use s3::wire::differences::DifferenceReport;
@@ -73,6 +74,14 @@ impl Site {
         self.ok(&format!("DELETE {path}"), "").await;
     }
 
+    /// Removes the newest version of the key `k` together with its tombstone.
+    pub(super) async fn remove_without_trace(&self) {
+        let entries = self.run.store.newest_versions(&name_of("k")).await.unwrap();
+        self.remove_newest("k").await;
+        let readmit = Action::Readmit(entries[0].replica.number);
+        assert_eq!(send_as_outdated_site(self, readmit).await, Reply::Done);
+    }
+
     /// Returns the texts of the status's warnings of one kind.
     async fn warnings_of_kind(&self, code: WarningCode) -> Vec<String> {
         let status = leader(&self.cluster).await.status().await.unwrap();
@@ -81,6 +90,13 @@ impl Site {
             .into_iter()
             .filter(|warning| warning.code == code);
         found.map(|warning| warning.text).collect()
+    }
+}
+
+fn name_of(key: &str) -> ObjectName {
+    ObjectName {
+        bucket: BucketName::parse("docs").unwrap(),
+        key: ObjectKey::parse(key.as_bytes()).unwrap(),
     }
 }
 
@@ -266,10 +282,7 @@ fn a_site_that_has_forgotten_its_removals_gets_only_what_it_never_had() {
         assert!(removed.keys.is_empty(), "{removed:?}");
 
         // The cursor skips the unsent version, as after an overflow of the feed.
-        let name = domain::record::ObjectName {
-            bucket: docs.clone(),
-            key: ObjectKey::parse(b"unsent").unwrap(),
-        };
+        let name = name_of("unsent");
         let unsent = source
             .run
             .store
@@ -342,10 +355,7 @@ fn a_site_of_release_0_7_gets_replies_that_it_knows_and_raises_a_warning() {
                 .is_empty()
         );
         target.ok("DELETE /docs?replication", "").await;
-        let name = domain::record::ObjectName {
-            bucket: BucketName::parse("docs").unwrap(),
-            key: ObjectKey::parse(b"k").unwrap(),
-        };
+        let name = name_of("k");
         let entries = target.run.store.newest_versions(&name).await.unwrap();
 
         target.remove_newest("k").await;

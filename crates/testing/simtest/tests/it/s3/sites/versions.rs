@@ -164,10 +164,10 @@ fn an_undelete_travels_by_default_but_a_purge_does_not() {
 fn a_target_that_was_set_back_to_a_snapshot_is_filled_again() {
     on_one_thread(async {
         let sites = Sites::pair(false).await;
-        let lost = sites.all[0].put("lost", "x").await;
+        let lost = sites.all[0].put("k", "x").await;
         sites.settle().await;
         // To the sender, the target now looks as it did before that version arrived.
-        sites.all[1].ok(&format!("DELETE {lost}"), "").await;
+        sites.all[1].remove_without_trace().await;
         sites.links.fail(0, 1, Fault::ForgetsAnArrival);
         pass(10 * SECOND).await;
 

@@ -1,0 +1,70 @@
+"""Rolls one of two sites back after ransomware, twice: its operator first keeps the rollback, and then catches up."""
+import json
+import os
+import subprocess
+from pathlib import Path
+
+from machines import ROOT, Machine
+from stores import KVFS, until
+
+
+def site(name):
+    secret = f"the-cluster-secret-of-site-{name}"
+    return Machine(name, 1, KVFS_CLUSTER_SECRET=secret, KVFS_BUCKETS="docs", **ROOT).start()
+
+
+def kvfs(machine, line):
+    """Runs a command on a server, with the secret of its store."""
+    variables = os.environ | {"KVFS_CLUSTER_SECRET": machine.settings["KVFS_CLUSTER_SECRET"]}
+    done = subprocess.run([KVFS, *line.split()], cwd=machine.name, env=variables, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=240, check=False)
+    assert done.returncode == 0, f"{machine.name}: kvfs {line}: {done.returncode} {done.stdout}{done.stderr}\n{machine.log()[-3000:]}"
+    return done
+
+
+def put(machine, key, body):
+    machine.store().s3.put_object(Bucket="docs", Key=key, Body=body)
+    kvfs(machine, "bucket replicate docs --wait 2m")
+
+
+def objects(machine):
+    s3 = machine.store().s3
+    keys = [listed["Key"] for listed in s3.list_objects_v2(Bucket="docs").get("Contents", [])]
+    return {key: s3.get_object(Bucket="docs", Key=key)["Body"].read() for key in keys}
+
+
+def attack_and_roll_back():
+    kvfs(a, f"backup run ../target --from http://{a.place.s3} --key ../target.key --once")
+    put(a, "report", b"bad")
+    put(a, "ransom", b"pay")
+    a.stop()
+    kvfs(a, "backup restore ../target --force")
+    a.start().until("it waits for its data", lambda status: "fill-needed" in str(status["warnings"]), "status")
+    kvfs(a, "backup fill ../target")
+    a.ready().until("the status names the choice", lambda status: "--keep-rollback" in str(status["warnings"]), "status")
+
+    # This change makes site B contact site A at once.
+    b.store().s3.put_object(Bucket="docs", Key="of-b", Body=b"new")
+    until(lambda: "was rolled back" in kvfs(b, "bucket replicate docs").stdout)
+    assert objects(a)["report"] == b"good"
+
+
+a, b = site("a"), site("b")
+for machine in (a, b):
+    kvfs(machine.ready(), "bucket versions docs on")
+for source, target in ((a, b), (b, a)):
+    Path("key").write_text(kvfs(target, f"user add from-{source.name} --replicate docs").stdout)
+    kvfs(source, f"target add other s3+http://{target.place.s3}/docs --key-file ../key")
+    kvfs(source, "bucket replicate docs --to other")
+Path("target.key").write_text(kvfs(a, "backup add target").stdout)
+put(a, "report", b"good")
+
+attack_and_roll_back()
+assert json.loads(kvfs(a, "backup resume --keep-rollback --output json").stdout)["rollback"] == "keep"
+assert "rollback  2 keys" in kvfs(a, "bucket replicate docs --wait 2m").stdout
+kvfs(b, "bucket replicate docs --wait 2m")
+assert objects(a) == objects(b) == {"report": b"good", "of-b": b"new"}
+
+attack_and_roll_back()
+assert "will now catch up" in kvfs(a, "backup resume").stderr
+kvfs(b, "bucket replicate docs --wait 2m")
+assert objects(a) == objects(b) == {"report": b"bad", "ransom": b"pay", "of-b": b"new"}

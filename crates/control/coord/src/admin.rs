@@ -135,6 +135,8 @@ impl Coordinator {
             .next
             .or_else(|| warnings.iter().find_map(|warning| warning.next.clone()));
 
+        // The locks below are held until the end of their statement, so the tables are read first.
+        let replication = health::sites::report(tables, self.core.clock.wall_ms())?;
         Ok(ClusterStatus {
             verdict: Some(verdict),
             health: None,
@@ -163,7 +165,7 @@ impl Coordinator {
             warnings,
             notes: Vec::new(),
             readers,
-            replication: Some(health::sites::report(tables, self.core.clock.wall_ms())?),
+            replication: Some(replication),
             offsite,
             tails: self.core.tails.current_report(),
             backup_age_seconds: backup_age.map(|age| age.as_secs()),

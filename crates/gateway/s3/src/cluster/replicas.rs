@@ -25,6 +25,9 @@ use crate::wire::error::{Code, Result, S3Error};
 const SENDER_MARK: &str = "-site-";
 const SENDER_CHARS: usize = 8;
 
+/// Stands for a site that has not named itself. No real site has an id this short.
+const UNKNOWN_SITE: &str = "0";
+
 /// The number of entries that [`Cluster::newest_versions`] reads.
 const NEWEST_ENTRIES: usize = 16;
 
@@ -41,7 +44,7 @@ pub struct LocalVersion {
     /// The retention that protects it here. For a replica, that can be this bucket's default, which
     /// `version` leaves out.
     pub retention: Option<Retention>,
-    /// The mark of the site that has sent it, if it is a replica and that site has named itself.
+    /// The mark of the site that has written it, if it is a replica and that site has named itself.
     pub sender: Option<String>,
     row: VersionRow,
 }
@@ -88,7 +91,16 @@ impl LocalVersion {
         self.row.is_expiry()
     }
 
-    /// Returns whether this is a replica that the site with this id has sent.
+    /// Returns the id of the site that has written a replica, as far as this site has stored it. A
+    /// request that forwards the replica names that site, so that the next site knows it too.
+    pub fn author(&self) -> Option<&str> {
+        let mark = self.sender.as_deref();
+        let id = mark.and_then(|mark| mark.strip_prefix(SENDER_MARK));
+        let id = id.filter(|id| !id.is_empty()).unwrap_or(UNKNOWN_SITE);
+        self.origin.is_replica.then_some(id)
+    }
+
+    /// Returns whether this is a replica that the site with this id has written.
     pub fn is_from(&self, site: &str) -> bool {
         self.sender == Some(Self::mark_of(site))
     }

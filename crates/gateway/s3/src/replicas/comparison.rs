@@ -14,7 +14,8 @@ pub const FEATURES: &str = "Level";
 /// The element of the target's document that says why the target accepts no replicas.
 pub const SUSPENSION: &str = "Suspension";
 
-/// The header in which a sender names its store. Senders of release 0.7 leave it out.
+/// The header in which a sender names its store, or else the site that has written the replicas
+/// which the request forwards. Senders of release 0.7 leave it out.
 pub const SITE_HEADER: &str = "x-kvfs-site";
 
 /// A version or a delete marker that the sender has, and that the target should have too.

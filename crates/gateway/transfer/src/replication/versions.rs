@@ -106,7 +106,7 @@ impl Sender<'_> {
             key: self.any_key(),
             action: Action::CatchUp,
         };
-        requests::expect_done(requests::send_item(self.link, &item).await?)
+        requests::expect_done(requests::send_item(self.link, None, &item).await?)
     }
 
     /// Runs the first two phases for the changes of the tasks, and counts their differences.
@@ -266,7 +266,7 @@ fn without_content(link: &Link, local: &LocalVersion) -> Outgoing {
             ..version.clone()
         }),
     };
-    Outgoing::new(local.key.clone(), action)
+    Outgoing::of_entry(local, action)
 }
 
 fn list_request(prefix: &[u8], limit: usize) -> ListRequest {

@@ -189,7 +189,7 @@ impl Sender<'_> {
                 continue;
             }
             outgoing.push(if self.has_tombstones {
-                Outgoing::new(local.key, Action::Compare(Box::new(offer.clone())))
+                Outgoing::of_entry(&local, Action::Compare(Box::new(offer.clone())))
             } else {
                 without_content(self.link, &local)
             });

@@ -1,5 +1,6 @@
 //! The requests that carry items to another kvfs store.
 
+use std::collections::BTreeMap;
 use std::slice;
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderValue, Method};
+use s3::cluster::LocalVersion;
 use s3::replicas::comparison::{FEATURES, SITE_HEADER, SUSPENSION};
 use s3::replicas::pairing::COPY_OF;
 use s3::replicas::stream::{CHECKSUM_BYTES, with_checksum};
@@ -27,6 +29,8 @@ use crate::replication::{Link, recognition};
 pub(super) struct Outgoing {
     pub item: Item,
     pub content: Vec<u8>,
+    /// The site that has written the entry, if the item forwards a replica.
+    author: Option<String>,
 }
 
 impl Outgoing {
@@ -34,6 +38,15 @@ impl Outgoing {
         Self {
             item: Item { key, action },
             content: Vec::new(),
+            author: None,
+        }
+    }
+
+    /// Returns an item through which the target can get the entry `local`.
+    pub fn of_entry(local: &LocalVersion, action: Action) -> Self {
+        Self {
+            author: local.author().map(String::from),
+            ..Self::new(local.key.clone(), action)
         }
     }
 }
@@ -78,14 +91,35 @@ pub(in crate::replication) async fn probe(link: &Link) -> Result<Option<TargetSt
 
 /// Sends items in as few batches as possible. Returns each item with its reply, in order.
 pub(super) async fn send_batches(link: &Link, all: Vec<Outgoing>) -> Result<Vec<(Item, Reply)>> {
+    // A request names only one author.
+    let mut groups: BTreeMap<Option<String>, (Vec<usize>, Vec<Outgoing>)> = BTreeMap::new();
+    for (place, mut outgoing) in all.into_iter().enumerate() {
+        let (places, group) = groups.entry(outgoing.author.take()).or_default();
+        places.push(place);
+        group.push(outgoing);
+    }
+    let mut replied: Vec<(usize, (Item, Reply))> = Vec::new();
+    for (author, (places, group)) in groups {
+        let replies = send_group(link, author.as_deref(), group).await?;
+        replied.extend(places.into_iter().zip(replies));
+    }
+    replied.sort_by_key(|(place, _)| *place);
+    Ok(replied.into_iter().map(|(_, replied)| replied).collect())
+}
+
+async fn send_group(
+    link: &Link,
+    author: Option<&str>,
+    all: Vec<Outgoing>,
+) -> Result<Vec<(Item, Reply)>> {
     let mut items = Vec::with_capacity(all.len());
     let mut replies = Vec::with_capacity(all.len());
     let mut batch = Vec::new();
-    for Outgoing { item, content } in all {
+    for Outgoing { item, content, .. } in all {
         let record = codec::encode(&item);
         let count = items.len() - replies.len();
         if count == MAX_ITEMS || batch.len() + record.len() + content.len() > MAX_BATCH_BYTES {
-            replies.extend(send_batch(link, &batch, &items[replies.len()..]).await?);
+            replies.extend(send_batch(link, author, &batch, &items[replies.len()..]).await?);
             batch.clear();
         }
         batch.extend(record);
@@ -93,14 +127,14 @@ pub(super) async fn send_batches(link: &Link, all: Vec<Outgoing>) -> Result<Vec<
         items.push(item);
     }
     if items.len() > replies.len() {
-        replies.extend(send_batch(link, &batch, &items[replies.len()..]).await?);
+        replies.extend(send_batch(link, author, &batch, &items[replies.len()..]).await?);
     }
     Ok(items.into_iter().zip(replies).collect())
 }
 
-/// Sends one item that has no content.
-pub(super) async fn send_item(link: &Link, item: &Item) -> Result<Reply> {
-    let replies = send_batch(link, &codec::encode(item), slice::from_ref(item)).await;
+/// Sends one item that has no content. It belongs to a replica if there is an `author`.
+pub(super) async fn send_item(link: &Link, author: Option<&str>, item: &Item) -> Result<Reply> {
+    let replies = send_batch(link, author, &codec::encode(item), slice::from_ref(item)).await;
     Ok(replies?.remove(0))
 }
 
@@ -112,10 +146,15 @@ pub(super) async fn send_query(link: &Link, prefix: &str, item: &Item) -> Result
 }
 
 /// Sends one item with content of any length, in one attempt.
-pub(super) async fn send_stream(link: &Link, item: &Item, content: Body) -> Result<Reply> {
+pub(super) async fn send_stream(
+    link: &Link,
+    author: Option<&str>,
+    item: &Item,
+    content: Body,
+) -> Result<Reply> {
     let record = codec::encode(item);
     let length = item.action.content_bytes() + (record.len() + CHECKSUM_BYTES) as u64;
-    let request = request(link, Method::POST)
+    let request = post(link, author)
         .with("digest", digest(&record))
         .with("length", record.len().to_string())
         .header("content-length", &length.to_string())?;
@@ -160,8 +199,24 @@ pub(super) async fn run_limited<T>(
     Ok(results)
 }
 
-async fn send_batch(link: &Link, batch: &[u8], items: &[Item]) -> Result<Vec<Reply>> {
-    send_with(link, request(link, Method::POST), batch, items).await
+async fn send_batch(
+    link: &Link,
+    author: Option<&str>,
+    batch: &[u8],
+    items: &[Item],
+) -> Result<Vec<Reply>> {
+    send_with(link, post(link, author), batch, items).await
+}
+
+/// Returns a request for items. If it forwards replicas, it names their `author` in place of this
+/// site. Otherwise, a rollback of this site would take them for its own writes, and undo them.
+fn post<'a>(link: &'a Link, author: Option<&str>) -> Request<'a> {
+    let mut request = request(link, Method::POST);
+    let author = author.filter(|_| link.site_id.is_some());
+    if let Some(Ok(id)) = author.map(HeaderValue::from_str) {
+        request.headers.insert(SITE_HEADER, id);
+    }
+    request
 }
 
 async fn send_with(

@@ -36,6 +36,8 @@ struct Copying<'a> {
     link: &'a Link,
     streams: &'a Semaphore,
     key: ObjectKey,
+    /// The site that has written the version, once it is known to be a replica.
+    author: Option<String>,
 }
 
 /// Copies versions. Returns the keys of those that have failed, with the reasons.
@@ -46,7 +48,7 @@ pub(super) async fn copy_all(
     let streams = &Semaphore::new(STREAMS);
     let mut copies = Vec::new();
     for (key, id) in versions {
-        copies.push(Copying { link, streams, key }.run(id).boxed());
+        copies.push(Copying::new(link, streams, key).run(id).boxed());
     }
     let failures = run_limited(copies, STREAMS).await?;
     Ok(failures.into_iter().flatten().collect())
@@ -65,8 +67,17 @@ pub(super) async fn open(
     Ok(link.store.local_version(&name, id).await?)
 }
 
-impl Copying<'_> {
-    async fn run(self, id: VersionId) -> Result<Option<(ObjectKey, String)>> {
+impl<'a> Copying<'a> {
+    fn new(link: &'a Link, streams: &'a Semaphore, key: ObjectKey) -> Self {
+        Self {
+            link,
+            streams,
+            key,
+            author: None,
+        }
+    }
+
+    async fn run(mut self, id: VersionId) -> Result<Option<(ObjectKey, String)>> {
         let Err(error) = self.copy(id).await else {
             return Ok(None);
         };
@@ -88,8 +99,11 @@ impl Copying<'_> {
         explain(self.link, &self.key, id, at_target, &error).await
     }
 
-    async fn copy(&self, id: VersionId) -> Result<()> {
+    async fn copy(&mut self, id: VersionId) -> Result<()> {
         let found = open(self.link, &self.key, id).await?;
+        self.author = found
+            .as_ref()
+            .and_then(|(local, _)| local.author().map(String::from));
         let found = found.and_then(|(local, content)| Some((local.version?, content)));
         let Some((mut version, content)) = found else {
             return Ok(());
@@ -115,7 +129,7 @@ impl Copying<'_> {
         parts: Vec<ObjectPart>,
     ) -> Result<()> {
         let begin = self.item(Action::BeginUpload(version.clone()));
-        let (upload, received) = match send_item(self.link, &begin).await? {
+        let (upload, received) = match send_item(self.link, self.author.as_deref(), &begin).await? {
             Reply::Upload(id, numbers) => (id, BTreeSet::from_iter(numbers)),
             other => return Err(refusal(other)),
         };
@@ -140,7 +154,7 @@ impl Copying<'_> {
         }
 
         let complete = self.item(Action::Complete(version, upload));
-        expect_done(send_item(self.link, &complete).await?)
+        expect_done(send_item(self.link, self.author.as_deref(), &complete).await?)
     }
 
     /// Sends an item with its content, which begins at the byte `start` of the version. A
@@ -164,7 +178,7 @@ impl Copying<'_> {
     async fn attempt(&self, item: &Item, content: &Reader, start: u64) -> Result<Reply> {
         let end = start + item.action.content_bytes();
         let bytes = content.read(start..end).await?;
-        send_stream(self.link, item, bytes).await
+        send_stream(self.link, self.author.as_deref(), item, bytes).await
     }
 
     fn item(&self, action: Action) -> Item {

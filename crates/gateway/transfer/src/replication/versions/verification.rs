@@ -149,7 +149,12 @@ impl Sender<'_> {
                     Verdict::Equal => {}
                     Verdict::Differs(difference) => sent.differences.count(&task.key, difference),
                     Verdict::Repair(action, counts_as) => {
-                        outgoing.push(Outgoing::new(task.key.clone(), action));
+                        outgoing.push(match &ours.newest {
+                            Some(local) if action.version_id() == Some(local.replica.id()) => {
+                                Outgoing::of_entry(local, action)
+                            }
+                            _ => Outgoing::new(task.key.clone(), action),
+                        });
                         repairs.push((task, ours, counts_as));
                     }
                 },

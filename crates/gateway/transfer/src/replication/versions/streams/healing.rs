@@ -28,7 +28,7 @@ pub(in crate::replication::versions) async fn heal_all(
     for task in tasks {
         for (id, reply) in &task.review.unreadable {
             let key = task.key.clone();
-            let copying = Copying { link, streams, key };
+            let copying = Copying::new(link, streams, key);
             attempts.push(copying.run_healing(*id, reply.clone()).boxed());
         }
     }

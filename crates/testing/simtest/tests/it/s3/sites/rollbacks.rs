@@ -196,6 +196,38 @@ fn keeping_a_rollback_changes_only_the_keys_that_this_site_has_damaged() {
 }
 
 #[test]
+fn keeping_a_rollback_spares_the_writes_that_this_site_has_only_returned() {
+    on_one_thread(async {
+        let mut sites = Sites::pair(false).await;
+        sites.all[0].put("deleted", "x").await;
+        sites.settle().await;
+        let point = sites.all[0].restore_point().await;
+        let long = "x".repeat(100_000);
+        sites.all[1].put("short", "x").await;
+        sites.all[1].put("long", &long).await;
+        sites.all[1].upload("parts", "", &["1", "2"]).await;
+        sites.all[1].ok("DELETE /docs/deleted", "").await;
+        sites.settle().await;
+
+        // The second site is replaced, and gets its clients' writes back from the first site.
+        sites.all[1].replicator.abort();
+        sites.all[1] = sites.new_site(1, 99, 1).await;
+        sites.connect(false).await;
+        sites.settle_after_probes().await;
+        let returned = sites.all[1].paths("").await;
+        assert_eq!(returned.len(), 5);
+
+        sites.restore_first(&point, true).await;
+        let keep = Order::Choose(RollbackChoice::Keep);
+        assert!(sites.all[0].order(keep).await);
+        sites.settle_after_probes().await;
+        for site in &sites.all {
+            assert_eq!(site.paths("").await, returned);
+        }
+    });
+}
+
+#[test]
 fn keeping_a_rollback_finds_the_created_keys_in_each_folder() {
     on_one_thread(async {
         let mut sites = Sites::pair(false).await;

@@ -139,7 +139,7 @@ fn mc_sees_the_waiting_changes_and_the_end_of_a_resync() {
         let lines = r#"alice PUT /docs/new | x -> 200
             alice PUT /docs?replication-reset&arn=arn%3Akvfs%3As3%3A%3A%3Asite -> 200
             settle
-            alice GET /docs?replication-metrics=2 -> 200 "currStats" "curr":{"count":1} :::site"
+            alice GET /docs?replication-metrics=2 -> 200 "curr":{"count":1} "arn:aws:s3:::site"
             alice GET /docs?replication-metrics -> 200 !currStats "pendingReplicationCount":1
             alice GET /docs?replication-reset-status -> 200 "resyncStatus":"Ongoing""#;
         script(&mut run, lines).await;

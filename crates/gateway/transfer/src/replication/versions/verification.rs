@@ -56,6 +56,10 @@ impl OwnState {
     }
 }
 
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a verdict is used at once, and never stored"
+)]
 enum Verdict {
     Equal,
     Differs(Difference),

@@ -182,7 +182,7 @@ impl Worker {
                 if error.is_one_of(&[ErrorCode::NoSuchBucket])
                     && state.progress.comparison.is_none() =>
             {
-                self.step(RuleStep::Compare(known.clone(), Depth::WithReplicas))
+                self.begin_comparison(state, known.clone(), Depth::WithReplicas)
                     .await?;
                 return Err(error.into());
             }
@@ -208,7 +208,7 @@ impl Worker {
         let peer = Peer { url, identity };
         let is_set_back = self.peer_position < state.progress.peer_position;
         if is_set_back || !known.is_some_and(|known| known.is_same_bucket(&peer)) {
-            self.step(RuleStep::Compare(peer, Depth::WithReplicas))
+            self.begin_comparison(state, peer, Depth::WithReplicas)
                 .await?;
             return Err(Stop::Outdated);
         }
@@ -368,12 +368,12 @@ impl Worker {
         self.next_retry += self.retry_pause;
         self.retry_pause = MAX_PAUSE.min(2 * self.retry_pause);
         // Once the list of failures has room again, a comparison finds the keys that it left out.
-        let progress = state.progress;
+        let progress = &state.progress;
         if progress.unlisted > 0
             && progress.failed < MAX_FAILURES / 2
-            && let Some(peer) = progress.peer
+            && let Some(peer) = progress.peer.clone()
         {
-            self.step(RuleStep::Compare(peer, Depth::Own)).await?;
+            self.begin_comparison(&state, peer, Depth::Own).await?;
         }
         Ok(())
     }
@@ -408,6 +408,15 @@ impl Worker {
         };
         let failures = sent.failures.into_iter().map(failure);
         Ok((failures.collect(), sent.differences))
+    }
+
+    /// Begins a comparison, unless an operator has asked for a resync since `state` was read. The
+    /// resync would then no longer look new, and would not tell a rolled-back target to catch up.
+    async fn begin_comparison(&self, state: &RuleState, peer: Peer, depth: Depth) -> Outcome<()> {
+        if state.progress.peer.is_some() {
+            self.state(WantedFailures::Nothing).await?;
+        }
+        self.step(RuleStep::Compare(peer, depth)).await
     }
 
     /// Reads the state for a further piece of work.

@@ -13,7 +13,7 @@ use simio::sim_disk::SimDisk;
 use super::expiries::{EXPIRE, OLD_VERSIONS};
 use super::prefixes::set_rules;
 use super::{Site, Sites};
-use crate::support::{MS, SECOND, leader, pass};
+use crate::support::{MS, SECOND, leader, pass, until};
 
 /// The metadata of a site at one moment.
 pub struct RestorePoint {
@@ -132,6 +132,28 @@ fn a_resync_at_the_other_site_chooses_catching_up() {
         let sites = Sites::rolled_back().await;
         let reset = "PUT /docs?replication-reset&arn=arn:kvfs:s3:::site-0";
         sites.all[1].ok(reset, "").await;
+        pass(40 * SECOND).await;
+        assert_eq!(sites.all[0].content("k").await, "bad");
+    });
+}
+
+#[test]
+fn a_resync_chooses_catching_up_although_a_probe_is_on_its_way() {
+    on_one_thread(async {
+        let sites = Sites::rolled_back().await;
+        let held = &sites.links.held;
+        *held.lock() = Some(Default::default());
+        pass(3 * SECOND).await;
+        sites.all[1].put("other", "x").await;
+        let is_probing = async || held.lock().iter().flatten().any(|request| request.is_probe);
+        until("the second site checks its target", is_probing).await;
+
+        let reset = "PUT /docs?replication-reset&arn=arn:kvfs:s3:::site-0";
+        sites.all[1].ok(reset, "").await;
+        let requests = held.lock().take().unwrap();
+        for request in requests {
+            request.deliver().await;
+        }
         pass(40 * SECOND).await;
         assert_eq!(sites.all[0].content("k").await, "bad");
     });

@@ -1,17 +1,23 @@
 //! Checks what a rule has achieved when it reports that it is up to date.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::Program;
 use super::oracle::{Author, Remover, Resync};
 use super::settings::FIRST_CHOSEN_YEAR;
 use super::view::{Read, Status, Version};
 use super::violation::Kind;
-use crate::support::MS;
+use crate::support::{MS, SECOND};
 
 /// The number of half seconds after which a rule counts as stuck. The lease of a gateway and the
 /// pause after a failure each take about ten seconds.
 const MAX_WAITS: usize = 120;
+
+/// The time after a resync within which a key must stop failing if its cause is gone.
+const RETRIES_WITHIN: Duration = Duration::from_secs(20);
 
 impl Program {
     /// Ends all faults and pauses, and checks that the rules deliver everything without a resync.
@@ -62,20 +68,16 @@ impl Program {
             return;
         }
 
-        let status = self.sites.all[from].status(to).await;
+        let status = self.wait_for_retries(from, to).await;
         self.oracle.journal.note(format!("  {}", status.text));
         let resync = self.oracle.resyncs.get_mut(&(from, to)).unwrap();
         resync.unfinished = Some(status.failed_keys.clone());
         let disturbed = resync.disturbed.clone();
         let mut keys = BTreeSet::from_iter(self.oracle.sites[from].view.latest.keys().cloned());
-        keys.retain(|key| !disturbed.contains(key));
+        keys.retain(|key| !disturbed.contains(key) && !status.failed_keys.contains(key));
 
         let mut differing = Vec::new();
         for key in keys {
-            if status.failed_keys.contains(&key) {
-                self.check_failure(from, to, &key).await;
-                continue;
-            }
             self.check_versions(from, to, &key).await;
             if self.check_current(from, to, &key).await {
                 differing.push(key);
@@ -184,25 +186,48 @@ impl Program {
         }
     }
 
-    /// Checks that a key has failed only because its content is lost at the sender, or because of
-    /// a lock at the target. Content that only the target has lost must have been healed.
-    async fn check_failure(&mut self, from: usize, to: usize, key: &str) {
+    /// Returns the report of a rule once each failed key has a cause. The report does not show the
+    /// retries that follow a comparison, and an attempt to read lost content takes seconds.
+    async fn wait_for_retries(&mut self, from: usize, to: usize) -> Status {
+        let end = Instant::now() + RETRIES_WITHIN;
+        loop {
+            let status = self.sites.all[from].status(to).await;
+            let mut unexplained = Vec::new();
+            for key in &status.failed_keys {
+                if !self.may_fail(from, to, key).await {
+                    unexplained.push(key.clone());
+                }
+            }
+            if unexplained.is_empty() {
+                return status;
+            }
+            if Instant::now() >= end {
+                let text = format!("{unexplained:?} fail from site {from} to site {to}");
+                self.oracle.journal.report(Kind::FailureWithoutCause, text);
+                return status;
+            }
+            self.deliver_for(2 * SECOND).await;
+        }
+    }
+
+    /// Returns whether a key has lost content at the sender, or a lock at the target that is in the
+    /// way. Content that only the target has lost is no cause, because a resync must heal it.
+    async fn may_fail(&self, from: usize, to: usize, key: &str) -> bool {
         let sender = &self.oracle.sites[from];
         for version in sender.view.of_key(key) {
             let path = version.path();
             if !version.is_marker && self.sites.all[from].read(&path).await == Read::Unreadable {
-                return;
+                return true;
             }
         }
         for version in self.oracle.sites[to].view.of_key(key) {
             let lock = self.sites.all[to].lock_of(&version).await;
             let is_locked = lock.is_held || lock.year.is_some();
             if lock.is_compliance || is_locked && sender.settings.deletes_versions {
-                return;
+                return true;
             }
         }
-        let text = format!("{key} fails from site {from} to site {to}");
-        self.oracle.journal.report(Kind::FailureWithoutCause, text);
+        false
     }
 
     /// Checks that a client can read each of the sender's versions of a key at the target.

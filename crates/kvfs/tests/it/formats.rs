@@ -25,8 +25,8 @@ use super::support::{self, Requests, kvfs, noise};
 
 const STORES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/formats");
 
-/// The directories that `tails.py` and `offsite.py` write and read.
-const OF_SCRIPTS: [&str; 2] = ["tails", "offsite"];
+/// The directories that `tails.py`, `offsite.py` and `upgraded_sites.py` write and read.
+const OF_SCRIPTS: [&str; 3] = ["tails", "offsite", "sites"];
 
 /// The store of the first release, which needs `kvfs migrate`.
 const FIRST: &str = "1-d6a45aa";

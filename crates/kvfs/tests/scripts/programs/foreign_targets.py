@@ -86,6 +86,8 @@ def unknown_parameters():
     # Once the option is off, the rule sends the tags that it has left out.
     target.rules.remove("no tags")
     rule("to-r2", "--to", "to-r2", "--no-tags=false")
+    # An idle rule would notice the change only within a minute.
+    put("to-r2", "later")
     until(lambda: target.objects["tagged"].tags == [("a", "b")])
 
 

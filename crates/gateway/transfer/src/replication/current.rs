@@ -7,6 +7,8 @@ use api::sync::Mutex;
 use domain::ObjectKey;
 use domain::feed::ChangeKind;
 use domain::record::ObjectName;
+use domain::version::number::VersionNumber;
+use domain::version::tombstone::RemovedBy;
 use futures_util::{FutureExt, StreamExt, stream};
 use http::Method;
 use s3::cluster::ObjectLookup;
@@ -151,6 +153,7 @@ impl CurrentObjects {
                 let task = self.task(link, key).await?;
                 match (task.known.is_unnamed, task.original.is_some()) {
                     (false, true) => tasks.push(task),
+                    (false, false) if keeps_copy(link, &key.key).await? => {}
                     (false, false) => deletes.push((key.key.clone(), task)),
                     (true, true) => failed.push((key.key.clone(), UNNAMED.to_string())),
                     (true, false) => {}
@@ -280,6 +283,30 @@ impl CurrentObjects {
         }
         Ok(failed)
     }
+}
+
+/// Returns whether a key has no object only because a lifecycle rule has expired it. The target has
+/// its own rules, so its copy stays, unless the replication rule passes all deletes on.
+async fn keeps_copy(link: &Link, key: &ObjectKey) -> Result<bool> {
+    if link.rule.deletes_versions {
+        return Ok(false);
+    }
+    let name = ObjectName {
+        bucket: link.bucket.clone(),
+        key: key.clone(),
+    };
+    if let Some(newest) = link.store.newest_versions(&name).await?.first() {
+        return Ok(newest.is_expiry());
+    }
+    // The lifecycle rule can have removed its own marker too.
+    let tombstones = link
+        .store
+        .tombstones(&name, VersionNumber(u64::MAX))
+        .await?;
+    let last = tombstones
+        .iter()
+        .max_by_key(|tombstone| tombstone.removed_at);
+    Ok(last.is_some_and(|tombstone| tombstone.by == RemovedBy::Lifecycle))
 }
 
 /// Returns whether a change of this kind gives its key a new current state.

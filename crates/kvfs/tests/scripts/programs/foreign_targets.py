@@ -221,15 +221,28 @@ def bandwidth():
     assert "at most" not in add_target("limited", target)
 
 
+def expiry():
+    """The delete of a client reaches a target with versioning, but the deletes of a lifecycle rule do not."""
+    target = create("expiring", "versioning")
+    for key in ("deleted", "expired"):
+        put("expiring", key)
+    replicate("expiring")
+    source.s3.delete_object(Bucket="expiring", Key="deleted")
+    run("bucket", "lifecycle", "expiring", "--expire", "1", "--old-versions", "1")
+    until(lambda: not {"Versions", "DeleteMarkers"} & source.s3.list_object_versions(Bucket="expiring").keys())
+    replicate("expiring", "--resync")
+    assert list(target.objects) == ["expired"], target.objects
+
+
 address, secret = free_address(), "the-secret-of-the-source"
 command = [KVFS, "server", "--address", address, "--cluster-addr", free_address(), "--data-dir", "source"]
-start_server(command, "source.log", env=os.environ | {"KVFS_ROOT_USER": "source", "KVFS_ROOT_PASSWORD": secret})
+start_server(command, "source.log", env=os.environ | {"KVFS_ROOT_USER": "source", "KVFS_ROOT_PASSWORD": secret, "KVFS_S3_DAY": "2s"})
 source = Store(f"http://{address}", "source", secret).wait()
 source.s3.meta.events.register("before-sign.s3.PutObject", add_name)
 Path("key").write_text("strict:strict-secret")
 
 # Most parts wait for the pauses of a rule, so they run at the same time.
-PARTS = [unknown_parameters, throttling, outage, metadata_and_permissions, false_success, forgotten_overwrite, full_target, bandwidth]
+PARTS = [unknown_parameters, throttling, outage, metadata_and_permissions, false_success, forgotten_overwrite, full_target, bandwidth, expiry]
 with ThreadPoolExecutor(len(PARTS)) as pool:
     results = {part.__name__: pool.submit(part) for part in PARTS if part.__name__ in sys.argv or len(sys.argv) == 1}
 for name, result in results.items():

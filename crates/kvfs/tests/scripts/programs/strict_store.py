@@ -9,6 +9,7 @@
 | no tags | tags are refused | R2 |
 | known parameters | a list with an unknown parameter is refused | R2 |
 | encoded words | user metadata that is not ASCII is returned as in RFC 2047 | AWS |
+| versioning | the bucket reports versioning, although this store keeps no old versions | AWS |
 | even parts | all parts but the last have one length, and the last is not longer | R2 |
 | folders | `logs/a` is listed before `logs.txt` | SeaweedFS |
 | replacing | a put of `a/b` removes `a` | SeaweedFS |
@@ -77,6 +78,8 @@ class Handler(BaseHTTPRequestHandler):
     do_HEAD = do_PUT = do_POST = do_DELETE = do_GET
 
     def bucket(self):
+        if "versioning" in self.rules and "versioning" in self.query:
+            return self.reply(200, "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>")
         if "list-type" not in self.query:
             return self.refuse(501, "NotImplemented") if self.query else self.reply(200)
         if "known parameters" in self.rules and not LIST_PARAMETERS.issuperset(self.query):

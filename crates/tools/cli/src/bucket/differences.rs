@@ -40,3 +40,19 @@ pub(super) fn show(out: &mut dyn Write, report: &DifferenceReport) -> io::Result
     }
     Ok(())
 }
+
+/// Returns the counts in one line, such as `2 returned, 1 newer`, unless all are 0.
+pub(super) fn summary(report: &DifferenceReport) -> Option<String> {
+    let counts = [
+        (report.rolled_back, "rolled back"),
+        (report.spared, "spared"),
+        (report.returned, "returned"),
+        (report.healed, "healed"),
+        (report.expired, "expired"),
+        (report.removed, "removed"),
+        (report.newer, "newer"),
+    ];
+    let found = counts.iter().filter(|(count, _)| *count > 0);
+    let parts = Vec::from_iter(found.map(|(count, label)| format!("{count} {label}")));
+    (!parts.is_empty()).then(|| parts.join(", "))
+}

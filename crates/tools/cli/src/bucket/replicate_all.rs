@@ -286,6 +286,11 @@ fn show(out: &mut dyn Write, overview: &Overview) -> io::Result<()> {
             if let Some(first) = rule.failures.first() {
                 table.note(format!("failed: {}: {}", first.key, first.reason));
             }
+            if let Some(counts) = super::differences::summary(&rule.differences) {
+                table.note(format!(
+                    "{counts}; `kvfs bucket replicate {bucket}` explains these"
+                ));
+            }
             for warning in &rule.warnings {
                 table.note(format!("warning: {}", warning.message));
             }

@@ -88,11 +88,11 @@ EFFECTS = {
 os.environ["AWS_RESPONSE_CHECKSUM_VALIDATION"] = "when_required"
 s3 = boto3.client("s3", endpoint_url=os.environ["AWS_ENDPOINT_URL"], config=Config(retries={"total_max_attempts": 1}))
 seen = set()
-# The rules need targets, but no target has to respond.
+# The rules need targets, but no target has to respond. They are whole sites, because two buckets must not share a destination.
 unused = free_address()
 subprocess.run([os.environ["KVFS"], "target", "add", "hook", f"http://{unused}/"], check=True, capture_output=True)
 for site in ("site", "other-site"):
-    command = [os.environ["KVFS"], "target", "add", site, f"s3+http://{unused}/copy", "--key-file", "/dev/stdin"]
+    command = [os.environ["KVFS"], "target", "add", site, f"s3+http://{unused}", "--key-file", "/dev/stdin"]
     subprocess.run(command, input=b"id:secret", check=True, capture_output=True)
 
 

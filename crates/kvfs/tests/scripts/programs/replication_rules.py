@@ -186,11 +186,13 @@ def mc_folders():
     until(lambda: mc_status()["replicationstats"]["currStats"]["failed"]["totals"]["count"] == 1)
     assert json.loads(run("mc", "replicate", "backlog", "a/folders", "--json"))["object"] == "mail/refused"
 
-    # An update is not refused for a target that cannot be used, so its problem shows in the status.
-    run("mc", "replicate", "update", "a/folders/mail/", "--id", "mail", "--remote-bucket", theirs.replace("@", "-mistyped@") + "/folders")
-    until(lambda: "offline" in run("mc", "replicate", "status", "a/folders"))
     run("mc", "replicate", "rm", "a/folders", "--id", "mail")
     assert [it["prefixes"] for it in rules("folders")] == [["scans/"]]
+
+    # An update is not refused for a target that cannot be used, so its problem shows in the status.
+    mistyped = theirs.replace("@", "-mistyped@") + "/folders"
+    run("mc", "replicate", "update", "a/folders", "--id", "scans", "--remote-bucket", mistyped, "--replicate", "existing-objects,metadata-sync")
+    until(lambda: "offline" in run("mc", "replicate", "status", "a/folders"))
 
 
 def tofu():

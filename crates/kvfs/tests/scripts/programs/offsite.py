@@ -465,15 +465,14 @@ def check_upgrade():
         until_point("early")
         until_point("late")
 
-    # The old program has copied everything, but cannot read the newer metadata to check it.
+    # The old program keeps copying. It cannot read the newer metadata, so it refuses a check, and does not report damage.
     old_point = server.newest_time("../late")
-    assert "upgrade" in old_site.kvfs("backup", "check", "../late", "--key", "../late.key", code=11)["failure"]
-    old_site.kvfs(*backup_run("late"), "--once", code=11)
-    assert [backup["name"] for backup in server.run("status")["offsite"] if backup["problem"]] == ["late"]
-    assert "offsite-behind" in server.warnings()
+    assert "upgrade this program" in old_site.kvfs("backup", "check", "../late", "--key", "../late.key", code=4)
+    assert old_site.kvfs(*backup_run("late"), "--once")["round"]["objects"] == len(objects)
 
-    # The first backup run of the new program repeats the check, which ends the warning.
-    assert server.pull("../late", "late")["check"]["failure"] is None
+    # The new program checks the points of the old one, and continues the backup.
+    assert server.backup("check ../late --content")["problems"] == []
+    assert server.pull("../late", "late")["round"]["objects"] == len(objects)
     assert "offsite-behind" not in server.warnings()
     assert "failed" not in [point["state"] for point in server.backup("list ../late")["points"]]
     server.kill()

@@ -2,6 +2,8 @@
 //! them only with a target whose document has the element [`FEATURES`].
 
 use domain::change::replica::Replica;
+use domain::codec;
+use domain::sha256::Sha256;
 use domain::version::VersionId;
 use domain::version::tombstone::RemovedBy;
 use serde::{Deserialize, Serialize};
@@ -101,6 +103,17 @@ pub struct Newest {
     pub is_marker: bool,
     /// Where it comes from.
     pub source: Source,
+    /// The [fingerprint](tags_fingerprint) of its tags.
+    pub tags: u64,
+    /// Whether a client of the target has changed its tags or its lock.
+    pub has_local_change: bool,
+}
+
+/// Returns a number by which two sites can tell whether a version has the same tags at both.
+pub fn tags_fingerprint(version: Option<&Version>) -> u64 {
+    let tags = codec::encode(&version.map(|version| &version.tags));
+    let [a, b, c, d, e, f, g, h, ..] = Sha256::digest(&tags);
+    u64::from_be_bytes([a, b, c, d, e, f, g, h])
 }
 
 /// The site from which the target has an entry.

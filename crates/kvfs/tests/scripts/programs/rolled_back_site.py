@@ -61,6 +61,7 @@ put(a, "report", b"good")
 attack_and_roll_back()
 assert json.loads(kvfs(a, "backup resume --keep-rollback --output json").stdout)["rollback"] == "keep"
 assert "rollback  2 keys" in kvfs(a, "bucket replicate docs --wait 2m").stdout
+assert objects(b)["report"] == b"good"
 assert "2 rolled back" in kvfs(a, "bucket replicate").stdout
 kvfs(b, "bucket replicate docs --wait 2m")
 assert objects(a) == objects(b) == {"report": b"good", "of-b": b"new"}

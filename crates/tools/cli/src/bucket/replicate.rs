@@ -172,11 +172,15 @@ impl Replicate {
         let progress = Progress::of_text().delayed().unless_json(session.output);
         // The newest change at the first look. A busy bucket always has later ones that wait.
         let mut newest = None;
+        let mut is_comparing = false;
         let (rules, is_done) = loop {
             let document = Settings::of(&s3, bucket).get("replication-status").await?;
             let report: Report = serde_json::from_slice(&document.unwrap_or_default())
                 .context("this server does not support replication; upgrade it")?;
-            newest = newest.or(report
+            // A comparison can itself write versions, as it does when it keeps a rollback.
+            let was_comparing = is_comparing;
+            is_comparing = report.rules.iter().any(|rule| rule.is_comparing);
+            newest = newest.filter(|_| !was_comparing).or(report
                 .rules
                 .first()
                 .map(|rule| rule.position + rule.waiting));

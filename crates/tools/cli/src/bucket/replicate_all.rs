@@ -222,7 +222,12 @@ impl AllRules {
                 let reports = try_join_all(reads).await?;
                 for (open, rules) in group.iter_mut().zip(reports) {
                     let denied = || format!("the rules of {} can no longer be read", open.bucket);
+                    let was_comparing = open.rules.iter().any(|rule| rule.is_comparing);
                     open.rules = rules.with_context(denied)?;
+                    // A comparison can itself write versions, as it does when it keeps a rollback.
+                    if let Some(first) = open.rules.first().filter(|_| was_comparing) {
+                        open.newest = first.position + first.waiting;
+                    }
                 }
             }
         }

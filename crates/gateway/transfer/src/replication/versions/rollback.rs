@@ -16,7 +16,7 @@ use domain::feed::sites::{Difference, Differences, RollbackPass};
 use domain::version::number::VersionNumber;
 use domain::version::tombstone::{RemovedBy, TombstoneSummary};
 use futures_util::FutureExt;
-use s3::replicas::comparison::{KeyState, Newest, Source};
+use s3::replicas::comparison::{KeyState, Newest, Source, tags_fingerprint};
 use s3::replicas::{Action, Item, MAX_ITEMS, Reply};
 use s3::store::Bucket;
 
@@ -139,7 +139,15 @@ impl Sender<'_> {
             return Ok(None);
         }
         let above = match theirs.newest {
-            Some(newest) if ours.is_same(&newest) => return Ok(None),
+            Some(newest) if ours.is_same(&newest) => {
+                if !has_later_tags(ours, &newest) {
+                    return Ok(None);
+                }
+                if newest.has_local_change {
+                    return Ok(Some((key.clone(), Difference::Spared)));
+                }
+                ours.greatest
+            }
             Some(newest) if Some(newest.replica.number) > ours.number() => {
                 if !is_from_here(restored, &newest) {
                     let bucket = &self.link.bucket;
@@ -198,6 +206,16 @@ impl Sender<'_> {
             .first()
             .is_none_or(|first| first.number != number))
     }
+}
+
+/// Returns whether the current version got other tags after the restore point. They would come back
+/// with the next merge, and tags select lifecycle rules and policies.
+fn has_later_tags(ours: &OwnState, theirs: &Newest) -> bool {
+    let current = ours.newest.as_ref().filter(|_| ours.has_object());
+    current.is_some_and(|local| {
+        theirs.replica.clocks.tags > local.replica.clocks.tags
+            && theirs.tags != tags_fingerprint(local.version.as_ref())
+    })
 }
 
 fn is_from_here(restored: &Restored<'_>, newest: &Newest) -> bool {

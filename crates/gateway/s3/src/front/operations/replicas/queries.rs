@@ -8,7 +8,7 @@ use domain::version::tombstone::Tombstone;
 use super::checks::{REPLICATE, Receiver};
 use crate::cluster::LocalVersion;
 use crate::replicas::comparison::{
-    Expiry, KeyState, Newest, Offer, OfferedEntry, Removal, Replaced, Source,
+    Expiry, KeyState, Newest, Offer, OfferedEntry, Removal, Replaced, Source, tags_fingerprint,
 };
 use crate::replicas::{Reply, Version};
 use crate::store::{ListRequest, Listed};
@@ -64,6 +64,8 @@ impl Receiver<'_> {
                 replica: local.replica,
                 is_marker: local.version.is_none(),
                 source: self.source_of(local),
+                tags: tags_fingerprint(local.version.as_ref()),
+                has_local_change: local.origin.has_local_change,
             }),
             expiry: expiry.map(|marker| Expiry {
                 marker: marker.replica.id(),

@@ -316,3 +316,36 @@ fn the_old_markers_of_a_restored_site_do_not_hide_an_undeleted_object() {
         sites.compare().await.unwrap();
     });
 }
+
+#[test]
+fn keeping_a_rollback_restores_the_tags_that_this_site_had_changed() {
+    on_one_thread(async {
+        let mut sites = Sites::pair(false).await;
+        let mut paths = Vec::new();
+        for key in ["ours", "theirs"] {
+            let path = sites.all[0].put(key, "x").await;
+            sites.all[0].set_tag(&path, "good").await;
+            paths.push(path);
+        }
+        sites.settle().await;
+        let point = sites.all[0].restore_point().await;
+        for (site, path) in sites.all.iter().zip(&paths) {
+            site.set_tag(path, "later").await;
+        }
+        sites.settle().await;
+
+        sites.restore_first(&point, true).await;
+        assert!(
+            sites.all[0]
+                .order(Order::Choose(RollbackChoice::Keep))
+                .await
+        );
+        sites.settle_after_probes().await;
+        for site in &sites.all {
+            for (key, value) in [("ours", "good"), ("theirs", "later")] {
+                let tags = site.ok(&format!("GET /docs/{key}?tagging"), "").await.body;
+                assert!(tags.contains(value), "{key}: {tags}");
+            }
+        }
+    });
+}

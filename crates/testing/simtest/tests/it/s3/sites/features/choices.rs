@@ -20,6 +20,8 @@ struct KeyBefore {
     newest: Vec<Option<Version>>,
     /// The entries of other sites that would become current at the restored site.
     later: Vec<Version>,
+    /// Whether another site has other tags for the object that the restored site serves.
+    has_other_tags: bool,
 }
 
 impl Program {
@@ -87,7 +89,16 @@ impl Program {
                     Some(version) > versions.last() && !self.oracle.is_expiry_of(site, version)
                 }));
             }
+            let mut tags = BTreeSet::new();
+            if let Some(current) = views[nth].current(key) {
+                for site in &self.sites.all {
+                    let head = format!("GET {}&tagging", current.path());
+                    let response = site.send(&head, "").await;
+                    tags.extend((response.status == 200).then_some(response.body));
+                }
+            }
             let state = KeyBefore {
+                has_other_tags: tags.len() > 1,
                 read: self.sites.all[nth].read(&format!("/docs/{key}")).await,
                 versions,
                 newest: Vec::from_iter(self.all().map(|site| self.newest(site, key))),
@@ -107,7 +118,7 @@ impl Program {
             let theirs = &before.newest[*target];
             *theirs != before.newest[nth] && (has_object || is_object(theirs))
         };
-        if is_written && !targets.iter().any(differs) {
+        if is_written && !targets.iter().any(differs) && !before.has_other_tags {
             let text = format!("site {nth} has written {key}");
             self.oracle
                 .journal

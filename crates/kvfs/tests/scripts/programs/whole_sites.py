@@ -71,5 +71,12 @@ kvfs(b, "bucket replicate --all --to site-a --off")
 assert overview(b)["buckets"] == []
 kvfs(b, f"target add site-a s3+{a.url}/photos --key-file key")
 kvfs(b, "bucket replicate photos --to site-a")
-assert "would merge" in kvfs(b, "bucket replicate invoices --to site-a", code=2).stderr
+assert "would merge" in kvfs(b, "bucket replicate invoices --to site-a", code=1).stderr
 assert "to site-a, bucket photos" in kvfs(b, "bucket replicate invoices --to site-a/photos").stdout
+assert "buckets-merged" not in kvfs(b, "status --output json").stdout
+
+# Another spelling of the host hides a merge from the check. The status warns once the URLs are equal.
+kvfs(b, f"target add twin s3+{a.url.replace('127.0.0.1', 'localhost')}/photos --key-file key")
+kvfs(b, "bucket replicate private --to twin")
+kvfs(b, f"target add twin s3+{a.url}/photos --key-file key")
+assert "buckets-merged" in kvfs(b, "status --output json").stdout

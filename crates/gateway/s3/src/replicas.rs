@@ -93,23 +93,26 @@ pub enum Action {
     Undelete(VersionId),
     /// Aborts the unfinished upload of a version that the sender no longer has, if there is one.
     Abandon(VersionId),
-    /// Like `Marker` or `Offer`, but replies [`Reply::Removed`] if the receiver has removed the entry.
+    /// Like `Marker` or `Offer`, but replies [`Reply::Removed`] if the receiver has removed the
+    /// entry.
     Compare(Box<Offer>),
     /// Lets the receiver accept a version or a delete marker that it has removed.
     Readmit(VersionNumber),
     /// Replies [`Reply::State`], which also tells whether the entry with this number was removed.
     Inspect(Option<VersionNumber>),
-    /// Replies [`Reply::Keys`] with the next keys that the sender has sent. The key of the item only
-    /// serves to check the permission.
+    /// Replies [`Reply::Keys`] with the next keys that the sender has sent. The key of the item
+    /// only serves to check the permission.
     ListReceived {
         /// The last key of the previous page.
         after: Option<ObjectKey>,
         /// Only entries whose numbers have at least this time count, in Unix milliseconds.
         since_ms: u64,
     },
-    /// Lets the bucket accept replicas after a rollback, because an operator has asked for a resync.
+    /// Lets the bucket accept replicas after a rollback, because an operator has asked for a
+    /// resync.
     CatchUp,
-    /// Restores lost content of a version. The bytes that [`Reply::Lost`] has named follow the item.
+    /// Restores lost content of a version. The bytes that [`Reply::Lost`] has named follow the
+    /// item.
     Heal(VersionId, Range<u64>),
 }
 

@@ -1,6 +1,8 @@
 //! The values that the S3 front exchanges with its store, [`Cluster`](crate::cluster::Cluster):
 //! buckets, versions, lists and uploads.
 
+mod site_links;
+
 use bytes::Bytes;
 use domain::change::Precondition;
 use domain::change::replica::Replica;
@@ -13,11 +15,11 @@ use domain::{BucketName, LogPosition, ObjectKey};
 use futures_util::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 
+pub use self::site_links::{SiteLink, SiteLinks};
 use crate::access::acl::Acl;
 use crate::access::lock::{BucketLock, ObjectLock, Retention};
 use crate::access::policy::Policy;
 use crate::access::{BucketRules, Ownership, PublicAccess, Scope};
-use crate::replicas::pairing::SiteLinks;
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::Result;
 use crate::wire::website::Website;

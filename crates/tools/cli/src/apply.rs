@@ -6,10 +6,12 @@ mod file;
 mod holders;
 mod keys;
 mod mistakes;
+mod policy;
 mod replication;
 mod settings;
 mod targets;
 mod values;
+mod wanted_target;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

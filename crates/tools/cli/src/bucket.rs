@@ -14,7 +14,6 @@ mod lock;
 pub(crate) mod notify;
 pub(crate) mod quota;
 pub(crate) mod replicate;
-mod replicate_all;
 mod rewrite;
 pub(crate) mod usage;
 mod versions;

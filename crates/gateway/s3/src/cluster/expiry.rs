@@ -15,8 +15,9 @@
 //!
 //! The age of a replica counts from its arrival, because its own time comes from another site,
 //! which could otherwise make this site delete early. A version that a replication rule has not
-//! copied yet is spared until a later pass. The state machine marks these deletes as expiries, which
-//! replication leaves out, because each site decides for itself how long it keeps its objects.
+//! copied yet is spared until a later pass. The state machine marks these deletes as expiries,
+//! which replication leaves out, because each site decides for itself how long it keeps its
+//! objects.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Weak;
@@ -225,7 +226,7 @@ impl Cluster {
         Ok(applied)
     }
 
-    /// Returns the present time, for a forecast of what the rules would do.
+    /// Returns the current time, for a forecast of what the rules would do.
     pub(crate) fn lifecycle_now(&self) -> Now {
         let ms = self.clock.wall_ms();
         Now {

@@ -311,7 +311,7 @@ impl Directory {
             "target" => drop(self.targets.insert(name.into(), (read(value)?, secret))),
             "token" => self.token_key = secret,
             "revoked" => drop(self.revoked.insert(path.into(), Arc::new(read(value)?))),
-            "level" | super::pairings::TABLE => {}
+            "level" | "pairing" => {}
             "former" => {
                 let former: FormerName = read(value)?;
                 self.note_number(&former.account);

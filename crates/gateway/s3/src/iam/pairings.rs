@@ -12,7 +12,7 @@ use super::rows::{self, Row};
 use crate::access::Caller;
 
 /// The table of the records. The id of the user and the name of the bucket follow it in a path.
-pub(super) const TABLE: &str = "pairing";
+const TABLE: &str = "pairing";
 
 /// Maximum number of records of removed users that one change removes.
 const MAX_PRUNED: usize = 100;

@@ -17,13 +17,12 @@
 //! **Guarantee:** the key of a site's user writes to an existing bucket only if this site has given
 //! out the bucket's secret, or if its operator has named the bucket.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use subtle::ConstantTimeEq;
 
 use super::digest;
+pub use crate::store::{SiteLink, SiteLinks};
 
 /// The parameter that selects the requests about pairing.
 pub const PAIRING: &str = "kvfs-pairing";
@@ -37,31 +36,6 @@ pub const PAIRED_KEY: &str = "kvfs:pairedbucket";
 
 /// The name of the inline policy with the text of [`site_policy`].
 pub const SITE_POLICY: &str = "kvfs-replicate-site";
-
-/// What a bucket remembers about other sites. No API shows it, and a fork does not inherit it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct SiteLinks {
-    /// The secret that the bucket has got from its source, if a rule has created it as a copy.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub inherited: Option<String>,
-    /// The whole sites for which the bucket has or had a rule, by the names of their targets.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub targets: BTreeMap<String, SiteLink>,
-}
-
-/// What a bucket remembers about one target.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct SiteLink {
-    /// The secret for a copy at that site. It is sent only with the request to create the copy.
-    pub secret: String,
-    /// Whether that site had an unrelated bucket of this name. An intruder there could delete that
-    /// bucket and ask for the secret, so the secret no longer opens the way back.
-    pub had_conflict: bool,
-    /// Whether the owner has removed the rule, so that a rule for all buckets leaves it out.
-    pub is_off: bool,
-}
 
 /// The JSON body of `POST /BUCKET?kvfs-pairing&copy-of=ID`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -108,11 +82,6 @@ pub enum PairingReply {
 }
 
 impl SiteLinks {
-    /// Returns whether there is nothing to store.
-    pub fn is_empty(&self) -> bool {
-        self.inherited.is_none() && self.targets.is_empty()
-    }
-
     /// Returns the proofs for a target, whose requests are signed with the key `key_id`.
     pub fn proofs(&self, target: &str, key_id: &str) -> Vec<String> {
         let own = self.targets.get(target).map(|link| &link.secret);

@@ -1,7 +1,7 @@
 //! The file of `kvfs apply`. All of it is read and checked before the first change.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use bootstrap::text;
@@ -17,12 +17,12 @@ use serde::{Deserialize, Deserializer};
 use super::documents::Document;
 use super::keys::Key;
 use super::mistakes::explain;
-use super::replication::rules_after;
-use super::targets::WantedTarget;
+use super::policy::Policy;
 use super::values::{
     self, Block, CorsRule, Encrypt, Grants, History, LifecycleRule, Limit, Lock, Notify, Rules,
-    Short, Site,
+    Site,
 };
+use super::wanted_target::WantedTarget;
 use crate::bucket::replicate::WantedRule;
 use crate::bucket_settings::Settings;
 use crate::identities::iam::rights;
@@ -101,17 +101,6 @@ pub(super) struct Bucket {
     #[serde(deserialize_with = "values::list")]
     pub replicate: Option<Vec<WantedRule>>,
 }
-
-/// A document, in a file or in this one.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct Policy {
-    file: Option<PathBuf>,
-    #[serde(rename = "document")]
-    pub text: String,
-}
-
-impl Short for Policy {}
 
 /// A user, a group or a role.
 #[derive(Default, Deserialize)]
@@ -258,7 +247,7 @@ impl Bucket {
         let has_versions = self.versions == Some(true);
         if let Some(wanted) = self.replicate.as_ref().filter(|rules| !rules.is_empty()) {
             ensure!(has_versions, "replicate needs versions = true");
-            let document = replication::document(&rules_after(wanted, &[]));
+            let document = replication::document(&WantedRule::all_applied_to(wanted, &[]));
             replication::parse(document.as_bytes()).context("replicate")?;
         }
         if let Limit::Set(lock) = &self.lock {
@@ -296,19 +285,6 @@ impl Bucket {
             let parsed =
                 s3::access::policy::Policy::for_bucket(policy.text.clone(), None, &|_| true)?;
             parsed.check_resources(name)?;
-        }
-        Ok(())
-    }
-}
-
-impl Policy {
-    pub fn read(&mut self, dir: &Path) -> Result<()> {
-        ensure!(
-            self.file.is_some() == self.text.is_empty(),
-            "expected either `file` or `document`"
-        );
-        if let Some(path) = self.file.as_ref().map(|file| dir.join(file)) {
-            self.text = text::read(&path).with_context(|| format!("reading {}", path.display()))?;
         }
         Ok(())
     }

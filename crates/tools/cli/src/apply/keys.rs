@@ -13,7 +13,7 @@ use client::iam::Node;
 use domain::timestamp::{parse_rfc3339, rfc3339};
 use serde::Deserialize;
 
-use super::file::Policy;
+use super::policy::Policy;
 use crate::errors::is_unavailable;
 use crate::history::webhooks::read_access_key;
 use crate::identities::iam::{Iam, has_code, rights};

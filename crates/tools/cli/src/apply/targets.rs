@@ -1,110 +1,21 @@
 //! The replication targets and webhooks of `kvfs apply`.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use api::AdminErrorKind;
 use api::endpoints::requests::Nothing;
 use api::endpoints::{PUT_SITE_RULE, PUT_TARGET, REMOVE_SITE_RULE, SITE_RULES, TARGETS};
 use api::history::{NewTarget, SiteRule, Target, WhichTarget};
-use s3::iam::targets::SiteAddress;
-use serde::Deserialize;
 
 use super::file::File;
-use super::keys::Key;
-use super::values::{self, Limit, Short};
+use super::values::Limit;
 use crate::bucket_settings::Settings;
 use crate::errors::is_missing_bucket;
 use crate::gate::{Ask, Loss};
 use crate::identities::iam::Iam;
 use crate::output::human;
-use crate::secrets::read_given_secret;
 use crate::session::Session;
-
-/// A target, with the options of `kvfs target add`.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct WantedTarget {
-    url: String,
-    /// The access key of a replication target.
-    key: Option<Key>,
-    token_env: Option<String>,
-    token_file: Option<PathBuf>,
-    accounts: Option<Vec<String>>,
-    /// Bytes per second.
-    #[serde(default, deserialize_with = "values::rate")]
-    bandwidth: Limit<u64>,
-    #[serde(default, deserialize_with = "values::removable")]
-    all_buckets: Limit<AllBuckets>,
-    /// The token of a webhook, or the access key as `ID:SECRET`.
-    #[serde(skip)]
-    token: Option<String>,
-}
-
-/// The options of `kvfs bucket replicate --all`.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct AllBuckets {
-    delete_versions: bool,
-    except: Vec<String>,
-}
-
-impl Short for AllBuckets {
-    fn read(value: toml::Value) -> Result<Self, toml::de::Error> {
-        values::or_true(value)
-    }
-}
-
-impl WantedTarget {
-    /// Checks the target, and reads its secret.
-    pub fn complete(&mut self, dir: &Path) -> Result<()> {
-        ensure!(
-            self.url.starts_with("s3+") == self.key.is_some(),
-            "a replication target needs both `key` and a URL such as s3+https://HOST:9000"
-        );
-        let path = self.token_file.as_ref().map(|file| dir.join(file));
-        let secrets = [self.key.is_some(), self.token_env.is_some(), path.is_some()];
-        ensure!(
-            secrets.iter().filter(|is_given| **is_given).count() <= 1,
-            "expected only one of `key`, `token_env` and `token_file`"
-        );
-        let is_whole_site = SiteAddress::parse(&self.url).is_some_and(|site| site.bucket.is_none());
-        ensure!(
-            is_whole_site || !matches!(self.all_buckets, Limit::Set(_)),
-            "`all_buckets` needs a URL without a bucket, such as s3+https://HOST:9000"
-        );
-        let Some(key) = &mut self.key else {
-            self.token = read_given_secret(self.token_env.as_deref(), path.as_deref())?;
-            return Ok(());
-        };
-
-        ensure!(
-            !self.url.contains('@') && SiteAddress::parse(&self.url).is_some(),
-            "expected a URL such as s3+https://HOST:9000 or s3+https://HOST:9000/BUCKET, without \
-             a user or password"
-        );
-        ensure!(
-            !key.needs_user() && key.enabled.is_none(),
-            "the key of a target has only an id and a secret"
-        );
-        key.complete(dir)?;
-        self.token = Some(format!("{}:{}", key.id, key.secret));
-        Ok(())
-    }
-
-    /// Returns the new target. It keeps what the file does not name from the old one.
-    fn applied_to(&self, name: &str, old: Option<&Target>) -> Target {
-        let accounts = self.accounts.clone();
-        let accounts = accounts.or(old.map(|old| old.accounts.clone()));
-        Target {
-            name: name.into(),
-            url: self.url.clone(),
-            accounts: accounts.unwrap_or_else(|| vec![domain::usage::NATIVE_OWNER.into()]),
-            bandwidth: self.bandwidth.after(old.and_then(|old| old.bandwidth)),
-        }
-    }
-}
 
 /// The targets that the rules of a file can name.
 #[derive(Default)]

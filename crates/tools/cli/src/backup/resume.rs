@@ -14,8 +14,8 @@ use crate::session::Session;
 /// The arguments of `resume`.
 #[derive(Args)]
 #[command(after_help = "\
-After a rollback, the store accepts no changes from other sites until you run this command. Without \
-an option, it chooses --catch-up, and asks first on a terminal.")]
+After a rollback, the store accepts no changes from other sites until you run this command. \
+Without an option, it chooses --catch-up, and asks first on a terminal.")]
 pub struct Resume {
     /// After a rollback, take the later changes from the other sites.
     #[arg(long)]

@@ -1,5 +1,7 @@
 //! `kvfs bucket replicate`: the rules that copy a bucket to other sites, and their progress.
 
+mod all;
+
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::time::Duration;
@@ -15,7 +17,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::replicate_all::{AllRules, SiteChange};
+use self::all::{AllRules, SiteChange};
 use crate::bucket_settings::{Change, Settings};
 use crate::errors::NotFound;
 use crate::output::progress::Progress;

@@ -52,8 +52,9 @@ struct Walk {
 }
 
 impl Sender<'_> {
-    /// Offers the next page of versions to the target. Returns the work that remains for their keys,
-    /// and the key after which the comparison continues. A comparison never deletes a version.
+    /// Offers the next page of versions to the target. Returns the work that remains for their
+    /// keys, and the key after which the comparison continues. A comparison never deletes a
+    /// version.
     pub async fn compare(
         &self,
         after: Option<&ObjectKey>,

@@ -1,12 +1,13 @@
 //! Decides what the removal of a version or a delete marker means for the target.
 //!
-//! A rule with `deletes_versions` passes each removal on. Any other rule passes on only what destroys
-//! nothing, and only what a client has done:
+//! A rule with `deletes_versions` passes each removal on. Any other rule passes on only what
+//! destroys nothing, and only what a client has done:
 //!
 //! - A client that removes a marker above an existing version *undeletes* the object. The target
 //!   then removes its copy of the marker.
-//! - A client that removes a marker together with the versions below it *purges* the key. The target
-//!   keeps those versions, so it needs the marker, even if the marker was gone before it was sent.
+//! - A client that removes a marker together with the versions below it *purges* the key. The
+//!   target keeps those versions, so it needs the marker, even if the marker was gone before it was
+//!   sent.
 //!
 //! With both kinds of rule, a version that has become current again is offered again, because the
 //! target's lifecycle rules may have expired that version while it was old.

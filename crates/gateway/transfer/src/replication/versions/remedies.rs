@@ -15,7 +15,8 @@ use s3::wire::replication::Rule;
 use crate::error::{Result, TransferError};
 use crate::replication::Link;
 
-/// The longest reason with the key in its command. The rest is room for the note on waiting deletes.
+/// The longest reason with the key in its command. The rest is room for the note on waiting
+/// deletes.
 const MAX_REASON_CHARS: usize = MAX_PROBLEM_CHARS - 50;
 
 /// What the target has of a version that could not be sent.

@@ -1,12 +1,12 @@
 //! Makes the target follow a rollback of this site, without removing a version there.
 //!
 //! The target still has the versions that this site wrote after the restore point. They have the
-//! greatest numbers, so they would become current here again. For each such key, this site therefore
-//! writes its restored state once more, with a still greater number. Ordinary replication then makes
-//! that new version, or that new delete marker, current at the target.
+//! greatest numbers, so they would become current here again. For each such key, this site
+//! therefore writes its restored state once more, with a still greater number. Ordinary replication
+//! then makes that new version, or that new delete marker, current at the target.
 //!
-//! Example: the restore point has version 5 of a key, and ransomware has written version 9. This site
-//! copies version 5 to a new version 10. Both sites end with the versions 5, 9 and 10.
+//! Example: the restore point has version 5 of a key, and ransomware has written version 9. This
+//! site copies version 5 to a new version 10. Both sites end with the versions 5, 9 and 10.
 //!
 //! A key whose newest entry comes from a client of another site is spared, because that write has
 //! nothing to do with this site's past.
@@ -187,8 +187,8 @@ impl Sender<'_> {
         Ok(Some((key.clone(), Difference::RolledBack)))
     }
 
-    /// Returns whether this site wrote an entry after the restore point. The restored site also lacks
-    /// the entries that it had removed or expired before, and the target must keep those.
+    /// Returns whether this site wrote an entry after the restore point. The restored site also
+    /// lacks the entries that it had removed or expired before, and the target must keep those.
     async fn is_after_point(
         &self,
         restored: &Restored<'_>,

@@ -102,7 +102,8 @@ impl Receiver<'_> {
     }
 
     /// Accepts a removed marker from release 0.7 again, unless it would hide an undeleted object.
-    /// Otherwise, the versions that a resync of that release returns would come without their marker.
+    /// Otherwise, the versions that a resync of that release returns would come without their
+    /// marker.
     async fn readmit_outdated_marker(&self, marker: Replica) -> Result<()> {
         if self.sender.is_some()
             || self.inbound.tombstones.is_none()

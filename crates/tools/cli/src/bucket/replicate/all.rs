@@ -15,7 +15,7 @@ use s3::wire::replication::{Report, RuleReport};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::replicate::{FIRST_CONTACT, LOOK_EVERY, begin_resync, has_copied, state};
+use super::{FIRST_CONTACT, LOOK_EVERY, begin_resync, has_copied, state};
 use crate::bucket_settings::Settings;
 use crate::errors::NotFound;
 use crate::output::Column::Left;
@@ -278,7 +278,7 @@ fn show(out: &mut dyn Write, overview: &Overview) -> io::Result<()> {
         for rule in rules {
             let keys = match rule.prefix.as_str() {
                 "" if rule.prefixes.len() <= 1 => bucket.clone(),
-                _ => super::replicate::patterns(bucket, rule),
+                _ => super::patterns(bucket, rule),
             };
             let target = match &rule.destination {
                 Some(destination) => format!("{}/{destination}", rule.target),
@@ -291,7 +291,7 @@ fn show(out: &mut dyn Write, overview: &Overview) -> io::Result<()> {
             if let Some(first) = rule.failures.first() {
                 table.note(format!("failed: {}: {}", first.key, first.reason));
             }
-            if let Some(counts) = super::differences::summary(&rule.differences) {
+            if let Some(counts) = crate::bucket::differences::summary(&rule.differences) {
                 table.note(format!(
                     "{counts}; `kvfs bucket replicate {bucket}` explains these"
                 ));

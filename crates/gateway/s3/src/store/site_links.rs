@@ -1,0 +1,37 @@
+//! The secrets with which a bucket and its copies at other sites recognize each other.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// What a bucket remembers about other sites. No API shows it, and a fork does not inherit it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SiteLinks {
+    /// The secret that the bucket has got from its source, if a rule has created it as a copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inherited: Option<String>,
+    /// The whole sites for which the bucket has or had a rule, by the names of their targets.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub targets: BTreeMap<String, SiteLink>,
+}
+
+/// What a bucket remembers about one target.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SiteLink {
+    /// The secret for a copy at that site. It is sent only with the request to create the copy.
+    pub secret: String,
+    /// Whether that site had an unrelated bucket of this name. An intruder there could delete that
+    /// bucket and ask for the secret, so the secret no longer opens the way back.
+    pub had_conflict: bool,
+    /// Whether the owner has removed the rule, so that a rule for all buckets leaves it out.
+    pub is_off: bool,
+}
+
+impl SiteLinks {
+    /// Returns whether there is nothing to store.
+    pub fn is_empty(&self) -> bool {
+        self.inherited.is_none() && self.targets.is_empty()
+    }
+}

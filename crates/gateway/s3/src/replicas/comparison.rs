@@ -84,10 +84,12 @@ pub struct Removal {
 }
 
 /// The state of a key at the target.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyState {
     /// The newest entry that a client has written, at any site.
     pub newest: Option<Newest>,
+    /// The next few such entries, as far as they are newer than the one that the sender asks about.
+    pub earlier: Vec<Newest>,
     /// The delete marker with which a lifecycle rule of the target hides that entry.
     pub expiry: Option<Expiry>,
     /// The removal of the entry about which the sender has asked, if it has a tombstone.

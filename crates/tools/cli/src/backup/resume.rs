@@ -35,7 +35,14 @@ impl Resume {
             Err(AdminError::Invalid(_)) => None,
             response => response?,
         };
-        let needs_choice = open.is_some_and(|rollback| rollback.has_sites);
+        let needs_choice = open.as_ref().is_some_and(|rollback| rollback.has_sites);
+        for bucket in open.iter().flat_map(|rollback| &rollback.caught_up) {
+            eprintln!(
+                "warning: the bucket {bucket} has already caught up, because the other site has \
+                 run a resync. To take its later changes back, use `kvfs undo -r {bucket}/ --since \
+                 TIME`"
+            );
+        }
         let chosen = if self.keep_rollback {
             Some(RollbackChoice::Keep)
         } else {
@@ -65,7 +72,12 @@ impl Resume {
             writeln!(out, "replication, webhooks and lifecycle rules run")?;
             match choice {
                 Some(RollbackChoice::CatchUp) => {
-                    writeln!(out, "the store catches up with the other sites")
+                    writeln!(
+                        out,
+                        "the other sites begin to send their later changes within a minute. To \
+                         wait for them, run `kvfs bucket replicate --resync --wait 24h` at each \
+                         other site"
+                    )
                 }
                 Some(RollbackChoice::Keep) => writeln!(
                     out,

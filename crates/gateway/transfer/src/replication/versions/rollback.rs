@@ -8,8 +8,8 @@
 //! Example: the restore point has version 5 of a key, and ransomware has written version 9. This
 //! site copies version 5 to a new version 10. Both sites end with the versions 5, 9 and 10.
 //!
-//! A key whose newest entry comes from a client of another site is spared, because that write has
-//! nothing to do with this site's past.
+//! A key is *spared*, which means listed and left alone, if a client of another site may have
+//! changed it, or if only the target still has the object that it served at the restore point.
 
 use domain::ObjectKey;
 use domain::feed::sites::{Difference, Differences, RollbackPass};
@@ -43,6 +43,16 @@ struct Restored<'a> {
     /// An entry with an older number is from before the point, or from a deleted bucket.
     since_ms: u64,
     tombstones: Option<TombstoneSummary>,
+}
+
+/// What the pass does with one key.
+enum Decision {
+    /// The sites agree, or they already differed in this way at the restore point.
+    Leave,
+    /// The sites differ, but a write could hide what the target must keep. The operator decides.
+    Spare,
+    /// The restored state is written again, with a greater number than this.
+    WriteAbove(VersionNumber),
 }
 
 impl Sender<'_> {
@@ -134,45 +144,30 @@ impl Sender<'_> {
     ) -> Result<Option<(ObjectKey, Difference)>> {
         let key = &ours.key;
         // An expiry marker at the target does not count, because it would not protect this site.
-        let is_version = theirs.newest.is_some_and(|newest| !newest.is_marker);
-        if !ours.has_object() && !is_version {
-            return Ok(None);
-        }
-        let above = match theirs.newest {
+        let decision = match theirs.newest {
             Some(newest) if ours.is_same(&newest) => {
                 if !has_later_tags(ours, &newest) {
-                    return Ok(None);
+                    Decision::Leave
+                } else if newest.has_local_change {
+                    Decision::Spare
+                } else {
+                    Decision::WriteAbove(ours.greatest)
                 }
-                if newest.has_local_change {
-                    return Ok(Some((key.clone(), Difference::Spared)));
-                }
-                ours.greatest
             }
             Some(newest) if Some(newest.replica.number) > ours.number() => {
-                if !is_from_here(restored, &newest) {
-                    let bucket = &self.link.bucket;
-                    tracing::info!(%bucket, ?key, "the rollback spares a key of another site");
-                    return Ok(Some((key.clone(), Difference::Spared)));
-                }
-                if !self
-                    .is_after_point(restored, key, newest.replica.number)
+                self.decide_on_newer(restored, ours, newest, &theirs.earlier)
                     .await?
-                {
-                    return Ok(None);
-                }
-                newest.replica.number
             }
-            // The target lacks our newest entry. A comparison sends it, unless it was removed.
-            _ => {
-                let is_removed_since = theirs.removal.is_some_and(|removal| {
-                    removal.by == Some(RemovedBy::Client)
-                        && removal.removed_ms.saturating_add(CLOCK_MARGIN_MS) >= restored.point_ms
-                });
-                if !is_removed_since || ours.hidden_by.is_some() {
-                    return Ok(None);
-                }
-                ours.greatest
+            _ => self.decide_on_missing(restored, ours, &theirs),
+        };
+        let above = match decision {
+            Decision::Leave => return Ok(None),
+            Decision::Spare => {
+                let bucket = &self.link.bucket;
+                tracing::info!(%bucket, ?key, "the rollback spares a key");
+                return Ok(Some((key.clone(), Difference::Spared)));
             }
+            Decision::WriteAbove(number) => number,
         };
 
         let name = self.name(key);
@@ -185,6 +180,86 @@ impl Sender<'_> {
             ))
         })?;
         Ok(Some((key.clone(), Difference::RolledBack)))
+    }
+
+    /// Decides about a key whose newest entry at the target is newer than all of ours.
+    async fn decide_on_newer(
+        &self,
+        restored: &Restored<'_>,
+        ours: &OwnState,
+        newest: Newest,
+        earlier: &[Newest],
+    ) -> Result<Decision> {
+        let key = &ours.key;
+        let is_absent_at_both = !ours.has_object() && newest.is_marker;
+        let spare_if_different = if is_absent_at_both {
+            Decision::Leave
+        } else {
+            Decision::Spare
+        };
+        if !is_from_here(restored, &newest) {
+            return Ok(spare_if_different);
+        }
+        if !self
+            .is_after_point(restored, key, newest.replica.number)
+            .await?
+        {
+            return Ok(Decision::Leave);
+        }
+        // Our restored state would also replace a write of another site that we have overwritten.
+        if earlier.iter().any(|entry| !is_from_here(restored, entry)) {
+            return Ok(Decision::Spare);
+        }
+        if ours.has_object() {
+            return Ok(Decision::WriteAbove(newest.replica.number));
+        }
+
+        // We may have no object only because we had expired or purged it before the point. The
+        // target still served that object, and our delete marker would let its rules erase it.
+        let mut was_served = ours
+            .newest
+            .as_ref()
+            .is_some_and(|local| local.version.is_some());
+        for entry in earlier {
+            if !self
+                .is_after_point(restored, key, entry.replica.number)
+                .await?
+            {
+                was_served = !entry.is_marker;
+                break;
+            }
+        }
+        Ok(if was_served {
+            Decision::Spare
+        } else if is_absent_at_both {
+            Decision::Leave
+        } else {
+            Decision::WriteAbove(newest.replica.number)
+        })
+    }
+
+    /// Decides about a key whose newest entry the target lacks. A comparison sends that entry,
+    /// unless the target has removed it.
+    fn decide_on_missing(
+        &self,
+        restored: &Restored<'_>,
+        ours: &OwnState,
+        theirs: &KeyState,
+    ) -> Decision {
+        let is_removed_since = theirs.removal.is_some_and(|removal| {
+            removal.by == Some(RemovedBy::Client)
+                && removal.removed_ms.saturating_add(CLOCK_MARGIN_MS) >= restored.point_ms
+        });
+        let is_version = theirs.newest.is_some_and(|newest| !newest.is_marker);
+        if !is_removed_since || !ours.has_object() && !is_version {
+            Decision::Leave
+        } else if ours.has_object() && self.link.rule.deletes_versions {
+            Decision::WriteAbove(ours.greatest)
+        } else {
+            // This rule cannot have removed a version there. A marker may have been removed at
+            // either site, and a new one could hide what a client of the target has undeleted.
+            Decision::Spare
+        }
     }
 
     /// Returns whether this site wrote an entry after the restore point. The restored site also

@@ -59,14 +59,18 @@ impl Receiver<'_> {
             Some(number) => self.tombstone(number).await?,
             None => None,
         };
+        let describe = |local: &LocalVersion| Newest {
+            replica: local.replica,
+            is_marker: local.version.is_none(),
+            source: self.source_of(local),
+            tags: tags_fingerprint(local.version.as_ref()),
+            has_local_change: local.origin.has_local_change,
+        };
+        let earlier = entries.iter().filter(|local| !local.is_expiry()).skip(1);
+        let earlier = earlier.filter(|local| Some(local.replica.number) > asked);
         Ok(Reply::State(KeyState {
-            newest: newest.map(|local| Newest {
-                replica: local.replica,
-                is_marker: local.version.is_none(),
-                source: self.source_of(local),
-                tags: tags_fingerprint(local.version.as_ref()),
-                has_local_change: local.origin.has_local_change,
-            }),
+            newest: newest.map(describe),
+            earlier: earlier.map(describe).collect(),
             expiry: expiry.map(|marker| Expiry {
                 marker: marker.replica.id(),
                 is_due: hidden.is_some_and(|version| self.would_expire(version, None)),

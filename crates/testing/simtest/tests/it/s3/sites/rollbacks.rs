@@ -197,8 +197,8 @@ fn keeping_a_rollback_changes_only_the_keys_that_this_site_has_damaged() {
             );
             sites.settle_after_probes().await;
             let found = sites.differences(0, 1).await;
-            let written = 4 + u64::from(deletes_versions);
-            assert_eq!((found.rolled_back, found.spared), (written, 1), "{found:?}");
+            let written = 3 + u64::from(deletes_versions);
+            assert_eq!((found.rolled_back, found.spared), (written, 2), "{found:?}");
             assert_eq!(found.keys[0].key, "theirs");
             for site in &sites.all {
                 let mut read = vec![site.content("created").await];
@@ -207,7 +207,7 @@ fn keeping_a_rollback_changes_only_the_keys_that_this_site_has_damaged() {
                 }
                 assert_eq!(
                     read,
-                    ["404", "good", "good", "good", "good", "theirs", "404"]
+                    ["404", "good", "good", "good", "good", "theirs", "good"]
                 );
             }
             let after = sites.all[1].paths("").await;
@@ -347,5 +347,38 @@ fn keeping_a_rollback_restores_the_tags_that_this_site_had_changed() {
                 assert!(tags.contains(value), "{key}: {tags}");
             }
         }
+    });
+}
+
+#[test]
+fn keeping_a_rollback_hides_nothing_that_only_the_other_site_has() {
+    on_one_thread(async {
+        let mut sites = Sites::pair(false).await;
+        sites.all[0].put("expired", "good").await;
+        sites.settle().await;
+        sites.all[0].expire_with(&[EXPIRE], 1).await;
+        sites.all[0].ok("DELETE /docs?lifecycle", "").await;
+        sites.all[0].put("purged-there", "unwanted").await;
+        sites.settle().await;
+        let point = sites.all[0].restore_point().await;
+        sites.all[1].put("written-there", "good").await;
+        sites.all[1].remove_newest("purged-there").await;
+        sites.settle().await;
+        for key in ["expired", "written-there"] {
+            sites.all[0].put(key, "bad").await;
+        }
+        sites.settle().await;
+        let before = sites.all[1].paths("").await;
+
+        sites.restore_first(&point, true).await;
+        assert!(
+            sites.all[0]
+                .order(Order::Choose(RollbackChoice::Keep))
+                .await
+        );
+        sites.settle_after_probes().await;
+        let found = sites.differences(0, 1).await;
+        assert_eq!((found.rolled_back, found.spared), (0, 3), "{found:?}");
+        assert_eq!(sites.all[1].paths("").await, before);
     });
 }

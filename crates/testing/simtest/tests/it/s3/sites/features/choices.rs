@@ -163,6 +163,29 @@ impl Program {
             return;
         }
 
+        // Only a target still has the object that this site had expired or purged. A delete marker
+        // would hide that object, so the key must be listed instead.
+        let was_given_up = before
+            .versions
+            .last()
+            .is_some_and(|last| oracle.is_expiry_of(nth, last))
+            || before
+                .later
+                .iter()
+                .any(|later| oracle.sites[nth].removed.contains_key(later));
+        if before.read == Read::Absent && was_given_up {
+            for target in self.all().filter(|site| *site != nth) {
+                if self.sites.all[nth]
+                    .status(target)
+                    .await
+                    .spared_keys
+                    .contains(key)
+                {
+                    return;
+                }
+            }
+        }
+
         let mut faults = Vec::new();
         if self.sites.all[nth].read(&format!("/docs/{key}")).await != before.read {
             faults.push(format!("site {nth} has {:?}", view.latest.get(key)));

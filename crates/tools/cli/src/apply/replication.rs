@@ -10,7 +10,7 @@ use crate::bucket_settings::{Change, Settings};
 use crate::output::terminal::OneLine;
 
 /// Returns the rules that a bucket with the rules `old` will have.
-fn rules_after(wanted: &[WantedRule], old: &[Rule]) -> Vec<Rule> {
+pub(super) fn rules_after(wanted: &[WantedRule], old: &[Rule]) -> Vec<Rule> {
     let mut rules = WantedRule::all_applied_to(wanted, old);
     // Dropping a rule that came from the rule for all buckets would leave the bucket out for good.
     let is_named = |target: &str| rules.iter().any(|rule| rule.target == target);

@@ -16,9 +16,10 @@ use domain::feed::sites::{Difference, Differences, RollbackPass};
 use domain::version::number::VersionNumber;
 use domain::version::tombstone::{RemovedBy, TombstoneSummary};
 use futures_util::FutureExt;
+use s3::cluster::ObjectLookup;
 use s3::replicas::comparison::{KeyState, Newest, Source, tags_fingerprint};
 use s3::replicas::{Action, Item, MAX_ITEMS, Reply};
-use s3::store::Bucket;
+use s3::store::{Attribute, Bucket};
 
 use super::comparison::earlier_end;
 use super::requests::{refusal, run_limited, send_query};
@@ -71,6 +72,10 @@ impl Sender<'_> {
             tombstones: link.store.inbound(&link.bucket).await?.tombstones,
         };
         let (keys, last) = self.keys_of_both(pass, restored.since_ms).await?;
+        if link.rule.deletes_versions {
+            self.renew_holds(&bucket, pass.after.as_ref(), last.as_ref())
+                .await?;
+        }
 
         let mut differences = Differences::default();
         for batch in keys.chunks(MAX_ITEMS) {
@@ -87,6 +92,50 @@ impl Sender<'_> {
             }
         }
         Ok((differences, last))
+    }
+
+    /// Sets the legal holds in a range of keys again. A rule that deletes versions may have lifted
+    /// them at the target, and the lifted state would win the next merge unless the hold is newer.
+    async fn renew_holds(
+        &self,
+        bucket: &Bucket,
+        after: Option<&ObjectKey>,
+        last: Option<&ObjectKey>,
+    ) -> Result<()> {
+        let store = &self.link.store;
+        let mut request = list_request(self.link.rule.prefix.as_bytes(), PAGE);
+        request.after = after.map_or_else(Vec::new, |key| key.as_bytes().to_vec());
+        loop {
+            let (versions, has_more) = self.link.covered_versions(&request).await?;
+            for local in &versions {
+                if last.is_some_and(|last| local.key > *last) {
+                    return Ok(());
+                }
+                let hold = local
+                    .version
+                    .as_ref()
+                    .and_then(|version| version.lock.legal_hold);
+                if hold != Some(true) {
+                    continue;
+                }
+                let name = self.name(&local.key);
+                let (_, found) = store.find(&name, Some(local.replica.id())).await?;
+                // A client of this site may have lifted the hold since the list.
+                if let ObjectLookup::Object(found) = found
+                    && found.object.attributes.lock.legal_hold == Some(true)
+                {
+                    let hold = Attribute::LegalHold(true);
+                    store
+                        .set_object(&name, &found.object, hold, bucket.changed_at)
+                        .await?;
+                }
+            }
+            let Some(end) = versions.last().filter(|_| has_more) else {
+                return Ok(());
+            };
+            request.after = end.key.as_bytes().to_vec();
+            request.after_place = Some(end.replica.number.position());
+        }
     }
 
     /// Returns the next keys that exist here, or that this site has sent to the target lately.

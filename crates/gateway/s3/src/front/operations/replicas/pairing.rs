@@ -210,6 +210,16 @@ impl<'a> Applicant<'a> {
             ..call.target()?
         };
         if !call.is_authorized(bucket, REPLICATE, None, objects) {
+            // Pairing by name would not help here, because it only changes the user's own policies.
+            if bucket.is_fork || call.is_denied(bucket, REPLICATE, objects) {
+                let reason = format!(
+                    "the target's bucket is a fork, or a policy denies replication into it. Let \
+                     its bucket policy allow s3:ReplicateObject and s3:ReplicateDelete for the \
+                     user {}",
+                    user_of(call)
+                );
+                return Ok(PairingReply::Conflict { reason });
+            }
             return self.conflict("does not allow replication with this access key");
         }
         if self.request.is_dry_run {

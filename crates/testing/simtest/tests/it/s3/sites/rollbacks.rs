@@ -382,3 +382,29 @@ fn keeping_a_rollback_hides_nothing_that_only_the_other_site_has() {
         assert_eq!(sites.all[1].paths("").await, before);
     });
 }
+
+#[test]
+fn keeping_a_rollback_restores_a_legal_hold_that_was_lifted() {
+    on_one_thread(async {
+        let mut sites = Sites::pair(true).await;
+        let path = sites.all[0].put("k", "old").await;
+        sites.all[0].set_hold(&path, "ON").await;
+        sites.all[0].put("k", "new").await;
+        sites.settle().await;
+        let point = sites.all[0].restore_point().await;
+        sites.all[0].set_hold(&path, "OFF").await;
+        sites.settle().await;
+
+        sites.restore_first(&point, true).await;
+        assert!(
+            sites.all[0]
+                .order(Order::Choose(RollbackChoice::Keep))
+                .await
+        );
+        sites.settle_after_probes().await;
+        for site in &sites.all {
+            let held = site.head(&path).await;
+            assert_eq!(held.header("x-amz-object-lock-legal-hold"), "ON");
+        }
+    });
+}

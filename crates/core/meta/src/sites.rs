@@ -144,7 +144,7 @@ impl Machine<'_> {
         self.put(Table::Cluster, keys::ROLLBACK, &row)
     }
 
-    /// Carries out the operator's choice. Returns `false` if there is no rollback to keep.
+    /// Executes the operator's choice. Returns `false` if there is no rollback to keep.
     pub(crate) fn choose_after_rollback(
         &mut self,
         choice: RollbackChoice,

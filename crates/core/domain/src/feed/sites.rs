@@ -1,5 +1,5 @@
-//! What a site knows about its replication, besides the [progress](super::replication) of its rules:
-//! the differences that a comparison has left, and whether a bucket accepts replicas.
+//! What a site knows about its replication, besides the [progress](super::replication) of its
+//! rules: the differences that a comparison has left, and whether a bucket accepts replicas.
 
 use std::collections::BTreeSet;
 

@@ -91,14 +91,16 @@ pub fn site_bits(cluster_id: u128, generation: u64, at: LogPosition) -> u64 {
 ///
 /// The numbers of a key only grow. One write under a clock that is a year ahead would therefore
 /// make the other sites refuse that key for a year. So this clock compares the wall clock with the
-/// cluster ticks, which cannot jump (see [`crate::clock_history`]), and limits a long jump at first.
+/// cluster ticks, which cannot jump (see [`crate::clock_history`]), and limits a long jump at
+/// first.
 ///
 /// The ticks stand still while a store is switched off, and a restore sets them back. Both look
 /// like a jump, although the wall clock is right. Limiting such a jump would let a new write lose
 /// against an older one of another site. So a jump of up to [`MAX_OUTAGE_MS`] is followed at once,
 /// and sites accept numbers that are ahead by as much, in case the clock was wrong after all.
 ///
-/// The methods take the level that the store has recorded, so that old log entries replay as before.
+/// The methods take the level that the store has recorded, so that old log entries replay as
+/// before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketClock {
     /// The last offset between the wall clock and the ticks that has lasted for [`STEADY_MS`].

@@ -24,7 +24,6 @@ use crate::bucket_settings::replication_in;
 use crate::keys;
 use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, damaged_key, decode};
-use crate::query::bucket_attributes;
 use crate::tables::{StorageError, Table, Tables};
 
 /// Returns the states of the rules of one bucket, or of all buckets.
@@ -179,7 +178,8 @@ impl Machine<'_> {
             return rules.try_for_each(|rule| self.follow_rule(bucket, rule, false));
         }
 
-        let old_rules = replication_in(&bucket_attributes(&*self.tables, bucket)?);
+        let old: Option<Vec<u8>> = self.get(Table::Settings, &keys::bucket_attributes(bucket))?;
+        let old_rules = replication_in(&old.unwrap_or_default());
         let mut merged: BTreeMap<&str, RuleScope> = BTreeMap::new();
         for rule in &rules {
             let scope = merged.entry(&rule.target).or_insert_with(|| rule.clone());

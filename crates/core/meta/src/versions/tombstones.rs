@@ -1,7 +1,7 @@
 //! Remembers which versions a replicated bucket has removed, within bounded space.
 //!
-//! A bucket with a [tombstone](domain::version::tombstone) for a version refuses the replica of that
-//! version. So neither a comparison nor a delayed request can bring the version back, until a
+//! A bucket with a [tombstone](domain::version::tombstone) for a version refuses the replica of
+//! that version. So neither a comparison nor a delayed request can bring the version back, until a
 //! resync readmits it.
 //!
 //! The tombstones of all buckets form two queues of [`QUEUE_BYTES`] each: one for the removals of

@@ -22,6 +22,9 @@ use crate::first_steps::sandbox;
 /// Files of the repository that the commands use.
 const READER_HAS: [&str; 1] = ["README.md"];
 
+/// The directory of files that are run like pages, but that readers of the manual do not see.
+const PRACTICE: &str = "crates/kvfs/tests/practice";
+
 /// Waits until the `kvfs up` or `kvfs server` of this directory serves.
 const WAIT: &str = "kvfs ready --wait 120s\n";
 
@@ -82,6 +85,7 @@ fn documented_commands_work_soak() {
     scenario::run(NEEDS, async {
         let filter = std::env::var("KVFS_PAGE").unwrap_or_default();
         let mut pages = pages_below(root(), "docs")?;
+        pages.extend(pages_below(root(), PRACTICE)?);
         pages.retain(|page| page.to_string_lossy().contains(&filter));
 
         let mut passed = 0;

@@ -6,8 +6,9 @@ use crate::markdown::resolve;
 pub const INDEX: &str = "docs/operations/README.md";
 
 /// The links into the manual that the binaries, charts and alerts of any release print, one per
-/// line. `cargo xtask tidy` requires that each link which this version prints is listed. Never
-/// remove a link, because the release that prints it may still be in use.
+/// line, and those in the README and the changelog that were packaged without the manual.
+/// `cargo xtask tidy` requires that each link which this version prints is listed. Never remove a
+/// link, because the release that prints it may still be in use.
 pub const RELEASED_LINKS: &str = include_str!("released_links.txt");
 
 /// Returns whether a page only redirects from a path that a release has printed to the current one.

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use api::pass::Budget;
 use api::repair::{CheckReport, GcReport};
 use api::sync::{Mutex, watch};
 use api::{AdminError, Clock, Entropy, MetaError};
@@ -107,6 +108,8 @@ pub(crate) struct Core {
     pub last_user_change: AtomicU64,
     /// Reports of gateways about data nodes.
     pub gateway_reports: GatewayReports,
+    /// The time that background work may take while the clients of any gateway are busy.
+    pub budget: Budget,
 }
 
 impl Core {

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use api::metadata::{
-    Changed, FoundExtent, Grant, ListPage, ListQuery, MAX_BUCKETS, MAX_LIST, MetaError, Metadata,
-    Seen, VIEW_POLL,
+    BUSY_CLIENTS, Changed, FoundExtent, Grant, ListPage, ListQuery, MAX_BUCKETS, MAX_LIST,
+    MetaError, Metadata, Seen, VIEW_POLL,
 };
 use api::reads::{self, FoundBucket, FoundObject, FoundVersion, Read, ReadResponse};
 use async_trait::async_trait;
@@ -159,6 +159,9 @@ impl Metadata for Coordinator {
         seen: &[(NodeId, Seen)],
     ) -> Result<(), MetaError> {
         self.core.term()?;
+        if seen.contains(&BUSY_CLIENTS) {
+            self.core.budget.note_busy_clients();
+        }
         self.core
             .gateway_reports
             .note(lease, seen, self.core.clock.monotonic());

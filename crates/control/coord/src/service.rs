@@ -97,6 +97,7 @@ impl Coordinator {
                 last_user_change: Default::default(),
 
                 gateway_reports: GatewayReports::default(),
+                budget: api::pass::Budget::default(),
             });
 
             if core.group.is_alone() {

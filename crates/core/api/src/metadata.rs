@@ -229,7 +229,7 @@ pub trait Metadata: Send + Sync + 'static {
     /// [`VIEW_POLL`].
     async fn view(&self, known: u64) -> Result<ClusterView, MetaError>;
     /// Reports the state of up to [`MAX_SEEN`] nodes. The leader marks a node as down only if no
-    /// gateway reaches it.
+    /// gateway reaches it. With [`BUSY_CLIENTS`], its background work yields to the clients.
     async fn report_nodes(
         &self,
         lease: LogPosition,
@@ -270,8 +270,12 @@ pub enum Seen {
 /// The largest number of nodes in a report.
 pub const MAX_SEEN: usize = 256;
 
-/// Interval between reports of a gateway, while it finds a node silent or the view says that a node
-/// is not up.
+/// An additional entry in a report, which says that the clients of the gateway are busy. No node
+/// has this id, so the coordinators of older releases ignore the entry.
+pub const BUSY_CLIENTS: (NodeId, Seen) = (NodeId(0), Seen::Answers);
+
+/// Interval between reports of a gateway, while its clients are busy, it finds a node silent, or
+/// the view says that a node is not up.
 pub const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// Time for which a report is valid: three times [`REPORT_EVERY`].

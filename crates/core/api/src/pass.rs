@@ -4,11 +4,16 @@
 //! uses only a [`Share`] of its device, and reports its [`Progress`] for `kvfs status`.
 //!
 //! Example: with a share of 10 %, a step of 20 ms is followed by a pause of 180 ms. A slower device
-//! makes both longer, so there is no rate to tune.
+//! makes both longer, so there is no rate to tune. While clients are busy, the passes of the leader
+//! also share one [`Budget`].
+
+mod budget;
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+pub use self::budget::{Budget, Step};
 
 /// The part of a device's time that a pass may use, in percent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

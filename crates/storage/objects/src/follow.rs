@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Metadata;
-use api::metadata::{Changed, REPORT_EVERY};
+use api::metadata::{BUSY_CLIENTS, Changed, REPORT_EVERY};
 use api::sync::watch;
 use datapath::{LateAck, Nodes};
 use domain::LogPosition;
@@ -105,12 +105,24 @@ pub(crate) async fn report_bad(
     }
 }
 
-/// Reports every second what this gateway observes of nodes that are silent or not up, while there
-/// are any.
+/// Returns whether clients are busy, from the requests that have `begun` since the last report and
+/// those that are `running`. They are busy with many short requests, or with several long ones. A
+/// health check or a slow download must not slow down the repairs.
+fn are_clients_busy(begun: u64, running: usize) -> bool {
+    begun >= 20 || begun > 0 && running >= 3
+}
+
+/// Reports every second whether this gateway's clients are busy, and what it observes of nodes that
+/// are silent or not up. Sends nothing if there is nothing to report.
 pub(crate) async fn report_nodes(meta: Arc<dyn Metadata>, keeper: LeaseKeeper, nodes: Nodes) {
     loop {
+        let (before, _) = keeper.requests();
         tokio::time::sleep(REPORT_EVERY).await;
-        let seen = nodes.doubtful();
+        let mut seen = nodes.doubtful();
+        let (begun, running) = keeper.requests();
+        if are_clients_busy(begun - before, running) {
+            seen.push(BUSY_CLIENTS);
+        }
         let Some(lease) = keeper.lease().filter(|_| !seen.is_empty()) else {
             continue;
         };
@@ -140,6 +152,19 @@ mod tests {
     use domain::{ChunkId, ClassId, Incarnation, NodeId};
 
     use super::*;
+
+    #[test]
+    fn clients_are_busy_with_many_short_or_several_long_requests() {
+        for (case, begun, running, expected) in [
+            ("nobody", 0, 0, false),
+            ("health checks", 3, 1, false),
+            ("slow downloads", 0, 8, false),
+            ("large uploads", 1, 8, true),
+            ("one fast client", 500, 0, true),
+        ] {
+            assert_eq!(are_clients_busy(begun, running), expected, "{case}");
+        }
+    }
 
     #[test]
     fn late_responses_are_confirmed_under_the_leases_of_their_puts() {

@@ -197,6 +197,12 @@ impl LeaseKeeper {
         self.state.lock().lease
     }
 
+    /// Returns the number of requests that have begun so far, and of those that are running.
+    pub fn requests(&self) -> (u64, usize) {
+        let state = self.state.lock();
+        (state.last_begun, state.begun.len())
+    }
+
     /// Returns the reason why no change can be committed right now; `None` if one can.
     pub fn problem(&self) -> Option<String> {
         let state = self.state.lock();

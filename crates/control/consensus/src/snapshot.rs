@@ -37,6 +37,7 @@
 //! Streams are not compressed, because most rows contain ids and hashes, which do not shrink. There
 //! are no incremental snapshots, because the log already records the changes.
 
+mod copy;
 pub(crate) mod format;
 mod hash;
 mod install;

@@ -17,9 +17,11 @@ mod buffer;
 pub(crate) mod change_log;
 mod checksums;
 mod file;
+pub(crate) mod key_filter;
 mod layers;
 pub(crate) mod marks;
 pub(crate) mod peek;
+pub(crate) mod replayed;
 mod rows;
 pub(crate) mod spare;
 
@@ -39,6 +41,7 @@ use crate::progress::{CountingTables, Progress};
 use crate::record::{Applied, EntryId, Kind, LogEntry, Members, damaged, decode};
 use buffer::{Buffer, Change};
 use change_log::ChangeLog;
+pub(crate) use file::Written;
 use file::create;
 pub(crate) use file::{
     FILE, NEW_FILE, check_level, empty, inspect, make_durable, open, read_applied, read_rows,

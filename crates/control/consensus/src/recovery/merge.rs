@@ -10,8 +10,13 @@ use domain::backup::LoggedEntry;
 use crate::failure::Failure;
 use crate::record::{EntryId, Kind, LogEntry};
 use crate::snapshot::Installer;
-use crate::tables::spare::{self, Spare};
+use crate::tables::key_filter::KeyFilter;
+use crate::tables::replayed::ReplayedTables;
+use crate::tables::spare;
 use crate::tables::{NEW_FILE, Snapshot};
+
+/// Maximum size of the filter over the keys of the backup. It is enough for 10 million stripes.
+const MAX_FILTER_BYTES: usize = 128 << 20;
 
 /// Temporary tables for a merge. They are removed when this is dropped. All methods block.
 pub struct Merge {
@@ -22,8 +27,8 @@ pub struct Merge {
 }
 
 enum Stage {
-    Filling(Box<Installer>),
-    Filled(Box<Spare>),
+    Filling(Box<Installer>, KeyFilter),
+    Filled(Box<ReplayedTables>),
 }
 
 impl Merge {
@@ -36,8 +41,9 @@ impl Merge {
         // of the B-trees.
         let cache_bytes = spare::CACHE_BYTES.max(buffer_bytes / 8);
         let installer = Installer::begin_at(path.clone(), cache_bytes, disk.clone(), failure)?;
+        let filter = KeyFilter::new(MAX_FILTER_BYTES.min(buffer_bytes / 16));
         Ok(Self {
-            stage: Some(Stage::Filling(Box::new(installer))),
+            stage: Some(Stage::Filling(Box::new(installer), filter)),
             path,
             buffer_bytes,
             disk,
@@ -47,7 +53,14 @@ impl Merge {
     /// Takes the next bytes of the full backup.
     pub fn push(&mut self, bytes: &[u8]) -> io::Result<()> {
         match &mut self.stage {
-            Some(Stage::Filling(installer)) => Ok(installer.push(bytes)?),
+            Some(Stage::Filling(installer, filter)) => {
+                let pushed = installer.push_observed(bytes, |block| {
+                    for (key, _) in block.rows() {
+                        filter.add(block.table, key);
+                    }
+                });
+                Ok(pushed?)
+            }
             _ => Err(io::Error::other("the full backup has ended")),
         }
     }
@@ -80,17 +93,20 @@ impl Merge {
 
     /// Returns the rows, which can be read until this is dropped.
     pub fn rows(&mut self) -> io::Result<Snapshot> {
-        Ok(self.filled()?.rows())
+        let tables = self.filled()?;
+        // After a long replay, the first call takes seconds.
+        api::workers::blocking(|| tables.rows())
     }
 
-    fn filled(&mut self) -> io::Result<&mut Spare> {
-        let is_filling = |stage: &mut Stage| matches!(stage, Stage::Filling(_));
-        if let Some(Stage::Filling(installer)) = self.stage.take_if(is_filling) {
+    fn filled(&mut self) -> io::Result<&mut ReplayedTables> {
+        let is_filling = |stage: &mut Stage| matches!(stage, Stage::Filling(..));
+        if let Some(Stage::Filling(installer, filter)) = self.stage.take_if(is_filling) {
             let spare = installer.into_spare(self.buffer_bytes)?;
-            self.stage = Some(Stage::Filled(Box::new(spare)));
+            let tables = ReplayedTables::new(spare, filter, self.buffer_bytes);
+            self.stage = Some(Stage::Filled(Box::new(tables)));
         }
         match &mut self.stage {
-            Some(Stage::Filled(spare)) => Ok(spare),
+            Some(Stage::Filled(tables)) => Ok(tables),
             _ => Err(io::Error::other("the full backup is incomplete")),
         }
     }

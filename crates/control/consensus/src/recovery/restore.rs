@@ -150,17 +150,11 @@ pub fn restore_rows(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     how: &Restore,
-    mut backup: Writer,
+    backup: Writer,
     progress: impl Fn(u64),
     change: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
 ) -> Result<Restored, RestoreError> {
-    let push = |installer: &mut Installer| {
-        while let Some(block) = backup.next_block()? {
-            installer.push(&block)?;
-            progress(backup.written_rows());
-        }
-        Ok(())
-    };
+    let push = |installer: &mut Installer| installer.copy(backup, progress);
     restore_stream(settings, disk, how, push, change)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! tables.new: created, filled block by block      after a crash, the next start removes it
-//!             verified, committed durably, synced
+//!             verified, committed durably, synced, read back
 //! rename to tables.redb, directory synced         after a crash, the old or the new file exists
 //! the store uses the new file                     existing snapshots still use the old one
 //! ```
@@ -12,15 +12,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::disk::Disk;
-use meta::TablesMut;
+use meta::{Table, TablesMut};
 use redb::{Database, Durability};
 
+use super::copy::{Batch, NextBatch};
 use super::format::{SnapshotError, Summary};
 use super::read::{Block, Reader};
 use crate::failure::Failure;
 use crate::record::{Applied, damaged};
 use crate::tables::spare::Spare;
-use crate::tables::{self, NEW_FILE, Ready, Writer};
+use crate::tables::{self, NEW_FILE, Ready, Writer, Written};
 
 /// Memory for pages while a file is filled. Rows arrive in order, so few pages are read again.
 const FILL_CACHE_BYTES: usize = 8 << 20;
@@ -32,6 +33,7 @@ pub(crate) struct Installer {
     disk: Arc<dyn Disk>,
     failure: Failure,
     database: Database,
+    written: Written,
     reader: Reader,
 }
 
@@ -49,20 +51,54 @@ impl Installer {
         disk: Arc<dyn Disk>,
         failure: Failure,
     ) -> io::Result<Self> {
-        let database = tables::empty(&path, cache_bytes, disk.as_ref(), &failure)?;
+        let (database, written) = Written::create(&path, cache_bytes, disk.as_ref(), &failure)?;
         Ok(Self {
             path,
             disk,
             failure,
             database,
+            written,
             reader: Reader::new(),
         })
     }
 
     /// Writes the next bytes of the stream.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
+        self.push_observed(bytes, |_| {})
+    }
+
+    /// Like [`Self::push`], and also shows each block of rows to `observe`.
+    pub(crate) fn push_observed(
+        &mut self,
+        bytes: &[u8],
+        mut observe: impl FnMut(&Block<'_>),
+    ) -> Result<(), SnapshotError> {
         let database = &self.database;
-        self.reader.push(bytes, &mut |block| fill(database, &block))
+        self.reader.push(bytes, &mut |block| {
+            observe(&block);
+            fill(database, &[block])
+        })
+    }
+
+    /// Writes the whole stream of `source`, which another thread reads meanwhile. `progress` is
+    /// called with the number of rows so far.
+    pub(crate) fn copy(
+        &mut self,
+        source: super::write::Writer,
+        progress: impl Fn(u64),
+    ) -> Result<(), SnapshotError> {
+        let mut batch = Batch::read(source, std::mem::take(&mut self.reader))?;
+        while !batch.is_last {
+            let rows = batch.writer.written_rows();
+            let next = NextBatch::begin(batch.writer, batch.reader, &*self.disk);
+            fill_frames(&self.database, &batch.frames)?;
+            progress(rows);
+            batch = next.finish()?;
+        }
+        fill_frames(&self.database, &batch.frames)?;
+        progress(batch.writer.written_rows());
+        self.reader = batch.reader;
+        Ok(())
     }
 
     /// Verifies that the stream is complete and makes the file durable.
@@ -96,7 +132,7 @@ impl Installer {
         transaction.commit().map_err(io::Error::other)?;
         tables::seal(self.database, &applied)?;
         let path = self.path;
-        tables::make_durable(&path, self.disk.as_ref())?;
+        self.written.read_back(&path, self.disk.as_ref())?;
         let (found, _) = tables::open(&path, FILL_CACHE_BYTES, self.disk.as_ref(), &self.failure)?;
         let reached = tables::read_applied(&found)?;
         tables::check_level(&found)?;
@@ -114,15 +150,28 @@ impl Installer {
     }
 }
 
-/// Writes the rows of one block. Each block gets its own transaction, so that little memory is
-/// needed. The rows become durable only when the whole stream is finished.
-fn fill(database: &Database, block: &Block<'_>) -> io::Result<()> {
+fn fill_frames(database: &Database, frames: &[(Table, Vec<u8>)]) -> io::Result<()> {
+    let mut blocks = Vec::new();
+    for (table, rows) in frames {
+        blocks.push(Block {
+            table: *table,
+            rows,
+        });
+    }
+    fill(database, &blocks)
+}
+
+/// Writes the rows of a few blocks in a transaction of their own, so that little memory is needed.
+/// The rows become durable only when the whole stream is finished.
+fn fill(database: &Database, blocks: &[Block<'_>]) -> io::Result<()> {
     let mut transaction = database.begin_write().map_err(io::Error::other)?;
     transaction
         .set_durability(Durability::None)
         .map_err(io::Error::other)?;
-    Writer::new(&transaction)
-        .append(block.table, block.rows())
-        .map_err(io::Error::other)?;
+    for block in blocks {
+        Writer::new(&transaction)
+            .append(block.table, block.rows())
+            .map_err(io::Error::other)?;
+    }
     transaction.commit().map_err(io::Error::other)
 }

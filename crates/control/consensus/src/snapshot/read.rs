@@ -19,7 +19,7 @@ use super::format::{
 pub struct Block<'a> {
     /// Their table.
     pub table: Table,
-    rows: &'a [u8],
+    pub(super) rows: &'a [u8],
 }
 
 impl<'a> Block<'a> {

@@ -104,7 +104,9 @@ impl StorageBackend for Backend {
 
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.failure.check()?;
-        blocking(|| self.file.set_len(len))
+        blocking(|| self.file.set_len(len))?;
+        self.lock_checksums().forget_from(len as usize / BLOCK);
+        Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -37,6 +37,9 @@ const DIGEST_BYTES: usize = 8;
 /// Number of checksums in a *group*, which is saved with one write.
 const GROUP: usize = 1024;
 
+/// Number of bytes that a comparison with the whole file reads at once.
+const READ_BYTES: usize = 1 << 20;
+
 /// Stands for a block without a checksum.
 const UNKNOWN: u32 = 0;
 
@@ -120,6 +123,29 @@ impl Checksums {
         file.write_at(&self.digest.to_le_bytes(), 0)
     }
 
+    /// Reads `tables` from beginning to end, and returns whether each block with a checksum matches
+    /// it. Ignores the header.
+    pub(super) fn agree_with(&self, tables: &dyn DiskFile) -> io::Result<bool> {
+        let last = self.crcs.iter().rposition(|crc| *crc != UNKNOWN);
+        let length = last.map_or(0, |last| ((last + 1) * BLOCK) as u64);
+        if tables.len()? < length {
+            return Ok(false);
+        }
+        let (mut offset, mut piece) = (BLOCK as u64, Vec::new());
+        while offset < length {
+            api::workers::progress();
+            piece.resize((length - offset).min(READ_BYTES as u64) as usize, 0);
+            tables.read_at(&mut piece, offset)?;
+            let crcs = &self.crcs[offset as usize / BLOCK..];
+            let mut blocks = piece.chunks(BLOCK).zip(crcs);
+            if blocks.any(|(block, crc)| *crc != UNKNOWN && *crc != crc_of(block)) {
+                return Ok(false);
+            }
+            offset += piece.len() as u64;
+        }
+        Ok(true)
+    }
+
     /// Sets the checksum of a block.
     pub(super) fn set(&mut self, block: usize, crc: u32) {
         if self.crcs.len() <= block {
@@ -129,6 +155,15 @@ impl Checksums {
         let others = self.digest.wrapping_sub(digest_of(block, before));
         self.digest = others.wrapping_add(digest_of(block, crc));
         self.changed.insert(block / GROUP);
+    }
+
+    /// Forgets the checksums from this block on, after the file was cut off there.
+    pub(super) fn forget_from(&mut self, first: usize) {
+        for block in first..self.crcs.len() {
+            if self.crcs[block] != UNKNOWN {
+                self.set(block, UNKNOWN);
+            }
+        }
     }
 
     /// Returns whether a block that was read with this checksum is intact.
@@ -158,4 +193,39 @@ fn digest_of(block: usize, crc: u32) -> u64 {
     }
     let mixed = ((block as u64) << 32 | u64::from(crc)).wrapping_mul(MIX);
     (mixed ^ mixed >> 32).wrapping_mul(MIX)
+}
+
+#[cfg(test)]
+mod tests {
+    use testkit::sim_disk::SimDisk;
+
+    use super::*;
+
+    #[test]
+    fn reading_back_finds_each_changed_block() {
+        let disk = SimDisk::new(1);
+        let file = disk.create(Path::new("/tables")).unwrap();
+        let mut written = Checksums::default();
+        let last = READ_BYTES / BLOCK + 2;
+        let write = |block: usize, byte: u8| {
+            let offset = (block * BLOCK) as u64;
+            file.write_at(&[byte; BLOCK], offset).unwrap();
+        };
+        for block in 0..=last {
+            write(block, 1);
+            written.set(block, crc_of(&[1; BLOCK]));
+        }
+        assert!(written.agree_with(&*file).unwrap());
+
+        for block in [1, last - 2, last - 1, last] {
+            write(block, 0);
+            assert!(!written.agree_with(&*file).unwrap(), "block {block}");
+            write(block, 1);
+        }
+
+        file.set_len((last * BLOCK) as u64).unwrap();
+        assert!(!written.agree_with(&*file).unwrap());
+        written.forget_from(last);
+        assert!(written.agree_with(&*file).unwrap());
+    }
 }

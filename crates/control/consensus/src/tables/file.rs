@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use api::disk::Disk;
+use api::sync::Mutex;
 use redb::{Builder, Database, DatabaseError, StorageError};
 
 use super::backend::Backend;
@@ -44,13 +45,52 @@ pub(crate) fn empty(
     disk: &dyn Disk,
     failure: &Failure,
 ) -> io::Result<Database> {
-    match disk.remove(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
+    Ok(Written::create(path, cache_bytes, disk, failure)?.0)
+}
+
+/// The checksums of all blocks that were written to a new file.
+pub(crate) struct Written(Arc<Mutex<Checksums>>);
+
+impl Written {
+    /// Does the same as [`empty`], and also returns the checksums, which follow all later writes.
+    pub(crate) fn create(
+        path: &Path,
+        cache_bytes: usize,
+        disk: &dyn Disk,
+        failure: &Failure,
+    ) -> io::Result<(Database, Self)> {
+        remove_if_present(path, disk)?;
+        let backend = Backend::new(disk.create(path)?, Checksums::default(), failure.clone());
+        let written = Self(backend.checksums.clone());
+        let database = build(backend, cache_bytes, false)?;
+        create_tables(&database)?;
+        Ok((database, written))
     }
 
-    let backend = Backend::new(disk.create(path)?, Checksums::default(), failure.clone());
-    let database = build(backend, cache_bytes, false)?;
+    /// Syncs the closed file, and reads it back from the disk in one sequential pass. If all blocks
+    /// are as they were written, saves their checksums. Otherwise the next [`open`] finds no
+    /// checksums, and has redb verify each page that is in use.
+    pub(crate) fn read_back(self, path: &Path, disk: &dyn Disk) -> io::Result<()> {
+        make_durable(path, disk)?;
+        let file = disk.open(path)?;
+        let mut written = std::mem::take(&mut *self.0.lock());
+        if written.agree_with(&*file)? {
+            written.save_in(disk, &checksums::path(path))?;
+            written.save(&*file)
+        } else {
+            remove_if_present(&checksums::path(path), disk)
+        }
+    }
+}
+
+fn remove_if_present(path: &Path, disk: &dyn Disk) -> io::Result<()> {
+    match disk.remove(path) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn create_tables(database: &Database) -> io::Result<()> {
     let mut transaction = database.begin_write().map_err(io::Error::other)?;
     for table in meta::Table::ALL {
         transaction
@@ -60,8 +100,7 @@ pub(crate) fn empty(
 
     transaction.open_table(RAFT).map_err(io::Error::other)?;
     transaction.set_quick_repair(true);
-    transaction.commit().map_err(io::Error::other)?;
-    Ok(database)
+    transaction.commit().map_err(io::Error::other)
 }
 
 /// Writes the log position, commits everything durably, and closes the file.

@@ -83,7 +83,7 @@ impl Snapshot {
 }
 
 impl Layers {
-    fn visit(
+    pub(super) fn visit(
         &self,
         table: Table,
         keys: Keys<'_>,
@@ -110,6 +110,20 @@ impl Layers {
         }
         changes.all(goes_on);
         Ok(())
+    }
+
+    /// Adds a row whose key the tables are known to lack, without looking for it in the file.
+    pub(super) fn put_new(
+        &mut self,
+        table: Table,
+        key: &[u8],
+        value: &[u8],
+    ) -> Result<(), StorageError> {
+        if table == Table::Cluster {
+            self.cluster.take();
+        }
+        let active = Arc::make_mut(&mut self.active);
+        active.set(table, (key, Some(value)), || Ok(None)).map(drop)
     }
 
     fn set(&mut self, table: Table, change: Change<'_>) -> Result<Option<Vec<u8>>, StorageError> {

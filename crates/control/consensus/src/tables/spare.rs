@@ -30,7 +30,7 @@ const TRANSACTION_ROWS: usize = 8192;
 /// be used.
 pub(crate) struct Spare {
     /// Dropped before the database, which it reads.
-    rows: Layers,
+    pub(super) rows: Layers,
     database: Database,
     path: PathBuf,
     buffer_bytes: usize,

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use domain::backup::{BackupInfo, BackupRef, decode_list};
 use domain::record::ChunkRef;
 use domain::{ChunkId, codec};
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join, join_all};
 use meta::Tables;
 
 use crate::candidate::{Candidate, Workspace};
@@ -402,6 +402,8 @@ impl<'a> Backups<'a> {
         let begun = Candidate::begin(workspace).await;
         let mut candidate =
             begun.map_err(about(format!("writing to {}", workspace.dir.display())))?;
+        // Each segment is read and decrypted while the previous one is written to the tables.
+        let mut previous = Bytes::new();
         for (number, chunk) in (0..).zip(&segments) {
             let is_last = number as usize + 1 == count;
             let place = BackupSegmentId::new(backup.cluster_id, &backup.info, number, is_last);
@@ -415,11 +417,13 @@ impl<'a> Backups<'a> {
                     .await
                     .map_err(about("decrypting it"))?
             };
-            let bytes: Result<Bytes> = opened.await;
-            let bytes = bytes.map_err(about(format!("piece {} of {count}", number + 1)))?;
-            candidate = candidate.push(bytes).await?;
+            let (pushed, bytes) = join(candidate.push(previous), opened).await;
+            let bytes: Result<Bytes> = bytes;
+            candidate = pushed?;
+            previous = bytes.map_err(about(format!("piece {} of {count}", number + 1)))?;
             workspace.progress.advance(chunk.length.into()).await;
         }
+        let candidate = candidate.push(previous).await?;
         Ok(candidate.apply(Vec::new()).await?)
     }
 

@@ -13,6 +13,7 @@ mod candidate;
 pub mod changes;
 mod divergence;
 pub mod histories;
+mod locator;
 mod log_replicas;
 pub mod losses;
 pub mod lost_keys;

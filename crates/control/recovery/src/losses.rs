@@ -3,6 +3,12 @@
 //! Only the names of chunk files are compared. It does not matter on which disk the metadata
 //! expects a file, because after a restore, the leader checks all disks and records each copy where
 //! it is found.
+//!
+//! The search reads the list of each disk once, and the tables in key order. So its time grows with
+//! the number of files, and not with the number of disks.
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,16 +18,19 @@ use api::offsite::SpaceNeeded;
 use bootstrap::seal::{Purpose, Sealer};
 use domain::record::UnitRow;
 use domain::{ChunkId, LogPosition};
-use futures_util::future::try_join_all;
-use meta::{ClassUnit, Table, Tables, holders, query};
+use meta::{ClassUnit, StorageError, Table, Tables, holders, keys, query};
 
-use crate::{Progress, Result, about};
+use crate::locator::Locator;
+use crate::{Progress, Result};
 
 /// Records that are read at once.
 const PAGE: usize = 1024;
 
-/// Maximum number of ids that `ChunkStore::stat` takes.
-const STAT_IDS: usize = 4096;
+/// Records whose files are looked for at once. With many, even a store with many disks asks each
+/// disk about many files in one request.
+const UNIT_PAGE: usize = 4096;
+
+const LISTING_PHASE: &str = "listing the chunks on the disks";
 
 /// Maximum number of object names to report.
 const MAX_NAMES: usize = 100;
@@ -29,21 +38,84 @@ const MAX_NAMES: usize = 100;
 /// Maximum number of unreadable chunks and stripes that are kept in memory: 34 MiB.
 const MAX_UNITS: usize = 1 << 20;
 
-/// Returns the number of objects and versions that need a chunk or stripe which the disks cannot
-/// supply, and their first names. The search stops at `MAX_UNITS` such chunks and stripes, so the
-/// number can be too small.
-pub async fn unreadable_objects(
+/// The differences between metadata and the disks.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Differences {
+    /// The number of objects and versions that need a chunk or stripe which the disks cannot
+    /// supply. The search stops at `MAX_UNITS` such chunks and stripes, so it can be too small.
+    pub unreadable_objects: u64,
+    /// Their first names.
+    pub unreadable_names: Vec<String>,
+    /// The number of chunks and shards on the disks that have no record. They were written later
+    /// than the metadata, or by uploads that were interrupted.
+    pub unknown_chunks: u64,
+}
+
+/// Compares the metadata with the disks. `backups` are the files of the metadata backups, which do
+/// not count as unknown.
+pub async fn compare(
     tables: &(dyn Tables + Sync),
     disks: &[Arc<dyn ChunkStore>],
+    backups: &BTreeSet<ChunkId>,
     progress: &dyn Progress,
-) -> Result<(u64, Vec<String>)> {
+) -> Result<Differences> {
+    let mut locator = Locator::new(disks);
+    let mut unknown_chunks = 0;
+    let classes = query::cluster(tables)?.map_or(0, |row| row.classes.len());
+    for first in 0..=u8::MAX {
+        progress.reach(LISTING_PHASE, first.into(), 256);
+        let mut ids = locator.list(first).await?;
+        remove_recorded(tables, Table::Shards, &[first], &mut ids).await?;
+        for class in (0..=u8::MAX).take(classes) {
+            remove_recorded(tables, Table::Chunks, &[class, first], &mut ids).await?;
+        }
+        unknown_chunks += ids.iter().filter(|id| !backups.contains(*id)).count() as u64;
+    }
+
     let mut lost = BTreeSet::new();
     let add = |at: ClassUnit, _: &UnitRow, _: usize| {
         lost.insert(at);
         lost.len() < MAX_UNITS
     };
-    visit_unreadable(tables, disks, progress, add).await?;
-    objects_with(tables, &lost).await
+    visit_unreadable(tables, &locator, progress, add).await?;
+    drop(locator);
+    let (unreadable_objects, unreadable_names) = objects_with(tables, &lost).await?;
+    Ok(Differences {
+        unreadable_objects,
+        unreadable_names,
+        unknown_chunks,
+    })
+}
+
+/// Removes those of the sorted `ids` that the keys of `table` name. The keys begin with `prefix`,
+/// whose last byte is the first byte of the id.
+async fn remove_recorded(
+    tables: &(dyn Tables + Sync),
+    table: Table,
+    prefix: &[u8],
+    ids: &mut Vec<ChunkId>,
+) -> Result<()> {
+    let id_at = prefix.len() - 1;
+    let (mut from, to) = (prefix.to_vec(), keys::after_prefix(prefix));
+    let mut left = std::mem::take(ids).into_iter().peekable();
+    while left.peek().is_some() {
+        let rows = tables.scan(table, &from, &to, PAGE)?;
+        for (key, _) in &rows {
+            let named = key.get(id_at..).and_then(<[u8]>::first_chunk::<32>);
+            let damaged = || StorageError(format!("table {}: a key is damaged", table.name()));
+            let named = ChunkId::from_bytes(*named.ok_or_else(damaged)?);
+            while let Some(id) = left.next_if(|id| *id <= named) {
+                ids.extend((id != named).then_some(id));
+            }
+        }
+        tokio::task::yield_now().await;
+        match rows.last() {
+            Some((last, _)) if rows.len() == PAGE => from = [last.as_slice(), &[0][..]].concat(),
+            _ => break,
+        }
+    }
+    ids.extend(left);
+    Ok(())
 }
 
 /// Returns the bytes of data that the disks cannot supply, and the space that a data restore needs
@@ -54,6 +126,13 @@ pub async fn missing_data(
     all_disks: usize,
     progress: &dyn Progress,
 ) -> Result<(u64, SpaceNeeded)> {
+    let mut locator = Locator::new(disks);
+    for first in 0..=u8::MAX {
+        progress.reach(LISTING_PHASE, first.into(), 256);
+        locator.list(first).await?;
+        tokio::task::yield_now().await;
+    }
+
     let mut bytes = 0;
     let mut space = SpaceNeeded::default();
     let add = |_: ClassUnit, row: &UnitRow, found: usize| {
@@ -61,7 +140,7 @@ pub async fn missing_data(
         space += SpaceNeeded::of(row, row.files.len() - found, all_disks);
         true
     };
-    visit_unreadable(tables, disks, progress, add).await?;
+    visit_unreadable(tables, &locator, progress, add).await?;
     Ok((bytes, space))
 }
 
@@ -69,7 +148,7 @@ pub async fn missing_data(
 /// of its files that they have. Stops when `visit` returns `false`.
 async fn visit_unreadable(
     tables: &(dyn Tables + Sync),
-    disks: &[Arc<dyn ChunkStore>],
+    locator: &Locator<'_>,
     progress: &dyn Progress,
     mut visit: impl FnMut(ClassUnit, &UnitRow, usize) -> bool + Send,
 ) -> Result<()> {
@@ -77,17 +156,14 @@ async fn visit_unreadable(
     let mut done = 0;
     let mut after = None;
     loop {
-        let mut page = query::unit_page(tables, after.as_deref(), PAGE)?;
+        let mut page = query::unit_page(tables, after.as_deref(), UNIT_PAGE)?;
         done += page.rows.len() as u64;
         progress.reach("looking for the chunks of all objects", done, total);
         page.rows.retain(|(_, row)| row.count > 0);
-        let files = page.rows.iter().flat_map(|(_, row)| &row.files);
-        let ids: Vec<_> = files.map(|file| file.id).collect();
-        let present = present(&ids, disks).await?;
-        for (at, row) in page.rows {
-            let found = row.files.iter().filter(|file| present.contains(&file.id));
-            let found = found.count();
-            if found < row.data() && !visit(at, &row, found) {
+        let rows = Vec::from_iter(page.rows.iter().map(|(_, row)| row));
+        let counts = locator.count_files(&rows).await?;
+        for ((at, row), found) in page.rows.iter().zip(counts) {
+            if found < row.data() && !visit(*at, row, found) {
                 return Ok(());
             }
         }
@@ -95,6 +171,7 @@ async fn visit_unreadable(
         if after.is_none() {
             return Ok(());
         }
+        tokio::task::yield_now().await;
     }
 }
 
@@ -147,30 +224,6 @@ pub async fn objects_of_other_history(
     .await
 }
 
-/// Returns the number of chunks and shards on the disks that have no record, apart from those of
-/// `backups`. They were written later than the metadata, or by uploads that were interrupted.
-pub async fn unknown_chunks(
-    tables: &(dyn Tables + Sync),
-    disks: &[Arc<dyn ChunkStore>],
-    backups: &BTreeSet<ChunkId>,
-    progress: &dyn Progress,
-) -> Result<u64> {
-    let mut count = 0;
-    for part in 0..=u8::MAX {
-        progress.reach("looking for chunks of no object", part.into(), 256);
-        let lists: Vec<_> = disks.iter().map(|disk| disk.merkle_bucket(part)).collect();
-        let lists = try_join_all(lists)
-            .await
-            .map_err(about("listing the chunks"))?;
-        let ids: BTreeSet<_> = lists.into_iter().flatten().collect();
-        for id in ids.difference(backups) {
-            count += u64::from(query::records_with(tables, id)?.is_empty());
-        }
-        tokio::task::yield_now().await;
-    }
-    Ok(count)
-}
-
 /// Returns the names of the keys and other secrets that `sealer` cannot decrypt, apart from the
 /// encryption keys that an earlier recovery has marked as lost.
 pub fn locked_secrets(tables: &dyn Tables, sealer: &Sealer) -> Result<BTreeSet<String>> {
@@ -218,19 +271,6 @@ async fn find_objects(
         }
     }
     Ok((count, names))
-}
-
-/// Returns those of `ids` that a disk has.
-async fn present(ids: &[ChunkId], disks: &[Arc<dyn ChunkStore>]) -> Result<BTreeSet<ChunkId>> {
-    let mut present = BTreeSet::new();
-    for ids in ids.chunks(STAT_IDS) {
-        let held: Vec<_> = disks.iter().map(|disk| disk.tokens(ids)).collect();
-        let held = try_join_all(held)
-            .await
-            .map_err(about("looking for the chunks"))?;
-        present.extend(held.into_iter().flatten().map(|(id, _)| id));
-    }
-    Ok(present)
 }
 
 /// Returns approximately the log index at which a restore has begun this generation of the

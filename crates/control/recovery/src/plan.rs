@@ -107,11 +107,12 @@ pub async fn make(
         .map(|(store, _)| store.clone())
         .collect();
     let backups = survey.backups().await?;
-    let (unreadable_objects, unreadable_names) =
-        losses::unreadable_objects(tables, &stores, planner.progress).await?;
     let segments = backups.files(&survey.keys).await;
-    let unknown_chunks =
-        losses::unknown_chunks(tables, &stores, &segments, planner.progress).await?;
+    let losses::Differences {
+        unreadable_objects,
+        unreadable_names,
+        unknown_chunks,
+    } = losses::compare(tables, &stores, &segments, planner.progress).await?;
 
     let absent = nodes
         .iter()

@@ -50,6 +50,8 @@ pub struct MemChunkStore {
     state: Mutex<MemStoreState>,
     pieces: AtomicU64,
     lists: AtomicU64,
+    stat_requests: AtomicU64,
+    stat_ids: AtomicU64,
     is_local: AtomicBool,
 }
 
@@ -71,6 +73,8 @@ impl MemChunkStore {
             state: Mutex::default(),
             pieces: AtomicU64::new(0),
             lists: AtomicU64::new(0),
+            stat_requests: AtomicU64::new(0),
+            stat_ids: AtomicU64::new(0),
             is_local: AtomicBool::new(false),
         }
     }
@@ -85,6 +89,14 @@ impl MemChunkStore {
     /// Returns how often [`ChunkStore::deep_scan`] was called.
     pub fn lists(&self) -> u64 {
         self.lists.load(Ordering::Relaxed)
+    }
+
+    /// Returns how often [`ChunkStore::stat`] was called, and with how many ids in all.
+    pub fn stats(&self) -> (u64, u64) {
+        (
+            self.stat_requests.load(Ordering::Relaxed),
+            self.stat_ids.load(Ordering::Relaxed),
+        )
     }
 
     /// Simulates `fault` from now on.
@@ -319,6 +331,8 @@ impl ChunkStore for MemChunkStore {
     }
 
     async fn stat(&self, ids: &[ChunkId]) -> Result<Vec<Held>, ChunkError> {
+        self.stat_requests.fetch_add(1, Ordering::Relaxed);
+        self.stat_ids.fetch_add(ids.len() as u64, Ordering::Relaxed);
         self.pass().await?;
         self.with(|state, identity| {
             Ok(ids

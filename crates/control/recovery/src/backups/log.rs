@@ -7,6 +7,7 @@ use bootstrap::BackupKey;
 use bootstrap::backup_key::BackupSegmentId;
 use domain::backup::{BackupInfo, BackupRef, LogContent, LogSegment};
 use domain::{codec, timestamp};
+use futures_util::future::join;
 
 use super::Backups;
 use crate::candidate::{Candidate, Workspace};
@@ -38,19 +39,25 @@ impl Backups<'_> {
             .progress
             .reach("replaying the log", 0, bytes.sum());
         let mut info = backup.info.clone();
+        // Each segment is read and decrypted while the entries of the previous one are applied.
+        let mut previous = Vec::new();
         for segment in &segments {
             let next = info.index + 1;
-            let content = if segment.first > next {
-                Err(RecoveryError::Unreadable(format!(
-                    "no readable backup segment has entry {next}"
-                )))
-            } else {
+            let reading = async {
+                if segment.first > next {
+                    return Err(RecoveryError::Unreadable(format!(
+                        "no readable backup segment has entry {next}"
+                    )));
+                }
                 self.content(backup, segment, keys).await
             };
+            let applying = candidate.apply(std::mem::take(&mut previous));
+            let (applied, content) = join(applying, reading).await;
+            candidate = applied?;
             match content {
                 Ok(content) => {
                     divergence.compare_entries(segment.generation, &content.entries);
-                    candidate = candidate.apply(content.entries).await?;
+                    previous = content.entries;
                 }
                 Err(error) => {
                     let time = timestamp::rfc3339(info.written_ms);
@@ -64,7 +71,7 @@ impl Backups<'_> {
                 .advance(segment.chunk.length.into())
                 .await;
         }
-        Ok((candidate, info))
+        Ok((candidate.apply(previous).await?, info))
     }
 
     /// Returns the segments of the log after a backup, as far as they can be found, oldest first.

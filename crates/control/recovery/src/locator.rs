@@ -1,0 +1,156 @@
+//! Finds the files of chunks and stripes on the disks, with one question for each file, however
+//! many disks there are.
+//!
+//! The [`Locator`] is a compact index over the lists of all disks. It only says which disk to ask,
+//! and a file counts as present once that disk has confirmed it. So the result equals that of
+//! asking every disk about every file, and does not depend on where the metadata expects a file.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use api::ChunkStore;
+use domain::ChunkId;
+use domain::record::UnitRow;
+use futures_util::future::try_join_all;
+
+use crate::{Result, about};
+
+/// Maximum number of ids that `ChunkStore::tokens` takes.
+const STAT_IDS: usize = 4096;
+
+/// Says which disk has listed a file. It takes four bytes for each file.
+pub(crate) struct Locator<'a> {
+    disks: &'a [Arc<dyn ChunkStore>],
+    /// The sorted entries of the files whose ids begin with the same two bytes. An entry consists
+    /// of the next four bytes of the id, with the number of the disk in place of the last bits.
+    groups: Vec<Vec<u32>>,
+    /// The bits of an entry that have the number of the disk.
+    disk_bits: u32,
+}
+
+impl<'a> Locator<'a> {
+    /// Creates an index without files. Call [`Self::list`] for all first bytes to fill it.
+    pub fn new(disks: &'a [Arc<dyn ChunkStore>]) -> Self {
+        Self {
+            disks,
+            groups: vec![Vec::new(); 1 << 16],
+            disk_bits: (disks.len().next_power_of_two() - 1) as u32,
+        }
+    }
+
+    /// Adds the files of all disks whose ids begin with the byte `first`. Returns their ids in
+    /// order, each only once.
+    pub async fn list(&mut self, first: u8) -> Result<Vec<ChunkId>> {
+        let lists = Vec::from_iter(self.disks.iter().map(|disk| disk.merkle_bucket(first)));
+        let lists = try_join_all(lists)
+            .await
+            .map_err(about("listing the chunks"))?;
+        let mut files = Vec::with_capacity(lists.iter().map(Vec::len).sum());
+        for (disk, ids) in (0_u32..).zip(lists) {
+            files.extend(ids.into_iter().map(|id| (id, disk)));
+        }
+        // The stable sort only has to merge the lists, which are sorted.
+        files.sort();
+        files.dedup_by_key(|(id, _)| *id);
+
+        for group in files.chunk_by(|a, b| group_of(&a.0) == group_of(&b.0)) {
+            let entries = group.iter().map(|(id, disk)| self.fingerprint(id) | disk);
+            let mut entries = Vec::from_iter(entries);
+            entries.sort_unstable();
+            self.groups[group_of(&group[0].0)] = entries;
+        }
+        Ok(files.into_iter().map(|(id, _)| id).collect())
+    }
+
+    /// Returns for each chunk or stripe how many of its files the disks have. It may stop counting
+    /// at the number that is needed to read the data.
+    pub async fn count_files(&self, rows: &[&UnitRow]) -> Result<Vec<usize>> {
+        let mut questions = vec![Vec::new(); self.disks.len()];
+        let mut counts = Vec::with_capacity(rows.len());
+        for row in rows {
+            let listed = row.files.iter();
+            let listed = listed.filter_map(|file| Some((self.disk_of(&file.id)?, file.id)));
+            let mut count = 0;
+            for (disk, id) in listed.take(row.data()) {
+                questions[disk].push(id);
+                count += 1;
+            }
+            counts.push(count);
+        }
+
+        let mut asked = Vec::new();
+        for (disk, ids) in self.disks.iter().zip(&questions) {
+            asked.push(absent_from(&**disk, ids));
+        }
+        let denied = BTreeSet::from_iter(try_join_all(asked).await?.into_iter().flatten());
+        if denied.is_empty() {
+            return Ok(counts);
+        }
+
+        // A denial is rare: the file has vanished or moved since the listing, or another id has the
+        // same fingerprint. Ask all disks about the files of such a chunk or stripe.
+        let is_in_doubt = |row: &UnitRow| row.files.iter().any(|file| denied.contains(&file.id));
+        let mut doubted = BTreeSet::new();
+        for row in rows {
+            if is_in_doubt(row) {
+                doubted.extend(row.files.iter().map(|file| file.id));
+            }
+        }
+        let absent = self.absent_from_all(doubted).await?;
+        for (row, count) in rows.iter().zip(&mut counts) {
+            if is_in_doubt(row) {
+                let present = row.files.iter().filter(|file| !absent.contains(&file.id));
+                *count = present.count();
+            }
+        }
+        Ok(counts)
+    }
+
+    /// Returns those of `ids` that no disk has.
+    async fn absent_from_all(&self, mut ids: BTreeSet<ChunkId>) -> Result<BTreeSet<ChunkId>> {
+        let all = Vec::from_iter(ids.iter().copied());
+        let mut asked = Vec::new();
+        for disk in self.disks {
+            asked.push(absent_from(&**disk, &all));
+        }
+        for absent in try_join_all(asked).await? {
+            ids.retain(|id| absent.contains(id));
+        }
+        Ok(ids)
+    }
+
+    /// Returns a disk that has probably listed this file. `None` means that no disk has listed it.
+    fn disk_of(&self, id: &ChunkId) -> Option<usize> {
+        let entries = &self.groups[group_of(id)];
+        let wanted = self.fingerprint(id);
+        let entry = *entries.get(entries.partition_point(|entry| *entry < wanted))?;
+        (entry & !self.disk_bits == wanted).then_some((entry & self.disk_bits) as usize)
+    }
+
+    fn fingerprint(&self, id: &ChunkId) -> u32 {
+        let [_, _, a, b, c, d, ..] = *id.as_bytes();
+        u32::from_be_bytes([a, b, c, d]) & !self.disk_bits
+    }
+}
+
+fn group_of(id: &ChunkId) -> usize {
+    let [a, b, ..] = *id.as_bytes();
+    u16::from_be_bytes([a, b]).into()
+}
+
+/// Returns those of `ids` that this disk does not have.
+async fn absent_from(disk: &dyn ChunkStore, ids: &[ChunkId]) -> Result<BTreeSet<ChunkId>> {
+    let mut absent = BTreeSet::new();
+    for ids in ids.chunks(STAT_IDS) {
+        let held = disk
+            .tokens(ids)
+            .await
+            .map_err(about("looking for the chunks"))?;
+        let held = Vec::from_iter(held.into_iter().map(|(id, _)| id));
+        if held != ids {
+            let held = BTreeSet::from_iter(held);
+            absent.extend(ids.iter().filter(|id| !held.contains(*id)).copied());
+        }
+    }
+    Ok(absent)
+}

@@ -25,6 +25,7 @@ use crate::packs::Packs;
 use crate::repository::{Listed, Repository, forget_advice};
 use crate::restore_test::{self, MAX_TESTS, Verdict};
 use crate::schedule::Slice;
+use crate::turns::Turns;
 
 /// The pause before a pack that seems damaged is read a second time.
 const CONFIRM_AFTER: Duration = Duration::from_secs(3);
@@ -130,7 +131,7 @@ pub(crate) async fn examine(
 ) -> Result<Examined> {
     let slice = slice_to_read(repository, depth);
     let mut packs = repository.packs().await?;
-    let read_bytes = read_packs(&packs, slice).await?;
+    let read_bytes = read_packs(&packs, slice, &repository.turns).await?;
 
     // The survey reads chunk lists and metadata, and can thereby discover more damaged packs. It
     // has counted the other chunks of those packs as present, so it must then be repeated.
@@ -210,23 +211,41 @@ fn slice_to_read(repository: &Repository, depth: Depth) -> Slice {
         Depth::Content => Slice::ALL,
         Depth::Daily(cycle_days) => {
             let now_ms = repository.context.clock.wall_ms();
-            let mut records = repository.records.values().rev();
-            let last = records.find_map(|record| Some((record.read_until?, record.time_ms)));
-            let (start, then_ms) = last.unwrap_or((0, now_ms));
-            Slice::next(start, now_ms.saturating_sub(then_ms), cycle_days)
+            let positions = repository.records.iter().rev();
+            let mut positions = positions
+                .filter_map(|(name, record)| Some((name.number, record, record.read_until?)));
+            let newest = positions.clone().next();
+            let ended = positions.find(|(_, record, _)| record.checked.is_some());
+            let (number, then_ms, start) = ended.map_or((0, now_ms, 0), |(number, record, end)| {
+                (number, record.time_ms, end)
+            });
+            let slice = Slice::next(start, now_ms.saturating_sub(then_ms), cycle_days);
+            // A position after that of the last check is the progress of an interrupted one.
+            match newest {
+                Some((later, _, position)) if later > number => slice.rest_from(position),
+                _ => slice,
+            }
         }
     }
 }
 
 /// Reads the contents of the packs that `slice` selects, and returns their total size.
-async fn read_packs(packs: &Packs, slice: Slice) -> Result<u64> {
+async fn read_packs(packs: &Packs, slice: Slice, turns: &Turns) -> Result<u64> {
     let mut chosen = Vec::from_iter(packs.all.iter().enumerate());
     chosen.retain(|(_, pack)| pack.is_sound() && slice.contains(pack.name.random as u32));
+    chosen.sort_by_key(|(_, pack)| slice.offset(pack.name.random as u32));
     let total = chosen.iter().map(|(_, pack)| pack.size).sum();
     let mut done = 0;
+    // Damage is only recorded at the end of the check. So the progress stops at the first damaged
+    // pack, or a restart would skip that pack.
+    let mut has_damage = false;
     for (nth, pack) in chosen {
+        if !has_damage {
+            turns.set_progress(pack.name.random as u32);
+        }
         if !packs.is_intact(nth).await? {
             packs.suspect(nth);
+            has_damage = true;
         }
         done += pack.size;
         packs.files.context.say_bytes("reading packs", done, total);

@@ -13,6 +13,7 @@
 //! | `check`, `restore_test` | find out which points can be restored |
 //! | `schedule`, `retention`, `compaction` | pure decisions: what is due, and what stays |
 //! | `expiry`, `prune` | delete points and packs |
+//! | `maintenance`, `turns` | the check and the pruning beside the backup runs of a service |
 //! | `runner`, `manual` | combine these steps for `run`, and for `prune` and `forget` |
 //! | `restore`, `data_restore` | bring back the metadata, and then the chunks |
 //! | `online_restore`, `resume` | do both for running servers, and end the pause afterwards |
@@ -30,6 +31,7 @@ mod format;
 mod identity;
 mod index;
 mod keys;
+mod maintenance;
 mod manual;
 mod numbers;
 mod online_restore;
@@ -47,6 +49,7 @@ mod schedule;
 mod selection;
 mod source;
 mod target;
+mod turns;
 
 pub use backup_run::Pulled;
 pub use calendar::Calendar;

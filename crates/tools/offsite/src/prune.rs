@@ -216,7 +216,7 @@ impl Pruning<'_> {
         let states = repository.mark(&self.packs, &points).await?;
         points.retain(|name| !states[name].is_known());
         // The remaining points have lost a list, so their chunks must be read from their metadata.
-        // The daily pruning does this only for a few points, because backup runs wait meanwhile. A
+        // The daily pruning does this only for a few points, because it must end within its day. A
         // manual pruning has no limit, since the operator has chosen to wait.
         let is_affordable = self.rules.is_manual || points.len() <= MAX_TESTS;
         if uncertainty.is_none()

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -28,6 +29,7 @@ use crate::numbers::Numbers;
 use crate::packs::{self, PackFiles, Packs, SMALL_READS};
 use crate::reserve;
 use crate::target::Lock;
+use crate::turns::Turns;
 
 /// Maximum wait for the lock of the target. A backup run holds the lock only while it writes one
 /// small file.
@@ -55,6 +57,8 @@ pub struct Repository {
     pub(crate) check_record_files: BTreeMap<Name, u64>,
     /// The number of the newest point, according to the store.
     expected_point: u64,
+    /// A maintenance shares this with the backup runs beside it. Otherwise it has no effect.
+    pub(crate) turns: Arc<Turns>,
 }
 
 /// The file with this path cannot be read, although the target is reachable.
@@ -113,18 +117,23 @@ impl Repository {
             point_files: BTreeMap::new(),
             check_record_files: BTreeMap::new(),
             expected_point: 0,
+            turns: Arc::default(),
         };
         this.refresh().await?;
         Ok(this)
     }
 
-    /// Reads the keys, and all points and records again.
-    pub(crate) async fn read_again(&mut self) -> Result<()> {
-        *self = Self {
-            expected_point: self.expected_point,
-            ..Self::open(self.context.clone()).await?
-        };
-        Ok(())
+    /// Returns a second view of the target, for which the keys and all points and records are read
+    /// again.
+    pub(crate) fn open_again(&self) -> impl Future<Output = Result<Self>> + use<> {
+        let context = self.context.clone();
+        let expected_point = self.expected_point;
+        async move {
+            Ok(Self {
+                expected_point,
+                ..Self::open(context).await?
+            })
+        }
     }
 
     /// Lists the points and records, and reads the new ones. Returns whether there were any.
@@ -306,6 +315,17 @@ impl Repository {
     /// Returns `false` if another process has added a point, checked or pruned, or if the target's
     /// path now leads to another target.
     pub(crate) async fn is_current(&self) -> Result<bool> {
+        if !self.is_same_target().await? {
+            return Ok(false);
+        }
+        let next = format!("{:010}-", self.next_point_number());
+        let foreign = self.context.target.find(POINTS, &next).await?;
+        let has_foreign = foreign.iter().any(|path| Name::of_path(path).is_some());
+        Ok(!has_foreign && self.has_same_check_records().await?)
+    }
+
+    /// Returns whether the target's path still leads to the known keys and the newest known point.
+    pub(crate) async fn is_same_target(&self) -> Result<bool> {
         let newest = self.points.keys().next_back().map(|name| name.path(POINTS));
         for path in self
             .key
@@ -318,10 +338,7 @@ impl Repository {
                 return Ok(false);
             }
         }
-        let next = format!("{:010}-", self.next_point_number());
-        let foreign = self.context.target.find(POINTS, &next).await?;
-        let has_foreign = foreign.iter().any(|path| Name::of_path(path).is_some());
-        Ok(!has_foreign && self.has_same_check_records().await?)
+        Ok(true)
     }
 
     /// Returns `false` if another process has checked, pruned or forgotten something.
@@ -390,6 +407,8 @@ impl Repository {
     }
 
     pub(crate) async fn add_check_record(&mut self, record: CheckRecord) -> Result<()> {
+        let turns = self.turns.clone();
+        let _turn = turns.take().await;
         // Release 0.6 must refuse the target before it can see a record that it would misread.
         if record.needs_format_2() && record.checked.is_none() {
             keys::raise_format(&self.context).await?;

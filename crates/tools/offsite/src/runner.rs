@@ -1,6 +1,7 @@
 //! Runs the steps of `kvfs backup run`. Each *step* consists of a backup run, a check and a
 //! pruning, as far as each is due, and then a report to the store. [`crate::schedule`] decides what
-//! is due.
+//! is due. In a service, a long check or pruning continues over many steps, beside their backup
+//! runs (see [`crate::maintenance`]).
 //!
 //! The *target* is the place that stores the backup, and keeps its chunks in files called *packs*.
 //! Each restore point lists the chunks that it needs. It can continue the lists of the previous
@@ -9,9 +10,10 @@
 //! Everything that matters is in the target, so the process can be killed at any time. What the
 //! runner remembers only saves work.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use api::AdminError;
 use api::offsite::{Pull, StoreInfo};
 use domain::level::TARGET_RECORD_LEVEL;
@@ -21,17 +23,18 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::backup_run::{BackupRun, Pulled, Settings};
-use crate::check::{Checked, Depth, Examined, examine, newest_complete};
+use crate::check::{Checked, Depth};
 use crate::context::Context;
-use crate::expiry::{Expiry, Policy};
+use crate::expiry::Policy;
 use crate::format::{CheckRecord, Name};
+use crate::maintenance::{Maintained, Maintenance, Running, beside};
 use crate::packs::Packs;
-use crate::prune::{Pruned, Urgency, prune};
+use crate::prune::Pruned;
 use crate::repository::{Listed, Repository};
 use crate::schedule::{self, DueCheck, Ending};
-use crate::selection::State;
 use crate::source::Store;
 use crate::target::TargetFull;
+use crate::turns::Turns;
 use crate::{identity, reserve};
 
 /// The settings of a backup.
@@ -79,6 +82,25 @@ pub struct Runner {
     /// The warning about counts of the policy that are lower than those of the target.
     lower_counts: Option<String>,
     ending: Ending,
+    /// The part of the pause that the last step has already spent on the maintenance.
+    paused: Duration,
+    /// The maintenance that continues in the next step. During a step, that step holds it.
+    running: Option<Running>,
+    stage: Stage,
+    turns: Arc<Turns>,
+}
+
+/// The stage of the maintenance that runs beside the backup runs.
+#[derive(Clone, Copy)]
+enum Stage {
+    Idle,
+    Running {
+        begun: Instant,
+        /// When the progress of its check was last stored.
+        saved: Instant,
+    },
+    /// The runner has taken over the maintenance's view of the target, which may lack new points.
+    Ended,
 }
 
 /// What the next restore point can build on.
@@ -120,27 +142,64 @@ impl Runner {
             other_target: None,
             lower_counts: None,
             ending: Ending::Done(Duration::ZERO),
+            paused: Duration::ZERO,
+            running: None,
+            stage: Stage::Idle,
+            turns: Arc::default(),
         }
     }
 
     /// Returns the time until the next step.
     pub fn pause(&self) -> Duration {
-        schedule::pause_after(self.ending, self.options.interval)
+        schedule::pause_after(self.ending, self.options.interval).saturating_sub(self.paused)
     }
 
     /// Does what is due, and reports the result to the store. After an error, `outcome` still
     /// describes the work that was done before it.
     pub async fn step(&mut self, outcome: &mut Outcome) -> Result<()> {
-        let done = Box::pin(self.work(outcome)).await;
-        let error = done.as_ref().err();
         let was_working = matches!(self.ending, Ending::Done(_));
-        self.ending = match (error, &outcome.backup_run) {
-            (Some(error), _) if error.is::<TargetFull>() => Ending::TargetFull,
-            (Some(_), _) => Ending::Failed,
-            (None, Some(backup_run)) => Ending::Done(backup_run.scanned_for),
-            (None, None) => Ending::Done(Duration::ZERO),
-        };
+        let mut running = self.running.take();
+        if running.is_none() && matches!(self.stage, Stage::Running { .. }) {
+            // The last step was cancelled, and has dropped the maintenance.
+            self.stage = Stage::Idle;
+        }
+        let mut done = beside(running.as_mut(), Box::pin(self.work(outcome))).await;
+        running = running.or(self.running.take());
+        self.ending = ending(&done, outcome);
+        self.paused = Duration::ZERO;
 
+        // Spend the pause on the maintenance. A short one thus ends in the step that has begun it.
+        if let Some(maintenance) = &mut running {
+            let begun = Instant::now();
+            let finished = maintenance.work_for(self.pause()).await;
+            if let Some((maintained, repository)) = finished {
+                running = None;
+                let ended = self.checks.finish(repository.as_ref(), maintained, outcome);
+                self.stage = Stage::Ended;
+                self.chain = None;
+                self.repository = repository.filter(|_| ended.is_ok());
+                if let Some(repository) = &mut self.repository {
+                    // A step writes records during its own turn, and must not wait for another.
+                    repository.turns = Arc::default();
+                    let stored = repository.next_check_record().calendar;
+                    self.lower_counts = self.options.policy.lower_counts_warning(stored);
+                }
+                done = done.and(ended);
+                self.ending = ending(&done, outcome);
+            }
+            self.paused = begun.elapsed();
+        }
+        outcome.warnings.extend(self.lower_counts.clone());
+
+        let report = self.report(done, was_working, outcome);
+        let reported = beside(running.as_mut(), Box::pin(report)).await;
+        self.running = running;
+        reported
+    }
+
+    /// Sends the result of a step to the store, and returns the first error of the two.
+    async fn report(&self, done: Result<()>, was_working: bool, outcome: &Outcome) -> Result<()> {
+        let error = done.as_ref().err();
         // Do not report the first step that finds the store or the target unavailable. That happens
         // during any election, and the report would raise a warning in the store's status.
         let cause = error.and_then(|error| error.downcast_ref());
@@ -194,6 +253,9 @@ impl Runner {
     }
 
     async fn work(&mut self, outcome: &mut Outcome) -> Result<()> {
+        let turns = self.turns.clone();
+        let _turn = turns.take().await;
+
         // Ask the store before reading the target. In the other order, another process could add a
         // point in between, which the store would know and which would seem to be missing from the
         // target.
@@ -231,6 +293,7 @@ impl Runner {
         let stored = repository.next_check_record().calendar;
         let wanted = stored.changed_by(self.options.policy.calendar);
         repository.set_calendar(wanted.at_least(stored)).await?;
+        self.save_progress(&mut repository).await?;
 
         // A full target must still be checked and pruned, because nothing else frees space.
         let mut added = self
@@ -241,34 +304,93 @@ impl Runner {
             return added;
         }
         if let Some(due) = self.due_check(&repository, outcome) {
-            self.chain = None;
-            if is_remembered {
-                // Read the points and records again. The cached ones would hide files that were
-                // damaged or deleted since.
-                repository.read_again().await?;
+            self.checks.suspects_loss = false;
+            let maintenance = Maintenance {
+                depth: match due {
+                    DueCheck::Daily => Depth::Daily(self.options.check_days),
+                    DueCheck::Extra => Depth::Index,
+                },
+                policy: self.options.policy,
+                is_full,
+            };
+            // A full target takes no point before it is pruned, so nothing is lost by waiting.
+            if self.options.is_continuous && !is_full {
+                self.begin(maintenance, &repository);
+            } else {
+                self.chain = None;
+                if is_remembered {
+                    // Read the points and records again. The cached ones would hide files that were
+                    // damaged or deleted since.
+                    repository = repository.open_again().await?;
+                }
+                let maintained = maintenance.run(&mut repository).await;
+                let ended = self.checks.finish(Some(&repository), maintained, outcome);
+                if is_full && let Some(settings) = second_attempt(&repository, outcome, settings) {
+                    added = self
+                        .add_point_if_due(&mut repository, &info, settings, outcome)
+                        .await;
+                }
+                added = added.and(ended);
             }
-            let maintained = self.maintain(&mut repository, due, is_full, outcome).await;
-            if is_full && let Some(settings) = second_attempt(&repository, outcome, settings) {
-                added = self
-                    .add_point_if_due(&mut repository, &info, settings, outcome)
-                    .await;
-            }
-            added = added.and(maintained);
         }
         let stored = repository.next_check_record().calendar;
         self.lower_counts = self.options.policy.lower_counts_warning(stored);
-        outcome.warnings.extend(self.lower_counts.clone());
         added?;
         self.repository = Some(repository);
         Ok(())
     }
 
-    /// Returns what the last step knew about the target, unless the target has changed since.
+    fn begin(&mut self, maintenance: Maintenance, repository: &Repository) {
+        // New turns hold no progress of an earlier check.
+        self.turns = Arc::default();
+        self.running = Some(maintenance.begin(repository, self.turns.clone()));
+        self.stage = Stage::Running {
+            begun: Instant::now(),
+            saved: Instant::now(),
+        };
+    }
+
+    /// Stores how far the running check has read, so that it continues there after a restart. The
+    /// check does not write this record itself, because each of its records makes the next backup
+    /// run load the packs again.
+    async fn save_progress(&mut self, repository: &mut Repository) -> Result<()> {
+        let Stage::Running { begun, saved } = &mut self.stage else {
+            return Ok(());
+        };
+        if schedule::is_progress_due(saved.elapsed(), begun.elapsed())
+            && let Some(position) = self.turns.take_progress()
+        {
+            *saved = Instant::now();
+            let record = CheckRecord {
+                read_until: Some(position),
+                ..repository.next_check_record()
+            };
+            repository.add_check_record(record).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns what the last step knew about the target, unless another process has changed it.
     async fn take_if_current(&mut self) -> Result<Option<Repository>> {
-        let chain = self.chain.take();
-        let Some(repository) = self.repository.take() else {
+        let mut chain = self.chain.take();
+        let stage = self.stage;
+        if matches!(stage, Stage::Ended) {
+            self.stage = Stage::Idle;
+        }
+        let Some(mut repository) = self.repository.take() else {
             return Ok(None);
         };
+        // Read only the files that this process has added through its other view. Reading all
+        // points again would delay the next point.
+        let is_behind = match stage {
+            Stage::Idle => false,
+            Stage::Running { .. } => !repository.has_same_check_records().await?,
+            Stage::Ended => true,
+        };
+        if is_behind && repository.is_same_target().await? {
+            chain = None;
+            repository.refresh().await?;
+        }
         if !repository.is_current().await? {
             return Ok(None);
         }
@@ -412,11 +534,9 @@ impl Runner {
     }
 
     fn due_check(&self, repository: &Repository, outcome: &Outcome) -> Option<DueCheck> {
-        if self
-            .checks
-            .not_before
-            .is_some_and(|time| Instant::now() < time)
-        {
+        let not_before = self.checks.not_before;
+        let is_resting = not_before.is_some_and(|time| Instant::now() < time);
+        if is_resting || matches!(self.stage, Stage::Running { .. }) {
             return None;
         }
         let current = repository.next_check_record();
@@ -440,63 +560,14 @@ impl Runner {
             is_outdated || has_new_loss || self.checks.error.is_some(),
         )
     }
+}
 
-    /// Checks the target, and prunes it after a daily check that has passed.
-    async fn maintain(
-        &mut self,
-        repository: &mut Repository,
-        due: DueCheck,
-        is_full: bool,
-        outcome: &mut Outcome,
-    ) -> Result<()> {
-        let begun = Instant::now();
-        let examined = self.check(repository, due).await;
-        self.checks.finish(repository, &examined, begun.elapsed());
-        let Examined {
-            checked,
-            record,
-            packs,
-        } = examined?;
-        let has_passed = repository.points.contains_key(&checked.point)
-            && repository.state(checked.point) == State::Checked;
-        outcome.check = Some(checked);
-        if !has_passed || due != DueCheck::Daily || self.options.policy.keep.is_none() {
-            return Ok(());
-        }
-
-        let pruning = async {
-            let mut expiry = Expiry::plan(repository, &record, self.options.policy, false);
-            repository.set_calendar(expiry.rules.calendar).await?;
-            let mut urgency = Urgency::Routine;
-            if is_full {
-                expiry.release_bases(repository, &packs).await?;
-                urgency = Urgency::Full;
-            }
-            prune(repository, packs, &expiry, urgency).await
-        };
-        let pruned = pruning.await.context("pruning failed");
-        self.checks.prune_problem = match &pruned {
-            Ok(pruned) => pruned.problem.clone(),
-            Err(error) => Some(format!("{error:#}")),
-        };
-        outcome.pruned = Some(pruned?);
-        Ok(())
-    }
-
-    async fn check(&self, repository: &mut Repository, due: DueCheck) -> Result<Examined> {
-        let depth = match due {
-            DueCheck::Daily => Depth::Daily(self.options.check_days),
-            DueCheck::Extra => Depth::Index,
-        };
-        let mut examined = examine(repository, newest_complete(repository)?, depth).await?;
-        // A check can take hours. Meanwhile, an operator may have forgotten a point or changed the
-        // calendar, and pruning must not act on the earlier state.
-        if repository.refresh().await? {
-            drop(examined.packs);
-            examined.packs = repository.packs().await?;
-        }
-        repository.add_check_record(examined.record.clone()).await?;
-        Ok(examined)
+fn ending(done: &Result<()>, outcome: &Outcome) -> Ending {
+    match (done, &outcome.backup_run) {
+        (Err(error), _) if error.is::<TargetFull>() => Ending::TargetFull,
+        (Err(_), _) => Ending::Failed,
+        (Ok(()), Some(backup_run)) => Ending::Done(backup_run.scanned_for),
+        (Ok(()), None) => Ending::Done(Duration::ZERO),
     }
 }
 
@@ -540,15 +611,37 @@ impl Checks {
         self.passed_ms = passed.map(|record| record.time_ms);
     }
 
-    fn finish(&mut self, repository: &Repository, result: &Result<Examined>, took: Duration) {
-        self.read(repository);
-        let has_passed = result
+    /// Notes the result of a maintenance, here and in `outcome`. Returns its error.
+    fn finish(
+        &mut self,
+        repository: Option<&Repository>,
+        maintained: Maintained,
+        outcome: &mut Outcome,
+    ) -> Result<()> {
+        let Maintained {
+            checked,
+            took,
+            pruned,
+        } = maintained;
+        if let Some(repository) = repository {
+            self.read(repository);
+        }
+        let has_passed = checked
             .as_ref()
-            .is_ok_and(|examined| examined.checked.failure.is_none());
+            .is_ok_and(|checked| checked.failure.is_none());
         self.failures = if has_passed { 0 } else { self.failures + 1 };
         self.not_before = Some(Instant::now() + schedule::rest_after_check(self.failures, took));
-        self.error = result.as_ref().err().map(|error| format!("{error:#}"));
-        self.suspects_loss = false;
+        self.error = checked.as_ref().err().map(|error| format!("{error:#}"));
+        outcome.check = Some(checked?);
+
+        if let Some(pruned) = pruned {
+            self.prune_problem = match &pruned {
+                Ok(pruned) => pruned.problem.clone(),
+                Err(error) => Some(format!("{error:#}")),
+            };
+            outcome.pruned = Some(pruned?);
+        }
+        Ok(())
     }
 
     fn problem(&self) -> Option<String> {

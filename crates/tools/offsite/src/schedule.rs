@@ -30,6 +30,10 @@ const MAX_CHAIN_MS: u64 = 7 * DAY_MS;
 /// this many days.
 const MAX_CATCH_UP_DAYS: u64 = 7;
 
+/// The longest time for which a daily check reads without storing its progress. Each time adds a
+/// file to the target.
+const MAX_UNSAVED: Duration = Duration::from_secs(15 * 60);
+
 /// How a step has ended.
 #[derive(Clone, Copy, Debug)]
 pub enum Ending {
@@ -96,6 +100,13 @@ pub fn rest_after_check(failures: u32, took: Duration) -> Duration {
     }
 }
 
+/// Returns whether to store the progress of a check that has run for `total`, of which the last
+/// `unsaved` is not stored. The intervals double, so that a service that is restarted every few
+/// minutes keeps about half of its work, and a long check adds few files.
+pub fn is_progress_due(unsaved: Duration, total: Duration) -> bool {
+    unsaved >= MAX_UNSAVED.min(total / 2)
+}
+
 /// Returns the pause until the next step.
 pub fn pause_after(ending: Ending, interval: Option<Duration>) -> Duration {
     match ending {
@@ -126,11 +137,31 @@ impl Slice {
             0 => 0,
             _ => (Self::ALL.length * days).div_ceil(cycle_days.into()),
         };
-        Self { start, length }
+        Self {
+            start,
+            length: length.min(Self::ALL.length),
+        }
     }
 
     pub fn contains(self, position: u32) -> bool {
-        u64::from(position.wrapping_sub(self.start)) < self.length
+        self.offset(position) < self.length
+    }
+
+    /// Returns the distance from the start of the slice to `position`.
+    pub fn offset(self, position: u32) -> u64 {
+        position.wrapping_sub(self.start).into()
+    }
+
+    /// Returns what is left once the packs before `position` have been read. A position outside the
+    /// slice belongs to another check, and leaves all of it.
+    pub fn rest_from(self, position: u32) -> Self {
+        match self.length.checked_sub(self.offset(position)) {
+            Some(length) => Self {
+                start: position,
+                length,
+            },
+            None => self,
+        }
     }
 
     /// Returns the position at which the next slice starts.
@@ -212,6 +243,22 @@ mod tests {
         }
         let rests = [0, 1, 2].map(|failures| rest_after_check(failures, seconds(10)).as_secs());
         assert_eq!(rests, [0, 90, 3600]);
+    }
+
+    #[test]
+    fn interrupted_check_keeps_the_end_of_its_slice() {
+        let slice = Slice {
+            start: u32::MAX - 9,
+            length: 30,
+        };
+        for (position, left) in [(u32::MAX - 9, 30), (5, 15), (20, 0), (21, 30)] {
+            let rest = slice.rest_from(position);
+            assert_eq!((rest.length, rest.end()), (left, 20), "{position}");
+        }
+        let minutes = |count: u64| Duration::from_secs(60 * count);
+        for (unsaved, total, is_due) in [(1, 1, true), (3, 7, false), (15, 300, true)] {
+            assert_eq!(is_progress_due(minutes(unsaved), minutes(total)), is_due);
+        }
     }
 
     #[test]

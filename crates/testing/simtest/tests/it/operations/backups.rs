@@ -10,6 +10,7 @@ mod other_site;
 mod pruning;
 mod restores;
 mod retention;
+mod slow_target;
 
 use api::offsite::{Lacking, ORDER, Order, Page, encode};
 use offsite::Store;

@@ -1,9 +1,10 @@
-//! A backup target (the place that stores a backup) that disappears, returns transient errors, or
-//! has bad sectors.
+//! A backup target (the place that stores a backup) that disappears, returns transient errors, has
+//! bad sectors, or is slow.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use api::sync::Mutex;
@@ -32,6 +33,10 @@ pub struct Faults {
     /// The offset of a byte that cannot be read, by the path of its file.
     pub bad_sectors: BTreeMap<String, u64>,
     pub refuses_deletes: bool,
+    /// A number of bytes, and the time that each read of at least that length takes.
+    pub slow_reads: Option<(u64, Duration)>,
+    /// The files of which a slow read has ended.
+    pub slowly_read: BTreeSet<String>,
 }
 
 pub struct FaultyTarget {
@@ -92,6 +97,13 @@ impl Target for FaultyTarget {
         let bad_sector = self.faults.lock().bad_sectors.get(path).copied();
         if bad_sector.is_some_and(|offset| range.contains(&offset)) {
             return Ok(None);
+        }
+        let slow_reads = self.faults.lock().slow_reads;
+        if let Some((bytes, time)) = slow_reads
+            && range.end - range.start >= bytes
+        {
+            crate::support::pass(time).await;
+            self.faults.lock().slowly_read.insert(path.into());
         }
         target.get(path, range).await
     }

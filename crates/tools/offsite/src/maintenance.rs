@@ -1,0 +1,159 @@
+//! The *maintenance* of a backup's target: a check, and the pruning that follows a daily check.
+//!
+//! Both can take hours, so the backup service runs them beside its backup runs. The maintenance has
+//! its own view of the target, like a `kvfs backup prune` in another process, and the rules of
+//! [`crate::prune`] protect the points that are added meanwhile.
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use futures_util::FutureExt;
+use futures_util::future::{Either, LocalBoxFuture, MaybeDone, maybe_done, select};
+use tokio::time::Instant;
+
+use crate::check::{Checked, Depth, Examined, examine, newest_complete};
+use crate::expiry::{Expiry, Policy};
+use crate::format::CheckRecord;
+use crate::packs::Packs;
+use crate::prune::{Pruned, Urgency, prune};
+use crate::repository::Repository;
+use crate::selection::State;
+use crate::turns::Turns;
+
+/// The work of one maintenance.
+#[derive(Clone, Copy)]
+pub struct Maintenance {
+    pub depth: Depth,
+    pub policy: Policy,
+    /// Whether the target is full.
+    pub is_full: bool,
+}
+
+/// The result of a maintenance.
+pub struct Maintained {
+    pub checked: Result<Checked>,
+    /// The duration of the check.
+    pub took: Duration,
+    /// `None` if no pruning was due.
+    pub pruned: Option<Result<Pruned>>,
+}
+
+/// The result of a maintenance, and its view of the target unless that could not be opened.
+pub type Finished = (Maintained, Option<Repository>);
+
+/// A maintenance that runs beside the backup runs. It only advances inside [`beside`] and
+/// [`Self::work_for`], and dropping it is as harmless as killing the process.
+pub struct Running(MaybeDone<LocalBoxFuture<'static, Finished>>);
+
+impl Maintenance {
+    /// Checks the target, and prunes it after a daily check that has passed.
+    pub async fn run(self, repository: &mut Repository) -> Maintained {
+        let begun = Instant::now();
+        let examined = check(repository, self.depth).await;
+        let took = begun.elapsed();
+        let Examined {
+            checked,
+            record,
+            packs,
+        } = match examined {
+            Ok(examined) => examined,
+            Err(error) => return Maintained::impossible(error, took),
+        };
+
+        let has_passed = repository.points.contains_key(&checked.point)
+            && repository.state(checked.point) == State::Checked;
+        let is_daily = matches!(self.depth, Depth::Daily(_));
+        let mut pruned = None;
+        if has_passed && is_daily && self.policy.keep.is_some() {
+            let result = self.prune(repository, &record, packs).await;
+            pruned = Some(result.context("pruning failed"));
+        }
+        Maintained {
+            checked: Ok(checked),
+            took,
+            pruned,
+        }
+    }
+
+    /// Begins the maintenance beside the backup runs, which use `repository` and `turns`.
+    pub fn begin(self, repository: &Repository, turns: Arc<Turns>) -> Running {
+        // Read the points and records again. The cached ones would hide files that were damaged or
+        // deleted since.
+        let opening = repository.open_again();
+        let work = async move {
+            let begun = Instant::now();
+            match opening.await {
+                Ok(mut own) => {
+                    own.turns = turns;
+                    let maintained = self.run(&mut own).await;
+                    (maintained, Some(own))
+                }
+                Err(error) => (Maintained::impossible(error, begun.elapsed()), None),
+            }
+        };
+        Running(maybe_done(work.boxed_local()))
+    }
+
+    async fn prune(
+        self,
+        repository: &mut Repository,
+        check: &CheckRecord,
+        packs: Packs,
+    ) -> Result<Pruned> {
+        let mut expiry = Expiry::plan(repository, check, self.policy, false);
+        repository.set_calendar(expiry.rules.calendar).await?;
+        let mut urgency = Urgency::Routine;
+        if self.is_full {
+            expiry.release_bases(repository, &packs).await?;
+            urgency = Urgency::Full;
+        }
+        prune(repository, packs, &expiry, urgency).await
+    }
+}
+
+impl Maintained {
+    fn impossible(error: anyhow::Error, took: Duration) -> Self {
+        Self {
+            checked: Err(error),
+            took,
+            pruned: None,
+        }
+    }
+}
+
+impl Running {
+    /// Works for at most `time`. Returns the result if the maintenance has ended.
+    pub async fn work_for(&mut self, time: Duration) -> Option<Finished> {
+        tokio::time::timeout(time, &mut self.0).await.ok()?;
+        Pin::new(&mut self.0).take_output()
+    }
+}
+
+/// Does `work` while the maintenance continues, if one is running. If the maintenance were
+/// suspended instead, its open requests would time out, and long backup runs would starve it.
+pub async fn beside<T>(running: Option<&mut Running>, work: impl Future<Output = T>) -> T {
+    let Some(running) = running else {
+        return work.await;
+    };
+    let work = pin!(work);
+    match select(work, &mut running.0).await {
+        Either::Left((result, _)) => result,
+        Either::Right(((), work)) => work.await,
+    }
+}
+
+async fn check(repository: &mut Repository, depth: Depth) -> Result<Examined> {
+    let mut examined = examine(repository, newest_complete(repository)?, depth).await?;
+    // The check's own record replaces its progress, which must not be stored after that record.
+    repository.turns.take_progress();
+    // A check can take hours. Meanwhile, points were added, and an operator may have forgotten a
+    // point or changed the calendar. Pruning must not act on the earlier state.
+    if repository.refresh().await? {
+        drop(examined.packs);
+        examined.packs = repository.packs().await?;
+    }
+    repository.add_check_record(examined.record.clone()).await?;
+    Ok(examined)
+}

@@ -162,7 +162,7 @@ impl Coordinator {
                 .iter()
                 .map(|(id, row)| self.core.info(tables, &cluster, *id, row, &deployment))
                 .collect::<Result<_, _>>()?,
-            degraded: incomplete + unreachable,
+            degraded: incomplete + data.unplanned + unreachable,
             unreachable,
             misplaced: data.misplaced,
             data,

@@ -36,6 +36,7 @@ pub(crate) mod offsite;
 mod passes;
 pub(crate) mod sites;
 pub(crate) mod survey;
+mod unqueued;
 pub(crate) mod warnings;
 
 use std::collections::BTreeMap;
@@ -47,11 +48,12 @@ use assessment::{DataFinding, Deployment};
 use domain::NodeId;
 use domain::capacity::device_of;
 use domain::margins::Margins;
-use domain::record::{ClusterRow, Paused, RepairCause, ScanRow, TotalsRow, UnitCount};
+use domain::record::{ClusterRow, HoldingRow, Paused, RepairCause, ScanRow, TotalsRow, UnitCount};
 use domain::registry::NodeRow;
 use domain::repair::Rank;
 use meta::{Tables, query, totals};
 
+use self::unqueued::Unqueued;
 use crate::core::Core;
 use crate::repair::{damaged_objects, inventory_check, reconcile};
 
@@ -67,6 +69,10 @@ struct Facts {
     needs_data_restore: bool,
     /// Files on nodes that do not respond.
     unreachable: u64,
+    /// The files on absent disks whose chunks and stripes are not in the repair queue.
+    unqueued: Unqueued,
+    /// The bytes on lost and replaced disks that have not been rebuilt. 0 after the placement scan.
+    lost_bytes: u64,
     /// Nodes with files that do not respond, and their failure domains.
     unreachable_nodes: BTreeMap<NodeId, String>,
     /// How many further failures the chunks and stripes would survive (see [`margin::collect`]).
@@ -117,6 +123,13 @@ pub(crate) fn report(
             bytes + status.copy_bytes,
         )
     });
+    // The queue is incomplete during the placement scan. If it shows that a rebuild is possible,
+    // all that was lost has to be copied.
+    let copy_bytes = if copy_bytes > 0 {
+        facts.lost_bytes.max(copy_bytes)
+    } else {
+        0
+    };
 
     let unconverted = meta::conversions::unconverted(tables)?;
     let mut report = DataReport {
@@ -126,6 +139,7 @@ pub(crate) fn report(
         critical: number(Rank::Critical),
         reduced: number(Rank::Reduced),
         waiting: number(Rank::Waiting),
+        unplanned: facts.unqueued.replaced,
         misplaced: number(Rank::Misplaced),
         unconverted: unconverted.bodies,
         unconverted_bytes: unconverted.bytes,
@@ -245,6 +259,8 @@ fn facts(
     let mut facts = Facts {
         totals: totals::totals(tables)?,
         unreachable: 0,
+        unqueued: Unqueued::default(),
+        lost_bytes: 0,
         unreachable_nodes: BTreeMap::new(),
         margins: Margins::default(),
         too_many_unreachable: core.too_many_nodes_are_unreachable(nodes),
@@ -266,10 +282,16 @@ fn facts(
         // Count the files of a lost node as unreachable only until the placement scan has ended.
         // From then on, its chunks are in the repair queue, and would be counted twice.
         let is_counted = row.incarnation.is_some() || !facts.placement.is_complete(epoch);
-        let files = query::files_on(tables, *id)?.files;
+        let HoldingRow { files, bytes, .. } = query::files_on(tables, *id)?;
         let Some(start) = present.get(id) else {
             if is_counted && files > 0 {
                 facts.unreachable += files;
+                if row.incarnation.is_some() {
+                    facts.unqueued.silent += files;
+                } else {
+                    facts.unqueued.lost += files;
+                    facts.lost_bytes += bytes;
+                }
                 facts.unreachable_nodes.insert(*id, domain_of(row).into());
                 let last = probes.get(id).and_then(|probe| probe.silent_since());
                 let silent = last.map(|last| now.saturating_sub(last));
@@ -278,6 +300,11 @@ fn facts(
             }
             continue;
         };
+        if !facts.placement.is_complete(epoch) {
+            let earlier = query::files_on_earlier_disks(tables, *id, row.incarnation)?;
+            facts.unqueued.replaced += earlier.files;
+            facts.lost_bytes += earlier.bytes;
+        }
         let listing = probes
             .get(id)
             .and_then(|probe| probe.progress(api::pass::PassKind::Listing));
@@ -307,6 +334,7 @@ fn facts(
         }
     }
 
+    facts.unqueued = facts.unqueued.without_queue_of(&facts.totals);
     let unreachable_nodes = facts.unreachable_nodes.values().cloned().collect();
     facts.margins = margin::collect(core, tables, &facts.totals, unreachable_nodes)?;
     Ok(facts)
@@ -333,13 +361,15 @@ pub(crate) fn has_copies_to_spare(core: &Core, tables: &dyn Tables) -> Result<bo
         && facts.margins.without(&[]).is_none_or(|margin| margin > 1))
 }
 
-/// Returns the number of files on nodes that do not respond.
+/// Returns the number of files on nodes that do not respond, without those that the counts of the
+/// repair queue already include.
 pub(crate) fn unreachable(
     core: &Core,
     tables: &dyn Tables,
     nodes: &[(NodeId, NodeRow)],
 ) -> Result<u64, MetaError> {
-    Ok(facts(core, tables, nodes)?.unreachable)
+    let unqueued = facts(core, tables, nodes)?.unqueued;
+    Ok(unqueued.silent + unqueued.lost)
 }
 
 /// Returns the reasons why the data is not `safe`, the worst first.

@@ -159,7 +159,8 @@ pub struct ClusterStatus {
     /// Upper bound for the number of chunks with fewer good copies than wanted. It can count a
     /// chunk twice, if the chunk already lacked a copy and is also counted in `unreachable`.
     pub degraded: u64,
-    /// Number of these chunks that have a copy on a node that does not respond right now.
+    /// Number of these chunks that have a copy on a node that does not respond right now. Once the
+    /// node is declared lost, its chunks move from here to the counts in `data`.
     #[serde(default)]
     pub unreachable: u64,
     /// Chunks with copies where placement does not want them.

@@ -95,6 +95,10 @@ pub struct DataReport {
     pub arriving: u64,
     /// Chunks and stripes that lack a replica or shard which no node can take.
     pub waiting: u64,
+    /// Chunks and stripes that had a file on a replaced disk, and that the placement scan has not
+    /// reached yet. They are in none of the other counts.
+    #[serde(default)]
+    pub unplanned: u64,
     /// Complete chunks and stripes with a file on the wrong node.
     pub misplaced: u64,
     /// Objects and parts that have copies in place of stripes, until enough nodes are up.

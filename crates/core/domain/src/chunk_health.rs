@@ -84,6 +84,13 @@ impl ChunkHealth {
             .into()
     }
 
+    /// Returns whether the unit waits for a repair, and the loss of any further file would destroy
+    /// it. That is less common than the rank `Critical`, which also applies if only the loss of a
+    /// whole failure domain would.
+    pub fn has_lost_all_redundancy(&self) -> bool {
+        self.rank == Some(Rank::Critical) && self.disk_margin() <= 1
+    }
+
     /// Returns an upper bound for the unit's files in `domain`. The loss of this domain lowers the
     /// margin in disks by at most that number.
     pub fn max_files_in(&self, domain: &str) -> usize {

@@ -168,6 +168,27 @@ pub fn files_on(tables: &dyn Tables, node: NodeId) -> Result<HoldingRow, Storage
     Ok(sum)
 }
 
+/// Does the same as [`files_on`] for the files that the records still place on earlier disks of a
+/// node, whose disk now has the incarnation `current`.
+pub fn files_on_earlier_disks(
+    tables: &dyn Tables,
+    node: NodeId,
+    current: Option<domain::Incarnation>,
+) -> Result<HoldingRow, StorageError> {
+    let mut sum = HoldingRow::default();
+    let prefix = keys::holdings_of(node);
+    for (key, value) in machine::scan_prefix(tables, Table::Holdings, &prefix, usize::MAX)? {
+        let parts = keys::parse_holding(&key);
+        let (_, incarnation, _) = parts.ok_or_else(|| machine::damaged_key(Table::Holdings))?;
+        if Some(incarnation) != current {
+            let part: HoldingRow = decode(Table::Holdings, &value)?;
+            sum.files += part.files;
+            sum.bytes += part.bytes;
+        }
+    }
+    Ok(sum)
+}
+
 /// Maximum number of stripes with the same shard that [`use_of`] looks at.
 const MAX_EQUAL_SHARDS: usize = 256;
 

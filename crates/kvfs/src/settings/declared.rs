@@ -91,7 +91,8 @@ const COORDINATOR: &[Setting] = &[
         switches both off"),
     setting("REPAIR_CONCURRENCY", "", "8",
         "Number of files that repairs create on each disk at the same time, 1 to 32. They are \
-        fewer while the server that receives them is short of memory"),
+        fewer while the server that receives them is short of memory, and up to four times as \
+        many if they are small"),
     setting("REBALANCE_CONCURRENCY", "", "2",
         "Number of files that rebalancing creates on each disk at the same time, 1 to 32"),
     setting("GC_INTERVAL", "", "5s", "Interval between garbage collections"),

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use api::chunk_store::fetch::{Fetch, Fetched};
+use api::chunk_store::fetch::{Fetch, Fetched, MAX_FETCHES};
 use api::chunk_store::{
     ChunkPart, DiskHeaderUpdate, Held, Listed, Listing, MerkleSummary, NodeIdentity, Stored,
     check_backup_list, tokens_of,
@@ -51,9 +51,6 @@ use crate::layout::Cache;
 use crate::options::Options;
 use crate::store::{Callback, FilesStore};
 
-/// Maximum number of files that are fetched at the same time. This is the highest concurrency that
-/// can be configured on the leader.
-const MAX_FETCHES: usize = 32;
 /// The disk counts as slow while an operation has been running for longer than this. A status
 /// request then reuses the last known free space instead of asking the disk. A normal sync takes
 /// milliseconds.
@@ -520,6 +517,12 @@ impl ChunkStore for Node {
     async fn touch(&self, id: ChunkId) -> Result<Stored, ChunkError> {
         self.check_directory()?;
         let (turn, generation) = (self.lock_chunk(&id).await?, self.generation);
+        // A repair asks for each file before it creates it, and a disk job would cost more than
+        // the lookup.
+        if self.is_background && self.shared.store.is_known_absent(&id) {
+            self.shared.store.obey(generation)?;
+            return Err(ChunkError::Missing { id });
+        }
         self.job(move |store| {
             let _until_done = turn;
             store.obey(generation)?;

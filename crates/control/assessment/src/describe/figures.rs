@@ -63,7 +63,8 @@ pub(super) fn counts(status: &ClusterStatus, code: HealthCode) -> HealthCounts {
         0
     } else {
         // In the worst case, each file on an unreachable disk belongs to a different chunk.
-        readable.min(report.critical + report.reduced + report.waiting + status.unreachable)
+        let queued = report.critical + report.reduced + report.waiting;
+        readable.min(queued + report.unplanned + status.unreachable)
     };
     HealthCounts {
         complete: readable - incomplete,

@@ -10,7 +10,8 @@
 //! the gateways have finished all requests that began before it. Each gateway reports the log index
 //! of its oldest request as the *low watermark* of its lease. The wait takes as long as the slowest
 //! request. So up to [`BATCHES`] batches wait at the same time, and the collector keeps up with any
-//! rate of overwrites that the store accepts.
+//! rate of overwrites that the store accepts. It yields to busy clients ([`api::pass::Budget`]),
+//! unless a disk is short of space.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -228,7 +229,9 @@ async fn empty_trash(core: &Core) -> Result<bool, MetaError> {
             body: trashed.body,
         };
         let commands = few.iter().map(command).collect();
+        let step = core.budget.step_unless(|| core.is_short_of_space()).await;
         let replies = core.propose_all_in_term(commands).await?;
+        drop(step);
         for (body, reply) in few.into_iter().zip(replies) {
             match reply {
                 Reply::More => bodies.push_back(body),

@@ -74,7 +74,10 @@ pub(crate) async fn reclaim(
         barrier,
         tokens,
     };
-    reclaim_now(core, &passed, &garbage).await?;
+    for units in garbage.chunks(MAX_UNITS) {
+        let _step = core.budget.step_unless(|| core.is_short_of_space()).await;
+        reclaim_now(core, &passed, units).await?;
+    }
 
     // Verify the files that stay only now, because the barrier can take seconds, in which a disk
     // can fail.

@@ -77,6 +77,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 /// one failure does not block the others. Returns the time until the next step, which is 0 if any
 /// extent was converted.
 async fn step(core: &Core, after: &mut Option<Mark>) -> Result<Duration, MetaError> {
+    let working = core.budget.step().await;
     drop_copies(core).await?;
 
     // The state machine checks each conversion, so the tables need not be the newest.
@@ -108,6 +109,7 @@ async fn step(core: &Core, after: &mut Option<Mark>) -> Result<Duration, MetaErr
     for result in join_all(jobs.iter().map(Job::run)).await {
         result?;
     }
+    drop(working);
     paced.await;
     if jobs.iter().any(|job| job.borrows) {
         // Wait for new probes, so that the next job sees how much of the reserve this job has used.

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::chunk_store::fetch::{Fetch, FetchError, Fetched, SourceFile};
+use api::chunk_store::fetch::{Fetch, FetchError, Fetched, MAX_FETCHES, SourceFile};
 use api::{ChunkError, ChunkStore, MetaError, Stored};
 use domain::NodeId;
 use domain::change::{BadCopy, Change, LateReplica, ShardAt};
@@ -41,6 +41,9 @@ const BATCH_WITHIN: Duration = Duration::from_secs(20);
 const RELAY_FOR: Duration = Duration::from_secs(60);
 /// Pause before a node that was busy is asked again.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
+/// Number of small files that count as one towards the concurrency of a disk. Small files that
+/// arrive together share one sync, which costs more than all their other work.
+const SMALL_PER_FILE: u32 = 4;
 
 /// Files to create for a chunk or stripe.
 pub(crate) struct Task {
@@ -147,7 +150,11 @@ pub(crate) async fn copy(
     // Open the lease before the first write. The new files have no record until they are confirmed,
     // and only the lease keeps them from being deleted as leftovers.
     let lease = open_lease(core).await?;
-    let permits = |node: &domain::layout::LayoutNode| (node.id, Semaphore::new(at_a_time));
+    let permits = |node: &domain::layout::LayoutNode| {
+        let store = core.background_store(node.id);
+        let is_local = store.is_some_and(|store| store.is_local());
+        (node.id, DiskPermits::new(at_a_time, is_local))
+    };
     let view = core.view.get();
     let batch = Batch {
         core,
@@ -247,9 +254,41 @@ struct Batch<'a> {
     view: std::sync::Arc<ClusterView>,
     begun: Duration,
     /// Permits to write a file, for each disk.
-    disks: BTreeMap<NodeId, Semaphore>,
+    disks: BTreeMap<NodeId, DiskPermits>,
     /// Permits for files that pass through the memory of the leader.
     relays: Semaphore,
+}
+
+/// Limits the files that are written to one disk at the same time.
+struct DiskPermits {
+    permits: Semaphore,
+    /// The permits that a small file takes. Other files take [`SMALL_PER_FILE`].
+    of_small_file: u32,
+}
+
+impl DiskPermits {
+    /// Allows `at_a_time` files. A disk in this process takes more small files, up to the limit of
+    /// its node. A remote disk does not, because each of its files needs several connections.
+    fn new(at_a_time: usize, is_local: bool) -> Self {
+        let permits = at_a_time.min(MAX_FETCHES) * SMALL_PER_FILE as usize;
+        Self {
+            permits: Semaphore::new(permits),
+            of_small_file: if is_local {
+                permits.div_ceil(MAX_FETCHES) as u32
+            } else {
+                SMALL_PER_FILE
+            },
+        }
+    }
+
+    /// Returns the permits that a file of this length takes.
+    fn cost(&self, bytes: u32) -> u32 {
+        if bytes as usize <= api::frames::MAX_CHUNK_BYTES {
+            self.of_small_file
+        } else {
+            SMALL_PER_FILE
+        }
+    }
 }
 
 /// New files of a unit.
@@ -275,10 +314,11 @@ impl Batch<'_> {
             let disks = disks(&order, node);
             // Only the target disk needs a permit. The size of the batch already limits the reads
             // of each source.
-            let Some(permits) = self.disks.get(&node) else {
+            let Some(disk) = self.disks.get(&node) else {
                 continue;
             };
-            let _permit = permits.acquire().await;
+            let cost = disk.cost(task.row.file_bytes);
+            let _permit = disk.permits.acquire_many(cost).await;
             // Check the deadline only now, because the wait for the permit can be long, and a file
             // that starts too late could outlast the lease.
             if self.is_over() {
@@ -428,4 +468,25 @@ async fn find(store: &dyn ChunkStore, file: &ShardRow) -> Option<Stored> {
     let stored = store.touch(file.id).await.ok()?;
     store.verify(file.id, true).await.ok()?;
     Some(stored)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_files_share_syncs_within_the_limit_of_the_node() {
+        for (at_a_time, is_local, bytes, expected) in [
+            (8, true, 2048, 32),
+            (8, true, 4 << 20, 8),
+            (8, false, 2048, 8),
+            (1, true, 2048, 4),
+            (9, true, 2048, 18),
+            (32, true, 2048, 32),
+        ] {
+            let disk = DiskPermits::new(at_a_time, is_local);
+            let files = disk.permits.available_permits() / disk.cost(bytes) as usize;
+            assert_eq!(files, expected, "{at_a_time}, {is_local}, {bytes}");
+        }
+    }
 }

@@ -11,6 +11,9 @@
 //! reached their limit, so twice as many disks do twice as much in the same time. Each batch runs
 //! under a *lease*, which keeps its new files from being deleted before they are recorded.
 //!
+//! While clients are busy, the batches keep to the budget of background work
+//! ([`api::pass::Budget`]), unless a unit has no redundancy left.
+//!
 //! All state is in the queue. A new leader continues, and an interruption leaves at most an
 //! additional copy or a file without a record.
 //!
@@ -33,6 +36,7 @@ use domain::repair::step::{Step, next_step};
 use domain::stripe::ClassUnit;
 use domain::view::Health;
 use meta::query::{self, QueuedRepair};
+use meta::totals;
 use tokio::task::{JoinError, JoinSet};
 
 use crate::core::Core;
@@ -87,6 +91,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     }
     let mut reconciler = Reconciler::new(&core);
     loop {
+        let step = core.budget.step_unless(|| is_data_exposed(&core)).await;
         let found = match reconciler.pass(None).await {
             Ok(found) => found,
             Err(error) => {
@@ -94,11 +99,22 @@ pub(crate) async fn run(core: Arc<Core>) {
                 0
             }
         };
+        drop(step);
         if found == 0 {
             let pause = reconciler.pause();
             tokio::time::timeout(pause, core.work.notified()).await.ok();
         }
     }
+}
+
+/// Returns whether any unit in the queue has no redundancy left.
+fn is_data_exposed(core: &Core) -> bool {
+    let tables = core.group.stale_read().ok();
+    let totals = tables.and_then(|tables| totals::totals(&tables).ok());
+    totals.is_none_or(|totals| {
+        let mut health_of_chunks = totals.units.keys();
+        health_of_chunks.any(|chunk_health| chunk_health.has_lost_all_redundancy())
+    })
 }
 
 /// The kinds of work that are allowed right now.

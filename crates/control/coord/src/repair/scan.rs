@@ -19,13 +19,16 @@
 //! ```
 //!
 //! So ten changes during one pass cost two passes at most.
+//!
+//! The scan yields to busy clients, until it finds a unit without redundancy. The records are in
+//! the order of their hashes, so if a loss has left many such units, the first pages have some.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::MetaError;
 use api::pass::{PassKind, Share};
-use domain::repair;
+use domain::repair::{self, Rank};
 use meta::{Command, MAX_UNITS, Table, Tables, query};
 
 use crate::core::Core;
@@ -38,6 +41,14 @@ const SAVE_EVERY: usize = 64 * PAGE;
 
 /// The share of the time in which the scan works. It is large, because repairs wait for the scan.
 const SHARE: Share = Share::percent(50);
+
+/// The share while clients are busy and the queue has at least `LONG_QUEUE` entries. Repairs then
+/// have enough to do, and make better use of the budget that both share.
+const SHARE_WHEN_AHEAD: Share = Share::percent(10);
+const LONG_QUEUE: u64 = 16 * PAGE as u64;
+
+/// Maximum pause with that share, so that the scan soon notices a further loss.
+const MAX_REST_WHEN_AHEAD: Duration = Duration::from_secs(5);
 
 /// Pause after an error, and between two checks for a change of the nodes.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -63,8 +74,11 @@ pub(crate) async fn run(core: Arc<Core>) {
 pub(crate) async fn complete(core: &Core) -> Result<(), MetaError> {
     let mut unsaved = 0;
     let mut pass = None;
+    let mut is_urgent = false;
     let mut scan = query::placement_scan(&core.read().await?)?;
     loop {
+        let cannot_wait = is_urgent || pass.is_none();
+        let step = core.budget.step_unless(move || cannot_wait).await;
         let begun = core.clock.monotonic();
         let tables = core.read().await?;
         let layout = core.layout(&tables)?;
@@ -81,6 +95,7 @@ pub(crate) async fn complete(core: &Core) -> Result<(), MetaError> {
         let changed_nodes = query::changed_nodes(&tables)?;
         let changed_nodes = changed_nodes.map(|nodes| repair::ChangedNodes::new(&layout, nodes));
         let total = tables.count(Table::Chunks)? + tables.count(Table::Stripes)?;
+        let is_ahead = tables.count(Table::Repair)? >= LONG_QUEUE;
         drop(tables);
         pass.get_or_insert_with(|| core.group.passes().begin(PassKind::Placement, "", total))
             .advance(page.rows.len() as u64);
@@ -98,6 +113,9 @@ pub(crate) async fn complete(core: &Core) -> Result<(), MetaError> {
             let planned = repair::plan(class, &unit, row, &layout).chunk_health();
             if row.count > 0 && (planned != row.chunk_health || is_stale()) {
                 changed.push(*at);
+                let is_exposed =
+                    planned.has_lost_all_redundancy() || planned.rank == Some(Rank::Unreadable);
+                is_urgent |= is_exposed && planned != row.chunk_health;
             }
         }
         scan.advance(page.next, core.clock.wall_ms());
@@ -125,7 +143,13 @@ pub(crate) async fn complete(core: &Core) -> Result<(), MetaError> {
         if is_complete {
             return Ok(());
         }
+        drop(step);
         let worked = core.clock.monotonic().saturating_sub(begun);
-        tokio::time::sleep(SHARE.rest_after(worked)).await;
+        let rest = if is_ahead && !is_urgent && core.budget.has_busy_clients() {
+            SHARE_WHEN_AHEAD.rest_after(worked).min(MAX_REST_WHEN_AHEAD)
+        } else {
+            SHARE.rest_after(worked)
+        };
+        tokio::time::sleep(rest).await;
     }
 }

@@ -48,7 +48,12 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut scan = None;
     loop {
         let next = match &scan {
-            Some(scan) => step(&core, scan, true).await,
+            Some(scan) => {
+                // Yield, but use none of the budget. A step mostly waits for the nodes, which pace
+                // the reads themselves.
+                drop(core.budget.step().await);
+                step(&core, scan, true).await
+            }
             None => start(&core).await,
         };
         // Count only a pass that this leader has completed. The stored progress may be a complete

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use api::Metadata;
 use api::admin::ClusterStatus;
+use api::metadata::BUSY_CLIENTS;
 use api::repair::{CheckState, RepairChange};
 use coord::Settings;
 use domain::change::{Change, Precondition};
 use domain::record::{ObjectName, Paused};
 use domain::view::Health;
-use domain::{BucketName, ObjectKey};
+use domain::{BucketName, LogPosition, ObjectKey};
 use meta::query;
 
 use crate::inventory_checks::{CHUNKS, contents, damage, each_file, remove, status};
@@ -188,6 +189,97 @@ async fn garbage_is_kept_although_a_dead_node_was_full() {
     let are_over = |status: &ClusterStatus| status.gc.passes > passes + 5;
     cluster.until_status("more passes are over", are_over).await;
     assert_eq!(status(&cluster).await.garbage, u64::from(CHUNKS));
+}
+
+/// More chunks than one batch of repairs takes, and than one command of the placement scan plans.
+const MANY: u32 = 600;
+
+/// Stops the nth node, and waits until the leader has noticed it.
+async fn stop(cluster: &Cluster, nth: u32) {
+    cluster.stop(&addr(nth));
+    let is_down = |node: &api::admin::NodeInfo| node.health == Health::Down;
+    cluster.until("it is down", &addr(nth), is_down).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn repairs_yield_to_busy_clients_unless_no_redundancy_is_left() {
+    for (lost, is_busy, yields) in [(1, false, false), (1, true, true), (2, true, false)] {
+        let cluster = Cluster::start_with(repairing).await;
+        let coordinator = &cluster.coordinator;
+        pause(&cluster).await;
+        cluster.write(MANY).await;
+        cluster.until_degraded(0).await;
+        for nth in [4, 5] {
+            cluster.run(&addr(nth), &nth.to_string()).await;
+            coordinator.add_node(&addr(nth)).await.unwrap();
+            let is_in = |node: &api::admin::NodeInfo| {
+                node.incarnation.is_some() && node.health == Health::Up
+            };
+            cluster.until("it has joined", &addr(nth), is_in).await;
+        }
+        for nth in 1..=lost {
+            stop(&cluster, nth).await;
+            coordinator.lose_node(&addr(nth), false).await.unwrap();
+        }
+        let is_queued = |status: &ClusterStatus| match lost {
+            1 => status.data.reduced == u64::from(MANY),
+            _ => status.data.critical == u64::from(MANY),
+        };
+        cluster.until_status("all are queued", is_queued).await;
+
+        if is_busy {
+            let report = coordinator.report_nodes(LogPosition::new(1, 0), &[BUSY_CLIENTS]);
+            report.await.unwrap();
+        }
+        // The first batch takes 0.8 s, which earns the clients 1.2 s. The others take no time.
+        cluster.disk_of_nodes().hang();
+        let resume = RepairChange {
+            paused: Some(Paused::Nothing),
+            rate: None,
+        };
+        coordinator.change_repairs(&resume).await.unwrap();
+        // waits: the clock is paused, and the test is about the passing of time.
+        tokio::time::sleep(Duration::from_millis(800)).await;
+        cluster.disk_of_nodes().respond();
+        // waits: the same.
+        tokio::time::sleep(Duration::from_millis(900)).await;
+
+        let left = status(&cluster).await.degraded;
+        let case = format!("{lost} lost, busy {is_busy}: {left} left");
+        assert!(left < u64::from(MANY), "{case}");
+        assert_eq!(left > 0, yields, "{case}");
+        cluster.until_degraded(0).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_chunk_of_a_lost_disk_counts_once_during_the_scan() {
+    let cluster = Cluster::start().await;
+    cluster.write(MANY).await;
+    cluster.until_degraded(0).await;
+    stop(&cluster, 2).await;
+
+    let lose = async {
+        let lost = cluster.coordinator.lose_node(&addr(2), false).await;
+        lost.unwrap();
+    };
+    let watch = async {
+        for look in 1..100_000 {
+            let status = status(&cluster).await;
+            assert_eq!(status.degraded, u64::from(MANY), "{status:?}");
+            if status.data.waiting == u64::from(MANY) {
+                return;
+            }
+            // The commands of the scan take no time, so look between them without sleeping.
+            tokio::task::yield_now().await;
+            if look % 100 == 0 {
+                // waits: lets the paused clock advance, if the scan needs that.
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        }
+        panic!("the scan did not end");
+    };
+    tokio::join!(lose, watch);
 }
 
 #[tokio::test(start_paused = true)]

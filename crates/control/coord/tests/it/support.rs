@@ -169,6 +169,11 @@ impl Cluster {
         &self.home.files
     }
 
+    /// Returns the same disk, for injecting faults.
+    pub fn disk_of_nodes(&self) -> &SimDisk {
+        &self.home.files
+    }
+
     /// Copies directory `from` to `to`, which must not be there.
     pub fn copy(&self, from: &str, to: &str) {
         self.copy_from(self, from, to);

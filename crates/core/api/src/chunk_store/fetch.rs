@@ -12,6 +12,10 @@ use crate::chunk_store::Stored;
 /// Time limit for a [`Fetch`].
 pub const FETCH_WITHIN: Duration = Duration::from_secs(10);
 
+/// Maximum number of files that a node fetches at the same time. This is the highest concurrency
+/// that can be configured on the leader.
+pub const MAX_FETCHES: usize = 32;
+
 /// The file to create, and where its chunk or stripe is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fetch {

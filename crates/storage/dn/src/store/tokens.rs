@@ -33,6 +33,14 @@ impl FilesStore {
         })
     }
 
+    /// Returns whether the memory alone shows that [`Self::touch`] would not find the chunk.
+    pub fn is_known_absent(&self, id: &ChunkId) -> bool {
+        self.poison.check().is_ok()
+            && self.check_listed(id.as_bytes()[0]).is_ok()
+            && !self.device.is_damaged(id)
+            && !self.is_listed(id)
+    }
+
     /// Returns the tokens of those of `ids` that the node has, from memory.
     pub fn tokens(&self, ids: &[ChunkId]) -> Result<Vec<(ChunkId, Token)>, ChunkError> {
         let identity = self.identity()?;

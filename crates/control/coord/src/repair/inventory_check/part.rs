@@ -51,6 +51,10 @@ pub(super) async fn read(
     part: u8,
 ) -> Result<Part, MetaError> {
     for newest in [NEWEST, u32::MAX as usize] {
+        if newest != NEWEST {
+            // Yield to busy clients before the costly steps, while no snapshot is open.
+            drop(core.budget.step().await);
+        }
         let tables = core.read().await?;
         let (seen, layout) = (tables.index(), core.layout(&tables)?);
         let listing = store.listing(part, newest).await.map_err(unavailable)?;
@@ -100,12 +104,15 @@ async fn in_pages(
     mut page: impl FnMut(&mut Search) -> Result<bool, MetaError> + Send + 'static,
 ) -> Result<BTreeMap<ChunkId, Vec<RecordedFile>>, MetaError> {
     loop {
+        // The page counts against the budget, but does not wait for it, because a snapshot is open.
+        let step = core.budget.step_unless(|| true).await;
         let begun = core.clock.monotonic();
         let job = move || Ok((page(&mut search), search, page));
         let has_more;
         (has_more, search, page) = api::disk::run(&**core.group.disk(), job)
             .await
             .map_err(unavailable)?;
+        drop(step);
         if !has_more? {
             return Ok(search.files);
         }

@@ -12,6 +12,7 @@ pub(crate) mod log_replica_gate;
 pub(crate) mod probes;
 mod proposals;
 mod repair_state;
+pub(crate) mod restore_job;
 mod settings;
 mod view;
 

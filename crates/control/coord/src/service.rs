@@ -19,7 +19,7 @@ use meta::query;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use crate::backups::{node_backups, scheduled_backups};
+use crate::backups::{node_backups, restore_test, scheduled_backups};
 use crate::core::gateway_reports::GatewayReports;
 use crate::core::{Backups, Core, Leader, Settings};
 use crate::deletion::gc;
@@ -110,6 +110,7 @@ impl Coordinator {
                 "scheduled backups",
                 scheduled_backups::run(core.clone()),
             ));
+            loops.spawn(essential("restore tests", restore_test::work(core.clone())));
             Ok(Self {
                 core,
                 servers: Arc::default(),

@@ -22,9 +22,13 @@ const SHARD_BYTES: u64 = 128;
 /// The size of the database file relative to its rows. A compacted file is twice as long as its
 /// rows, and can double again before the next compaction.
 const FILE_FACTOR: u64 = 4;
-/// The SSD space relative to the rows. A compaction or a received Raft snapshot needs space for a
-/// compacted copy next to the database file.
-const SSD_FACTOR: u64 = FILE_FACTOR + 2;
+/// The temporary tables of a restore test relative to the backup with its log. A new file is twice
+/// as long as its rows, and the replay of the log leaves unused pages in it.
+const RESTORE_FACTOR: u64 = 3;
+/// The SSD space relative to the rows. The largest need beside the database file is that of a
+/// restore test, whose backup has a log of up to half its length. A compaction or a received Raft
+/// snapshot needs less, namely a compacted copy.
+const SSD_FACTOR: u64 = FILE_FACTOR + (RESTORE_FACTOR * 3).div_ceil(2);
 
 /// Bytes of memory in a disk's index for each copy of a chunk and each shard.
 const INDEX_BYTES: u64 = 100;
@@ -91,6 +95,12 @@ pub struct Shortfall {
     pub ssd_bytes: u64,
     /// Further memory, so that the indexes take at most half.
     pub memory_bytes: u64,
+}
+
+/// Returns the free space for the restore test of a metadata backup that has this length, together
+/// with its log.
+pub fn restore_test_bytes(backup_bytes: u64) -> u64 {
+    backup_bytes.saturating_mul(RESTORE_FACTOR)
 }
 
 impl Contents {
@@ -202,14 +212,26 @@ mod tests {
     }
 
     #[test]
+    fn planned_ssd_has_space_for_a_restore_test() {
+        let rows = Rows {
+            stripes: 10 * MILLION,
+            shards: 60 * MILLION,
+            ..Rows::default()
+        };
+        let full = rows.metadata_bytes();
+        let free = rows.ssd_bytes() - FILE_FACTOR * full;
+        assert!(free >= restore_test_bytes(full + full / 2));
+    }
+
+    #[test]
     fn shortfall_follows_the_room_on_the_disks() {
         #[rustfmt::skip]
         let cases = [
             // case                 million chunks, free TB, SSD, memory, lacking GB
-            ("enough",              100, 400,     Some(108), 40, (0, 0)),
-            ("both are short",      100, 400,     Some(100), 32, (8, 8)),
+            ("enough",              100, 400,     Some(189), 40, (0, 0)),
+            ("both are short",      100, 400,     Some(181), 32, (8, 8)),
             ("the disks are full",  100, 0,       Some(100), 32, (0, 0)),
-            ("almost empty disks",  100, 400_000, Some(270), 80, (0, 0)),
+            ("almost empty disks",  100, 400_000, Some(432), 80, (0, 0)),
             ("one file system",     100, 400,     None,      40, (0, 0)),
             ("a small store",       1,   400,     Some(0),   0,  (0, 0)),
         ];

@@ -11,19 +11,26 @@
 //! success is stored in the tables, so an election does not start a test. After a failure, `kvfs
 //! status` warns, and new backups replace those on the nodes.
 //!
-//! **Cost:** space for one more copy of the tables, and at most a tenth of one core. The nodes
-//! serve the test's reads in the background, like the reads of scrubbing.
+//! A running test continues when its coordinator loses the leadership, and its result counts when
+//! that coordinator leads again ([`crate::core::restore_job`]). So frequent elections cannot keep
+//! the test from ending. A restart of the process discards the temporary tables.
+//!
+//! **Cost:** space for one more copy of the tables. A test takes a tenth of one core in its first
+//! hour, and then 40 %, so that it ends well within its day. It always counts against the budget of
+//! background work. The nodes serve its reads in the background, like the reads of scrubbing.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::MetaError;
-use api::pass::{PassKind, Share};
+use api::pass::{PassKind, Share, Step};
 use api::retry::Backoff;
 use api::sync::Mutex;
 use async_trait::async_trait;
 use consensus::passes::RunningPass;
+use domain::backup::BackupRef;
 use domain::level::PASSES_LEVEL;
+use domain::sizing::restore_test_bytes;
 use domain::view::Health;
 use meta::passes::{self, RestoreTestRow};
 use meta::{Command, backups, query};
@@ -32,6 +39,7 @@ use recovery::{Backups, DataNode, Progress, RecoveryError, Workspace};
 
 use super::backup_body::PROGRAM;
 use super::dependencies::Dependencies;
+use crate::core::restore_job::{TestFailure, TestRequest, TestResult};
 use crate::core::{Core, RestoreTest};
 
 /// Interval between restore tests if nothing changes.
@@ -46,6 +54,15 @@ const RETRY: Duration = Duration::from_secs(10);
 
 /// The share of the time in which a restore test works. It pauses for the rest.
 const SHARE: Share = Share::percent(10);
+
+/// After this time, a test works at [`HURRIED_SHARE`]. The alert about restore tests allows a test
+/// one day, in which a test can then do more than nine hours of work.
+const HURRY_AFTER: Duration = Duration::from_secs(3600);
+const HURRIED_SHARE: Share = Share::percent(40);
+
+/// A test that has not ended after this time fails. The age of the last pass cannot reveal a test
+/// that hangs after an upgrade, because no test has passed with the new release yet.
+const TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// A new access key or setting usually triggers a restore test at once. If the last test took
 /// longer than this, the next one waits. Otherwise a large store with frequent changes would run
@@ -63,17 +80,12 @@ pub(crate) async fn run(core: Arc<Core>) {
     loop {
         // Retry without logging the error. The loop that writes the backups already reports why the
         // tables cannot be read.
-        let Ok(mut state) = until_due(&core, &mut tested).await else {
+        let Ok(state) = until_due(&core, &mut tested).await else {
             continue;
         };
-        let begun = core.clock.monotonic();
-        let problem = test_restore(&core).await.err();
-        core.backups
-            .restore_test
-            .lock()
-            .problem
-            .clone_from(&problem);
-        if let Some(problem) = problem {
+        let result = next_result(&core, state).await;
+        note_findings(&core, &result);
+        if let Some(TestFailure { problem, .. }) = result.failure {
             tracing::warn!(
                 problem,
                 "the restore test of the metadata backup failed, so a recovery from the disks may \
@@ -83,13 +95,32 @@ pub(crate) async fn run(core: Arc<Core>) {
             tokio::time::sleep(backoff.next_pause()).await;
         } else {
             tracing::info!("the backup on the data nodes can be restored");
-            state.worked_ms = core.clock.wall_ms();
-            state.took_ms = core.clock.monotonic().saturating_sub(begun).as_millis() as u64;
-            save(&core, Some(state.clone())).await;
-            note_success(&core, Duration::ZERO);
-            tested = Some(state);
+            let age_ms = core.clock.wall_ms().saturating_sub(result.row.worked_ms);
+            save(&core, Some(result.row.clone())).await;
+            note_success(&core, Duration::from_millis(age_ms));
+            tested = Some(result.row);
             backoff.reset();
         }
+    }
+}
+
+/// Does the work of the tests that [`run`] requests, also after this coordinator has lost the
+/// leadership. Returns on shutdown.
+pub(crate) async fn work(core: Arc<Core>) {
+    let mut leadership = core.group.watch_leadership();
+    // The channel closes when the group shuts down.
+    let shut_down = async { leadership.wait_for(|_| false).await.is_err() };
+    let tests = async {
+        loop {
+            let request = core.backups.restore_job.begin().await;
+            let result = Box::pin(attempt(&core, request)).await;
+            core.backups.restore_job.end(result);
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = shut_down => {}
+        () = tests => {}
     }
 }
 
@@ -98,6 +129,40 @@ pub(crate) fn age(core: &Core) -> Option<Duration> {
     core.term().ok()?;
     let last = core.backups.restore_test.lock();
     Some(core.clock.monotonic().saturating_sub(last.worked_at?) + last.inherited_age)
+}
+
+/// Waits for the result of a test. A test whose backup was replaced meanwhile says nothing about
+/// the current backups, so it is repeated once, at the highest pace.
+async fn next_result(core: &Core, row: RestoreTestRow) -> TestResult {
+    // If the tables cannot be read, the leader merely runs a test of its own.
+    let tables = core.group.stale_read().ok();
+    let stored = tables.and_then(|tables| passes::restore_test(&tables).ok().flatten());
+    let mut request = TestRequest {
+        row,
+        is_hurried: false,
+    };
+    loop {
+        let job = &core.backups.restore_job;
+        let result = job.result(request.clone(), stored.as_ref()).await;
+        let failure = result.failure.as_ref();
+        let is_overtaken = failure.is_some_and(|failure| failure.is_overtaken);
+        if request.is_hurried || !is_overtaken {
+            return result;
+        }
+        request.is_hurried = true;
+    }
+}
+
+fn note_findings(core: &Core, result: &TestResult) {
+    let mut last = core.backups.restore_test.lock();
+    let failure = result.failure.as_ref();
+    last.problem = failure.map(|failure| failure.problem.clone());
+    if let Some(failure) = failure {
+        last.distrusts_below = last.distrusts_below.max(failure.distrusts_below);
+    }
+    if let Some(left_out) = &result.left_out {
+        last.left_out.clone_from(left_out);
+    }
 }
 
 fn note_success(core: &Core, age: Duration) {
@@ -200,18 +265,34 @@ async fn until_due(
     }
 }
 
-/// Runs one restore test. Fails with the reason if a restore would fail, or would lose more than
-/// the last seconds.
-async fn test_restore(core: &Core) -> Result<(), String> {
-    let free = core.group.disk_space().await.map_err(text)?.free;
-    let needed = 2 * core.group.file_sizes().await.table_bytes + core.settings.reserve_bytes;
-    if free < needed {
-        return Err(format!(
-            "it needs {} MiB in the leader's data directory",
-            needed >> 20
-        ));
+/// Runs one restore test, within its time limit.
+async fn attempt(core: &Core, request: TestRequest) -> TestResult {
+    let begun = core.clock.monotonic();
+    let mut left_out = None;
+    let test = test_restore(core, request.is_hurried, &mut left_out);
+    let failure = match tokio::time::timeout(TIMEOUT, test).await {
+        Ok(ended) => ended.err(),
+        Err(_) => Some(text("it has not ended within a day").into()),
+    };
+    let row = RestoreTestRow {
+        worked_ms: core.clock.wall_ms(),
+        took_ms: core.clock.monotonic().saturating_sub(begun).as_millis() as u64,
+        ..request.row
+    };
+    TestResult {
+        row,
+        failure,
+        left_out,
     }
+}
 
+/// Restores the backup. Fails with the reason if a restore would fail, or would lose more than the
+/// last seconds.
+async fn test_restore(
+    core: &Core,
+    is_hurried: bool,
+    left_out: &mut Option<Vec<BackupRef>>,
+) -> Result<(), TestFailure> {
     let tables = core.read().await.map_err(text)?;
     let dependencies = Dependencies::read(core, &tables).map_err(text)?;
     let promised = backups::newest_state(&tables)
@@ -221,20 +302,25 @@ async fn test_restore(core: &Core) -> Result<(), String> {
     let locked_anyway = locked_secrets(&tables, &core.settings.sealer).map_err(text)?;
     let in_log_replicas = core.log_replicas.synced();
     let begun_at = tables.index();
-    let bytes = match backups::newest_confirmed(&tables).map_err(text)? {
+    let newest = backups::newest_confirmed(&tables).map_err(text)?;
+    let bytes = match &newest {
         Some(full) => {
             full.info.bytes + backups::log::bytes_after(&tables, &full.info).map_err(text)?
         }
         None => 0,
     };
     drop(tables);
+    ensure_space(core, bytes).await?;
 
     let restore = async {
         let backups = Backups::find(nodes(core)).await?;
         let throttle = Throttle {
             core,
             pass: core.group.passes().begin(PassKind::RestoreTest, "", bytes),
+            is_hurried,
+            begun: core.clock.monotonic(),
             works_since: Mutex::new(core.clock.monotonic()),
+            step: Mutex::new(None),
         };
         let workspace = Workspace {
             disk: core.group.disk().clone(),
@@ -246,7 +332,7 @@ async fn test_restore(core: &Core) -> Result<(), String> {
             .read(dependencies.key.as_slice(), &workspace)
             .await?;
         let restored = loaded.candidate.tables()?;
-        core.backups.restore_test.lock().left_out = backups.left_out(&restored)?;
+        *left_out = Some(backups.left_out(&restored)?);
 
         let mut problems = loaded.skipped;
         let lacks_log_replica = loaded.proof.is_ok() && Some(loaded.info.index) < in_log_replicas;
@@ -262,8 +348,33 @@ async fn test_restore(core: &Core) -> Result<(), String> {
     if problems.is_empty() {
         return Ok(());
     }
-    core.backups.restore_test.lock().distrusts_below = begun_at;
-    Err(problems.join("; "))
+
+    // If the tables cannot be read, the failure is reported as it is.
+    let tables = core.group.stale_read().ok();
+    let listed = tables.and_then(|tables| backups::list(&tables).ok());
+    let is_overtaken = newest
+        .zip(listed)
+        .is_some_and(|(tested, listed)| listed.iter().all(|backup| backup.body != tested.body));
+    Err(TestFailure {
+        problem: problems.join("; "),
+        distrusts_below: begun_at,
+        is_overtaken,
+    })
+}
+
+/// Fails unless the data directory has space to restore a backup of this length, with its log.
+async fn ensure_space(core: &Core, backup_bytes: u64) -> Result<(), String> {
+    let free = core.group.disk_space().await.map_err(text)?.free;
+    // A log that overwrites the same rows is long, but does not make the tables larger.
+    let limit = 2 * core.group.file_sizes().await.table_bytes;
+    let needed = restore_test_bytes(backup_bytes).min(limit) + core.settings.reserve_bytes;
+    if free < needed {
+        return Err(format!(
+            "it needs {} MiB in the leader's data directory",
+            needed >> 20
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the nodes that respond.
@@ -283,22 +394,66 @@ fn text(error: impl ToString) -> String {
     error.to_string()
 }
 
+/// Returns the pause after a step of a test that has run for `elapsed`.
+fn rest_after(worked: Duration, elapsed: Duration, is_hurried: bool) -> Duration {
+    if is_hurried || elapsed >= HURRY_AFTER {
+        HURRIED_SHARE.rest_after(worked)
+    } else {
+        // A very long step must not postpone the higher pace.
+        let rest = SHARE.rest_after(worked).min(HURRY_AFTER - elapsed);
+        rest.max(HURRIED_SHARE.rest_after(worked))
+    }
+}
+
 struct Throttle<'a> {
     core: &'a Core,
     pass: Arc<RunningPass>,
+    is_hurried: bool,
+    begun: Duration,
     works_since: Mutex<Duration>,
+    /// Charges the work since the last pause to the budget of background work.
+    step: Mutex<Option<Step<'a>>>,
 }
 
 #[async_trait]
 impl Progress for Throttle<'_> {
     async fn advance(&self, bytes: u64) {
         self.pass.advance(bytes);
-        let worked = self
-            .core
-            .clock
-            .monotonic()
-            .saturating_sub(*self.works_since.lock());
-        tokio::time::sleep(SHARE.rest_after(worked)).await;
+        let step = self.step.lock().take();
+        drop(step);
+        let now = self.core.clock.monotonic();
+        let worked = now.saturating_sub(*self.works_since.lock());
+        let elapsed = now.saturating_sub(self.begun);
+        tokio::time::sleep(rest_after(worked, elapsed, self.is_hurried)).await;
+
+        let step = self.core.budget.step().await;
+        *self.step.lock() = Some(step);
         *self.works_since.lock() = self.core.clock.monotonic();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_restore_test_ends_within_its_day() {
+        // Each step is a second of work.
+        for (work_minutes, is_hurried, expected_minutes) in [
+            (1, false, 10),
+            (6, false, 60),
+            (30, false, 120),
+            (540, false, 1395),
+            (30, true, 75),
+        ] {
+            let step = Duration::from_secs(1);
+            let mut elapsed = Duration::ZERO;
+            for _ in 0..work_minutes * 60 {
+                elapsed += step;
+                elapsed += rest_after(step, elapsed, is_hurried);
+            }
+            assert_eq!(elapsed.as_secs(), expected_minutes * 60, "{work_minutes}");
+            assert!(elapsed < TIMEOUT);
+        }
     }
 }

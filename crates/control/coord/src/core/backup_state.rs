@@ -11,6 +11,8 @@ use domain::ChunkId;
 use domain::backup::BackupRef;
 use tokio::sync::Semaphore;
 
+use super::restore_job::RestoreJob;
+
 /// Maximum number of concurrent backups. A guess: one scheduled backup, and one by an operator.
 pub(crate) const BACKUPS_AT_A_TIME: usize = 2;
 
@@ -40,6 +42,7 @@ pub(crate) struct Backups {
     /// overwrite a newer one.
     pub publishing: tokio::sync::Mutex<()>,
     pub restore_test: Mutex<RestoreTest>,
+    pub restore_job: RestoreJob,
     /// The comparison of all disks with the metadata that is required before an operator can let
     /// deletes continue, for example after a restore.
     pub inventory_check: Mutex<InventoryReport>,
@@ -76,6 +79,7 @@ impl Default for Backups {
             writing_log: Default::default(),
             publishing: Default::default(),
             restore_test: Default::default(),
+            restore_job: Default::default(),
             inventory_check: Default::default(),
             own_segments: Default::default(),
         }

@@ -1,0 +1,202 @@
+//! The restore test that this coordinator runs. The leader's loop requests it, but a loop that
+//! outlasts elections does the work, because the test of a large store takes hours.
+
+use api::sync::Mutex;
+use domain::backup::BackupRef;
+use meta::passes::RestoreTestRow;
+use tokio::sync::Notify;
+
+/// At most one restore test, from its request until a leader takes its result.
+#[derive(Default)]
+pub(crate) struct RestoreJob {
+    stage: Mutex<Stage>,
+    requested: Notify,
+    ended: Notify,
+}
+
+#[derive(Default)]
+enum Stage {
+    #[default]
+    Idle,
+    Requested(TestRequest),
+    Running,
+    Ended(Box<TestResult>),
+}
+
+/// What a restore test is to do.
+#[derive(Clone)]
+pub(crate) struct TestRequest {
+    /// What the test runs with. The times are set when it ends.
+    pub row: RestoreTestRow,
+    /// Whether the test runs at its highest pace from the start.
+    pub is_hurried: bool,
+}
+
+/// The result of a restore test.
+pub(crate) struct TestResult {
+    pub row: RestoreTestRow,
+    /// `None` if the test has passed.
+    pub failure: Option<TestFailure>,
+    /// The backups with changes that a restore has left out, if the test has got that far.
+    pub left_out: Option<Vec<BackupRef>>,
+}
+
+/// Why a restore test has failed.
+pub(crate) struct TestFailure {
+    pub problem: String,
+    /// The log index before which the full backups are suspect, or 0 if none was read.
+    pub distrusts_below: u64,
+    /// Whether newer backups have replaced the tested one, whose chunks may then have been deleted.
+    pub is_overtaken: bool,
+}
+
+impl From<String> for TestFailure {
+    fn from(problem: String) -> Self {
+        Self {
+            problem,
+            distrusts_below: 0,
+            is_overtaken: false,
+        }
+    }
+}
+
+impl RestoreJob {
+    /// Returns the result of a restore test for a leader, and requests a test only if no test from
+    /// an earlier term of this coordinator can supply it. `stored` is the last pass in the tables.
+    ///
+    /// A failure from an earlier term does not count, because whatever caused the election may have
+    /// caused the failure too. A pass that has ended before this call counts only if it is later
+    /// than `stored`. Without `stored`, another leader's test may have failed since.
+    pub async fn result(
+        &self,
+        request: TestRequest,
+        stored: Option<&RestoreTestRow>,
+    ) -> TestResult {
+        let mut is_own = false;
+        let mut has_waited = false;
+        loop {
+            if let Some(result) = self.take_or_request(&request, &mut is_own) {
+                let is_later = stored.is_some_and(|row| row.worked_ms < result.row.worked_ms);
+                let has_passed = result.failure.is_none() && result.row.setup == request.row.setup;
+                if is_own || (has_passed && (has_waited || is_later)) {
+                    return *result;
+                }
+            } else {
+                has_waited = true;
+                self.ended.notified().await;
+            }
+        }
+    }
+
+    /// Waits for the next request. The caller must then call [`Self::end`].
+    pub async fn begin(&self) -> TestRequest {
+        loop {
+            if let Some(request) = self.take_request() {
+                return request;
+            }
+            self.requested.notified().await;
+        }
+    }
+
+    /// Keeps the result of the running test until a leader takes it.
+    pub fn end(&self, result: TestResult) {
+        *self.stage.lock() = Stage::Ended(Box::new(result));
+        self.ended.notify_one();
+    }
+
+    /// Takes the result if there is one. If no test is under way, requests one and sets `is_own`.
+    fn take_or_request(&self, request: &TestRequest, is_own: &mut bool) -> Option<Box<TestResult>> {
+        let mut stage = self.stage.lock();
+        match std::mem::take(&mut *stage) {
+            Stage::Ended(result) => return Some(result),
+            Stage::Running => *stage = Stage::Running,
+            Stage::Idle | Stage::Requested(_) => {
+                *stage = Stage::Requested(request.clone());
+                *is_own = true;
+                self.requested.notify_one();
+            }
+        }
+        None
+    }
+
+    fn take_request(&self) -> Option<TestRequest> {
+        let mut stage = self.stage.lock();
+        let Stage::Requested(request) = &*stage else {
+            return None;
+        };
+        let request = request.clone();
+        *stage = Stage::Running;
+        Some(request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    fn row(setup: &str, worked_ms: u64) -> RestoreTestRow {
+        RestoreTestRow {
+            worked_ms,
+            took_ms: 0,
+            setup: setup.into(),
+            keys_revision: 0,
+        }
+    }
+
+    fn request(setup: &str) -> TestRequest {
+        TestRequest {
+            row: row(setup, 0),
+            is_hurried: false,
+        }
+    }
+
+    fn result(setup: &str, has_passed: bool) -> TestResult {
+        TestResult {
+            row: row(setup, 50),
+            failure: (!has_passed).then(|| TestFailure::from("damage".to_string())),
+            left_out: None,
+        }
+    }
+
+    #[test]
+    fn restore_test_outlasts_the_term_that_began_it() {
+        #[rustfmt::skip]
+        let cases = [
+            // case                         has ended  passes  setup  stored    counts
+            ("it is still running",         false,     true,   "a",   None,     true),
+            ("it has passed meanwhile",     true,      true,   "a",   Some(10), true),
+            ("another has passed since",    true,      true,   "a",   Some(90), false),
+            ("another may have failed",     true,      true,   "a",   None,     false),
+            ("a secret has changed",        false,     true,   "b",   Some(10), false),
+            ("it fails after the election", false,     false,  "a",   Some(10), false),
+        ];
+        for (case, has_ended, passes, setup, stored_ms, counts) in cases {
+            // The first term requests the test, and ends.
+            let job = RestoreJob::default();
+            assert!(job.result(request("a"), None).now_or_never().is_none());
+            assert!(job.begin().now_or_never().is_some());
+
+            let stored = stored_ms.map(|worked_ms| row("a", worked_ms));
+            let mut next_term = Box::pin(job.result(request(setup), stored.as_ref()));
+            if !has_ended {
+                assert!((&mut next_term).now_or_never().is_none(), "{case}");
+                assert!(job.begin().now_or_never().is_none(), "{case}");
+            }
+            job.end(result("a", passes));
+            let found = (&mut next_term).now_or_never();
+            assert_eq!(found.is_some(), counts, "{case}");
+
+            // Otherwise the new term runs its own test, whose failure is reported.
+            assert_eq!(job.begin().now_or_never().is_none(), counts, "{case}");
+            if !counts {
+                job.end(result(setup, false));
+                assert!(
+                    next_term.now_or_never().unwrap().failure.is_some(),
+                    "{case}"
+                );
+            }
+        }
+    }
+}

@@ -173,7 +173,7 @@ impl Coordinator {
             gc: self.core.gc.lock().clone(),
             repair: self.core.repair.lock().report.clone(),
             warnings,
-            notes: Vec::new(),
+            notes: Vec::from_iter(warnings::size(tables, nodes.len())?.note()),
             readers,
             replication: Some(replication),
             offsite,

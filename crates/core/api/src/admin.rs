@@ -184,7 +184,7 @@ pub struct ClusterStatus {
     /// Problems that need an operator, although the data may be safe.
     #[serde(default)]
     pub warnings: Vec<Warning>,
-    /// Sentences about the servers that the status shows, although they require no action.
+    /// Sentences about the store and its servers that require no action.
     #[serde(default)]
     pub notes: Vec<String>,
     /// Time since the newest backup of the metadata that the leader knows. `None` if there is none.

@@ -157,7 +157,7 @@ fn complete(state: &State, mut survey: Survey) -> ClusterStatus {
     let notices = report::all_notices(state);
     status.warnings = [advice.warnings(), notices.warnings, status.warnings].concat();
     assessment::order_warnings(&mut status);
-    status.notes = notices.notes;
+    status.notes.extend(notices.notes);
 
     let members = state
         .leader

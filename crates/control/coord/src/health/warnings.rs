@@ -27,6 +27,15 @@ use crate::nodes::domains;
 const OVERDUE_INTERVALS: u32 = 3;
 const MIN_OVERDUE: Duration = Duration::from_secs(2 * 3600);
 
+/// Returns the size of the store. The tables keep counts of their rows, so this scans nothing.
+pub(crate) fn size(tables: &dyn Tables, disks: usize) -> Result<Size, MetaError> {
+    Ok(Size {
+        versions: tables.count(Table::Objects)? + tables.count(Table::History)?,
+        units: tables.count(Table::Chunks)? + tables.count(Table::Stripes)?,
+        disks: disks as u64,
+    })
+}
+
 /// Returns all warnings.
 pub(crate) fn all(
     core: &Core,
@@ -53,19 +62,7 @@ pub(crate) fn all(
     warnings.extend(of_restores(core, tables, cluster, deployment)?);
     warnings.extend(super::history_space::warnings(core, tables)?);
 
-    let rows = [
-        Table::Objects,
-        Table::History,
-        Table::Chunks,
-        Table::Stripes,
-    ];
-    let [objects, old, chunks, stripes] = rows.map(|table| tables.count(table));
-    let size = Size {
-        versions: objects? + old?,
-        units: chunks? + stripes?,
-        disks: nodes.len() as u64,
-    };
-    for text in size.warnings() {
+    for text in size(tables, nodes.len())?.warnings() {
         warnings.push(Warning::new(Code::NearLimit, "", text));
     }
     for (host, sharing) in domains::shared_hosts(nodes) {

@@ -333,7 +333,7 @@ mod tests {
             ("2x10TiB --servers 3",      "any 1 of 3 may stop"),
             ("6x10TiB 6x10TiB",          "any 0 of 2 may stop"),
             ("8x10TiB --servers 3",      "157 TiB usable with 6+3"),
-            ("12x20TB --servers 12",     "chunks and stripes, and it is designed for"),
+            ("12x20TB --servers 12",     "chunks and stripes, and its estimated limit is"),
             ("6x4TB 4TB 4TB",            "17.8 TiB stay unused: each object needs several servers"),
             ("5x20TB,500GB",             "only 1.78 TiB get 4+2"),
             ("2000x1PiB",                "usable with 8+4"),

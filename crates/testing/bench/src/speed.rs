@@ -105,6 +105,9 @@ fn others() -> Vec<Benchmark> {
             "a server with 10 million objects",
             || block_on(millions::run()),
         ),
+        Benchmark::new("speed::stripes", "a scale model of a large store", || {
+            block_on(peers::stripes::run())
+        }),
         Benchmark::new("speed::fork", "a fork of a million objects", || {
             block_on(millions::fork())
         }),

@@ -11,6 +11,7 @@ pub mod backup;
 pub mod compression;
 mod connection;
 mod content;
+mod cost;
 pub mod counts;
 pub mod full_disks;
 mod hard_disk;
@@ -26,6 +27,7 @@ mod rows;
 pub mod six_disks;
 pub mod sizes;
 mod stores;
+pub mod stripes;
 
 use std::collections::BTreeMap;
 use std::process::Command;

@@ -4,17 +4,18 @@
 //! a backup is durable when it ends.
 
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use harness::report::{goal, number};
 use harness::{RANDOM_SECRET, ROOT_PASSWORD, ROOT_USER, Servers};
 use tokio::process::Command;
 
+use super::cost::peak_mib;
 use super::kept::{TINY, each_once, endpoint, new_puts};
 use super::limits::compare;
 use super::load::Operation::{Delete, Get, Put};
-use super::load::{Load, Operation};
+use super::load::{Load, Operation, key};
 use super::options::{chosen, count, length};
 use super::rows::SMALL;
 
@@ -161,8 +162,7 @@ impl Source {
 
     /// Returns the cost of extracting the first object from the backup directory.
     async fn get_one(&self) -> Result<Cost> {
-        let name = testkit::entropy::split_mix(&mut 0);
-        let line = format!("backup get target bench/{}/objects/{name:016x}", self.size);
+        let line = format!("backup get target bench/{}", key(self.size, 0));
         self.time("kvfs", &line).await
     }
 
@@ -220,18 +220,8 @@ impl Source {
 
         tokio::task::spawn_blocking(rustix::fs::sync).await?;
         let begun = Instant::now();
-        let mut child = command.spawn()?;
-        let status_file = format!("/proc/{}/status", child.id().context("it has ended")?);
-        let mut mib = 0;
-        let ended = loop {
-            if let Ok(ended) = tokio::time::timeout(Duration::from_millis(100), child.wait()).await
-            {
-                break ended?;
-            }
-            let text = std::fs::read_to_string(&status_file).unwrap_or_default();
-            mib = super::stores::kib_of(&text, "VmHWM:").map_or(mib, |kib| kib as u64 >> 10);
-        };
-        ensure!(ended.success(), "{program} {line}: {ended}");
+        let mib = peak_mib(&mut command).await;
+        let mib = mib.with_context(|| format!("{program} {line}"))?;
         tokio::task::spawn_blocking(rustix::fs::sync).await?;
         let seconds = begun.elapsed().as_secs_f64();
         number(

@@ -21,7 +21,7 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
-use testkit::entropy::random_bytes;
+use testkit::entropy::{random_bytes, split_mix};
 
 /// Each block of this length in a body begins with a *mark*, a few unique bytes, so that no store
 /// can deduplicate the blocks.
@@ -95,6 +95,21 @@ impl Payload {
         if range.end - range.start <= PIECE {
             pieces = vec![pieces.concat().into()];
         }
+        Self { pieces, hash: None }
+    }
+
+    /// Returns an object in which each block of `block` bytes is unique, for a store with small
+    /// chunks. The object must be shorter than the content.
+    pub fn of_unique_blocks(object: u64, size: usize, block: usize) -> Self {
+        let content = super::content::get();
+        let mut state = split_mix(&mut { object });
+        let start = state as usize % (content.len() - size);
+        let mut bytes = content[start..start + size].to_vec();
+        for block in bytes.chunks_exact_mut(block) {
+            block[..8].copy_from_slice(&split_mix(&mut state).to_le_bytes());
+        }
+        bytes[..MARK].copy_from_slice(&mark(object, 0));
+        let pieces = vec![bytes.into()];
         Self { pieces, hash: None }
     }
 

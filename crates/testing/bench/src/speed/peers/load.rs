@@ -18,7 +18,7 @@ pub const BUCKET: &str = "/bench";
 const PART: u64 = 8 << 20;
 
 /// A prime stride, so that objects are read in another order than they were written.
-const STRIDE: u64 = 1_000_003;
+pub const STRIDE: u64 = 1_000_003;
 
 /// An operation on an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +57,13 @@ pub struct Measured {
     pub count: u64,
     pub per_second: f64,
     pub p99_ms: f64,
+}
+
+/// Returns the key of an object. The keys are scattered, because consecutive ones would share the
+/// pages of an index.
+pub fn key(size: u64, object: u64) -> String {
+    let name = testkit::entropy::split_mix(&mut { object });
+    format!("{size}/objects/{name:016x}")
 }
 
 impl Load {
@@ -109,14 +116,12 @@ impl Load {
             }
             _ => start + nth,
         };
-        // Scatter the names, because consecutive ones would share the pages of an index.
-        let name = format!("{:016x}", testkit::entropy::split_mix(&mut { object }));
-        let path = format!("{BUCKET}/{}/objects/{name}", self.size);
+        let path = format!("{BUCKET}/{}", key(self.size, object));
         let content = || Payload::of(object, 0..self.size);
         let (method, payload) = match self.operation {
             Operation::Upload => return self.upload(connection, &path, object).await,
             Operation::List => {
-                let after = format!("start-after={}%2Fobjects%2F{name}", self.size);
+                let after = format!("start-after={}", key(self.size, object).replace('/', "%2F"));
                 let query = ["list-type=2".into(), after];
                 let page = connection.send(Method::GET, (BUCKET, &query), Payload::default());
                 return page.await.map(drop);

@@ -17,6 +17,7 @@ mod buffer;
 pub(crate) mod change_log;
 mod checksums;
 mod file;
+mod journal;
 pub(crate) mod key_filter;
 mod layers;
 pub(crate) mod marks;

@@ -12,6 +12,12 @@
 //!
 //! A backup run can be killed at any step. The next run reuses the packs that the killed run has
 //! written.
+//!
+//! A run can do without the index of the existing packs, whose cost grows with the target. It then
+//! copies every chunk that the store lists as changed since the base, even if the target has it.
+//! Pruning removes such duplicates. If the changes are large, the run ends with [`NeedsIndex`].
+
+mod listing;
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -28,6 +34,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use tokio::time::Instant;
 
+use self::listing::Listing;
 use crate::format::{CheckRecord, MAX_NAMED_PACKS, Name, Point};
 use crate::packs::{BATCH, PACK, Packs, groups, verified};
 use crate::repository::Repository;
@@ -51,6 +58,17 @@ const MAX_CHUNKS: usize = 1 << 30;
 
 /// Interval between two renewals of the pin, while chunks arrive.
 const RENEW_EVERY: Duration = Duration::from_secs(60);
+
+/// A run without the index may copy this fraction of the target, or this many times
+/// [`Context::buffer_bytes`](crate::Context::buffer_bytes) if that is more (usually 64 MiB). These
+/// guesses limit the duplicates.
+const UNINDEXED_DIVISOR: u64 = 1024;
+const UNINDEXED_BUFFERS: u64 = 4;
+
+/// The run has written nothing, and must be repeated with the index of all packs.
+#[derive(Debug, thiserror::Error)]
+#[error("this backup run needs the indexes of the packs")]
+pub struct NeedsIndex;
 
 /// The result of a backup run.
 #[derive(Clone, Debug, Serialize)]
@@ -100,6 +118,10 @@ pub struct BackupRun<'a> {
     limiter: RefCell<RateLimiter>,
     renewed_at: Cell<Instant>,
     has_deleted: Cell<bool>,
+    /// The bytes that were fetched, that are to be fetched in all, and that are in new packs.
+    fetched_bytes: Cell<u64>,
+    total_bytes: Cell<u64>,
+    written_bytes: Cell<u64>,
 }
 
 impl<'a> BackupRun<'a> {
@@ -112,6 +134,9 @@ impl<'a> BackupRun<'a> {
             limiter: RefCell::default(),
             renewed_at: Cell::new(Instant::now()),
             has_deleted: Cell::new(false),
+            fetched_bytes: Cell::new(0),
+            total_bytes: Cell::new(0),
+            written_bytes: Cell::new(0),
         }
     }
 
@@ -144,18 +169,13 @@ impl<'a> BackupRun<'a> {
         let known = base
             .map(|base| &repository.points[&base])
             .filter(|base| base.missing == 0);
-        let chunks = self.list(packs, known.map(|base| base.backup_run)).await?;
+        ensure!(packs.is_indexed || known.is_some(), NeedsIndex);
+        let listing = self.list(packs, known.map(|base| base.backup_run)).await?;
         let scanned_for = begun.elapsed();
 
         let number = repository.next_point_number();
         let old_packs = packs.all.len();
-        let missing = self.fetch(packs, number, &chunks).await?;
-        if self.has_deleted.get() {
-            let why = "the store has deleted chunks that this backup run needs, because it is \
-                nearly full or somebody ran `kvfs gc`; run the backup again";
-            bail!(AdminError::Unavailable(why.into()));
-        }
-        let lists = write_lists(packs, number, chunks).await?;
+        let (missing, lists) = self.copy(packs, number, listing).await?;
 
         // The lock keeps `prune --now` from deleting packs between the following check and the
         // write of the new point.
@@ -196,6 +216,7 @@ impl<'a> BackupRun<'a> {
             level: self.settings.level,
             calendar,
             calendar_changes,
+            packs_checksum: Some(packs.checksum()),
         };
         let before = repository.points.values().next_back();
         Ok(Pulled {
@@ -213,14 +234,14 @@ impl<'a> BackupRun<'a> {
     /// Asks the store for its chunks, and returns those that the base and its own bases do not
     /// list. If the pin has been lost, the store refuses all further pages, so an incomplete list
     /// cannot go unnoticed.
-    async fn list(&self, packs: &Packs, since: Option<u64>) -> Result<Vec<Chunk>> {
-        let mut chunks = Vec::new();
+    async fn list(&self, packs: &Packs, since: Option<u64>) -> Result<Listing> {
+        let context = &packs.files.context;
+        let unindexed_bytes = (packs.total_bytes() / UNINDEXED_DIVISOR)
+            .max(UNINDEXED_BUFFERS * context.buffer_bytes as u64);
+        let mut listing = Listing::new(context.clone());
         let mut next = Some(Vec::new());
         while let Some(after) = next {
-            packs
-                .files
-                .context
-                .say(format!("listing: {} chunks", chunks.len()));
+            context.say(format!("listing: {} chunks", listing.count));
             let request = Pull::List {
                 backup_run: self.id,
                 since,
@@ -232,17 +253,45 @@ impl<'a> BackupRun<'a> {
                 .iter()
                 .all(|chunk| chunk.length <= MAX_CHUNK_BYTES)
                 && page.next.as_ref().is_none_or(|next| *next > after)
-                && chunks.len() < MAX_CHUNKS;
+                && listing.count < MAX_CHUNKS;
             ensure!(is_valid, "the store has sent an invalid list");
-            chunks.extend(
-                page.items
-                    .iter()
-                    .filter(|chunk| !packs.index.is_marked(&chunk.id)),
+            for chunk in page.items {
+                if !packs.index.is_marked(&chunk.id)? {
+                    listing.push(chunk, !packs.has_sound(&chunk.id)?);
+                }
+            }
+            ensure!(
+                packs.is_indexed || listing.wanted_bytes <= unindexed_bytes,
+                NeedsIndex
             );
             self.renew().await?;
             next = page.next;
         }
-        Ok(chunks)
+        Ok(listing)
+    }
+
+    /// Writes the packs and the chunk lists. Returns the number of chunks that the store did not
+    /// deliver intact, and the ids of the lists.
+    async fn copy(
+        &self,
+        packs: &mut Packs,
+        number: u64,
+        mut listing: Listing,
+    ) -> Result<(u64, Vec<String>)> {
+        self.total_bytes.set(listing.wanted_bytes);
+        let mut missing = 0;
+        let mut lists = Vec::new();
+        while let Some(chunks) = listing.pop()? {
+            missing += self.fetch(packs, number, &chunks).await?;
+            if self.has_deleted.get() {
+                let why = "the store has deleted chunks that this backup run needs, because it is \
+                    nearly full or somebody ran `kvfs gc`; run the backup again";
+                bail!(AdminError::Unavailable(why.into()));
+            }
+            lists.extend(write_lists(packs, number, chunks).await?);
+            self.renew().await?;
+        }
+        Ok((missing, lists))
     }
 
     /// Fetches the chunks that the target lacks, and writes them into packs. Returns the number of
@@ -250,16 +299,23 @@ impl<'a> BackupRun<'a> {
     async fn fetch(&self, packs: &mut Packs, number: u64, chunks: &[Chunk]) -> Result<u64> {
         let chunk = |nth: &u32| chunks[*nth as usize];
         let length = |nth: &u32| u64::from(chunk(nth).length);
-        let mut wanted = Vec::from_iter(0..chunks.len() as u32);
-        wanted.retain(|nth| !packs.has_sound(&chunk(nth).id));
+        let mut wanted = Vec::new();
+        for nth in 0..chunks.len() as u32 {
+            if !packs.has_sound(&chunk(&nth).id)? {
+                wanted.push(nth);
+            }
+        }
+        let listed_bytes: u64 = wanted.iter().map(length).sum();
         wanted.sort_unstable_by_key(|nth| (chunk(nth).id, *nth));
         wanted.dedup_by_key(|nth| chunk(nth).id);
         // Return to the order of the store's list, which keeps the shards of a stripe together.
         wanted.sort_unstable();
 
         let files = &packs.files.clone();
-        let total = wanted.iter().map(length).sum();
-        let done = Cell::new(0);
+        let repeated_bytes = listed_bytes - wanted.iter().map(length).sum::<u64>();
+        let total = self.total_bytes.get().saturating_sub(repeated_bytes);
+        self.total_bytes.set(total);
+        let done = &self.fetched_bytes;
         let count = |batch: &Vec<(ChunkId, Bytes)>| {
             done.update(|done| {
                 done + batch
@@ -279,18 +335,17 @@ impl<'a> BackupRun<'a> {
         });
         let mut writes = writes.buffer_unordered(PACKS_AT_ONCE);
         let mut missing = wanted.len();
-        let mut unwritten: u64 = total;
         while let Some(mut written) = writes.next().await {
             // If the target is full, report the space that the whole point needs, and not only that
             // for one pack.
             if let Err(error) = &mut written
                 && let Some(TargetFull(bytes)) = error.downcast_mut()
             {
-                *bytes = unwritten.max(*bytes);
+                *bytes = total.saturating_sub(self.written_bytes.get()).max(*bytes);
             }
             if let Some(written) = written? {
                 missing -= written.chunks.len();
-                unwritten = unwritten.saturating_sub(written.size);
+                self.written_bytes.update(|bytes| bytes + written.size);
                 packs.add(written);
             }
         }
@@ -339,12 +394,13 @@ impl<'a> BackupRun<'a> {
 
 /// Stores the ids of those `chunks` that the target has as chunk lists, and marks these chunks as
 /// needed in the index. Returns the ids of the lists.
-async fn write_lists(
-    packs: &mut Packs,
-    number: u64,
-    mut chunks: Vec<Chunk>,
-) -> Result<Vec<String>> {
-    chunks.retain(|chunk| packs.has_sound(&chunk.id) && packs.index.mark(&chunk.id));
+async fn write_lists(packs: &mut Packs, number: u64, listed: Vec<Chunk>) -> Result<Vec<String>> {
+    let mut chunks = Vec::new();
+    for chunk in listed {
+        if packs.has_sound(&chunk.id)? && packs.index.mark(&chunk.id)? {
+            chunks.push(chunk);
+        }
+    }
     let mut ids = Vec::new();
     for of_pack in chunks.chunks(LIST_IDS * LISTS_IN_PACK) {
         let mut planned = Vec::new();

@@ -88,6 +88,10 @@ pub struct DataRestored {
 struct Missing {
     /// The chunks and stripes that the target has, each with the location of its first chunk.
     available: Vec<(Place, Lacking)>,
+    /// Where the store's list continues, if not all of it fits into memory.
+    next: Option<Vec<u8>>,
+    /// The bytes of `available`.
+    bytes: u64,
     /// The disk space that `available` needs. It is zero if the leader is too old to report it.
     space: SpaceNeeded,
     /// The number of all missing chunks and stripes, whether or not the target has them.
@@ -174,29 +178,54 @@ async fn send_all(
 /// Makes one pass, which sends everything that the store lacks and these packs have.
 async fn send_lacking(packs: &Packs, store: &Store, data_restore: &mut DataRestored) -> Result<()> {
     let context = &packs.files.context;
-    let mut missing = list_missing(packs, store).await?;
+    let mut missing = list_missing(packs, store, Vec::new()).await?;
+    let mut total = missing.bytes;
+    let mut space = missing.space;
+    let mut count = missing.count;
+    let mut next = missing.next.clone();
+    while let Some(after) = next {
+        let later = list_missing(packs, store, after).await?;
+        total += later.bytes;
+        space += later.space;
+        count += later.count;
+        next = later.next;
+        context.say(format!(
+            "listing: the store lacks {count} chunks and stripes"
+        ));
+    }
     // A restored store is of no use until it has everything, so fail now if the data cannot fit,
     // instead of after hours of work. A store that has only lost disks skips this check, because
     // there each object that still fits is a gain.
     if data_restore.completes_restore {
-        space::ensure_free(context, store, missing.space).await?;
+        space::ensure_free(context, store, space).await?;
     }
-    missing.available.sort_unstable_by_key(|(place, _)| *place);
 
-    let total = missing.available.iter().map(data_bytes).sum();
     let before = data_restore.bytes;
     let begun = Instant::now();
-    data_restore.lacking = missing.count;
-    let batches = stream::iter(groups(&missing.available, BATCH, data_bytes));
-    let mut sends = batches
-        .map(|batch| send(packs, store, batch))
-        .buffer_unordered(REQUESTS);
-    while let Some((units, bytes)) = sends.try_next().await? {
-        data_restore.sent += units;
-        data_restore.lacking -= units;
-        data_restore.bytes += bytes;
-        let bar = progress::bar(data_restore.bytes - before, total, begun.elapsed());
-        context.say(format!("filling: {bar}"));
+    data_restore.lacking = 0;
+    loop {
+        let Missing {
+            mut available,
+            next,
+            count,
+            ..
+        } = missing;
+        available.sort_unstable_by_key(|(place, _)| *place);
+        data_restore.lacking += count;
+        let batches = stream::iter(groups(&available, BATCH, data_bytes));
+        let mut sends = batches
+            .map(|batch| send(packs, store, batch))
+            .buffer_unordered(REQUESTS);
+        while let Some((units, bytes)) = sends.try_next().await? {
+            data_restore.sent += units;
+            data_restore.lacking -= units;
+            data_restore.bytes += bytes;
+            let done = total.min(data_restore.bytes - before);
+            let bar = progress::bar(done, total, begun.elapsed());
+            context.say(format!("filling: {bar}"));
+        }
+        let Some(after) = next else { break };
+        missing = list_missing(packs, store, after).await?;
     }
     data_restore.has_lost_objects = data_restore.lacking > 0;
     Ok(())
@@ -240,10 +269,17 @@ async fn until_checked(context: &Context, store: &Store) -> Result<ClusterStatus
     }
 }
 
-async fn list_missing(packs: &Packs, store: &Store) -> Result<Missing> {
-    let mut missing = Missing::default();
-    let mut next = Some(Vec::new());
-    while let Some(after) = next {
+/// Lists what the store lacks after the position `after`, as far as it fits into memory.
+async fn list_missing(packs: &Packs, store: &Store, after: Vec<u8>) -> Result<Missing> {
+    // A stripe takes about four times the memory of an entry in the index.
+    let limit = packs.files.context.chunks_in_memory() / 4;
+    let mut missing = Missing {
+        next: Some(after),
+        ..Missing::default()
+    };
+    while missing.available.len() < limit
+        && let Some(after) = missing.next.take()
+    {
         let request = encode(&Order::ListLacking(after), &[]);
         let (page, rest): (Page<Lacking>, _) = store.send_with_retries(&ORDER, request).await?;
         let spaces: Vec<SpaceNeeded> = if rest.is_empty() {
@@ -253,8 +289,12 @@ async fn list_missing(packs: &Packs, store: &Store) -> Result<Missing> {
         };
         missing.count += page.items.len() as u64;
         for (nth, unit) in page.items.into_iter().enumerate() {
-            if let Some(place) = files(&unit).first().and_then(|id| packs.find(id)) {
-                missing.available.push((place, unit));
+            if let Some(first) = files(&unit).first()
+                && let Some(place) = packs.find(first)?
+            {
+                let found = (place, unit);
+                missing.bytes += data_bytes(&found);
+                missing.available.push(found);
                 missing.space += spaces.get(nth).copied().unwrap_or_default();
             }
         }
@@ -262,7 +302,7 @@ async fn list_missing(packs: &Packs, store: &Store) -> Result<Missing> {
             "listing: the store lacks {} chunks and stripes",
             missing.count
         ));
-        next = page.next;
+        missing.next = page.next;
     }
     Ok(missing)
 }

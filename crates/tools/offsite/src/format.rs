@@ -135,6 +135,9 @@ pub struct Point {
     /// How often that calendar has been changed. The highest count identifies the newest calendar.
     #[serde(default)]
     pub calendar_changes: u64,
+    /// A checksum of the packs on which this point could rely. While the target has exactly those,
+    /// the next backup run need not read their indexes. Releases before 0.8 wrote none.
+    pub packs_checksum: Option<String>,
 }
 
 /// A check record, or the record of a decision to delete something.
@@ -313,16 +316,7 @@ impl Cipher {
     /// `offset`, where the index begins, to the end of the file.
     pub fn open_index(&self, offset: u32, end: &[u8]) -> Option<Vec<Chunk>> {
         let index = self.open(INDEX, offset, end.split_last_chunk::<4>()?.0)?;
-        let parse = |entry: &[u8]| {
-            let (id, length) = entry.split_first_chunk()?;
-            let length = u32::from_le_bytes(length.try_into().ok()?);
-            let id = ChunkId::from_bytes(*id);
-            (length <= MAX_CHUNK_BYTES).then_some(Chunk { id, length })
-        };
-        let chunks: Vec<_> = index
-            .chunks(ENTRY_BYTES)
-            .map(parse)
-            .collect::<Option<_>>()?;
+        let chunks = decode_chunks(&index)?;
         (stored_bytes(&chunks) == u64::from(offset)).then_some(chunks)
     }
 
@@ -364,15 +358,32 @@ impl PackWriter {
     /// Returns the file, and its chunks.
     pub fn finish(mut self) -> (Bytes, Vec<Chunk>) {
         let offset = self.bytes.len() as u32;
-        let mut index = Vec::with_capacity(self.chunks.len() * ENTRY_BYTES);
-        for chunk in &self.chunks {
-            index.extend(chunk.id.as_bytes());
-            index.extend(chunk.length.to_le_bytes());
-        }
+        let index = encode_chunks(&self.chunks);
         self.cipher.append(INDEX, &index, &mut self.bytes);
         self.bytes.push(&offset.to_le_bytes());
         (self.bytes.finish(), self.chunks)
     }
+}
+
+/// Returns the ids and lengths of chunks, in the format of a pack's index.
+pub fn encode_chunks(chunks: &[Chunk]) -> Vec<u8> {
+    let mut index = Vec::with_capacity(chunks.len() * ENTRY_BYTES);
+    for chunk in chunks {
+        index.extend(chunk.id.as_bytes());
+        index.extend(chunk.length.to_le_bytes());
+    }
+    index
+}
+
+/// Reverses [`encode_chunks`]. Returns `None` for invalid bytes.
+pub fn decode_chunks(index: &[u8]) -> Option<Vec<Chunk>> {
+    let parse = |entry: &[u8]| {
+        let (id, length) = entry.split_first_chunk()?;
+        let length = u32::from_le_bytes(length.try_into().ok()?);
+        let id = ChunkId::from_bytes(*id);
+        (length <= MAX_CHUNK_BYTES).then_some(Chunk { id, length })
+    };
+    index.chunks(ENTRY_BYTES).map(parse).collect()
 }
 
 /// Returns the offset of the index in a pack of this `size` that ends with `tail`.

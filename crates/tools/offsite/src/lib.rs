@@ -9,6 +9,7 @@
 //! | `format`, `keys` | the files of a target; see `docs/internals/backup-format.md` |
 //! | `target`, `reading`, `reserve` | access to those files, also on a failing or full target |
 //! | `packs`, `repository`, `selection` | what a target contains |
+//! | `index`, `cache` | where each chunk is; local copies of small records |
 //! | `identity`, `backup_run` | a backup run, which adds one restore point |
 //! | `check`, `restore_test` | find out which points can be restored |
 //! | `schedule`, `retention`, `compaction` | pure decisions: what is due, and what stays |
@@ -20,6 +21,7 @@
 //! | `catalog` | lists and reads the objects of a point, without a store |
 
 mod backup_run;
+mod cache;
 mod calendar;
 mod catalog;
 mod check;

@@ -18,11 +18,12 @@ use domain::ChunkId;
 use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 
+use crate::cache::{Cache, MAX_ENTRY_BYTES};
 use crate::context::Context;
 use crate::format::{
     self, CHUNK, MAX_PACK_BYTES, MAX_PACK_CHUNKS, Name, OVERHEAD, PACK_BYTES, PACKS, PackWriter,
 };
-use crate::index::{Index, Place};
+use crate::index::{Entry, Index, Place};
 use crate::keys::TargetKey;
 
 /// Size of the cache for chunk lists, which are read by a check and again by the pruning after it.
@@ -48,6 +49,8 @@ const GAP_BYTES: u32 = 256 << 10;
 pub struct Pack {
     pub name: Name,
     pub size: u64,
+    /// Number of its chunks that are in the index.
+    pub chunks: usize,
     /// The time of the check record that has marked the pack for deletion.
     pub marked_ms: Option<u64>,
     /// Whether the pack's index could be read. If not, the pack may contain unknown chunks.
@@ -67,6 +70,7 @@ pub struct Written {
 pub struct PackFiles {
     pub context: Context,
     pub key: TargetKey,
+    cache: Option<Arc<Cache>>,
     /// The paths of the packs that have failed a read. A failed read is normally retried after a
     /// pause, and later reads of these packs skip that pause.
     failing: Arc<Mutex<BTreeMap<String, Failing>>>,
@@ -101,6 +105,8 @@ pub struct Packs {
     pub files: PackFiles,
     pub all: Vec<Pack>,
     pub index: Index,
+    /// Whether `index` covers all packs, and not only those that this process has written.
+    pub is_indexed: bool,
     findings: Mutex<Findings>,
     is_marking: AtomicBool,
 }
@@ -113,10 +119,11 @@ impl Pack {
 }
 
 impl PackFiles {
-    pub fn new(context: Context, key: TargetKey) -> Self {
+    pub fn new(context: Context, key: TargetKey, cache: Option<Arc<Cache>>) -> Self {
         Self {
             context,
             key,
+            cache,
             failing: Arc::default(),
         }
     }
@@ -148,6 +155,13 @@ impl PackFiles {
 
     async fn index(&self, name: Name, size: u64) -> Result<Option<Vec<Chunk>>> {
         let path = name.path(PACKS);
+        let cipher = self.key.cipher(&path);
+        let open = |end: Vec<u8>| cipher.open_index(format::index_offset(size, &end)?, &end);
+        let cached = self.cache.as_ref().and_then(|cache| cache.get(&path, size));
+        if let Some(chunks) = cached.and_then(open) {
+            return Ok(Some(chunks));
+        }
+
         let mut start = size.saturating_sub(TAIL_BYTES);
         let mut tail = self.read(&path, start, size).await?;
         if tail.is_empty() {
@@ -163,7 +177,11 @@ impl PackFiles {
             Some(skipped) => tail.slice(skipped as usize..),
             None => self.read(&path, offset.into(), size).await?,
         };
-        Ok(self.key.cipher(&path).open_index(offset, &end))
+        let chunks = cipher.open_index(offset, &end);
+        if let Some(cache) = self.cache.as_ref().filter(|_| chunks.is_some()) {
+            cache.put(&path, size, &end);
+        }
+        Ok(chunks)
     }
 
     /// Recovers the chunks of a pack whose index is lost, by reading its records up to the first
@@ -214,9 +232,10 @@ impl PackFiles {
 impl Packs {
     pub fn empty(files: PackFiles) -> Self {
         Self {
+            index: Index::new(files.context.clone()),
+            is_indexed: true,
             files,
             all: Vec::new(),
-            index: Index::default(),
             findings: Mutex::default(),
             is_marking: AtomicBool::new(false),
         }
@@ -245,8 +264,33 @@ impl Packs {
                 names.len()
             ));
         }
+        packs.index.compact();
         packs.set_marked_for_deletion(marked_for_deletion);
         Ok(packs)
+    }
+
+    /// Lists the packs without reading their indexes, so that they seem to have no chunks.
+    pub async fn unindexed(
+        files: PackFiles,
+        marked_for_deletion: &BTreeMap<Name, u64>,
+    ) -> Result<Self> {
+        let names = list(&files.context, PACKS).await?;
+        let mut packs = Self::empty(files);
+        packs.is_indexed = false;
+        for (name, size) in names {
+            let chunks = Vec::new();
+            packs.add(Written { name, size, chunks });
+        }
+        packs.set_marked_for_deletion(marked_for_deletion);
+        Ok(packs)
+    }
+
+    /// Returns a checksum of the names and sizes of the packs on which a new restore point may
+    /// rely. A sum is enough, because the names are random.
+    pub fn checksum(&self) -> String {
+        let sound = self.all.iter().filter(|pack| pack.is_sound());
+        let terms = sound.map(|pack| pack.name.random.wrapping_mul(2 * u128::from(pack.size) + 1));
+        format!("{:032x}", terms.fold(0, u128::wrapping_add))
     }
 
     /// Updates the times at which packs were marked for deletion.
@@ -300,10 +344,11 @@ impl Packs {
         self.is_marking.store(is_marking, Ordering::Relaxed);
     }
 
-    fn note_use(&self, id: &ChunkId) {
+    fn note_use(&self, id: &ChunkId) -> Result<()> {
         if self.is_marking.load(Ordering::Relaxed) {
-            self.index.mark(id);
+            self.index.mark(id)?;
         }
+        Ok(())
     }
 
     /// Like [`Self::read_any`], for a chunk list that may be needed again soon.
@@ -329,6 +374,7 @@ impl Packs {
         self.all.push_mut(Pack {
             name,
             size,
+            chunks: chunks.len(),
             marked_ms: None,
             has_index: true,
             is_damaged: false,
@@ -341,30 +387,35 @@ impl Packs {
 
     /// Returns the newest copy of a chunk in a pack that is neither damaged nor marked for
     /// deletion, or else any copy.
-    pub fn find(&self, id: &ChunkId) -> Option<Place> {
-        let copies = self.index.copies(id).iter().map(|entry| entry.place);
-        copies.max_by_key(|place| self.pack(*place).is_sound())
+    pub fn find(&self, id: &ChunkId) -> Result<Option<Place>> {
+        Ok(self.best(&self.index.copies(id)?))
     }
 
-    pub fn has_sound(&self, id: &ChunkId) -> bool {
-        self.find(id)
-            .is_some_and(|place| self.pack(place).is_sound())
+    /// Returns the one of a chunk's copies that [`Self::find`] chooses.
+    pub fn best(&self, copies: &[Entry]) -> Option<Place> {
+        let places = copies.iter().map(|entry| entry.place);
+        places.max_by_key(|place| self.pack(*place).is_sound())
+    }
+
+    pub fn has_sound(&self, id: &ChunkId) -> Result<bool> {
+        let best = self.find(id)?;
+        Ok(best.is_some_and(|place| self.pack(place).is_sound()))
     }
 
     /// Returns whether a restore would find a chunk. Reads the chunk only if all its packs are
     /// damaged or marked for deletion.
     pub async fn has(&self, id: &ChunkId) -> Result<bool> {
-        self.note_use(id);
-        Ok(self.has_sound(id) || self.read_any(id).await?.is_some())
+        self.note_use(id)?;
+        Ok(self.has_sound(id)? || self.read_any(id).await?.is_some())
     }
 
     /// Returns the chunks that can be read, in order. Chunks that lie close together in a pack
     /// share a request.
     pub async fn read(&self, ids: &[ChunkId]) -> Result<Vec<(ChunkId, Bytes)>> {
-        let known: Vec<_> = ids
-            .iter()
-            .filter_map(|id| Some((*id, self.find(id)?)))
-            .collect();
+        let mut known = Vec::new();
+        for id in ids {
+            known.extend(self.find(id)?.map(|place| (*id, place)));
+        }
         let mut chunks = Vec::new();
         for ((id, _), read) in known.iter().zip(self.read_at(&known).await?) {
             let bytes = if read.is_some() {
@@ -379,13 +430,37 @@ impl Packs {
 
     /// Reads a chunk, trying each of its copies in turn.
     pub async fn read_any(&self, id: &ChunkId) -> Result<Option<Bytes>> {
-        for entry in self.index.copies(id).iter().rev() {
+        for entry in self.index.copies(id)?.into_iter().rev() {
             if let Some(bytes) = self.read_at(&[(*id, entry.place)]).await?.pop().flatten() {
                 return Ok(Some(bytes));
             }
             self.suspect(entry.place.pack as usize);
         }
         Ok(None)
+    }
+
+    /// Like [`Self::read_any`], for a chunk of the metadata, which may be in the cache.
+    async fn read_metadata(&self, id: &ChunkId) -> Result<Option<Bytes>> {
+        self.note_use(id)?;
+        if let Some(cache) = &self.files.cache
+            && let Some(place) = self.find(id)?
+            && u64::from(place.length + OVERHEAD) <= MAX_ENTRY_BYTES
+        {
+            let path = self.pack(place).name.path(PACKS);
+            let cipher = self.files.key.cipher(&path);
+            let start = u64::from(place.offset);
+            let cached = cache.get(&path, start).unwrap_or_default();
+            if let Some(bytes) = cipher.open(CHUNK, place.offset, &cached) {
+                return Ok(Some(bytes));
+            }
+            let end = start + u64::from(place.length + OVERHEAD);
+            let record = self.files.read(&path, start, end).await?;
+            if let Some(bytes) = cipher.open(CHUNK, place.offset, &record) {
+                cache.put(&path, start, &record);
+                return Ok(Some(bytes));
+            }
+        }
+        self.read_any(id).await
     }
 
     /// Reads the pack at this position, and compares each chunk with its id.
@@ -439,8 +514,7 @@ impl Packs {
 #[async_trait]
 impl recovery::Archive for Packs {
     async fn chunk(&self, id: ChunkId) -> Result<Bytes, String> {
-        self.note_use(&id);
-        let (text, failure) = match self.read_any(&id).await {
+        let (text, failure) = match self.read_metadata(&id).await {
             Ok(Some(bytes)) => return Ok(bytes),
             Ok(None) => (
                 format!("no pack file in the target has an intact copy of chunk {id}"),

@@ -91,7 +91,7 @@ struct Pruning<'a> {
 }
 
 /// Needed chunks, each with the place from which it is copied.
-type Moving<'a> = Vec<(Place, &'a ChunkId)>;
+type Moving = Vec<(Place, ChunkId)>;
 
 /// Prunes a target. `packs` is the index that the preceding, successful check has loaded.
 pub(crate) async fn prune(
@@ -190,7 +190,7 @@ impl Pruning<'_> {
         };
         self.delete_marked_packs(has_losses).await?;
 
-        let usage = self.usage();
+        let usage = self.usage()?;
         let choice = compaction::choose(&usage, self.is_urgent());
         // Mark the wholly unneeded packs in a record of their own, so that they are deleted even if
         // copying chunks out of the other packs fails.
@@ -260,13 +260,13 @@ impl Pruning<'_> {
                 due.insert(nth, BTreeSet::new());
             }
         }
-        for id in packs.index.marked() {
-            for copy in packs.index.copies(id) {
+        packs.index.for_each_marked(|copies| {
+            for copy in copies {
                 if let Some(heirs) = due.get_mut(&(copy.place.pack as usize)) {
-                    heirs.extend(packs.find(id).map(|best| best.pack as usize));
+                    heirs.extend(packs.best(copies).map(|best| best.pack as usize));
                 }
             }
-        }
+        })?;
 
         for &heir in BTreeSet::from_iter(due.values().flatten()) {
             context.say("verifying rewritten packs");
@@ -276,7 +276,7 @@ impl Pruning<'_> {
         }
         due.retain(|_, heirs| heirs.iter().all(|heir| packs.all[*heir].is_sound()));
 
-        let usage = self.usage();
+        let usage = self.usage()?;
         for nth in due.into_keys() {
             assert_eq!(
                 usage[nth].needed, 0,
@@ -308,7 +308,7 @@ impl Pruning<'_> {
         Ok(())
     }
 
-    fn usage(&self) -> Vec<Usage> {
+    fn usage(&self) -> Result<Vec<Usage>> {
         let next_point = self.repository.next_point_number();
         let mut usage = Vec::from_iter(self.packs.all.iter().map(|pack| Usage {
             size: pack.size,
@@ -320,17 +320,33 @@ impl Pruning<'_> {
                 None => Condition::Sound,
             },
         }));
-        for place in self
-            .packs
-            .index
-            .marked()
-            .filter_map(|id| self.packs.find(id))
-        {
-            // Also count the chunk's encryption overhead and its entry in the pack's index.
-            // Otherwise a pack of tiny chunks would look like mostly garbage.
-            usage[place.pack as usize].needed += u64::from(place.length + 3 * OVERHEAD);
-        }
-        usage
+        self.packs.index.for_each_marked(|copies| {
+            if let Some(place) = self.packs.best(copies) {
+                // Also count the chunk's encryption overhead and its entry in the pack's index.
+                // Otherwise a pack of tiny chunks would look like mostly garbage.
+                usage[place.pack as usize].needed += u64::from(place.length + 3 * OVERHEAD);
+            }
+        })?;
+        Ok(usage)
+    }
+
+    /// Returns the needed chunks of the first `count` of the `leaving` packs, and of as many
+    /// further packs as fit into memory. This takes a pass over the whole index.
+    fn needed_chunks(&self, leaving: &[usize], count: usize) -> Result<BTreeMap<usize, Moving>> {
+        let limit = self.repository.context.chunks_in_memory() as u64;
+        let chunks = |nth: &usize| self.packs.all[*nth].chunks as u64;
+        let mut fitting = groups(leaving, (limit, usize::MAX), chunks);
+        let count = count.max(fitting.next().map_or(0, <[usize]>::len));
+        let chosen = leaving[..count].iter();
+        let mut moving = BTreeMap::from_iter(chosen.map(|nth| (*nth, Moving::new())));
+        self.packs.index.for_each_marked(|copies| {
+            if let Some(place) = self.packs.best(copies)
+                && let Some(chunks) = moving.get_mut(&(place.pack as usize))
+            {
+                chunks.push((place, copies[0].id));
+            }
+        })?;
+        Ok(moving)
     }
 
     /// Copies the needed chunks out of the `leaving` packs, as far as there is space. Returns the
@@ -345,15 +361,8 @@ impl Pruning<'_> {
         {
             return Ok((0, written));
         }
-        let mut moving = BTreeMap::from_iter(leaving.iter().map(|nth| (*nth, Moving::new())));
-        for id in self.packs.index.marked() {
-            if let Some(place) = self.packs.find(id)
-                && let Some(chunks) = moving.get_mut(&(place.pack as usize))
-            {
-                chunks.push((place, id));
-            }
-        }
 
+        let mut moving = BTreeMap::<usize, Moving>::new();
         let mut done = 0;
         let mut at_once = leaving.len();
         while let Some(group) = groups(&leaving[done..], (PACK_BYTES, at_once), |nth| {
@@ -362,6 +371,10 @@ impl Pruning<'_> {
         .next()
         {
             context.say(format!("rewriting packs: {done} of {}", leaving.len()));
+            if group.iter().any(|nth| !moving.contains_key(nth)) {
+                moving.clear();
+                moving = self.needed_chunks(&leaving[done..], group.len())?;
+            }
             let mut chunks = Moving::from_iter(group.iter().flat_map(|nth| &moving[nth]).copied());
             chunks.sort_unstable();
             if TargetFull::caught(self.copy(&chunks, &mut written).await)?.is_some() {
@@ -377,11 +390,11 @@ impl Pruning<'_> {
 
     /// Copies the readable ones of `chunks` into new packs, and appends the names of those packs to
     /// `written`.
-    async fn copy(&self, chunks: &[(Place, &ChunkId)], written: &mut Vec<Name>) -> Result<()> {
+    async fn copy(&self, chunks: &[(Place, ChunkId)], written: &mut Vec<Name>) -> Result<()> {
         let number = self.repository.next_point_number();
         for group in groups(chunks, PACK, |(place, _)| place.length.into()) {
             let planned = Vec::from_iter(group.iter().map(|(place, id)| Chunk {
-                id: **id,
+                id: *id,
                 length: place.length,
             }));
             let batches = stream::iter(groups(&planned, BATCH, |chunk| chunk.length.into()));

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::cache::Cache;
 use crate::calendar::Calendar;
 use crate::context::Context;
 use crate::format::{
@@ -43,10 +45,18 @@ const MAX_EXPECTED_POINT: u64 = 1_000_000_000;
 /// Maximum number of ranges of missing files that are named.
 const MAX_NAMED_GAPS: usize = 100;
 
+/// Number of restore points from which on a cache saves enough requests to be worth its files.
+const CACHED_FROM_POINTS: usize = 32;
+
+/// A target counts as large from this many times [`Context::buffer_bytes`] on, which is usually 512
+/// MiB. The indexes of a smaller target take less than a second to read.
+const LARGE_BUFFERS: u64 = 32;
+
 /// An open target.
 pub struct Repository {
     pub(crate) context: Context,
     pub(crate) key: TargetKey,
+    cache: Option<Arc<Cache>>,
     /// The points that have not expired. Their large field `backup` is left empty.
     pub points: BTreeMap<Name, Point>,
     /// The forgotten points whose files still exist. Other points may continue their lists.
@@ -102,15 +112,34 @@ impl Listed {
 impl Repository {
     /// Reads the points of an existing target.
     pub async fn open(context: Context) -> Result<Self> {
+        Self::open_with_cache(context, None).await
+    }
+
+    /// Like [`Self::open`], but keeps copies of small records in the directory `cache`, and reads
+    /// them from there. A copy hides later damage to its original, so this only suits a
+    /// [`Catalog`](crate::Catalog).
+    pub async fn open_with_cache(context: Context, cache: Option<PathBuf>) -> Result<Self> {
         let empty = || AdminError::NotFound("the target has no backup; is it mounted?".into());
         let key = TargetKey::find(&context).await?.ok_or_else(empty)?;
-        Self::with_key(context, key).await
+        let mut opened = None;
+        if let Some(dir) = cache
+            && context.list(POINTS).await?.len() >= CACHED_FROM_POINTS
+        {
+            // Without the cache, the command only takes longer.
+            opened = Cache::open(context.disk.clone(), dir).ok().map(Arc::new);
+        }
+        Self::load(context, key, opened).await
     }
 
     pub(crate) async fn with_key(context: Context, key: TargetKey) -> Result<Self> {
+        Self::load(context, key, None).await
+    }
+
+    async fn load(context: Context, key: TargetKey, cache: Option<Arc<Cache>>) -> Result<Self> {
         let mut this = Self {
             context,
             key,
+            cache,
             points: BTreeMap::new(),
             forgotten: BTreeMap::new(),
             records: BTreeMap::new(),
@@ -308,8 +337,27 @@ impl Repository {
     }
 
     pub(crate) async fn packs(&self) -> Result<Packs> {
-        let files = PackFiles::new(self.context.clone(), self.key.clone());
-        Packs::load(files, &self.marked_for_deletion()).await
+        Packs::load(self.pack_files(), &self.marked_for_deletion()).await
+    }
+
+    /// Returns the packs of a large target without their indexes, if the newest point and its bases
+    /// have exactly the packs that they had when that point was added.
+    pub(crate) async fn unchanged_packs(&self) -> Result<Option<Packs>> {
+        let Some((&name, newest)) = self.points.last_key_value() else {
+            return Ok(None);
+        };
+        let oldest = self.any_point(&self.chain(name)[0]);
+        if oldest.is_none_or(|point| point.base.is_some()) {
+            return Ok(None);
+        }
+        let packs = Packs::unindexed(self.pack_files(), &self.marked_for_deletion()).await?;
+        let is_large = packs.total_bytes() >= LARGE_BUFFERS * self.context.buffer_bytes as u64;
+        let is_unchanged = newest.packs_checksum == Some(packs.checksum());
+        Ok((is_large && is_unchanged).then_some(packs))
+    }
+
+    fn pack_files(&self) -> PackFiles {
+        PackFiles::new(self.context.clone(), self.key.clone(), self.cache.clone())
     }
 
     /// Returns `false` if another process has added a point, checked or pruned, or if the target's
@@ -527,8 +575,17 @@ impl Repository {
         if !(1..=MAX_RECORD_BYTES).contains(&size) {
             return Ok(None);
         }
-        let file = self.context.read(path, 0..size).await?;
-        let json = file.and_then(|file| self.key.cipher(path).open(DOCUMENT, 0, &file));
+        let cipher = self.key.cipher(path);
+        let cached = self.cache.as_ref().and_then(|cache| cache.get(path, size));
+        let mut json = cached.and_then(|file| cipher.open(DOCUMENT, 0, &file));
+        if json.is_none()
+            && let Some(file) = self.context.read(path, 0..size).await?
+        {
+            json = cipher.open(DOCUMENT, 0, &file);
+            if let Some(cache) = self.cache.as_ref().filter(|_| json.is_some()) {
+                cache.put(path, size, &file);
+            }
+        }
         // The content has passed authentication. So a parse error does not mean damage, but a newer
         // format.
         let parsed = json.map(|json| serde_json::from_slice(&json)).transpose();
@@ -573,8 +630,8 @@ async fn mark_lists(packs: &Packs, point: &Point) -> Result<Listed> {
             continue;
         };
         for id in listed_ids(&list).chain([own]) {
-            packs.index.mark(&id);
-            if !state.has_losses() && !packs.has_sound(&id) {
+            packs.index.mark(&id)?;
+            if !state.has_losses() && !packs.has_sound(&id)? {
                 let is_readable = packs.has(&id).await?;
                 state = state.and(if is_readable {
                     Listed::Weak

@@ -387,7 +387,7 @@ pub(crate) async fn load(repository: &Repository, packs: &Packs, name: Name) -> 
             for file in row.files.iter().take(row.data()) {
                 if !packs.has(&file.id).await? {
                     lost.insert(*at);
-                } else if !packs.index.is_marked(&file.id) {
+                } else if !packs.index.is_marked(&file.id)? {
                     unmarked += 1;
                 }
             }

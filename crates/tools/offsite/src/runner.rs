@@ -22,7 +22,7 @@ use domain::plural::counted;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::backup_run::{BackupRun, Pulled, Settings};
+use crate::backup_run::{BackupRun, NeedsIndex, Pulled, Settings};
 use crate::check::{Checked, Depth};
 use crate::context::Context;
 use crate::expiry::Policy;
@@ -402,12 +402,26 @@ impl Runner {
         Ok(Some(repository))
     }
 
-    async fn read_chain(&mut self, repository: &Repository) -> Result<Chain> {
-        let packs = repository.packs().await?;
+    /// Finds the point that the next one continues. With `may_skip_index`, the indexes of the packs
+    /// are only read if the packs have changed since the newest point.
+    async fn read_chain(&mut self, repository: &Repository, may_skip_index: bool) -> Result<Chain> {
+        let unchanged = if may_skip_index {
+            repository.unchanged_packs().await?
+        } else {
+            None
+        };
+        let packs = match unchanged {
+            Some(packs) => packs,
+            None => repository.packs().await?,
+        };
         let Some(&newest) = repository.points.keys().next_back() else {
             return Ok(Chain { packs, base: None });
         };
-        let listed = repository.mark(&packs, &[newest]).await?[&newest];
+        let listed = if packs.is_indexed {
+            repository.mark(&packs, &[newest]).await?[&newest]
+        } else {
+            Listed::Sound
+        };
         self.checks.suspects_loss |= listed >= Listed::Lost;
 
         // After a failed check, begin a new chain, because the store may have left chunks out of a
@@ -445,7 +459,11 @@ impl Runner {
         // success.
         let mut chain = match self.chain.take() {
             Some(chain) => chain,
-            None => self.read_chain(repository).await?,
+            None => {
+                // A service reads the indexes once for many runs, and so copies no chunk twice.
+                let may_skip_index = !self.options.is_continuous;
+                Box::pin(self.read_chain(repository, may_skip_index)).await?
+            }
         };
         let now_ms = self.context.clock.wall_ms();
         let age_ms = chain
@@ -458,7 +476,14 @@ impl Runner {
                 .values()
                 .next_back()
                 .map(|point| point.time_ms);
-            let pulled = self.run_backup(repository, &mut chain, settings).await?;
+            let pulled = loop {
+                match self.run_backup(repository, &mut chain, settings).await {
+                    Err(error) if error.is::<NeedsIndex>() => {
+                        chain = Box::pin(self.read_chain(repository, false)).await?;
+                    }
+                    pulled => break pulled?,
+                }
+            };
             self.revision = (pulled.missing == 0).then_some(info.revision);
             chain.base = Some(pulled.point);
             outcome.warnings = self.warnings(&pulled, previous_ms, settings);

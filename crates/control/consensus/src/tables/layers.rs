@@ -13,9 +13,11 @@ use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
 
 use domain::record::ClusterRow;
+use domain::stripe::ClassUnit;
 use meta::{Row, StorageError, Table, Tables, TablesMut};
 
 use super::buffer::{Buffer, Change, merge};
+use super::journal::Journal;
 use super::rows::{Keys, SavedRows, storage, within};
 use crate::record::Applied;
 
@@ -36,6 +38,7 @@ pub(super) struct Layers {
     pub applied: Applied,
     /// The row that describes the cluster. Every request needs it, so it is decoded once.
     pub cluster: OnceLock<Option<Arc<ClusterRow>>>,
+    pub journal: Journal,
 }
 
 impl Snapshot {
@@ -45,6 +48,7 @@ impl Snapshot {
             active: Buffer::empty(),
             frozen: Buffer::empty(),
             applied: saved.applied.clone(),
+            journal: Journal::new(saved.applied.index()),
             saved: Arc::new(saved),
             cluster: OnceLock::new(),
         }))
@@ -53,6 +57,12 @@ impl Snapshot {
     /// Returns the log index of the tables. They contain all entries up to it, and no later ones.
     pub fn index(&self) -> u64 {
         self.0.applied.index()
+    }
+
+    /// Returns at least the chunks and stripes whose records were written by the entry `index` or
+    /// later, in any order and with repetitions. Returns `None` if that is no longer known.
+    pub fn units_written_since(&self, index: u64) -> Option<Vec<ClassUnit>> {
+        self.0.journal.since(index)
     }
 
     /// Returns the row of the cluster.
@@ -129,6 +139,9 @@ impl Layers {
     fn set(&mut self, table: Table, change: Change<'_>) -> Result<Option<Vec<u8>>, StorageError> {
         if table == Table::Cluster {
             self.cluster.take();
+        }
+        if change.1.is_some() {
+            self.journal.note(self.applied.index(), table, change.0);
         }
         let older = || read(&[&self.frozen], &self.saved, table, change.0);
         Arc::make_mut(&mut self.active).set(table, change, older)

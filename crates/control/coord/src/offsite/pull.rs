@@ -212,7 +212,7 @@ async fn list(
             }));
         }
     };
-    Ok(scan::page(tables, after, add).await?)
+    Ok(scan::page_since(tables, since, after, add).await?)
 }
 
 async fn read_all(core: &Core, tables: Snapshot, chunks: Vec<Chunk>) -> Outcome<Bytes> {
@@ -222,9 +222,19 @@ async fn read_all(core: &Core, tables: Snapshot, chunks: Vec<Chunk>) -> Outcome<
     }
     let layout = core.layout(&tables)?;
     let seen = tables.index();
-    let mut wanted = Vec::new();
+    let mut wanted = Vec::<(ChunkId, Vec<(ClassUnit, UnitRow)>)>::new();
     for chunk in chunks {
-        wanted.push((chunk.id, records_with(&tables, chunk)?));
+        // The shards of a stripe follow each other, so one search usually serves all of them.
+        let has_chunk = |row: &UnitRow| {
+            row.chunk_health.margin > 0
+                && row.file_bytes == chunk.length
+                && row.files.iter().any(|file| file.id == chunk.id)
+        };
+        let records = match wanted.last() {
+            Some((_, last)) if matches!(&last[..], [(_, row)] if has_chunk(row)) => last.clone(),
+            _ => records_with(&tables, chunk)?,
+        };
+        wanted.push((chunk.id, records));
         tokio::task::consume_budget().await;
     }
     drop(tables);

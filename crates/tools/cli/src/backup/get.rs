@@ -21,7 +21,7 @@ use self::files::{Files, sync_names};
 use self::objects::Objects;
 use self::source::{LeftOut, Saved, Source};
 use super::ls::announce;
-use super::place::{Place, add_scratch, select, time};
+use super::place::{Place, add_scratch, cache_dir, select, time};
 use crate::confirmation::amount;
 use crate::errors::{BackupFault, NotFound, NotRestored, WrongUsage};
 use crate::objects::target::RemotePath;
@@ -134,7 +134,7 @@ impl Get {
         let progress = Progress::of_text().delayed();
         let (mut context, _) = self.place.open(session, &progress).await?;
         let _scratch = add_scratch(&mut context)?;
-        let repository = Repository::open(context).await?;
+        let repository = Repository::open_with_cache(context, cache_dir()).await?;
         let point = progress.suspend(|| select(&repository, self.at.as_deref()))?;
         progress.suspend(|| announce(session, &repository, point));
         let catalog = Catalog::open(&repository, point).await?;

@@ -10,7 +10,7 @@ use offsite::{Catalog, Change, Difference, Item, Name, Repository, Selection, Ve
 use serde_json::json;
 use transfer::files::Listed;
 
-use super::place::{Place, add_scratch, select, time};
+use super::place::{Place, add_scratch, cache_dir, select, time};
 use crate::objects::ls::Rows;
 use crate::objects::target::RemotePath;
 use crate::output::progress::Progress;
@@ -55,7 +55,7 @@ impl Ls {
         let progress = Progress::of_text().delayed();
         let (mut context, _) = self.place.open(session, &progress).await?;
         let _scratch = add_scratch(&mut context)?;
-        let repository = Repository::open(context).await?;
+        let repository = Repository::open_with_cache(context, cache_dir()).await?;
         let point = progress.suspend(|| select(&repository, self.at.as_deref()))?;
         let since = self
             .since

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use api::{Clock, Disk};
+use bootstrap::text::variable;
 use bootstrap::{BackupKey, RealDisk, SystemClock, SystemEntropy};
 use clap::Args;
 use offsite::{Context, Directory, Name, Repository, Selector, Target};
@@ -112,6 +113,18 @@ pub(crate) async fn open_target(
         name,
         prefix,
     }))
+}
+
+/// Returns the directory in which `ls` and `get` cache encrypted records of targets, if the user
+/// has a place for caches.
+pub(super) fn cache_dir() -> Option<PathBuf> {
+    let absolute = |name: &str| {
+        variable(name)
+            .map(PathBuf::from)
+            .filter(|path| path.is_absolute())
+    };
+    let caches = absolute("XDG_CACHE_HOME").or_else(|| Some(absolute("HOME")?.join(".cache")))?;
+    Some(caches.join("kvfs/backup-records"))
 }
 
 /// Gives the context a scratch directory, which is removed when the result is dropped.

@@ -10,7 +10,7 @@ use domain::plural::counted_as;
 use fsck::Verdict;
 use offsite::{DataRestored, Point, Repository, Restored, Store};
 
-use super::place::{Place, select, time};
+use super::place::{Place, add_scratch, select, time};
 use crate::confirmation::{Ask, Loss, amount};
 use crate::errors::{BackupFault, Incomplete, WrongUsage};
 use crate::output::human;
@@ -189,7 +189,9 @@ impl DataRestore {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let progress = Progress::of_text().delayed();
-        let (context, _) = self.place.open(session, &progress).await?;
+        let (mut context, _) = self.place.open(session, &progress).await?;
+        // Without a temporary directory, the index of the chunks stays in memory.
+        let _scratch = add_scratch(&mut context).ok();
         let store = Store(session.admin()?);
         let data_restore = offsite::restore_data(&Repository::open(context).await?, &store).await?;
         progress.end();

@@ -35,8 +35,8 @@ const ATTEMPTS: u32 = 3;
 #[derive(Args)]
 #[command(after_help = "\
 Run this at the other site. It continues after a kill. The access key for a bucket comes from \
-AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from ~/.aws. It needs about 100 bytes of memory \
-for each chunk, and room for the metadata in TMPDIR.")]
+AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from ~/.aws. It needs room in TMPDIR for the \
+metadata, and about 130 bytes there for each chunk. So TMPDIR should be on a disk, not in memory.")]
 pub struct Run {
     /// The URL of the store. Several servers are separated by commas.
     #[arg(long, env = "KVFS_BACKUP_FROM", value_name = "URL")]

@@ -2,6 +2,7 @@
 //! stores the backup, and each run adds a restore point to it.
 
 mod claims;
+mod costs;
 mod drawn;
 mod faulty_target;
 mod mishaps;

@@ -1,0 +1,91 @@
+//! The chunks that the store has listed for a backup run, in their order.
+//!
+//! The list is cut into *windows*, which the run copies one after the other. Each full window waits
+//! in a temporary file, or in memory if that file cannot be written.
+
+use std::collections::VecDeque;
+use std::io;
+
+use anyhow::{Context as _, Result};
+use api::disk::DiskFile;
+use api::offsite::Chunk;
+
+use crate::context::Context;
+use crate::format::{decode_chunks, encode_chunks};
+
+pub struct Listing {
+    context: Context,
+    file: Option<Box<dyn DiskFile>>,
+    file_bytes: u64,
+    full: VecDeque<Window>,
+    last: Vec<Chunk>,
+    /// Number of all chunks.
+    pub count: usize,
+    /// The bytes of the chunks that the target lacks. A chunk counts each time that it is listed.
+    pub wanted_bytes: u64,
+}
+
+enum Window {
+    InMemory(Vec<Chunk>),
+    InFile { offset: u64, bytes: usize },
+}
+
+impl Listing {
+    pub fn new(context: Context) -> Self {
+        Self {
+            context,
+            file: None,
+            file_bytes: 0,
+            full: VecDeque::new(),
+            last: Vec::new(),
+            count: 0,
+            wanted_bytes: 0,
+        }
+    }
+
+    /// Appends a chunk. `is_wanted` says that the target lacks it.
+    pub fn push(&mut self, chunk: Chunk, is_wanted: bool) {
+        self.last.push(chunk);
+        self.count += 1;
+        if is_wanted {
+            self.wanted_bytes += u64::from(chunk.length);
+        }
+        // Use only half of the limit, because the run needs further memory for each chunk.
+        if self.last.len() >= self.context.chunks_in_memory() / 2 {
+            let chunks = std::mem::take(&mut self.last);
+            // A lack of temporary space must not stop the backup.
+            let window = self.write(&chunks).unwrap_or(Window::InMemory(chunks));
+            self.full.push_back(window);
+        }
+    }
+
+    /// Removes the first window, and returns its chunks.
+    pub fn pop(&mut self) -> Result<Option<Vec<Chunk>>> {
+        match self.full.pop_front() {
+            None => Ok(Some(std::mem::take(&mut self.last)).filter(|last| !last.is_empty())),
+            Some(Window::InMemory(chunks)) => Ok(Some(chunks)),
+            Some(Window::InFile { offset, bytes }) => {
+                let failed = "the temporary list of the chunks cannot be read; check TMPDIR";
+                let mut encoded = vec![0; bytes];
+                let file = self.file.as_ref().context(failed)?;
+                file.read_at(&mut encoded, offset).context(failed)?;
+                decode_chunks(&encoded).context(failed).map(Some)
+            }
+        }
+    }
+
+    fn write(&mut self, chunks: &[Chunk]) -> io::Result<Window> {
+        let file = match self.file.take() {
+            Some(file) => file,
+            None => self.context.scratch_file()?,
+        };
+        let encoded = encode_chunks(chunks);
+        let offset = self.file_bytes;
+        self.file.insert(file).write_at(&encoded, offset)?;
+        self.file_bytes += encoded.len() as u64;
+        Ok(Window::InFile {
+            offset,
+            bytes: encoded.len(),
+        })
+    }
+}

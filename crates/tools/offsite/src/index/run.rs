@@ -1,0 +1,141 @@
+//! A *run*: a temporary file with entries of the index, sorted by their ids.
+//!
+//! The first bits of an id choose a *bucket*. A table in memory says where each bucket begins, so a
+//! lookup takes one read.
+
+use std::io;
+use std::ops::Range;
+
+use api::disk::DiskFile;
+use domain::ChunkId;
+
+use super::{Entry, Place};
+
+/// The id, and four numbers.
+const ENTRY_BYTES: usize = 48;
+
+/// Number of entries in one sequential read or write.
+const BLOCK: usize = 2048;
+
+/// Minimum of the average number of entries in a bucket.
+const BUCKET: usize = 16;
+
+/// Limits the table of the buckets to 4 MiB. Beyond 32 million entries, the buckets grow instead.
+const MAX_BITS: u32 = 20;
+
+pub struct Run {
+    file: Box<dyn DiskFile>,
+    bits: u32,
+    /// The position of the first entry of each bucket, and then the number of all entries.
+    starts: Vec<u32>,
+}
+
+/// A run that is being written.
+pub struct RunWriter {
+    run: Run,
+    block: Vec<u8>,
+    count: u32,
+}
+
+impl Run {
+    pub fn count(&self) -> usize {
+        self.starts.last().map_or(0, |count| *count as usize)
+    }
+
+    /// Appends the entries with this id to `found`.
+    pub fn find(&self, id: &ChunkId, found: &mut Vec<Entry>) -> io::Result<()> {
+        let bucket = self.bucket(id);
+        let bytes = self.read(self.starts[bucket] as usize..self.starts[bucket + 1] as usize)?;
+        let entries = bytes.as_chunks::<ENTRY_BYTES>().0.iter();
+        let matching = entries.filter(|entry| entry.first_chunk::<32>() == Some(id.as_bytes()));
+        found.extend(matching.map(decode));
+        Ok(())
+    }
+
+    pub fn entries(&self) -> impl Iterator<Item = io::Result<Entry>> {
+        (0..self.count()).step_by(BLOCK).flat_map(move |start| {
+            match self.read(start..self.count().min(start + BLOCK)) {
+                Ok(bytes) => {
+                    let entries = bytes.as_chunks::<ENTRY_BYTES>().0.iter();
+                    Vec::from_iter(entries.map(|entry| Ok(decode(entry))))
+                }
+                Err(error) => vec![Err(error)],
+            }
+        })
+    }
+
+    fn bucket(&self, id: &ChunkId) -> usize {
+        let [a, b, c, d, ..] = *id.as_bytes();
+        (u64::from(u32::from_be_bytes([a, b, c, d])) >> (32 - self.bits)) as usize
+    }
+
+    fn read(&self, entries: Range<usize>) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; entries.len() * ENTRY_BYTES];
+        if !bytes.is_empty() {
+            let offset = (entries.start * ENTRY_BYTES) as u64;
+            self.file.read_at(&mut bytes, offset)?;
+        }
+        Ok(bytes)
+    }
+}
+
+impl RunWriter {
+    /// Begins a run of `expected` entries in an empty file.
+    pub fn new(file: Box<dyn DiskFile>, expected: usize) -> Self {
+        let bits = (expected / BUCKET).max(1).ilog2().min(MAX_BITS);
+        let starts = Vec::with_capacity((1 << bits) + 1);
+        Self {
+            run: Run { file, bits, starts },
+            block: Vec::with_capacity(BLOCK * ENTRY_BYTES),
+            count: 0,
+        }
+    }
+
+    pub fn push(&mut self, entry: &Entry) -> io::Result<()> {
+        let buckets = self.run.bucket(&entry.id) + 1;
+        assert!(buckets >= self.run.starts.len(), "entries must be sorted");
+        self.run.starts.resize(buckets, self.count);
+
+        let place = entry.place;
+        self.block.extend_from_slice(entry.id.as_bytes());
+        for number in [entry.serial, place.pack, place.offset, place.length] {
+            self.block.extend_from_slice(&number.to_le_bytes());
+        }
+        self.count += 1;
+        if self.block.len() == BLOCK * ENTRY_BYTES {
+            self.write_block()?;
+        }
+        Ok(())
+    }
+
+    pub fn finish(mut self) -> io::Result<Run> {
+        if !self.block.is_empty() {
+            self.write_block()?;
+        }
+        self.run.starts.resize((1 << self.run.bits) + 1, self.count);
+        Ok(self.run)
+    }
+
+    fn write_block(&mut self) -> io::Result<()> {
+        let offset = self.count as usize * ENTRY_BYTES - self.block.len();
+        self.run.file.write_at(&self.block, offset as u64)?;
+        self.block.clear();
+        Ok(())
+    }
+}
+
+fn decode(entry: &[u8; ENTRY_BYTES]) -> Entry {
+    let id = *entry.first_chunk().expect("an entry begins with an id");
+    let words = entry.as_chunks::<4>().0;
+    let [serial, pack, offset, length] =
+        [8, 9, 10, 11].map(|nth: usize| u32::from_le_bytes(words[nth]));
+    Entry {
+        id: ChunkId::from_bytes(id),
+        serial,
+        place: Place {
+            pack,
+            offset,
+            length,
+        },
+    }
+}

@@ -14,6 +14,7 @@ pub(crate) mod opening;
 mod proposals;
 mod read_rounds;
 mod reads;
+mod retention;
 mod serve;
 mod sole_voter;
 mod start;

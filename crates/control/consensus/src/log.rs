@@ -32,6 +32,7 @@ mod tests;
 
 use std::io;
 use std::path::Path;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -77,6 +78,8 @@ pub(crate) struct Log {
     /// Locked while a job writes. If both locks are needed, this one is locked first.
     files: Mutex<Files>,
     pub(crate) holds: holds::Holds,
+    /// The index up to which all members are known to have the log (see `group::retention`).
+    pub(crate) replicated: AtomicU64,
     /// When the last vote became durable, and how long its sync took. On a slow disk, a member uses
     /// this to give the running election more time.
     pub(crate) vote_sync: Mutex<Option<(Instant, Duration)>>,
@@ -191,6 +194,7 @@ impl Log {
             state: Mutex::new(state),
             files: Mutex::new(files),
             holds: Default::default(),
+            replicated: AtomicU64::new(0),
             vote_sync: Mutex::default(),
         }))
     }

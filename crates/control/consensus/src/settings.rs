@@ -14,8 +14,8 @@ pub struct Settings {
     pub log_file_bytes: usize,
     /// Payload of the entries that are cached in memory.
     pub log_cache_bytes: usize,
-    /// Time for which applied entries are kept for followers. A follower that is further behind is
-    /// sent a snapshot.
+    /// Time for which applied entries are kept. Older ones stay only for a member that lacks them,
+    /// while the log is smaller than the tables. With zero, they do not stay at all.
     pub log_keep: Duration,
     /// Maximum number of entries that are kept, however new they are.
     pub log_keep_entries: u64,

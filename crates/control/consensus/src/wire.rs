@@ -89,6 +89,9 @@ pub(crate) enum MemberRequest {
         ballot: StoredVote,
         starts: Vec<EntryId>,
     },
+    /// From the leader: all members have the log up to this index. Releases below level 19 refuse
+    /// this request, which the leader ignores.
+    Replicated(u64),
 }
 
 /// The hash of a range of rows after a *mark*, a log entry at which all members compare their
@@ -137,7 +140,7 @@ pub(crate) struct VoteMessage {
 pub(crate) enum PeerResponse {
     /// To [`Message::GetState`].
     State(MemberState),
-    /// To [`Message::Join`] and [`MemberRequest::TermStarts`].
+    /// To [`Message::Join`], [`MemberRequest::TermStarts`] and [`MemberRequest::Replicated`].
     Member,
     Append {
         appended: Appended,
@@ -326,6 +329,7 @@ pub fn name_of(request: &[u8]) -> &'static str {
             MemberRequest::Snapshot { .. } => "snapshot",
             MemberRequest::Report { .. } => "compare",
             MemberRequest::TermStarts { .. } => "terms",
+            MemberRequest::Replicated(_) => "replicated",
         },
         Err(_) => "unknown",
     }

@@ -107,8 +107,9 @@ const COORDINATOR: &[Setting] = &[
     setting("SNAPSHOT_KEEP", "", "7",
         "Number of metadata backups to keep in --snapshot-dir"),
     setting("LOG_KEEP", "", "15m",
-        "Time for which Raft log entries are kept for servers that lag, up to 2 GiB. A server \
-        that lags further is sent a full snapshot of the metadata"),
+        "Time for which Raft log entries are kept, up to 2 GiB. Unless it is 0, they stay longer \
+        for an absent server, while the log is smaller than the metadata and the disk has room. A \
+        server that lags further is sent a full snapshot of the metadata"),
     setting("TABLE_CACHE_BYTES", "", "33554432",
         "Size of the metadata cache in bytes, at least 1048576. The page cache of the operating \
         system is used in addition"),

@@ -202,7 +202,9 @@ impl RaftLinks {
         let nth = nth.ok_or("there is no such coordinator")?;
         let to = ProcessId::Coordinator(nth);
         let letter = match consensus::name_of(&request) {
-            routine @ ("heartbeat" | "read" | "who are you?") => Letter::routine(routine),
+            routine @ ("heartbeat" | "read" | "replicated" | "who are you?") => {
+                Letter::routine(routine)
+            }
             name => Letter::new(name),
         };
 

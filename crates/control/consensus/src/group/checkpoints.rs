@@ -2,11 +2,12 @@
 //!
 //! A *checkpoint* makes the applied entries durable in the tables, so that the log no longer needs
 //! them. A *hold* keeps entries in the log for somebody who still needs them, such as a backup or a
-//! member that is catching up.
+//! member that is catching up. [`retention`] keeps entries for a member that is absent.
 
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::disk::{self, Disk};
@@ -14,6 +15,7 @@ use api::workers::blocking;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::retention;
 use crate::error::ConsensusError;
 use crate::log::Log;
 use crate::raft::machine::Raft;
@@ -127,7 +129,8 @@ impl Checkpoints {
     }
 
     /// Returns the index up to which the log can be purged: old entries, and entries beyond the
-    /// size limits, unless a hold keeps them. Returns `None` if there are too few to purge.
+    /// size limits, unless a hold keeps them. Old entries also stay for an absent member. Returns
+    /// `None` if there are too few to purge.
     fn purgeable(&mut self) -> Option<u64> {
         let last = self.store.checkpointed().last?.index;
         let first = self.log.first_index();
@@ -153,6 +156,14 @@ impl Checkpoints {
                 0
             }
         };
+        let tables = || blocking(|| self.disk.len(&self.settings.dir.join(FILE))).unwrap_or(0);
+        let replicated = self.log.replicated.load(Ordering::Relaxed);
+        if old > replicated {
+            let space = blocking(|| self.disk.space(&self.settings.dir));
+            let free = space.map_or(0, |space| space.free);
+            let allowed = retention::allowed_bytes(&self.settings, tables(), free);
+            old = old.min(replicated.max(surplus(allowed, retention::MAX_ENTRIES)));
+        }
         let most_bytes = self.settings.log_keep_bytes;
         let mut upto = old.max(surplus(most_bytes, self.settings.log_keep_entries));
 
@@ -160,8 +171,7 @@ impl Checkpoints {
             // Let holds keep at most as many extra bytes of log as the tables have. Beyond that,
             // sending the log takes longer than sending another snapshot, and the log could fill
             // the disk.
-            let tables = blocking(|| self.disk.len(&self.settings.dir.join(FILE))).unwrap_or(0);
-            let too_much = surplus(most_bytes.saturating_add(tables), u64::MAX);
+            let too_much = surplus(most_bytes.saturating_add(tables()), u64::MAX);
             upto = upto.min(needed.saturating_sub(1).max(too_much));
         }
         Some(upto).filter(|upto| *upto > first)

@@ -1,5 +1,7 @@
 //! Handles the messages of other members.
 
+use std::sync::atomic::Ordering;
+
 use openraft::raft::TransferLeaderRequest;
 
 use crate::error::ReadError;
@@ -94,6 +96,10 @@ impl Group {
             }
             MemberRequest::Report { agreed } => {
                 PeerResponse::Report(self.inner.comparison.report(agreed).await)
+            }
+            MemberRequest::Replicated(index) => {
+                self.inner.log.replicated.store(index, Ordering::Relaxed);
+                PeerResponse::Member
             }
             MemberRequest::Ballot => PeerResponse::Ballot(self.inner.log.vote()),
             MemberRequest::ReadIndex => index(self.read_index(None).await),

@@ -17,6 +17,7 @@ use super::comparison::Comparison;
 use super::entries::Entries;
 use super::opening::{self, open_files};
 use super::proposals::{self, Proposal};
+use super::retention::share_replicated_index;
 use super::sole_voter::SoleVoter;
 use super::{ALONE, Group, Inner, Member};
 use crate::ballast::Ballast;
@@ -181,25 +182,31 @@ async fn open(
 }
 
 impl Inner {
-    /// Spawns the loops that detect diverging tables, a hanging disk and a failed disk.
-    fn spawn_checks(&self, applying: Applying, disk: DiskProgress) {
+    /// Returns a function that connects to the member with an id and an address.
+    fn peers(&self) -> impl Fn(u64, String) -> Peer + Send + Sync + use<> {
         let Identity { key, node, .. } = self.member.identity;
         let transport = self.member.transport.clone();
         let followers = self.followers.clone();
-        let peer = move |id, address| Peer {
+        move |id, address| Peer {
             transport: transport.clone(),
             followers: followers.clone(),
             key,
             me: node,
             id,
             address,
-        };
+        }
+    }
+
+    /// Spawns the loops that detect diverging tables, a hanging disk and a failed disk.
+    fn spawn_checks(&self, applying: Applying, disk: DiskProgress) {
         let comparison = self.comparison.clone();
         let hashes = comparison.run(self.proposals.clone(), self.leadership.clone());
         self.spawn("hashes", hashes);
         self.spawn(
             "reports",
-            self.comparison.clone().collect(self.raft.clone(), peer),
+            self.comparison
+                .clone()
+                .collect(self.raft.clone(), self.peers()),
         );
 
         let stalls = StallCheck {
@@ -238,6 +245,9 @@ impl Inner {
             tracked,
             settings: self.settings.clone(),
         };
+        let (raft, log) = (self.raft.clone(), self.log.clone());
+        let retention = share_replicated_index(raft, log, self.settings.log_keep, self.peers());
+        self.spawn("retention", retention);
         self.spawn("checkpoints", checkpoints.run());
         self.spawn("compaction", compaction.run());
     }

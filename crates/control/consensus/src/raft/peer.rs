@@ -3,9 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::time::Instant;
+
 use crate::raft::rollback::Followers;
 use crate::raft::transport::{self, Transport, Unreachable};
 use crate::wire::{self, ClusterKey, MemberRequest, Message, PeerResponse};
+
+/// Pause before a request without a response is sent again.
+const RESEND_AFTER: Duration = Duration::from_millis(200);
 
 /// Another member.
 #[derive(Clone)]
@@ -29,6 +34,38 @@ impl Peer {
         let (address, message) = self.envelope(ask);
         let response =
             transport::send_request(&*self.transport, &address, &message, timeout).await?;
+        self.check_rollback(response)
+    }
+
+    /// Sends a request until the member responds, for at most `retry_for` after the first failure.
+    /// A refusal is final.
+    pub(crate) async fn send_with_retries(
+        &self,
+        ask: MemberRequest,
+        timeout: Duration,
+        retry_for: Duration,
+    ) -> Result<PeerResponse, Unreachable> {
+        let mut first_failure = None;
+        loop {
+            let (address, message) = self.envelope(ask.clone());
+            let call = self
+                .transport
+                .call(&address, wire::encode(&message), timeout);
+            let error = match call.await {
+                Ok(bytes) => {
+                    return self.check_rollback(transport::decode_response(&address, &bytes)?);
+                }
+                Err(error) => error,
+            };
+            if first_failure.get_or_insert_with(Instant::now).elapsed() >= retry_for {
+                return Err(error);
+            }
+            tokio::time::sleep(RESEND_AFTER).await;
+        }
+    }
+
+    /// Records and fails if the member responds that it was rolled back.
+    fn check_rollback(&self, response: PeerResponse) -> Result<PeerResponse, Unreachable> {
         if let PeerResponse::RolledBack(why) = response {
             self.followers.lost(self.id, why.clone());
             return Err(Unreachable {

@@ -4,6 +4,9 @@
 //! to a new file and then responds. There is one transfer at a time on each side. The new tables
 //! are used only after the last part has arrived, the stream is verified, and the file is durable.
 //!
+//! A part without a response is sent again, so a transfer survives a lost connection. It starts
+//! again if either side restarts, or if another leader is elected.
+//!
 //! A transfer can take longer than the log is kept. So the leader keeps the entries that follow the
 //! snapshot with a *hold*, until the member has caught up. Otherwise the member would need the next
 //! snapshot at once.
@@ -36,8 +39,12 @@ use crate::tables::{Ready, Store};
 use crate::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::wire::{ClusterKey, MemberRequest, PeerResponse};
 
-/// Time in which a receiver must write a part. Otherwise the transfer starts again.
+/// Time in which a receiver must write a part. Otherwise the part is sent again.
 const PART_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Time for which a part is sent again before the transfer is given up. Transfers to other members
+/// wait meanwhile.
+const RETRY_FOR: Duration = Duration::from_secs(60);
 
 /// Timeout for the last part, after which the receiver verifies all tables and makes them durable.
 /// The duration of the transfer so far is added to it, to allow for large tables.
@@ -191,8 +198,14 @@ pub(crate) async fn send(
         } else {
             PART_TIMEOUT
         };
+        // Before the first part has arrived, there is no progress that a retry could save.
+        let retry_for = if offset > 0 {
+            RETRY_FOR
+        } else {
+            Duration::ZERO
+        };
         let ballot = match peer
-            .send_request(request, timeout)
+            .send_with_retries(request, timeout, retry_for)
             .await
             .map_err(|error| unreachable(&error))?
         {
@@ -246,6 +259,17 @@ struct Incoming {
     installer: Installer,
 }
 
+impl Incoming {
+    /// Returns whether `part` was written already, and is repeated because its response was lost.
+    /// A first part always begins a new transfer, because a leader that has restarted uses the
+    /// numbers of its transfers again.
+    fn has(&self, part: &Part) -> bool {
+        (self.from, self.transfer) == (part.from, part.transfer)
+            && (1..self.offset).contains(&part.offset)
+            && !part.last
+    }
+}
+
 impl Receiver {
     pub(crate) fn new(dir: &Path, disk: Arc<dyn Disk>, failure: Failure, key: ClusterKey) -> Self {
         Self {
@@ -270,6 +294,9 @@ impl Receiver {
             return Ok(known);
         }
         let mut slot = self.incoming.lock().await;
+        if slot.as_ref().is_some_and(|incoming| incoming.has(&part)) {
+            return Ok(ballot);
+        }
         let last = part.last;
         let incoming = self.next(slot.take(), part).await?;
         if !last {

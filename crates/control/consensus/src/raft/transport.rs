@@ -58,14 +58,19 @@ pub(crate) async fn send_request(
     message: &Message,
     timeout: Duration,
 ) -> Result<PeerResponse, Unreachable> {
+    let bytes = transport
+        .call(address, wire::encode(message), timeout)
+        .await?;
+    decode_response(address, &bytes)
+}
+
+/// Decodes the response from `address`. A refusal is an error.
+pub(crate) fn decode_response(address: &str, bytes: &[u8]) -> Result<PeerResponse, Unreachable> {
     let lost = |why: String| Unreachable {
         to: address.into(),
         why,
     };
-    let bytes = transport
-        .call(address, wire::encode(message), timeout)
-        .await?;
-    match wire::decode(&bytes).map_err(lost)? {
+    match wire::decode(bytes).map_err(lost)? {
         PeerResponse::Refused(why) => Err(lost(why)),
         response => Ok(response),
     }

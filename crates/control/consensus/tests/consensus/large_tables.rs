@@ -13,7 +13,7 @@ use crate::common::*;
 use crate::test_cluster::{TestCluster, address, leader};
 
 /// Adds rows of 16 KiB each, by opening leases with long names. Returns the ids of these leases.
-async fn fill(group: &Group, rows: usize) -> Vec<LogPosition> {
+pub async fn fill(group: &Group, rows: usize) -> Vec<LogPosition> {
     let mut leases = Vec::new();
     for nth in 0..rows {
         let name = format!("{nth:16384}");

@@ -1,6 +1,7 @@
 //! Tests the group through its public interface, with crashes, faults and restarts, both in a real
 //! directory and on a simulated disk that loses unsynced writes.
 
+mod absences;
 mod bulk_deletes;
 mod change_logs;
 mod common;

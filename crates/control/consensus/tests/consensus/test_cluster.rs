@@ -25,6 +25,8 @@ use crate::common::*;
 pub struct TestCluster {
     inner: Arc<Mutex<Inner>>,
     timers: Timers,
+    /// If set, entries are purged at this age, and not because of their number.
+    log_keep: Option<Duration>,
 }
 
 #[derive(Default)]
@@ -126,6 +128,14 @@ impl TestCluster {
         }
     }
 
+    /// Returns a cluster whose coordinators purge entries at this age, however many there are.
+    pub fn keeping_log_for(log_keep: Duration) -> Self {
+        Self {
+            log_keep: Some(log_keep),
+            ..Self::default()
+        }
+    }
+
     /// Delays all further requests and responses by half of `round_trip` each.
     pub fn set_round_trip(&self, round_trip: Duration) {
         self.inner.lock().round_trip = round_trip;
@@ -160,12 +170,16 @@ impl TestCluster {
         disk.create_dir_all("/kvfs".as_ref())
             .and_then(|()| disk.sync_dir("/".as_ref()))
             .expect("a sound disk");
+        let mut settings = sim_settings();
+        if let Some(log_keep) = self.log_keep {
+            (settings.log_keep, settings.log_keep_entries) = (log_keep, u64::MAX);
+        }
         let config = FormationConfig {
             settings: Settings {
                 level,
                 timers: self.timers,
                 compare_every: Duration::from_secs(120),
-                ..sim_settings()
+                ..settings
             },
             own: address(nth),
             peers: peers.iter().map(|nth| address(*nth)).collect(),

@@ -43,7 +43,8 @@ async fn roll() -> Result<()> {
         std::fs::create_dir_all(&machine.dir)?;
         std::fs::write(machine.dir.join(KEY_FILE), "id:the-secret-of-the-target")?;
     }
-    servers.set("KVFS_LOG_KEEP", "1s");
+    // With any other value, a new leader would keep its log for the stopped server.
+    servers.set("KVFS_LOG_KEEP", "0s");
     servers.set("KVFS_LOG", "info,access=warn");
     servers.start().await?;
     put(&servers[0], 0..5).await?;

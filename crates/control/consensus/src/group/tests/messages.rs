@@ -72,6 +72,7 @@ fn requests_keep_their_bytes() {
         MemberRequest::Ballot,
         MemberRequest::ReadIndexWith(BALLOT),
         MemberRequest::TermStarts { ballot: BALLOT, starts: vec![ENTRY] },
+        MemberRequest::Replicated(8),
     ];
     for request in examples {
         let bytes = match request {
@@ -86,6 +87,7 @@ fn requests_keep_their_bytes() {
             MemberRequest::Ballot => "08",
             MemberRequest::ReadIndexWith(_) => "09 030104",
             MemberRequest::TermStarts { .. } => "0a 030104 01 0506",
+            MemberRequest::Replicated(_) => "0b 08",
         };
         check(&request, bytes);
     }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Bytes before a record: its checksum and its length.
-const HEAD_BYTES: usize = 8;
+pub(crate) const HEAD_BYTES: usize = 8;
 
 /// Returns a record with its checksum and length.
 pub(crate) fn encode<T: Serialize>(record: &T) -> Vec<u8> {

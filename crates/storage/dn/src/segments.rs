@@ -8,6 +8,7 @@
 //! ```text
 //! <directory>/segments/0000002a         a segment (see `format`)
 //!                     /0000002a.index   its tables, once it is complete
+//!                     /summary          all index files in one, on a large disk (see `summary`)
 //!                     /spare            the next segment, filled with zeros
 //!                     /ballast          room for compaction on a full disk (see `space`)
 //! ```
@@ -42,6 +43,7 @@ use self::index::{Index, Position};
 use self::injected_bug::InjectedBug;
 pub use self::load::Opening;
 use self::queue::{Done, Queue, copy_of};
+use self::summary::{Cursor, NEW_SUMMARY};
 use crate::error::{DiskError, excuse_revoked};
 use crate::framed;
 
@@ -53,6 +55,7 @@ mod load;
 mod queue;
 mod read;
 mod space;
+mod summary;
 #[cfg(test)]
 mod tests;
 
@@ -104,6 +107,12 @@ pub struct Segments {
     begun: AtomicU32,
     /// Whether the next segment should be prepared.
     needs_spare: AtomicBool,
+    /// Number of segments from which the disk gets a summary.
+    summary_from: usize,
+    /// The end of the summary. After the start, only the maintenance job uses it.
+    summary_end: Mutex<Cursor>,
+    /// Whether a segment was closed that the summary should have.
+    needs_summary: AtomicBool,
     /// Whether a job prepares the next segment or compacts one.
     is_busy: AtomicBool,
     /// Whether the last such job has failed.
@@ -168,6 +177,9 @@ impl Segments {
             }),
             begun: AtomicU32::new(0),
             needs_spare: AtomicBool::new(false),
+            summary_from: summary::MIN_SEGMENTS,
+            summary_end: Mutex::default(),
+            needs_summary: AtomicBool::new(false),
             is_busy: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
@@ -194,10 +206,13 @@ impl Segments {
         disk::make_dir(disk, dir).map_err(DiskError::Io)?;
         remove(disk, &dir.join(SPARE)).map_err(DiskError::Io)?;
         self.measure_disk().map_err(DiskError::Io)?;
-        let numbers = numbers(disk, dir).map_err(DiskError::Io)?;
-        let names = disk.list(dir).map_err(DiskError::Io)?;
-        let paths: BTreeSet<_> = names.iter().map(|name| dir.join(name)).collect();
-        let is_open = |number: &&u32| !paths.contains(&index_path(dir, **number));
+        let names = self.list_names().map_err(DiskError::Io)?;
+        let numbers = numbers_in(&names);
+        let names = BTreeSet::from_iter(names);
+        if names.contains(NEW_SUMMARY) {
+            remove(disk, &dir.join(NEW_SUMMARY)).map_err(DiskError::Io)?;
+        }
+        let is_open = |number: &&u32| !names.contains(&index_name(**number));
         let open: Vec<u32> = numbers.iter().filter(is_open).copied().collect();
         for number in &open {
             let path = path(dir, *number);
@@ -210,7 +225,7 @@ impl Segments {
                 let _ = disk.drop_cache(&path);
             }
         }
-        for number in open {
+        for &number in &open {
             let scanned = read_batches(disk, dir, number).map_err(DiskError::Io)?;
             // Write no index file for a segment with unreadable blocks. The error may be temporary,
             // and a later start then scans the segment again and finds the remaining batches.
@@ -219,7 +234,8 @@ impl Segments {
             }
         }
 
-        let (index, mut last_batch) = self.read_index().map_err(DiskError::Io)?;
+        let read = self.read_index_with_summary(&numbers, &open);
+        let (index, mut last_batch) = read.map_err(DiskError::Io)?;
         if InjectedBug::NumbersBeginAgain.is_on() {
             last_batch = 0;
         }
@@ -306,8 +322,9 @@ impl Segments {
         Ok(index.places().bucket(bucket).map(|(id, _)| *id).collect())
     }
 
-    /// Returns the id, the length and the token counter of each chunk in `bucket`.
-    pub fn entries(&self, bucket: u8) -> io::Result<Vec<(ChunkId, u32, u64)>> {
+    /// Returns the id, the length and the token counter of each chunk in `bucket`. The length is
+    /// `None` as long as the chunk needs [`Self::confirm`].
+    pub fn entries(&self, bucket: u8) -> io::Result<Vec<(ChunkId, Option<u32>, u64)>> {
         Ok(self.index()?.entries(bucket))
     }
 
@@ -492,6 +509,9 @@ impl Segments {
             _ => self.next_size(),
         };
         self.begun.fetch_add(1, Ordering::Relaxed);
+        if self.file_count() >= self.summary_from {
+            self.needs_summary.store(true, Ordering::Relaxed);
+        }
         Ok(Open {
             number,
             salt,
@@ -511,9 +531,10 @@ impl Segments {
         (self.sizes().first << doublings).min(self.size_limit())
     }
 
-    /// Starts a job that prepares the next segment or compacts one, if either is due.
+    /// Starts a job that prepares the next segment, compacts one or extends the summary, if due.
     fn maintain(self: &Arc<Self>) {
         let is_due = self.needs_spare.load(Ordering::Relaxed)
+            || self.needs_summary.load(Ordering::Relaxed)
             || self.index().is_ok_and(|index| index.to_compact().is_some());
         if is_due {
             self.begin_maintenance();
@@ -545,10 +566,17 @@ impl Segments {
         } else {
             Ok(())
         };
+        let summarized = if self.needs_summary.swap(false, Ordering::Relaxed) {
+            self.extend_summary().map_err(DiskError::Io)
+        } else {
+            Ok(())
+        };
         let done = prepared
             .and_then(|()| self.shrink())
             .and_then(|()| self.compact_all())
             .and_then(|()| self.restore_ballast().map_err(DiskError::Io))
+            .and_then(|()| self.shorten_summary())
+            .and(summarized)
             .map_err(excuse_revoked);
         if let Err(DiskError::Sync(error)) = &done {
             // The next write reports this failed sync, and the node then stops accepting writes.
@@ -585,28 +613,38 @@ fn path(dir: &Path, number: u32) -> PathBuf {
 }
 
 fn index_path(dir: &Path, number: u32) -> PathBuf {
-    dir.join(format!("{number:08x}.index"))
+    dir.join(index_name(number))
+}
+
+fn index_name(number: u32) -> String {
+    format!("{number:08x}.index")
 }
 
 /// Returns the numbers of all segments in `dir`, in order.
 fn numbers(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<u32>> {
-    let names = match disk.list(dir) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        names => names?,
-    };
+    match disk.list(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        names => Ok(numbers_in(&names?)),
+    }
+}
+
+/// Returns the numbers of the segments among the `names` of a directory, in order.
+fn numbers_in(names: &[String]) -> Vec<u32> {
     let names = names.iter().filter(|name| name.len() == 8);
     let numbers = names.filter_map(|name| u32::from_str_radix(name, 16).ok());
     let mut numbers: Vec<u32> = numbers.collect();
     numbers.sort_unstable();
-    Ok(numbers)
+    numbers
+}
+
+/// Returns the batches in the index file of a segment; `None` if that is absent or damaged.
+fn read_index_file(disk: &dyn Disk, dir: &Path, number: u32) -> Option<Vec<Batch>> {
+    framed::decode(&disk::read(disk, &index_path(dir, number)).ok()?).ok()
 }
 
 /// Returns the batches of a segment, from its index file or else from the segment.
 fn read_batches(disk: &dyn Disk, dir: &Path, number: u32) -> io::Result<Scanned> {
-    let index = disk::read(disk, &index_path(dir, number));
-    if let Ok(batches) = index.map(|bytes| framed::decode(&bytes))
-        && let Ok(batches) = batches
-    {
+    if let Some(batches) = read_index_file(disk, dir, number) {
         return Ok(Scanned {
             batches,
             is_complete: true,

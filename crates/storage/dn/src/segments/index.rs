@@ -7,7 +7,8 @@
 //! A deleted chunk must not reappear after a restart. So its delete record is needed as long as an
 //! older record of the chunk is on the disk. The index counts these older records.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Bound;
 
 use domain::ChunkId;
 
@@ -90,6 +91,74 @@ pub(super) struct Index {
     segments: BTreeMap<u32, Usage>,
     /// The sum over all segments.
     total: Usage,
+    /// The segments whose files may be truncated, because the start has not read their lengths.
+    unconfirmed: BTreeSet<u32>,
+}
+
+/// Builds an index from many batches, faster than [`Index::apply`] would.
+///
+/// Ids are hashes, so each record of a batch would miss the processor's caches several times. Only
+/// the order of the records of the same chunk matters. So the records are first grouped by the
+/// first byte of their ids, and each group then changes one small part of the index.
+#[derive(Default)]
+pub(super) struct Replay {
+    index: Index,
+    /// The records of each group, in their order. They are kept in pages of about the size that the
+    /// index uses, so that the index can reuse their memory.
+    groups: Vec<Vec<Vec<Waiting>>>,
+    waiting: usize,
+}
+
+/// A record that is not applied yet: its chunk, its segment, and the position and length of its
+/// data.
+type Waiting = (ChunkId, u32, Option<(u32, u32)>);
+
+impl Replay {
+    /// Number of records in a page.
+    const PAGE: usize = 69;
+    /// Maximum number of records that wait. Each takes 48 bytes.
+    const MAX_WAITING: usize = 1 << 23;
+
+    /// Adds the next batch, which is in `segment`. Calls `progress` now and then during long work.
+    pub fn add(&mut self, segment: u32, batch: &Batch, progress: impl Fn()) {
+        self.index.count_written(segment, batch);
+        self.groups.resize_with(256, Vec::new);
+        for record in &batch.table.records {
+            let place = record.data.map(|data| Position::of(segment, batch, data));
+            let data = place.map(|place| (place.at, place.length));
+            let pages = &mut self.groups[usize::from(record.id.as_bytes()[0])];
+            let page = pages.pop_if(|page| page.len() < Self::PAGE);
+            let mut page = page.unwrap_or_else(|| Vec::with_capacity(Self::PAGE));
+            page.push((record.id, segment, data));
+            pages.push(page);
+        }
+        self.waiting += batch.table.records.len();
+        if self.waiting >= Self::MAX_WAITING {
+            self.apply_waiting(progress);
+        }
+    }
+
+    /// Returns the index after all batches.
+    pub fn finish(mut self, progress: impl Fn()) -> Index {
+        self.apply_waiting(progress);
+        self.index
+    }
+
+    fn apply_waiting(&mut self, progress: impl Fn()) {
+        let pages = std::mem::take(&mut self.groups).into_iter().flatten();
+        for (id, segment, data) in pages.flatten() {
+            let place = data.map(|(at, length)| Position {
+                segment,
+                at,
+                length,
+            });
+            self.index.apply_record(id, segment, place);
+            self.waiting -= 1;
+            if (self.waiting + 1).is_multiple_of(1 << 16) {
+                progress();
+            }
+        }
+    }
 }
 
 impl Index {
@@ -110,11 +179,13 @@ impl Index {
     }
 
     /// Returns the id, the length and the token counter of each chunk whose id begins with the byte
-    /// `bucket`.
-    pub fn entries(&self, bucket: u8) -> Vec<(ChunkId, u32, u64)> {
+    /// `bucket`. The length is `None` if the chunk's segment is unconfirmed.
+    pub fn entries(&self, bucket: u8) -> Vec<(ChunkId, Option<u32>, u64)> {
+        let length =
+            |place: Position| (!self.unconfirmed.contains(&place.segment)).then_some(place.length);
         self.places
             .bucket(bucket)
-            .map(|(id, entry)| (*id, entry.place.length, u64::from_le_bytes(entry.draw)))
+            .map(|(id, entry)| (*id, length(entry.place), u64::from_le_bytes(entry.draw)))
             .collect()
     }
 
@@ -130,30 +201,44 @@ impl Index {
 
     /// Applies the next batch, which is in `segment`.
     pub fn apply(&mut self, segment: u32, batch: &Batch) {
+        self.count_written(segment, batch);
+        for record in &batch.table.records {
+            let place = record.data.map(|data| Position::of(segment, batch, data));
+            self.apply_record(record.id, segment, place);
+        }
+    }
+
+    fn count_written(&mut self, segment: u32, batch: &Batch) {
         let bytes = batch.end() - batch.at;
         self.segments.entry(segment).or_default().written += bytes;
         self.total.written += bytes;
-        for record in &batch.table.records {
-            match record.data {
-                Some(data) => self.store(record.id, Position::of(segment, batch, data)),
-                None => self.delete(record.id, segment),
-            }
+    }
+
+    /// Applies a record of `segment`. A record without a `place` is a delete.
+    fn apply_record(&mut self, id: ChunkId, segment: u32, place: Option<Position>) {
+        match place {
+            Some(place) => self.store(id, place),
+            None => self.delete(id, segment),
         }
     }
 
     fn store(&mut self, id: ChunkId, place: Position) {
-        // Keep the token counter when compaction moves a chunk. A reset to 0 would make an earlier
-        // token valid again, so a stale delete could remove the chunk.
-        let draw = self.draw(&id).unwrap_or(0).to_le_bytes();
-        self.retire(id);
+        let draw = [0; 8];
+        if let Some(earlier) = self.places.insert(id, Indexed { place, draw }) {
+            // Keep the token counter when compaction moves a chunk. A reset to 0 would make an
+            // earlier token valid again, so a stale delete could remove the chunk.
+            self.set_draw(&id, u64::from_le_bytes(earlier.draw));
+            self.count_as_old(id, earlier.place);
+        }
         if let Some(old) = self.old.get_mut(&id)
             && let Some(segment) = old.deleted_in.take()
         {
             self.need_less(segment, RECORD_BYTES);
         }
-        self.places.insert(id, Indexed { place, draw });
-        self.need_more(place.segment, RECORD_BYTES + u64::from(place.length));
+        let bytes = RECORD_BYTES + u64::from(place.length);
+        self.total.needed += bytes;
         let usage = self.segments.entry(place.segment).or_default();
+        usage.needed += bytes;
         usage.chunks += 1;
         usage.end = usage.end.max(place.end());
     }
@@ -173,14 +258,18 @@ impl Index {
     /// Counts the current record of a chunk as an old one.
     fn retire(&mut self, id: ChunkId) {
         if let Some(Indexed { place, .. }) = self.places.remove(&id) {
-            self.need_less(place.segment, RECORD_BYTES + u64::from(place.length));
-            if let Some(usage) = self.segments.get_mut(&place.segment) {
-                usage.chunks = usage.chunks.saturating_sub(1);
-            }
-            let old = self.old.entry(id).or_default();
-            if !InjectedBug::OldRecordsAreNotCounted.is_on() {
-                old.records += 1;
-            }
+            self.count_as_old(id, place);
+        }
+    }
+
+    fn count_as_old(&mut self, id: ChunkId, place: Position) {
+        self.need_less(place.segment, RECORD_BYTES + u64::from(place.length));
+        if let Some(usage) = self.segments.get_mut(&place.segment) {
+            usage.chunks = usage.chunks.saturating_sub(1);
+        }
+        let old = self.old.entry(id).or_default();
+        if !InjectedBug::OldRecordsAreNotCounted.is_on() {
+            old.records += 1;
         }
     }
 
@@ -229,6 +318,41 @@ impl Index {
     /// Returns the number of the last segment with a batch.
     pub fn newest(&self) -> Option<u32> {
         self.segments.keys().next_back().copied()
+    }
+
+    /// Returns up to `limit` segments after `segment`, in order, but never the newest one.
+    pub fn closed_after(&self, segment: u32, limit: usize) -> Vec<u32> {
+        let mut later = self
+            .segments
+            .range((Bound::Excluded(segment), Bound::Unbounded));
+        later.next_back();
+        later.map(|(number, _)| *number).take(limit).collect()
+    }
+
+    /// Returns whether a segment exists.
+    pub fn has_segment(&self, segment: u32) -> bool {
+        self.segments.contains_key(&segment)
+    }
+
+    /// Records that the length of a segment's file was not read at the start.
+    pub fn mark_unconfirmed(&mut self, segment: u32) {
+        self.unconfirmed.insert(segment);
+    }
+
+    /// Records that the index agrees with the length of a segment's file.
+    pub fn mark_confirmed(&mut self, segment: u32) {
+        self.unconfirmed.remove(&segment);
+    }
+
+    /// Returns whether any segment is unconfirmed.
+    pub fn has_unconfirmed(&self) -> bool {
+        !self.unconfirmed.is_empty()
+    }
+
+    /// Returns the segment of a chunk and the length that its file must have, if it is unconfirmed.
+    pub fn unconfirmed_segment(&self, id: &ChunkId) -> Option<(u32, u64)> {
+        let segment = *self.unconfirmed.get(&self.place(id)?.segment)?;
+        Some((segment, self.segments.get(&segment)?.end))
     }
 
     /// Returns the bytes of all live records.
@@ -284,6 +408,7 @@ impl Index {
     /// Forgets a segment with these batches. The segment's removal must be durable, because the
     /// delete records that cancel its chunks may be dropped from now on.
     pub fn forget(&mut self, segment: u32, batches: &[Batch]) {
+        self.unconfirmed.remove(&segment);
         if let Some(usage) = self.segments.remove(&segment) {
             self.total.written -= usage.written;
             self.total.needed -= usage.needed;

@@ -25,6 +25,8 @@ pub(super) enum InjectedBug {
     NumbersBeginAgain,
     /// A node continues to write after a failed sync.
     FailedSyncIsForgotten,
+    /// A start does not compare the summary with the segments.
+    SummaryIsTrusted,
 }
 
 #[cfg(test)]

@@ -8,6 +8,8 @@ use testkit::sim_disk::SimDisk;
 
 use super::*;
 
+mod summaries;
+
 /// Small segments, so that a few chunks fill them.
 const SMALL: SegmentSizes = SegmentSizes {
     first: 16 << 10,
@@ -27,7 +29,15 @@ enum Expected {
 }
 
 fn start(disk: &SimDisk, salt: u64) -> Result<Arc<Segments>, String> {
-    let segments = Arc::new(on(disk, salt));
+    start_with(disk, salt, summary::MIN_SEGMENTS)
+}
+
+/// Starts a node that keeps a summary once it has `summary_from` segments.
+fn start_with(disk: &SimDisk, salt: u64, summary_from: usize) -> Result<Arc<Segments>, String> {
+    let segments = Arc::new(Segments {
+        summary_from,
+        ..on(disk, salt)
+    });
     let started = segments.start().map(|()| segments);
     started.map_err(|error| format!("start failed: {error:?}"))
 }
@@ -46,7 +56,8 @@ fn chunk(n: u64) -> (ChunkId, Bytes) {
 fn check(segments: &Segments, expected: &mut BTreeMap<u64, Expected>) -> Result<(), String> {
     for (n, expected) in expected {
         let (id, bytes) = chunk(*n);
-        let found = segments.read(id);
+        let confirmed = segments.confirm(&id);
+        let found = confirmed.and_then(|_| segments.read(id));
         let found = found.map_err(|error| format!("chunk {n}: {error}"))?;
         if found.as_ref().is_some_and(|found| *found != bytes) {
             return Err(format!("chunk {n} has wrong bytes"));
@@ -72,6 +83,8 @@ struct Workload {
     expected: BTreeMap<u64, Expected>,
     /// Number of crashes so far.
     crashes: u64,
+    /// Number of segments from which the node keeps a summary.
+    summary_from: usize,
 }
 
 impl Workload {
@@ -83,6 +96,7 @@ impl Workload {
             random: seed,
             expected: (0..CHUNKS).map(|n| (n, Expected::Absent)).collect(),
             crashes: 0,
+            summary_from: summary::MIN_SEGMENTS,
         }
     }
 
@@ -90,9 +104,13 @@ impl Workload {
         split_mix(&mut self.random) % below
     }
 
+    fn start_on(&self, disk: &SimDisk) -> Result<Arc<Segments>, String> {
+        start_with(disk, self.random, self.summary_from)
+    }
+
     /// Starts the node, and compares all chunks with what was acknowledged.
     fn start(&mut self) -> Result<Arc<Segments>, String> {
-        let segments = start(&self.disk, self.random)?;
+        let segments = self.start_on(&self.disk)?;
         self.crash_everywhere()?;
         check(&segments, &mut self.expected)?;
         Ok(segments)
@@ -170,7 +188,7 @@ impl Workload {
 
             let mut expected = self.expected.clone();
             for _ in 0..2 {
-                check(&*start(&disk, self.random)?, &mut expected)?;
+                check(&*self.start_on(&disk)?, &mut expected)?;
                 disk.crash();
                 disk.restart();
             }
@@ -237,7 +255,7 @@ fn each_injected_bug_is_found() {
     use InjectedBug::*;
     let crashes = || (0..20).for_each(|seed| _ = run(seed, false).unwrap());
     #[rustfmt::skip]
-    let table: [(InjectedBug, fn()); 11] = [
+    let table: [(InjectedBug, fn()); 12] = [
         (BatchIsNotSynced,        crashes),
         (NameIsNotSynced,         crashes),
         (RemovalIsNotSynced,      crashes),
@@ -249,6 +267,7 @@ fn each_injected_bug_is_found() {
         (OldRecordsAreNotCounted, crashes),
         (NumbersBeginAgain,       batch_numbers_grow_across_restarts),
         (FailedSyncIsForgotten,   nothing_is_written_after_a_failed_sync),
+        (SummaryIsTrusted,        summaries::summary_of_other_segments_is_discarded),
     ];
     let mut missed = Vec::new();
     for (bug, test) in table {

@@ -89,7 +89,7 @@ impl FilesStore {
         let mut all: Vec<_> = in_segments
             .map_err(|error| self.failed(error))?
             .into_iter()
-            .map(|(id, length, draw)| listed(id, Some(length), draw))
+            .map(|(id, length, draw)| listed(id, length, draw))
             .collect();
         for (id, file) in state.files.bucket(bucket) {
             match file.length {

@@ -42,7 +42,7 @@ const NAMES_PER_S: usize = 10_000;
 pub(crate) enum Goal {
     /// All names, to build the inventory.
     Listing,
-    /// The lengths that were not read since the start.
+    /// The lengths that were not read since the start, including those of segments.
     UnreadLengths,
     /// All lengths.
     AllLengths,
@@ -115,13 +115,20 @@ impl FilesStore {
         while self.state.lock().files.len() < self.small_files / BUCKETS * (walk.buckets.start + 4)
         {
             if !self.advance(&mut walk)? {
+                if self.layout.segments().has_unconfirmed() {
+                    self.begin_background_walk(Goal::UnreadLengths, 0);
+                }
                 return Ok(());
             }
         }
-        let walks = &mut self.state.lock().walks;
-        walks.running = Some((Goal::Listing, walk.buckets.start));
-        walks.begun = self.clock.monotonic();
+        self.begin_background_walk(Goal::Listing, walk.buckets.start);
         Ok(())
+    }
+
+    fn begin_background_walk(&self, goal: Goal, bucket: usize) {
+        let walks = &mut self.state.lock().walks;
+        walks.running = Some((goal, bucket));
+        walks.begun = self.clock.monotonic();
     }
 
     /// Returns the walk for the next check.
@@ -236,9 +243,7 @@ impl FilesStore {
         let failed = |error| self.failed(error);
         if let Some((segment, expected)) = walk.segments.pop() {
             let lost = self.layout.segments().forget_cut_off(segment, expected);
-            if lost.map_err(failed)? > 0 {
-                self.state.lock().buckets.fill(None);
-            }
+            self.note_lost(lost.map_err(failed)?);
             return Ok(false);
         }
 
@@ -278,6 +283,13 @@ impl FilesStore {
         Ok(false)
     }
 
+    /// Invalidates the Merkle tree if the index of the segments has lost chunks.
+    fn note_lost(&self, chunks: usize) {
+        if chunks > 0 {
+            self.state.lock().buckets.fill(None);
+        }
+    }
+
     /// Adds the files in `ids` that the inventory does not have yet.
     pub(super) fn merge(&self, ids: &[ChunkId]) {
         let mut state = self.state.lock();
@@ -305,16 +317,18 @@ impl FilesStore {
                 !found.contains(id) || nth / MEASURED_FILES == turn % turns
             }
         };
-        files
-            .into_iter()
-            .enumerate()
-            .filter(is_due)
-            .map(|(_, (id, _))| id)
-            .collect()
+        let due = files.into_iter().enumerate().filter(is_due);
+        let mut ids: Vec<_> = due.map(|(_, (id, _))| id).collect();
+        if goal != Goal::Listing {
+            ids.extend(self.layout.segments().unconfirmed(bucket));
+        }
+        ids
     }
 
     /// Returns the length of a chunk as it is on the disk, and remembers it.
     pub(super) fn measure(&self, id: ChunkId) -> Result<Option<u64>, ChunkError> {
+        let lost = self.layout.segments().confirm(&id);
+        self.note_lost(lost.map_err(|error| self.failed(error))?);
         let draws = self.state.lock().draws;
         let length = self.layout.length(id).map_err(|error| self.failed(error))?;
         // If a put has run in the meantime, keep its length, which is newer.

@@ -599,6 +599,7 @@ impl ChunkStore for Node {
             return Ok(tokens_of(&self.stat(ids).await?));
         }
         self.check_directory()?;
+        self.confirm(ids).await?;
         self.shared.store.tokens(ids)
     }
 

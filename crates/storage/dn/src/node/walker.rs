@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use api::ChunkError;
 use api::background::essential;
+use domain::ChunkId;
 use tokio::sync::mpsc;
 
 use super::jobs::Queue;
@@ -112,6 +113,22 @@ impl Node {
             (work, has_more) = self.unless_hung(std::pin::pin!(step)).await??;
         }
         Ok(work)
+    }
+
+    /// Reads the lengths of those segments of `ids` that the start has left unread, so that a chunk
+    /// of a truncated segment is not reported as present.
+    pub(super) async fn confirm(&self, ids: &[ChunkId]) -> Result<(), ChunkError> {
+        let unconfirmed = self.shared.store.unconfirmed_among(ids);
+        if unconfirmed.is_empty() {
+            return Ok(());
+        }
+        let next = |store: &FilesStore, ids: &mut Vec<ChunkId>| {
+            if let Some(id) = ids.pop() {
+                store.stat(id)?;
+            }
+            Ok(!ids.is_empty())
+        };
+        self.in_steps(unconfirmed, next).await.map(drop)
     }
 
     /// Compares the inventory with the disk. For a large store, this only starts the comparison in

@@ -194,6 +194,13 @@ impl Segments {
             .is_some_and(Index::has_unconfirmed)
     }
 
+    /// Returns whether a chunk needs [`Self::confirm`].
+    pub fn is_unconfirmed(&self, id: &ChunkId) -> bool {
+        let index = self.index.lock();
+        let index = index.as_ref().filter(|index| index.has_unconfirmed());
+        index.is_some_and(|index| index.unconfirmed_segment(id).is_some())
+    }
+
     /// Returns the chunks of `bucket` that need [`Self::confirm`].
     pub fn unconfirmed(&self, bucket: u8) -> Vec<ChunkId> {
         let index = self.index.lock();

@@ -283,6 +283,13 @@ impl FilesStore {
         Ok(false)
     }
 
+    /// Returns those of `ids` that are in a segment whose length was not read since the start.
+    pub(crate) fn unconfirmed_among(&self, ids: &[ChunkId]) -> Vec<ChunkId> {
+        let segments = self.layout.segments();
+        let unconfirmed = ids.iter().filter(|id| segments.is_unconfirmed(id));
+        unconfirmed.copied().collect()
+    }
+
     /// Invalidates the Merkle tree if the index of the segments has lost chunks.
     fn note_lost(&self, chunks: usize) {
         if chunks > 0 {

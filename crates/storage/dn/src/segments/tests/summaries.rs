@@ -150,6 +150,7 @@ fn truncated_segment_is_noticed_before_its_chunk_is_confirmed() {
         found.map(|(_, length, _)| length)
     };
     assert_eq!([listed(lost), listed(intact)], [Some(None), Some(None)]);
+    assert!(segments.is_unconfirmed(&lost));
     assert!(segments.confirm(&lost).unwrap() > 0);
     assert_eq!(segments.confirm(&intact).unwrap(), 0);
     assert_eq!([listed(lost), listed(intact)], [None, Some(Some(32_000))]);

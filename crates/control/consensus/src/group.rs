@@ -317,6 +317,12 @@ impl Group {
         &self.inner.disk
     }
 
+    /// Returns whether the checkpoints of this member lag behind its applies, so that applies are
+    /// being slowed down. Work that can wait should then propose nothing.
+    pub fn has_backlog(&self) -> bool {
+        self.inner.store.room_in_backlog().is_some()
+    }
+
     /// Returns the applied index as a channel.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.inner.store.watch()

@@ -12,6 +12,7 @@ pub(crate) mod rollback;
 pub(crate) mod running;
 pub(crate) mod slow_syncs;
 pub(crate) mod stall;
+mod throttle;
 pub(crate) mod transfer;
 pub(crate) mod transport;
 

@@ -8,7 +8,7 @@
 //! A checkpoint writes all changed pages and syncs twice. The second sync is needed for
 //! `set_quick_repair`, which lets redb start without reading the whole file. During a checkpoint,
 //! entries are applied to a new buffer. Applies wait for the disk only if the new buffer fills up
-//! too.
+//! too, which `raft::throttle` tries to prevent.
 //!
 //! [`checksums`] protects the file against damage.
 
@@ -16,12 +16,14 @@ mod backend;
 mod buffer;
 pub(crate) mod change_log;
 mod checksums;
+pub(crate) mod copy;
 mod file;
 mod journal;
 pub(crate) mod key_filter;
 mod layers;
 pub(crate) mod marks;
 pub(crate) mod peek;
+pub(crate) mod preload;
 pub(crate) mod replayed;
 mod rows;
 pub(crate) mod spare;
@@ -42,6 +44,7 @@ use crate::progress::{CountingTables, Progress};
 use crate::record::{Applied, EntryId, Kind, LogEntry, Members, damaged, decode};
 use buffer::{Buffer, Change};
 use change_log::ChangeLog;
+use copy::CompactCopy;
 pub(crate) use file::Written;
 use file::create;
 pub(crate) use file::{
@@ -98,6 +101,8 @@ struct File {
     /// When the file is replaced, its database moves into this slot. The snapshots share the slot,
     /// so the old database stays open until the last of them is dropped.
     retired: Arc<Retired>,
+    /// The copy that a running compaction fills.
+    copy: Option<CompactCopy>,
 }
 
 impl File {
@@ -105,6 +110,7 @@ impl File {
         Self {
             database,
             retired: Arc::default(),
+            copy: None,
         }
     }
 
@@ -120,6 +126,8 @@ struct State {
     applied: Applied,
     checkpointed: Applied,
     unsaved: Option<Unsaved>,
+    /// The largest number of rows at any checkpoint since the file was opened.
+    peak_rows: u64,
 }
 
 impl State {
@@ -129,6 +137,7 @@ impl State {
             checkpointed: saved.applied.clone(),
             rows: Some(Snapshot::of(saved)),
             unsaved: None,
+            peak_rows: 0,
         }
     }
 }
@@ -284,12 +293,17 @@ impl Store {
 
     /// Makes all applied entries durable. Returns the log position on disk.
     pub(crate) fn checkpoint(&self) -> io::Result<Applied> {
-        let file = self.file.lock();
+        let mut file = self.file.lock();
         // Never retry after a failed checkpoint. The failed attempt has set a write buffer aside
         // (frozen it), and a retry would replace that buffer and lose its changes.
         self.failure.check()?;
-        let file = file.as_ref().ok_or_else(closed);
-        let saved = file.and_then(|file| self.save(file, &self.freeze()?));
+        let saved = file.as_mut().ok_or_else(closed).and_then(|file| {
+            let rows = self.freeze()?;
+            if let Some(copy) = &mut file.copy {
+                copy.follow(&rows, &self.progress);
+            }
+            self.save(file, &rows)
+        });
         self.failure.noting("checkpointing the tables", saved)
     }
 
@@ -320,6 +334,7 @@ impl Store {
             &self.progress,
         )?;
 
+        let count = meta::passes::row_count(rows).map_err(io::Error::other)?;
         let saved = Arc::new(file.rows()?);
         let _writing = self.writing.lock();
         let present = Layers {
@@ -328,7 +343,9 @@ impl Store {
             ..self.layers()?
         };
         self.publish(present, self.unsaved());
-        self.state.lock().checkpointed = rows.applied.clone();
+        let mut state = self.state.lock();
+        state.checkpointed = rows.applied.clone();
+        state.peak_rows = state.peak_rows.max(count);
         Ok(rows.applied.clone())
     }
 
@@ -358,33 +375,6 @@ impl Store {
         self.failure.noting("installing a snapshot", result)
     }
 
-    /// Replaces the tables by a copy with the same rows, for a compaction. Applies wait while
-    /// `complete` brings the copy up to the log position of the tables. If `complete` fails,
-    /// nothing changes.
-    pub(crate) fn replace_by_copy(
-        &self,
-        complete: impl FnOnce(&Applied) -> io::Result<Ready>,
-        dir: &Path,
-        cache_bytes: usize,
-        disk: &dyn Disk,
-    ) -> io::Result<()> {
-        let mut file = self.file.lock();
-        self.failure.check()?;
-        // Fail after a shutdown, because the directory may belong to another process by then.
-        let file = file.as_mut().ok_or_else(closed)?;
-        let _writing = self.writing.lock();
-        let applied = self.applied();
-        let ready = complete(&applied)?;
-        if ready.applied != applied {
-            return Err(io::Error::other("the copy is at another log position"));
-        }
-        if let Some(change_log) = &self.change_log {
-            change_log.sync()?;
-        }
-        let result = self.exchange(file, &ready, dir, cache_bytes, disk);
-        self.failure.noting("replacing the tables", result)
-    }
-
     /// Renames the `ready` tables over the current file, and switches to them. An error after the
     /// rename stops the group.
     fn exchange(
@@ -395,19 +385,49 @@ impl Store {
         cache_bytes: usize,
         disk: &dyn Disk,
     ) -> io::Result<()> {
-        let path = dir.join(FILE);
-        let names = disk.open_dir(dir)?;
-        rename(disk, &ready.path, &path)?;
-        self.failure
-            .noting_sync("syncing the directory of the tables", names.sync())?;
-        let (database, _) = open(&path, cache_bytes, disk, &self.failure)?;
-        let old = std::mem::replace(file, File::new(database));
-        *old.retired.lock() = Some(old.database);
+        let reopen = |path: &Path| open(path, cache_bytes, disk, &self.failure);
+        self.rename_over(file, &ready.path, dir, disk, reopen)?;
         let state = State::of(file.rows()?);
         let _replaced = std::mem::replace(&mut *self.state.lock(), state);
 
         self.applied.send_replace(ready.applied.index());
         Ok(())
+    }
+
+    /// Renames the tables at `from` over `file`, and opens them with `reopen`. Returns the old
+    /// database. Readers use it until the caller publishes other rows.
+    fn rename_over(
+        &self,
+        file: &mut File,
+        from: &Path,
+        dir: &Path,
+        disk: &dyn Disk,
+        reopen: impl FnOnce(&Path) -> io::Result<(Database, bool)>,
+    ) -> io::Result<Arc<Retired>> {
+        let path = dir.join(FILE);
+        let names = disk.open_dir(dir)?;
+        rename(disk, from, &path)?;
+        self.failure
+            .noting_sync("syncing the directory of the tables", names.sync())?;
+        let (database, _) = reopen(&path)?;
+        let old = std::mem::replace(file, File::new(database));
+        *old.retired.lock() = Some(old.database);
+        Ok(old.retired)
+    }
+
+    /// Returns the largest number of rows at any checkpoint since the file was opened.
+    pub(crate) fn peak_rows(&self) -> u64 {
+        self.state.lock().peak_rows
+    }
+
+    /// Returns the free bytes of the write buffer if there is a *backlog*: the next checkpoint is
+    /// due because the buffer is half full, but the previous one is still running.
+    pub(crate) fn room_in_backlog(&self) -> Option<usize> {
+        let state = self.state.lock();
+        let rows = &state.rows.as_ref()?.0;
+        let used = rows.active.bytes();
+        let has_backlog = rows.frozen.bytes() > 0 && used >= self.buffer_bytes / 2;
+        has_backlog.then_some(self.buffer_bytes.saturating_sub(used))
     }
 
     /// Returns a snapshot of the current tables.

@@ -37,6 +37,7 @@ use tokio::sync::Notify;
 
 pub(crate) use self::backup_state::{BACKUPS_AT_A_TIME, Backups, RestoreTest};
 pub use self::leadership::Leader;
+pub(crate) use self::proposals::RemovalTurns;
 pub(crate) use self::repair_state::{Damaged, QueueMargin, Repair};
 pub use self::settings::{BackupSchedule, Settings};
 use crate::core::ages::Ages;
@@ -73,6 +74,8 @@ pub(crate) struct Core {
     /// two such requests could both pass the check, and leave too few nodes.
     pub node_leaves: tokio::sync::Mutex<()>,
     pub gc: Mutex<GcReport>,
+    /// Limits the commands that remove records. See [`Core::propose_removals`].
+    pub removals: RemovalTurns,
     pub repair: Mutex<Repair>,
     /// Notified when there may be new work in the queue of repairs.
     pub work: Notify,

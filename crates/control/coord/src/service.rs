@@ -78,6 +78,7 @@ impl Coordinator {
                 renumbering: tokio::sync::Mutex::default(),
                 node_leaves: tokio::sync::Mutex::default(),
                 gc: Mutex::default(),
+                removals: Default::default(),
                 repair: Mutex::default(),
                 work: Notify::new(),
                 check: Mutex::default(),

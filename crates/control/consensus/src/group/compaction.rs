@@ -1,37 +1,46 @@
 //! Gives the free pages of the tables back to the file system, after large deletes.
 //!
 //! Redb reuses free pages, but can only shrink its file while no transaction is open. So each
-//! member copies its rows into a new file while it keeps working, applies the log entries since
-//! then to the copy, and replaces the old file, as it would with a received snapshot. Applies only
-//! wait for the last few entries.
+//! member copies its rows into a new file (see [`crate::tables::copy`]), reads that file back from
+//! the disk and compares it, and then switches to it. Entries are applied during all these steps.
 //!
-//! This happens when the file is four times as long as its rows. Most rows were deleted then, so
-//! the copy costs less than the deletes did. After a crash, either file is complete, and the log
-//! has what it lacks.
+//! A long file alone is no reason for this. A file doubles when it grows, checkpoints need room for
+//! a second version of each changed page, and a backup keeps pages from being reused. A growing
+//! store fills that room by itself, and a compacted file would soon be as long again.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::disk::{self, Disk};
+use api::pass::Share;
+use meta::passes::{RowCursor, row_count};
+use tokio::time::Instant;
 
-use crate::failure::Failure;
-use crate::log::Log;
 use crate::settings::Settings;
-use crate::snapshot::{Installer, Writer};
-use crate::tables::spare::{self, Spare};
-use crate::tables::{FILE, NEW_FILE, Store};
+use crate::snapshot::range_hash;
+use crate::tables::copy::{STEP_BYTES, Step};
+use crate::tables::preload::preload;
+use crate::tables::{FILE, NEW_FILE, Store, make_durable, spare};
 
-/// Ratio of file size to row bytes above which the file is compacted. A ratio of three is normal: a
-/// growing file is up to twice as long as its used pages, and these pages are two thirds full.
+/// Ratio of file size to row bytes above which the file is compacted after deletes. A ratio of
+/// three is normal: a growing file is up to twice as long as its used pages, and these pages are
+/// two thirds full.
 const FACTOR: u64 = 4;
+/// The ratio that applies if no large deletes are known, for example because they preceded a
+/// restart.
+const FACTOR_WITHOUT_DELETES: u64 = 2 * FACTOR;
 /// Typical size of a row in a store of small objects. It serves as the average until the real
 /// average has been measured.
 const USUAL_ROW_BYTES: u64 = 80;
-/// Bytes of log entries that one job applies to the copy.
-const STEP_BYTES: usize = 1 << 20;
-/// Maximum number of entries that the copy may still lack when applies are paused for the switch.
-const LAST_ENTRIES: u64 = 256;
+/// The share of the time in which a compaction works. Checkpoints cost more until it ends, so it
+/// should not be much slower.
+const SHARE: Share = Share::percent(30);
+/// Maximum pause after a step. A longer step has mostly waited for a checkpoint.
+const MAX_REST: Duration = Duration::from_millis(100);
+/// Interval between checks of whether a snapshot still uses the old file.
+const CLOSE_EVERY: Duration = Duration::from_millis(100);
 /// Pause after a failure, such as a disk without space for the copy.
 const RETRY: Duration = Duration::from_secs(600);
 
@@ -39,7 +48,6 @@ const RETRY: Duration = Duration::from_secs(600);
 #[derive(Clone)]
 pub(crate) struct Compaction {
     pub(crate) store: Arc<Store>,
-    pub(crate) log: Arc<Log>,
     /// The disk without the wrapper that stops the group after a failed write. A failure to write
     /// the copy must not stop the group.
     pub(crate) disk: Arc<dyn Disk>,
@@ -47,150 +55,218 @@ pub(crate) struct Compaction {
     pub(crate) settings: Settings,
 }
 
+/// The sizes that decide about a compaction.
+#[derive(Clone, Copy)]
+struct Sizes {
+    file_bytes: u64,
+    /// Free space on the disk.
+    free_bytes: u64,
+    rows: u64,
+    /// The largest number of rows since the file was opened.
+    peak_rows: u64,
+}
+
+impl Sizes {
+    /// Returns the ratio of file size to row bytes above which a compaction is worthwhile, or
+    /// `None` if it is not at any ratio. `earlier_rows` is the number of rows at the last check.
+    fn factor(self, earlier_rows: Option<u64>) -> Option<u64> {
+        if self.free_bytes < self.file_bytes {
+            // The file could not double again, so any gain is needed now.
+            Some(FACTOR)
+        } else if earlier_rows.is_some_and(|earlier| self.rows < earlier - earlier / 10) {
+            // Wait for the end of the deletes, instead of copying rows that are about to go.
+            None
+        } else if self.rows <= self.peak_rows / 3 * 2 {
+            Some(FACTOR)
+        } else {
+            let is_steady =
+                earlier_rows.is_some_and(|earlier| self.rows <= earlier + earlier / 100);
+            is_steady.then_some(FACTOR_WITHOUT_DELETES)
+        }
+    }
+}
+
+/// What the last checks have found.
+struct Known {
+    rows: Option<u64>,
+    /// The average length of a row.
+    row_bytes: u64,
+}
+
 impl Compaction {
     /// Replaces the file whenever that is due, until it is dropped.
     pub(crate) async fn run(self) {
-        let mut row_bytes = USUAL_ROW_BYTES;
+        let mut known = Known {
+            rows: None,
+            row_bytes: USUAL_ROW_BYTES,
+        };
         loop {
             tokio::time::sleep(self.settings.compact_every).await;
-            match self.once(row_bytes).await {
-                Ok(measured) => row_bytes = measured,
-                Err(error) => {
-                    tracing::warn!(%error,
-                        "failed to compact the metadata file, so it keeps its size for now, will \
-                         retry");
-                    spare::remove(&*self.disk, &self.path());
-                    tokio::time::sleep(RETRY).await;
-                }
+            if let Err(error) = self.once(&mut known).await {
+                tracing::warn!(%error,
+                    "failed to compact the metadata file, so it keeps its size for now, will \
+                     retry");
+                let removed = self.job(|this| {
+                    this.store.abandon_copy();
+                    spare::remove(&*this.disk, &this.path());
+                    Ok(())
+                });
+                // The job fails only during a shutdown, and the next start removes the copy.
+                let _ = removed.await;
+                tokio::time::sleep(RETRY).await;
             }
         }
     }
 
-    fn path(&self) -> std::path::PathBuf {
+    fn path(&self) -> PathBuf {
         self.settings.dir.join(format!("{NEW_FILE}.compact"))
     }
 
-    /// Compacts the file if that is due. Returns the average length of a row.
-    async fn once(&self, row_bytes: u64) -> io::Result<u64> {
-        let this = self.clone();
-        let (before, rows) = self.job(move || this.sizes()).await?;
-        let is_due = |bytes: u64| before > bytes * FACTOR + self.settings.compact_above_bytes;
-        if !is_due(rows * row_bytes) {
-            return Ok(row_bytes);
+    /// Compacts the file if that is due.
+    async fn once(&self, known: &mut Known) -> io::Result<()> {
+        let sizes = self.job(Self::sizes).await?;
+        let Some(factor) = sizes.factor(known.rows.replace(sizes.rows)) else {
+            return Ok(());
+        };
+        let before = sizes.file_bytes;
+        let is_due = |bytes: u64| before > bytes * factor + self.settings.compact_above_bytes;
+        if !is_due(sizes.rows * known.row_bytes) {
+            return Ok(());
         }
 
         // The estimate may be far too low, so measure the rows before compacting.
-        let (bytes, ()) = self.read_all((), |(), _| Ok(())).await?;
-        if is_due(bytes) {
-            self.compact(bytes).await?;
-            let this = self.clone();
-            let (after, _) = self.job(move || this.sizes()).await?;
-            tracing::info!(before, after, "compacted the file of the tables");
+        let bytes = self.measure().await?;
+        known.row_bytes = bytes.div_ceil(sizes.rows.max(1));
+        if !is_due(bytes) {
+            return Ok(());
         }
-        Ok(bytes.div_ceil(rows.max(1)))
-    }
-
-    /// Returns the length of the file, and the number of rows.
-    fn sizes(&self) -> io::Result<(u64, u64)> {
-        let tables = self.store.snapshot()?;
-        let rows = meta::passes::row_count(&tables).map_err(io::Error::other)?;
-        Ok((self.disk.len(&self.settings.dir.join(FILE))?, rows))
-    }
-
-    /// Replaces the file, whose rows have this many `bytes`.
-    async fn compact(&self, bytes: u64) -> io::Result<()> {
-        let (disk, path) = (self.disk.clone(), self.path());
-        let free = disk.space(&self.settings.dir)?.free;
-        if free < 2 * bytes + self.settings.reserve_bytes {
+        if sizes.free_bytes < 2 * bytes + self.settings.reserve_bytes {
             return Err(io::Error::other(
                 "the disk has too little free space for a compacted copy",
             ));
         }
-        let failure = Failure::new(&path, disk.clone());
-        let hold = self.log.holds.hold();
 
-        let begin = {
-            let (disk, failure) = (disk.clone(), failure.clone());
-            move || Installer::begin_at(path, spare::CACHE_BYTES, disk, failure)
-        };
-        let push = |installer: &mut Installer, block: &[u8]| Ok(installer.push(block)?);
-        let (_, installer) = self.read_all(self.job(begin).await?, push).await?;
-        let buffer_bytes = self.store.buffer_bytes;
-        let open = move || Spare::open(installer.finish()?.0, buffer_bytes, &*disk, &failure);
-        let mut copy = self.job(open).await?;
+        self.job(|this| this.store.begin_copy(&this.path(), &this.disk))
+            .await?;
+        while !self.paced(|this| this.store.extend_copy()).await? {}
+        self.verify().await?;
+        self.switch(before).await
+    }
 
-        // Catch up and flush the copy's write buffer before pausing applies. Otherwise they would
-        // wait for that flush, and for the entries that arrive during it.
-        while self.is_behind(&copy) || !copy.is_saved() {
-            hold.keep_from(copy.index());
-            let this = self.clone();
-            let step = move || {
-                if this.is_behind(&copy) {
-                    this.advance(&mut copy, this.store.applied().index())?;
-                } else {
-                    copy.save()?;
+    fn sizes(&self) -> io::Result<Sizes> {
+        Ok(Sizes {
+            file_bytes: self.disk.len(&self.settings.dir.join(FILE))?,
+            free_bytes: self.disk.space(&self.settings.dir)?.free,
+            rows: row_count(&self.store.snapshot()?).map_err(io::Error::other)?,
+            peak_rows: self.store.peak_rows(),
+        })
+    }
+
+    /// Returns the length of all rows. Each step has its own snapshot.
+    async fn measure(&self) -> io::Result<u64> {
+        let mut bytes = 0;
+        let mut next = Some(RowCursor::default());
+        while let Some(from) = next {
+            let read = self.paced(move |this| Step::read(&this.store.snapshot()?, &from));
+            let step = read.await?;
+            bytes += step.bytes;
+            next = step.next;
+        }
+        Ok(bytes)
+    }
+
+    /// Reads the complete copy back from the disk, and compares its rows with those of the file.
+    /// That also leaves the copy in the page cache, where requests find it after the switch.
+    async fn verify(&self) -> io::Result<()> {
+        self.job(|this| make_durable(&this.path(), &*this.disk))
+            .await?;
+        // A failed preload can be ignored, because the comparison reads every page that is in use.
+        let _ = preload(&self.disk, self.path(), self.settings.preload_bytes).await;
+
+        let mut next = Some(RowCursor::default());
+        while let Some(from) = next {
+            let compared = self.paced(move |this| {
+                let [file, copy] = this.store.file_and_copy()?;
+                let expected = range_hash(&file, &from, STEP_BYTES)?;
+                if range_hash(&copy, &from, STEP_BYTES)? != expected {
+                    return Err(io::Error::other("the copy differs from the tables"));
                 }
-                Ok(copy)
-            };
-            copy = self.job(step).await?;
+                Ok(expected.1)
+            });
+            next = compared.await?;
         }
-        let this = self.clone();
-        self.job(move || this.replace(copy)).await
+        Ok(())
     }
 
-    fn is_behind(&self, copy: &Spare) -> bool {
-        self.store.applied().index() > copy.index() + LAST_ENTRIES
-    }
+    /// Switches to the copy, and closes the old file, which has `before` bytes.
+    async fn switch(&self, before: u64) -> io::Result<()> {
+        let switched = self.job(|this| {
+            let dir = &this.settings.dir;
+            let cache_bytes = this.settings.table_cache_bytes;
+            this.store.switch_to_copy(dir, cache_bytes, &*this.tracked)
+        });
+        let old = switched.await?;
+        let after = self.job(Self::sizes).await?.file_bytes;
+        tracing::info!(before, after, "compacted the file of the tables");
 
-    fn replace(&self, mut copy: Spare) -> io::Result<()> {
-        let complete = |applied: &crate::record::Applied| {
-            while copy.index() < applied.index() {
-                self.advance(&mut copy, applied.index())?;
-            }
-            copy.close(&*self.disk)
-        };
-        let (dir, cache) = (&self.settings.dir, self.settings.table_cache_bytes);
-        self.store
-            .replace_by_copy(complete, dir, cache, &*self.tracked)
-    }
-
-    /// Applies the next entries up to index `last` to the copy.
-    fn advance(&self, copy: &mut Spare, last: u64) -> io::Result<()> {
-        let entries = self.log.read(copy.index() + 1, last + 1, STEP_BYTES)?;
-        if entries.is_empty() {
-            return Err(io::Error::other("the log no longer has the next entries"));
+        // Freeing gigabytes of a file takes seconds. Keep the last reference here, so that no
+        // request or apply has to do that when it drops its snapshot.
+        while Arc::strong_count(&old) > 1 {
+            tokio::time::sleep(CLOSE_EVERY).await;
         }
-        copy.apply(&entries)
+        let closed = self.job(move |_| {
+            drop(old);
+            Ok(())
+        });
+        closed.await
     }
 
-    /// Passes all rows to `take`, as the blocks of a snapshot. Returns their total length, and
-    /// `taker`. Each block is a disk job of its own, so that a shutdown does not wait for all of
-    /// them.
-    async fn read_all<T: Send + 'static>(
+    /// Runs one step as a disk job, and then pauses.
+    async fn paced<T: Send + 'static>(
         &self,
-        mut taker: T,
-        take: fn(&mut T, &[u8]) -> io::Result<()>,
-    ) -> io::Result<(u64, T)> {
-        let store = self.store.clone();
-        let mut writer = self.job(move || Writer::new(store.snapshot()?, 0)).await?;
-        loop {
-            let step = move || {
-                let block = writer.next_block()?;
-                block.iter().try_for_each(|block| take(&mut taker, block))?;
-                Ok((writer, taker, block.is_none()))
-            };
-            let is_done;
-            (writer, taker, is_done) = self.job(step).await?;
-            if is_done {
-                return Ok((writer.written_bytes(), taker));
-            }
-        }
+        work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let begun = Instant::now();
+        let result = self.job(work).await?;
+        tokio::time::sleep(SHARE.rest_after(begun.elapsed()).min(MAX_REST)).await;
+        Ok(result)
     }
 
     async fn job<T: Send + 'static>(
         &self,
-        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+        work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        disk::run(&*self.disk, work).await
+        let this = self.clone();
+        disk::run(&*self.disk, move || work(&this)).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compaction_needs_deletes_or_a_steady_store_or_a_full_disk() {
+        #[rustfmt::skip]
+        let cases = [
+            // case                           earlier     rows  peak  free  factor
+            ("the store is filling",          Some(900),  1000, 1000, 100,  None),
+            ("the first check",               None,       1000, 1000, 100,  None),
+            ("nothing was deleted",           Some(1000), 1005, 1005, 100,  Some(8)),
+            ("deletes are running",           Some(500),  400,  1000, 100,  None),
+            ("the deletes have ended",        Some(260),  250,  1000, 100,  Some(4)),
+            ("puts follow the deletes",       Some(250),  400,  1000, 100,  Some(4)),
+            ("deletes before a restart",      Some(250),  250,  250,  100,  Some(8)),
+            ("the file cannot double again",  Some(500),  400,  1000, 9,    Some(4)),
+        ];
+        for (case, earlier, rows, peak_rows, free_bytes, factor) in cases {
+            let sizes = Sizes {
+                file_bytes: 10,
+                free_bytes,
+                rows,
+                peak_rows,
+            };
+            assert_eq!(sizes.factor(earlier), factor, "{case}");
+        }
     }
 }

@@ -23,7 +23,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::disk::{self, Disk};
-use api::pages;
 use api::pass::{PassKind, Share};
 use api::sync::{Mutex, watch};
 use domain::level::{NAMED_LEVEL, PASSES_LEVEL};
@@ -40,6 +39,7 @@ use crate::raft::machine::Raft;
 use crate::raft::metrics;
 use crate::raft::peer::Peer;
 use crate::snapshot::range_hash;
+use crate::tables::preload::preload;
 use crate::tables::{FILE, Snapshot, Store};
 use crate::wire::{MarkHash, MemberReport, MemberRequest, PeerResponse};
 
@@ -48,9 +48,6 @@ const ASK_EVERY: Duration = Duration::from_secs(5);
 
 /// Bytes of rows that are verified in one step. A guess: some milliseconds of work.
 const STEP_BYTES: u64 = 1 << 20;
-
-/// Bytes of the file that are read into the page cache in one step.
-const PRELOAD_STEP: usize = 512 << 10;
 
 /// The share of time that the verification after a start may use. It need not finish quickly,
 /// because requests verify every page that they read anyway.
@@ -79,36 +76,16 @@ impl Comparison {
     ) {
         let marks = self.hash_at_marks(proposals, leadership);
         let after_start = async {
-            // A failed preload can be ignored, because requests and the verification report any
-            // error in a page that is in use.
-            if self.preload_bytes > 0
-                && let Err(error) = self.preload().await
-            {
+            // A start drops the file from the page cache, which could hold bytes that never reached
+            // the disk (ADR 111). A failed preload can be ignored, because requests and the
+            // verification report any error in a page that is in use.
+            if let Err(error) = preload(&self.disk, self.dir.join(FILE), self.preload_bytes).await {
                 tracing::debug!(%error, "the tables were not preloaded");
             }
             self.verify(AFTER_START).await
         };
         // Any error is already recorded in `failure`, which stops the group.
         let _ = try_join(after_start, marks).await;
-    }
-
-    /// Reads the file of the tables sequentially into the page cache. A start drops the file from
-    /// the cache, which could hold bytes that never reached the disk (ADR 111). Random reads would
-    /// take minutes to bring it back.
-    async fn preload(&self) -> io::Result<()> {
-        let (files, path) = (self.disk.clone(), self.dir.join(FILE));
-        let open = move || Ok((files.len(&path)?, files.open(&path)?));
-        let (length, mut file) = disk::run(&*self.disk, open).await?;
-        if length > self.preload_bytes {
-            return Ok(());
-        }
-        for nth in 0..length / PRELOAD_STEP as u64 {
-            let offset = nth * PRELOAD_STEP as u64;
-            let step =
-                move || pages::filled(PRELOAD_STEP, |out| file.read_at(out, offset)).map(|_| file);
-            file = disk::run(&*self.disk, step).await?;
-        }
-        Ok(())
     }
 
     /// Reads all rows, which compares their pages with the checksums. Each step has its own

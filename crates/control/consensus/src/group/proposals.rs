@@ -87,8 +87,8 @@ pub(crate) struct Proposal {
 }
 
 impl Proposal {
-    /// Returns the number of keys, chunks and stripes that the commands name, and at least one for
-    /// each command. Each of them can cost a read from the disk.
+    /// Returns the number of keys, chunks, stripes and new shards that the commands name, and at
+    /// least one for each command. Each of them can cost a read from the disk.
     fn rows(&self) -> usize {
         let rows = self.commands.iter().map(|command| match command {
             Command::Review { units, .. } | Command::Reclaim { units, .. } => units.len(),
@@ -112,7 +112,7 @@ fn rows_of_change(change: &Change) -> usize {
             }),
         ) => match units {
             WrittenUnits::Chunks(chunks) | WrittenUnits::Copies(_, chunks) => chunks.len(),
-            WrittenUnits::Stripes(_, stripes) => stripes.len(),
+            WrittenUnits::Stripes(scheme, stripes) => stripes.len() * (1 + scheme.shards()),
         },
         (Change::Confirm { late }, _) => late.len(),
         (Change::Convert { stripes, .. }, _) => stripes.len(),
@@ -278,27 +278,31 @@ impl Gathered {
 
     /// Returns the proposals for the next entry, in order of arrival. Either all of them have the
     /// same expected term, or none has one.
+    ///
+    /// A proposal with too many rows for this entry is overtaken by later ones that fit. So a small
+    /// put does not wait for all extents of large uploads that are queued before it. Each entry
+    /// takes the oldest proposal, so none waits for more entries than there are proposals before
+    /// it. Callers that need an order wait for the first reply anyway.
     fn take(&mut self) -> (Option<u64>, Vec<Proposal>) {
         let expected_term = self.proposals[0].expected_term;
         let (mut bytes, mut rows) = (OVERHEAD, 0);
-        let fits = |proposal: &Proposal| {
-            bytes += proposal.bytes;
-            rows += proposal.rows();
-            proposal.expected_term == expected_term && bytes <= MAX_ENTRY_BYTES && rows <= MAX_ROWS
-        };
-
-        // Always take the first proposal, even if it exceeds the row limit by itself. `propose_in`
-        // has already checked that its bytes fit into an entry.
-        let count = 1.max(
-            self.proposals
-                .iter()
-                .position({
-                    let mut fits = fits;
-                    move |proposal| !fits(proposal)
-                })
-                .unwrap_or(self.proposals.len()),
-        );
-        (expected_term, self.proposals.drain(..count).collect())
+        let mut taken = Vec::new();
+        let mut is_closed = false;
+        for proposal in std::mem::take(&mut self.proposals) {
+            // Always take the first proposal, even if it exceeds the row limit by itself.
+            // `propose_in` has already checked that its bytes fit into an entry.
+            let own_rows = proposal.rows();
+            is_closed |=
+                proposal.expected_term != expected_term || bytes + proposal.bytes > MAX_ENTRY_BYTES;
+            if taken.is_empty() || (!is_closed && rows + own_rows <= MAX_ROWS) {
+                bytes += proposal.bytes;
+                rows += own_rows;
+                taken.push(proposal);
+            } else {
+                self.proposals.push(proposal);
+            }
+        }
+        (expected_term, taken)
     }
 
     /// Sets how many writers the next entry waits for, after an entry whose commit took `took`.
@@ -571,6 +575,19 @@ mod tests {
             assert_eq!(propose(&queue, None, 3, 100).await, Ok(3));
         }
         assert_eq!(begun.elapsed(), Duration::from_millis(100));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn small_proposal_overtakes_large_ones() {
+        let (queue, writer) = start();
+        let all = tokio::join!(
+            propose(&queue, None, 3000, 10),
+            propose(&queue, None, 3100, 10),
+            propose(&queue, None, 3200, 10),
+            propose(&queue, None, 1, 10),
+        );
+        assert_eq!(all, (Ok(3000), Ok(3100), Ok(3200), Ok(1)));
+        assert_eq!(*writer.0.lock(), [3001, 3100, 3200]);
     }
 
     #[tokio::test(start_paused = true)]

@@ -240,7 +240,6 @@ impl Inner {
 
         let compaction = Compaction {
             store: self.store.clone(),
-            log: self.log.clone(),
             disk: self.disk.clone(),
             tracked,
             settings: self.settings.clone(),

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::failure::Failure;
 use crate::raft::divergence::Evidence;
+use crate::raft::throttle::Throttle;
 use crate::record::{Applied, EntryId, LogEntry, RaftLogId};
 use crate::settings::Settings;
 use crate::tables::{Ready, Store};
@@ -88,6 +89,7 @@ pub(crate) struct Machine {
     applied: Arc<Notify>,
     applying: Applying,
     evidence: Arc<Evidence>,
+    throttle: Throttle,
 }
 
 impl Machine {
@@ -109,6 +111,7 @@ impl Machine {
             applied,
             applying,
             evidence,
+            throttle: Throttle::default(),
         }
     }
 
@@ -120,7 +123,7 @@ impl Machine {
 
     /// Applies entries in one transaction, then sends the replies.
     async fn transact(
-        &self,
+        &mut self,
         entries: Vec<LogEntry>,
         waiting: Vec<Option<ApplyResponder<TypeConfig>>>,
     ) -> io::Result<()> {
@@ -150,6 +153,7 @@ impl Machine {
             }
         }
 
+        self.throttle.after_apply(&self.store).await;
         Ok(())
     }
 }

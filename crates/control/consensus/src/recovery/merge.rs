@@ -101,7 +101,7 @@ impl Merge {
     fn filled(&mut self) -> io::Result<&mut ReplayedTables> {
         let is_filling = |stage: &mut Stage| matches!(stage, Stage::Filling(..));
         if let Some(Stage::Filling(installer, filter)) = self.stage.take_if(is_filling) {
-            let spare = installer.into_spare(self.buffer_bytes)?;
+            let spare = installer.into_spare()?;
             let tables = ReplayedTables::new(spare, filter, self.buffer_bytes);
             self.stage = Some(Stage::Filled(Box::new(tables)));
         }

@@ -109,12 +109,12 @@ impl Installer {
     /// Verifies that the stream is complete, and returns the tables without closing the file or
     /// dropping its cached pages. Use this for temporary tables that only this process reads. Their
     /// pages are still verified, because the page checksums stay in memory while the file is open.
-    pub(crate) fn into_spare(self, buffer_bytes: usize) -> io::Result<Spare> {
+    pub(crate) fn into_spare(self) -> io::Result<Spare> {
         let applied = self.reader.finish()?.header.applied;
         let transaction = self.database.begin_write().map_err(io::Error::other)?;
         tables::commit(transaction, &applied)?;
         tables::check_level(&self.database)?;
-        Spare::of(self.database, self.path, buffer_bytes)
+        Spare::of(self.database)
     }
 
     /// Like [`finish`](Self::finish), but changes the rows first. The change returns their new log

@@ -4,6 +4,7 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use api::disk::DiskFile;
@@ -16,11 +17,18 @@ use super::checksums::{BLOCK, Checksums, crc_of};
 use crate::failure::Failure;
 use crate::record::damaged;
 
+/// The file is synced after this many bytes, even within a transaction. One sync of all pages of a
+/// large checkpoint could take seconds. It would delay the syncs of the log on the same disk, and
+/// look like a disk that does not respond.
+const SYNC_BYTES: usize = 32 << 20;
+
 /// The file of the database. Clones share their state.
 #[derive(Clone)]
 pub(super) struct Backend {
     pub(super) file: Arc<dyn DiskFile>,
     pub(super) checksums: Arc<Mutex<Checksums>>,
+    /// Bytes that were written since the last sync.
+    unsynced_bytes: Arc<AtomicUsize>,
     failure: Failure,
 }
 
@@ -29,6 +37,7 @@ impl Backend {
         Self {
             file: file.into(),
             checksums: Arc::new(Mutex::new(checksums)),
+            unsynced_bytes: Arc::default(),
             failure,
         }
     }
@@ -111,6 +120,7 @@ impl StorageBackend for Backend {
 
     fn sync_data(&self) -> io::Result<()> {
         self.failure.check()?;
+        self.unsynced_bytes.store(0, Ordering::Relaxed);
         blocking(|| {
             self.checksums.lock().save(&*self.file)?;
             self.file.sync_data()
@@ -122,6 +132,15 @@ impl StorageBackend for Backend {
         blocking(|| self.file.write_at(data, offset))?;
         for (number, crc) in blocks(offset, data) {
             self.lock_checksums().set(number, crc);
+        }
+
+        let earlier = self.unsynced_bytes.fetch_add(data.len(), Ordering::Relaxed);
+        if earlier + data.len() >= SYNC_BYTES {
+            self.unsynced_bytes.store(0, Ordering::Relaxed);
+            // Record a failure here, because redb ignores the errors of some writes, and a later
+            // sync would not report this one again.
+            let synced = blocking(|| self.file.sync_data());
+            self.failure.noting("syncing the tables", synced)?;
         }
         Ok(())
     }

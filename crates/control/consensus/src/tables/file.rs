@@ -134,6 +134,16 @@ pub(crate) fn open(
     failure: &Failure,
 ) -> io::Result<(Database, bool)> {
     make_durable(path, disk)?;
+    open_synced(path, cache_bytes, disk, failure)
+}
+
+/// Like [`open`], for a file that this process has written and synced. Keeps its cached pages.
+pub(super) fn open_synced(
+    path: &Path,
+    cache_bytes: usize,
+    disk: &dyn Disk,
+    failure: &Failure,
+) -> io::Result<(Database, bool)> {
     let (file, saved) = (disk.open(path)?, checksums::path(path));
     // Redb would take an empty file for a new database.
     if file.len()? == 0 {

@@ -275,7 +275,7 @@ mod tests {
         let failure = Failure::new(Path::new("/"), disk.clone());
         let path = PathBuf::from("/tables.new");
         let database = crate::tables::empty(&path, 1 << 20, &*disk, &failure).unwrap();
-        let older = Spare::of(database, path, usize::MAX).unwrap();
+        let older = Spare::of(database).unwrap();
         ReplayedTables::new(older, KeyFilter::new(1 << 16), usize::MAX)
     }
 

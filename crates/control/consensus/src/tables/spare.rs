@@ -1,30 +1,26 @@
-//! A second set of tables to which log entries are applied: the copy of a compaction, or a backup
-//! that is merged with its log.
+//! Temporary tables in which a backup is merged with its log.
 //!
 //! Entries go to a write buffer. Writing a row with a random key rewrites a whole page, unless the
 //! buffer has other rows for the same page. So a large buffer saves most writes, and a log that
-//! fits into the buffer needs no writes at all. The tables need not survive a crash before they are
-//! closed.
+//! fits into the buffer needs no writes at all. The tables need not survive a crash.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use api::disk::Disk;
 use redb::Database;
 
 use super::layers::Layers;
-use super::{Ready, Snapshot, checksums, read_rows, step, write_changes};
-use crate::failure::Failure;
+use super::{Snapshot, checksums, read_rows, write_changes};
 use crate::progress::Progress;
-use crate::record::{LogEntry, damaged};
 
 /// Minimum size of the page cache of these tables.
 pub(crate) const CACHE_BYTES: usize = 16 << 20;
 
 /// Number of rows in one transaction. Each row can replace a page, which cannot be reused before
 /// the commit. So this limits the extra file space to about 32 MiB.
-const TRANSACTION_ROWS: usize = 8192;
+pub(super) const TRANSACTION_ROWS: usize = 8192;
 
 /// Complete tables under a temporary name. All methods block. After an error, the tables must not
 /// be used.
@@ -32,52 +28,14 @@ pub(crate) struct Spare {
     /// Dropped before the database, which it reads.
     pub(super) rows: Layers,
     database: Database,
-    path: PathBuf,
-    buffer_bytes: usize,
 }
 
 impl Spare {
-    pub(crate) fn open(
-        ready: Ready,
-        buffer_bytes: usize,
-        disk: &dyn Disk,
-        failure: &Failure,
-    ) -> io::Result<Self> {
-        let (database, _) = super::open(&ready.path, CACHE_BYTES, disk, failure)?;
-        Self::of(database, ready.path, buffer_bytes)
-    }
-
-    pub(crate) fn of(database: Database, path: PathBuf, buffer_bytes: usize) -> io::Result<Self> {
+    pub(crate) fn of(database: Database) -> io::Result<Self> {
         Ok(Self {
             rows: Arc::unwrap_or_clone(read_rows(&database)?.0),
             database,
-            path,
-            buffer_bytes,
         })
-    }
-
-    /// Returns the index of the last log entry that these tables contain.
-    pub(crate) fn index(&self) -> u64 {
-        self.rows.applied.index()
-    }
-
-    /// Applies the next entries.
-    pub(crate) fn apply(&mut self, entries: &[LogEntry]) -> io::Result<()> {
-        for entry in entries {
-            let (found, last) = (entry.at.index, self.index());
-            if found != last + 1 {
-                return Err(damaged(format!(
-                    "entry {found} does not follow entry {last}"
-                )));
-            }
-            let mut applied = self.rows.applied.clone();
-            step(&mut self.rows, entry, &mut applied, &mut Default::default())?;
-            self.rows.applied = applied;
-            if self.rows.active.bytes() >= self.buffer_bytes {
-                self.save()?;
-            }
-        }
-        Ok(())
     }
 
     /// Returns the rows, which can be read until this is dropped.
@@ -86,7 +44,7 @@ impl Spare {
     }
 
     /// Returns whether the file has all entries.
-    pub(crate) fn is_saved(&self) -> bool {
+    fn is_saved(&self) -> bool {
         self.rows.saved.applied == self.rows.applied
     }
 
@@ -107,19 +65,6 @@ impl Spare {
             self.rows = Arc::unwrap_or_clone(read_rows(&self.database)?.0);
         }
         Ok(())
-    }
-
-    /// Writes the buffer, closes the file, and makes it durable.
-    pub(crate) fn close(mut self, disk: &dyn Disk) -> io::Result<Ready> {
-        self.save()?;
-        let applied = self.rows.applied.clone();
-        drop(self.rows);
-        drop(self.database);
-        super::make_durable(&self.path, disk)?;
-        Ok(Ready {
-            path: self.path,
-            applied,
-        })
     }
 }
 

@@ -122,6 +122,121 @@ fn row_that_was_never_saved_leaves_no_tombstone() {
     assert_eq!(rows.active.bytes(), 0);
 }
 
+/// Returns a store with 3 MB of leases and one row in a later table, and an empty copy of it.
+fn store_with_copy(disk: &SimDisk) -> Store {
+    let store = open(disk);
+    store
+        .apply(&Vec::from_iter((1..=6_000).map(lease)))
+        .unwrap();
+    change(&store, Table::Config, b"early", Some(b"1"));
+    store.checkpoint().unwrap();
+    let disk: Arc<dyn Disk> = Arc::new(disk.clone());
+    store.begin_copy(Path::new(COPY), &disk).unwrap();
+    store
+}
+
+const COPY: &str = "/tables.new.compact";
+
+fn change(store: &Store, table: Table, key: &[u8], value: Option<&[u8]>) {
+    let mut rows = store.layers().unwrap();
+    match value {
+        Some(value) => rows.put(table, key, value).unwrap(),
+        None => rows.delete(table, key).unwrap(),
+    };
+    store.publish(rows, store.unsaved());
+}
+
+fn hash(rows: &Snapshot) -> [u8; 32] {
+    crate::snapshot::state_hash(rows).unwrap()
+}
+
+#[test]
+fn copy_follows_checkpoints_and_replaces_the_file_under_the_buffer() {
+    let disk = SimDisk::new(1);
+    let store = store_with_copy(&disk);
+    let switch = || store.switch_to_copy(Path::new("/"), 1 << 20, &disk);
+    let scan = |rows: Snapshot| rows.scan(Table::Leases, &[], &[], usize::MAX);
+    let leases = scan(store.snapshot().unwrap()).unwrap();
+    assert!(switch().is_err(), "the copy is incomplete");
+
+    // After each step, change rows before and after the next row to copy.
+    let mut steps = 0;
+    while !store.extend_copy().unwrap() {
+        steps += 1;
+        for (key, _) in leases.iter().skip(steps).step_by(1_000) {
+            change(&store, Table::Leases, key, None);
+        }
+        for table in [Table::Buckets, Table::Config] {
+            change(&store, table, &[steps as u8], Some(b"new"));
+            change(&store, table, b"early", Some(&[steps as u8]));
+        }
+        store.checkpoint().unwrap();
+    }
+    assert!(steps > Table::ALL.len(), "the leases need several steps");
+    store.apply(&[lease(6_001)]).unwrap();
+    store.checkpoint().unwrap();
+    let [file, copy] = store.file_and_copy().unwrap().map(|rows| hash(&rows));
+    assert_eq!(file, copy);
+
+    // The switch neither saves nor applies any row, however many wait in the buffer.
+    store.apply(&[lease(6_002)]).unwrap();
+    let before = store.snapshot().unwrap();
+    let (expected, rows_written) = (hash(&before), store.progress.steps());
+    let old = switch().unwrap();
+    assert_eq!(store.progress.steps(), rows_written);
+    assert_eq!(store.checkpointed().index(), 6_001);
+    assert!(store.unsaved().is_some());
+    assert_eq!(hash(&store.snapshot().unwrap()), expected);
+    assert_eq!(hash(&before), expected, "the old file is still open");
+    drop(before);
+    assert_eq!(Arc::strong_count(&old), 1);
+
+    let restarted = open(&disk.image());
+    assert_eq!(hash(&restarted.snapshot().unwrap()), file);
+    store.checkpoint().unwrap();
+    let restarted = open(&disk.image());
+    assert_eq!(hash(&restarted.snapshot().unwrap()), expected);
+}
+
+#[test]
+fn failed_write_of_the_copy_does_not_stop_the_tables() {
+    let (disk, other) = (SimDisk::new(1), SimDisk::new(2));
+    let store = store_with_copy(&disk);
+    let failing: Arc<dyn Disk> = Arc::new(other.clone());
+    store.begin_copy(Path::new(COPY), &failing).unwrap();
+    while !store.extend_copy().unwrap() {}
+
+    other.crash();
+    store.apply(&[lease(6_001)]).unwrap();
+    assert_eq!(store.checkpoint().unwrap().index(), 6_001);
+    let switched = store.switch_to_copy(Path::new("/"), 1 << 20, &disk);
+    assert!(switched.is_err());
+    store.abandon_copy();
+    store.apply(&[lease(6_002)]).unwrap();
+    assert_eq!(store.checkpoint().unwrap().index(), 6_002);
+}
+
+#[test]
+fn backlog_needs_a_running_checkpoint_and_a_half_full_buffer() {
+    let store = open(&SimDisk::new(1));
+    let half = vec![0; store.buffer_bytes / 2];
+    change(&store, Table::Config, b"a", Some(&half));
+    assert_eq!(store.room_in_backlog(), None);
+
+    let frozen = store.freeze().unwrap();
+    assert_eq!(store.room_in_backlog(), None);
+    change(&store, Table::Config, b"b", Some(&half));
+    assert!(
+        store
+            .room_in_backlog()
+            .is_some_and(|room| room < half.len())
+    );
+
+    let file = store.file.lock();
+    store.save(file.as_ref().unwrap(), &frozen).unwrap();
+    assert_eq!(store.room_in_backlog(), None);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 

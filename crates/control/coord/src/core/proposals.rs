@@ -5,12 +5,30 @@
 //! `log_replica_gate`).
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use api::{AdminError, MetaError};
 use consensus::ProposeError;
 use meta::{Command, Reply};
+use tokio::sync::Semaphore;
 
 use super::Core;
+
+/// Maximum number of proposals with removals that are queued at a time. A put waits for those
+/// before it, and each can take 50 ms in large tables.
+const QUEUED_REMOVALS: usize = 4;
+
+/// Interval in which a removal checks whether the checkpoints have caught up.
+const BACKLOG_EVERY: Duration = Duration::from_millis(50);
+
+/// The turns of [`Core::propose_removals`].
+pub(crate) struct RemovalTurns(Semaphore);
+
+impl Default for RemovalTurns {
+    fn default() -> Self {
+        Self(Semaphore::new(QUEUED_REMOVALS))
+    }
+}
 
 impl Core {
     /// Proposes one command that stays valid even if it is committed in a later term.
@@ -31,6 +49,20 @@ impl Core {
     ) -> Result<Vec<Reply>, MetaError> {
         let proposed = self.all(Some(self.term()?), commands).await?;
         Ok(proposed.replies)
+    }
+
+    /// Like [`Self::propose_all_in_term`], for commands that remove many records in the background.
+    /// They change random pages faster than checkpoints can write them. So they wait while the
+    /// checkpoints lag behind, which leaves the rest of the write buffer to the clients.
+    pub async fn propose_removals(&self, commands: Vec<Command>) -> Result<Vec<Reply>, MetaError> {
+        // Take the term first, because the commands were planned in it.
+        let term = self.term()?;
+        let _turn = self.removals.0.acquire().await.expect("it is never closed");
+        while self.group.has_backlog() {
+            self.term()?;
+            tokio::time::sleep(BACKLOG_EVERY).await;
+        }
+        Ok(self.all(Some(term), commands).await?.replies)
     }
 
     /// Proposes an administrative command. A refusal becomes an error for the operator.

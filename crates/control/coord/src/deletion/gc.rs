@@ -230,7 +230,7 @@ async fn empty_trash(core: &Core) -> Result<bool, MetaError> {
         };
         let commands = few.iter().map(command).collect();
         let step = core.budget.step_unless(|| core.is_short_of_space()).await;
-        let replies = core.propose_all_in_term(commands).await?;
+        let replies = core.propose_removals(commands).await?;
         drop(step);
         for (body, reply) in few.into_iter().zip(replies) {
             match reply {

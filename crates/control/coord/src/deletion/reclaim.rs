@@ -107,13 +107,13 @@ async fn reclaim_now(core: &Core, passed: &Passed, units: &[ClassUnit]) -> Resul
             barrier: passed.barrier,
             units: left[..left.len().min(MAX_UNITS)].to_vec(),
         };
-        let (done, count, files) = match core.propose_in_term(reclaim).await?.1 {
-            Reply::Reclaimed {
+        let (done, count, files) = match core.propose_removals(vec![reclaim]).await?.pop() {
+            Some(Reply::Reclaimed {
                 done: done @ 1..,
                 changed,
                 files,
-            } => (done as usize, changed, files),
-            Reply::Refused(reason) => return Err(MetaError::Unavailable { reason }),
+            }) => (done as usize, changed, files),
+            Some(Reply::Refused(reason)) => return Err(MetaError::Unavailable { reason }),
             other => {
                 return Err(MetaError::Failed {
                     reason: format!("unexpected response to a release: {other:?}"),

@@ -20,7 +20,7 @@ use crate::job::{Job, MARK, Skipped};
 use crate::listing::Listing;
 use crate::plan::{NULL, Plan, Version, plan};
 use crate::properties::{BYPASS, Kind, Properties};
-use crate::report::{Report, push};
+use crate::report::{AGAIN, Report, UP_TO_DATE, push};
 
 /// The reason that is reported for a version which the transfer leaves alone in the target.
 const NOT_OURS: &str = "a client or another import has changed it in kvfs";
@@ -43,7 +43,7 @@ impl KeyWork<'_> {
         if let Err(error) = self.steps().await {
             self.report.has_raced |= error.is_race();
             if self.report.differences() == 0 {
-                self.differ(format_args!("could not be compared: {error}"));
+                self.differ(format_args!("could not be compared: {error}; {AGAIN}"));
             }
             self.report.failure = Some(error).filter(TransferError::is_transient);
         }
@@ -80,7 +80,10 @@ impl KeyWork<'_> {
             return Ok(());
         }
         if !self.repairs {
-            self.miss(plan.missing.len(), "not copied yet");
+            self.miss(
+                plan.missing.len(),
+                format_args!("not copied yet; {UP_TO_DATE}"),
+            );
         } else if !plan.missing.is_empty() {
             self.copy_missing(plan).await?;
             plan = self.plan();
@@ -95,7 +98,8 @@ impl KeyWork<'_> {
             for at in &plan.foreign {
                 let id = self.here[*at].id.clone();
                 self.written_here(format_args!(
-                    "its version {id} is not from this source; keep it, or delete it yourself"
+                    "its version {id} is not from this source; keep it, or delete it with `kvfs \
+                     rm BUCKET/KEY --version {id}`"
                 ));
             }
         }
@@ -194,7 +198,8 @@ impl KeyWork<'_> {
             };
             if !error.is_one_of(&[ErrorCode::InvalidObjectState]) {
                 let ends = error.is_race() || error.is_transient();
-                self.miss(1 + if ends { missing.len() } else { 0 }, &error);
+                let versions = 1 + if ends { missing.len() } else { 0 };
+                self.miss(versions, format!("{error}; {AGAIN}"));
                 if ends {
                     return Err(error);
                 }
@@ -302,7 +307,12 @@ impl KeyWork<'_> {
                 Ok(value) => value,
                 Err(error) if error.is_race() || error.is_transient() => return Err(error),
                 Err(error) => {
-                    self.differ(format_args!("its {} cannot be read: {error}", kind.name()));
+                    self.differ(format!(
+                        "its {} cannot be read: {error}; give the source's access key the \
+                         permission, or pass {}",
+                        kind.name(),
+                        job.skip_argument(kind.skip_word())
+                    ));
                     continue;
                 }
             };
@@ -316,7 +326,7 @@ impl KeyWork<'_> {
                 continue;
             }
             if !self.repairs {
-                self.differ(format_args!("other {name}"));
+                self.differ(format_args!("other {name}; {UP_TO_DATE}"));
                 continue;
             }
             if std::mem::take(&mut is_changed) {
@@ -326,7 +336,10 @@ impl KeyWork<'_> {
             match job.set_property(kind, self.key, &copy, &value).await {
                 Ok(()) => self.report.updated += 1,
                 Err(error) if error.is_race() || error.is_transient() => return Err(error),
-                Err(error) => self.differ(format_args!("other {name}: {error}")),
+                Err(error) => self.differ(format!(
+                    "other {name}: {error}; correct that, or pass {}",
+                    job.skip_argument(kind.skip_word())
+                )),
             }
         }
         Ok(())
@@ -364,7 +377,7 @@ impl KeyWork<'_> {
                 }
                 Err(error) => {
                     self.report.has_raced |= error.is_race();
-                    format!("it stays here: {error}")
+                    format!("it stays in kvfs: {error}; {AGAIN}")
                 }
             }
         };

@@ -90,6 +90,14 @@ impl Kind {
         ["tags", "retention", "legal hold"][self as usize]
     }
 
+    /// Returns the word with which a user leaves out this kind of property.
+    pub fn skip_word(self) -> &'static str {
+        match self {
+            Self::Tags => "tags",
+            Self::Retention | Self::Hold => "locks",
+        }
+    }
+
     /// Returns the subresource, and the root of its document.
     pub fn names(self) -> (&'static str, &'static str) {
         [

@@ -24,6 +24,10 @@ use crate::report::{Report, push};
 /// The key of the test upload that detects whether both stores are the same. It is never completed.
 const PROBE: &str = "kvfs-import-probe";
 
+/// The difference that a comparison reports for a setting.
+const NOT_THE_SAME: &str = "not the same in kvfs as in the source; an import of the whole bucket \
+    with --overwrite copies it";
+
 /// A setting that is copied.
 struct Setting {
     name: &'static str,
@@ -130,7 +134,9 @@ pub(crate) async fn begin(
 
     match versioning(&transfer.target, bucket).await {
         Err(error) if error.is_not_found() && transfer.options.only_compares => {
-            report.differ(format!("{bucket}: the bucket does not exist in kvfs"));
+            report.differ(format!(
+                "{bucket}: the bucket does not exist in kvfs; an import creates it"
+            ));
         }
         Err(error) if error.is_not_found() => {
             let create = job
@@ -211,8 +217,8 @@ impl Job {
             && self.setting_here(LOCK.subresource).await?.is_empty()
         {
             report.differ(format!(
-                "{}: it has no object lock in kvfs, so the copies are not locked; pass {} to \
-                 import without locks",
+                "{}: it has no object lock in kvfs, so the copies are not locked; import the \
+                 whole bucket to enable it, or pass {} to import without locks",
                 self.bucket,
                 self.skip_argument("locks")
             ));
@@ -242,7 +248,8 @@ impl Job {
         }
         report.differ(format!(
             "{}: no objects are copied, because the bucket is public in kvfs but not in the \
-             source; change its policy, or pass {}",
+             source; import the whole bucket with --overwrite to replace its policy, or pass {} \
+             if the objects should be public",
             self.bucket,
             self.skip_argument("policy")
         ));
@@ -298,7 +305,8 @@ impl Job {
                 self.leave_behind("versioning", report);
             } else if self.transfer.options.only_compares {
                 report.differ(format!(
-                    "{}: its versioning is not {status} in kvfs",
+                    "{}: its versioning is not {status} in kvfs; an import of the whole bucket \
+                     with --overwrite sets it",
                     self.bucket
                 ));
             } else if self.earlier_versioning == "Enabled" && !self.replaces_settings() {
@@ -410,10 +418,11 @@ impl Job {
                 }
                 return Ok(());
             }
-            _ if options.only_compares => return invalid("not the same in kvfs as in the source"),
+            _ if options.only_compares => return invalid(NOT_THE_SAME),
             _ if self.lacks_block && setting.skipped.0 == Skipped::Policy => {
                 return invalid(&format!(
-                    "not copied without the public access block, unless you pass {}",
+                    "not copied without the public access block; give the source's access key the \
+                     permission s3:GetBucketPublicAccessBlock, or pass {}",
                     self.skip_argument("public-access-block")
                 ));
             }

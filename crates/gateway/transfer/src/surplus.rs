@@ -57,7 +57,7 @@ async fn examine(job: &Job) -> Result<Option<Report>> {
     if origin == Origin::ThisSource || looks_imported && is_public {
         report.differ(format!(
             "{bucket}: the source no longer lists this bucket{state}; keep it, or delete it \
-             yourself"
+             with `kvfs rb {bucket} --force`"
         ));
     } else if looks_imported || origin == Origin::Empty && is_public {
         report.leave_behind(format!(

@@ -97,7 +97,15 @@ impl Job {
             self.encryption = Encryption::managed();
         }
         if theirs.is_kms() && !self.encryption.is_kms() {
-            self.tighten(ENCRYPTION, &theirs.document()).await?;
+            match self.tighten(ENCRYPTION, &theirs.document()).await {
+                Err(error) if !error.is_transient() && self.transfer.target.has_sent(&error) => {
+                    return Err(TransferError::Invalid(format!(
+                        "{error}; if kvfs lacks the source's KMS key, create a key of that name \
+                         with `kvfs kms create NAME`, and run the import again"
+                    )));
+                }
+                set => set?,
+            }
             self.encryption = theirs;
         }
         Ok(())
@@ -149,9 +157,7 @@ impl Job {
 
     async fn tighten(&self, subresource: &str, document: &str) -> Result<()> {
         if self.transfer.options.only_compares {
-            return Err(TransferError::Invalid(
-                "not the same in kvfs as in the source".into(),
-            ));
+            return Err(TransferError::Invalid(super::NOT_THE_SAME.into()));
         }
         // Fail if the access key may not read the current setting, because that could be stricter
         // than the new one.

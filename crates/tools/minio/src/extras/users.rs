@@ -122,9 +122,9 @@ impl Work<'_> {
             Some(path) if !path.starts_with(IMPORTED) => Err(Refusal::taken(
                 "another one with this name was created in kvfs",
             )),
-            None | Some(BEGUN) if self.options.only_compares => {
-                Err(Refusal::invalid("not copied yet"))
-            }
+            None | Some(BEGUN) if self.options.only_compares => Err(Refusal::invalid(
+                "not copied yet; an import without --compare copies it",
+            )),
             None | Some(BEGUN) => Ok(Outcome::Copied),
             Some(_) if self.options.overwrites => Ok(Outcome::Replaced),
             Some(_) => Ok(Outcome::Differs),

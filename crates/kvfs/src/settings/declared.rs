@@ -534,11 +534,28 @@ mod tests {
     /// Page with those of the other roles.
     const ROLES_PAGE: &str = "../../docs/appendix/settings-of-the-separate-roles.md";
 
+    /// The defaults that a server derives from its memory, in place of the declared ones.
+    #[rustfmt::skip]
+    const DERIVED_DEFAULTS: [(&str, &str); 3] = [
+        ("MEMORY", "an eighth of the usable memory, between 512 MiB and 8 GiB, but at most half"),
+        ("BODY_BUDGET", "half of `KVFS_MEMORY`, but at most 256 MiB for each disk. Without \
+            `KVFS_JOIN`, at least three disks count"),
+        ("TABLE_CACHE_BYTES", "a quarter of `KVFS_MEMORY`"),
+    ];
+
+    /// Returns the description of a default that `role` derives at its start.
+    fn derived_default(role: &Role, name: &str) -> Option<&'static str> {
+        let derived = DERIVED_DEFAULTS.iter().find(|entry| entry.0 == name)?;
+        (role.prefix == SERVER.prefix).then_some(derived.1)
+    }
+
     /// Returns the table of a role for its page. Settings that equal those of a server are only
     /// named, without a description.
     fn table(role: &Role) -> String {
         let (shared, own): (Vec<&Setting>, Vec<&Setting>) = role.all().partition(|setting| {
-            role.prefix != SERVER.prefix && SERVER.all().any(|known| known == *setting)
+            role.prefix != SERVER.prefix
+                && SERVER.all().any(|known| known == *setting)
+                && derived_default(&SERVER, setting.name).is_none()
         });
         let mut table = String::from(
             "| Flag | Environment | TOML | Default | Meaning |\n|---|---|---|---|---|\n",
@@ -560,7 +577,8 @@ mod tests {
                 format!("`--{flag}`")
             };
             let toml = format!("{}.{}", role.prefix, name).to_lowercase();
-            let (variable, default) = (role.variable(name), code(default));
+            let variable = role.variable(name);
+            let default = derived_default(role, name).map_or_else(|| code(default), String::from);
             table += &format!("| {flag} | `{variable}` | `{toml}` | {default} | {help} |\n");
         }
         if !shared.is_empty() {

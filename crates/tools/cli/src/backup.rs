@@ -50,6 +50,7 @@ pub enum Backup {
     Forget(prune::Forget),
     /// Write the metadata of a point into the data directory of a stopped server. For running
     /// servers, use `kvfs cluster recover --from`.
+    #[command(hide = true)]
     Restore(restore::Restore),
     /// List the buckets or objects of a restore point, or the changes between two points.
     Ls(ls::Ls),
@@ -59,6 +60,8 @@ pub enum Backup {
     #[command(name = "fill")]
     DataRestore(restore::DataRestore),
     /// Resume webhooks, replication and lifecycle rules after a restore, but leave deletes on hold.
+    /// `kvfs cluster resume` also ends that hold.
+    #[command(hide = true)]
     Resume(resume::Resume),
 }
 

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result};
 
 use crate::needs::is_there;
-use crate::notices;
 use crate::platform::Release;
 use crate::steps::{self, command};
+use crate::{files, notices};
 
 /// Files of the package, and their sources below `target/dist/NAME`.
 const FILES: [(&str, &str); 7] = [
@@ -55,6 +55,12 @@ pub fn pack(root: &Path, dist: &Path, version: &str, glibc: Release) -> Result<O
         &packaging.join("debian/copyright"),
         &texts.join("copyright"),
     )?;
+    // Keep the paths of the repository, because messages print them and the pages link to each
+    // other by them.
+    let manual = files::list(root)?.into_iter();
+    for path in manual.filter(|path| path.starts_with("docs/")) {
+        copy(&root.join(&path), &texts.join(&path))?;
+    }
     let changelog = fs::read_to_string(packaging.join("debian/changelog"))?;
     fs::write(
         texts.join("changelog"),
@@ -170,6 +176,11 @@ mod tests {
             assert!(has("-rw------- root/root", "./etc/kvfs/server.env"));
             assert!(has("drwxr-xr-x root/root", "./etc/kvfs/"));
             assert!(has("-rw-r--r-- root/root", notices::FILE));
+            for link in crate::manual::RELEASED_LINKS.lines() {
+                let page = link.split_once('#').map_or(link, |(page, _)| page);
+                let path = format!("./usr/share/doc/kvfs/{page}");
+                assert!(has("-rw-r--r-- root/root", &path), "{path}");
+            }
 
             let conffiles = output(&root, "dpkg-deb", &["--info", &package, "conffiles"]).unwrap();
             assert!(conffiles.contains("/etc/kvfs/dn.env"));

@@ -112,7 +112,7 @@ const CLUSTER: &[Row<ClusterSample>] = &[
     ("kvfs_long_passes", "Long background passes that the status shows as running",
         Gauge(|state| Some(state.data()?.passes.len() as u64))),
     ("kvfs_restore_rehearsal_age_seconds",
-        "Time since the rehearsal of a restore last succeeded; only the leader knows it",
+        "Time since a restore test last succeeded; only the leader knows it",
         Gauge(|state| state.status()?.restore_test_age_seconds)),
     ("kvfs_node_backup_age_seconds",
         "Time since the newest backup of the metadata on the data nodes",

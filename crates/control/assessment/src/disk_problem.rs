@@ -35,7 +35,7 @@ impl DiskProblem {
             Self::Other(error) => return deployment.quote_node_error(error),
             Self::Lost(cause @ LossCause::Silent) => (
                 format!(
-                    "{cause}; its replicas are created again on other nodes. It is accepted when \
+                    "{cause}; its replicas are created again on other disks. It is accepted when \
                      it responds with the same directory"
                 ),
                 format!(

@@ -115,10 +115,7 @@ pub(super) fn metadata(status: &ClusterStatus) -> String {
     let restore_test = status
         .restore_test_age_seconds
         .map_or(String::new(), |seconds| {
-            format!(
-                "; a restore was rehearsed with success {} ago",
-                span(seconds)
-            )
+            format!("; a restore test passed {} ago", span(seconds))
         });
     format!(
         "the internal copy of the metadata is {} old{restore_test}",

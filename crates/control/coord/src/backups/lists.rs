@@ -55,7 +55,7 @@ pub(super) async fn publish(core: &Core) -> Result<u32, MetaError> {
     if nodes < u32::from(needed) {
         let problems: Vec<_> = results.into_iter().filter_map(Result::err).collect();
         let reason = format!(
-            "{nodes} of at least {needed} nodes have stored the list of backups; {}",
+            "{nodes} of at least {needed} disks have stored the list of backups; {}",
             problems.join("; ")
         );
         return Err(MetaError::Unavailable { reason });

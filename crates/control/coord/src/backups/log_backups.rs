@@ -110,7 +110,7 @@ async fn round(core: &Core, hold: &LogHold, is_last: bool) -> Result<(), MetaErr
         None => true,
     };
     if is_due && first <= last {
-        let copies = copies.ok_or_else(|| failed("too few nodes accept chunks"))?;
+        let copies = copies.ok_or_else(|| failed("too few disks accept chunks"))?;
         let mut upload = Upload::begin(core, copies).await?;
         let place = (cluster.cluster_id, cluster.generation);
         let written = write(core, &mut upload, place, first..=last).await;

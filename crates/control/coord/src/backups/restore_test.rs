@@ -185,7 +185,7 @@ async fn save(core: &Core, row: Option<RestoreTestRow>) {
         Ok::<_, MetaError>(())
     };
     if let Err(error) = saved.await {
-        tracing::debug!(%error, "the result of the rehearsal was not stored");
+        tracing::debug!(%error, "the result of the restore test was not stored");
     }
 }
 

@@ -68,13 +68,19 @@ pub(crate) fn all(
     for (host, sharing) in domains::shared_hosts(nodes) {
         let (first, domain) = (&sharing[0].1.addr, domains::domain_of(host, nodes));
         let text = format!(
-            "the nodes on {host} can hold several copies of a chunk, so the loss of this machine \
+            "the disks on {host} can hold several copies of a chunk, so the loss of this machine \
             can lose data"
         );
-        let step = Step::run(
-            "give them one failure domain, with DN_DOMAIN or as with",
-            format!("kvfs node relabel {first} --domain {domain}"),
-        );
+        let step = match deployment {
+            Deployment::Roles => Step::run(
+                "give them one failure domain, with DN_DOMAIN or as with",
+                format!("kvfs node relabel {first} --domain {domain}"),
+            ),
+            Deployment::Servers(_) => Step::run(
+                "give them one failure domain, as with",
+                format!("kvfs disk relabel {first} --domain {domain}"),
+            ),
+        };
         warnings.push(Warning::new(Code::SharedHost, host, text).then(step));
     }
 

@@ -4,6 +4,10 @@
 //! targets another rule keeps from disappearing. In the other direction, readers search the output
 //! for a message that the manual quotes. If the message was reworded, they conclude that the
 //! problem is gone.
+//!
+//! A quote is text between backticks that reads like a sentence, or that follows a word such as
+//! "says". Its fixed parts, between `…`, colons and digits, must each occur in a string of the
+//! program or in its recorded output. Blocks of sample output are not checked.
 
 use super::Finding;
 use super::tree::Tree;
@@ -29,6 +33,24 @@ const INTRODUCTIONS: [&str; 8] = [
     "warns",
     "warns that",
 ];
+
+/// Words that are common in sentences, but occur in no command or setting. They mark a quote as a
+/// message wherever it stands, for example in a table or in a list of alternatives.
+#[rustfmt::skip]
+const SENTENCE_WORDS: &[&str] = &[
+    "and", "are", "be", "but", "can", "cannot", "could", "does", "for", "has", "have", "if", "in",
+    "is", "its", "no", "not", "of", "than", "the", "this", "to", "was", "were", "will", "with",
+];
+
+/// The beginnings of the paths of the pages whose quotes are checked.
+const QUOTING_PAGES: &[&str] = &["docs/operations/", "README.md"];
+
+/// The messages of other programs that the manual quotes.
+const OF_OTHER_PROGRAMS: &[&str] = &["Failed to parse server response", "no errors were found"];
+
+/// Real output of `kvfs status`, which a test keeps current. The status composes its sentences from
+/// parts, so they appear in no single string.
+const RECORDED_OUTPUT: &str = "crates/testing/simtest/tests/statuses.txt";
 
 /// Minimum number of words of a quote that is checked. A shorter one is usually a name or a value,
 /// and not the text of a message.
@@ -68,18 +90,23 @@ pub fn check_links(tree: &Tree) -> Vec<Finding> {
 pub fn check_quotes(tree: &Tree) -> Vec<Finding> {
     // Join the lines without their indentation and trailing backslashes, so that a string which
     // continues over several lines is found in one piece.
-    let lines = shipped_lines(tree).into_iter();
+    let recorded = tree.files.get(RECORDED_OUTPUT).map_or("", String::as_str);
+    let lines = shipped_lines(tree).into_iter().map(|(_, _, line)| line);
     let program: String = lines
-        .map(|(_, _, line)| line.trim_start().trim_end_matches('\\'))
+        .chain(recorded.lines())
+        .map(|line| line.trim_start().trim_end_matches('\\'))
         .collect();
+    // Ignore case, because a quote at the beginning of a sentence may be capitalized.
+    let program = program.to_lowercase();
 
     let mut findings = Vec::new();
     for (path, page) in &tree.files {
-        if !path.starts_with("docs/operations/") || !path.ends_with(".md") {
+        let may_quote = QUOTING_PAGES.iter().any(|start| path.starts_with(start));
+        if !may_quote || !path.ends_with(".md") {
             continue;
         }
         replace_prose(page, |number, line| {
-            for text in quoted_texts(line).filter(|text| !program.contains(*text)) {
+            for text in quoted_texts(line).filter(|text| !program.contains(&text.to_lowercase())) {
                 let what = format!("no message contains `{text}`");
                 let remedy = "Quote the real output, with `…` in place of the parts that vary.";
                 findings.push(Finding::error(path, number, what, remedy));
@@ -135,10 +162,25 @@ fn quoted_texts(line: &str) -> impl Iterator<Item = &str> {
     let quotes = line.split('`').skip(1).step_by(2);
     prose
         .zip(quotes)
-        .filter(move |(prose, quote)| introduces(prose) && !quote.starts_with("kvfs "))
-        .flat_map(|(_, quote)| quote.split(['…', ':']))
+        .filter(move |(prose, quote)| {
+            is_sentence(quote) || introduces(prose) && !quote.starts_with("kvfs ")
+        })
+        .filter(|(_, quote)| !OF_OTHER_PROGRAMS.contains(quote))
+        .flat_map(|(_, quote)| quote.split(may_vary))
         .map(str::trim)
         .filter(|text| text.split(' ').count() >= MIN_WORDS)
+}
+
+/// Returns whether a quote reads like a sentence, and not like a command or a setting.
+fn is_sentence(quote: &str) -> bool {
+    quote.split(' ').any(|word| SENTENCE_WORDS.contains(&word))
+        && !quote.split(' ').any(|word| word.starts_with('-'))
+        && !quote.contains(['=', '"', '|', '<', '>', '{', '$'])
+}
+
+/// Returns whether the program may insert a value at this character of a quote.
+fn may_vary(character: char) -> bool {
+    matches!(character, '…' | ':' | '0'..='9')
 }
 
 #[cfg(test)]
@@ -177,9 +219,20 @@ mod tests {
             ("It warns that `the backup is from before a change`.", 1),
             ("It says `server a: the copy is … before a change`.", 0),
             ("Use `any other long text`, which prints `kvfs a b c`.", 0),
+            ("| `the backup is from before` | Wait. |", 1),
+            ("Wait for `The copy is` or `the backup is`.", 1),
+            ("Wait until `the copy is 3 from before a change`.", 0),
+            ("Wait until `the store is safe`.", 0),
+            ("Run `cp --to the disk`, and set `name = not a message`.", 0),
+            ("restic ends with `no errors were found`.", 0),
         ];
         for (page, findings) in table {
-            let tree = planted(&[], &[(SOURCE, source), ("docs/operations/a.md", page)]);
+            let files = [
+                (SOURCE, source),
+                (RECORDED_OUTPUT, "data  the store is safe\n"),
+                ("docs/operations/a.md", page),
+            ];
+            let tree = planted(&[], &files);
             assert_eq!(check_quotes(&tree).len(), findings, "{page}");
         }
     }

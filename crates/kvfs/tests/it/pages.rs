@@ -65,12 +65,14 @@ fn first_commands_for_readers_of_the_go_version_work() {
     });
 }
 
-/// The Go version's records end at 064. Each number must begin a row of the index.
+/// The Go version's records end at 064, and new subjects start at 101. Each number must begin a row
+/// of the index, even if its record has been folded into another.
 #[test]
-fn every_decision_number_of_the_go_version_is_in_the_index() {
-    const NEVER_WRITTEN: [u32; 4] = [20, 21, 23, 26];
+fn every_decision_number_is_in_the_index() {
+    const NEVER_WRITTEN: [u32; 7] = [20, 21, 23, 26, 195, 196, 197];
     let index = std::fs::read_to_string(root().join("docs/adr/README.md")).unwrap();
-    for number in (1..=64).filter(|number| !NEVER_WRITTEN.contains(number)) {
+    let numbers = (1..=64).chain(101..=198);
+    for number in numbers.filter(|number| !NEVER_WRITTEN.contains(number)) {
         let number = format!("{number:03}");
         let mut first_cells = index.lines().filter_map(|line| line.split('|').nth(1));
         let is_listed = first_cells.any(|cell| cell.contains(&number));

@@ -22,7 +22,8 @@ pub struct Findings {
 pub struct Finding {
     /// The code of a warning, or `certificate-expires`, `key-expires`, `bucket-public`,
     /// `bucket-not-restorable`, `rewrite-frees-space`, `less-parity-than-minio`, `oidc-plain-http`,
-    /// `data` or `not-checked`.
+    /// `default-password`, `deny-ineffective`, `address-as-text`, `expiry-not-replicated`,
+    /// `multipart-not-notified`, `error-page-slash`, `data` or `not-checked`.
     pub code: String,
     /// `false` for a state that may be intended, such as a public bucket.
     pub is_warning: bool,

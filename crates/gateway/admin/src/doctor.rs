@@ -2,7 +2,9 @@
 
 mod parity;
 mod rewrite;
+mod settings;
 
+use api::caller::AdminPermission;
 use api::data_health::HealthCode;
 use api::doctor::{Finding, Findings};
 use api::endpoints::requests::Nothing;
@@ -31,6 +33,9 @@ pub async fn findings(call: Call, _: Nothing, _: Nothing) -> Outcome<Findings> {
     found.extend(of_keys(&call));
     found.extend(of_providers(&call));
     found.extend(parity::finding(&call));
+    if may_see_settings(&call) {
+        found.extend(settings::of_identities(&call).await);
+    }
     let mut health = None;
     let with_leader = async {
         let (summary, of_status) = of_status(&call).await?;
@@ -60,6 +65,12 @@ pub async fn findings(call: Call, _: Nothing, _: Nothing) -> Outcome<Findings> {
         }
     }
     Ok(Findings { findings, health })
+}
+
+/// Returns whether the caller gets the notes about policies, rules and passwords. They show weak
+/// points in settings that a monitor may not read.
+fn may_see_settings(call: &Call) -> bool {
+    call.who.permission >= AdminPermission::Operate
 }
 
 async fn of_status(call: &Call) -> Outcome<(HealthSummary, Vec<Finding>)> {
@@ -245,6 +256,9 @@ async fn of_buckets(call: &Call) -> Outcome<Vec<Finding>> {
                     is_warning: false,
                     ..warning("bucket-not-restorable", name, text, Some(fix))
                 });
+            }
+            if may_see_settings(call) {
+                found.extend(settings::of_bucket(name, bucket));
             }
             tokio::task::yield_now().await;
         }

@@ -201,6 +201,30 @@ impl Directory {
             .collect()
     }
 
+    /// Returns all identity policies that are not built in, each with its account. They are ordered
+    /// by account and label.
+    pub fn stored_policies(&self) -> Vec<(String, Arc<NamedPolicy>)> {
+        let mut all = Vec::new();
+        for (name, account) in &self.accounts {
+            let inline = account.by_name.values().flat_map(|record| &record.inline);
+            let managed = account.policies.values().map(|policy| &policy.default);
+            let policies = inline.chain(managed);
+            all.extend(policies.map(|policy| (name.clone(), policy.clone())));
+        }
+        for (id, policy) in &self.key_policies {
+            if let Some(key) = self.keys.get(id) {
+                let label = format!("the policy of the key {id}");
+                let policy = policy.clone();
+                all.push((
+                    key.0.account.clone(),
+                    Arc::new(NamedPolicy { label, policy }),
+                ));
+            }
+        }
+        all.sort_by(|a, b| (&a.0, &a.1.label).cmp(&(&b.0, &b.1.label)));
+        all
+    }
+
     /// Returns a user as a caller.
     pub fn user(&self, account: &str, name: &str) -> Option<Caller> {
         Some(self.caller(

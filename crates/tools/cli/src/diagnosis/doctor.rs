@@ -18,8 +18,9 @@ const SHOWN_NOTES: usize = 3;
 /// The arguments of `kvfs doctor`.
 #[derive(Args)]
 #[command(after_help = "\
-It looks for ignored settings, expiring certificates and keys, clock skew, public buckets, and \
-buckets that cannot be restored. A \"note\" may be what you intend. A \"warning\" needs \
+It looks for ignored settings, expiring certificates and keys, clock skew, public buckets, \
+buckets that cannot be restored, the default password, and policies and rules that do less than \
+they seem to. Run it after each upgrade. A \"note\" may be what you intend. A \"warning\" needs \
 attention.")]
 pub struct Doctor {
     /// Exit with 1 if there is a warning.

@@ -29,6 +29,12 @@ mod tests {
             "rewrite-frees-space",
             "less-parity-than-minio",
             "oidc-plain-http",
+            "default-password",
+            "deny-ineffective",
+            "address-as-text",
+            "expiry-not-replicated",
+            "multipart-not-notified",
+            "error-page-slash",
             "data",
             "not-checked",
         ];

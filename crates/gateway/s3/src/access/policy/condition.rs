@@ -107,6 +107,14 @@ impl Condition {
         })
     }
 
+    /// Returns whether the operator compares strings.
+    pub fn compares_text(&self) -> bool {
+        matches!(
+            self.operator,
+            Operator::Equals | Operator::EqualsIgnoreCase | Operator::Like
+        )
+    }
+
     /// Returns whether a request satisfies the condition of a statement with this effect.
     pub fn holds(&self, values: Values<'_>, effect: Effect, budget: &Budget) -> bool {
         let if_missing = self.if_exists

@@ -37,8 +37,28 @@ impl Policy {
     /// Returns warnings about the parts of an identity policy that have no effect, probably by
     /// mistake. `others` are the actions of IAM and STS.
     pub fn warnings(&self, others: &[&str]) -> Vec<String> {
+        self.warnings_about(|_| true, others)
+    }
+
+    /// Returns those of the [`Self::warnings`] that concern a `Deny`.
+    pub fn ineffective_denials(&self, others: &[&str]) -> Vec<String> {
+        self.warnings_about(|statement| statement.effect == Effect::Deny, others)
+    }
+
+    /// Describes the first statement that tests `aws:SourceIp` with a string operator. Such a test
+    /// depends on how the server spells an address.
+    pub fn compares_address_as_text(&self) -> Option<String> {
+        let at = self.statements().iter().position(|statement| {
+            let mut conditions = statement.conditions.iter();
+            conditions.any(|condition| condition.key == "aws:sourceip" && condition.compares_text())
+        })?;
+        Some(self.describe(at))
+    }
+
+    fn warnings_about(&self, is_chosen: fn(&Statement) -> bool, others: &[&str]) -> Vec<String> {
         let mut warnings = Vec::new();
-        for (at, statement) in self.statements().iter().enumerate() {
+        let statements = self.statements().iter().enumerate();
+        for (at, statement) in statements.filter(|(_, statement)| is_chosen(statement)) {
             for pattern in &statement.actions.patterns {
                 let found = problem_with_action(statement, pattern, others);
                 warnings.extend(found.map(|warning| format!("{}: {warning}", self.describe(at))));

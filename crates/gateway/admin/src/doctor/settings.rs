@@ -1,0 +1,266 @@
+//! Finds stored settings that do less than their owner expects, often because an earlier release
+//! accepted them without a warning or gave them another effect.
+//!
+//! These are the checks of the upgrade notes that a running store can do. All findings are notes,
+//! so that an upgrade never changes the exit code of `kvfs doctor --check`.
+
+use api::doctor::Finding;
+use api::warning::Step;
+use s3::access::policy::Policy;
+use s3::iam::{Identities, actions};
+use s3::store::Bucket;
+use s3::wire::lifecycle::Expire;
+use s3::wire::pattern::matches;
+
+use crate::context::Call;
+
+/// The id and the secret of MinIO's default root key.
+const DEFAULT_KEY: &str = "minioadmin";
+
+/// Returns the notes about the root key, and about the policies of users, groups, roles and keys.
+pub(super) async fn of_identities(call: &Call) -> Vec<Finding> {
+    let store = &call.s3_service.store;
+    let mut found = Vec::new();
+    let key = store.access_key(DEFAULT_KEY);
+    if key.is_some_and(|key| key.secret == DEFAULT_KEY.as_bytes()) {
+        found.push(note(
+            "default-password",
+            DEFAULT_KEY,
+            format!("the access key {DEFAULT_KEY} has the password that everybody knows"),
+            "set KVFS_ROOT_USER and KVFS_ROOT_PASSWORD, or their MINIO_ forms, to values of your \
+             own, and restart the servers",
+        ));
+    }
+
+    let others = Vec::from_iter(actions::ALL.iter().map(|action| action.permission));
+    let policies = store.directory().stored_policies();
+    for (account, named) in policies {
+        let subject = format!("{} in the account {account}", named.label);
+        let problems = named.policy.ineffective_denials(&others);
+        found.extend(of_policy(&subject, &named.policy, &problems));
+        tokio::task::consume_budget().await;
+    }
+    found
+}
+
+/// Returns the notes about the settings of a bucket.
+pub(super) fn of_bucket(name: &str, bucket: &Bucket) -> Vec<Finding> {
+    let mut found = Vec::new();
+    if let Some(policy) = &bucket.policy {
+        // Accept all principals, because a `Deny` for a user who has been removed does no harm.
+        let refusal = policy.check_denials(name, None, &|_, _| true).err();
+        let problems = Vec::from_iter(refusal.map(|error| error.message.to_string()));
+        let subject = format!("the policy of bucket {name}");
+        found.extend(of_policy(&subject, policy, &problems));
+    }
+    found.extend(of_expiries(name, bucket));
+    found.extend(of_notifications(name, bucket));
+
+    let website = bucket.website.as_ref();
+    let error_page = website.and_then(|website| website.error.as_deref());
+    if let Some(key) = error_page.filter(|key| key.starts_with('/')) {
+        found.push(note(
+            "error-page-slash",
+            name,
+            format!("the error page {key} of the website {name} begins with a slash"),
+            "unless the object's key has that slash too, repeat `kvfs bucket website --error` \
+             without it",
+        ));
+    }
+    found
+}
+
+/// Returns the notes about a policy. `problems` are those of its `Deny` statements.
+fn of_policy(subject: &str, policy: &Policy, problems: &[String]) -> Vec<Finding> {
+    let mut found = Vec::new();
+    if let Some(problem) = problems.first() {
+        found.push(note(
+            "deny-ineffective",
+            subject,
+            format!("{subject} has a Deny that protects less than it seems to: {problem}"),
+            "correct the policy, and test it with `kvfs user check`",
+        ));
+    }
+    if let Some(statement) = policy.compares_address_as_text() {
+        found.push(note(
+            "address-as-text",
+            subject,
+            format!(
+                "{statement} of {subject} compares aws:SourceIp as text, and the address of an \
+                 IPv4 client never begins with ::ffff:"
+            ),
+            "check that the statement matches the intended clients, and write it with IpAddress \
+             or NotIpAddress",
+        ));
+    }
+    found
+}
+
+/// Returns a note if objects expire in a bucket, but stay at a target of its replication.
+fn of_expiries(name: &str, bucket: &Bucket) -> Option<Finding> {
+    let expires_below = |prefix: &str| {
+        bucket.lifecycle.iter().any(|rule| {
+            let own = rule.filter.prefix.as_str();
+            rule.is_enabled
+                && matches!(rule.expire, Some(Expire::Days(_) | Expire::Date(_)))
+                && (own.starts_with(prefix) || prefix.starts_with(own))
+        })
+    };
+    let mut rules = bucket.replication.iter();
+    let rule = rules
+        .find(|rule| !rule.is_disabled && !rule.deletes_versions && expires_below(&rule.prefix))?;
+    Some(note(
+        "expiry-not-replicated",
+        name,
+        format!(
+            "the objects that expire in bucket {name} stay at the target {}",
+            rule.target
+        ),
+        "unless they should stay, make sure that the target has its own lifecycle rule",
+    ))
+}
+
+/// Returns a note if a webhook hears of small uploads, but not of large ones.
+fn of_notifications(name: &str, bucket: &Bucket) -> Option<Finding> {
+    let gets = |target: &str, event: &str| {
+        let rules = bucket.notifications.iter();
+        rules
+            .filter(|rule| rule.target == target)
+            .flat_map(|rule| &rule.events)
+            .any(|pattern| matches(pattern, event))
+    };
+    let rule = bucket.notifications.iter().find(|rule| {
+        gets(&rule.target, "s3:ObjectCreated:Put")
+            && !gets(&rule.target, "s3:ObjectCreated:CompleteMultipartUpload")
+    })?;
+    Some(note(
+        "multipart-not-notified",
+        name,
+        format!(
+            "bucket {name} notifies {} of puts, but not of multipart uploads, which clients use \
+             for large files",
+            rule.target
+        ),
+        "unless that is intended, give the rule the event s3:ObjectCreated:*",
+    ))
+}
+
+fn note(code: &str, subject: &str, text: String, fix: &str) -> Finding {
+    Finding {
+        code: code.into(),
+        is_warning: false,
+        subject: subject.into(),
+        text,
+        fix: Some(Step::by_hand(fix)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use s3::access::policy::Kind;
+    use s3::wire::website::Website;
+    use s3::wire::{lifecycle, notification, replication};
+    use serde_json::json;
+
+    use super::*;
+
+    fn codes(found: Vec<Finding>) -> String {
+        assert!(found.iter().all(|finding| !finding.is_warning));
+        Vec::from_iter(found.into_iter().map(|finding| finding.code)).join(" ")
+    }
+
+    #[test]
+    fn ineffective_parts_of_policies_get_notes() {
+        #[rustfmt::skip]
+        let cases = [
+            // effect, resource,     operator,     value,           codes
+            ("Deny",  "photos/*",      "IpAddress",  "10.1.0.0/16",   ""),
+            ("Deny",  "s3://photos/*", "IpAddress",  "10.1.0.0/16",   "deny-ineffective"),
+            ("Allow", "s3://photos/*", "IpAddress",  "10.1.0.0/16",   ""),
+            ("Deny",  "photos",        "IpAddress",  "10.1.0.0/16",   "deny-ineffective"),
+            ("Deny",  "photos/*",      "StringLike", "::ffff:10.1.*", "address-as-text"),
+        ];
+        for (effect, resource, operator, value, expected) in cases {
+            let mut document = json!({ "Version": "2012-10-17", "Statement": {
+                "Effect": effect,
+                "Action": "s3:DeleteObject",
+                "Resource": format!("arn:aws:s3:::{resource}"),
+                "Condition": { operator: { "aws:SourceIp": value } },
+            }});
+            let policy = Policy::of_kind(Kind::Identity, &document.to_string()).unwrap();
+            let found = of_policy("p", &policy, &policy.ineffective_denials(&[]));
+            assert_eq!(codes(found), expected, "{document}");
+
+            document["Statement"]["Principal"] = "*".into();
+            let bucket = Bucket {
+                policy: Some(Policy::parse(document.to_string()).unwrap()),
+                ..Bucket::default()
+            };
+            assert_eq!(codes(of_bucket("photos", &bucket)), expected, "{document}");
+        }
+    }
+
+    #[test]
+    fn expiry_that_stays_at_the_target_gets_a_note() {
+        for (prefix, deletes_versions, expected) in [
+            ("", false, "expiry-not-replicated"),
+            ("", true, ""),
+            ("other/", false, ""),
+        ] {
+            let mut expiry = lifecycle::Rule {
+                is_enabled: true,
+                expire: Some(Expire::Days(1)),
+                ..lifecycle::Rule::default()
+            };
+            expiry.filter.prefix = "logs/".into();
+            let bucket = Bucket {
+                lifecycle: vec![expiry],
+                replication: vec![replication::Rule {
+                    prefix: prefix.into(),
+                    deletes_versions,
+                    ..replication::Rule::default()
+                }],
+                ..Bucket::default()
+            };
+            assert_eq!(codes(of_bucket("b", &bucket)), expected, "{prefix}");
+        }
+    }
+
+    #[test]
+    fn rule_without_multipart_uploads_gets_a_note() {
+        for (event, expected) in [
+            ("s3:ObjectCreated:Put", "multipart-not-notified"),
+            ("s3:ObjectCreated:*", ""),
+            ("s3:ObjectRemoved:*", ""),
+        ] {
+            let bucket = Bucket {
+                notifications: vec![notification::Rule {
+                    id: String::new(),
+                    target: "hook".into(),
+                    arn: String::new(),
+                    events: vec![event.into()],
+                    prefix: String::new(),
+                    suffix: String::new(),
+                }],
+                ..Bucket::default()
+            };
+            assert_eq!(codes(of_bucket("b", &bucket)), expected, "{event}");
+        }
+    }
+
+    #[test]
+    fn error_page_with_a_slash_gets_a_note() {
+        for (key, expected) in [("/404.html", "error-page-slash"), ("404.html", "")] {
+            let bucket = Bucket {
+                website: Some(Website {
+                    index: "index.html".into(),
+                    error: Some(key.into()),
+                    redirect_all: None,
+                    rules: Vec::new(),
+                }),
+                ..Bucket::default()
+            };
+            assert_eq!(codes(of_bucket("b", &bucket)), expected, "{key}");
+        }
+    }
+}

@@ -68,7 +68,7 @@ impl Group {
         .installing_on(tracked.clone());
         let log_store = LogStore::new(log.clone(), failure.clone());
         let Identity { key, node, .. } = member.identity;
-        let spools = Spools::new(&settings, disk.clone());
+        let spools = Spools::new(&settings, disk.clone(), progress.table_writes.clone());
         let sender = Arc::new(Sender::new(
             store.clone(),
             log.clone(),

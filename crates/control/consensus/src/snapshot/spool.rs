@@ -1,9 +1,13 @@
 //! Spools a stream to a file, so that a slow reader does not keep a snapshot open.
 //!
 //! While a snapshot is open, the database cannot reuse freed pages, so each checkpoint makes the
-//! file of the tables longer. A task therefore reads the rows at full speed. Parts that the reader
-//! is not ready for go to a *spool file* next to the tables. A short stream or a fast reader needs
-//! no such file.
+//! file of the tables longer. A task therefore reads the rows ahead. Parts that the reader is not
+//! ready for go to a *spool file* next to the tables. A short stream or a fast reader needs no such
+//! file.
+//!
+//! **Speed:** reading at full speed takes a core from the clients. So a long stream does that only
+//! while it has read fewer bytes than the checkpoints have written since it began. The tables then
+//! grow by about the length of the stream at most. Otherwise it reads ahead a tenth of the time.
 //!
 //! **Space:** the *reserve* is the free space below which the coordinator refuses new rows. A spool
 //! file takes at most half of the free space that exceeds twice the reserve. At that limit, the
@@ -23,14 +27,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::disk::{self, Disk, DiskFile};
-use api::pass::PassKind;
+use api::pass::{PassKind, Share};
 use bytes::Bytes;
 use domain::Crc32c;
 use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::{Header, Writer};
 use crate::passes::{Passes, RunningPass};
+use crate::progress::Progress;
 use crate::settings::Settings;
 use crate::tables::{NEW_FILE, Snapshot};
 
@@ -46,6 +52,15 @@ const SYNC_BYTES: u64 = 16 << 20;
 
 /// Interval between two checks of the free space while the reader stalls.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// Bytes that a stream reads at full speed in any case, so that a small store never pauses.
+const BYTES_WITHOUT_REST: u64 = 64 << 20;
+
+/// The share of the time in which a long stream reads ahead while the tables change slowly.
+const SHARE: Share = Share::percent(10);
+
+/// Length of most writes to the tables.
+const PAGE_BYTES: u64 = 4096;
 
 /// A snapshot stream that may be read slowly.
 #[derive(Debug)]
@@ -84,16 +99,23 @@ pub(crate) struct Spools {
     /// Free space that the spool files must leave on the disk, in bytes.
     min_free_bytes: u64,
     started: AtomicU64,
+    /// Counts the writes to the file of the tables.
+    table_writes: Progress,
     pub(crate) passes: Passes,
 }
 
 impl Spools {
-    pub(crate) fn new(settings: &Settings, disk: Arc<dyn Disk>) -> Arc<Self> {
+    pub(crate) fn new(
+        settings: &Settings,
+        disk: Arc<dyn Disk>,
+        table_writes: Progress,
+    ) -> Arc<Self> {
         Arc::new(Self {
             disk,
             dir: settings.dir.clone(),
             min_free_bytes: settings.reserve_bytes.saturating_mul(2),
             started: AtomicU64::new(0),
+            table_writes,
             passes: Passes::default(),
         })
     }
@@ -119,6 +141,7 @@ impl Spools {
             stored: VecDeque::new(),
             end: 0,
             first_free: None,
+            first_table_writes: self.table_writes.steps(),
         };
         let (sender, parts) = mpsc::channel(PARTS_AHEAD);
         tokio::spawn(async move {
@@ -164,6 +187,8 @@ struct Spool {
     end: u64,
     /// Free bytes when the reader first fell behind.
     first_free: Option<u64>,
+    /// The number of writes to the tables when the stream began.
+    first_table_writes: u64,
 }
 
 impl Spool {
@@ -178,12 +203,18 @@ impl Spool {
                     break;
                 }
             } else {
+                let begun = Instant::now();
                 let (spool, has_stored) = self.job(Self::store_part).await?;
                 self = spool;
-                if !has_stored {
+                let pause = if has_stored {
+                    self.rest_after(begun.elapsed())
+                } else {
+                    LOOK_EVERY
+                };
+                if !pause.is_zero() {
                     // Wait for the reader, or for a timeout. The next iteration checks both the
                     // channel and the free space again.
-                    let _ = tokio::time::timeout(LOOK_EVERY, sender.reserve()).await;
+                    let _ = tokio::time::timeout(pause, sender.reserve()).await;
                 }
             }
         }
@@ -191,6 +222,13 @@ impl Spool {
         let disk = self.home.disk.clone();
         disk.spawn(Box::new(move || drop(self)));
         Ok(())
+    }
+
+    /// Returns the pause after a part was stored.
+    fn rest_after(&self, worked: Duration) -> Duration {
+        let read_bytes = self.writer.as_ref().map_or(0, Writer::written_bytes);
+        let writes = self.home.table_writes.steps() - self.first_table_writes;
+        rest(worked, read_bytes, writes * PAGE_BYTES)
     }
 
     async fn job<T: Send + 'static>(
@@ -292,6 +330,38 @@ impl Drop for Spool {
         if self.file.is_some() {
             // If the removal fails, the next start removes the file.
             let _ = self.home.disk.remove(&self.path);
+        }
+    }
+}
+
+/// Returns the pause of a stream that has read `read_bytes`, while checkpoints have written
+/// `changed_bytes`.
+fn rest(worked: Duration, read_bytes: u64, changed_bytes: u64) -> Duration {
+    if read_bytes <= changed_bytes.max(BYTES_WITHOUT_REST) {
+        Duration::ZERO
+    } else {
+        SHARE.rest_after(worked).min(LOOK_EVERY)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_stream_hurries_only_while_the_tables_outgrow_it() {
+        #[rustfmt::skip]
+        let cases = [
+            // case               worked_ms  read_mib  changed_mib  rest_ms
+            ("a short stream",    10,        60,       0,           0),
+            ("few changes",       10,        200,      100,         90),
+            ("many changes",      10,        200,      300,         0),
+            ("a step that hung",  9000,      200,      0,           1000),
+        ];
+        for (case, worked_ms, read_mib, changed_mib, rest_ms) in cases {
+            let worked = Duration::from_millis(worked_ms);
+            let found = rest(worked, read_mib << 20, changed_mib << 20);
+            assert_eq!(found, Duration::from_millis(rest_ms), "{case}");
         }
     }
 }

@@ -7,7 +7,7 @@ pub(crate) mod machine;
 pub(crate) mod metrics;
 pub(crate) mod network;
 pub(crate) mod peer;
-mod read_ahead;
+pub(crate) mod read_ahead;
 pub(crate) mod rollback;
 pub(crate) mod running;
 pub(crate) mod slow_syncs;

@@ -33,7 +33,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use domain::change::{Change, EncryptedContent, FeedChange, NewBody, WrittenUnits};
+use domain::change::{Change, FeedChange, WrittenUnits};
 use domain::feed::Step;
 use meta::{Command, Reply};
 use tokio::sync::{mpsc, oneshot};
@@ -41,6 +41,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::MAX_ENTRY_BYTES;
 use crate::error::ProposeError;
+use crate::raft::read_ahead::units_of;
 
 /// The result of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,30 +100,19 @@ impl Proposal {
 }
 
 fn rows_of_change(change: &Change) -> usize {
-    use EncryptedContent::{Finish, Whole};
-
-    match (change, change.body()) {
-        (Change::Append { units, .. }, _)
-        | (_, Some(NewBody::Whole { units, .. } | NewBody::Finish { last: units, .. }))
-        | (
-            _,
-            Some(NewBody::Compressed {
-                content: Whole { units, .. } | Finish { last: units, .. },
-                ..
-            }),
-        ) => match units {
+    if let Some(units) = units_of(change) {
+        return match units {
             WrittenUnits::Chunks(chunks) | WrittenUnits::Copies(_, chunks) => chunks.len(),
             WrittenUnits::Stripes(scheme, stripes) => stripes.len() * (1 + scheme.shards()),
-        },
-        (Change::Confirm { late }, _) => late.len(),
-        (Change::Convert { stripes, .. }, _) => stripes.len(),
-        (
-            Change::Feed(FeedChange::Step {
-                step: Step::Revert { keys, .. },
-                ..
-            }),
-            _,
-        ) => keys.len(),
+        };
+    }
+    match change {
+        Change::Confirm { late } => late.len(),
+        Change::Convert { stripes, .. } => stripes.len(),
+        Change::Feed(FeedChange::Step {
+            step: Step::Revert { keys, .. },
+            ..
+        }) => keys.len(),
         _ => change.deletions().map_or(0, |(_, keys)| keys.len()),
     }
 }

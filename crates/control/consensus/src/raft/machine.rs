@@ -134,10 +134,10 @@ impl Machine {
         let files = self.disk.clone();
         let evidence = self.evidence.clone();
         let applying = self.applying.begin();
-        let cache_bytes = self.settings.table_cache_bytes;
+        let settings = &self.settings;
         let rows = store.snapshot()?;
         let placements = super::read_ahead::place_ahead(&rows, &*files, &entries).await;
-        super::read_ahead::read_ahead(rows, &*files, &entries, cache_bytes, &store.progress).await;
+        super::read_ahead::read_ahead(rows, &*files, &entries, settings, &store.progress).await;
         let replies = disk::run(&*self.disk, move || {
             let replies = store.apply_placed(&entries, placements)?;
             evidence.note_applied(&store, &*files);

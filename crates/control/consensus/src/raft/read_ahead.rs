@@ -4,8 +4,12 @@
 //! Object names and chunk ids fall on random pages. So if the tables exceed the cache, each put has
 //! two cache misses, for its name and its chunk. Each deleted object has two as well, for its
 //! version and for its *body*, the record of its content. Parallel reads overlap these waits.
+//!
+//! In a store with stripes, each new chunk or shard is also looked up among all shards. That table
+//! is by far the largest one, and needs the disk once it exceeds the page cache.
 
 use api::disk::{self, Disk};
+use domain::ChunkId;
 use domain::change::{Change, EncryptedContent, NewBody, WrittenUnits};
 use domain::record::ObjectName;
 use domain::version::VersionId;
@@ -15,6 +19,7 @@ use meta::{Batch, Command, StorageError, Table, Tables, keys, query};
 
 use crate::progress::Progress;
 use crate::record::{Kind, LogEntry};
+use crate::settings::Settings;
 use crate::tables::Snapshot;
 
 /// Maximum number of parallel jobs. Fewer rows than this are not read ahead. The value is a guess.
@@ -22,6 +27,9 @@ const JOBS: usize = 8;
 
 /// Estimated bytes of pages that one small object takes in all tables together.
 const OBJECT_BYTES: u64 = 500;
+
+/// Estimated bytes of the file for each shard, including its part of a stripe.
+const SHARD_BYTES: u64 = 300;
 
 /// Minimum number of disks for computing placements in advance. With fewer disks, a placement costs
 /// less than the other work of a put.
@@ -81,18 +89,25 @@ pub(super) async fn read_ahead(
     rows: Snapshot,
     disk: &dyn Disk,
     entries: &[LogEntry],
-    cache_bytes: usize,
+    settings: &Settings,
     progress: &Progress,
 ) {
     // Skip this if the tables fit into the cache, because waking the threads would cost more than
     // the reads.
     let count = |table| rows.count(table).unwrap_or(0);
     let versions = count(Table::Objects) + count(Table::History);
-    if versions.max(count(Table::Chunks)) * OBJECT_BYTES < cache_bytes as u64 {
-        return;
+    let cache_bytes = settings.table_cache_bytes as u64;
+    let mut wanted = Vec::new();
+    if versions.max(count(Table::Chunks)) * OBJECT_BYTES >= cache_bytes {
+        wanted = lookups_of(entries);
+    }
+    if count(Table::Shards) * SHARD_BYTES >= cache_bytes.max(settings.preload_bytes) {
+        for batch in batches_of(entries) {
+            let changes = batch.commands.iter().filter_map(Command::change);
+            wanted.extend(changes.flat_map(shard_lookups_of));
+        }
     }
 
-    let wanted = lookups_of(entries);
     if wanted.len() < JOBS {
         return;
     }
@@ -178,4 +193,76 @@ fn lookups_of(entries: &[LogEntry]) -> Vec<Lookup> {
         }
     }
     wanted
+}
+
+/// Returns a lookup in the table of shards for each file that `change` records. The keys of that
+/// table begin with the id of a file.
+fn shard_lookups_of(change: &Change) -> Vec<Lookup> {
+    let lookup = |id: &ChunkId| Lookup::Row(Table::Shards, id.as_bytes().to_vec());
+    match units_of(change) {
+        None => Vec::new(),
+        Some(WrittenUnits::Chunks(chunks) | WrittenUnits::Copies(_, chunks)) => {
+            Vec::from_iter(chunks.iter().map(|written| lookup(&written.chunk.id)))
+        }
+        Some(WrittenUnits::Stripes(_, stripes)) => {
+            let shards = stripes.iter().flat_map(|written| &written.shards);
+            Vec::from_iter(shards.map(|shard| lookup(&shard.id)))
+        }
+    }
+}
+
+/// Returns the chunks or stripes that `change` adds to a body.
+pub(crate) fn units_of(change: &Change) -> Option<&WrittenUnits> {
+    use EncryptedContent::{Finish, Whole};
+
+    match (change, change.body()) {
+        (Change::Append { units, .. }, _)
+        | (_, Some(NewBody::Whole { units, .. } | NewBody::Finish { last: units, .. }))
+        | (
+            _,
+            Some(NewBody::Compressed {
+                content: Whole { units, .. } | Finish { last: units, .. },
+                ..
+            }),
+        ) => Some(units),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use domain::change::{WrittenShard, WrittenStripe};
+    use domain::stripe::{StripeId, StripeRef};
+    use domain::{Crc32c, LogPosition, Scheme};
+
+    use super::*;
+
+    #[test]
+    fn each_new_shard_is_read_ahead_next_to_its_row() {
+        let scheme = Scheme::new(2, 1).unwrap();
+        let ids = [b"a", b"b", b"c"].map(|bytes| ChunkId::of(bytes));
+        let id = StripeId::of(scheme, &ids);
+        let shard = |id| WrittenShard {
+            id,
+            crc: Crc32c(0),
+            responses: Vec::new(),
+        };
+        let stripe = WrittenStripe {
+            stripe: StripeRef { id, length: 2 },
+            shard_bytes: 1,
+            shards: ids.map(shard).into(),
+        };
+        let append = Change::Append {
+            body: LogPosition(1),
+            extent: 0,
+            units: WrittenUnits::Stripes(scheme, vec![stripe]),
+        };
+
+        let lookups = shard_lookups_of(&append);
+        assert_eq!(lookups.len(), ids.len());
+        for (lookup, id) in lookups.iter().zip(&ids) {
+            let row = keys::shards_on(keys::NOWHERE, id);
+            assert!(matches!(lookup, Lookup::Row(Table::Shards, key) if row.starts_with(key)));
+        }
+    }
 }

@@ -11,6 +11,7 @@ use api::sync::{Mutex, watch};
 use api::{Clock, Entropy, MetaError};
 use consensus::Group;
 use datapath::Connect;
+use domain::passes::RestoreTestNews;
 use domain::registry::NodeRow;
 use domain::view::ClusterView;
 use futures_util::future::BoxFuture;
@@ -200,6 +201,16 @@ impl Coordinator {
     /// has, the leader suspends all deletes, because the chunks of those changes have no records.
     pub fn set_lost_changes(&self, exist: bool) {
         self.core.has_lost_changes.store(exist, Ordering::Relaxed);
+    }
+
+    /// Returns what the other servers should know about this coordinator's restore test.
+    pub fn restore_test(&self) -> Option<RestoreTestNews> {
+        self.core.backups.restore_job.news()
+    }
+
+    /// Records the restore tests of the other servers that respond.
+    pub fn set_other_restore_tests(&self, tests: Vec<RestoreTestNews>) {
+        *self.core.backups.restore_job.of_others.lock() = tests;
     }
 
     /// Collects garbage now, and returns what was done.

@@ -9,6 +9,7 @@ use api::admin::CoordInfo;
 use api::endpoints::responses::Mount;
 use api::log_replica::ReplicaSetId;
 use api::warning::{Notices, Step};
+use domain::passes::RestoreTestNews;
 use serde::{Deserialize, Serialize};
 
 use crate::generations::{Lineage, Promise};
@@ -64,6 +65,9 @@ pub struct Report {
     /// The servers whose gossip messages keep timing out.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub timed_out: BTreeSet<String>,
+    /// The restore test that its coordinator has begun as the leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_test: Option<RestoreTestNews>,
     /// Whether a majority follows its coordinator.
     pub leads: bool,
     /// The number of voters that the server's `--voters` asks for.

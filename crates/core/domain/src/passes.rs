@@ -30,3 +30,13 @@ pub struct RestoreTestRow {
     /// every change of them.
     pub keys_revision: u64,
 }
+
+/// What a server tells the others about its restore test, so that a new leader need not repeat it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RestoreTestNews {
+    /// A test is running with this [`RestoreTestRow::setup`].
+    Running(String),
+    /// A test has passed after its server had lost the leadership.
+    Passed(RestoreTestRow),
+}

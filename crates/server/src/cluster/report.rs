@@ -62,6 +62,12 @@ pub async fn run_gossip(state: Arc<State>) -> Result<()> {
                     .iter()
                     .any(|warning| warning.code == WarningCode::ChangesLost),
             );
+            let mut others = state.reports();
+            others.remove(&state.name);
+            let tests = others
+                .into_values()
+                .filter_map(|report| report.restore_test);
+            coordinator.set_other_restore_tests(tests.collect());
         }
 
         let interval = if begun < fast_until {
@@ -111,6 +117,7 @@ pub fn refresh(state: &State) {
     let has_given_up_changes = saved_changes::has_given_up(state);
     let has_diverged = saved_changes::has_diverged(state);
     let saved_ends = saved_changes::ends(state);
+    let restore_test = state.leader.own().and_then(|own| own.restore_test());
     let mounts = mounts::current(state);
     // A disk that has left its path still proves what it has seen.
     let facts = Vec::from_iter(slots.iter().map(|slot| state.slots.facts(*slot)));
@@ -123,6 +130,7 @@ pub fn refresh(state: &State) {
     report.has_given_up_changes = has_given_up_changes;
     report.has_diverged = has_diverged;
     report.saved_changes = saved_ends;
+    report.restore_test = restore_test;
     report.log = group.map(|group| {
         let (term, index) = group.end_of_log();
         LogEnd {

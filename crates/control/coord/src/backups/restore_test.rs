@@ -11,9 +11,9 @@
 //! success is stored in the tables, so an election does not start a test. After a failure, `kvfs
 //! status` warns, and new backups replace those on the nodes.
 //!
-//! A running test continues when its coordinator loses the leadership, and its result counts when
-//! that coordinator leads again ([`crate::core::restore_job`]). So frequent elections cannot keep
-//! the test from ending. A restart of the process discards the temporary tables.
+//! A running test continues when its coordinator loses the leadership. The new leader learns of it
+//! through gossip, waits for it, and stores its pass ([`crate::core::restore_job`]). So elections
+//! cannot keep the test from ending. A restart of the process discards the temporary tables.
 //!
 //! **Cost:** space for one more copy of the tables. A test takes a tenth of one core in its first
 //! hour, and then 40 %, so that it ends well within its day. It always counts against the budget of
@@ -136,13 +136,29 @@ pub(crate) fn age(core: &Core) -> Option<Duration> {
 async fn next_result(core: &Core, row: RestoreTestRow) -> TestResult {
     // If the tables cannot be read, the leader merely runs a test of its own.
     let tables = core.group.stale_read().ok();
-    let stored = tables.and_then(|tables| passes::restore_test(&tables).ok().flatten());
+    let read = tables.and_then(|tables| {
+        let cluster = query::cluster(&tables).ok().flatten()?;
+        Some((
+            passes::restore_test(&tables).ok()?,
+            cluster.hold_deletes.is_none(),
+        ))
+    });
+    let (stored, may_adopt) = read.unwrap_or_default();
+    let job = &core.backups.restore_job;
+    // While deletes are on hold, each leader needs the changes that its own test finds left out.
+    if may_adopt && let Some(row) = job.pass_of_another(&row.setup, stored.as_ref()).await {
+        return TestResult {
+            row,
+            failure: None,
+            left_out: None,
+        };
+    }
+
     let mut request = TestRequest {
         row,
         is_hurried: false,
     };
     loop {
-        let job = &core.backups.restore_job;
         let result = job.result(request.clone(), stored.as_ref()).await;
         let failure = result.failure.as_ref();
         let is_overtaken = failure.is_some_and(|failure| failure.is_overtaken);

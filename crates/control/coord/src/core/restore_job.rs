@@ -1,10 +1,16 @@
 //! The restore test that this coordinator runs. The leader's loop requests it, but a loop that
 //! outlasts elections does the work, because the test of a large store takes hours.
 
+use std::time::Duration;
+
 use api::sync::Mutex;
 use domain::backup::BackupRef;
+use domain::passes::RestoreTestNews;
 use meta::passes::RestoreTestRow;
 use tokio::sync::Notify;
+
+/// Interval at which a leader looks whether the test of another server has ended.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// At most one restore test, from its request until a leader takes its result.
 #[derive(Default)]
@@ -12,6 +18,8 @@ pub(crate) struct RestoreJob {
     stage: Mutex<Stage>,
     requested: Notify,
     ended: Notify,
+    /// The tests of the other servers, as of the last round of gossip.
+    pub of_others: Mutex<Vec<RestoreTestNews>>,
 }
 
 #[derive(Default)]
@@ -19,7 +27,8 @@ enum Stage {
     #[default]
     Idle,
     Requested(TestRequest),
-    Running,
+    /// A test is running with this setup.
+    Running(String),
     Ended(Box<TestResult>),
 }
 
@@ -88,6 +97,50 @@ impl RestoreJob {
         }
     }
 
+    /// Waits while another server runs a test with this setup, and returns its pass. Returns `None`
+    /// if there is no such test, if it fails, or if its server stops. A pass that was known before
+    /// this call counts under the same rule as in [`Self::result`].
+    pub async fn pass_of_another(
+        &self,
+        setup: &str,
+        stored: Option<&RestoreTestRow>,
+    ) -> Option<RestoreTestRow> {
+        let before = self.of_others.lock().clone();
+        loop {
+            let mut is_running = false;
+            let tests = self.of_others.lock().clone();
+            for test in &tests {
+                match test {
+                    RestoreTestNews::Running(other) => is_running |= other == setup,
+                    RestoreTestNews::Passed(row) => {
+                        let counts = stored.map_or(!before.contains(test), |stored| {
+                            stored.worked_ms < row.worked_ms
+                        });
+                        if counts && row.setup == setup {
+                            return Some(row.clone());
+                        }
+                    }
+                }
+            }
+            // If this coordinator has a test of its own by now, that one is as good.
+            if !is_running || matches!(self.news(), Some(RestoreTestNews::Running(_))) {
+                return None;
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Returns the running test, or a pass that no leader has taken.
+    pub fn news(&self) -> Option<RestoreTestNews> {
+        match &*self.stage.lock() {
+            Stage::Running(setup) => Some(RestoreTestNews::Running(setup.clone())),
+            Stage::Ended(result) if result.failure.is_none() => {
+                Some(RestoreTestNews::Passed(result.row.clone()))
+            }
+            _ => None,
+        }
+    }
+
     /// Waits for the next request. The caller must then call [`Self::end`].
     pub async fn begin(&self) -> TestRequest {
         loop {
@@ -109,7 +162,7 @@ impl RestoreJob {
         let mut stage = self.stage.lock();
         match std::mem::take(&mut *stage) {
             Stage::Ended(result) => return Some(result),
-            Stage::Running => *stage = Stage::Running,
+            Stage::Running(setup) => *stage = Stage::Running(setup),
             Stage::Idle | Stage::Requested(_) => {
                 *stage = Stage::Requested(request.clone());
                 *is_own = true;
@@ -125,7 +178,7 @@ impl RestoreJob {
             return None;
         };
         let request = request.clone();
-        *stage = Stage::Running;
+        *stage = Stage::Running(request.row.setup.clone());
         Some(request)
     }
 }
@@ -157,6 +210,33 @@ mod tests {
             row: row(setup, 50),
             failure: (!has_passed).then(|| TestFailure::from("damage".to_string())),
             left_out: None,
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn new_leader_takes_over_the_restore_test_of_the_former_one() {
+        for (setup, passes, counts) in [("a", true, true), ("a", false, false), ("b", true, false)]
+        {
+            let former = RestoreJob::default();
+            assert!(former.result(request("a"), None).now_or_never().is_none());
+            former.begin().await;
+            let leader = RestoreJob::default();
+            let gossip = || *leader.of_others.lock() = Vec::from_iter(former.news());
+            gossip();
+
+            let mut waiting = Box::pin(leader.pass_of_another(setup, None));
+            let early = tokio::time::timeout(10 * LOOK_EVERY, &mut waiting).await;
+            assert_eq!(early.is_err(), setup == "a");
+            former.end(result("a", passes));
+            gossip();
+            if early.is_err() {
+                assert_eq!(waiting.await, counts.then(|| row("a", 50)));
+            }
+
+            // A pass that was stored, or followed by a failure, does not count a second time.
+            for stored in [None, Some(&row("a", 50))] {
+                assert_eq!(leader.pass_of_another(setup, stored).await, None);
+            }
         }
     }
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::ChunkStore;
+use api::{ChunkError, ChunkStore};
 use domain::ChunkId;
 use domain::record::UnitRow;
 use futures_util::future::try_join_all;
@@ -41,10 +41,11 @@ impl<'a> Locator<'a> {
     /// Adds the files of all disks whose ids begin with the byte `first`. Returns their ids in
     /// order, each only once.
     pub async fn list(&mut self, first: u8) -> Result<Vec<ChunkId>> {
-        let lists = Vec::from_iter(self.disks.iter().map(|disk| disk.merkle_bucket(first)));
-        let lists = try_join_all(lists)
-            .await
-            .map_err(about("listing the chunks"))?;
+        let mut lists = Vec::new();
+        for disk in self.disks {
+            lists.push(list_of(&**disk, first));
+        }
+        let lists = try_join_all(lists).await?;
         let mut files = Vec::with_capacity(lists.iter().map(Vec::len).sum());
         for (disk, ids) in (0_u32..).zip(lists) {
             files.extend(ids.into_iter().map(|id| (id, disk)));
@@ -136,6 +137,29 @@ impl<'a> Locator<'a> {
 fn group_of(id: &ChunkId) -> usize {
     let [a, b, ..] = *id.as_bytes();
     u16::from_be_bytes([a, b]).into()
+}
+
+/// Returns the ids on a disk that begin with the byte `first`.
+///
+/// After its start, a large disk uses these requests to read the lengths of its segments. So the
+/// request is repeated without a pause, as long as the disk makes progress.
+async fn list_of(disk: &dyn ChunkStore, first: u8) -> Result<Vec<ChunkId>> {
+    let mut reached = None;
+    loop {
+        let listed = disk.merkle_bucket(first).await;
+        if !has_advanced(listed.as_ref().err(), &mut reached) {
+            return listed.map_err(about("listing the chunks"));
+        }
+    }
+}
+
+/// Returns whether `error` says that a starting disk has moved on from `reached`, and updates that.
+pub(crate) fn has_advanced(error: Option<&ChunkError>, reached: &mut Option<(u64, u64)>) -> bool {
+    let Some(ChunkError::Starting { progress }) = error else {
+        return false;
+    };
+    let now = (progress.done, progress.total);
+    reached.replace(now) != Some(now)
 }
 
 /// Returns those of `ids` that this disk does not have.

@@ -438,7 +438,9 @@ pub trait ChunkStore: Send + Sync + 'static {
     ) -> Result<Vec<ChunkId>, ChunkError>;
     /// Returns the Merkle tree of the inventory. Reads no files, but may wait for disk jobs.
     async fn merkle(&self) -> Result<MerkleSummary, ChunkError>;
-    /// Returns the ids of one bucket, in order. Does not use the disk.
+    /// Returns the ids of one bucket, in order, without chunks that a truncated segment had lost
+    /// before the start. A node that still has to read the lengths of many segments reads some of
+    /// them, and fails with [`ChunkError::Starting`]. Otherwise this does not use the disk.
     async fn merkle_bucket(&self, bucket: u8) -> Result<Vec<ChunkId>, ChunkError>;
     /// Returns the chunks of one bucket in order, with their lengths.
     async fn deep_scan(&self, bucket: u8) -> Result<Vec<Held>, ChunkError>;

@@ -599,7 +599,6 @@ impl ChunkStore for Node {
             return Ok(tokens_of(&self.stat(ids).await?));
         }
         self.check_directory()?;
-        self.confirm(ids).await?;
         self.shared.store.tokens(ids)
     }
 
@@ -636,6 +635,7 @@ impl ChunkStore for Node {
 
     async fn merkle_bucket(&self, bucket: u8) -> Result<Vec<ChunkId>, ChunkError> {
         self.check_directory()?;
+        self.confirm_segments().await?;
         self.shared.store.bucket(bucket)
     }
 

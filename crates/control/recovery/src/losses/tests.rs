@@ -12,6 +12,7 @@ use testkit::entropy::split_mix;
 use testkit::mem_chunk_store::{Fault, MemChunkStore};
 
 use super::*;
+use crate::locator::has_advanced;
 
 struct Quiet;
 
@@ -295,4 +296,26 @@ async fn search_fails_if_a_disk_stops_responding() {
     assert!(visited.is_err());
     let compared = compare(&store.tables, &disks, &BTreeSet::new(), &Quiet).await;
     assert!(compared.is_err());
+}
+
+#[test]
+fn search_waits_for_a_starting_disk_only_while_it_advances() {
+    let starting = |done| api::ChunkError::Starting {
+        progress: api::pass::Progress {
+            done,
+            total: 100,
+            elapsed_ms: 0,
+        },
+    };
+    let mut reached = None;
+    for (error, is_repeated) in [
+        (Some(starting(0)), true),
+        (Some(starting(50)), true),
+        (Some(starting(50)), false),
+        (Some(api::ChunkError::Busy), false),
+        (None, false),
+    ] {
+        let found = has_advanced(error.as_ref(), &mut reached);
+        assert_eq!(found, is_repeated, "{error:?}");
+    }
 }

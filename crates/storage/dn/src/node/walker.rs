@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use api::ChunkError;
 use api::background::essential;
-use domain::ChunkId;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::jobs::Queue;
 use super::{Node, Shared};
@@ -27,6 +27,9 @@ const STEP_TIME: Duration = Duration::from_millis(20);
 /// Maximum number of operations in one step, on a node with many files. The time limit alone would
 /// not end a step in the simulator, whose clock stands still during a job.
 const STEP_OPERATIONS: usize = 16;
+
+/// Time for which a request reads the lengths of segments. Its caller waits for two seconds.
+const CONFIRM_TIME: Duration = Duration::from_millis(500);
 
 /// Pause after an error of a walk.
 const RETRY: Duration = Duration::from_secs(5);
@@ -115,20 +118,20 @@ impl Node {
         Ok(work)
     }
 
-    /// Reads the lengths of those segments of `ids` that the start has left unread, so that a chunk
-    /// of a truncated segment is not reported as present.
-    pub(super) async fn confirm(&self, ids: &[ChunkId]) -> Result<(), ChunkError> {
-        let unconfirmed = self.shared.store.unconfirmed_among(ids);
-        if unconfirmed.is_empty() {
-            return Ok(());
-        }
-        let next = |store: &FilesStore, ids: &mut Vec<ChunkId>| {
-            if let Some(id) = ids.pop() {
-                store.stat(id)?;
+    /// Reads the lengths of the segments that the start has left unread, so that the inventory has
+    /// no chunk of a truncated segment. A hard disk needs minutes for that. So this fails with
+    /// [`ChunkError::Starting`] before the caller's timeout, and the next call continues.
+    pub(super) async fn confirm_segments(&self) -> Result<(), ChunkError> {
+        let next = |store: &FilesStore, (): &mut ()| store.confirm_next_segment();
+        let begun = Instant::now();
+        while let Some(progress) = self.shared.store.confirmed_segments() {
+            if begun.elapsed() >= CONFIRM_TIME {
+                return Err(ChunkError::Starting { progress });
             }
-            Ok(!ids.is_empty())
-        };
-        self.in_steps(unconfirmed, next).await.map(drop)
+            let step = self.shared.step(self.queue(), false, (), next);
+            self.unless_hung(std::pin::pin!(step)).await??;
+        }
+        Ok(())
     }
 
     /// Compares the inventory with the disk. For a large store, this only starts the comparison in

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 
+use api::pass::Progress;
 use domain::ChunkId;
 
 use super::format::{Batch, Data, Record};
@@ -347,6 +348,23 @@ impl Index {
     /// Returns whether any segment is unconfirmed.
     pub fn has_unconfirmed(&self) -> bool {
         !self.unconfirmed.is_empty()
+    }
+
+    /// Returns the number of confirmed segments, and that of all segments.
+    pub fn confirmed(&self) -> Progress {
+        let total = self.segments.len();
+        Progress {
+            done: total.saturating_sub(self.unconfirmed.len()) as u64,
+            total: total as u64,
+            ..Progress::default()
+        }
+    }
+
+    /// Returns the oldest unconfirmed segment, and the length that its file must have.
+    pub fn first_unconfirmed(&self) -> Option<(u32, u64)> {
+        let segment = *self.unconfirmed.first()?;
+        let usage = self.segments.get(&segment);
+        Some((segment, usage.map_or(0, |usage| usage.end)))
     }
 
     /// Returns the segment of a chunk and the length that its file must have, if it is unconfirmed.

@@ -186,19 +186,11 @@ impl Segments {
         Ok((index, loading.last_batch))
     }
 
-    /// Returns whether some chunks still need [`Self::confirm`].
-    pub fn has_unconfirmed(&self) -> bool {
-        self.index
-            .lock()
-            .as_ref()
-            .is_some_and(Index::has_unconfirmed)
-    }
-
-    /// Returns whether a chunk needs [`Self::confirm`].
-    pub fn is_unconfirmed(&self, id: &ChunkId) -> bool {
+    /// Returns how many segments are confirmed. `None` if no chunk needs [`Self::confirm`].
+    pub fn confirmed(&self) -> Option<Progress> {
         let index = self.index.lock();
         let index = index.as_ref().filter(|index| index.has_unconfirmed());
-        index.is_some_and(|index| index.unconfirmed_segment(id).is_some())
+        index.map(Index::confirmed)
     }
 
     /// Returns the chunks of `bucket` that need [`Self::confirm`].
@@ -217,6 +209,14 @@ impl Segments {
             return Ok(0);
         };
         self.forget_cut_off(segment, expected)
+    }
+
+    /// Does the same as [`Self::confirm`] for the oldest unconfirmed segment, if there is one.
+    pub fn confirm_next(&self) -> io::Result<Option<usize>> {
+        let Some((segment, expected)) = self.index()?.first_unconfirmed() else {
+            return Ok(None);
+        };
+        self.forget_cut_off(segment, expected).map(Some)
     }
 
     /// Returns each segment with chunks, and the length that its file must have.

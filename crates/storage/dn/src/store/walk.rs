@@ -115,7 +115,7 @@ impl FilesStore {
         while self.state.lock().files.len() < self.small_files / BUCKETS * (walk.buckets.start + 4)
         {
             if !self.advance(&mut walk)? {
-                if self.layout.segments().has_unconfirmed() {
+                if self.confirmed_segments().is_some() {
                     self.begin_background_walk(Goal::UnreadLengths, 0);
                 }
                 return Ok(());
@@ -283,11 +283,18 @@ impl FilesStore {
         Ok(false)
     }
 
-    /// Returns those of `ids` that are in a segment whose length was not read since the start.
-    pub(crate) fn unconfirmed_among(&self, ids: &[ChunkId]) -> Vec<ChunkId> {
-        let segments = self.layout.segments();
-        let unconfirmed = ids.iter().filter(|id| segments.is_unconfirmed(id));
-        unconfirmed.copied().collect()
+    /// Returns how many segments had their lengths read since the start. `None` once all had.
+    pub(crate) fn confirmed_segments(&self) -> Option<Progress> {
+        self.layout.segments().confirmed()
+    }
+
+    /// Reads the length of a segment that the start has left unread. Returns `false` if there is
+    /// none.
+    pub(crate) fn confirm_next_segment(&self) -> Result<bool, ChunkError> {
+        let lost = self.layout.segments().confirm_next();
+        let lost = lost.map_err(|error| self.failed(error))?;
+        self.note_lost(lost.unwrap_or(0));
+        Ok(lost.is_some())
     }
 
     /// Invalidates the Merkle tree if the index of the segments has lost chunks.

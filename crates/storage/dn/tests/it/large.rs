@@ -10,7 +10,7 @@ use dn::{Node, Options};
 use domain::{ChunkId, Crc32c, Token};
 use testkit::sim_disk::SimDisk;
 
-use crate::support::{HOME, behind_http, no_reserve, node_on, open, path_of};
+use crate::support::{HOME, behind_http, no_reserve, node_on, open, packing, path_of};
 
 #[tokio::test]
 async fn first_get_needs_few_seeks_however_many_files_there_are() {
@@ -116,6 +116,36 @@ async fn disk_that_is_unmounted_during_its_listing_has_failed() {
         node.tally(0).await,
         Err(ChunkError::Starting { .. })
     ));
+}
+
+/// The callers of `tokens` wait for two seconds, which is the time of 200 seeks.
+#[tokio::test(start_paused = true)]
+async fn tokens_need_no_seeks_and_lists_leave_out_truncated_segments() {
+    let disk = SimDisk::new(1);
+    let node = node_on(&disk, packing()).await;
+    let mut ids = Vec::new();
+    // Each chunk fills a segment, and there are enough segments for a summary.
+    for nth in 0..300_u32 {
+        let bytes = Bytes::from(nth.to_le_bytes().repeat(16 << 10));
+        let (id, crc) = (ChunkId::of(&bytes), Crc32c::of(&bytes));
+        node.put(id, crc, bytes).await.unwrap();
+        ids.push(id);
+    }
+    let segment = Path::new(HOME).join("segments/00000064");
+    disk.open(&segment).unwrap().set_len(0).unwrap();
+    disk.write_back();
+    disk.crash();
+    disk.restart();
+
+    let opened = open(Arc::new(disk.clone()), Path::new(HOME), packing());
+    let node = opened.await.unwrap();
+    let before = disk.seeks();
+    node.tokens(&ids).await.unwrap();
+    assert_eq!(disk.seeks(), before);
+
+    // The first list, of whichever bucket, confirms all segments.
+    node.merkle_bucket(0).await.unwrap();
+    assert_eq!(node.tokens(&ids).await.unwrap().len(), 299);
 }
 
 /// Returns a node that has just opened a cold disk, and the number of seeks before that.

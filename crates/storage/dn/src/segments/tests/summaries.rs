@@ -150,10 +150,33 @@ fn truncated_segment_is_noticed_before_its_chunk_is_confirmed() {
         found.map(|(_, length, _)| length)
     };
     assert_eq!([listed(lost), listed(intact)], [Some(None), Some(None)]);
-    assert!(segments.is_unconfirmed(&lost));
+    assert!(segments.unconfirmed(lost.as_bytes()[0]).contains(&lost));
     assert!(segments.confirm(&lost).unwrap() > 0);
     assert_eq!(segments.confirm(&intact).unwrap(), 0);
     assert_eq!([listed(lost), listed(intact)], [None, Some(Some(32_000))]);
+}
+
+#[test]
+fn confirming_all_segments_costs_one_step_each_and_finds_the_truncated_one() {
+    let disk = SimDisk::new(1);
+    let segments = start(&disk, 1);
+    put_all(&segments, 0..20);
+    let lost = dense(10).0;
+    let place = segments.place(&lost).unwrap().unwrap();
+    let file = disk.open(&path(Path::new(DIR), place.segment)).unwrap();
+    file.set_len(u64::from(place.at) + 1).unwrap();
+
+    let segments = start(&disk, 2);
+    let first = segments.confirmed().unwrap();
+    let mut removed = 0;
+    for done in first.done..first.total {
+        assert_eq!(segments.confirmed().unwrap().done, done);
+        removed += segments.confirm_next().unwrap().unwrap();
+    }
+    assert!(segments.confirmed().is_none());
+    assert_eq!(segments.confirm_next().unwrap(), None);
+    assert_eq!(segments.length(&lost).unwrap(), None);
+    assert_eq!(segments.count().unwrap(), 20 - removed);
 }
 
 /// Creates a segment with one tiny chunk, and its index file if it `is_closed`.

@@ -96,6 +96,7 @@ pub use recovery::{
 pub use runtime::seed_elections;
 pub use settings::{Settings, Timers};
 pub use tables::Snapshot;
+pub use tables::offline::OfflineTables;
 pub use tables::peek::peek;
 pub use wire::{ClusterKey, MemberState, name_of};
 

@@ -22,6 +22,7 @@ mod journal;
 pub(crate) mod key_filter;
 mod layers;
 pub(crate) mod marks;
+pub(crate) mod offline;
 pub(crate) mod peek;
 pub(crate) mod preload;
 pub(crate) mod replayed;

@@ -80,6 +80,11 @@ pub fn mark(object: u64, offset: u64) -> Vec<u8> {
     random_bytes(&mut ((object << 16) + offset / PIECE), MARK)
 }
 
+/// Returns an object that begins with its mark, and whose other bytes are all unique too.
+pub fn random_object(object: u64, length: usize) -> Vec<u8> {
+    random_bytes(&mut (object << 16), length)
+}
+
 impl Payload {
     /// Returns a range of an object. The range must begin at a multiple of `PIECE`.
     pub fn of(object: u64, range: Range<u64>) -> Self {
@@ -243,5 +248,20 @@ mod tests {
         assert!(whole.starts_with(&mark(7, 0)));
         assert_ne!(mark(7, 0), mark(8, 0));
         assert_ne!(mark(7, 0), mark(7, PIECE));
+    }
+
+    #[test]
+    fn objects_of_the_scale_model_have_their_mark_and_share_no_block() {
+        let mut blocks = std::collections::BTreeSet::new();
+        for object in 0..20 {
+            let long = Payload::of_unique_blocks(object, 8192, 2048)
+                .pieces
+                .concat();
+            for (bytes, block) in [(long, 2048), (random_object(object, 256), 64)] {
+                assert!(bytes.starts_with(&mark(object, 0)));
+                blocks.extend(bytes.chunks(block).map(<[u8]>::to_vec));
+            }
+        }
+        assert_eq!(blocks.len(), 20 * (4 + 4));
     }
 }

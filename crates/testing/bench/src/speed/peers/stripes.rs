@@ -6,6 +6,7 @@
 
 mod backup;
 mod clients;
+mod direct;
 mod model;
 mod outages;
 mod repair;
@@ -22,6 +23,7 @@ use super::options::count;
 #[derive(Clone, Copy, Debug)]
 enum Phase {
     Fill,
+    Write,
     Small,
     Start,
     Backup,
@@ -30,8 +32,10 @@ enum Phase {
     Delete,
 }
 
-/// The phases by name, in their default order. The last two leave work for the server behind.
-const PHASES: [(&str, Phase); 7] = [
+/// The phases by name, in their default order. The first only runs on request, in place of `fill`.
+/// The last two leave work for the server behind.
+const PHASES: [(&str, Phase); 8] = [
+    ("write", Phase::Write),
     ("fill", Phase::Fill),
     ("small", Phase::Small),
     ("start", Phase::Start),
@@ -66,7 +70,7 @@ pub async fn run() -> Result<()> {
 
 fn phases() -> Result<Vec<(&'static str, Phase)>> {
     let Ok(list) = std::env::var("BENCH_PHASES") else {
-        return Ok(PHASES.to_vec());
+        return Ok(PHASES[1..].to_vec());
     };
     let find = |word| {
         let found = PHASES.into_iter().find(|(name, _)| *name == word);
@@ -79,10 +83,16 @@ fn phases() -> Result<Vec<(&'static str, Phase)>> {
 impl Phase {
     async fn run(self, model: &mut Model) -> Result<()> {
         ensure!(
-            matches!(self, Self::Fill) || model.objects()? > 0,
+            matches!(self, Self::Fill | Self::Write) || model.objects()? > 0,
             "the store is empty, so run the phase `fill` first"
         );
+        ensure!(
+            !matches!(self, Self::Fill | Self::Repair | Self::Delete)
+                || model.written_objects()?.is_none(),
+            "this phase needs a store that was filled, and this one was written directly"
+        );
         match self {
+            Self::Write => direct::write(model).await,
             Self::Fill => traffic::fill(model).await,
             Self::Small => traffic::small(model).await,
             Self::Start => outages::start(model).await,

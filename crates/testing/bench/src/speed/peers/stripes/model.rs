@@ -78,6 +78,17 @@ impl Model {
         )?)
     }
 
+    /// Returns the number of objects that were written directly, or `None` for a filled store.
+    pub fn written_objects(&self) -> Result<Option<u64>> {
+        let text = std::fs::read_to_string(self.home.join("written")).ok();
+        Ok(text.map(|text| text.parse::<u64>()).transpose()?)
+    }
+
+    pub fn set_written_objects(&self, objects: u64) -> Result<()> {
+        let file = self.home.join("written");
+        Ok(std::fs::write(file, objects.to_string())?)
+    }
+
     /// Makes sure that the servers run with these settings, and are ready. A new store gets its
     /// bucket.
     pub async fn run_with(&mut self, settings: Settings) -> Result<()> {

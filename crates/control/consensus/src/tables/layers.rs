@@ -132,6 +132,8 @@ impl Layers {
         if table == Table::Cluster {
             self.cluster.take();
         }
+        // Only a replay adds rows in this way. It needs no journal, which must then claim nothing.
+        self.journal = Journal::new(u64::MAX);
         let active = Arc::make_mut(&mut self.active);
         active.set(table, (key, Some(value)), || Ok(None)).map(drop)
     }

@@ -18,9 +18,6 @@ use api::Disk;
 /// Maximum length of an entry. A longer read takes more time for its bytes than for its request.
 pub const MAX_ENTRY_BYTES: u64 = 256 << 10;
 
-/// Maximum size of the cache. It holds a month with one restore point a minute.
-const MAX_BYTES: u64 = 1 << 30;
-
 /// The unit in which file systems allocate space.
 const BLOCK_BYTES: u64 = 4096;
 
@@ -29,22 +26,28 @@ pub struct Cache {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     bytes: AtomicU64,
+    max_bytes: u64,
 }
 
 impl Cache {
     /// Opens or creates the cache, and evicts arbitrary entries until an eighth of it is free.
-    pub fn open(disk: Arc<dyn Disk>, dir: PathBuf) -> io::Result<Self> {
+    pub fn open(disk: Arc<dyn Disk>, dir: PathBuf, max_bytes: u64) -> io::Result<Self> {
         disk.create_dir_all(&dir)?;
         let mut bytes = 0;
         for name in disk.names(&dir)? {
             let path = dir.join(name?);
             let size = disk.len(&path).unwrap_or(0).next_multiple_of(BLOCK_BYTES);
-            if bytes + size <= MAX_BYTES / 8 * 7 || disk.remove(&path).is_err() {
+            if bytes + size <= max_bytes / 8 * 7 || disk.remove(&path).is_err() {
                 bytes += size;
             }
         }
         let bytes = AtomicU64::new(bytes);
-        Ok(Self { disk, dir, bytes })
+        Ok(Self {
+            disk,
+            dir,
+            bytes,
+            max_bytes,
+        })
     }
 
     /// Returns what [`Self::put`] has stored, or any other bytes if the cache is damaged.
@@ -62,7 +65,7 @@ impl Cache {
         let length = record.len() as u64;
         let size = length.next_multiple_of(BLOCK_BYTES);
         if length > MAX_ENTRY_BYTES
-            || self.bytes.fetch_add(size, Ordering::Relaxed) + size > MAX_BYTES
+            || self.bytes.fetch_add(size, Ordering::Relaxed) + size > self.max_bytes
         {
             return;
         }
@@ -76,5 +79,29 @@ impl Cache {
     fn file(&self, path: &str, position: u64) -> PathBuf {
         self.dir
             .join(format!("{}-{position}", path.replace('/', "-")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use simio::sim_disk::SimDisk;
+
+    use super::*;
+
+    #[test]
+    fn full_cache_stays_within_its_limit_and_takes_new_entries_later() {
+        let disk = Arc::new(SimDisk::new(0));
+        let open = || Cache::open(disk.clone(), "/cache".into(), 16 * BLOCK_BYTES).unwrap();
+        let count = |cache: &Cache| (0..20).filter_map(|nth| cache.get("points/a", nth)).count();
+        let first = open();
+        for nth in 0..20 {
+            first.put("points/a", nth, b"record");
+        }
+        assert_eq!(count(&first), 16);
+
+        let second = open();
+        assert_eq!(count(&second), 14);
+        second.put("points/a", 19, b"new");
+        assert_eq!(second.get("points/a", 19).unwrap(), b"new");
     }
 }

@@ -394,6 +394,13 @@ pub fn index_offset(size: u64, tail: &[u8]) -> Option<u32> {
     fits.then_some(offset)
 }
 
+/// Returns [`Point::packs_checksum`] for packs with these names and sizes, in any order. A sum is
+/// enough, because the names are random.
+pub fn packs_checksum(packs: impl Iterator<Item = (Name, u64)>) -> String {
+    let terms = packs.map(|(name, size)| name.random.wrapping_mul(2 * u128::from(size) + 1));
+    format!("{:032x}", terms.fold(0, u128::wrapping_add))
+}
+
 /// Returns the chunk ids that a chunk list contains.
 pub fn listed_ids(list: &[u8]) -> impl Iterator<Item = ChunkId> {
     list.as_chunks().0.iter().copied().map(ChunkId::from_bytes)
@@ -421,4 +428,39 @@ fn nonce(offset: u32) -> Nonce {
     let mut nonce = [0; 12];
     nonce[..4].copy_from_slice(&offset.to_le_bytes());
     Nonce::assume_unique_for_key(nonce)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Later releases must read these fields in the same way, so never change the values here.
+    #[test]
+    fn target_fields_of_release_0_8_keep_their_names_and_values() {
+        let packs = [
+            ("packs/0000000001-03bcbdf83b2ea117b67350773cd3844e", 1000),
+            (
+                "packs/0000000002-680342d737fff54c8424f8232482c323",
+                32 << 20,
+            ),
+        ];
+        let packs = packs.map(|(path, size)| (Name::of_path(path).unwrap(), size));
+        let checksum = "fb2c23f30189b3862c0ef73221cfe8d1";
+        assert_eq!(packs_checksum(packs.into_iter()), checksum);
+
+        let mut stored = serde_json::to_value(Point::default()).unwrap();
+        stored["packs_checksum"] = json!(checksum);
+        let point: Point = serde_json::from_value(stored.clone()).unwrap();
+        assert_eq!(point.packs_checksum.as_deref(), Some(checksum));
+        stored.as_object_mut().unwrap().remove("packs_checksum");
+        let earlier: Point = serde_json::from_value(stored).unwrap();
+        assert_eq!(earlier.packs_checksum, None);
+
+        // The progress of a check is no check, and does not lock release 0.6 out.
+        let progress: CheckRecord = serde_json::from_value(json!({"read_until": 7})).unwrap();
+        assert_eq!((progress.read_until, progress.checked), (Some(7), None));
+        assert!(!progress.is_daily && !progress.needs_format_2());
+    }
 }

@@ -286,11 +286,10 @@ impl Packs {
     }
 
     /// Returns a checksum of the names and sizes of the packs on which a new restore point may
-    /// rely. A sum is enough, because the names are random.
+    /// rely.
     pub fn checksum(&self) -> String {
         let sound = self.all.iter().filter(|pack| pack.is_sound());
-        let terms = sound.map(|pack| pack.name.random.wrapping_mul(2 * u128::from(pack.size) + 1));
-        format!("{:032x}", terms.fold(0, u128::wrapping_add))
+        format::packs_checksum(sound.map(|pack| (pack.name, pack.size)))
     }
 
     /// Updates the times at which packs were marked for deletion.

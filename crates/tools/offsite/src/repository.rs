@@ -48,6 +48,9 @@ const MAX_NAMED_GAPS: usize = 100;
 /// Number of restore points from which on a cache saves enough requests to be worth its files.
 const CACHED_FROM_POINTS: usize = 32;
 
+/// Maximum size of the cache. It holds a month with one restore point a minute.
+const CACHE_BYTES: u64 = 1 << 30;
+
 /// A target counts as large from this many times [`Context::buffer_bytes`] on, which is usually 512
 /// MiB. The indexes of a smaller target take less than a second to read.
 const LARGE_BUFFERS: u64 = 32;
@@ -126,7 +129,9 @@ impl Repository {
             && context.list(POINTS).await?.len() >= CACHED_FROM_POINTS
         {
             // Without the cache, the command only takes longer.
-            opened = Cache::open(context.disk.clone(), dir).ok().map(Arc::new);
+            opened = Cache::open(context.disk.clone(), dir, CACHE_BYTES)
+                .ok()
+                .map(Arc::new);
         }
         Self::load(context, key, opened).await
     }

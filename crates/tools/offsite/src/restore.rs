@@ -395,6 +395,8 @@ pub(crate) async fn load(repository: &Repository, packs: &Packs, name: Name) -> 
         done += page.rows.len();
         context.say(format!("looking for the chunks of {done} records"));
         next = page.next;
+        // Nothing above waits for the target, and the service's backup runs share this task.
+        tokio::task::yield_now().await;
     }
     let lost = losses::objects_with(&tables, &lost).await?;
     Ok(Loaded {

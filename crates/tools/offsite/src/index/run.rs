@@ -2,12 +2,15 @@
 //!
 //! The first bits of an id choose a *bucket*. A table in memory says where each bucket begins, so a
 //! lookup takes one read.
+//!
+//! A pass over all entries verifies a checksum of each block. Pruning makes such a pass before it
+//! gives up a pack, so a damaged temporary file cannot make a needed chunk look like garbage.
 
 use std::io;
 use std::ops::Range;
 
 use api::disk::DiskFile;
-use domain::ChunkId;
+use domain::{ChunkId, Crc32c};
 
 use super::{Entry, Place};
 
@@ -28,6 +31,8 @@ pub struct Run {
     bits: u32,
     /// The position of the first entry of each bucket, and then the number of all entries.
     starts: Vec<u32>,
+    /// The checksum of each block.
+    checksums: Vec<u32>,
 }
 
 /// A run that is being written.
@@ -53,20 +58,29 @@ impl Run {
     }
 
     pub fn entries(&self) -> impl Iterator<Item = io::Result<Entry>> {
-        (0..self.count()).step_by(BLOCK).flat_map(move |start| {
-            match self.read(start..self.count().min(start + BLOCK)) {
+        (0..self.count())
+            .step_by(BLOCK)
+            .flat_map(move |start| match self.read_block(start) {
                 Ok(bytes) => {
                     let entries = bytes.as_chunks::<ENTRY_BYTES>().0.iter();
                     Vec::from_iter(entries.map(|entry| Ok(decode(entry))))
                 }
                 Err(error) => vec![Err(error)],
-            }
-        })
+            })
     }
 
     fn bucket(&self, id: &ChunkId) -> usize {
         let [a, b, c, d, ..] = *id.as_bytes();
         (u64::from(u32::from_be_bytes([a, b, c, d])) >> (32 - self.bits)) as usize
+    }
+
+    /// Reads the block that begins with the entry `start`.
+    fn read_block(&self, start: usize) -> io::Result<Vec<u8>> {
+        let bytes = self.read(start..self.count().min(start + BLOCK))?;
+        if Crc32c::of(&bytes).0 != self.checksums[start / BLOCK] {
+            return Err(io::Error::other("a temporary file is damaged"));
+        }
+        Ok(bytes)
     }
 
     fn read(&self, entries: Range<usize>) -> io::Result<Vec<u8>> {
@@ -85,7 +99,12 @@ impl RunWriter {
         let bits = (expected / BUCKET).max(1).ilog2().min(MAX_BITS);
         let starts = Vec::with_capacity((1 << bits) + 1);
         Self {
-            run: Run { file, bits, starts },
+            run: Run {
+                file,
+                bits,
+                starts,
+                checksums: Vec::new(),
+            },
             block: Vec::with_capacity(BLOCK * ENTRY_BYTES),
             count: 0,
         }
@@ -119,6 +138,7 @@ impl RunWriter {
     fn write_block(&mut self) -> io::Result<()> {
         let offset = self.count as usize * ENTRY_BYTES - self.block.len();
         self.run.file.write_at(&self.block, offset as u64)?;
+        self.run.checksums.push(Crc32c::of(&self.block).0);
         self.block.clear();
         Ok(())
     }
@@ -137,5 +157,38 @@ fn decode(entry: &[u8; ENTRY_BYTES]) -> Entry {
             offset,
             length,
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::Disk;
+    use simio::sim_disk::SimDisk;
+
+    use super::*;
+
+    #[test]
+    fn pass_over_a_damaged_temporary_index_fails() {
+        let mut ids = Vec::from_iter((0..3000_u32).map(|nth| ChunkId::of(&nth.to_le_bytes())));
+        ids.sort_unstable();
+        let disk = SimDisk::new(0);
+        let mut writer = RunWriter::new(disk.create("/run".as_ref()).unwrap(), ids.len());
+        for (serial, id) in (0..).zip(ids) {
+            let place = Place {
+                pack: 0,
+                offset: 0,
+                length: 0,
+            };
+            writer.push(&Entry { id, serial, place }).unwrap();
+        }
+        let run = writer.finish().unwrap();
+        assert_eq!(run.entries().flatten().count(), 3000);
+
+        // Change the last byte of the second block.
+        run.file
+            .write_at(&[1], 3000 * ENTRY_BYTES as u64 - 1)
+            .unwrap();
+        assert_eq!(run.entries().flatten().count(), BLOCK);
+        assert!(run.entries().any(|entry| entry.is_err()));
     }
 }

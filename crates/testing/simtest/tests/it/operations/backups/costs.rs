@@ -143,3 +143,37 @@ fn backup_and_restore_work_with_an_index_in_files() {
         assert!(filled.sent >= 55 && !filled.has_lost_objects, "{filled:?}");
     })
 }
+
+#[test]
+fn single_run_reads_the_indexes_rather_than_copy_everything_again() {
+    on_one_thread(async {
+        use api::offsite::{Moment, Pull};
+        let site = start(ONE).await;
+        let large = content(9, 4 << 20).into();
+        let sent = site.clients[0].send(Method::PUT, b"large", large).await;
+        sent.unwrap();
+        let mut far = OtherSite::add(&site, 1).await;
+        far.run_once().await.unwrap();
+        // With these buffers, the target counts as large.
+        let bytes: u64 = far.files("packs").await.values().sum();
+        far.context.buffer_bytes = bytes as usize / 32;
+
+        // After a run for another target, the store lists all its chunks as changed.
+        far.store.pull::<Moment>(&Pull::Begin(7)).await.unwrap();
+        let end = Pull::End {
+            backup_run: 7,
+            is_complete: true,
+        };
+        far.store.pull::<()>(&end).await.unwrap();
+
+        // A day later, the run begins a new chain, which also lists all chunks.
+        for (days, has_base) in [(0, true), (1, false)] {
+            far.skip_days(days);
+            let pulled = far.run_once().await.unwrap().backup_run.unwrap();
+            assert!(pulled.bytes < bytes / 4, "{pulled:?}");
+            let base = far.open().await.points[&pulled.point].base;
+            assert_eq!(base.is_some(), has_base);
+        }
+        far.assert_whole().await;
+    })
+}

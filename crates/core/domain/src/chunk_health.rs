@@ -87,8 +87,12 @@ impl ChunkHealth {
     /// Returns whether the unit waits for a repair, and the loss of any further file would destroy
     /// it. That is less common than the rank `Critical`, which also applies if only the loss of a
     /// whole failure domain would.
-    pub fn has_lost_all_redundancy(&self) -> bool {
-        self.rank == Some(Rank::Critical) && self.disk_margin() <= 1
+    ///
+    /// The records still count the files on `silent_disks`, which do not respond but have not been
+    /// declared lost. Each of them is assumed to have a file of the unit.
+    pub fn has_lost_all_redundancy(&self, silent_disks: usize) -> bool {
+        matches!(self.rank, Some(Rank::Critical | Rank::Reduced))
+            && self.disk_margin() <= 1 + silent_disks
     }
 
     /// Returns an upper bound for the unit's files in `domain`. The loss of this domain lowers the
@@ -133,6 +137,33 @@ impl From<StoredChunkHealth> for ChunkHealth {
             rank,
             margin,
             spread,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silent_disks_count_against_the_redundancy_of_a_queued_unit() {
+        #[rustfmt::skip]
+        let cases = [
+            // case                     rank                   margin  silent  exposed
+            ("the last copy",           Some(Rank::Critical),  1,      0,      true),
+            ("a spare copy",            Some(Rank::Reduced),   2,      0,      false),
+            ("the spare may be silent", Some(Rank::Reduced),   2,      1,      true),
+            ("two spare shards",        Some(Rank::Reduced),   3,      1,      false),
+            ("only a move",             Some(Rank::Misplaced), 2,      1,      false),
+            ("nothing to do",           None,                  1,      1,      false),
+        ];
+        for (case, rank, margin, silent, is_exposed) in cases {
+            let health = ChunkHealth {
+                rank,
+                margin,
+                spread: None,
+            };
+            assert_eq!(health.has_lost_all_redundancy(silent), is_exposed, "{case}");
         }
     }
 }

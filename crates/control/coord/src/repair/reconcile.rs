@@ -34,7 +34,7 @@ use domain::record::{ClusterRow, Paused, RepairCause};
 use domain::repair::Rank;
 use domain::repair::step::{Step, next_step};
 use domain::stripe::ClassUnit;
-use domain::view::Health;
+use domain::view::{Health, NodeView};
 use meta::query::{self, QueuedRepair};
 use meta::totals;
 use tokio::task::{JoinError, JoinSet};
@@ -111,10 +111,17 @@ pub(crate) async fn run(core: Arc<Core>) {
 fn is_data_exposed(core: &Core) -> bool {
     let tables = core.group.stale_read().ok();
     let totals = tables.and_then(|tables| totals::totals(&tables).ok());
+    let silent = silent_disks(core);
     totals.is_none_or(|totals| {
         let mut health_of_chunks = totals.units.keys();
-        health_of_chunks.any(|chunk_health| chunk_health.has_lost_all_redundancy())
+        health_of_chunks.any(|chunk_health| chunk_health.has_lost_all_redundancy(silent))
     })
+}
+
+/// Returns the number of disks that are down, but whose files the records still count.
+pub(super) fn silent_disks(core: &Core) -> usize {
+    let is_silent = |node: &&NodeView| node.incarnation.is_some() && node.health == Health::Down;
+    core.view.get().nodes.iter().filter(is_silent).count()
 }
 
 /// The kinds of work that are allowed right now.

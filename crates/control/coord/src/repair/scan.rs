@@ -32,6 +32,7 @@ use domain::repair::{self, Rank};
 use meta::{Command, MAX_UNITS, Table, Tables, query};
 
 use crate::core::Core;
+use crate::repair::reconcile::silent_disks;
 
 /// Records that are read at once.
 const PAGE: usize = 1024;
@@ -97,6 +98,7 @@ pub(crate) async fn complete(core: &Core) -> Result<(), MetaError> {
         let total = tables.count(Table::Chunks)? + tables.count(Table::Stripes)?;
         let is_ahead = tables.count(Table::Repair)? >= LONG_QUEUE;
         drop(tables);
+        let silent = silent_disks(core);
         pass.get_or_insert_with(|| core.group.passes().begin(PassKind::Placement, "", total))
             .advance(page.rows.len() as u64);
         unsaved += page.rows.len();
@@ -113,8 +115,8 @@ pub(crate) async fn complete(core: &Core) -> Result<(), MetaError> {
             let planned = repair::plan(class, &unit, row, &layout).chunk_health();
             if row.count > 0 && (planned != row.chunk_health || is_stale()) {
                 changed.push(*at);
-                let is_exposed =
-                    planned.has_lost_all_redundancy() || planned.rank == Some(Rank::Unreadable);
+                let is_exposed = planned.has_lost_all_redundancy(silent)
+                    || planned.rank == Some(Rank::Unreadable);
                 is_urgent |= is_exposed && planned != row.chunk_health;
             }
         }

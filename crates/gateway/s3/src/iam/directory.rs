@@ -497,3 +497,53 @@ fn named(label: String, text: &str) -> Arc<NamedPolicy> {
 fn read<T: DeserializeOwned>(value: &Value) -> Option<T> {
     serde_json::from_slice(&value.document).ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn stored_policies_are_those_of_entities_accounts_and_keys() {
+        let text = r#"{"Statement":{"Effect":"Deny","Action":"s3:*","Resource":"*"}}"#;
+        let row = |account: &str, table: &str, name: &str, document: Value| {
+            rows::row(rows::path(account, table, name), &document, None)
+        };
+        let key = |policy: Option<&str>| {
+            json!({
+                "account": "lab", "user": "U1", "is_active": true, "created_ms": 0,
+                "policy": policy,
+            })
+        };
+        let user = json!({
+            "kind": Kind::User, "id": "U1", "name": "ann", "path": "/", "created_ms": 0,
+            "revocations": 0, "inline": { "own": text }, "attached": ["aws/amazons3fullaccess"],
+        });
+        let managed = Managed {
+            name: "Logs".into(),
+            versions: [(1, (0, text.into()))].into(),
+            default: 1,
+            ..Managed::default()
+        };
+        let all = vec![
+            row("lab", "entity", "U1", user),
+            row("art", "policy", "logs", json!(managed)),
+            row("", "key", "LIMITED", key(Some(text))),
+            row("", "key", "PLAIN", key(None)),
+        ];
+
+        let found = Directory::default().with((0, 1), all).stored_policies();
+        let names = found
+            .iter()
+            .map(|(account, named)| format!("{account}: {}", named.label));
+        assert_eq!(
+            Vec::from_iter(names),
+            [
+                "art: the policy Logs",
+                "lab: the policy of the key LIMITED",
+                "lab: the policy own of the user ann",
+            ]
+        );
+    }
+}

@@ -246,7 +246,8 @@ def mistakes(source):
     with watched(source) as (another, _):
         assert another.imported("--delete", "s3://short-lived", code=10)["short-lived"]["deleted"] == 0
     source.s3.delete_bucket(Bucket="short-lived")
-    assert source.imported("--delete", "s3://", code=10)["short-lived"]["different"] == 1
+    report = source.imported("--delete", "s3://", code=10)["short-lived"]
+    assert report["different"] == 1 and "`kvfs rb short-lived --force`" in str(report["differences"]), report
 
     source.s3.delete_bucket_lifecycle(Bucket="plain")
     assert "lifecycle" in source.imported("s3://plain", code=10)["plain"]["differences"][0]
@@ -292,7 +293,8 @@ def without_locks(source):
     before = here.described(Bucket="locked", Key="kept")
     skipped = "policy,lifecycle,cors,tags"
     report = reader.imported("--skip", skipped, "s3://locked", code=10)["locked"]
-    assert any("its retention cannot be read" in line for line in report["differences"]), report
+    assert any("its retention cannot be read" in line and "--skip locks" in line
+               for line in report["differences"]), report
     assert here.described(Bucket="locked", Key="kept") == before
     reader.imported("--skip", f"{skipped},locks", "s3://locked")
     print(f"{KIND}: a key that cannot read locks gets exit code 10, and {report['different']} differences")

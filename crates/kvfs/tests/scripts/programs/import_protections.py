@@ -69,6 +69,7 @@ def missing_key():
     stores.operate("bucket", "encrypt", "keyed", "--key", "finance")
     report = source.imported("s3://keyed", code=10)["keyed"]
     assert "default encryption" in report["differences"][0] and encryption("keyed", "a") == "AES256", report
+    assert "`kvfs kms create NAME`" in report["differences"][0], report
     stores.operate("kms", "create", "finance", directory=".")
     source.imported("s3://keyed")
     here.s3.put_object(Bucket="keyed", Key="b")

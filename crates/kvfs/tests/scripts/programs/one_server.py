@@ -36,6 +36,10 @@ def is_refused(store):
         return error.response["Error"]["Code"] == "InvalidAccessKeyId"
 
 
+def has_default_password(machine):
+    return any(finding["code"] == "default-password" for finding in machine.kvfs("doctor")["findings"])
+
+
 with open("password", "w") as file:
     file.write("\ufeffminioadmin\r\n")
 one = Machine("one", MINIO_ROOT_USER="minioadmin", MINIO_ROOT_PASSWORD_FILE=os.path.abspath("password"))
@@ -62,6 +66,7 @@ until(
     )
 )
 one.kvfs("status", "--check", code=10)
+assert has_default_password(one)
 
 # A new root key replaces the old one, and a new cluster secret keeps all keys.
 generated = one.kvfs("cluster", "secret")["secret"]
@@ -69,6 +74,7 @@ one.stop()
 one.settings = dict(ROOT, KVFS_CLUSTER_SECRET="another secret of the cluster", KVFS_OLD_CLUSTER_SECRET=generated)
 assert one.start().ready().store().s3.get_object(Bucket="uploads", Key="a")["Body"].read() == b"hello"
 until(lambda: is_refused(one.store("minioadmin", "minioadmin")))
+assert not has_default_password(one)
 other = one.kvfs("keys", "create", "admin")
 
 # A user who takes the id of a removed root key is no administrator.

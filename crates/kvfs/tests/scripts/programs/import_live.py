@@ -293,8 +293,8 @@ def without_locks(source):
     before = here.described(Bucket="locked", Key="kept")
     skipped = "policy,lifecycle,cors,tags"
     report = reader.imported("--skip", skipped, "s3://locked", code=10)["locked"]
-    assert any("its retention cannot be read" in line and "--skip locks" in line
-               for line in report["differences"]), report
+    unread = [line for line in report["differences"] if "its retention cannot be read" in line]
+    assert unread and all("--skip locks" in line for line in unread), report
     assert here.described(Bucket="locked", Key="kept") == before
     reader.imported("--skip", f"{skipped},locks", "s3://locked")
     print(f"{KIND}: a key that cannot read locks gets exit code 10, and {report['different']} differences")

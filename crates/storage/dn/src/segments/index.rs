@@ -300,9 +300,20 @@ impl Index {
     }
 
     /// Returns the segment with the largest share of unneeded bytes, if a sixth of all bytes are
-    /// unneeded. Ignores the newest segment, which may still be written.
+    /// unneeded, both with and without the newest segment. That segment may still be written, so it
+    /// is never returned.
+    ///
+    /// Tiny chunks fill the newest segment mostly with padding. If that alone counted, a few
+    /// megabytes of it would make each disk rewrite an old segment that is almost full.
     pub fn to_compact(&self) -> Option<u32> {
-        let is_due = self.total.unneeded() * 6 > self.total.written;
+        let newest = self.segments.values().next_back()?;
+        let closed = Usage {
+            written: self.total.written.saturating_sub(newest.written),
+            needed: self.total.needed.saturating_sub(newest.needed),
+            ..Usage::default()
+        };
+        let is_wasteful = |usage: Usage| usage.unneeded() * 6 > usage.written;
+        let is_due = is_wasteful(self.total) && is_wasteful(closed);
         is_due.then(|| self.emptiest(u64::MAX)).flatten()
     }
 
@@ -445,5 +456,41 @@ impl Index {
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use domain::Crc32c;
+
+    use super::*;
+    use crate::segments::format;
+
+    /// Adds a batch of one block, with one new chunk of this length.
+    fn put(index: &mut Index, segment: u32, length: usize) {
+        let number = index.written() / format::BLOCK;
+        let bytes = Bytes::from(vec![number as u8; length]);
+        let change = (
+            ChunkId::of(&bytes),
+            Some((bytes.clone(), Crc32c::of(&bytes))),
+        );
+        let (batch, _) = format::encode((1, number), &[change], 0).unwrap();
+        index.apply(segment, &batch);
+    }
+
+    #[test]
+    fn padding_in_the_open_segment_does_not_rewrite_full_ones() {
+        let mut index = Index::default();
+        put(&mut index, 1, 3300);
+        put(&mut index, 2, 4000);
+        for _ in 0..10 {
+            put(&mut index, 3, 64);
+            assert_eq!(index.to_compact(), None);
+        }
+        assert_eq!(index.emptiest(u64::MAX), Some(1), "a full disk needs it");
+
+        put(&mut index, 4, 64);
+        assert_eq!(index.to_compact(), Some(3));
     }
 }

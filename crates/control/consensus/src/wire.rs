@@ -190,6 +190,11 @@ pub(crate) enum Appended {
 }
 
 impl Append {
+    /// Returns the id, the kind and the body of each entry, in the order of the log.
+    pub(crate) fn entries(&self) -> &[(EntryId, u8, Bytes)] {
+        &self.entries
+    }
+
     pub(crate) fn of(request: AppendEntriesRequest<TypeConfig>) -> Self {
         let entry = |entry| {
             let LogEntry { at, kind, body } = LogEntry::of(entry);

@@ -6,7 +6,7 @@ use openraft::raft::TransferLeaderRequest;
 
 use crate::error::ReadError;
 use crate::group::Group;
-use crate::raft::divergence::contradicts;
+use crate::raft::divergence::{contradicts, reuses_an_id};
 use crate::raft::peer::Peer;
 use crate::raft::slow_syncs::{ELECTING, Follower, awaits_election};
 use crate::raft::stall::HANGS;
@@ -42,7 +42,10 @@ impl Group {
             found.map_or_else(|error| refused(&error), PeerResponse::ReadIndex)
         };
         match ask {
-            MemberRequest::Append(append) if self.has_diverged(append.ballot, append.named()) => {
+            MemberRequest::Append(append)
+                if self.has_diverged(append.ballot, append.named())
+                    || reuses_an_id(&append, &self.inner.log) =>
+            {
                 self.withdraw().await
             }
             MemberRequest::TermStarts { ballot, starts } => {

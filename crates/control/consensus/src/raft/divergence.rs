@@ -9,7 +9,12 @@
 //! log could contain both, such as entry 9 of term 1 and entry 9 of term 2, entries were lost. The
 //! member then saves its tables, and withdraws from the group (see [`rollback`](super::rollback)).
 //!
-//! Two small files keep the evidence for this comparison. If one is missing or damaged, the member
+//! Ids are not enough if the leader itself was rolled back. It has forgotten its election, so it
+//! can win the same term again with the vote of a member that was off, and give the same ids to
+//! other entries. A new leader sends each follower its whole term, so the follower also compares
+//! the contents of the entries that it already has (see [`reuses_an_id`]).
+//!
+//! Two small files keep the evidence for comparing ids. If one is missing or damaged, the member
 //! still works, but may overlook a loss.
 //!
 //! | File | Contents | Needed because |
@@ -18,6 +23,7 @@
 //! | `terms` | the first entry of each purged term | a snapshot does not show its history |
 //!
 //! Limit: after a power failure, a member may not know what it applied since its last checkpoint.
+//! Reused ids are overlooked if another term has begun, or if either side has purged the entries.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,9 +34,9 @@ use domain::{Crc32c, codec};
 
 use crate::MAX_ENTRY_BYTES;
 use crate::log::Log;
-use crate::record::{EntryId, damaged};
+use crate::record::{EntryId, Kind, LogEntry, damaged};
 use crate::tables::Store;
-use crate::wire::ClusterKey;
+use crate::wire::{Append, ClusterKey};
 
 const APPLIED: &str = "applied";
 const TERMS: &str = "terms";
@@ -41,6 +47,41 @@ const MAX_TERMS: usize = 1000;
 /// Returns whether no log can contain both entries.
 pub(crate) fn contradicts(one: EntryId, other: EntryId) -> bool {
     one.term != other.term && one.term.cmp(&other.term) != one.index.cmp(&other.index)
+}
+
+/// Returns whether this member's leader sends an entry of its term whose id belongs to a different
+/// entry in `log`. Openraft would skip that entry as a duplicate.
+///
+/// The log is read only if the request repeats entries, which is rare. Entries that cannot be read
+/// are no evidence.
+pub(crate) fn reuses_an_id(append: &Append, log: &Log) -> bool {
+    let sent = append.entries();
+    let mut ids = sent.iter().map(|(at, ..)| *at);
+    let Some(first) = ids.find(|at| at.term == append.ballot.term) else {
+        return false;
+    };
+    if log.bounds().last < Some(first) || log.vote() != Some(append.ballot) {
+        return false;
+    }
+
+    let differs = |own: &LogEntry| {
+        let found = sent.binary_search_by_key(&own.at, |(at, ..)| *at);
+        found.is_ok_and(|nth| {
+            let (_, kind, body) = &sent[nth];
+            // Only commands are stored as they were sent. Each member encodes a membership itself.
+            *kind != own.kind as u8 || (own.kind == Kind::Commands && *body != own.body)
+        })
+    };
+    let end = append.last().unwrap_or(first).index.saturating_add(1);
+    let mut next = first.index;
+    while next < end {
+        let own = log.read(next, end, MAX_ENTRY_BYTES).unwrap_or_default();
+        if own.iter().any(differs) {
+            return true;
+        }
+        next = own.last().map_or(end, |last| last.at.index + 1);
+    }
+    false
 }
 
 /// The files `applied` and `terms` of a member. All functions block.

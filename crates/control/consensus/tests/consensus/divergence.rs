@@ -30,6 +30,76 @@ fn member_saves_what_a_second_leader_of_its_term_lacks() {
     life(lose_entries(8, true));
 }
 
+/// A member wins a term with one voter, is rolled back, and wins the same term with the other.
+#[test]
+fn member_saves_what_a_leader_that_repeats_its_term_lacks() {
+    life(async {
+        consensus::seed_elections(1);
+        let cluster = TestCluster::default();
+        let formations = cluster.initialized().await;
+        let groups = groups(&formations).await;
+        let all: Vec<&Group> = groups.iter().collect();
+        insist(&all, "before").await;
+        let twice = leader(&all).await;
+        let (witness, absent) = ((twice + 1) % 3, (twice + 2) % 3);
+        let before = all[twice].status().applied;
+        until("all have applied it", || {
+            all.iter().all(|group| group.status().applied >= before)
+        })
+        .await;
+
+        // The leader's image has the longest log, so no other member can win an election.
+        let image = |nth: usize| formations[nth].0.image();
+        let (witness_disk, absent_disk) = (image(witness), image(absent));
+        for nth in 0..2 {
+            insist(&all, &format!("ahead {nth}")).await;
+        }
+        let (leader_disk, old_copy) = (image(twice), image(twice));
+        for (nth, (disk, _)) in (1..).zip(&formations) {
+            cluster.kill(nth, disk).await;
+        }
+
+        let start = async |nth: usize, disk: &SimDisk| {
+            let formation = cluster.start(nth as u32 + 1, disk, &[1, 2, 3]).await;
+            formation.unwrap().joined().await.unwrap()
+        };
+        let follower = start(witness, &witness_disk).await;
+        let first = start(twice, &leader_disk).await;
+        for nth in 0..3 {
+            insist(&[&first], &format!("lost {nth}")).await;
+        }
+        let (term, lost) = (first.leadership().term, first.status().applied);
+        until("the witness has applied them", || {
+            follower.status().applied == lost
+        })
+        .await;
+        let returning_disk = witness_disk.image();
+        cluster.kill(witness as u32 + 1, &witness_disk).await;
+        cluster.kill(twice as u32 + 1, &leader_disk).await;
+
+        let _voter = start(absent, &absent_disk).await;
+        let second = start(twice, &old_copy).await;
+        for nth in 0..6 {
+            insist(&[&second], &format!("later {nth}")).await;
+        }
+        assert_eq!(second.leadership().term, term, "it leads the term again");
+
+        let returned = start(witness, &returning_disk).await;
+        until("it has saved its tables", || {
+            returned.has_saved_lost_changes()
+        })
+        .await;
+        until("the leader knows the cause", || {
+            second.members()[witness].rollback_cause() == Some(RollbackCause::LostChanges)
+        })
+        .await;
+        assert!(returned.read().await.is_err());
+        cluster.kill(witness as u32 + 1, &returning_disk).await;
+        assert_eq!(saved_index(&returning_disk), lost);
+        insist(&[&second], "last").await;
+    });
+}
+
 /// Rolls two members back by five entries, and optionally by an election. They then commit `later`
 /// new entries before the former leader returns.
 async fn lose_entries(later: usize, loses_election: bool) {

@@ -38,7 +38,7 @@ pub struct Place {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
     pub id: ChunkId,
-    /// The number of entries that were inserted before this one.
+    /// A number that is unique in the index, and higher for a newer copy of the same chunk.
     serial: u32,
     pub place: Place,
 }
@@ -109,6 +109,44 @@ impl Index {
         {
             self.merge_from(0);
         }
+    }
+
+    /// Moves the entries of each pack to its new position, and removes those of the packs that have
+    /// none. A chunk keeps its mark as long as it has a copy. After an error, nothing has changed.
+    pub fn renumber_packs(&mut self, positions: &[Option<u32>]) -> io::Result<()> {
+        let mut new = Self::new(self.context.clone());
+        new.marks.resize_with(self.marks.len(), AtomicU64::default);
+        let mut writer = if self.runs.is_empty() {
+            None
+        } else {
+            let file = self.context.scratch_file()?;
+            Some(RunWriter::new(file, self.count as usize))
+        };
+        let (mut previous, mut is_marked) = (None, false);
+        self.visit_from(0, |mut entry| {
+            if previous.replace(entry.id) != Some(entry.id) {
+                is_marked = self.has_mark(&[entry]);
+            }
+            let Some(pack) = positions[entry.place.pack as usize] else {
+                return Ok(());
+            };
+            entry.place.pack = pack;
+            entry.serial = new.count;
+            new.count += 1;
+            if std::mem::take(&mut is_marked) {
+                let (word, bit) = new.mark_of(&entry);
+                word.fetch_or(bit, Ordering::Relaxed);
+            }
+            if let Some(writer) = &mut writer {
+                return writer.push(&entry);
+            }
+            new.recent[list_of(&entry.id)].push(entry);
+            new.recent_count += 1;
+            Ok(())
+        })?;
+        new.runs.extend(writer.map(RunWriter::finish).transpose()?);
+        *self = new;
+        Ok(())
     }
 
     /// Returns the copies of a chunk, oldest first.
@@ -313,7 +351,25 @@ mod tests {
                 index.compact();
                 assert_eq!(index.runs.len(), usize::from(has_space));
             }
-            assert!(index.is_marked(&id(10)).unwrap());
+
+            // Remove the oldest copy of the first 1,500 chunks, and all copies of chunk 1200.
+            let moved = |pack: u32| pack.checked_sub(1500).filter(|_| pack != 3700);
+            index
+                .renumber_packs(&Vec::from_iter((0..6000).map(moved)))
+                .unwrap();
+            for nth in 0..2500 {
+                let kept = expected[&id(nth)]
+                    .iter()
+                    .filter_map(|place| moved(place.pack).map(|pack| Place { pack, ..*place }));
+                assert_eq!(
+                    places(&index.copies(&id(nth)).unwrap()),
+                    Vec::from_iter(kept)
+                );
+                assert_eq!(
+                    index.is_marked(&id(nth)).unwrap(),
+                    nth % 10 == 0 && nth != 1200
+                );
+            }
             index.clear_marks();
             assert!(!index.is_marked(&id(10)).unwrap());
         }

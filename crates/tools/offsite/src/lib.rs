@@ -24,6 +24,7 @@ mod backup_run;
 mod cache;
 mod calendar;
 mod catalog;
+mod chain;
 mod check;
 mod compaction;
 mod context;

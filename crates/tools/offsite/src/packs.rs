@@ -90,6 +90,15 @@ pub enum ReadFailure {
     Target(anyhow::Error),
 }
 
+/// The result of [`Packs::update`].
+pub enum Update {
+    /// Each marked chunk that was in a sound pack still is in one.
+    MarkedAreSound,
+    MarkedAreHurt,
+    /// The temporary index could not be rewritten, so the packs must be loaded again.
+    Failed,
+}
+
 /// What the reads so far have found.
 #[derive(Default)]
 struct Findings {
@@ -244,29 +253,87 @@ impl Packs {
     /// Reads the index of each pack.
     pub async fn load(files: PackFiles, marked_for_deletion: &BTreeMap<Name, u64>) -> Result<Self> {
         let names = list(&files.context, PACKS).await?;
-        let mut packs = Self::empty(files.clone());
-        let indexes = stream::iter(&names).map(|(name, size)| files.index(*name, *size));
-        let mut indexes = indexes.buffered(SMALL_READS).zip(stream::iter(&names));
+        let mut packs = Self::empty(files);
+        packs.read_indexes(&names).await?;
+        packs.index.compact();
+        packs.set_marked_for_deletion(marked_for_deletion);
+        Ok(packs)
+    }
+
+    async fn read_indexes(&mut self, names: &BTreeMap<Name, u64>) -> Result<()> {
+        let (files, known) = (self.files.clone(), self.all.len());
+        let indexes = stream::iter(names).map(|(name, size)| files.index(*name, *size));
+        let mut indexes = indexes.buffered(SMALL_READS).zip(stream::iter(names));
         while let Some((index, (&name, &size))) = indexes.next().await {
             let (chunks, has_index) = match index? {
                 Some(chunks) => (chunks, true),
                 None => (files.salvage(name, size).await?, false),
             };
-            let pack = packs.add(Written { name, size, chunks });
+            let pack = self.add(Written { name, size, chunks });
             pack.has_index = has_index;
             pack.is_damaged = !has_index;
             if !has_index {
-                packs.suspect(packs.all.len() - 1);
+                self.suspect(self.all.len() - 1);
             }
             files.context.say(format!(
                 "reading the index: {} of {} packs",
-                packs.all.len(),
+                self.all.len() - known,
                 names.len()
             ));
         }
-        packs.index.compact();
-        packs.set_marked_for_deletion(marked_for_deletion);
-        Ok(packs)
+        Ok(())
+    }
+
+    /// Adds the new packs of the target, and removes those that are gone. Of the known packs, only
+    /// the damaged ones are read again. The chunks keep their marks in the index.
+    pub async fn update(&mut self, marked_for_deletion: &BTreeMap<Name, u64>) -> Result<Update> {
+        assert!(self.is_indexed, "only a complete index can be updated");
+        let mut new = list(&self.files.context, PACKS).await?;
+        self.findings = Mutex::default();
+        self.files.failing = Arc::default();
+
+        let mut gone = BTreeSet::new();
+        let mut has_fewer_sound = false;
+        for (nth, pack) in self.all.iter_mut().enumerate() {
+            let was_sound = pack.is_sound();
+            pack.marked_ms = marked_for_deletion.get(&pack.name).copied();
+            if !pack.is_damaged && new.get(&pack.name) == Some(&pack.size) {
+                new.remove(&pack.name);
+            } else {
+                pack.is_damaged = true;
+                gone.insert(nth);
+            }
+            has_fewer_sound |= was_sound && !pack.is_sound();
+        }
+        self.read_indexes(&new).await?;
+        self.set_marked_for_deletion(marked_for_deletion);
+
+        // Search before the removal, which also removes the mark of a chunk that has no copy left.
+        let mut update = Update::MarkedAreSound;
+        if has_fewer_sound {
+            self.index.for_each_marked(|copies| {
+                if !copies.iter().any(|copy| self.pack(copy.place).is_sound()) {
+                    update = Update::MarkedAreHurt;
+                }
+            })?;
+        }
+        if !gone.is_empty() {
+            let mut positions = Vec::new();
+            for (nth, pack) in std::mem::take(&mut self.all).into_iter().enumerate() {
+                if gone.contains(&nth) {
+                    positions.push(None);
+                } else {
+                    positions.push(Some(self.all.len() as u32));
+                    self.all.push(pack);
+                }
+            }
+            // The suspects are positions, which have just changed.
+            self.findings = Mutex::default();
+            if self.index.renumber_packs(&positions).is_err() {
+                return Ok(Update::Failed);
+            }
+        }
+        Ok(update)
     }
 
     /// Lists the packs without reading their indexes, so that they seem to have no chunks.

@@ -516,7 +516,7 @@ impl Repository {
         self.with_bases(&[newest]).into_keys().collect()
     }
 
-    fn with_bases(&self, names: &[Name]) -> BTreeMap<Name, &Point> {
+    pub(crate) fn with_bases(&self, names: &[Name]) -> BTreeMap<Name, &Point> {
         let mut points = BTreeMap::new();
         let mut pending = names.to_vec();
         while let Some(name) = pending.pop() {

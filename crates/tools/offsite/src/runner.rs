@@ -10,6 +10,7 @@
 //! Everything that matters is in the target, so the process can be killed at any time. What the
 //! runner remembers only saves work.
 
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,14 +24,14 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::backup_run::{BackupRun, NeedsIndex, Pulled, Settings};
+use crate::chain::Chain;
 use crate::check::{Checked, Depth};
 use crate::context::Context;
 use crate::expiry::Policy;
-use crate::format::{CheckRecord, Name};
+use crate::format::CheckRecord;
 use crate::maintenance::{Maintained, Maintenance, Running, beside};
-use crate::packs::Packs;
 use crate::prune::Pruned;
-use crate::repository::{Listed, Repository};
+use crate::repository::Repository;
 use crate::schedule::{self, DueCheck, Ending};
 use crate::source::Store;
 use crate::target::TargetFull;
@@ -103,14 +104,6 @@ enum Stage {
     Ended,
 }
 
-/// What the next restore point can build on.
-struct Chain {
-    packs: Packs,
-    /// The newest point, if the next point can continue its chunk lists. The chunks in those lists
-    /// are marked in the index.
-    base: Option<Name>,
-}
-
 /// The results of checks and prunings so far.
 #[derive(Default)]
 struct Checks {
@@ -176,7 +169,6 @@ impl Runner {
                 running = None;
                 let ended = self.checks.finish(repository.as_ref(), maintained, outcome);
                 self.stage = Stage::Ended;
-                self.chain = None;
                 self.repository = repository.filter(|_| ended.is_ok());
                 if let Some(repository) = &mut self.repository {
                     // A step writes records during its own turn, and must not wait for another.
@@ -352,7 +344,7 @@ impl Runner {
 
     /// Stores how far the running check has read, so that it continues there after a restart. The
     /// check does not write this record itself, because each of its records makes the next backup
-    /// run load the packs again.
+    /// run list the packs again.
     async fn save_progress(&mut self, repository: &mut Repository) -> Result<()> {
         let Stage::Running { begun, saved } = &mut self.stage else {
             return Ok(());
@@ -387,64 +379,21 @@ impl Runner {
             Stage::Running { .. } => !repository.has_same_check_records().await?,
             Stage::Ended => true,
         };
+        if let Some(chain) = &mut chain {
+            chain.is_stale |= is_behind;
+        }
         if is_behind && repository.is_same_target().await? {
-            chain = None;
             repository.refresh().await?;
         }
         if !repository.is_current().await? {
             return Ok(None);
         }
         if let Some(chain) = chain
-            && chain.packs.seem_present().await?
+            && (chain.is_stale || chain.packs.seem_present().await?)
         {
             self.chain = Some(chain);
         }
         Ok(Some(repository))
-    }
-
-    /// Finds the point that the next one continues. With `may_skip_index`, the indexes of the packs
-    /// are only read if the packs have changed since the newest point.
-    async fn read_chain(&mut self, repository: &Repository, may_skip_index: bool) -> Result<Chain> {
-        let unchanged = if may_skip_index {
-            repository.unchanged_packs().await?
-        } else {
-            None
-        };
-        let packs = match unchanged {
-            Some(packs) => packs,
-            None => repository.packs().await?,
-        };
-        let Some(&newest) = repository.points.keys().next_back() else {
-            return Ok(Chain { packs, base: None });
-        };
-        let listed = if packs.is_indexed {
-            repository.mark(&packs, &[newest]).await?[&newest]
-        } else {
-            Listed::Sound
-        };
-        self.checks.suspects_loss |= listed >= Listed::Lost;
-
-        // After a failed check, begin a new chain, because the store may have left chunks out of a
-        // list. But do so only once. Otherwise a check that fails for another reason would add a
-        // complete list each minute.
-        let mut checks = repository
-            .records
-            .values()
-            .rev()
-            .filter(|record| record.checked.is_some());
-        let has_just_failed = repository.has_passed(newest) == Some(false)
-            && checks.nth(1).is_none_or(|before| before.failure.is_none());
-        // Begin a new chain if the operator has given up a point of this one with `kvfs backup
-        // forget`. That point could never be deleted while new points continue its lists.
-        let has_forgotten = repository
-            .chain(newest)
-            .iter()
-            .any(|name| repository.forgotten.contains_key(name));
-        let is_usable = listed == Listed::Sound && !has_just_failed && !has_forgotten;
-        Ok(Chain {
-            packs,
-            base: is_usable.then_some(newest),
-        })
     }
 
     async fn add_point_if_due(
@@ -458,13 +407,15 @@ impl Runner {
         // would leave them out of its lists. So take the chain, and put it back only after a
         // success.
         let mut chain = match self.chain.take() {
+            Some(chain) if chain.is_stale => Box::pin(chain.update(repository)).await?,
             Some(chain) => chain,
             None => {
                 // A service reads the indexes once for many runs, and so copies no chunk twice.
                 let may_skip_index = !self.options.is_continuous;
-                Box::pin(self.read_chain(repository, may_skip_index)).await?
+                Box::pin(Chain::read(repository, may_skip_index)).await?
             }
         };
+        self.checks.suspects_loss |= take(&mut chain.has_found_loss);
         let now_ms = self.context.clock.wall_ms();
         let age_ms = chain
             .base
@@ -479,7 +430,8 @@ impl Runner {
             let pulled = loop {
                 match self.run_backup(repository, &mut chain, settings).await {
                     Err(error) if error.is::<NeedsIndex>() => {
-                        chain = Box::pin(self.read_chain(repository, false)).await?;
+                        chain = Box::pin(Chain::read(repository, false)).await?;
+                        self.checks.suspects_loss |= take(&mut chain.has_found_loss);
                     }
                     pulled => break pulled?,
                 }

@@ -33,6 +33,8 @@ pub struct Faults {
     /// The offset of a byte that cannot be read, by the path of its file.
     pub bad_sectors: BTreeMap<String, u64>,
     pub refuses_deletes: bool,
+    /// The files of which a read has begun.
+    pub read: BTreeSet<String>,
     /// A number of bytes, and the time that each read of at least that length takes.
     pub slow_reads: Option<(u64, Duration)>,
     /// The files of which a slow read has ended.
@@ -94,6 +96,7 @@ impl Target for FaultyTarget {
 
     async fn get(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>> {
         let target = self.route(true)?;
+        self.faults.lock().read.insert(path.into());
         let bad_sector = self.faults.lock().bad_sectors.get(path).copied();
         if bad_sector.is_some_and(|offset| range.contains(&offset)) {
             return Ok(None);

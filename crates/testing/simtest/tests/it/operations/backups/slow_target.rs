@@ -94,6 +94,49 @@ fn check_reads_all_its_packs_although_the_service_is_restarted_often() {
     })
 }
 
+#[test]
+fn service_reads_only_new_packs_after_a_check_and_a_pruning() {
+    on_one_thread(async {
+        let site = start(ONE).await;
+        put(&site, 0, 5..200).await;
+        let far = OtherSite::add(&site, 1).await;
+        far.run_once().await.unwrap();
+        for nth in 5..150 {
+            delete(&site, nth).await;
+        }
+        expect(&site, 0, "kvfs gc --apply", 0, "").await;
+
+        let target = FaultyTarget::new(far.context.target.clone());
+        let mut runner = service(&far, &target, options(3).policy);
+        let mut deleted_bytes = 0;
+        for day in 0..10 {
+            far.skip_days(1);
+            let known = far.files("packs").await;
+            let mut steps = 0..1000;
+            let pruned = loop {
+                steps.next().expect("the daily check ends");
+                let outcome = step(&mut runner).await.unwrap();
+                if let Some(checked) = outcome.check {
+                    assert_eq!((checked.failure, checked.problems), (None, Vec::new()));
+                    break outcome.pruned;
+                }
+                pass(runner.pause()).await;
+            };
+            deleted_bytes += pruned.map_or(0, |pruned| pruned.deleted_bytes);
+
+            target.faults.lock().read.clear();
+            put(&site, 0, 300 + day..301 + day).await;
+            assert!(step(&mut runner).await.unwrap().backup_run.is_some());
+            let read = target.faults.lock().read.clone();
+            let again = read.iter().filter(|path| known.contains_key(*path));
+            assert_eq!(again.count(), 0, "day {day}: {read:?}");
+        }
+        assert!(deleted_bytes > 0);
+        assert_eq!(far.check().await.failure, None);
+        far.assert_whole().await;
+    })
+}
+
 /// Returns a backup whose daily check is due, and whose large packs each take `time` to read.
 async fn start_slow_backup(time: Duration) -> (Site, OtherSite, Arc<FaultyTarget>) {
     let (site, far) = start_backup(ONE).await;

@@ -4,6 +4,8 @@
 //! The *pin* is a log index. Chunks that become garbage after it are kept until the run ends. A
 //! complete run adds a *restore point*, a moment to which the store can be restored.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use api::chunk_store::fetch::FETCH_WITHIN;
@@ -31,16 +33,72 @@ use crate::backups::dependencies::Dependencies;
 use crate::backups::{lists, node_backups};
 use crate::core::Core;
 use crate::lease::change_under_lease;
-use crate::repair::copy::order_for;
+use crate::repair::copy::{first_source, order_for};
 use crate::verify::verify;
 
 /// Number of chunks that one request reads at the same time.
 const READS: usize = 8;
 
+/// Maximum number of records that a [`Search`] reads ahead.
+const MAX_AHEAD: usize = 128;
+
 /// Maximum number of characters of a reported problem.
 const MAX_PROBLEM: usize = 400;
 
 type Outcome<T> = Result<T, AdminError>;
+
+/// The records from which a chunk can be read.
+type Records = Arc<[(ClassUnit, UnitRow)]>;
+
+/// Finds the records of the chunks in one request.
+///
+/// The client asks in the order of [`list`]. So a shard is usually in the same stripe as the
+/// previous one, or in the next stripe. Trying these first replaces a random lookup in the table of
+/// the shards by a sequential read.
+#[derive(Default)]
+struct Search {
+    last: Option<Records>,
+    /// The records that follow `last`.
+    ahead: VecDeque<(ClassUnit, UnitRow)>,
+    /// Number of right guesses in a row. No more than that are read ahead, so that a request for
+    /// scattered chunks wastes little.
+    streak: usize,
+}
+
+impl Search {
+    fn find(&mut self, tables: &dyn Tables, chunk: Chunk) -> Outcome<Records> {
+        // A record without a margin may be unreadable, while another one has the same bytes.
+        let has_chunk = |row: &UnitRow| {
+            row.chunk_health.margin > 0
+                && row.file_bytes == chunk.length
+                && row.files.iter().any(|file| file.id == chunk.id)
+        };
+        if let Some(last) = &self.last
+            && let [(at, row)] = &last[..]
+        {
+            if has_chunk(row) {
+                return Ok(last.clone());
+            }
+            if self.ahead.is_empty() && row.scheme.is_some() {
+                let after = query::unit_position(*at);
+                let count = self.streak.clamp(1, MAX_AHEAD);
+                let page = query::unit_page(tables, Some(&after[..]), count)?;
+                self.ahead.extend(page.rows);
+            }
+        }
+        let records: Records =
+            if let Some(next) = self.ahead.pop_front().filter(|(_, row)| has_chunk(row)) {
+                self.streak += 1;
+                Arc::new([next])
+            } else {
+                self.streak = 0;
+                self.ahead.clear();
+                records_with(tables, chunk)?.into()
+            };
+        self.last = Some(records.clone());
+        Ok(records)
+    }
+}
 
 /// Serves a request of the backup client whose token has this hash.
 pub(super) async fn serve(core: &Core, token_hash: &str, request: Pull) -> Outcome<Bytes> {
@@ -222,26 +280,17 @@ async fn read_all(core: &Core, tables: Snapshot, chunks: Vec<Chunk>) -> Outcome<
     }
     let layout = core.layout(&tables)?;
     let seen = tables.index();
-    let mut wanted = Vec::<(ChunkId, Vec<(ClassUnit, UnitRow)>)>::new();
+    let mut wanted = Vec::with_capacity(chunks.len());
+    let mut search = Search::default();
     for chunk in chunks {
-        // The shards of a stripe follow each other, so one search usually serves all of them.
-        let has_chunk = |row: &UnitRow| {
-            row.chunk_health.margin > 0
-                && row.file_bytes == chunk.length
-                && row.files.iter().any(|file| file.id == chunk.id)
-        };
-        let records = match wanted.last() {
-            Some((_, last)) if matches!(&last[..], [(_, row)] if has_chunk(row)) => last.clone(),
-            _ => records_with(&tables, chunk)?,
-        };
-        wanted.push((chunk.id, records));
+        wanted.push((chunk.id, search.find(&tables, chunk)?));
         tokio::task::consume_budget().await;
     }
     drop(tables);
 
     let layout = &*layout;
     let reads = stream::iter(wanted).map(|(id, records)| async move {
-        for (_, row) in &records {
+        for (_, row) in &*records {
             if let Some(bytes) = read(core, layout, row, id).await {
                 return (Found::Sent, bytes);
             }
@@ -305,11 +354,10 @@ fn records_with(tables: &dyn Tables, chunk: Chunk) -> Outcome<Vec<(ClassUnit, Un
 /// or rebuilds the shard.
 async fn read(core: &Core, layout: &Layout, row: &UnitRow, id: ChunkId) -> Option<Bytes> {
     let index = row.files.iter().position(|file| file.id == id)?;
-    let mut order = order_for(row, index as u8, &core.view.get(), layout);
-    let file = &mut order.files[index];
-    if !file.counted.is_empty() {
-        let first = file.counted.remove(0);
-        let store = core.connect.connect_in_background(&first);
+    let file = &row.files[index];
+    let first = first_source(file, &core.view.get(), layout);
+    if let Some(first) = &first {
+        let store = core.connect.connect_in_background(first);
         let read = if row.file_bytes as usize <= frames::MAX_CHUNK_BYTES {
             store.get_small(id, file.crc)
         } else {
@@ -318,7 +366,13 @@ async fn read(core: &Core, layout: &Layout, row: &UnitRow, id: ChunkId) -> Optio
         if let Ok(Ok(bytes)) = timeout(FETCH_WITHIN, read).await {
             return Some(bytes);
         }
-        file.doubtful.push(first);
+    }
+
+    let mut order = order_for(row, index as u8, &core.view.get(), layout);
+    if let Some(first) = first {
+        let source = &mut order.files[index];
+        source.counted.retain(|node| node.id != first.id);
+        source.doubtful.push(first);
     }
     timeout(
         6 * FETCH_WITHIN,

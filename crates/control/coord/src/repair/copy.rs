@@ -77,24 +77,8 @@ impl Task {
 /// Returns the instruction for fetching a file. The order of the sources depends on the file's id,
 /// so that all disks share the reads.
 pub(crate) fn order_for(row: &UnitRow, index: u8, view: &ClusterView, layout: &Layout) -> Fetch {
-    let turn = usize::from(row.files[usize::from(index)].id.as_bytes()[30]);
-    let is_unreachable = |node: &NodeView| node.health != Health::Up;
-    let source = |file: &ShardRow| {
-        let nodes = |is_counted: bool| {
-            let replicas = file.replicas.iter();
-            let replicas = replicas.filter(|copy| layout.counts(copy) == is_counted);
-            let nodes = replicas.filter_map(|copy| view.node(copy.node).cloned());
-            let mut nodes = rotated(nodes.collect(), turn);
-            nodes.sort_by_key(is_unreachable);
-            nodes
-        };
-        SourceFile {
-            id: file.id,
-            crc: file.crc,
-            counted: nodes(true),
-            doubtful: nodes(false),
-        }
-    };
+    let turn = turn_of(&row.files[usize::from(index)]);
+    let source = |file: &ShardRow| source_for(file, turn, view, layout);
     let files: Vec<_> = row.files.iter().map(source).collect();
     let others = (0..=u8::MAX)
         .take(files.len())
@@ -113,6 +97,44 @@ pub(crate) fn order_for(row: &UnitRow, index: u8, view: &ClusterView, layout: &L
         others,
         file_bytes: Some(row.file_bytes),
     }
+}
+
+/// Returns the node that [`order_for`] would name first for this file.
+pub(crate) fn first_source(
+    file: &ShardRow,
+    view: &ClusterView,
+    layout: &Layout,
+) -> Option<NodeView> {
+    source_for(file, turn_of(file), view, layout)
+        .counted
+        .into_iter()
+        .next()
+}
+
+/// Returns a number that spreads the reads of different files over the nodes.
+fn turn_of(file: &ShardRow) -> usize {
+    file.id.as_bytes()[30].into()
+}
+
+fn source_for(file: &ShardRow, turn: usize, view: &ClusterView, layout: &Layout) -> SourceFile {
+    let nodes = |is_counted: bool| {
+        let replicas = file.replicas.iter();
+        let replicas = replicas.filter(|copy| layout.counts(copy) == is_counted);
+        let nodes = replicas.filter_map(|copy| view.node(copy.node).cloned());
+        let mut nodes = rotated(nodes.collect(), turn);
+        nodes.sort_by_key(is_unreachable);
+        nodes
+    };
+    SourceFile {
+        id: file.id,
+        crc: file.crc,
+        counted: nodes(true),
+        doubtful: nodes(false),
+    }
+}
+
+fn is_unreachable(node: &NodeView) -> bool {
+    node.health != Health::Up
 }
 
 fn rotated<T>(mut items: Vec<T>, turn: usize) -> Vec<T> {

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::time::{Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
+use harness::measure::median;
 use harness::report::{goal, number};
 use tokio::process::Command;
 
@@ -15,7 +16,10 @@ use crate::speed::peers::load::{BUCKET, Operation, key};
 /// The goal for the peak memory of each command.
 const MOST_MIB: u64 = 256;
 
-/// Measures the first backup, a backup after one small put, and the extraction of one object.
+/// Number of backups after one put. Each is so short that one slow sync would distort it.
+const ROUNDS: u32 = 3;
+
+/// Measures the first backup, backups after one small put, and the extraction of one object.
 pub async fn run(model: &mut Model) -> Result<()> {
     model.run_with(&[]).await?;
     let (server, key_file) = (&model.machines[0], model.home.join("key"));
@@ -31,10 +35,16 @@ pub async fn run(model: &mut Model) -> Result<()> {
     };
     measure(model, first, &once).await?;
 
-    let object = UNIX_EPOCH.elapsed()?.as_micros() as u64;
-    let put = each_once(Operation::Put, object..object + 1, 1);
-    put.run(&model.endpoint()).await?;
-    let seconds = measure(model, "backup after one put", &once).await?;
+    let mut rounds = Vec::new();
+    for round in 1..=ROUNDS {
+        let object = UNIX_EPOCH.elapsed()?.as_micros() as u64;
+        let put = each_once(Operation::Put, object..object + 1, 1);
+        put.run(&model.endpoint()).await?;
+        let name = format!("backup after one put, round {round}");
+        rounds.push(measure(model, &name, &once).await?);
+    }
+    let seconds = median(&mut rounds);
+    number("backup after one put, median", format!("{seconds:.3}s"));
     model.compare_with_tenth("backup after one put", seconds, "s", 2.0)?;
 
     let get = format!(

@@ -31,8 +31,7 @@ buckets: []
 env: {}
 
 # The text of a file for `kvfs apply`, which a Job runs after each install and upgrade. The Secret
-# needs KVFS_ROOT_USER and KVFS_ROOT_PASSWORD, each variable that the file names in `secret_env`,
-# and KVFS_ADMIN_TOKEN if the file sets quotas.
+# needs KVFS_ROOT_USER, KVFS_ROOT_PASSWORD and each variable that the file names in `secret_env`.
 apply: ""
 # A ConfigMap whose key ca.crt has the CA of OIDC providers. For the tokens of this cluster's
 # service accounts, that is kube-root-ca.crt.
@@ -73,6 +72,7 @@ onePerHost: true
 nodeSelector: {}
 tolerations: []
 # Spreads the servers over zones, and makes each zone a failure domain. It needs Kubernetes 1.35.
+# Use at least three zones.
 zones: false
 # Seconds for which a stopping server still serves, until the Service has dropped it. With fewer
 # than three replicas or without holdSeconds, it needs Kubernetes 1.30.
@@ -97,7 +97,8 @@ serviceAccount:
   automount: false
 
 tls:
-  # A Secret with tls.crt and tls.key. The S3 port then serves only HTTPS.
+  # A Secret with tls.crt and tls.key. The S3 port then serves only HTTPS. The certificate must
+  # cover the name of the Service, which is that of the release, or else the name in `host`.
   existingSecret: ""
   # The key of that Secret by which the Job, mirrors and Prometheus verify the certificate.
   caKey: ca.crt
@@ -112,6 +113,8 @@ ingress:
   host: ""
   className: ""
   tlsSecret: ""
+  # The chart already switches off the body size limit and the request buffering of ingress-nginx.
+  # For another controller, add the annotations that do the same.
   annotations: {}
 # Serves buckets as static websites, on the port `website` of the Service.
 websites:

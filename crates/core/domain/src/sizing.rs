@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn examples_of_the_manual_match() {
-        let page = include_str!("../../../../docs/operations/deploy/sizing.md");
+        let page = include_str!("../../../../docs/internals/cluster.md");
         for (servers, disks, scheme, small, large, terabytes) in [
             (1, 3, None, 1, 1, 16),
             (3, 8, Some("4+2"), 20, 2, 256),

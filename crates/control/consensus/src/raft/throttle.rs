@@ -5,8 +5,6 @@
 //! is followed by a pause. The pause is in proportion to the share of the remaining room that the
 //! apply has taken, and to the time that the checkpoint has been late. The room then lasts however
 //! long the checkpoint takes, and small entries hardly wait.
-//!
-//! Source: RocksDB delays writes in a similar way before it has to stop them.
 
 use std::time::Duration;
 

@@ -16,8 +16,6 @@
 //!
 //! **Cost:** a checkpoint writes up to twice as much while there is a copy. No snapshot stays open,
 //! and the log is not needed.
-//!
-//! Source: online schema changes copy a table in this way, as in `pt-online-schema-change`.
 
 use std::io;
 use std::ops::Bound;

@@ -129,6 +129,7 @@ impl Node {
                     source,
                 })
             })?;
+            store.pace_compaction(jobs.clone());
             let (wake_walker, woken) = mpsc::channel(1);
             let shared = Arc::new(Shared {
                 disk,

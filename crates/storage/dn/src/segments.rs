@@ -42,6 +42,7 @@ use self::format::{Batch, Change, Scanned};
 use self::index::{Index, Position};
 use self::injected_bug::InjectedBug;
 pub use self::load::Opening;
+pub use self::pace::Activity;
 use self::queue::{Done, Queue, copy_of};
 use self::summary::{Cursor, NEW_SUMMARY};
 use crate::error::{DiskError, excuse_revoked};
@@ -52,6 +53,7 @@ mod format;
 mod index;
 mod injected_bug;
 mod load;
+mod pace;
 mod queue;
 mod read;
 mod space;
@@ -125,6 +127,7 @@ pub struct Segments {
     /// The largest size of a segment that suits the size of the disk.
     disk_limit: AtomicU64,
     opening: OnceLock<Opening>,
+    activity: OnceLock<Arc<dyn Activity>>,
 }
 
 /// The state of the writer, including the position of the next batch.
@@ -186,6 +189,7 @@ impl Segments {
             reserve_bytes: AtomicU64::new(0),
             disk_limit: AtomicU64::new(u64::MAX),
             opening: OnceLock::new(),
+            activity: OnceLock::new(),
         }
     }
 

@@ -198,6 +198,11 @@ impl FilesStore {
         &self.device
     }
 
+    /// Lets the compaction of segments give way to the clients that `activity` reports.
+    pub(crate) fn pace_compaction(&self, activity: Arc<dyn crate::segments::Activity>) {
+        self.layout.segments().pace_by(activity);
+    }
+
     /// Checks the device (see [`crate::device`]), and lets the segments react to its free space.
     pub(crate) fn check_device(&self, begun: Duration, every: Duration) {
         let root = self.layout.root();

@@ -19,6 +19,7 @@ use api::{ChunkError, Clock, disk};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{Node, Shared};
+use crate::segments::Activity;
 use crate::store::FilesStore;
 
 /// Maximum number of concurrent jobs, apart from status probes and log replica writes, which have
@@ -161,6 +162,13 @@ impl Jobs {
             }
         };
         [background, slots.clone().acquire_owned().await.ok()]
+    }
+}
+
+impl Activity for Jobs {
+    fn now_if_used(&self) -> Option<Duration> {
+        let (now, state) = (self.clock.monotonic(), self.state.lock());
+        (state.of_clients > 0 || now < state.used_until).then_some(now)
     }
 }
 

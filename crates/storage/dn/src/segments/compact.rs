@@ -24,7 +24,8 @@ use crate::error::DiskError;
 const MOVED_BYTES: usize = 1 << 20;
 
 impl Segments {
-    /// Compacts one segment after another, until the share of dead bytes is small enough.
+    /// Compacts one segment after another, until the share of dead bytes is small enough. A paced
+    /// compaction returns after one segment, so that other maintenance gets its turn.
     pub(super) fn compact_all(&self) -> Result<(), DiskError> {
         loop {
             let available = self.space_while_full().map_err(DiskError::Io)?;
@@ -43,6 +44,9 @@ impl Segments {
                 compacted => compacted?,
             }
             self.refill_ballast().map_err(DiskError::Io)?;
+            if self.now_if_paced().is_some() {
+                return Ok(());
+            }
         }
     }
 
@@ -54,6 +58,7 @@ impl Segments {
         let path = path(&self.dir, segment);
         let file = self.disk.open(&path).map_err(DiskError::Io)?;
         let (mut moves, mut bytes) = (Vec::new(), 0);
+        let mut begun = self.now_if_paced();
         for (batch, record) in victim.records() {
             if !victim.needs(&*self.index().map_err(DiskError::Io)?, batch, record) {
                 continue;
@@ -72,6 +77,8 @@ impl Segments {
             if moves.len() == MAX_CHANGES || bytes > MOVED_BYTES {
                 self.write_again(&victim, std::mem::take(&mut moves))?;
                 bytes = 0;
+                self.rest(begun)?;
+                begun = self.now_if_paced();
             }
         }
         self.write_again(&victim, moves)?;

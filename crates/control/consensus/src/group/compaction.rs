@@ -28,8 +28,7 @@ use crate::tables::{FILE, NEW_FILE, Store, make_durable, spare};
 /// three is normal: a growing file is up to twice as long as its used pages, and these pages are
 /// two thirds full.
 const FACTOR: u64 = 4;
-/// The ratio that applies if no large deletes are known, for example because they preceded a
-/// restart.
+/// The ratio that applies if no large deletes are known.
 const FACTOR_WITHOUT_DELETES: u64 = 2 * FACTOR;
 /// Typical size of a row in a store of small objects. It serves as the average until the real
 /// average has been measured.
@@ -62,21 +61,23 @@ struct Sizes {
     /// Free space on the disk.
     free_bytes: u64,
     rows: u64,
-    /// The largest number of rows since the file was opened.
+    /// The largest number of rows since the file was opened or copied.
     peak_rows: u64,
 }
 
 impl Sizes {
     /// Returns the ratio of file size to row bytes above which a compaction is worthwhile, or
     /// `None` if it is not at any ratio. `earlier_rows` is the number of rows at the last check.
-    fn factor(self, earlier_rows: Option<u64>) -> Option<u64> {
+    /// `was_long_at_start` says whether the length of the file at the start is already too much for
+    /// these rows, which is the only trace of deletes before a restart.
+    fn factor(self, earlier_rows: Option<u64>, was_long_at_start: bool) -> Option<u64> {
         if self.free_bytes < self.file_bytes {
             // The file could not double again, so any gain is needed now.
             Some(FACTOR)
         } else if earlier_rows.is_some_and(|earlier| self.rows < earlier - earlier / 10) {
             // Wait for the end of the deletes, instead of copying rows that are about to go.
             None
-        } else if self.rows <= self.peak_rows / 3 * 2 {
+        } else if was_long_at_start || self.rows <= self.peak_rows / 3 * 2 {
             Some(FACTOR)
         } else {
             let is_steady =
@@ -91,14 +92,23 @@ struct Known {
     rows: Option<u64>,
     /// The average length of a row.
     row_bytes: u64,
+    /// The length of the file at the start, or 0 after a compaction.
+    start_bytes: u64,
+    /// The number of rows at the start, or before the last compaction. Deletes count from there,
+    /// because those during a compaction leave free pages in the copy too.
+    first_rows: u64,
 }
 
 impl Compaction {
     /// Replaces the file whenever that is due, until it is dropped.
     pub(crate) async fn run(self) {
+        // If the sizes cannot be read, the first check reports that.
+        let start = self.job(Self::sizes).await.ok();
         let mut known = Known {
             rows: None,
             row_bytes: USUAL_ROW_BYTES,
+            start_bytes: start.map_or(0, |sizes| sizes.file_bytes),
+            first_rows: start.map_or(0, |sizes| sizes.rows),
         };
         loop {
             tokio::time::sleep(self.settings.compact_every).await;
@@ -124,13 +134,19 @@ impl Compaction {
 
     /// Compacts the file if that is due.
     async fn once(&self, known: &mut Known) -> io::Result<()> {
-        let sizes = self.job(Self::sizes).await?;
-        let Some(factor) = sizes.factor(known.rows.replace(sizes.rows)) else {
+        let mut sizes = self.job(Self::sizes).await?;
+        sizes.peak_rows = sizes.peak_rows.max(known.first_rows);
+        let (estimate, slack) = (
+            sizes.rows * known.row_bytes,
+            self.settings.compact_above_bytes,
+        );
+        let was_long_at_start = known.start_bytes > estimate * FACTOR + slack;
+        let Some(factor) = sizes.factor(known.rows.replace(sizes.rows), was_long_at_start) else {
             return Ok(());
         };
         let before = sizes.file_bytes;
-        let is_due = |bytes: u64| before > bytes * factor + self.settings.compact_above_bytes;
-        if !is_due(sizes.rows * known.row_bytes) {
+        let is_due = |bytes: u64| before > bytes * factor + slack;
+        if !is_due(estimate) {
             return Ok(());
         }
 
@@ -146,11 +162,17 @@ impl Compaction {
             ));
         }
 
+        // The copy takes its rows from the last checkpoint. Without a new one, it would get the
+        // rows whose deletes are still in the write buffer, and could be as long as the file.
+        self.job(|this| this.store.checkpoint()).await?;
         self.job(|this| this.store.begin_copy(&this.path(), &this.disk))
             .await?;
         while !self.paced(|this| this.store.extend_copy()).await? {}
         self.verify().await?;
-        self.switch(before).await
+        self.switch(before).await?;
+        known.start_bytes = 0;
+        known.first_rows = sizes.rows;
+        Ok(())
     }
 
     fn sizes(&self) -> io::Result<Sizes> {
@@ -249,24 +271,26 @@ mod tests {
     fn compaction_needs_deletes_or_a_steady_store_or_a_full_disk() {
         #[rustfmt::skip]
         let cases = [
-            // case                           earlier     rows  peak  free  factor
-            ("the store is filling",          Some(900),  1000, 1000, 100,  None),
-            ("the first check",               None,       1000, 1000, 100,  None),
-            ("nothing was deleted",           Some(1000), 1005, 1005, 100,  Some(8)),
-            ("deletes are running",           Some(500),  400,  1000, 100,  None),
-            ("the deletes have ended",        Some(260),  250,  1000, 100,  Some(4)),
-            ("puts follow the deletes",       Some(250),  400,  1000, 100,  Some(4)),
-            ("deletes before a restart",      Some(250),  250,  250,  100,  Some(8)),
-            ("the file cannot double again",  Some(500),  400,  1000, 9,    Some(4)),
+            // case                           earlier     rows  peak  free  long   factor
+            ("the store is filling",          Some(900),  1000, 1000, 100,  false, None),
+            ("the first check",               None,       1000, 1000, 100,  false, None),
+            ("nothing was deleted",           Some(1000), 1005, 1005, 100,  false, Some(8)),
+            ("deletes are running",           Some(500),  400,  1000, 100,  false, None),
+            ("the deletes have ended",        Some(260),  250,  1000, 100,  false, Some(4)),
+            ("puts follow the deletes",       Some(250),  400,  1000, 100,  false, Some(4)),
+            ("deletes before a restart",      None,       250,  250,  100,  true,  Some(4)),
+            ("puts follow that restart",      Some(250),  300,  300,  100,  true,  Some(4)),
+            ("deletes follow that restart",   Some(250),  200,  250,  100,  true,  None),
+            ("the file cannot double again",  Some(500),  400,  1000, 9,    false, Some(4)),
         ];
-        for (case, earlier, rows, peak_rows, free_bytes, factor) in cases {
+        for (case, earlier, rows, peak_rows, free_bytes, was_long, factor) in cases {
             let sizes = Sizes {
                 file_bytes: 10,
                 free_bytes,
                 rows,
                 peak_rows,
             };
-            assert_eq!(sizes.factor(earlier), factor, "{case}");
+            assert_eq!(sizes.factor(earlier, was_long), factor, "{case}");
         }
     }
 }

@@ -93,38 +93,78 @@ fn held_entries_stay_in_the_log() {
     });
 }
 
-#[test]
-fn file_shrinks_after_large_deletes_and_survives_a_crash() {
-    let settings = Settings {
+/// Returns settings with which small tables are compacted within seconds.
+fn compacting() -> Settings {
+    Settings {
         compact_every: Duration::from_secs(1),
         compact_above_bytes: 2 << 20,
         checkpoint_bytes: 1 << 20,
         ..sim_settings()
-    };
+    }
+}
+
+/// Adds 600 rows, and deletes all but 12. Returns the length of the file before the deletes.
+async fn fill_and_delete(group: &Group) -> u64 {
+    let leases = fill(group, 600).await;
+    let full = group.file_sizes().await.table_bytes;
+    let close = |lease: &LogPosition| Command::CloseLease { lease: *lease };
+    // Every page keeps a row, so the end of the file is in use.
+    let closed = leases.chunks(50).flat_map(|some| &some[..49]).map(close);
+    group.propose(closed.collect()).await.unwrap();
+    full
+}
+
+/// Adds rows until the file has a third of its `full` length. Returns their number.
+async fn write_until_shrunk(group: &Group, full: u64) -> usize {
+    let mut written = 0;
+    while group.file_sizes().await.table_bytes > full / 3 {
+        assert!(
+            written < 1000,
+            "{} of {full} bytes",
+            group.file_sizes().await.table_bytes
+        );
+        propose(group, &format!("meanwhile {written}"))
+            .await
+            .unwrap();
+        written += 1;
+        // waits: in simulated time, for the next check of the file's size.
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    written
+}
+
+#[test]
+fn file_shrinks_if_a_restart_follows_the_deletes() {
+    let disk = SimDisk::new(1);
+    let full = life(async {
+        let settings = Settings {
+            compact_every: Duration::from_secs(3600),
+            ..compacting()
+        };
+        let group = open_sim_with(&disk, settings).await.unwrap();
+        let full = fill_and_delete(&group).await;
+        group.checkpoint().await.unwrap();
+        disk.crash();
+        full
+    });
+
+    disk.restart();
+    life(async {
+        let group = open_sim_with(&disk, compacting()).await.unwrap();
+        let written = write_until_shrunk(&group, full).await;
+        assert!(written > 0, "the file was short before the compaction");
+        assert_eq!(marks(&group).await.len(), 12 + written);
+    });
+}
+
+#[test]
+fn file_shrinks_after_large_deletes_and_survives_a_crash() {
+    let settings = compacting();
     let disk = SimDisk::new(1);
     let kept = life(async {
         let group = open_sim_with(&disk, settings.clone()).await.unwrap();
-        let leases = fill(&group, 600).await;
-        let full = group.file_sizes().await.table_bytes;
-        let close = |lease: &LogPosition| Command::CloseLease { lease: *lease };
-        // Every page keeps a row, so the end of the file is in use.
-        let closed = leases.chunks(50).flat_map(|some| &some[..49]).map(close);
-        group.propose(closed.collect()).await.unwrap();
-
-        let mut written = 0;
-        while group.file_sizes().await.table_bytes > full / 3 {
-            assert!(
-                written < 1000,
-                "{} of {full} bytes",
-                group.file_sizes().await.table_bytes
-            );
-            propose(&group, &format!("meanwhile {written}"))
-                .await
-                .unwrap();
-            written += 1;
-            // waits: in simulated time, for the next check of the file's size.
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let full = fill_and_delete(&group).await;
+        let written = write_until_shrunk(&group, full).await;
         propose(&group, "afterwards").await.unwrap();
         let kept = marks(&group).await;
         assert_eq!(kept.len(), 12 + written + 1);

@@ -85,6 +85,8 @@ struct Workload {
     crashes: u64,
     /// Number of segments from which the node keeps a summary.
     summary_from: usize,
+    /// Whether crashes are tried, which takes most of the time.
+    is_crashing: bool,
 }
 
 impl Workload {
@@ -97,6 +99,7 @@ impl Workload {
             expected: (0..CHUNKS).map(|n| (n, Expected::Absent)).collect(),
             crashes: 0,
             summary_from: summary::MIN_SEGMENTS,
+            is_crashing: true,
         }
     }
 
@@ -178,7 +181,11 @@ impl Workload {
 
     /// Crashes the disk as it was before each change since the last call, and checks two restarts.
     fn crash_everywhere(&mut self) -> Result<(), String> {
-        for disk in self.disk.take_states() {
+        let states = self.disk.take_states();
+        if !self.is_crashing {
+            return Ok(());
+        }
+        for disk in states {
             self.crashes += 1;
             // Sometimes only the process ends. Then the next one also sees what was not synced.
             if self.next(4) > 0 {

@@ -40,18 +40,41 @@ fn assert_stored(segments: &Segments, chunks: std::ops::Range<u32>) {
 /// a release that does not know the file would leave it.
 #[test]
 fn no_state_of_the_summary_changes_the_chunks() {
-    let mut lives_with_entries = 0;
+    /// Starts the node, and compares its index with one that is built without the summary.
+    fn start_and_compare(workload: &mut Workload) -> Arc<Segments> {
+        let segments = workload.start().unwrap();
+        while let Some(removed) = segments.confirm_next().unwrap() {
+            assert_eq!(removed, 0);
+        }
+        let without_summary = on(&workload.disk, 0);
+        assert_eq!(
+            *segments.index().unwrap(),
+            *without_summary.index().unwrap()
+        );
+        segments
+    }
+
     for seed in 0..2 {
         let mut workload = Workload::new(seed);
         workload.summary_from = 2;
         let (disk, path) = (workload.disk.clone(), Path::new(SUMMARY));
+        // The workload writes mostly padding, so compaction removes its segments as soon as they
+        // are closed. Only dense chunks keep enough segments for a summary.
+        put_all(&start(&disk, 1000), 0..6);
+        drop(disk.take_states());
+
         let mut earlier = Vec::new();
         for life in 0..7 {
-            let segments = workload.start().unwrap();
-            for _ in 0..25 {
+            let segments = start_and_compare(&mut workload);
+            // This put fills a segment, so the first changes close it and extend the summary.
+            put_all(&segments, 6 + life..7 + life);
+            workload.crash_everywhere().unwrap();
+            for nth in 0..25 {
+                workload.is_crashing = nth < 2;
                 workload.change(&segments).unwrap();
             }
-            lives_with_entries += usize::from(segments.read_summary().count() > 0);
+            workload.is_crashing = true;
+            assert!(segments.read_summary().count() > 0, "{seed}, {life}");
             workload.end(segments).unwrap();
 
             let mut bytes = disk::read(&disk, path).unwrap_or_default();
@@ -72,14 +95,11 @@ fn no_state_of_the_summary_changes_the_chunks() {
                 disk.remove(path).unwrap();
             }
         }
-        let segments = workload.start().unwrap();
-        let without_summary = on(&disk, 0);
-        assert_eq!(
-            *segments.index().unwrap(),
-            *without_summary.index().unwrap()
-        );
+        let segments = start_and_compare(&mut workload);
+        for (id, bytes) in (0..13).map(dense) {
+            assert!(segments.read(id).unwrap() == Some(bytes));
+        }
     }
-    assert!(lives_with_entries > 7, "{lives_with_entries}");
 }
 
 /// The segments are removed by hand, and an earlier release uses their numbers again.

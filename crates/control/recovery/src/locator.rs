@@ -90,16 +90,16 @@ impl<'a> Locator<'a> {
 
         // A denial is rare: the file has vanished or moved since the listing, or another id has the
         // same fingerprint. Ask all disks about the files of such a chunk or stripe.
-        let is_in_doubt = |row: &UnitRow| row.files.iter().any(|file| denied.contains(&file.id));
-        let mut doubted = BTreeSet::new();
+        let has_denial = |row: &UnitRow| row.files.iter().any(|file| denied.contains(&file.id));
+        let mut to_search = BTreeSet::new();
         for row in rows {
-            if is_in_doubt(row) {
-                doubted.extend(row.files.iter().map(|file| file.id));
+            if has_denial(row) {
+                to_search.extend(row.files.iter().map(|file| file.id));
             }
         }
-        let absent = self.absent_from_all(doubted).await?;
+        let absent = self.absent_from_all(to_search).await?;
         for (row, count) in rows.iter().zip(&mut counts) {
-            if is_in_doubt(row) {
+            if has_denial(row) {
                 let present = row.files.iter().filter(|file| !absent.contains(&file.id));
                 *count = present.count();
             }

@@ -41,7 +41,7 @@ fn member_saves_what_a_leader_that_repeats_its_term_lacks() {
         let all: Vec<&Group> = groups.iter().collect();
         insist(&all, "before").await;
         let twice = leader(&all).await;
-        let (witness, absent) = ((twice + 1) % 3, (twice + 2) % 3);
+        let (present, absent) = ((twice + 1) % 3, (twice + 2) % 3);
         let before = all[twice].status().applied;
         until("all have applied it", || {
             all.iter().all(|group| group.status().applied >= before)
@@ -50,7 +50,7 @@ fn member_saves_what_a_leader_that_repeats_its_term_lacks() {
 
         // The leader's image has the longest log, so no other member can win an election.
         let image = |nth: usize| formations[nth].0.image();
-        let (witness_disk, absent_disk) = (image(witness), image(absent));
+        let (present_disk, absent_disk) = (image(present), image(absent));
         for nth in 0..2 {
             insist(&all, &format!("ahead {nth}")).await;
         }
@@ -63,18 +63,18 @@ fn member_saves_what_a_leader_that_repeats_its_term_lacks() {
             let formation = cluster.start(nth as u32 + 1, disk, &[1, 2, 3]).await;
             formation.unwrap().joined().await.unwrap()
         };
-        let follower = start(witness, &witness_disk).await;
+        let follower = start(present, &present_disk).await;
         let first = start(twice, &leader_disk).await;
         for nth in 0..3 {
             insist(&[&first], &format!("lost {nth}")).await;
         }
         let (term, lost) = (first.leadership().term, first.status().applied);
-        until("the witness has applied them", || {
+        until("the follower has applied them", || {
             follower.status().applied == lost
         })
         .await;
-        let returning_disk = witness_disk.image();
-        cluster.kill(witness as u32 + 1, &witness_disk).await;
+        let returning_disk = present_disk.image();
+        cluster.kill(present as u32 + 1, &present_disk).await;
         cluster.kill(twice as u32 + 1, &leader_disk).await;
 
         let _voter = start(absent, &absent_disk).await;
@@ -84,17 +84,17 @@ fn member_saves_what_a_leader_that_repeats_its_term_lacks() {
         }
         assert_eq!(second.leadership().term, term, "it leads the term again");
 
-        let returned = start(witness, &returning_disk).await;
+        let returned = start(present, &returning_disk).await;
         until("it has saved its tables", || {
             returned.has_saved_lost_changes()
         })
         .await;
         until("the leader knows the cause", || {
-            second.members()[witness].rollback_cause() == Some(RollbackCause::LostChanges)
+            second.members()[present].rollback_cause() == Some(RollbackCause::LostChanges)
         })
         .await;
         assert!(returned.read().await.is_err());
-        cluster.kill(witness as u32 + 1, &returning_disk).await;
+        cluster.kill(present as u32 + 1, &returning_disk).await;
         assert_eq!(saved_index(&returning_disk), lost);
         insist(&[&second], "last").await;
     });

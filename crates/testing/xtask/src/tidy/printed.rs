@@ -126,7 +126,7 @@ fn shipped_lines(tree: &Tree) -> Vec<(&str, usize, &str)> {
         }
         let texts = tree.files[&source.path].lines();
         for ((number, line), text) in source.numbered().zip(texts) {
-            let is_comment = line.code.trim().is_empty() && !line.comment.is_empty();
+            let is_comment = line.code.trim().is_empty() && !line.comment.trim().is_empty();
             if !line.test && !is_comment {
                 lines.push((source.path.as_str(), number, text));
             }
@@ -213,7 +213,8 @@ mod tests {
 
     #[test]
     fn quoted_message_must_exist() {
-        let source = "f(\"server {name}: the copy is \\\n    from before a change\");\n";
+        // The middle line of this string has neither code nor a comment.
+        let source = "f(\"server {name}: the copy is \\\n  from before \\\n  a change\");\n";
         let table = [
             ("It warns that `the copy is from before a change`.", 0),
             ("It warns that `the backup is from before a change`.", 1),

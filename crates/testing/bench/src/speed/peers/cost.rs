@@ -8,7 +8,7 @@ use tokio::process::Command;
 use super::stores::kib_of;
 
 /// Interval at which the peak memory is read. It cannot be read after the process has ended.
-const INTERVAL: Duration = Duration::from_millis(50);
+const INTERVAL: Duration = Duration::from_millis(5);
 
 /// Runs a command that must succeed, and returns its peak memory in MiB.
 pub async fn peak_mib(command: &mut Command) -> Result<u64> {
@@ -23,5 +23,6 @@ pub async fn peak_mib(command: &mut Command) -> Result<u64> {
         mib = kib_of(&text, "VmHWM:").map_or(mib, |kib| kib as u64 >> 10);
     };
     ensure!(ended.success(), "it ended with {ended}, and had {mib} MiB");
+    ensure!(mib > 0, "it ended before its memory could be read");
     Ok(mib)
 }

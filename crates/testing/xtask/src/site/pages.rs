@@ -20,6 +20,9 @@ pub type Files = BTreeMap<String, String>;
 /// Directory of the book.
 const BOOK: &str = "docs/book/";
 
+/// Directory of Markdown files that are test scripts, and not pages for readers.
+const PRACTICE: &str = "crates/kvfs/tests/practice/";
+
 /// Address of the lab in the links of pages.
 const LAB: &str = "http://127.0.0.1:8010/?";
 
@@ -194,7 +197,7 @@ fn reference(files: &Files, listed: &[Entry<'_>]) -> String {
     let pages = files
         .iter()
         .filter(|(path, _)| path.ends_with(".md") && !path.starts_with(BOOK))
-        .filter(|(path, _)| path.as_str() != "README.md")
+        .filter(|(path, _)| path.as_str() != "README.md" && !path.starts_with(PRACTICE))
         .filter(|(path, text)| !is_manual(path.as_str()) && !manual::is_forwarding(text));
     let mut pages: Vec<_> = pages
         .map(|(path, text)| {

@@ -23,10 +23,6 @@ use crate::download::Download;
 use crate::request::{HttpError, HttpRequest, Reply};
 use crate::transport::{PoolSettings, Transport};
 
-/// Maximum number of idle connections per address. A guess, based on a gateway with about 24
-/// concurrent uploads.
-const IDLE_PER_HOST: usize = 64;
-
 /// Sends requests. Clones share their connections.
 #[derive(Clone)]
 pub struct Http(Arc<Inner>);
@@ -55,8 +51,10 @@ impl Http {
         clock: Arc<dyn Clock>,
         secret: Option<Arc<[u8]>>,
     ) -> Self {
+        // Only their timeout limits the idle connections. All disks of a server share one address,
+        // and a repair sends it hundreds of requests at once. With a smaller pool, each batch would
+        // repeat most of the TLS handshakes.
         let pool = PoolSettings {
-            max_idle: IDLE_PER_HOST,
             moves_unsent: false,
             ..PoolSettings::default()
         };

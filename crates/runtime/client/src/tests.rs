@@ -3,12 +3,14 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use api::sync::Mutex;
 use bytes::Bytes;
 use domain::sigv4::AccessKey;
+use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, Method};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
@@ -172,6 +174,46 @@ async fn pool_reports_an_early_tls_alert() {
     for polls in (0..100).cycle().take(2000) {
         assert_alert_is_reported(Transport::new(Arc::new(RefusedAfter(polls)))).await;
     }
+}
+
+/// A server that counts its connections, and responds to each request after a second.
+#[derive(Default)]
+struct Counting(AtomicUsize);
+
+#[async_trait::async_trait]
+impl Connector for Counting {
+    async fn connect(&self, _: &str) -> io::Result<Box<dyn Stream>> {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        let (near, mut far) = tokio::io::duplex(4096);
+        tokio::spawn(async move {
+            let mut request = Vec::new();
+            while let Ok(byte) = far.read_u8().await {
+                request.push(byte);
+                if request.ends_with(b"\r\n\r\n") {
+                    // waits: the clock is paused
+                    sleep(Duration::from_secs(1)).await;
+                    let response = b"HTTP/1.1 204 No Content\r\n\r\n";
+                    far.write_all(response).await.unwrap();
+                }
+            }
+        });
+        Ok(Box::new(near))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bursts_of_requests_reuse_all_connections() {
+    const BURST: usize = 300;
+    let server = Arc::new(Counting::default());
+    let http = Http::new(server.clone(), Arc::new(Epoch), None);
+    let request = HttpRequest::new(Method::GET, "/");
+    for _ in 0..3 {
+        let burst = (0..BURST).map(|_| http.send("a:1", &request));
+        try_join_all(burst).await.unwrap();
+        // waits: the clock is paused, and the connections return to the pool meanwhile
+        sleep(Duration::from_secs(1)).await;
+    }
+    assert_eq!(server.0.load(Ordering::Relaxed), BURST);
 }
 
 #[test]

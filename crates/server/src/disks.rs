@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -50,11 +50,18 @@ pub struct Disks {
     /// The disks of this process, by address.
     own: BTreeMap<String, Slot>,
     others: Arc<dyn Connect>,
-    /// Whether the nodes have addresses, at which they can fetch files from each other.
-    has_peers: bool,
+    /// `None` if the nodes have no addresses, at which they could fetch files from each other.
+    peers: Option<Arc<Peers>>,
     platform: Platform,
     secret: Option<Secret>,
     options: dn::Options,
+}
+
+/// Connects a data node to the sources of its repairs, and calls those in this process directly.
+struct Peers {
+    /// The disks own the nodes, so a strong reference would keep both alive forever.
+    disks: Weak<Disks>,
+    others: Arc<dyn Connect>,
 }
 
 /// The address and the directory of a data node.
@@ -140,7 +147,7 @@ impl Disks {
         platform: &Platform,
         locations: Vec<Location>,
         secret: Option<&Secret>,
-    ) -> Self {
+    ) -> Arc<Self> {
         let own = locations.into_iter().map(|location| {
             let problem = Arc::new(Mutex::new(None));
             let why = problem.clone();
@@ -174,14 +181,20 @@ impl Disks {
             };
             (slot.location.address.clone(), slot)
         });
-        Self {
+        let others = platform.nodes(secret);
+        Arc::new_cyclic(|disks| Self {
             own: own.collect(),
-            others: platform.nodes(secret),
-            has_peers: !config.is_self_contained(),
+            peers: (!config.is_self_contained()).then(|| {
+                Arc::new(Peers {
+                    disks: disks.clone(),
+                    others: others.clone(),
+                })
+            }),
+            others,
             platform: platform.clone(),
             secret: secret.cloned(),
             options: config.nodes.clone(),
-        }
+        })
     }
 
     /// Opens the disk with this address for the life of the process, and returns its routes.
@@ -214,8 +227,8 @@ impl Disks {
         let mut node = opened
             .await
             .with_context(|| format!("opening {}", directory.display()))?;
-        if self.has_peers {
-            node = node.with_peers(self.others.clone());
+        if let Some(peers) = &self.peers {
+            node = node.with_peers(peers.clone());
         }
 
         let router = dn::http::router(node.clone(), self.secret.clone(), clock);
@@ -384,6 +397,25 @@ impl Disks {
     fn local(&self, node: &NodeView) -> Option<dn::Node> {
         let own = self.own.get(&node.addr)?.node()?;
         Some(own.for_caller(Some(node.generation), node.directory()))
+    }
+}
+
+impl Peers {
+    fn connections(&self) -> Arc<dyn Connect> {
+        match self.disks.upgrade() {
+            Some(disks) => disks,
+            None => self.others.clone(),
+        }
+    }
+}
+
+impl Connect for Peers {
+    fn connect(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
+        self.connections().connect(node)
+    }
+
+    fn connect_in_background(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
+        self.connections().connect_in_background(node)
     }
 }
 

@@ -180,7 +180,7 @@ impl Process {
         secret: Option<&Secret>,
     ) -> Arc<Disks> {
         let has_nodes = !locations.is_empty();
-        let disks = Arc::new(Disks::new(&self.config, platform, locations, secret));
+        let disks = Disks::new(&self.config, platform, locations, secret);
         if has_nodes {
             let measured = disks.clone();
             measure::nodes(&self.metrics, move || measured.nodes());

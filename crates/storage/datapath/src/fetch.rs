@@ -37,15 +37,20 @@ const NO_SOURCE: &str = "no node with a copy can be reached";
 /// Fetches the file that `order` describes from other nodes, and stores it in `target`. `connect`
 /// opens the connections to those nodes.
 ///
+/// A source in this process has no connection that could time out. If it does not respond within
+/// `local_timeout`, the next source is tried. With `None`, it may use all the time of the fetch.
+///
 /// Fails with [`ChunkError::Busy`] if other work holds the `memory`. The caller should try again.
 pub fn fetch<'a>(
     connect: &'a dyn Connect,
     target: &'a dyn ChunkStore,
     order: &'a Fetch,
     memory: &'a BackgroundMemory,
+    local_timeout: Option<Duration>,
 ) -> BoxFuture<'a, Result<Fetched, ChunkError>> {
     Box::pin(async move {
-        let sources = Sources::new(connect, order, memory);
+        let mut sources = Sources::new(connect, order, memory);
+        sources.local_timeout = local_timeout;
         let read = tokio::time::timeout(FETCH_WITHIN, sources.read_wanted()).await;
         let Findings { bad, is_cut_off } = sources.found.into_inner();
         let stored = match read {
@@ -87,6 +92,7 @@ struct Sources<'a> {
     connect: &'a dyn Connect,
     order: &'a Fetch,
     memory: &'a BackgroundMemory,
+    local_timeout: Option<Duration>,
     found: Mutex<Findings>,
 }
 
@@ -109,6 +115,7 @@ impl<'a> Sources<'a> {
             connect,
             order,
             memory,
+            local_timeout: None,
             found: Mutex::default(),
         }
     }
@@ -168,7 +175,15 @@ impl<'a> Sources<'a> {
         };
         for node in nodes {
             let store = self.connect.connect_in_background(node);
-            let error = match store.get(file.id, Some(file.crc)).await {
+            let get = store.get(file.id, Some(file.crc));
+            let read = match self.local_timeout.filter(|_| store.is_local()) {
+                Some(limit) => tokio::time::timeout(limit, get).await.unwrap_or_else(|_| {
+                    let reason = format!("its disk did not respond within {limit:?}");
+                    Err(ChunkError::Unreachable { reason })
+                }),
+                None => get.await,
+            };
+            let error = match read {
                 Ok(bytes) if file.id.names(&bytes) => return Ok(bytes),
                 Ok(_) => ChunkError::Damaged { id: file.id },
                 Err(error) => error,

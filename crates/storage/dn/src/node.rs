@@ -26,8 +26,8 @@ use std::time::Duration;
 
 use api::chunk_store::fetch::{Fetch, Fetched, MAX_FETCHES};
 use api::chunk_store::{
-    ChunkPart, DiskHeaderUpdate, Held, Listed, Listing, MerkleSummary, NodeIdentity, Stored,
-    check_backup_list, tokens_of,
+    CHUNK_TIMEOUT, ChunkPart, DiskHeaderUpdate, Held, Listed, Listing, MerkleSummary, NodeIdentity,
+    Stored, check_backup_list, tokens_of,
 };
 use api::log_replica::{LogReplicaContents, LogReplicaRequest};
 use api::{ChunkError, ChunkStore, Clock, Disk, Entropy, NodeStatus, disk};
@@ -579,7 +579,8 @@ impl ChunkStore for Node {
             })?;
         let permit = self.shared.fetches.try_acquire();
         let _permit = permit.map_err(|_| ChunkError::Busy)?;
-        datapath::fetch(peers, self, order, &self.shared.background_memory).await
+        let memory = &self.shared.background_memory;
+        datapath::fetch(peers, self, order, memory, Some(CHUNK_TIMEOUT)).await
     }
 
     async fn stat(&self, ids: &[ChunkId]) -> Result<Vec<Held>, ChunkError> {

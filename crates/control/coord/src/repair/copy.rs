@@ -448,7 +448,8 @@ impl Batch<'_> {
 
         let _permit = self.relays.acquire().await;
         let memory = &self.core.settings.background_memory;
-        let fetched = datapath::fetch(&*self.core.connect, store, order, memory)
+        // This is the last resort, so wait for a slow disk in this process as long as possible.
+        let fetched = datapath::fetch(&*self.core.connect, store, order, memory, None)
             .await
             .ok()?;
         if fetched.stored.is_ok() {

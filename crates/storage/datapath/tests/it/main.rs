@@ -1,6 +1,7 @@
 //! The data path with nodes in memory and a clock that only moves while all tasks wait.
 
 mod chunks;
+mod fetch;
 mod stripes;
 
 use std::sync::Arc;

@@ -59,6 +59,8 @@ pub async fn run() -> Result<()> {
             println!("   == {name}, with {stripes} stripes");
             if let Err(error) = phase.run(&mut model).await {
                 number(&format!("{name} failed"), format!("{error:#}"));
+                // This fails if a server has ended, which the error above already shows.
+                model.show_memory().ok();
                 failed += 1;
             }
         }
@@ -87,9 +89,8 @@ impl Phase {
             "the store is empty, so run the phase `fill` first"
         );
         ensure!(
-            !matches!(self, Self::Fill | Self::Repair | Self::Delete)
-                || model.written_objects()?.is_none(),
-            "this phase needs a store that was filled, and this one was written directly"
+            !matches!(self, Self::Fill) || model.written_objects()?.is_none(),
+            "a store that was written directly cannot be filled"
         );
         match self {
             Self::Write => direct::write(model).await,

@@ -34,6 +34,7 @@ pub async fn run(model: &mut Model) -> Result<()> {
         "first backup"
     };
     measure(model, first, &once).await?;
+    model.show_memory()?;
 
     let mut rounds = Vec::new();
     for round in 1..=ROUNDS {

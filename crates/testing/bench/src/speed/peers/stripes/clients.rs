@@ -28,7 +28,8 @@ const SLOWEST: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Request {
     PutStripes,
-    DeleteStripes,
+    /// Deletes objects of this length.
+    DeleteStripes(u64),
     PutSmall,
     /// Reads the objects again and again.
     GetSmall,
@@ -169,7 +170,7 @@ impl Clients {
                 let payload = Payload::of_unique_blocks(object, OBJECT as usize, SHARD as usize);
                 (Method::PUT, OBJECT, payload)
             }
-            Request::DeleteStripes => (Method::DELETE, OBJECT, Payload::default()),
+            Request::DeleteStripes(size) => (Method::DELETE, size, Payload::default()),
             Request::PutSmall => (Method::PUT, TINY, Payload::of(object, 0..TINY)),
             Request::GetSmall => (Method::GET, TINY, Payload::default()),
         };

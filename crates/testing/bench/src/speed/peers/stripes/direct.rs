@@ -18,14 +18,18 @@ use api::endpoints::{BACKUP_HISTORY, STATUS};
 use bootstrap::RealDisk;
 use domain::change::PutObject;
 use domain::layout::Layout;
+use harness::eventually_within;
 use harness::report::number;
-use harness::{eventually, eventually_within};
+use http::Method;
+use meta::MAX_COMMANDS;
 use tokio::task::spawn_blocking;
 
 use self::metadata::Metadata;
-use self::shards::{Disks, SHORT_OBJECT};
+use self::shards::Disks;
+pub use self::shards::SHORT_OBJECT;
 use super::clients::{Clients, Request};
 use super::model::{Model, STRIPES_PER_OBJECT};
+use crate::speed::peers::connection::Payload;
 use crate::speed::peers::kept::{each_once, limit};
 use crate::speed::peers::load::{Load, Operation};
 use crate::speed::peers::options::count;
@@ -67,6 +71,7 @@ pub async fn write(model: &mut Model) -> Result<()> {
         "time until the server is ready",
         format!("{:.1?}", begun.elapsed()),
     );
+    model.show_memory()?;
     let gets = Load {
         size: SHORT_OBJECT,
         count: (SAMPLES, SAMPLES),
@@ -89,7 +94,7 @@ pub async fn write(model: &mut Model) -> Result<()> {
     number("metadata file, MiB", model.table_mib()?);
     model.show_memory()?;
 
-    eventually("no shard is missing", || async {
+    eventually_within(limit()?, "no shard is missing", || async {
         let status = admin.fetch(&STATUS).await?;
         let counts = status.health.map(|health| health.counts);
         let is_healthy = counts
@@ -119,6 +124,7 @@ async fn create(model: &mut Model) -> Result<u64> {
     let first = first.run(&model.endpoint()).await;
     ensure!(first.errors == 0, "the first object was not stored");
     model.set_objects(1)?;
+    lengthen_log(model, limits.objects.div_ceil(MAX_COMMANDS as u64)).await?;
     let server = &mut model.machines[0];
     server.stop().await?;
 
@@ -134,6 +140,19 @@ async fn create(model: &mut Model) -> Result<u64> {
     ensure!(objects > 0, "a limit was reached before the first object");
     model.set_written_objects(objects)?;
     Ok(objects)
+}
+
+/// Adds at least this many log entries that create no object. Their indexes give the written
+/// objects their ids.
+async fn lengthen_log(model: &Model, entries: u64) -> Result<()> {
+    let mut connection = model.endpoint().connect(0).await?;
+    for _ in 0..entries.div_ceil(2) {
+        for method in [Method::PUT, Method::DELETE] {
+            let sent = connection.send(method, ("/temporary", &[]), Payload::default());
+            sent.await?;
+        }
+    }
+    Ok(())
 }
 
 /// Writes shards until a limit is reached, and passes on the puts of their objects.

@@ -8,8 +8,8 @@ use anyhow::{Context, Result, ensure};
 use api::admin::MetaInfo;
 use api::endpoints::META_INFO;
 use futures_util::future::join_all;
+use harness::Machine;
 use harness::report::number;
-use harness::{Machine, eventually_within};
 use http::Method;
 
 use crate::speed::peers::connection::{Endpoint, Payload};
@@ -100,7 +100,13 @@ impl Model {
         }
         for machine in &self.machines {
             let ready = ["ready", "--wait", "10s", "--endpoint", &machine.address];
-            eventually_within(limit()?, "the server is ready", || machine.kvfs(&ready)).await?;
+            let begun = std::time::Instant::now();
+            while let Err(error) = machine.kvfs(&ready).await {
+                ensure!(begun.elapsed() < limit()?, "it is not ready: {error:#}");
+                self.sum("status", "VmHWM:").context("a server has ended")?;
+                // waits: between two attempts
+                tokio::time::sleep(POLL).await;
+            }
         }
         if self.objects()? == 0 {
             let mut connection = self.endpoint().connect(0).await?;

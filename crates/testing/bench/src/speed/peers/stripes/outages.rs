@@ -50,9 +50,13 @@ pub async fn recovery(model: &mut Model) -> Result<()> {
             "time until the recovered store serves",
             format!("{:.1?}", begun.elapsed()),
         );
-        anyhow::Ok(())
+        model.show_memory()
     };
     tokio::try_join!(serves, recover(&model.machines[0], !is_alone))?;
+    number(
+        "time until the recovery has ended",
+        format!("{:.1?}", begun.elapsed()),
+    );
     model.show_memory()?;
     number("stripes in the metadata", model.counts().await?.stripes);
     for machine in &model.machines {

@@ -9,14 +9,15 @@ use harness::report::{goal, number};
 
 use super::clients::Clients;
 use super::model::{Model, SHARD};
+use crate::speed::peers::kept::limit;
 use crate::speed::peers::limits::compare;
 use crate::speed::peers::options::length;
 
 /// Pause between two requests for the status.
 const POLL: Duration = Duration::from_millis(500);
 
-/// Time within which the repair of stripes must begin.
-const BEGINS_WITHIN: Duration = Duration::from_secs(180);
+/// Number of replicas of a small object.
+const COPIES: u64 = 3;
 
 /// Takes one disk away, and measures the repair alone, beside puts and beside gets. Does not wait
 /// for the end of the repair, and puts the disk back.
@@ -31,7 +32,12 @@ pub async fn run(model: &mut Model) -> Result<()> {
     gets.show("small gets before the loss");
 
     let disks = model.machines.iter().map(|machine| machine.disks.len());
-    let lost_shards = model.counts().await?.shards / disks.sum::<usize>() as u64;
+    let (disks, counts) = (disks.sum::<usize>() as u64, model.counts().await?);
+    let lost_shards = counts.shards / disks;
+    // A shard that was written directly is as long as a small object, so the status cannot tell
+    // them apart. The disk's share of the replicas is skipped instead, with a margin.
+    let is_written = model.written_objects()?.is_some();
+    let skipped = is_written.then_some(counts.chunks * COPIES / disks * 11 / 10);
     let mut watch = Watch::new(model.machines[0].admin()?, length, lost_shards / 4).await?;
     let disk = model.machines[0].disks.last().context("no disk")?.clone();
     let aside = disk.with_extension("lost");
@@ -41,16 +47,21 @@ pub async fn run(model: &mut Model) -> Result<()> {
         ("puts", Clients::small_puts()?, puts.per_second()),
         ("gets", readers, gets.per_second()),
     ];
-    let outcome = measure(model, &mut watch, loads).await;
+    let outcome = measure(model, &mut watch, skipped, loads).await;
     model.stop().await;
     std::fs::rename(aside, disk)?;
     outcome
 }
 
 /// Measures one window without clients, and one for each load, whose undisturbed rate is given.
-async fn measure(model: &Model, watch: &mut Watch, loads: [(&str, Clients, f64); 2]) -> Result<()> {
+async fn measure(
+    model: &Model,
+    watch: &mut Watch,
+    skipped: Option<u64>,
+    loads: [(&str, Clients, f64); 2],
+) -> Result<()> {
     let endpoint = model.endpoint();
-    watch.until_stripes_are_repaired().await?;
+    watch.until_stripes_are_repaired(skipped).await?;
     let alone = watch.window("repair without clients").await?;
     for (name, clients, usual) in loads {
         let title = format!("repair beside {name}");
@@ -129,23 +140,27 @@ impl Watch {
     }
 
     /// Waits until most new files are shards. The replicas of small objects, which may come first,
-    /// are cheaper to repair.
-    async fn until_stripes_are_repaired(&mut self) -> Result<()> {
-        let lost = Instant::now();
+    /// are cheaper to repair. With `skipped`, waits until more than that many files are repaired.
+    async fn until_stripes_are_repaired(&mut self, skipped: Option<u64>) -> Result<()> {
+        let (lost, first) = (Instant::now(), self.last);
         loop {
             let before = self.advance().await?;
             let (files, bytes) = (
                 self.last.files - before.files,
                 self.last.bytes - before.bytes,
             );
-            if files > 0 && bytes >= files * SHARD / 2 {
+            let has_begun = match skipped {
+                Some(skipped) => self.last.files - first.files > skipped,
+                None => files > 0 && bytes >= files * SHARD / 2,
+            };
+            if has_begun {
                 number(
                     "the repair of stripes began after",
                     format!("{:.1?}", lost.elapsed()),
                 );
                 return Ok(());
             }
-            ensure!(lost.elapsed() < BEGINS_WITHIN, "no stripe is repaired");
+            ensure!(lost.elapsed() < limit()?, "no stripe is repaired");
         }
     }
 

@@ -6,7 +6,8 @@ use anyhow::{Result, ensure};
 use harness::report::{goal, number};
 
 use super::clients::{Clients, Request, Tally};
-use super::model::{Model, STRIPES_PER_OBJECT};
+use super::direct::SHORT_OBJECT;
+use super::model::{Model, OBJECT, STRIPES_PER_OBJECT};
 use crate::speed::peers::options::{count, length};
 
 /// Number of objects between two lines of progress.
@@ -65,17 +66,25 @@ pub async fn small(model: &mut Model) -> Result<()> {
 /// sends small puts all the time.
 pub async fn delete(model: &mut Model) -> Result<()> {
     model.run_with(&[("KVFS_GC_DELAY", "1s")]).await?;
-    let (endpoint, objects) = (model.endpoint(), model.objects()?);
+    let (endpoint, written) = (model.endpoint(), model.written_objects()?);
+    let (objects, size) = match written {
+        Some(objects) => (objects, SHORT_OBJECT),
+        None => (model.objects()?, OBJECT),
+    };
     let (kept, before) = (objects.div_ceil(4), model.table_mib()?);
     let stripes = model.counts().await?.stripes;
     number(
         "before the deletes",
         format!("{stripes} stripes, metadata of {before} MiB"),
     );
-    model.set_objects(kept)?;
+    if written.is_some() {
+        model.set_written_objects(kept)?;
+    } else {
+        model.set_objects(kept)?;
+    }
 
     let work = async {
-        let deletes = Clients::new(Request::DeleteStripes, kept..objects);
+        let deletes = Clients::new(Request::DeleteStripes(size), kept..objects);
         let mut deletes = deletes.run(&endpoint).await;
         deletes.show("deletes");
         let left = stripes.saturating_sub(deletes.succeeded() * STRIPES_PER_OBJECT);

@@ -22,7 +22,7 @@ use domain::{
 };
 use erasure::Codec;
 
-use crate::speed::peers::connection::random_object;
+use crate::speed::peers::connection::{mark, random_object};
 use crate::speed::peers::load::{BUCKET, key};
 use crate::speed::peers::stripes::model::STRIPES_PER_OBJECT;
 
@@ -38,6 +38,9 @@ const PAYLOAD: usize = DATA_SHARDS * SHARD;
 
 /// Length of an object.
 pub const SHORT_OBJECT: u64 = STRIPES_PER_OBJECT * PAYLOAD as u64;
+
+/// Number of an object's bytes in each column.
+const COLUMN_PART: usize = STRIPES_PER_OBJECT as usize * SHARD;
 
 /// The shards that are still to be written to each disk.
 type Pending = BTreeMap<NodeId, Vec<(ChunkId, Bytes)>>;
@@ -78,7 +81,8 @@ impl Disks {
     /// Stores the shards of these objects durably, and returns the puts that commit them.
     pub fn write(&self, objects: Range<u64>) -> Result<Vec<PutObject>> {
         let mut pending = Pending::new();
-        let puts = objects.map(|object| self.put(object, &mut pending));
+        let mut columns = columns(&self.codec, objects.clone())?;
+        let puts = objects.map(|object| self.put(object, &mut columns, &mut pending));
         let puts: Vec<PutObject> = puts.collect::<Result<_>>()?;
 
         // Queue all shards of a disk at once, so that each sync covers a full batch.
@@ -115,11 +119,12 @@ impl Disks {
         }
     }
 
-    fn put(&self, object: u64, pending: &mut Pending) -> Result<PutObject> {
-        let content = random_object(object, SHORT_OBJECT as usize);
-        let payloads = content.as_chunks::<PAYLOAD>().0.iter();
-        let stripes = payloads.map(|payload| self.stripe(payload, pending));
-        let units = WrittenUnits::Stripes(self.scheme, stripes.collect::<Result<_>>()?);
+    fn put(&self, object: u64, columns: &mut [Bytes], pending: &mut Pending) -> Result<PutObject> {
+        let mut stripes = Vec::with_capacity(STRIPES_PER_OBJECT as usize);
+        for _ in 0..STRIPES_PER_OBJECT {
+            stripes.push(self.stripe(columns, pending)?);
+        }
+        let units = WrittenUnits::Stripes(self.scheme, stripes);
         Ok(PutObject {
             name: ObjectName {
                 bucket: BucketName::parse(&BUCKET[1..])?,
@@ -139,13 +144,13 @@ impl Disks {
         })
     }
 
-    /// Encodes a stripe, and adds each shard to those of the disk that placement chooses.
-    fn stripe(&self, payload: &[u8; PAYLOAD], pending: &mut Pending) -> Result<WrittenStripe> {
-        let mut parity = [[0_u8; SHARD]; PARITY_SHARDS];
-        self.codec
-            .encode(payload.as_chunks::<SHARD>().0, &mut parity[..])?;
-        let whole = Bytes::from([&payload[..], parity.as_flattened()].concat());
-        let ids: Vec<ChunkId> = whole.chunks(SHARD).map(ChunkId::of).collect();
+    /// Takes the next stripe from the columns, and adds each shard to those of the disk that
+    /// placement chooses.
+    fn stripe(&self, columns: &mut [Bytes], pending: &mut Pending) -> Result<WrittenStripe> {
+        let mut ids = Vec::with_capacity(SHARDS);
+        for column in &*columns {
+            ids.push(ChunkId::of(&column[..SHARD]));
+        }
         let id = StripeId::of(self.scheme, &ids);
         let request = PlacementRequest {
             class: ClassId::default(),
@@ -157,7 +162,7 @@ impl Disks {
         for (nth, id) in ids.into_iter().enumerate() {
             let node = *order.get(nth).context("too few disks accept shards")?;
             let (incarnation, _) = self.nodes.get(&node).context("a disk is missing")?;
-            let bytes = whole.slice(nth * SHARD..(nth + 1) * SHARD);
+            let bytes = columns[nth].split_to(SHARD);
             shards.push(WrittenShard {
                 id,
                 crc: Crc32c::of(&bytes),
@@ -173,5 +178,49 @@ impl Disks {
             shard_bytes: SHARD as u32,
             shards,
         })
+    }
+}
+
+/// Returns the shards of these objects in columns: the first has the first shard of every stripe,
+/// and so on. The code treats each byte position separately, so one call encodes all stripes.
+fn columns(codec: &Codec, objects: Range<u64>) -> Result<Vec<Bytes>> {
+    let length = (objects.end - objects.start) as usize * COLUMN_PART;
+    let mut bytes = random_object(objects.start, DATA_SHARDS * length);
+    for (nth, object) in objects.enumerate() {
+        let start = mark(object, 0);
+        bytes[nth * COLUMN_PART..][..start.len()].copy_from_slice(&start);
+    }
+    let mut bytes = Bytes::from(bytes);
+    let mut columns: Vec<Bytes> = (0..DATA_SHARDS).map(|_| bytes.split_to(length)).collect();
+    let mut parity = vec![vec![0_u8; length]; PARITY_SHARDS];
+    codec.encode(&columns[..], &mut parity[..])?;
+    columns.extend(parity.into_iter().map(Bytes::from));
+    Ok(columns)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn columns_consist_of_valid_stripes_with_unique_shards() {
+        let codec = Codec::new(DATA_SHARDS, PARITY_SHARDS).unwrap();
+        let mut unique = BTreeSet::new();
+        for objects in [0..3_u64, 3..5] {
+            let mut rest = columns(&codec, objects.clone()).unwrap();
+            for object in objects {
+                assert!(rest[0].starts_with(&mark(object, 0)));
+                for _ in 0..STRIPES_PER_OBJECT {
+                    let shards = rest.iter_mut().map(|column| column.split_to(SHARD));
+                    let shards: Vec<Bytes> = shards.collect();
+                    let (data, parity) = shards.split_at(DATA_SHARDS);
+                    assert!(codec.verify(data, parity).unwrap());
+                    unique.extend(shards);
+                }
+            }
+        }
+        assert_eq!(unique.len(), 5 * STRIPES_PER_OBJECT as usize * SHARDS);
     }
 }

@@ -77,8 +77,10 @@ pub struct Version {
 impl Catalog {
     /// Reads the metadata of a restore point into the scratch directory of the repository.
     pub async fn open(repository: &Repository, point: Name) -> Result<Self> {
-        let packs = Arc::new(repository.packs().await?);
-        Self::with_packs(repository, point, packs).await
+        let mut packs = repository.packs().await?;
+        // Replaying the metadata is the peak of the command's memory, and looks up few chunks.
+        packs.index.release_memory();
+        Self::with_packs(repository, point, Arc::new(packs)).await
     }
 
     /// Opens another restore point of the same backup, without reading the indexes again.

@@ -111,6 +111,14 @@ impl Index {
         }
     }
 
+    /// Moves the entries from memory to a file, unless they are few. This suits a command that
+    /// looks up few chunks, and needs the memory for other work.
+    pub fn release_memory(&mut self) {
+        if self.recent_count >= self.context.chunks_in_memory() / 4 {
+            self.merge_from(0);
+        }
+    }
+
     /// Moves the entries of each pack to its new position, and removes those of the packs that have
     /// none. A chunk keeps its mark as long as it has a copy. After an error, nothing has changed.
     pub fn renumber_packs(&mut self, positions: &[Option<u32>]) -> io::Result<()> {
@@ -299,6 +307,44 @@ mod tests {
     use super::*;
     use crate::target::Directory;
 
+    /// Returns an index that keeps up to 512 entries in memory.
+    fn index_on(disk: Arc<SimDisk>) -> Index {
+        Index::new(Context {
+            target: Arc::new(Directory {
+                disk: disk.clone(),
+                root: "/backup".into(),
+            }),
+            keys: Vec::new(),
+            clock: Arc::new(SimClock::new(0)),
+            entropy: Arc::new(SeededEntropy::new(0)),
+            disk,
+            scratch: "/scratch".into(),
+            buffer_bytes: 16 << 10,
+            progress: Arc::new(drop),
+        })
+    }
+
+    #[test]
+    fn index_releases_its_memory_unless_it_is_small() {
+        for (count, expected) in [(127, (0, 127)), (128, (1, 0))] {
+            let mut index = index_on(Arc::new(SimDisk::new(0)));
+            let id = |nth: u32| ChunkId::of(&nth.to_le_bytes());
+            for pack in 0..count {
+                let place = Place {
+                    pack,
+                    offset: 0,
+                    length: 1,
+                };
+                index.insert(id(pack), place);
+            }
+            index.release_memory();
+            assert_eq!((index.runs.len(), index.recent_count), expected);
+            for pack in 0..count {
+                assert_eq!(index.copies(&id(pack)).unwrap()[0].place.pack, pack);
+            }
+        }
+    }
+
     #[test]
     fn index_equals_a_map_with_and_without_temporary_space() {
         for has_space in [true, false] {
@@ -306,19 +352,7 @@ mod tests {
             if !has_space {
                 disk.set_capacity(1000);
             }
-            let mut index = Index::new(Context {
-                target: Arc::new(Directory {
-                    disk: disk.clone(),
-                    root: "/backup".into(),
-                }),
-                keys: Vec::new(),
-                clock: Arc::new(SimClock::new(0)),
-                entropy: Arc::new(SeededEntropy::new(0)),
-                disk,
-                scratch: "/scratch".into(),
-                buffer_bytes: 16 << 10,
-                progress: Arc::new(drop),
-            });
+            let mut index = index_on(disk);
             let id = |nth: u32| ChunkId::of(&(nth % 2500).to_le_bytes());
             let places = |copies: &[Entry]| Vec::from_iter(copies.iter().map(|copy| copy.place));
             let mut expected = BTreeMap::<ChunkId, Vec<Place>>::new();

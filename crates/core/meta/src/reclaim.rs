@@ -69,23 +69,22 @@ impl Machine<'_> {
             if garbage.contains(&at) {
                 debug_assert!(before.count == 0, "garbage must have no references");
                 self.break_pins(&before)?;
-                self.remove_unit(at, &before)?;
+                files.extend(self.remove_unit(at, &before)?);
+                removed += shards(Some(&before)).len();
+                changed += 1;
             } else if before.count > 0
                 && before.zero_at.is_none()
                 && let Some(after) = self.without_surplus(at, seen, &before)?
             {
+                let kept = shards(Some(&after));
                 self.put_unit(at, Some(&before), after, RepairCause::Nodes)?;
-            } else {
-                continue;
-            }
-            changed += 1;
-
-            let after = self.unit(at)?;
-            for (node, file) in shards(Some(&before)).difference(&shards(after.as_ref())) {
-                removed += 1;
-                if *node != keys::NOWHERE && !self.is_placed(*node, file)? {
-                    files.push((*node, *file));
+                for (node, file) in shards(Some(&before)).difference(&kept) {
+                    removed += 1;
+                    if *node != keys::NOWHERE && !self.is_placed(*node, file)? {
+                        files.push((*node, *file));
+                    }
                 }
+                changed += 1;
             }
         }
         Ok(Reply::Reclaimed {

@@ -35,6 +35,17 @@ use crate::{keys, placements, totals};
 /// A file on a disk: the node, the incarnation that identifies the node's disk, and the file's id.
 type Placed = (NodeId, Incarnation, ChunkId);
 
+/// What the other records say about a file that one record places on a disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OtherUse {
+    /// No other record lists the file on this node.
+    Unlisted,
+    /// Another record lists the file on this node, but only on another disk of the node.
+    OtherDisk,
+    /// Another record places the file on the same disk.
+    SameDisk,
+}
+
 /// Imports records from a store in an older format, and creates the rows that are derived from
 /// them. The tables must contain the cluster, its nodes and its totals. Repairs are queued with the
 /// time `now_ms`.
@@ -103,17 +114,23 @@ impl Machine<'_> {
         self.write_unit(at, after)
     }
 
-    /// Removes the record of a chunk or stripe.
-    pub fn remove_unit(&mut self, at: ClassUnit, before: &UnitRow) -> Result<(), CommandError> {
-        self.move_files(at, Some(before), None)?;
+    /// Removes the record of a chunk or stripe. Returns those of its files that no other record
+    /// lists on their nodes.
+    pub fn remove_unit(
+        &mut self,
+        at: ClassUnit,
+        before: &UnitRow,
+    ) -> Result<BTreeSet<(NodeId, ChunkId)>, CommandError> {
+        let unlisted = self.move_files(at, Some(before), None)?;
         self.count_unique(-(before.data_bytes() as i64))?;
         self.list_garbage(at, Some(before), None)?;
         self.queue_repair(at, Some(before), None, RepairCause::Nodes)?;
         let (class, unit) = at;
         match unit {
-            Unit::Chunk(id) => self.delete(Table::Chunks, &keys::chunk(class, &id)),
-            Unit::Stripe(id) => self.delete(Table::Stripes, &keys::stripe(class, &id)),
+            Unit::Chunk(id) => self.delete(Table::Chunks, &keys::chunk(class, &id))?,
+            Unit::Stripe(id) => self.delete(Table::Stripes, &keys::stripe(class, &id))?,
         }
+        Ok(unlisted)
     }
 
     fn write_unit(&mut self, (class, unit): ClassUnit, row: UnitRow) -> Result<(), CommandError> {
@@ -237,25 +254,31 @@ impl Machine<'_> {
     }
 
     /// Updates the records of which files each node should have, after a change of a unit's
-    /// replicas.
+    /// replicas. Returns the files that the unit has lost and that no other record lists on their
+    /// nodes.
     fn move_files(
         &mut self,
         at: ClassUnit,
         before: Option<&UnitRow>,
         after: Option<&UnitRow>,
-    ) -> Result<(), CommandError> {
+    ) -> Result<BTreeSet<(NodeId, ChunkId)>, CommandError> {
         let bytes = before.or(after).map_or(0, |row| u64::from(row.file_bytes));
         let replicas = |row: Option<&UnitRow>| row.map_or(0, |row| row.replicas().count() as i64);
         self.count_stored((replicas(after) - replicas(before)) * bytes as i64)?;
 
         let (old, new) = (placed(before), placed(after));
+        let mut unlisted = BTreeSet::new();
         for file in old.difference(&new) {
-            if !self.is_placed_by_another(at, *file)? {
+            let other_use = self.other_use(at, *file)?;
+            if other_use != OtherUse::SameDisk {
                 self.count_file(*file, |holding, id| holding.remove(id, bytes))?;
+            }
+            if other_use == OtherUse::Unlisted {
+                unlisted.insert((file.0, file.2));
             }
         }
         for file in new.difference(&old) {
-            if !self.is_placed_by_another(at, *file)? {
+            if self.other_use(at, *file)? != OtherUse::SameDisk {
                 self.count_file(*file, |holding, id| {
                     holding.add(id, bytes);
                     true
@@ -264,7 +287,7 @@ impl Machine<'_> {
         }
 
         let (class, Unit::Stripe(id)) = at else {
-            return Ok(());
+            return Ok(unlisted);
         };
         let (old, new) = (shards(before), shards(after));
         for (node, file) in old.difference(&new) {
@@ -274,7 +297,7 @@ impl Machine<'_> {
             self.put(Table::Shards, &keys::shard(*node, file, class, &id), &())?;
             self.has_shards = Some(true);
         }
-        Ok(())
+        Ok(unlisted)
     }
 
     fn count_file(
@@ -294,33 +317,45 @@ impl Machine<'_> {
         }
     }
 
-    /// Returns whether a record other than that of `at` places this file on this disk.
-    fn is_placed_by_another(
+    /// Returns how the records other than that of `at` use this file.
+    fn other_use(
         &mut self,
         at: ClassUnit,
         (node, incarnation, id): Placed,
-    ) -> Result<bool, CommandError> {
+    ) -> Result<OtherUse, CommandError> {
         let has = |row: &UnitRow| {
             let mut files = row.replicas();
             files.any(|(_, file, copy)| {
                 (copy.node, copy.incarnation, file) == (node, incarnation, id)
             })
         };
+        let mut found = OtherUse::Unlisted;
         for class in (0..=u8::MAX).take(self.cluster.classes.len()) {
             let other = (ClassId(class), Unit::Chunk(id));
-            if other != at && self.unit(other)?.is_some_and(|row| has(&row)) {
-                return Ok(true);
+            if other != at
+                && let Some(row) = self.unit(other)?
+            {
+                if has(&row) {
+                    return Ok(OtherUse::SameDisk);
+                }
+                if row.replicas().any(|(_, _, copy)| copy.node == node) {
+                    found = OtherUse::OtherDisk;
+                }
             }
         }
         if !self.has_shards()? {
-            return Ok(false);
+            return Ok(found);
         }
         for other in machine::stripes_on(&*self.tables, node, &id)? {
-            if other != at && self.unit(other)?.is_some_and(|row| has(&row)) {
-                return Ok(true);
+            if other == at {
+                continue;
             }
+            if self.unit(other)?.is_some_and(|row| has(&row)) {
+                return Ok(OtherUse::SameDisk);
+            }
+            found = OtherUse::OtherDisk;
         }
-        Ok(false)
+        Ok(found)
     }
 
     /// Returns whether any record lists the file `id` on `node`, in which case the node must keep

@@ -15,13 +15,13 @@ use domain::level::LOWEST_LEVEL;
 use domain::located::{LocatedChunk, LocatedExtent, LocatedShard, LocatedStripe};
 use domain::policy::StoragePolicy;
 use domain::record::{
-    BodyKind, BodyRow, BucketRow, ChunkRef, ChunkRow, ClusterRow, Extent, HoldingRow,
-    MAX_EXTENT_CHUNKS, ObjectName, ObjectRow, RepairRow, Replica, ScanRow, ShardRow, StripeRow,
-    UnitRow,
+    BodyKind, BodyRow, BucketRow, ChunkRef, ChunkRow, ClusterRow, Extent, HoldingRow, ObjectName,
+    ObjectRow, RepairRow, Replica, ScanRow, ShardRow, StripeRow, UnitRow,
 };
 use domain::repair::{self, Rank};
 use domain::secret::{CredentialRow, UrlKeyRow};
 use domain::stripe::{ClassUnit, StripeRef, Unit};
+use domain::version::PartExtent;
 use domain::{BucketName, ChunkId, ClassId, Incarnation, LogPosition, NodeId, ObjectKey, StripeId};
 use serde::de::DeserializeOwned;
 
@@ -497,13 +497,41 @@ pub struct TrashedBody {
     pub since: LogPosition,
     /// The body.
     pub body: LogPosition,
-    /// The approximate number of references in its last extent, which is the cost of removing that
-    /// extent.
-    pub references: u64,
 }
 
-/// Size of a small chunk, to estimate the number of references.
-const SMALL_CHUNK_BYTES: u64 = 256 << 10;
+/// Returns how many of `bodies`, from the first on, can each lose their last extent without
+/// removing more than `max_references` references in total. A body counts as at least one
+/// reference. The first body is always included, because an extent is removed as a whole.
+pub fn trash_within<'a>(
+    tables: &dyn Tables,
+    bodies: impl IntoIterator<Item = &'a TrashedBody>,
+    max_references: usize,
+) -> Result<usize, StorageError> {
+    let (mut count, mut references) = (0, 0);
+    for trashed in bodies {
+        references += references_in_last_extent(tables, trashed.body)?.max(1);
+        if count > 0 && references > max_references {
+            break;
+        }
+        count += 1;
+    }
+    Ok(count)
+}
+
+/// Returns the number of chunks, stripes or parts in the last extent of a body, or 0 if it has no
+/// extent.
+fn references_in_last_extent(tables: &dyn Tables, id: LogPosition) -> Result<usize, StorageError> {
+    let Some(last) = machine::body(tables, id)?.and_then(|row| row.extents.checked_sub(1)) else {
+        return Ok(0);
+    };
+    let Some((row, value)) = machine::extent(tables, id, last)? else {
+        return Ok(0);
+    };
+    if row.kind == BodyKind::Parts {
+        return Ok(decode::<PartExtent>(Table::Extents, &value)?.parts.len());
+    }
+    Ok(machine::decode_units(row.kind, &value)?.len())
+}
 
 /// Returns at most `limit` bodies in the trash that no read needs, oldest first.
 pub fn trash(tables: &dyn Tables, limit: usize) -> Result<Vec<TrashedBody>, StorageError> {
@@ -521,13 +549,7 @@ pub fn trash(tables: &dyn Tables, limit: usize) -> Result<Vec<TrashedBody>, Stor
                 return Err(damaged_key(Table::Trash));
             };
             if readers.reader(tables, since, body)?.is_none() {
-                let size = self::body(tables, body)?.map_or(0, |row| row.size);
-                let references = (size / SMALL_CHUNK_BYTES + 1).min(MAX_EXTENT_CHUNKS as u64);
-                found.push(TrashedBody {
-                    since,
-                    body,
-                    references,
-                });
+                found.push(TrashedBody { since, body });
             }
         }
         match rows.last() {

@@ -38,8 +38,12 @@ const BATCHES: usize = 16;
 /// collector starts batches of deletes again.
 const PASS_BODIES: usize = 4096;
 
-/// Approximate maximum number of references that one log entry removes.
-const ENTRY_REFERENCES: u64 = 4096;
+/// Maximum number of references that one log entry removes. Requests wait while it is applied.
+const ENTRY_REFERENCES: usize = 1024;
+
+/// Number of log entries that empty the trash in one step of the budget. Each step may have to wait
+/// for seconds while clients are busy, so a single entry would be too little progress.
+const STEP_ENTRIES: usize = 4;
 
 /// The largest log index: a `LogPosition` has 48 bits for it.
 const END_OF_LOG: u64 = u64::MAX >> 16;
@@ -216,30 +220,36 @@ async fn empty_trash(core: &Core) -> Result<bool, MetaError> {
     let mut bodies: VecDeque<_> = query::trash(&core.read().await?, PASS_BODIES)?.into();
     let is_full = bodies.len() == PASS_BODIES;
     while !bodies.is_empty() {
-        let (mut few, mut references) = (Vec::new(), 0);
-        while let Some(body) = bodies.pop_front() {
-            references += body.references;
-            few.push(body);
-            if references >= ENTRY_REFERENCES {
-                break;
-            }
-        }
-        let command = |trashed: &TrashedBody| Command::EmptyTrash {
-            since: trashed.since,
-            body: trashed.body,
-        };
-        let commands = few.iter().map(command).collect();
-        let step = core.budget.step_unless(|| core.is_short_of_space()).await;
-        let replies = core.propose_removals(commands).await?;
-        drop(step);
-        for (body, reply) in few.into_iter().zip(replies) {
-            match reply {
-                Reply::More => bodies.push_back(body),
-                // A read of this body has begun. A later pass tries again.
-                Reply::Refused(_) => {}
-                _ => core.gc.lock().bodies += 1,
-            }
+        let _step = core.budget.step_unless(|| core.is_short_of_space()).await;
+        for _ in 0..STEP_ENTRIES {
+            release_extents(core, &mut bodies).await?;
         }
     }
     Ok(is_full)
+}
+
+/// Removes the last extents of as many of the first `bodies` as fit into one log entry. Bodies with
+/// further extents move to the end of the queue.
+async fn release_extents(core: &Core, bodies: &mut VecDeque<TrashedBody>) -> Result<(), MetaError> {
+    if bodies.is_empty() {
+        return Ok(());
+    }
+    // The extents of a body differ in length, so count the references again for each entry.
+    let count = query::trash_within(&core.read().await?, &*bodies, ENTRY_REFERENCES)?;
+    let few: Vec<_> = bodies.drain(..count).collect();
+    let command = |trashed: &TrashedBody| Command::EmptyTrash {
+        since: trashed.since,
+        body: trashed.body,
+    };
+    let commands = few.iter().map(command).collect();
+    let replies = core.propose_removals(commands).await?;
+    for (body, reply) in few.into_iter().zip(replies) {
+        match reply {
+            Reply::More => bodies.push_back(body),
+            // A read of this body has begun. A later pass tries again.
+            Reply::Refused(_) => {}
+            _ => core.gc.lock().bodies += 1,
+        }
+    }
+    Ok(())
 }

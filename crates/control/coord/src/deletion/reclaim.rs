@@ -33,6 +33,10 @@ const VERIFICATIONS: usize = 4;
 /// disk little time to damage a file between its verification and the delete of its spare copy.
 const VERIFIED: usize = 64;
 
+/// Maximum number of files in one command. The commands of several batches can share a log entry,
+/// and requests wait while it is applied.
+const COMMAND_FILES: usize = 512;
+
 /// Reclaims the unneeded files of these units. Returns the units whose remaining files are good.
 pub(crate) async fn reclaim(
     core: &Core,
@@ -44,11 +48,14 @@ pub(crate) async fn reclaim(
     let mut garbage = Vec::new();
     let mut surplus = Vec::new();
     let mut holders: BTreeMap<NodeId, Vec<ChunkId>> = BTreeMap::new();
+    let mut most_files = 1;
     for at in units {
         let Some(row) = query::unit(&tables, at)? else {
             continue;
         };
-        for (id, node) in unneeded(at, &row, &layout) {
+        let files = unneeded(at, &row, &layout);
+        most_files = files.len().max(most_files);
+        for (id, node) in files {
             holders.entry(node).or_default().push(id);
         }
         if row.count == 0 {
@@ -73,8 +80,9 @@ pub(crate) async fn reclaim(
         seen,
         barrier,
         tokens,
+        command_units: (COMMAND_FILES / most_files).clamp(1, MAX_UNITS),
     };
-    for units in garbage.chunks(MAX_UNITS) {
+    for units in garbage.chunks(MAX_UNITS.next_multiple_of(passed.command_units)) {
         let _step = core.budget.step_unless(|| core.is_short_of_space()).await;
         reclaim_now(core, &passed, units).await?;
     }
@@ -96,6 +104,8 @@ struct Passed {
     seen: u64,
     barrier: u64,
     tokens: Tokens,
+    /// Number of units in one command, so that it has at most [`COMMAND_FILES`] files.
+    command_units: usize,
 }
 
 /// Takes the last two steps of the delete protocol: changes the records, and deletes the files.
@@ -105,7 +115,7 @@ async fn reclaim_now(core: &Core, passed: &Passed, units: &[ClassUnit]) -> Resul
         let reclaim = Command::Reclaim {
             seen: passed.seen,
             barrier: passed.barrier,
-            units: left[..left.len().min(MAX_UNITS)].to_vec(),
+            units: left[..left.len().min(passed.command_units)].to_vec(),
         };
         let (done, count, files) = match core.propose_removals(vec![reclaim]).await?.pop() {
             Some(Reply::Reclaimed {

@@ -9,6 +9,7 @@ use meta::{Command, Reply, consistency, query};
 use crate::state_machine::{
     CLASS, Cluster, append, begin, chunk_of, incarnation, name, put, whole, written, written_by,
 };
+use crate::stripes::{put_stripes, stripe};
 use crate::uploads::new_cluster;
 use crate::versions::{delete, deletion, put_version, set_versioning};
 
@@ -83,6 +84,36 @@ fn trash_is_emptied_one_extent_at_a_time() {
         assert!(query::body(&cluster.tables, body).unwrap().is_none());
         assert_eq!(consistency::check(&cluster.tables), Ok(Vec::new()));
     }
+}
+
+#[test]
+fn trash_is_divided_by_the_references_of_the_extent_that_is_removed_next() {
+    let mut cluster = Cluster::new();
+    let Ok(Outcome::Body(body)) = cluster.change(begin()) else {
+        panic!("no body")
+    };
+    cluster.change(append(body, 0, written(b"abcde"))).unwrap();
+    cluster.change(append(body, 1, written(b"f"))).unwrap();
+    let last = WrittenUnits::Chunks(Vec::new());
+    let finish = put("k", NewBody::Finish { body, last }, 6);
+    cluster.change(finish).unwrap();
+    delete(&mut cluster, deletion("k", None)).unwrap();
+    let stripes = [b"ghij", b"klmn", b"opqr"].map(|letters| stripe(letters, [1, 2, 3, 4]));
+    put_stripes(&mut cluster, "k", stripes.to_vec()).unwrap();
+    delete(&mut cluster, deletion("k", None)).unwrap();
+    cluster.pass_watermarks();
+
+    let trash = query::trash(&cluster.tables, 9).unwrap();
+    let within = |cluster: &Cluster| {
+        [3, 4, 7, 8].map(|max| query::trash_within(&cluster.tables, &trash, max).unwrap())
+    };
+    assert_eq!(within(&cluster), [1, 2, 2, 2], "one chunk, three stripes");
+    let since = trash[0].since;
+    assert_eq!(
+        cluster.run(Command::EmptyTrash { since, body }),
+        Reply::More
+    );
+    assert_eq!(within(&cluster), [1, 1, 1, 2], "five chunks, three stripes");
 }
 
 #[test]

@@ -60,7 +60,7 @@ fn restore_begins_a_new_generation() {
         "who lived before the restore commits nothing"
     );
 
-    for TrashedBody { since, body, .. } in query::trash(&cluster.tables, 10).unwrap() {
+    for TrashedBody { since, body } in query::trash(&cluster.tables, 10).unwrap() {
         while cluster.run(Command::EmptyTrash { since, body }) == Reply::More {}
     }
     assert_eq!(consistency::check(&cluster.tables), Ok(Vec::new()));

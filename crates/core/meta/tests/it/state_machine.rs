@@ -126,9 +126,7 @@ impl Cluster {
 
     pub(crate) fn empty_trash(&mut self) {
         self.pass_watermarks();
-        while let Some(TrashedBody { since, body, .. }) =
-            query::trash(&self.tables, 1).unwrap().pop()
-        {
+        while let Some(TrashedBody { since, body }) = query::trash(&self.tables, 1).unwrap().pop() {
             self.run(Command::EmptyTrash { since, body });
         }
     }

@@ -53,7 +53,7 @@ const LOST_VERSIONS: &str = "the target no longer accepts versions; enable versi
     bucket, or run `kvfs bucket replicate --resync` to send only current objects from now on";
 
 const CANNOT_KEEP: &str = "the target runs kvfs 0.7, and cannot follow the rollback; upgrade it, \
-    or give the rollback up with `kvfs backup resume --catch-up`";
+    or give the rollback up with `kvfs cluster resume --catch-up`";
 
 /// What a gateway remembers about a rule between its rounds.
 pub(super) struct Worker {

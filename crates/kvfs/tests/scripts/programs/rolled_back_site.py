@@ -100,6 +100,17 @@ def check_online():
     kvfs(a, "bucket replicate docs --wait 2m")
     assert objects(a) == objects(b) == {"report": b"good"}
 
+    # Site B is off, so it cannot follow the rollback, and the operator gives the rollback up.
+    back_up_and_attack()
+    b.stop()
+    kvfs(a, "cluster recover --from ../target --rollback")
+    assert a.ready().kvfs("cluster", "resume", "--keep-rollback")["rollback"] == "keep"
+    assert a.kvfs("cluster", "resume", "--catch-up")["rollback"] == "catch-up"
+    b.start().ready()
+    for machine in (a, b):
+        kvfs(machine, "bucket replicate docs --wait 2m")
+    until(lambda: objects(a) == objects(b) == {"report": b"bad", "ransom": b"pay"})
+
 
 def check_drill():
     """A socket takes the place of site B, and shows whether the restored store connects to it."""

@@ -8,7 +8,7 @@ use api::offsite::{self, ORDER, Order};
 use api::restore::{Resume, Resumed};
 use api::warning::WarningCode;
 use client::HttpAdmin;
-use domain::feed::sites::RollbackRow;
+use domain::feed::sites::{RollbackChoice, RollbackRow};
 use domain::hold::HoldCause;
 use domain::plural::counted_as;
 use serde::de::DeserializeOwned;
@@ -54,7 +54,8 @@ pub async fn resume(leader: &HttpAdmin, request: Resume) -> Outcome<Resumed> {
     };
     check(&facts, request)?;
 
-    if is_paused {
+    // After the pause, the choice to catch up gives up a rollback that the rules are still sending.
+    if is_paused || request.choice == Some(RollbackChoice::CatchUp) {
         order::<()>(leader, request.choice.map_or(Order::Resume, Order::Choose)).await?;
     }
     let mut later_copies = 0;
@@ -121,7 +122,6 @@ async fn order<T: DeserializeOwned>(leader: &HttpAdmin, order: Order) -> Outcome
 #[cfg(test)]
 mod tests {
     use api::AdminErrorKind::{Conflict, Unavailable};
-    use domain::feed::sites::RollbackChoice;
 
     use super::*;
 

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use anyhow::Result;
 use api::restore::Resumed;
 use clap::Args;
+use domain::feed::sites::RollbackChoice;
 use offsite::Store;
 
 use crate::backup::resume::{Choice, name_of, show_choice, warn_about_resyncs};
@@ -56,11 +57,21 @@ impl Resume {
         progress.end();
         let resumed = resumed?;
 
-        // A choice has no effect unless a rollback was waiting for it.
-        let choice = request.choice.filter(|_| open.is_some());
+        // A choice has no effect unless a rollback was waiting for it, or it gives up a rollback
+        // that was kept.
+        let gives_up = !resumed.rules_resumed && request.choice == Some(RollbackChoice::CatchUp);
+        let choice = request.choice.filter(|_| open.is_some() || gives_up);
         let mut value = serde_json::to_value(resumed)?;
         value["rollback"] = choice.map(name_of).into();
         session.show(&value, |out, _| {
+            if gives_up {
+                show_hold(out, resumed)?;
+                return writeln!(
+                    out,
+                    "if a rule was still returning its target to a restore point, it has given \
+                     that up, and the other site will send its later changes"
+                );
+            }
             show(out, resumed)?;
             show_choice(out, choice)
         })
@@ -80,6 +91,10 @@ fn show(out: &mut dyn Write, resumed: Resumed) -> io::Result<()> {
             "resumed   replication, webhooks and lifecycle rules run again"
         )?;
     }
+    show_hold(out, resumed)
+}
+
+fn show_hold(out: &mut dyn Write, resumed: Resumed) -> io::Result<()> {
     if resumed.hold_released {
         writeln!(out, "released  deletes are no longer on hold")?;
     }

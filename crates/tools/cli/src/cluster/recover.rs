@@ -27,6 +27,7 @@ use api::restore::RestoreOptions;
 use api::{AdminError, AdminErrorKind};
 use clap::Args;
 use domain::hold::HoldCause;
+use domain::plural::counted;
 use domain::view::Health;
 use membership::disk_names::DiskNames;
 use membership::names;
@@ -421,9 +422,9 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
     }
     writeln!(
         out,
-        "found     {} objects on {} disks",
-        plan.objects,
-        plan.disks.len()
+        "found     {} on {}",
+        counted(plan.objects, "object"),
+        counted(plan.disks.len(), "disk")
     )?;
     list(
         out,
@@ -511,7 +512,7 @@ fn show_histories(out: &mut dyn Write, plan: &RecoveryPlan) -> io::Result<()> {
         let title = format!(
             "history   {} ({age}){fate} has {} of its own",
             history.name,
-            crate::confirmation::counted(history.own_objects, "object")
+            counted(history.own_objects, "object")
         );
         if history.own_names.is_empty() {
             writeln!(out, "{title}")?;

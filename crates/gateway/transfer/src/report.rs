@@ -13,7 +13,8 @@ const MAX_MESSAGES: usize = 1000;
 
 /// The remedy for a difference that a run has only reported, because it was comparing or because
 /// the source kept changing.
-pub(crate) const UP_TO_DATE: &str = "stop the writes to the source, and run the import again";
+pub(crate) const UP_TO_DATE: &str =
+    "stop the writes to the source, and run the import again without --compare";
 
 /// The remedy for a difference that an error has caused. It follows the text of that error.
 pub(crate) const AGAIN: &str = "once the cause is gone, run the import again";

@@ -4,12 +4,15 @@
 //! These are the checks of the upgrade notes that a running store can do. All findings are notes,
 //! so that an upgrade never changes the exit code of `kvfs doctor --check`.
 
+use std::collections::BTreeSet;
+
 use api::doctor::Finding;
 use api::warning::Step;
 use s3::access::policy::Policy;
 use s3::iam::{Identities, actions};
 use s3::store::Bucket;
 use s3::wire::lifecycle::Expire;
+use s3::wire::notification;
 use s3::wire::pattern::matches;
 
 use crate::context::Call;
@@ -106,15 +109,21 @@ fn of_expiries(name: &str, bucket: &Bucket) -> Option<Finding> {
                 && (own.starts_with(prefix) || prefix.starts_with(own))
         })
     };
-    let mut rules = bucket.replication.iter();
-    let rule = rules
-        .find(|rule| !rule.is_disabled && !rule.deletes_versions && expires_below(&rule.prefix))?;
+    let targets: BTreeSet<&str> = bucket
+        .replication
+        .iter()
+        .filter(|rule| !rule.is_disabled && !rule.deletes_versions && expires_below(&rule.prefix))
+        .map(|rule| rule.target.as_str())
+        .collect();
+    if targets.is_empty() {
+        return None;
+    }
     Some(note(
         "expiry-not-replicated",
         name,
         format!(
             "the objects that expire in bucket {name} stay at the target {}",
-            rule.target
+            Vec::from_iter(targets).join(" and at the target ")
         ),
         "unless they should stay, make sure that the target has its own lifecycle rule",
     ))
@@ -122,17 +131,20 @@ fn of_expiries(name: &str, bucket: &Bucket) -> Option<Finding> {
 
 /// Returns a note if a webhook hears of small uploads, but not of large ones.
 fn of_notifications(name: &str, bucket: &Bucket) -> Option<Finding> {
-    let gets = |target: &str, event: &str| {
-        let rules = bucket.notifications.iter();
-        rules
-            .filter(|rule| rule.target == target)
-            .flat_map(|rule| &rule.events)
-            .any(|pattern| matches(pattern, event))
+    let sends = |rule: &notification::Rule, event: &str| {
+        rule.events.iter().any(|pattern| matches(pattern, event))
     };
-    let rule = bucket.notifications.iter().find(|rule| {
-        gets(&rule.target, "s3:ObjectCreated:Put")
-            && !gets(&rule.target, "s3:ObjectCreated:CompleteMultipartUpload")
-    })?;
+    // Another rule fills the gap only if it applies to all keys of the rule for puts.
+    let is_covered = |rule: &notification::Rule| {
+        bucket.notifications.iter().any(|other| {
+            other.target == rule.target
+                && rule.prefix.starts_with(other.prefix.as_str())
+                && rule.suffix.ends_with(other.suffix.as_str())
+                && sends(other, "s3:ObjectCreated:CompleteMultipartUpload")
+        })
+    };
+    let mut rules = bucket.notifications.iter();
+    let rule = rules.find(|rule| sends(rule, "s3:ObjectCreated:Put") && !is_covered(rule))?;
     Some(note(
         "multipart-not-notified",
         name,
@@ -159,7 +171,7 @@ fn note(code: &str, subject: &str, text: String, fix: &str) -> Finding {
 mod tests {
     use s3::access::policy::Kind;
     use s3::wire::website::Website;
-    use s3::wire::{lifecycle, notification, replication};
+    use s3::wire::{lifecycle, replication};
     use serde_json::json;
 
     use super::*;
@@ -246,6 +258,58 @@ mod tests {
             };
             assert_eq!(codes(of_bucket("b", &bucket)), expected, "{event}");
         }
+    }
+
+    #[test]
+    fn rule_for_other_keys_does_not_hide_missed_multipart_uploads() {
+        let rule = |event: &str, prefix: &str, suffix: &str| notification::Rule {
+            id: String::new(),
+            target: "hook".into(),
+            arn: String::new(),
+            events: vec![format!("s3:ObjectCreated:{event}")],
+            prefix: prefix.into(),
+            suffix: suffix.into(),
+        };
+        for (prefix, suffix, expected) in [
+            ("", "", ""),
+            ("videos/", ".mp4", ""),
+            ("photos/", "", "multipart-not-notified"),
+            ("videos/", ".jpg", "multipart-not-notified"),
+        ] {
+            let bucket = Bucket {
+                notifications: vec![
+                    rule("Put", "videos/", ".mp4"),
+                    rule("CompleteMultipartUpload", prefix, suffix),
+                ],
+                ..Bucket::default()
+            };
+            assert_eq!(
+                codes(of_bucket("b", &bucket)),
+                expected,
+                "{prefix}*{suffix}"
+            );
+        }
+    }
+
+    #[test]
+    fn note_about_expiries_names_each_target_once() {
+        let rule = |target: &str| replication::Rule {
+            target: target.into(),
+            ..replication::Rule::default()
+        };
+        let bucket = Bucket {
+            lifecycle: vec![lifecycle::Rule {
+                is_enabled: true,
+                expire: Some(Expire::Days(1)),
+                ..lifecycle::Rule::default()
+            }],
+            replication: vec![rule("west"), rule("east"), rule("west")],
+            ..Bucket::default()
+        };
+        assert_eq!(
+            of_expiries("b", &bucket).unwrap().text,
+            "the objects that expire in bucket b stay at the target east and at the target west"
+        );
     }
 
     #[test]

@@ -200,3 +200,13 @@ fn help_is_short_and_has_the_global_options_once() {
         shell.says(&format!("{alias} --help"), 0, name);
     }
 }
+
+/// The Job of the Helm chart has the root key, but no admin token.
+#[test]
+fn root_key_suffices_to_apply_a_quota() {
+    let site = Site::start(1);
+    let file = "[buckets.data]\nmax_objects = 777\n";
+    site.remote.write("store.toml", file);
+    site.remote.run("apply store.toml");
+    site.local.says("bucket quota data", 0, "777");
+}

@@ -72,9 +72,11 @@ assert has_default_password(one)
 generated = one.kvfs("cluster", "secret")["secret"]
 one.stop()
 one.settings = dict(ROOT, KVFS_CLUSTER_SECRET="another secret of the cluster", KVFS_OLD_CLUSTER_SECRET=generated)
+one.settings["KVFS_DOMAIN"] = "rack-1"
 assert one.start().ready().store().s3.get_object(Bucket="uploads", Key="a")["Body"].read() == b"hello"
 until(lambda: is_refused(one.store("minioadmin", "minioadmin")))
 assert not has_default_password(one)
+one.until("a restart sets the domain", lambda it: {node["domain"] for node in it["nodes"]} == {"rack-1"}, "status")
 other = one.kvfs("keys", "create", "admin")
 
 # A user who takes the id of a removed root key is no administrator.

@@ -34,7 +34,7 @@ use crate::index::Place;
 use crate::packs::{BATCH, Packs, groups};
 use crate::repository::Repository;
 use crate::restore::ensure_present;
-use crate::source::Store;
+use crate::source::{Store, with_retries};
 
 /// Number of concurrent requests to the store.
 const REQUESTS: usize = 6;
@@ -244,14 +244,17 @@ async fn disks_down(store: &Store) -> Result<Vec<String>> {
 /// what the disks really have.
 async fn until_checked(context: &Context, store: &Store) -> Result<ClusterStatus> {
     let begun = Instant::now();
+    // The comparison can take hours, so an outage counts from the last response.
+    let mut responded = begun;
     loop {
         let is_early = begun.elapsed() < START_WITHIN;
         match store.0.fetch(&STATUS).await {
-            Err(AdminError::Unavailable(why)) if is_early => {
+            Err(AdminError::Unavailable(why)) if responded.elapsed() < START_WITHIN => {
                 context.say(format!("waiting for the store: {why}"))
             }
             Err(error) => return Err(error.into()),
             Ok(status) => {
+                responded = Instant::now();
                 let has = |health| status.nodes.iter().any(|node| node.health == health);
                 let is_new = |node: &api::admin::NodeInfo| node.incarnation.is_none() && !node.lost;
                 let is_starting =
@@ -339,19 +342,20 @@ async fn compare_disks(context: &Context, store: &Store) -> Result<InventoryRepo
     // The store would not start a comparison while an earlier one runs, whose result may be from
     // before the last chunks were sent.
     until_compared(context, store).await?;
-    store.0.fetch(&AUDIT_HOLD).await?;
+    with_retries(move || async move { store.0.fetch(&AUDIT_HOLD).await }).await?;
     until_compared(context, store).await
 }
 
 async fn until_compared(context: &Context, store: &Store) -> Result<InventoryReport> {
-    let mut inventory = store.0.fetch(&HOLD).await?;
+    let report = move || async move { store.0.fetch(&HOLD).await };
+    let mut inventory = with_retries(report).await?;
     while inventory.state == InventoryCheckState::Running {
         context.say(format!(
             "comparing the disks: {} of {} chunks",
             inventory.chunks_done, inventory.chunks
         ));
         tokio::time::sleep(LOOK_EVERY).await;
-        inventory = store.0.fetch(&HOLD).await?;
+        inventory = with_retries(report).await?;
     }
     Ok(inventory)
 }
@@ -363,7 +367,7 @@ async fn verify_disks(
     data_restore: &mut DataRestored,
 ) -> Result<()> {
     let context = &repository.context;
-    let begun = Instant::now();
+    let mut first_result: Option<Instant> = None;
     let mut has_seen_unknown = false;
     let mut interruptions = 0;
     let inventory = loop {
@@ -382,7 +386,9 @@ async fn verify_disks(
             // revealed more missing chunks. So send those too.
             send_all(repository, store, data_restore).await?;
         }
-        let may_change = (is_starting || has_few_unknown) && begun.elapsed() < START_WITHIN;
+        // Count from the first result, because one comparison can take longer than the timeout.
+        let waited = first_result.get_or_insert_with(Instant::now).elapsed();
+        let may_change = (is_starting || has_few_unknown) && waited < START_WITHIN;
         let needs_result = is_interrupted && interruptions <= MAX_INTERRUPTIONS;
         if data_restore.sent == before && !may_change && !needs_result {
             break inventory;

@@ -41,12 +41,7 @@ impl Store {
         route: &Route,
         message: Bytes,
     ) -> Outcome<(T, Bytes)> {
-        let attempt = || self.send(route, message.clone());
-        retry(attempt, |error, failures| match error {
-            AdminError::Unavailable(_) if failures.count < ATTEMPTS => Ok(PAUSE),
-            error => Err(error),
-        })
-        .await
+        with_retries(|| self.send(route, message.clone())).await
     }
 
     /// Asks the store what it expects of the backup's key and target. Returns `None` for a store of
@@ -73,4 +68,15 @@ impl Store {
             response => offsite::decode(&response?),
         }
     }
+}
+
+/// Repeats a request while the store is unavailable, for long enough to outlast an election.
+pub(crate) async fn with_retries<T, F: Future<Output = Outcome<T>>>(
+    attempt: impl Fn() -> F,
+) -> Outcome<T> {
+    retry(attempt, |error, failures| match error {
+        AdminError::Unavailable(_) if failures.count < ATTEMPTS => Ok(PAUSE),
+        error => Err(error),
+    })
+    .await
 }

@@ -45,6 +45,9 @@ impl Resume {
         let say = |text: String| progress.show(text);
         let review = |later_copies: u64| {
             let mut what = String::from("let lifecycle rules delete objects again");
+            if open.is_none() && request.choice == Some(RollbackChoice::CatchUp) {
+                what += ", and give up the rest of any rollback that was kept";
+            }
             let mut ask = Ask::IfWarned;
             if later_copies > 0 {
                 let files = counted(later_copies, "file");

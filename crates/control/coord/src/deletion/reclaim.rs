@@ -48,7 +48,7 @@ pub(crate) async fn reclaim(
     let mut garbage = Vec::new();
     let mut surplus = Vec::new();
     let mut holders: BTreeMap<NodeId, Vec<ChunkId>> = BTreeMap::new();
-    let mut most_files = 1;
+    let mut most_files = 0;
     for at in units {
         let Some(row) = query::unit(&tables, at)? else {
             continue;
@@ -80,7 +80,7 @@ pub(crate) async fn reclaim(
         seen,
         barrier,
         tokens,
-        command_units: (COMMAND_FILES / most_files).clamp(1, MAX_UNITS),
+        command_units: units_per_command(most_files),
     };
     for units in garbage.chunks(MAX_UNITS.next_multiple_of(passed.command_units)) {
         let _step = core.budget.step_unless(|| core.is_short_of_space()).await;
@@ -96,6 +96,11 @@ pub(crate) async fn reclaim(
         reclaimed.extend(good);
     }
     Ok(reclaimed)
+}
+
+/// Returns the number of units in one command, if none of them has more than `most_files` files.
+fn units_per_command(most_files: usize) -> usize {
+    (COMMAND_FILES / most_files.max(1)).clamp(1, MAX_UNITS)
 }
 
 /// The result of the first three steps of the delete protocol.
@@ -190,4 +195,17 @@ pub(crate) async fn with_good_replicas(
     }
     change_under_lease(core, reports).await?;
     Ok(good)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_has_at_most_512_files_and_at_least_one_unit() {
+        let cases = [(0, 256), (1, 256), (3, 170), (6, 85), (512, 1), (600, 1)];
+        for (files, expected) in cases {
+            assert_eq!(units_per_command(files), expected, "{files} files");
+        }
+    }
 }

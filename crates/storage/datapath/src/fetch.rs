@@ -176,12 +176,14 @@ impl<'a> Sources<'a> {
         for node in nodes {
             let store = self.connect.connect_in_background(node);
             let get = store.get(file.id, Some(file.crc));
-            let read = match self.local_timeout.filter(|_| store.is_local()) {
-                Some(limit) => tokio::time::timeout(limit, get).await.unwrap_or_else(|_| {
-                    let reason = format!("its disk did not respond within {limit:?}");
-                    Err(ChunkError::Unreachable { reason })
-                }),
-                None => get.await,
+            let read = match self.local_timeout {
+                Some(limit) if store.is_local() => {
+                    tokio::time::timeout(limit, get).await.unwrap_or_else(|_| {
+                        let reason = format!("its disk did not respond within {limit:?}");
+                        Err(ChunkError::Unreachable { reason })
+                    })
+                }
+                _ => get.await,
             };
             let error = match read {
                 Ok(bytes) if file.id.names(&bytes) => return Ok(bytes),

@@ -102,7 +102,8 @@ async fn add(session: &mut Session<'_>, name: String) -> Result<()> {
         eprintln!(
             "keep this key file private, because it can read all objects. At the other site, run \
             `kvfs backup run TARGET --from URL --key FILE --keep 30d`. Without changes, a target \
-            grows by up to 100 MiB a day; `kvfs bucket rewrite` sends the bucket again"
+            grows by up to 100 MiB a day. After `kvfs bucket rewrite`, the next backup copies that \
+            bucket again"
         );
         write!(out, "# A key file for `kvfs backup`.\n{text}")
     })

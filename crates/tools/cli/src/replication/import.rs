@@ -136,7 +136,7 @@ impl Import {
         if self.delete || self.overwrite {
             let sources = self.sources.join(", ");
             let mut loss = Loss::of(format!(
-                "delete or replace copies that differ from {sources}"
+                "delete or replace the copies in {sources} that differ from their originals"
             ));
             // Set the store's name here, so that the confirmation does not warn that the AWS
             // variables point to another store. In an import, they are meant for the source.

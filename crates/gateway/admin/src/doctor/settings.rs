@@ -17,22 +17,17 @@ use s3::wire::pattern::matches;
 
 use crate::context::Call;
 
-/// The id and the secret of MinIO's default root key.
-const DEFAULT_KEY: &str = "minioadmin";
+/// The secret of MinIO's default root key.
+const DEFAULT_PASSWORD: &str = "minioadmin";
 
-/// Returns the notes about the root key, and about the policies of users, groups, roles and keys.
+/// Returns the notes about the keys of accounts, and about the identity policies of users, groups,
+/// roles and keys. The trust policies of roles are not checked.
 pub(super) async fn of_identities(call: &Call) -> Vec<Finding> {
     let store = &call.s3_service.store;
+    let keys = store.access_keys().borrow().clone();
     let mut found = Vec::new();
-    let key = store.access_key(DEFAULT_KEY);
-    if key.is_some_and(|key| key.secret == DEFAULT_KEY.as_bytes()) {
-        found.push(note(
-            "default-password",
-            DEFAULT_KEY,
-            format!("the access key {DEFAULT_KEY} has the password that everybody knows"),
-            "set KVFS_ROOT_USER and KVFS_ROOT_PASSWORD, or their MINIO_ forms, to values of your \
-             own, and restart the servers",
-        ));
+    for key in keys.iter() {
+        found.extend(of_key(&key.id, &key.secret, store.is_root(&key.id)));
     }
 
     let others = Vec::from_iter(actions::ALL.iter().map(|action| action.permission));
@@ -46,13 +41,32 @@ pub(super) async fn of_identities(call: &Call) -> Vec<Finding> {
     found
 }
 
+/// Returns a note if an enabled key has the default password.
+fn of_key(id: &str, secret: &[u8], is_root: bool) -> Option<Finding> {
+    if secret != DEFAULT_PASSWORD.as_bytes() {
+        return None;
+    }
+    // The settings replace only the root key.
+    let fix = if is_root {
+        "set KVFS_ROOT_USER and KVFS_ROOT_PASSWORD, or their MINIO_ forms, to values of your own, \
+         and restart the servers"
+    } else {
+        "give its clients a new key with `kvfs keys create`, and then remove this key with `kvfs \
+         keys remove`"
+    };
+    let text = format!("the access key {id} has the password that everybody knows");
+    Some(note("default-password", id, text, fix))
+}
+
 /// Returns the notes about the settings of a bucket.
 pub(super) fn of_bucket(name: &str, bucket: &Bucket) -> Vec<Finding> {
     let mut found = Vec::new();
     if let Some(policy) = &bucket.policy {
         // Accept all principals, because a `Deny` for a user who has been removed does no harm.
         let refusal = policy.check_denials(name, None, &|_, _| true).err();
-        let problems = Vec::from_iter(refusal.map(|error| error.message.to_string()));
+        let mut problems = Vec::from_iter(refusal.map(|error| error.message.to_string()));
+        // A `Deny` can be accepted and still miss its aim, such as a folder without `*`.
+        problems.extend(policy.ineffective_denials(&[]));
         let subject = format!("the policy of bucket {name}");
         found.extend(of_policy(&subject, policy, &problems));
     }
@@ -182,6 +196,21 @@ mod tests {
     }
 
     #[test]
+    fn key_with_the_default_password_gets_advice_that_replaces_it() {
+        for (id, is_root, advice) in [
+            ("minioadmin", true, "KVFS_ROOT_PASSWORD"),
+            ("admin", true, "KVFS_ROOT_PASSWORD"),
+            ("minioadmin", false, "`kvfs keys remove`"),
+        ] {
+            let found = of_key(id, b"minioadmin", is_root).unwrap();
+            assert_eq!(found.code, "default-password");
+            assert_eq!(found.subject, id);
+            assert!(found.fix.unwrap().text.contains(advice), "{id} {is_root}");
+            assert!(of_key(id, b"another password", is_root).is_none());
+        }
+    }
+
+    #[test]
     fn ineffective_parts_of_policies_get_notes() {
         #[rustfmt::skip]
         let cases = [
@@ -190,6 +219,8 @@ mod tests {
             ("Deny",  "s3://photos/*", "IpAddress",  "10.1.0.0/16",   "deny-ineffective"),
             ("Allow", "s3://photos/*", "IpAddress",  "10.1.0.0/16",   ""),
             ("Deny",  "photos",        "IpAddress",  "10.1.0.0/16",   "deny-ineffective"),
+            ("Deny",  "photos/2026/",  "IpAddress",  "10.1.0.0/16",   "deny-ineffective"),
+            ("Deny",  "photos/2026/*", "IpAddress",  "10.1.0.0/16",   ""),
             ("Deny",  "photos/*",      "StringLike", "::ffff:10.1.*", "address-as-text"),
         ];
         for (effect, resource, operator, value, expected) in cases {

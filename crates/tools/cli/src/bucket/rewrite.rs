@@ -33,8 +33,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 pub(super) const BACK_WITHIN: Duration = Duration::from_secs(600);
 
 /// The advice after a rewrite.
-pub(crate) const NEW_BACKUP: &str = "earlier backup files cannot restore rewritten objects: run \
-    `kvfs meta backup` after the rewrite";
+pub(crate) const NEW_BACKUP: &str = "earlier backup files cannot restore rewritten objects: if \
+    you keep such files, run `kvfs meta backup` after the rewrite";
 
 /// The error if a server does not know an endpoint or a field that the command needs.
 const TOO_OLD: &str = "this needs kvfs 0.8 or later on all servers";
@@ -46,7 +46,7 @@ A server writes each object again, also old versions and those in the history, u
 redundancy already. Objects \
 stay readable, and keep their ETags, times, version ids, locks and encryption. The old \
 copies are deleted like those of deleted objects. Earlier backup files of the metadata know only \
-the old copies, so run `kvfs meta backup` afterwards.
+the old copies, so if you keep such files, save a new one afterwards.
 
 With --compress, it also compresses the unencrypted objects that an upload would compress. No \
 rewrite decompresses an object.

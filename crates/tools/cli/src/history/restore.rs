@@ -52,7 +52,7 @@ Examples:
   kvfs restore photos --snapshot before-migration --delete-new
 
 The exit code is 10 if objects were not restored.
-For a backup of the metadata, see `kvfs meta restore`.")]
+To restore the whole store from a backup, see `kvfs cluster recover`.")]
 pub struct Restore {
     /// BUCKET for a whole bucket, or BUCKET/PREFIX for the keys with that prefix.
     #[arg(value_name = "BUCKET[/PREFIX]", value_parser = Keys::parse)]

@@ -20,7 +20,8 @@ use crate::job::{Job, MARK, Skipped};
 use crate::listing::Listing;
 use crate::plan::{NULL, Plan, Version, plan};
 use crate::properties::{BYPASS, Kind, Properties};
-use crate::report::{AGAIN, Report, UP_TO_DATE, push};
+use crate::remedy::{self, AGAIN, Unrepaired};
+use crate::report::{Report, push};
 
 /// The reason that is reported for a version which the transfer leaves alone in the target.
 const NOT_OURS: &str = "a client or another import has changed it in kvfs";
@@ -43,7 +44,8 @@ impl KeyWork<'_> {
         if let Err(error) = self.steps().await {
             self.report.has_raced |= error.is_race();
             if self.report.differences() == 0 {
-                self.differ(format_args!("could not be compared: {error}; {AGAIN}"));
+                let advice = self.remedy_for(&error);
+                self.differ(format_args!("could not be compared: {error}; {advice}"));
             }
             self.report.failure = Some(error).filter(TransferError::is_transient);
         }
@@ -80,10 +82,8 @@ impl KeyWork<'_> {
             return Ok(());
         }
         if !self.repairs {
-            self.miss(
-                plan.missing.len(),
-                format_args!("not copied yet; {UP_TO_DATE}"),
-            );
+            let advice = self.unrepaired();
+            self.miss(plan.missing.len(), format_args!("not copied yet; {advice}"));
         } else if !plan.missing.is_empty() {
             self.copy_missing(plan).await?;
             plan = self.plan();
@@ -97,9 +97,9 @@ impl KeyWork<'_> {
         if self.job.has_versions || self.source.is_empty() || self.report.missing == 0 {
             for at in &plan.foreign {
                 let id = self.here[*at].id.clone();
+                let command = self.delete_command(&id);
                 self.written_here(format_args!(
-                    "its version {id} is not from this source; keep it, or delete it with `kvfs \
-                     rm BUCKET/KEY --version {id}`"
+                    "its version {id} is not from this source; keep it, or delete it with {command}"
                 ));
             }
         }
@@ -199,7 +199,8 @@ impl KeyWork<'_> {
             if !error.is_one_of(&[ErrorCode::InvalidObjectState]) {
                 let ends = error.is_race() || error.is_transient();
                 let versions = 1 + if ends { missing.len() } else { 0 };
-                self.miss(versions, format!("{error}; {AGAIN}"));
+                let advice = self.remedy_for(&error);
+                self.miss(versions, format!("{error}; {advice}"));
                 if ends {
                     return Err(error);
                 }
@@ -290,10 +291,15 @@ impl KeyWork<'_> {
     async fn compare(&mut self, version: &Version, copy: &Version) -> Result<()> {
         let (job, options) = (self.job, &self.job.transfer.options);
         if options.compares_content && !job.is_same_content(self.key, version, copy, false).await? {
-            self.differ(
-                "has other bytes, metadata or encryption in kvfs; delete it from kvfs, and import \
-                 again",
-            );
+            let command = self.delete_command(&copy.id);
+            // A version can only be added as the newest one, so the later versions must be copied
+            // again too.
+            let is_newest = self.source.last() == Some(version);
+            let flag = if is_newest { "" } else { " with --delete" };
+            self.differ(format_args!(
+                "has other bytes, metadata or encryption in kvfs; delete the copy with {command}, \
+                 and import again{flag}"
+            ));
         }
         let mut copy = copy.clone();
         let mut is_changed = copy.mark.as_ref().is_some_and(|mark| mark.is_changed);
@@ -326,7 +332,8 @@ impl KeyWork<'_> {
                 continue;
             }
             if !self.repairs {
-                self.differ(format_args!("other {name}; {UP_TO_DATE}"));
+                let advice = self.unrepaired();
+                self.differ(format_args!("other {name}; {advice}"));
                 continue;
             }
             if std::mem::take(&mut is_changed) {
@@ -377,7 +384,9 @@ impl KeyWork<'_> {
                 }
                 Err(error) => {
                     self.report.has_raced |= error.is_race();
-                    format!("it stays in kvfs: {error}; {AGAIN}")
+                    let now_ms = self.job.transfer.target.now_ms();
+                    let advice = remedy::for_failed_delete(copy.shown(Kind::Retention), now_ms);
+                    format!("it stays in kvfs: {error}; {advice}")
                 }
             }
         };
@@ -450,6 +459,26 @@ impl KeyWork<'_> {
             request = request.header("if-match", &format!("\"{}\"", copy.etag))?;
         }
         self.job.transfer.target.call(&request, b"").await.map(drop)
+    }
+
+    fn unrepaired(&self) -> Unrepaired {
+        Unrepaired::of(&self.job.transfer.options, self.job.would_expose)
+    }
+
+    /// Returns the remedy for an error that has interrupted a copy or a comparison.
+    fn remedy_for(&self, error: &TransferError) -> String {
+        if self.job.transfer.source.has_sent(error) {
+            remedy::for_refused_read(error)
+        } else {
+            AGAIN.into()
+        }
+    }
+
+    /// Returns the command that deletes a version in the target. A list of current objects shows
+    /// every id as `null`, which can be the id of an older version, so the command then omits it.
+    fn delete_command(&self, id: &str) -> String {
+        let id = self.job.has_versions.then_some(id);
+        remedy::delete_command(&self.job.bucket, self.key, id)
     }
 
     fn named(&self, what: impl Display) -> String {

@@ -33,6 +33,7 @@ mod parts;
 mod plan;
 mod properties;
 mod property_requests;
+mod remedy;
 pub mod remote;
 pub mod replication;
 mod report;

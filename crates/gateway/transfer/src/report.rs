@@ -11,14 +11,6 @@ use crate::error::TransferError;
 /// Maximum number of messages in a list of a report. Further ones are only counted.
 const MAX_MESSAGES: usize = 1000;
 
-/// The remedy for a difference that a run has only reported, because it was comparing or because
-/// the source kept changing.
-pub(crate) const UP_TO_DATE: &str =
-    "stop the writes to the source, and run the import again without --compare";
-
-/// The remedy for a difference that an error has caused. It follows the text of that error.
-pub(crate) const AGAIN: &str = "once the cause is gone, run the import again";
-
 /// The result for a bucket. Differences are those that the last round has found.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {

@@ -18,6 +18,7 @@ use serde_json::Value;
 use crate::error::{Result, TransferError};
 use crate::job::{Job, Scope, Skipped, Transfer};
 use crate::listing::Listing;
+use crate::remedy;
 use crate::remote::{Remote, Request};
 use crate::report::{Report, push};
 
@@ -119,9 +120,8 @@ pub(crate) async fn begin(
         _ if job.skips(Skipped::Versions) => String::new(),
         Err(error) if !error.is_transient() => {
             report.differ(format!(
-                "{bucket}: its versioning cannot be read: {error}; pass {} to import only the \
-                 current objects",
-                job.skip_argument("versions")
+                "{bucket}: its versioning cannot be read: {error}; {}",
+                remedy::for_unread_versioning(&error, &transfer.options)
             ));
             String::new()
         }
@@ -217,10 +217,9 @@ impl Job {
             && self.setting_here(LOCK.subresource).await?.is_empty()
         {
             report.differ(format!(
-                "{}: it has no object lock in kvfs, so the copies are not locked; import the \
-                 whole bucket to enable it, or pass {} to import without locks",
+                "{}: it has no object lock in kvfs, so the copies are not locked; {}",
                 self.bucket,
-                self.skip_argument("locks")
+                remedy::for_missing_lock(&self.transfer.options)
             ));
             return Ok(false);
         }

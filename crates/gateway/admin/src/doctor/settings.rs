@@ -20,8 +20,8 @@ use crate::context::Call;
 /// The secret of MinIO's default root key.
 const DEFAULT_PASSWORD: &str = "minioadmin";
 
-/// Returns the notes about the keys of accounts, and about the identity policies of users, groups,
-/// roles and keys. The trust policies of roles are not checked.
+/// Returns the notes about the keys of accounts, and about the policies of users, groups, roles and
+/// keys.
 pub(super) async fn of_identities(call: &Call) -> Vec<Finding> {
     let store = &call.s3_service.store;
     let keys = store.access_keys().borrow().clone();
@@ -37,6 +37,12 @@ pub(super) async fn of_identities(call: &Call) -> Vec<Finding> {
         let problems = named.policy.ineffective_denials(&others);
         found.extend(of_policy(&subject, &named.policy, &problems));
         tokio::task::consume_budget().await;
+    }
+    let policies = store.directory().trust_policies();
+    for (account, named) in policies {
+        // A trust policy names no resources, so only its conditions are checked.
+        let subject = format!("{} in the account {account}", named.label);
+        found.extend(of_policy(&subject, &named.policy, &[]));
     }
     found
 }

@@ -225,6 +225,20 @@ impl Directory {
         all
     }
 
+    /// Returns the trust policies of all roles, each with its account.
+    pub fn trust_policies(&self) -> Vec<(String, NamedPolicy)> {
+        let mut all = Vec::new();
+        for (name, account) in &self.accounts {
+            for record in account.by_name.values() {
+                if let Some(policy) = record.trust.clone() {
+                    let label = format!("the trust policy of the role {}", record.entity.name);
+                    all.push((name.clone(), NamedPolicy { label, policy }));
+                }
+            }
+        }
+        all
+    }
+
     /// Returns a user as a caller.
     pub fn user(&self, account: &str, name: &str) -> Option<Caller> {
         Some(self.caller(

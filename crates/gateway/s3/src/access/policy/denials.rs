@@ -159,13 +159,14 @@ fn problem_with_action(
             On::Bucket | On::Account => !resource.contains('/'),
         })
     };
-    let (action, on) = actions_of(pattern).next().filter(|_| pattern.is_exact())?;
+    let (action, on) = actions_of(pattern).next()?;
+    let applies = actions_of(pattern).any(|(_, on)| has(on));
     let needed = if on == On::Object {
         "BUCKET/*"
     } else {
         "BUCKET"
     };
-    (!has(on)).then(|| format!("the Deny of {action} needs the resource arn:aws:s3:::{needed}"))
+    (!applies).then(|| format!("the Deny of {action} needs the resource arn:aws:s3:::{needed}"))
 }
 
 fn check(denial: &Statement, bucket: &str, exists: Exists<'_>) -> Result<()> {
@@ -253,6 +254,8 @@ mod tests {
             ("Deny",  "iam:CreateUsers",    "*",   "no action iam:createusers"),
             ("Allow", "s3:ListObjects",     "b",   "no action s3:listobjects"),
             ("Deny",  "s3:DeleteObject",    "b",   "needs the resource arn:aws:s3:::BUCKET/*"),
+            ("Deny",  "s3:DeleteObject*",   "b",   "needs the resource arn:aws:s3:::BUCKET/*"),
+            ("Deny",  "s3:Delete*",         "b",   ""),
             ("Deny",  "s3:ListBucket",      "b/*", "needs the resource arn:aws:s3:::BUCKET"),
             ("Allow", "s3:*",               "b/*", "lists need the resource arn:aws:s3:::BUCKET"),
             ("Allow", "s3:*",               "b*",  ""),

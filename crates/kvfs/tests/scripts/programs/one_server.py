@@ -7,6 +7,7 @@ import subprocess
 import urllib.error
 import urllib.request
 
+import boto3
 import machines
 from botocore.exceptions import ClientError
 from machines import ROOT, Machine
@@ -67,6 +68,15 @@ until(
 )
 one.kvfs("status", "--check", code=10)
 assert has_default_password(one)
+
+# The doctor also reads the trust policies of roles.
+keys = dict(aws_access_key_id="minioadmin", aws_secret_access_key="minioadmin")
+iam = boto3.client("iam", endpoint_url=f"http://{one.place.s3}", region_name="us-east-1", **keys)
+statement = {"Effect": "Allow", "Principal": {"AWS": "arn:aws:iam::admin:root"}, "Action": "sts:AssumeRole"}
+statement["Condition"] = {"StringLike": {"aws:SourceIp": "::ffff:10.1.*"}}
+iam.create_role(RoleName="office", AssumeRolePolicyDocument=json.dumps({"Statement": [statement]}))
+notes = [finding["subject"] for finding in one.kvfs("doctor")["findings"] if finding["code"] == "address-as-text"]
+assert notes == ["the trust policy of the role office in the account admin"], notes
 
 # A new root key replaces the old one, and a new cluster secret keeps all keys.
 generated = one.kvfs("cluster", "secret")["secret"]

@@ -24,7 +24,7 @@ const DEFAULT_PASSWORD: &str = "minioadmin";
 /// keys.
 pub(super) async fn of_identities(call: &Call) -> Vec<Finding> {
     let store = &call.s3_service.store;
-    let keys = store.access_keys().borrow().clone();
+    let keys = store.access_keys().get();
     let mut found = Vec::new();
     for key in keys.iter() {
         found.extend(of_key(&key.id, &key.secret, store.is_root(&key.id)));

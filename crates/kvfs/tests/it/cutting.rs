@@ -46,7 +46,10 @@ fn one_byte_in_front_is_stored_again_only_where_cuts_are_fixed() {
         &[],
         &[("UP_CHUNK_MODE", "cdc")],
     );
-    let before = totals(&store);
+    // The probe of the start leaves garbage, which the store would otherwise collect at any time.
+    until("the store is empty", || {
+        store.run(&["gc", "--apply"]).status.success() && totals(&store) == [0, 0, 0]
+    });
     let old = noise(16 << 20, 0);
     let new = [&[0xAA], &old[..]].concat();
     let all = [("X-KVFS-W", "3")];
@@ -64,19 +67,11 @@ fn one_byte_in_front_is_stored_again_only_where_cuts_are_fixed() {
     );
     let unique = old.len() as u64 + second[0].1;
     let both = old.len() as u64 * 2 + 1;
-    let after = totals(&store);
-    assert_eq!(
-        [
-            after[0] - before[0],
-            after[1] - before[1],
-            after[2] - before[2]
-        ],
-        [both, unique, unique * 3]
-    );
+    assert_eq!(totals(&store), [both, unique, unique * 3]);
     let metrics = store.raw("GET", "/metrics", &[], &[]).body;
     let metrics = String::from_utf8_lossy(&metrics).into_owned();
     assert!(
-        metrics.contains(&format!("kvfs_unique_bytes {}", after[1])),
+        metrics.contains(&format!("kvfs_unique_bytes {unique}")),
         "{metrics}"
     );
 

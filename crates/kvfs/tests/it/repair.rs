@@ -166,8 +166,15 @@ fn damage_that_nobody_reads_is_found_and_repaired() {
         let path = cluster.node_dir(nth);
         dn::directory::open(Arc::new(RealDisk), &path).unwrap()
     };
+    // A slow node can miss a put. The repairs of those files must not count below.
+    until(&cluster, "all files are in place", |status| {
+        status["degraded"] == 0 && status["misplaced"] == 0
+    });
+    check(&cluster);
+    let status = until(&cluster, "the status", |_| true);
+    let mut expected = status["repair"]["replicas"].as_u64().unwrap();
+
     // On the first two nodes, one file is damaged and one is removed.
-    let mut damaged = 0;
     for directory in [open(0), open(1)] {
         let ids: Vec<_> = (0..=255)
             .flat_map(|first| directory.ids(first).unwrap())
@@ -176,10 +183,10 @@ fn damage_that_nobody_reads_is_found_and_repaired() {
         bytes[100] ^= 1;
         directory.write(ids[0], &bytes).unwrap();
         directory.remove(ids[1]).unwrap();
-        damaged += 2;
+        expected += 2;
     }
     until(&cluster, "found and repaired", |status| {
-        status["repair"]["replicas"].as_u64() >= Some(damaged) && status["degraded"] == 0
+        status["repair"]["replicas"].as_u64() >= Some(expected) && status["degraded"] == 0
     });
     assert_sound(&fsck(cluster));
 }

@@ -103,7 +103,9 @@ def check_online():
     # Site B is off, so it cannot follow the rollback, and the operator gives the rollback up.
     back_up_and_attack()
     b.stop()
-    kvfs(a, "cluster recover --from ../target --rollback")
+    # The same command as before changes nothing, and prints the command for a second rollback.
+    repeated = kvfs(a, "cluster recover --from ../target --rollback").stdout
+    kvfs(a, repeated.split("to roll it back again, run: kvfs ")[1].splitlines()[0])
     assert a.ready().kvfs("cluster", "resume", "--keep-rollback")["rollback"] == "keep"
     assert a.kvfs("cluster", "resume", "--catch-up")["rollback"] == "catch-up"
     b.start().ready()

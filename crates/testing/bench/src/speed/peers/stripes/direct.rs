@@ -38,8 +38,8 @@ use crate::speed::peers::options::count;
 const ROUND: u64 = 4096;
 
 /// The space that a stripe takes after its shards were written: its rows, three copies of them in
-/// the metadata backup, and the files of the phases `recovery` and `backup`.
-const LATER_BYTES_PER_STRIPE: u64 = 6000;
+/// each of two metadata backups, and the files of the phases `recovery` and `backup`.
+const LATER_BYTES_PER_STRIPE: u64 = 9000;
 
 /// Number of written objects that are read back through the server.
 const SAMPLES: u64 = 1000;

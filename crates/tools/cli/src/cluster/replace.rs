@@ -147,9 +147,13 @@ fn faults(server: &Server) -> Vec<String> {
 /// Returns whether the store uses the disk that is now in the place of `disk`. A server can accept
 /// a new disk by itself at any moment.
 async fn is_accepted(admin: &HttpAdmin, server: &str, disk: &NodeInfo) -> Result<bool, AdminError> {
+    // `disk` can already have the new incarnation, beside the result of an earlier probe. So let
+    // the leader probe the disks again. The result of the check itself does not matter here.
+    has_all_data(admin).await.ok();
     let now = named(list(admin).await?, server)?;
     Ok(now.disks.iter().any(|other| {
-        other.addr == disk.addr && !other.lost && other.incarnation != disk.incarnation
+        let is_known = other.incarnation != disk.incarnation || other.directory.is_none();
+        other.addr == disk.addr && !other.lost && is_known
     }))
 }
 

@@ -19,7 +19,7 @@ use crate::error::{Result, TransferError};
 use crate::job::{Job, MARK, Skipped};
 use crate::listing::Listing;
 use crate::plan::{NULL, Plan, Version, plan};
-use crate::properties::{BYPASS, Kind, Properties};
+use crate::properties::{BYPASS, Kind, Properties, compliance_until};
 use crate::remedy::{self, AGAIN, Unrepaired};
 use crate::report::{Report, push};
 
@@ -368,8 +368,10 @@ impl KeyWork<'_> {
             .any(|pair| self.source[pair.0].identity() == mark.id);
         let conflict = if mark.is_changed && !options.overwrites {
             format!("{NOT_OURS}, so only an import with --delete --overwrite removes it")
-        } else if !(self.repairs && options.deletes) {
+        } else if !options.deletes {
             "an import with --delete removes it from kvfs".into()
+        } else if !self.repairs {
+            self.unrepaired().to_string()
         } else {
             let deleted = async {
                 if !has_twin && !self.is_gone(&mark.id).await? {
@@ -440,12 +442,31 @@ impl KeyWork<'_> {
         }
     }
 
+    /// Deletes a copy, which requires lifting its legal hold. A copy that stays keeps its hold.
     async fn delete(&self, copy: &Version) -> Result<()> {
-        if !copy.shown(Kind::Hold).is_empty() {
-            self.job
-                .set_property(Kind::Hold, self.key, copy, "")
-                .await?;
+        let (job, hold) = (self.job, copy.shown(Kind::Hold));
+        let now_ms = job.transfer.target.now_ms();
+        let is_undeletable = compliance_until(copy.shown(Kind::Retention), now_ms).is_some();
+        if hold.is_empty() || is_undeletable {
+            return self.send_delete(copy).await;
         }
+
+        // Once a client has changed a copy, kvfs refuses an import's changes until it has marked the
+        // copy again.
+        let mut copy = copy.clone();
+        if let Some(mark) = copy.mark.as_ref().filter(|mark| mark.is_changed) {
+            self.set_mark(&copy, &mark.id).await?;
+            copy.origin.clone_from(&job.origin);
+        }
+        job.set_property(Kind::Hold, self.key, &copy, "").await?;
+        let deleted = self.send_delete(&copy).await;
+        if deleted.is_err() {
+            job.set_property(Kind::Hold, self.key, &copy, hold).await?;
+        }
+        deleted
+    }
+
+    async fn send_delete(&self, copy: &Version) -> Result<()> {
         let mut request = self
             .job
             .about(Method::DELETE, self.key, copy, "")

@@ -157,6 +157,13 @@ impl Kind {
     }
 }
 
+/// Returns the end of a retention, if it is in COMPLIANCE mode and has not ended. Nobody can delete
+/// a version before that time.
+pub(crate) fn compliance_until(retention: &str, now_ms: u64) -> Option<&str> {
+    let has_ended = Kind::Retention.is_same(retention, "", now_ms);
+    retention.strip_prefix("COMPLIANCE ").filter(|_| !has_ended)
+}
+
 fn tags(pairs: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> String {
     let pairs = pairs
         .into_iter()

@@ -10,7 +10,7 @@ use http::StatusCode;
 
 use crate::error::TransferError;
 use crate::job::{Options, Skipped};
-use crate::properties::Kind;
+use crate::properties::compliance_until;
 
 /// The remedy for a difference that an error has caused. It follows the text of that error.
 pub(crate) const AGAIN: &str = "once the cause is gone, run the import again";
@@ -93,13 +93,12 @@ pub(crate) fn for_missing_lock(options: &Options) -> String {
 /// Returns the remedy for a copy whose delete has failed. `retention` is the mode and the date of
 /// the copy's retention, or empty.
 pub(crate) fn for_failed_delete(retention: &str, now_ms: u64) -> String {
-    let has_ended = Kind::Retention.is_same(retention, "", now_ms);
-    match retention.split_once(' ') {
-        Some(("COMPLIANCE", until)) if !has_ended => format!(
+    match compliance_until(retention, now_ms) {
+        Some(until) => format!(
             "its retention in COMPLIANCE mode prevents every delete until {until}, so run the \
              import again after that time"
         ),
-        _ => AGAIN.into(),
+        None => AGAIN.into(),
     }
 }
 

@@ -109,6 +109,32 @@ def lock(bucket):
     source.s3.put_object_lock_configuration(Bucket=bucket, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
 
 
+def undeletable_copies():
+    """A copy that an import fails to delete keeps its legal hold."""
+    for bucket in "retained", "denied":
+        source.s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
+        name = dict(Bucket=bucket, Key="a")
+        version = source.s3.put_object(**name, Body=b"a", ObjectLockLegalHoldStatus="ON")["VersionId"]
+        source.imported(f"s3://{bucket}")
+        source.s3.put_object_legal_hold(**name, LegalHold={"Status": "OFF"})
+        source.s3.delete_object(**name, VersionId=version)
+        if bucket == "retained":
+            here.s3.put_object_retention(**name, Retention={"Mode": "COMPLIANCE", "RetainUntilDate": "2090-01-01"})
+        else:
+            deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:Delete*", "Resource": "arn:aws:s3:::denied/*"}
+            here.s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [deny]}))
+
+        report = source.imported("--delete", "--overwrite", "--skip", "settings", f"s3://{bucket}", code=10)[bucket]
+        assert "it stays in kvfs" in str(report["differences"]), report
+        assert here.s3.get_object_legal_hold(**name)["LegalHold"]["Status"] == "ON", bucket
+
+    here.s3.delete_bucket_policy(Bucket="denied")
+    # A client's change protects the copy only from an import without --overwrite.
+    here.s3.put_object_tagging(Bucket="denied", Key="a", Tagging={"TagSet": [{"Key": "by", "Value": "client"}]})
+    assert source.imported("--delete", "s3://denied", code=10)["denied"]["deleted"] == 0
+    assert source.imported("--delete", "--overwrite", "s3://denied")["denied"]["deleted"] == 1
+
+
 def closed_source():
     create("closed", PUBLIC)
     source.imported("s3://closed")
@@ -202,6 +228,7 @@ with stores.kvfs() as source:
         missing_key,
         mirrors,
         prefixes,
+        undeletable_copies,
         closed_source,
         forged_stamp,
         similar_name,

@@ -89,7 +89,7 @@ pub struct Store {
 pub fn situation(store: Store, options: &RestoreOptions) -> Situation {
     let wait = |reason: String| Situation::Wait { reason };
     if let Some(server) = store.switching_server {
-        return wait(format!("{server} is switching to restored metadata"));
+        return Situation::Switching { server };
     }
     let joined = store
         .joined_server
@@ -287,7 +287,7 @@ mod tests {
             ("a finished command",               "store record",           "2h ago", "",  "Comp"),
             ("another point before the data",    "store record lacking",   "1h ago", "",  "New"),
             ("another point afterwards",         "store record",           "1h ago", "",  "New"),
-            ("during the switch",                "store switching",        "2h ago", "a", "Wait"),
+            ("during the switch",                "store switching",        "2h ago", "a", "Switch"),
             ("on a stopped server",              "store awaited",          "2h ago", "",  "Wait"),
             ("its restoring server is lost",     "store awaited",          "2h ago", "a", "New"),
             ("an old record beside a switch",    "store record awaited",   "2h ago", "",  "Wait"),

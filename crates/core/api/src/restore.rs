@@ -137,7 +137,13 @@ pub enum Situation {
         /// The id of the store that the restore would replace, in hex. `None` on new servers.
         cluster_id: Option<String>,
     },
-    /// Ask again in a moment, because the servers are starting or switching.
+    /// Ask again until a server has switched to restored metadata. The time that this takes grows
+    /// with the metadata, so it has no limit.
+    Switching {
+        /// The name of that server, which is responding.
+        server: String,
+    },
+    /// Ask again in a moment, because the servers are starting.
     Wait {
         /// What the servers wait for, and what the operator can do if that lasts.
         reason: String,

@@ -304,7 +304,7 @@ impl OnlineRestore<'_> {
     /// Waits until the servers are neither starting nor switching. Gives up if the server has not
     /// responded at all after `respond_within`.
     async fn settled(&self, prover: &Prover, respond_within: Duration) -> Result<Settled> {
-        let begun = Instant::now();
+        let mut begun = Instant::now();
         let mut timeout = respond_within;
         loop {
             // The server writes its client file anew when it restarts.
@@ -319,6 +319,11 @@ impl OnlineRestore<'_> {
                 Ok(Situation::New { cluster_id }) => return Ok(Settled::New { cluster_id }),
                 Ok(Situation::Incomplete(record)) => return Ok(Settled::Incomplete(record)),
                 Ok(Situation::Complete(record)) => return Ok(Settled::Complete(record)),
+                Ok(Situation::Switching { server }) => {
+                    // The timeout is for the restart, which follows the switch.
+                    (begun, timeout) = (Instant::now(), START_WITHIN);
+                    format!("{server} is switching to restored metadata")
+                }
                 Ok(Situation::Wait { reason }) => {
                     timeout = START_WITHIN;
                     reason

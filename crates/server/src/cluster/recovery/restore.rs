@@ -270,6 +270,9 @@ impl Restore {
     async fn ensure_new(&self, options: &RestoreOptions) -> Outcome<()> {
         match situation::describe(&self.state, options).await? {
             Situation::New { .. } => Ok(()),
+            Situation::Switching { server } => Err(AdminError::Unavailable(format!(
+                "{server} is switching to restored metadata"
+            ))),
             Situation::Wait { reason } => Err(AdminError::Unavailable(reason)),
             Situation::Incomplete(_) | Situation::Complete(_) => Err(AdminError::Unavailable(
                 "the servers already have the metadata of this restore; run the command again to \

@@ -130,6 +130,9 @@ pub enum Order {
     Choose(RollbackChoice),
     /// Returns the [rollback](domain::feed::sites::RollbackRow) that waits for a choice, if any.
     DescribeRollback,
+    /// Returns whether a replication rule is still returning its target to the restore point of a
+    /// rollback that was kept. Release 0.7 refuses this order as invalid.
+    IsSendingRollback,
 }
 
 /// The response to [`Pull::Describe`].

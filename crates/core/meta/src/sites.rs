@@ -55,6 +55,22 @@ pub fn open_rollback(tables: &dyn Tables) -> Result<Option<RollbackRow>, Storage
     }
 }
 
+/// Returns whether a replication rule is still returning its target to the restore point of a
+/// rollback that was kept.
+pub fn is_sending_rollback(tables: &dyn Tables) -> Result<bool, StorageError> {
+    for rule in rule_states(tables, None, &WantedFailures::Nothing)? {
+        if is_keeping(tables, &rule.bucket)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn is_keeping(tables: &dyn Tables, bucket: &BucketName) -> Result<bool, StorageError> {
+    let rules = rule_details(tables, bucket)?;
+    Ok(rules.iter().any(|(_, details)| details.rollback.is_some()))
+}
+
 fn suspension(
     tables: &dyn Tables,
     bucket: &BucketName,
@@ -62,10 +78,7 @@ fn suspension(
     if open_rollback(tables)?.is_some_and(|row| !row.caught_up.contains(bucket)) {
         return Ok(Some(Suspension::Undecided));
     }
-    let is_keeping = rule_details(tables, bucket)?
-        .iter()
-        .any(|(_, details)| details.rollback.is_some());
-    Ok(is_keeping.then_some(Suspension::Keeping))
+    Ok(is_keeping(tables, bucket)?.then_some(Suspension::Keeping))
 }
 
 impl Machine<'_> {

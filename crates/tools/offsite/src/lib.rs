@@ -67,7 +67,7 @@ pub use online_restore::{OnlineRestore, OnlineRestored, RestoreOutcome};
 pub use prune::Pruned;
 pub use repository::Repository;
 pub use restore::{Restored, restore};
-pub use resume::{open_rollback, resume};
+pub use resume::{gives_up_rollback, open_rollback, resume};
 pub use retention::Reason;
 pub use runner::{Options, Outcome, Runner};
 pub use selection::{PointId, Selector, State};

@@ -14,7 +14,7 @@ use api::restore::{RESUME, Resume, Resumed};
 use api::warning::WarningCode;
 use api::{AdminError, AdminErrorKind};
 use bytes::Bytes;
-use domain::feed::sites::RollbackRow;
+use domain::feed::sites::{RollbackChoice, RollbackRow};
 use domain::hold::HoldCause;
 
 use crate::source::Store;
@@ -66,6 +66,19 @@ pub async fn open_rollback(store: &Store) -> Result<Option<RollbackRow>> {
     match store.order(&Order::DescribeRollback).await {
         // Release 0.7 does not know this request, and always catches up with the other sites.
         Err(AdminError::Invalid(_)) => Ok(None),
+        response => Ok(response?),
+    }
+}
+
+/// Returns whether a choice would give up a rollback that was kept earlier, and that the other
+/// sites have not followed completely.
+pub async fn gives_up_rollback(store: &Store, choice: Option<RollbackChoice>) -> Result<bool> {
+    if choice != Some(RollbackChoice::CatchUp) {
+        return Ok(false);
+    }
+    match store.order(&Order::IsSendingRollback).await {
+        // Release 0.7 does not know this request, and cannot keep a rollback.
+        Err(AdminError::Invalid(_)) => Ok(false),
         response => Ok(response?),
     }
 }

@@ -108,6 +108,8 @@ def check_online():
     kvfs(a, repeated.split("to roll it back again, run: kvfs ")[1].splitlines()[0])
     assert a.ready().kvfs("cluster", "resume", "--keep-rollback")["rollback"] == "keep"
     assert a.kvfs("cluster", "resume", "--catch-up")["rollback"] == "catch-up"
+    for command in ("cluster", "backup"):
+        assert a.kvfs(command, "resume", "--catch-up")["rollback"] is None, "no rollback is left"
     b.start().ready()
     for machine in (a, b):
         kvfs(machine, "bucket replicate docs --wait 2m")

@@ -56,10 +56,13 @@ impl Resume {
             }
         }
 
+        let gives_up = offsite::gives_up_rollback(&store, chosen).await?;
         store
             .order::<()>(&chosen.map_or(Order::Resume, Order::Choose))
             .await?;
-        let choice = chosen.or(needs_choice.then_some(RollbackChoice::CatchUp));
+        let choice = chosen
+            .filter(|_| open.is_some() || gives_up)
+            .or(needs_choice.then_some(RollbackChoice::CatchUp));
         let value = json!({ "resumed": true, "rollback": choice.map(name_of) });
         session.show(&value, |out, _| {
             writeln!(out, "replication, webhooks and lifecycle rules run")?;

@@ -6,7 +6,6 @@ use std::io::{self, Write};
 use anyhow::Result;
 use api::restore::Resumed;
 use clap::Args;
-use domain::feed::sites::RollbackChoice;
 use offsite::Store;
 
 use crate::backup::resume::{Choice, name_of, show_choice, warn_about_resyncs};
@@ -41,12 +40,13 @@ impl Resume {
             choice: self.choice.chosen(),
             force: self.force,
         };
+        let gives_up = offsite::gives_up_rollback(&store, request.choice).await?;
         let progress = Progress::of_text().delayed();
         let say = |text: String| progress.show(text);
         let review = |later_copies: u64| {
             let mut what = String::from("let lifecycle rules delete objects again");
-            if open.is_none() && request.choice == Some(RollbackChoice::CatchUp) {
-                what += ", and give up the rest of any rollback that was kept";
+            if gives_up {
+                what += ", and give up the rest of the rollback that was kept";
             }
             let mut ask = Ask::IfWarned;
             if later_copies > 0 {
@@ -62,27 +62,18 @@ impl Resume {
 
         // A choice has no effect unless a rollback was waiting for it, or it gives up a rollback
         // that was kept.
-        let gives_up = !resumed.rules_resumed && request.choice == Some(RollbackChoice::CatchUp);
         let choice = request.choice.filter(|_| open.is_some() || gives_up);
         let mut value = serde_json::to_value(resumed)?;
         value["rollback"] = choice.map(name_of).into();
         session.show(&value, |out, _| {
-            if gives_up {
-                show_hold(out, resumed)?;
-                return writeln!(
-                    out,
-                    "if a rule was still returning its target to a restore point, it has given \
-                     that up, and the other site will send its later changes"
-                );
-            }
-            show(out, resumed)?;
+            show(out, resumed, gives_up)?;
             show_choice(out, choice)
         })
     }
 }
 
-fn show(out: &mut dyn Write, resumed: Resumed) -> io::Result<()> {
-    if !resumed.rules_resumed && !resumed.hold_released {
+fn show(out: &mut dyn Write, resumed: Resumed, gives_up: bool) -> io::Result<()> {
+    if !resumed.rules_resumed && !resumed.hold_released && !gives_up {
         return writeln!(
             out,
             "no restore is waiting for this command, so nothing was changed"
@@ -94,10 +85,12 @@ fn show(out: &mut dyn Write, resumed: Resumed) -> io::Result<()> {
             "resumed   replication, webhooks and lifecycle rules run again"
         )?;
     }
-    show_hold(out, resumed)
-}
-
-fn show_hold(out: &mut dyn Write, resumed: Resumed) -> io::Result<()> {
+    if gives_up {
+        writeln!(
+            out,
+            "stopped   the rules no longer return their targets to the restore point"
+        )?;
+    }
     if resumed.hold_released {
         writeln!(out, "released  deletes are no longer on hold")?;
     }

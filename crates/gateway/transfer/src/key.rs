@@ -339,6 +339,9 @@ impl KeyWork<'_> {
             if std::mem::take(&mut is_changed) {
                 self.set_mark(&copy, &version.identity()).await?;
                 copy.origin.clone_from(&job.origin);
+                if let Some(mark) = &mut copy.mark {
+                    mark.is_changed = false;
+                }
             }
             match job.set_property(kind, self.key, &copy, &value).await {
                 Ok(()) => self.report.updated += 1,
@@ -373,9 +376,14 @@ impl KeyWork<'_> {
         } else if !self.repairs {
             self.unrepaired().to_string()
         } else {
+            let mut may_lack_hold = false;
             let deleted = async {
                 if !has_twin && !self.is_gone(&mark.id).await? {
                     return Err(TransferError::Changed);
+                }
+                if self.must_lift_hold(copy) {
+                    may_lack_hold = true;
+                    self.set_hold(copy, "").await?;
                 }
                 self.delete(copy).await
             };
@@ -388,7 +396,12 @@ impl KeyWork<'_> {
                     self.report.has_raced |= error.is_race();
                     let now_ms = self.job.transfer.target.now_ms();
                     let advice = remedy::for_failed_delete(copy.shown(Kind::Retention), now_ms);
-                    format!("it stays in kvfs: {error}; {advice}")
+                    // A copy that stays must keep its hold.
+                    if may_lack_hold && self.set_hold(copy, "ON").await.is_err() {
+                        format!("it stays in kvfs, maybe without its legal hold: {error}; {advice}")
+                    } else {
+                        format!("it stays in kvfs: {error}; {advice}")
+                    }
                 }
             }
         };
@@ -442,31 +455,22 @@ impl KeyWork<'_> {
         }
     }
 
-    /// Deletes a copy, which requires lifting its legal hold. A copy that stays keeps its hold.
-    async fn delete(&self, copy: &Version) -> Result<()> {
-        let (job, hold) = (self.job, copy.shown(Kind::Hold));
-        let now_ms = job.transfer.target.now_ms();
-        let is_undeletable = compliance_until(copy.shown(Kind::Retention), now_ms).is_some();
-        if hold.is_empty() || is_undeletable {
-            return self.send_delete(copy).await;
-        }
-
-        // Once a client has changed a copy, kvfs refuses an import's changes until it has marked the
-        // copy again.
-        let mut copy = copy.clone();
-        if let Some(mark) = copy.mark.as_ref().filter(|mark| mark.is_changed) {
-            self.set_mark(&copy, &mark.id).await?;
-            copy.origin.clone_from(&job.origin);
-        }
-        job.set_property(Kind::Hold, self.key, &copy, "").await?;
-        let deleted = self.send_delete(&copy).await;
-        if deleted.is_err() {
-            job.set_property(Kind::Hold, self.key, &copy, hold).await?;
-        }
-        deleted
+    /// Returns whether a copy's legal hold is what prevents its delete. Without versions, the
+    /// import adds only a delete marker, which no hold prevents.
+    fn must_lift_hold(&self, copy: &Version) -> bool {
+        let now_ms = self.job.transfer.target.now_ms();
+        self.job.has_versions
+            && !copy.shown(Kind::Hold).is_empty()
+            && compliance_until(copy.shown(Kind::Retention), now_ms).is_none()
     }
 
-    async fn send_delete(&self, copy: &Version) -> Result<()> {
+    async fn set_hold(&self, copy: &Version, value: &str) -> Result<()> {
+        self.job
+            .set_property(Kind::Hold, self.key, copy, value)
+            .await
+    }
+
+    async fn delete(&self, copy: &Version) -> Result<()> {
         let mut request = self
             .job
             .about(Method::DELETE, self.key, copy, "")

@@ -80,9 +80,12 @@ impl Job {
     ) -> Result<()> {
         let mark = copy.mark.as_ref().map_or("", |mark| &mark.id);
         let request = self.about(Method::PUT, key, copy, kind.names().0);
-        let request = request
-            .header(MARK, &format!("{mark}@{}", copy.origin))?
-            .header(BYPASS, "true")?;
+        let mut request = request.header(BYPASS, "true")?;
+        // With the mark, kvfs refuses the request if a client has changed the copy. If that is
+        // already known, the request goes without the mark, and the copy still counts as changed.
+        if !copy.mark.as_ref().is_some_and(|mark| mark.is_changed) {
+            request = request.header(MARK, &format!("{mark}@{}", copy.origin))?;
+        }
         let document = kind.document(value);
         self.transfer
             .target

@@ -110,29 +110,32 @@ def lock(bucket):
 
 
 def undeletable_copies():
-    """A copy that an import fails to delete keeps its legal hold."""
-    for bucket in "retained", "denied":
+    """A copy that an import does not delete keeps its legal hold."""
+    for bucket in "retained", "denied", "tagged":
         source.s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
         name = dict(Bucket=bucket, Key="a")
         version = source.s3.put_object(**name, Body=b"a", ObjectLockLegalHoldStatus="ON")["VersionId"]
         source.imported(f"s3://{bucket}")
         source.s3.put_object_legal_hold(**name, LegalHold={"Status": "OFF"})
         source.s3.delete_object(**name, VersionId=version)
+        if bucket == "tagged":
+            here.s3.put_object_tagging(**name, Tagging={"TagSet": [{"Key": "by", "Value": "client"}]})
         if bucket == "retained":
             here.s3.put_object_retention(**name, Retention={"Mode": "COMPLIANCE", "RetainUntilDate": "2090-01-01"})
         else:
-            deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:Delete*", "Resource": "arn:aws:s3:::denied/*"}
+            deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:Delete*", "Resource": f"arn:aws:s3:::{bucket}/*"}
             here.s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [deny]}))
 
         report = source.imported("--delete", "--overwrite", "--skip", "settings", f"s3://{bucket}", code=10)[bucket]
-        assert "it stays in kvfs" in str(report["differences"]), report
+        assert "it stays in kvfs: " in str(report["differences"]), report
         assert here.s3.get_object_legal_hold(**name)["LegalHold"]["Status"] == "ON", bucket
 
-    here.s3.delete_bucket_policy(Bucket="denied")
-    # A client's change protects the copy only from an import without --overwrite.
-    here.s3.put_object_tagging(Bucket="denied", Key="a", Tagging={"TagSet": [{"Key": "by", "Value": "client"}]})
-    assert source.imported("--delete", "s3://denied", code=10)["denied"]["deleted"] == 0
-    assert source.imported("--delete", "--overwrite", "s3://denied")["denied"]["deleted"] == 1
+    for bucket in "denied", "tagged":
+        here.s3.delete_bucket_policy(Bucket=bucket)
+    assert source.imported("--delete", "s3://denied")["denied"]["deleted"] == 1
+    # After the failed delete, the client's change still protects the copy.
+    assert source.imported("--delete", "s3://tagged", code=10)["tagged"]["deleted"] == 0
+    assert source.imported("--delete", "--overwrite", "s3://tagged")["tagged"]["deleted"] == 1
 
 
 def closed_source():

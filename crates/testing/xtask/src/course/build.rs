@@ -93,6 +93,10 @@ pub fn program(
     // Build incrementally, because a reader changes one function many times.
     build.args(["--config", "profile.dev.incremental = true"]);
     build.args(["--config", "profile.dev.codegen-units = 256"]);
+    // The write path asserts that it has its quorum. That panic would hide the consequence of a
+    // reader's mistake, which the checks show and explain.
+    let no_assertions = "profile.dev.package.datapath.debug-assertions = false";
+    build.args(["--config", no_assertions]);
     build.args(flags).arg("--target-dir").arg(&target);
     let mut child = build
         .stderr(Stdio::piped())

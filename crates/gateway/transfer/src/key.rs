@@ -301,15 +301,15 @@ impl KeyWork<'_> {
                  and import again{flag}"
             ));
         }
-        let mut copy = copy.clone();
-        let mut is_changed = copy.mark.as_ref().is_some_and(|mark| mark.is_changed);
+        let (updated, different) = (self.report.updated, self.report.different);
+        let is_changed = copy.mark.as_ref().is_some_and(|mark| mark.is_changed);
         for kind in job.kinds() {
             // A list omits properties that the access key may not read. So ask the source directly
             // before removing a property from the copy.
             let would_remove = version.shown(kind).is_empty() && !copy.shown(kind).is_empty();
             let trusts_list = !would_remove && !options.compares_content;
             let value = match job.property(kind, self.key, version, trusts_list).await {
-                Ok(value) if self.is_same(kind, &value, &copy) => continue,
+                Ok(value) if self.is_same(kind, &value, copy) => continue,
                 Ok(value) => value,
                 Err(error) if error.is_race() || error.is_transient() => return Err(error),
                 Err(error) => {
@@ -336,14 +336,7 @@ impl KeyWork<'_> {
                 self.differ(format_args!("other {name}; {advice}"));
                 continue;
             }
-            if std::mem::take(&mut is_changed) {
-                self.set_mark(&copy, &version.identity()).await?;
-                copy.origin.clone_from(&job.origin);
-                if let Some(mark) = &mut copy.mark {
-                    mark.is_changed = false;
-                }
-            }
-            match job.set_property(kind, self.key, &copy, &value).await {
+            match job.set_property(kind, self.key, copy, &value).await {
                 Ok(()) => self.report.updated += 1,
                 Err(error) if error.is_race() || error.is_transient() => return Err(error),
                 Err(error) => self.differ(format!(
@@ -351,6 +344,10 @@ impl KeyWork<'_> {
                     job.skip_argument(kind.skip_word())
                 )),
             }
+        }
+        // A new mark ends the protection of a client's changes, so it waits until all are undone.
+        if is_changed && self.report.updated > updated && self.report.different == different {
+            self.set_mark(copy, &version.identity()).await?;
         }
         Ok(())
     }
@@ -396,12 +393,16 @@ impl KeyWork<'_> {
                     self.report.has_raced |= error.is_race();
                     let now_ms = self.job.transfer.target.now_ms();
                     let advice = remedy::for_failed_delete(copy.shown(Kind::Retention), now_ms);
-                    // A copy that stays must keep its hold.
-                    if may_lack_hold && self.set_hold(copy, "ON").await.is_err() {
-                        format!("it stays in kvfs, maybe without its legal hold: {error}; {advice}")
-                    } else {
-                        format!("it stays in kvfs: {error}; {advice}")
+                    if may_lack_hold && !self.restore_hold(copy).await {
+                        // A later pass cannot know of the hold, and replaces the differences.
+                        let message = self.named(format_args!(
+                            "the legal hold of its version {}, which the import may have lifted \
+                             before the delete failed; set the hold again",
+                            copy.id
+                        ));
+                        self.report.leave_behind(message);
                     }
+                    format!("it stays in kvfs: {error}; {advice}")
                 }
             }
         };
@@ -462,6 +463,21 @@ impl KeyWork<'_> {
         self.job.has_versions
             && !copy.shown(Kind::Hold).is_empty()
             && compliance_until(copy.shown(Kind::Retention), now_ms).is_none()
+    }
+
+    /// Sets the legal hold of a copy again after a failed delete. Returns `false` if the copy may
+    /// still exist without it.
+    async fn restore_hold(&self, copy: &Version) -> bool {
+        let mut restored = self.set_hold(copy, "ON").await;
+        if restored.as_ref().is_err_and(TransferError::is_race) {
+            // A client may have changed the copy since it was listed.
+            let mut changed = copy.clone();
+            if let Some(mark) = &mut changed.mark {
+                mark.is_changed = true;
+            }
+            restored = self.set_hold(&changed, "ON").await;
+        }
+        restored.err().is_none_or(|error| error.is_not_found())
     }
 
     async fn set_hold(&self, copy: &Version, value: &str) -> Result<()> {

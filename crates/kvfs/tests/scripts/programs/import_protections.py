@@ -138,6 +138,18 @@ def undeletable_copies():
     assert source.imported("--delete", "--overwrite", "s3://tagged")["tagged"]["deleted"] == 1
 
 
+def failed_overwrite():
+    """A client's change stays protected until an import has undone it."""
+    source.s3.create_bucket(Bucket="extended", ObjectLockEnabledForBucket=True)
+    name = dict(Bucket="extended", Key="a")
+    source.s3.put_object(**name, Body=b"a")
+    source.imported("s3://extended")
+    here.s3.put_object_retention(**name, Retention={"Mode": "COMPLIANCE", "RetainUntilDate": "2090-01-01"})
+    source.imported("--overwrite", "s3://extended", code=10)
+    report = source.imported("s3://extended", code=10)["extended"]
+    assert "a client has changed it" in str(report["differences"]), report
+
+
 def closed_source():
     create("closed", PUBLIC)
     source.imported("s3://closed")
@@ -232,6 +244,7 @@ with stores.kvfs() as source:
         mirrors,
         prefixes,
         undeletable_copies,
+        failed_overwrite,
         closed_source,
         forged_stamp,
         similar_name,

@@ -109,22 +109,33 @@ def lock(bucket):
     source.s3.put_object_lock_configuration(Bucket=bucket, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
 
 
+def surplus_copy_with_hold(bucket, *flags):
+    """Imports an object with a legal hold, and then deletes it from the source."""
+    source.s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
+    name = dict(Bucket=bucket, Key="a")
+    version = source.s3.put_object(**name, Body=b"a", ObjectLockLegalHoldStatus="ON")["VersionId"]
+    source.imported(*flags, f"s3://{bucket}")
+    source.s3.put_object_legal_hold(**name, LegalHold={"Status": "OFF"})
+    source.s3.delete_object(**name, VersionId=version)
+    return name
+
+
+def deny(bucket, *statements):
+    common = {"Effect": "Deny", "Principal": "*", "Resource": f"arn:aws:s3:::{bucket}/*"}
+    policy = {"Version": "2012-10-17", "Statement": [common | it for it in statements]}
+    here.s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps(policy))
+
+
 def undeletable_copies():
     """A copy that an import does not delete keeps its legal hold."""
     for bucket in "retained", "denied", "tagged":
-        source.s3.create_bucket(Bucket=bucket, ObjectLockEnabledForBucket=True)
-        name = dict(Bucket=bucket, Key="a")
-        version = source.s3.put_object(**name, Body=b"a", ObjectLockLegalHoldStatus="ON")["VersionId"]
-        source.imported(f"s3://{bucket}")
-        source.s3.put_object_legal_hold(**name, LegalHold={"Status": "OFF"})
-        source.s3.delete_object(**name, VersionId=version)
+        name = surplus_copy_with_hold(bucket)
         if bucket == "tagged":
             here.s3.put_object_tagging(**name, Tagging={"TagSet": [{"Key": "by", "Value": "client"}]})
         if bucket == "retained":
             here.s3.put_object_retention(**name, Retention={"Mode": "COMPLIANCE", "RetainUntilDate": "2090-01-01"})
         else:
-            deny = {"Effect": "Deny", "Principal": "*", "Action": "s3:Delete*", "Resource": f"arn:aws:s3:::{bucket}/*"}
-            here.s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps({"Version": "2012-10-17", "Statement": [deny]}))
+            deny(bucket, {"Action": "s3:Delete*"})
 
         report = source.imported("--delete", "--overwrite", "--skip", "settings", f"s3://{bucket}", code=10)[bucket]
         assert "it stays in kvfs: " in str(report["differences"]), report
@@ -136,6 +147,24 @@ def undeletable_copies():
     # After the failed delete, the client's change still protects the copy.
     assert source.imported("--delete", "s3://tagged", code=10)["tagged"]["deleted"] == 0
     assert source.imported("--delete", "--overwrite", "s3://tagged")["tagged"]["deleted"] == 1
+
+
+def hold_that_stays_lifted():
+    """The report names a legal hold that the import has lifted, and could not set again."""
+    name = surplus_copy_with_hold("lifted")
+    sets_hold = {"StringEquals": {"s3:object-lock-legal-hold": "ON"}}
+    deny("lifted", {"Action": "s3:Delete*"}, {"Action": "s3:PutObjectLegalHold", "Condition": sets_hold})
+    report = source.imported("--delete", "--skip", "settings", "s3://lifted", code=10)["lifted"]
+    assert here.s3.get_object_legal_hold(**name)["LegalHold"]["Status"] == "OFF"
+    assert "set the hold again" in str(report["not_carried"]), report
+
+
+def hold_below_a_delete_marker():
+    """Without versions, an import adds only a delete marker, so the hold of the copy stays."""
+    name = surplus_copy_with_hold("marked", "--skip", "versions")
+    version = here.s3.head_object(**name)["VersionId"]
+    assert source.imported("--delete", "--skip", "versions", "s3://marked")["marked"]["deleted"] == 1
+    assert here.s3.get_object_legal_hold(**name, VersionId=version)["LegalHold"]["Status"] == "ON"
 
 
 def failed_overwrite():
@@ -244,6 +273,8 @@ with stores.kvfs() as source:
         mirrors,
         prefixes,
         undeletable_copies,
+        hold_that_stays_lifted,
+        hold_below_a_delete_marker,
         failed_overwrite,
         closed_source,
         forged_stamp,

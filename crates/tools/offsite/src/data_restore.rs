@@ -137,13 +137,16 @@ pub async fn restore_data(repository: &Repository, store: &Store) -> Result<Data
     if own_hold.is_some() {
         // The store refuses to end the hold if objects are lost, or if its disks have chunks that
         // were written after the restore point.
-        match store.0.query(&RELEASE_HOLD, &Force::from(false)).await {
+        let unforced = &Force::from(false);
+        match with_retries(|| store.0.query(&RELEASE_HOLD, unforced)).await {
             Err(AdminError::Conflict(why)) => {
                 // The advice in `why` is meant for users of `kvfs meta release-hold`, so prefer the
                 // bare finding.
-                let inventory = store.0.fetch(&HOLD).await?;
+                let inventory = store.fetch_with_retries(&HOLD).await?;
                 let objection = inventory.objection().filter(|_| inventory.is_current());
-                data_restore.hold = Some(objection.map_or(why, |found| found.to_string()));
+                let why = objection.map_or(why, |found| found.to_string());
+                // An attempt whose response was lost may have ended the hold.
+                data_restore.hold = inventory.hold.is_some().then_some(why);
             }
             released => drop(released?),
         }
@@ -232,7 +235,7 @@ async fn send_lacking(packs: &Packs, store: &Store, data_restore: &mut DataResto
 }
 
 async fn disks_down(store: &Store) -> Result<Vec<String>> {
-    let mut nodes = store.0.fetch(&STATUS).await?.nodes;
+    let mut nodes = store.fetch_with_retries(&STATUS).await?.nodes;
     nodes.retain(|node| node.health == Health::Down || node.lost);
     Ok(nodes
         .into_iter()
@@ -342,20 +345,27 @@ async fn compare_disks(context: &Context, store: &Store) -> Result<InventoryRepo
     // The store would not start a comparison while an earlier one runs, whose result may be from
     // before the last chunks were sent.
     until_compared(context, store).await?;
-    with_retries(move || async move { store.0.fetch(&AUDIT_HOLD).await }).await?;
-    until_compared(context, store).await
+    let started = store.fetch_with_retries(&AUDIT_HOLD).await?;
+    let inventory = until_compared(context, store).await?;
+    // After an election, the new leader may return a result from its earlier time as leader.
+    if inventory.index < started.index {
+        return Ok(InventoryReport {
+            hold: inventory.hold,
+            ..InventoryReport::default()
+        });
+    }
+    Ok(inventory)
 }
 
 async fn until_compared(context: &Context, store: &Store) -> Result<InventoryReport> {
-    let report = move || async move { store.0.fetch(&HOLD).await };
-    let mut inventory = with_retries(report).await?;
+    let mut inventory = store.fetch_with_retries(&HOLD).await?;
     while inventory.state == InventoryCheckState::Running {
         context.say(format!(
             "comparing the disks: {} of {} chunks",
             inventory.chunks_done, inventory.chunks
         ));
         tokio::time::sleep(LOOK_EVERY).await;
-        inventory = with_retries(report).await?;
+        inventory = store.fetch_with_retries(&HOLD).await?;
     }
     Ok(inventory)
 }

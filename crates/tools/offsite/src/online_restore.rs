@@ -33,7 +33,7 @@ use crate::identity::target_id;
 use crate::repository::Repository;
 use crate::restore::{is_newest, load_restorable};
 use crate::resume::is_hold_of_restore;
-use crate::source::Store;
+use crate::source::{Store, with_retries};
 
 /// Interval between requests while the servers start.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -245,7 +245,7 @@ impl OnlineRestore<'_> {
         // This request can be repeated, and leaves a key alone that the servers have got since.
         if record.lacks_master_key {
             let give_up = KeyChange::GiveUp {};
-            store.0.send(&CHANGE_NAMED_KEYS, &give_up).await?;
+            with_retries(|| store.0.send(&CHANGE_NAMED_KEYS, &give_up)).await?;
         }
         let data = restore_data(self.repository, &store).await?;
 

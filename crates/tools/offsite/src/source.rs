@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use api::AdminError;
-use api::endpoints::Route;
+use api::endpoints::requests::Nothing;
+use api::endpoints::{Endpoint, Route};
 use api::offsite::{self, Expectations, ORDER, Order, PULL, Pull};
 use api::retry::retry;
 use bytes::Bytes;
@@ -42,6 +43,15 @@ impl Store {
         message: Bytes,
     ) -> Outcome<(T, Bytes)> {
         with_retries(|| self.send(route, message.clone())).await
+    }
+
+    /// Calls an endpoint without arguments, and repeats the call while the store is unavailable.
+    /// The endpoint must be safe to repeat.
+    pub(crate) async fn fetch_with_retries<T: DeserializeOwned>(
+        &self,
+        endpoint: &Endpoint<Nothing, Nothing, T>,
+    ) -> Outcome<T> {
+        with_retries(|| self.0.fetch(endpoint)).await
     }
 
     /// Asks the store what it expects of the backup's key and target. Returns `None` for a store of

@@ -26,13 +26,14 @@ pub(super) async fn ensure_free(
     store: &Store,
     needed: SpaceNeeded,
 ) -> Result<()> {
-    let begun = Instant::now();
+    let mut short_since: Option<Instant> = None;
     let free = loop {
-        let free = free_bytes(&store.0.fetch(&STATUS).await?);
+        let free = free_bytes(&store.fetch_with_retries(&STATUS).await?);
         if needed.fits(&free) {
             return Ok(());
         }
-        if begun.elapsed() >= NOTICED_WITHIN {
+        // Count from the first response, because a new leader has not yet probed the disks.
+        if short_since.get_or_insert_with(Instant::now).elapsed() >= NOTICED_WITHIN {
             break free;
         }
         context.say("waiting for free space on the disks");

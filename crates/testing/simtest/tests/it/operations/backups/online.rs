@@ -3,6 +3,7 @@
 
 mod guards;
 mod kills;
+mod long_waits;
 mod secrets;
 
 use std::sync::Arc;

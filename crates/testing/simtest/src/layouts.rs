@@ -7,7 +7,7 @@
 //!    disks may fail as before, and the loss of a server that was survivable stays so. The
 //!    exception is that the operator has removed a disk which this protection needed.
 //! 3. An advised command succeeds, or says that free space is missing. The advice does not run in a
-//!    circle.
+//!    circle. A disk that has failed twice can be attached if it works again, and not otherwise.
 
 pub mod oracle;
 mod properties;
@@ -40,6 +40,8 @@ const LARGE: usize = COPIED_BYTES as usize + 1;
 
 /// Time after which the leader knows that a disk is down.
 const NOTICED_AFTER: Duration = Duration::from_secs(15);
+
+const ATTACH: &str = "kvfs disk attach";
 
 type Outcome<T = ()> = Result<T, String>;
 
@@ -160,7 +162,25 @@ impl Run<'_> {
             self.plug_in(place, free_space);
         }
         sleep(NOTICED_AFTER).await;
+        // A disk that has failed twice does not return by itself.
+        for warning in self.status().await?.warnings {
+            let command = warning.next.and_then(|step| step.command);
+            if let Some(line) = command.filter(|line| line.starts_with(ATTACH)) {
+                self.attach(&line).await?;
+            }
+        }
         self.settle().await.map(drop)
+    }
+
+    /// Runs an advised `kvfs disk attach`, which must succeed exactly if the disk works.
+    async fn attach(&mut self, line: &str) -> Outcome {
+        let is_named = |place: &Place| line == format!("{ATTACH} {}", name(*place));
+        let works = self.disks.keys().any(is_named);
+        match self.command(line).await? {
+            Ok(()) if !works => Err(format!("`{line}` accepts a dead disk")),
+            Err(refusal) if works => Err(format!("the advice is refused: {refusal}")),
+            Ok(()) | Err(_) => Ok(()),
+        }
     }
 
     async fn remove(&mut self, place: Place) -> Outcome {
@@ -215,6 +235,10 @@ impl Run<'_> {
             self.baseline = Some(self.truth());
             let quoted = text.split('`').skip(1).step_by(2);
             for line in quoted.filter(|line| line.starts_with("kvfs ")) {
+                // The disk is dead and the operator has no new one, so no further step is possible.
+                if line.starts_with(ATTACH) {
+                    return self.attach(line).await;
+                }
                 let mut outcome = self.command(line).await?;
                 // A removal shows its conversion and asks. Without a terminal, it needs `--yes`.
                 let confirmed = format!("{line} --yes");

@@ -54,6 +54,19 @@ fn advice_for_a_dead_disk_fits() {
 }
 
 #[test]
+fn disk_that_has_failed_twice_is_attached_only_if_it_works() {
+    let unplug = Event::Unplug(vec![(0, 1)]);
+    for last in [unplug.clone(), Event::Lose((0, 1))] {
+        let script = Script {
+            servers: vec![vec![3; 6]],
+            full_percent: 20,
+            events: vec![unplug.clone(), last],
+        };
+        run_layout(1, &script).unwrap_or_else(|finding| panic!("{finding}"));
+    }
+}
+
+#[test]
 fn copies_that_have_filled_the_store_become_stripes() {
     passes(&[&[8; 2][..]; 3], 50, Event::Replace((1, 1)));
 }

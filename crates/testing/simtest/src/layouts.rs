@@ -42,6 +42,7 @@ const LARGE: usize = COPIED_BYTES as usize + 1;
 const NOTICED_AFTER: Duration = Duration::from_secs(15);
 
 const ATTACH: &str = "kvfs disk attach";
+const REMOVE: &str = "kvfs disk remove";
 
 type Outcome<T = ()> = Result<T, String>;
 
@@ -50,6 +51,8 @@ struct Run<'a> {
     notes: &'a mut Notes,
     /// The capacity of the working disks, in MiB.
     disks: BTreeMap<Place, u64>,
+    /// The disks that have come back after a failure.
+    returned: BTreeSet<Place>,
     /// The length of each acknowledged object, by its number.
     objects: BTreeMap<u64, usize>,
     /// The failures that the objects must continue to survive.
@@ -67,6 +70,7 @@ pub(crate) async fn run(seed: u64, script: &Script, notes: &mut Notes) -> Outcom
         site: Site::start(seed, shape).await?,
         notes,
         disks: BTreeMap::new(),
+        returned: BTreeSet::new(),
         objects: BTreeMap::new(),
         baseline: None,
     };
@@ -169,13 +173,19 @@ impl Run<'_> {
                 self.attach(&line).await?;
             }
         }
+        self.returned.extend(places);
         self.settle().await.map(drop)
     }
 
-    /// Runs an advised `kvfs disk attach`, which must succeed exactly if the disk works.
+    /// Runs an advised `kvfs disk attach`, which must succeed exactly if the disk works. The status
+    /// may only advise it for a disk that has failed twice.
     async fn attach(&mut self, line: &str) -> Outcome {
         let is_named = |place: &Place| line == format!("{ATTACH} {}", name(*place));
+        if !self.returned.iter().any(is_named) {
+            return Err(format!("`{line}` is advised after the first failure"));
+        }
         let works = self.disks.keys().any(is_named);
+        self.notes.counts.attached += u64::from(works);
         match self.command(line).await? {
             Ok(()) if !works => Err(format!("`{line}` accepts a dead disk")),
             Err(refusal) if works => Err(format!("the advice is refused: {refusal}")),
@@ -187,7 +197,7 @@ impl Run<'_> {
         if self.can_spread_without(place) {
             self.baseline = Some(self.truth());
         }
-        let line = format!("kvfs disk remove {}", name(place));
+        let line = format!("{REMOVE} {}", name(place));
         if self.command(&line).await?.is_ok() {
             self.disks.remove(&place);
         }
@@ -234,11 +244,17 @@ impl Run<'_> {
             }
             self.baseline = Some(self.truth());
             let quoted = text.split('`').skip(1).step_by(2);
-            for line in quoted.filter(|line| line.starts_with("kvfs ")) {
-                // The disk is dead and the operator has no new one, so no further step is possible.
-                if line.starts_with(ATTACH) {
-                    return self.attach(line).await;
-                }
+            let (attaches, others): (Vec<_>, Vec<_>) = quoted
+                .filter(|line| line.starts_with("kvfs "))
+                .partition(|line| line.starts_with(ATTACH));
+            // The operator first tries to keep the dead disk, and then follows the other advice.
+            for line in attaches {
+                self.attach(line).await?;
+            }
+            if others.is_empty() {
+                return Ok(());
+            }
+            for line in others {
                 let mut outcome = self.command(line).await?;
                 // A removal shows its conversion and asks. Without a terminal, it needs `--yes`.
                 let confirmed = format!("{line} --yes");
@@ -246,7 +262,7 @@ impl Run<'_> {
                     outcome = self.command(&confirmed).await?;
                 }
                 match outcome {
-                    Ok(()) => {}
+                    Ok(()) => self.notes.counts.removed += u64::from(line.starts_with(REMOVE)),
                     Err(refusal) if refusal.contains("room") => return Ok(()),
                     Err(refusal) => return Err(format!("the advice is refused: {refusal}")),
                 }

@@ -45,6 +45,10 @@ pub struct Counts {
     pub choices: u64,
     /// Commands that the operator ran although `kvfs status` had not advised them.
     pub commands: u64,
+    /// Disks that the operator has attached on the advice of `kvfs status`.
+    pub attached: u64,
+    /// Disks that the operator has removed on the advice of `kvfs status`.
+    pub removed: u64,
 }
 
 impl std::ops::AddAssign for Counts {
@@ -67,6 +71,8 @@ impl std::ops::AddAssign for Counts {
         self.beyond_recovery += other.beyond_recovery;
         self.choices += other.choices;
         self.commands += other.commands;
+        self.attached += other.attached;
+        self.removed += other.removed;
     }
 }
 

@@ -154,20 +154,24 @@ impl Advice<'_> {
             .nodes
             .iter()
             .any(|other| !is_this(other) && names::server(&other.addr) == Some(name));
-        let step = if let Some(step) = attach(name, &argument, &mount, is_needed) {
+        let remove = format!("kvfs disk remove {argument}");
+        let offer = (has_another && self.may_remove(is_this))
+            .then(|| self.offer_removal("this disk", is_this));
+        let without_disk = match &offer {
+            Some(offer) => format!(". {offer} `{remove}`"),
+            None => self.way_to_shrink(is_this),
+        };
+        let step = if let Some(step) = attach(name, &argument, &mount, is_needed, &without_disk) {
             step
         } else if is_needed {
             Step::by_hand(format!(
                 "bring {disk} back, because it may have the last copies: {}",
                 revive(name, &argument, &mount)
             ))
-        } else if has_another && self.may_remove(is_this) {
-            Step::give_up(
-                format!("{remedy}. {}", self.offer_removal("this disk", is_this)),
-                format!("kvfs disk remove {argument}"),
-            )
+        } else if let Some(offer) = offer {
+            Step::give_up(format!("{remedy}. {offer}"), remove)
         } else {
-            Step::by_hand(remedy + &self.way_to_shrink(is_this))
+            Step::by_hand(remedy + &without_disk)
         };
         let problem = format!("disk {disk} {problem}");
         Some(Warning::new(Code::DiskFailed, &node.addr, problem).then(step))
@@ -273,19 +277,30 @@ fn revive(server: &str, argument: &str, mount: &Mount) -> String {
     }
 }
 
-/// Returns the step for a disk that only waits for `kvfs disk attach`.
-fn attach(server: &str, argument: &str, mount: &Mount, is_needed: bool) -> Option<Step> {
+/// Returns the step for a disk that waits for `kvfs disk attach`. Such a disk may be dead, so the
+/// step includes `without_disk`, which says how the store can go on without a replacement.
+fn attach(
+    server: &str,
+    argument: &str,
+    mount: &Mount,
+    is_needed: bool,
+    without_disk: &str,
+) -> Option<Step> {
     let condition = match mount.hold? {
         DiskHold::FailedSync => return None,
-        DiskHold::Detached => "To use it again",
-        DiskHold::Remounted => "A sync has failed on it. If its file system has passed a check",
-        DiskHold::FailedAgain => "It has failed twice. If you have removed the cause",
+        DiskHold::Detached => "To use the disk again",
+        DiskHold::Remounted => {
+            "A sync has failed on the disk. If its file system has passed a check"
+        }
+        DiskHold::FailedAgain => "The disk has failed twice. If you have removed the cause",
     };
     let text = if is_needed {
-        "the disk may have the last copies of some objects, so use it again with".into()
+        "the disk may have the last copies of some objects, so check its power, cable and mount, \
+         and use it again with"
+            .into()
     } else {
         let replace = new_disk(server, mount);
-        format!("to replace the disk, {replace}. {condition}, run")
+        format!("to replace the disk, {replace}{without_disk}. {condition}, run")
     };
     Some(Step::run(text, format!("kvfs disk attach {argument}")))
 }
@@ -451,7 +466,7 @@ mod tests {
             ..mount(Live, Dead, true)
         };
         let mounted = held(DiskHold::FailedSync);
-        assert!(attach("a", "a:2", &mounted, false).is_none());
+        assert!(attach("a", "a:2", &mounted, false, "").is_none());
         let advice = remedy("a", "a:2", "a:2", &mounted);
         assert!(advice.contains("on a, check its file system"), "{advice}");
 
@@ -464,7 +479,7 @@ mod tests {
         let advice = revive("a", "a:2", &open);
         assert!(advice.contains("the page cache stays"), "{advice}");
 
-        let step = attach("a", "a:2", &held(DiskHold::Remounted), false).unwrap();
+        let step = attach("a", "a:2", &held(DiskHold::Remounted), false, "").unwrap();
         assert_eq!(step.command.as_deref(), Some("kvfs disk attach a:2"));
     }
 }

@@ -53,16 +53,23 @@ fn advice_for_a_dead_disk_fits() {
     }
 }
 
+/// With six disks, the removal has to convert the stripes first.
 #[test]
-fn disk_that_has_failed_twice_is_attached_only_if_it_works() {
+fn disk_that_has_failed_twice_is_attached_or_removed() {
     let unplug = Event::Unplug(vec![(0, 1)]);
-    for last in [unplug.clone(), Event::Lose((0, 1))] {
+    for (disks, last, attached, removed) in [
+        (6, unplug.clone(), 1, 0),
+        (6, Event::Lose((0, 1)), 0, 1),
+        (7, Event::Lose((0, 1)), 0, 1),
+    ] {
         let script = Script {
-            servers: vec![vec![3; 6]],
+            servers: vec![vec![6; disks]],
             full_percent: 20,
             events: vec![unplug.clone(), last],
         };
-        run_layout(1, &script).unwrap_or_else(|finding| panic!("{finding}"));
+        let summary = run_layout(1, &script).unwrap_or_else(|finding| panic!("{finding}"));
+        let found = (summary.counts.attached, summary.counts.removed);
+        assert_eq!(found, (attached, removed), "{script:?}");
     }
 }
 

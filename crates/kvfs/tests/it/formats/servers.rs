@@ -2,7 +2,8 @@
 //! an earlier release, and all later ones must open it.
 //!
 //! Each server has the directories `data` and `disk`. Since 0.5 it also has `disk2`, and the store
-//! has stripes and a fork. The TOML files have placeholders for paths and addresses, so that a copy
+//! has stripes and a fork. Since 0.8 the store was rolled back to a backup, and still waits for
+//! `kvfs cluster resume`. The TOML files have placeholders for paths and addresses, so that a copy
 //! uses only the directories and ports of its own test.
 
 use std::fs;
@@ -10,12 +11,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use api::Clock;
+use api::admin::ClusterStatus;
 use api::endpoints::BACKUP_HISTORY;
-use api::repair::DataState;
+use api::repair::{DataState, Reason};
+use api::warning::WarningCode;
 use bootstrap::SystemClock;
 use bytes::Bytes;
-use client::S3;
 use client::s3::S3Path;
+use client::{ErrorCode, S3};
+use domain::hold::HoldCause;
 use futures_util::future::try_join_all;
 use harness::{Machine, ROOT_PASSWORD, ROOT_USER, free_port};
 use http::{HeaderMap, Method};
@@ -31,6 +35,15 @@ pub const DIRECTORY: &str = "servers";
 
 /// The store of the release that has no `kvfs cluster recover`.
 const FIRST: &str = "9fb3279";
+
+/// The stores of the releases that cannot restore a backup into running servers.
+#[rustfmt::skip]
+const WITHOUT_ROLLBACK: [&str; 8] = [
+    FIRST, "1db3519", "358636b5", "779b86b8", "9ab94f0d", "level-16", "recovered", "succession",
+];
+
+/// The key of an object that the rollback has removed.
+const ROLLED_BACK: &str = "rolled-back";
 
 /// The cluster secret. It is a passphrase, so all stores after the first apply key stretching to
 /// it.
@@ -139,6 +152,10 @@ async fn write(to: &Path) -> Result<()> {
         store.recover().await?;
         until_backed_up(&store.machines[0]).await?;
     }
+    if has_rollback(to) {
+        store.roll_back().await?;
+        until_backed_up(&store.machines[0]).await?;
+    }
     try_join_all(store.machines.iter_mut().map(Machine::stop)).await?;
 
     for machine in &store.machines {
@@ -152,6 +169,10 @@ async fn write(to: &Path) -> Result<()> {
     }
     remove_prepared_space(to);
     Ok(fs::write(to.join(KEYS), format!("{keys:#}\n"))?)
+}
+
+fn has_rollback(golden: &Path) -> bool {
+    !WITHOUT_ROLLBACK.iter().any(|name| golden.ends_with(name))
 }
 
 /// Waits until the disks have all earlier changes, and all copies.
@@ -168,10 +189,11 @@ async fn until_backed_up(machine: &Machine) -> Result<()> {
     machine
         .eventually("the disks have all changes", has_all)
         .await?;
-    let safe = machine.until("the data is safe", |status| {
-        status.data.state == DataState::Safe
+    let complete = machine.until("all copies exist", |status| {
+        // A store whose deletes are on hold never counts as safe.
+        status.data.state == DataState::Safe || status.data.reason_codes == [Reason::OnHold]
     });
-    safe.await.map(drop)
+    complete.await.map(drop)
 }
 
 /// Three machines.
@@ -273,6 +295,27 @@ impl Store {
         Ok(())
     }
 
+    /// Makes a backup, writes an object, and rolls the running servers back to the backup.
+    async fn roll_back(&mut self) -> Result<()> {
+        let first = &self.machines[0];
+        let key = first.kvfs(&["backup", "add", "other"]).await?;
+        fs::write(first.dir.join("other.key"), key.to_string())?;
+        let from = format!("http://{}", first.address);
+        #[rustfmt::skip]
+        let run = ["backup", "run", "other", "--key", "other.key", "--from", &from, "--once"];
+        first.kvfs(&run).await?;
+        put(first, ROLLED_BACK, 30, false).await?;
+
+        let mut restore = tokio::process::Command::from(kvfs(&first.dir));
+        restore
+            .args(["cluster", "recover", "--from", "other", "--rollback"])
+            .env("KVFS_CLUSTER_SECRET", SECRET);
+        let output = restore.output().await?;
+        ensure!(output.status.success(), "{output:?}");
+        try_join_all(self.machines.iter_mut().map(Machine::until_ready)).await?;
+        Ok(())
+    }
+
     /// Reads each object with each key at each server, and writes a new one.
     async fn check(&self, golden: &Path) -> Result<()> {
         let mut keys: Vec<(String, String)> =
@@ -300,8 +343,36 @@ impl Store {
             let redundancy = self.machines[0].kvfs(&["cluster", "redundancy"]).await?;
             ensure!(redundancy["setting"] == "copies", "{redundancy}");
         }
+        if has_rollback(golden) {
+            check_rollback(first).await?;
+        }
         Ok(())
     }
+}
+
+/// Checks that the store still waits for the operator's choice after its rollback, and makes it.
+async fn check_rollback(machine: &Machine) -> Result<()> {
+    let s3 = machine.s3();
+    let found = s3.send_request(Method::GET, target(ROLLED_BACK), HeaderMap::new(), "");
+    let error = found.await.err().context("the rollback was undone")?;
+    ensure!(error.code() == Some(&ErrorCode::NoSuchKey), "{error}");
+
+    let is_paused = |status: &ClusterStatus| {
+        let mut codes = status.warnings.iter().map(|warning| warning.code);
+        codes.any(|code| code == WarningCode::RulesPaused)
+    };
+    let status = machine.until("the rules are paused", is_paused).await?;
+    let hold = status.hold_deletes.as_deref().map(HoldCause::parse);
+    ensure!(hold == Some(HoldCause::ClusterRestore), "{hold:?}");
+
+    // Only a store that has the record of a rollback can keep that rollback.
+    let keep = || machine.kvfs(&["cluster", "resume", "--keep-rollback"]);
+    let resumed = machine.eventually("the store resumes", keep).await?;
+    ensure!(resumed["rollback"] == "keep", "{resumed}");
+    let works = machine.until("the pause and the hold have ended", |status| {
+        !is_paused(status) && status.hold_deletes.is_none()
+    });
+    works.await.map(drop)
 }
 
 async fn check_stripes_and_fork(machine: &Machine) -> Result<()> {

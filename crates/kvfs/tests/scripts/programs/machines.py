@@ -99,10 +99,11 @@ class Machine:
         with open(f"{self.name}.log") as log:
             return log.read()
 
-    def kvfs(self, *arguments, code=0):
+    def kvfs(self, *arguments, code=0, **variables):
         done = subprocess.run(
             [*self.place.prefix, self.binary, *arguments, "--output", "json"],
             cwd=self.name,
+            env=os.environ | variables,
             capture_output=True,
             text=True,
             timeout=240,

@@ -1,12 +1,14 @@
 """Replication continues across an upgrade. The first argument names the scenario.
 
 mixed                   A site of the last release replicates with a site of this version, and is then upgraded.
-golden namespaces       This version delivers the changes that are pending in the golden sites.
+golden namespaces       This version delivers the changes that are pending in the golden sites, and completes
+                        the rollback of a whole site.
 write namespaces PATH   Writes such sites with the binary in `KVFS`.
 
 A golden site has stored the address of its target. In network namespaces, that address is the same in every run.
 """
 
+import json
 import os
 import shutil
 import sys
@@ -16,9 +18,13 @@ from pathlib import Path
 
 import machines
 from machines import ROOT, Machine
-from stores import KVFS, compare, refusal
+from stores import KVFS, compare, refusal, until
 
 GOLDEN = Path(__file__).parents[2] / "formats/sites"
+# The archive of the only release that replicates buckets, but not whole sites.
+WITHOUT_WHOLE_SITES = "9ab94f0d.tar.gz"
+# The directory with the backup of site C.
+BACKUP = "backup-of-c"
 BUCKET = "docs"
 MIN_PART_BYTES = 5 << 20
 TAGS = [{"Key": "state", "Value": "final"}]
@@ -27,11 +33,9 @@ TAGS = [{"Key": "state", "Value": "final"}]
 class Site:
     """A store with one server."""
 
-    def __init__(self, name: str, binary: str = KVFS) -> None:
-        self.name = name
-        self.machine = Machine(
-            name, KVFS_CLUSTER_SECRET=name.encode().hex().ljust(64, "0"), KVFS_BUCKETS=BUCKET, **ROOT
-        )
+    def __init__(self, name: str, binary: str = KVFS, buckets: str = BUCKET) -> None:
+        self.name, self.secret = name, name.encode().hex().ljust(64, "0")
+        self.machine = Machine(name, KVFS_CLUSTER_SECRET=self.secret, KVFS_BUCKETS=buckets, **ROOT)
         self.machine.binary = binary
         self.store = self.machine.store()
         self.s3 = self.store.s3
@@ -44,6 +48,17 @@ class Site:
         """Runs `kvfs bucket replicate`, and returns the site's only rule."""
         (rule,) = self.machine.kvfs("bucket", "replicate", BUCKET, *options)["rules"]
         return rule
+
+    def roll_back(self) -> dict:
+        command = "cluster", "recover", "--from", f"../{BACKUP}", "--rollback"
+        return self.machine.kvfs(*command, KVFS_CLUSTER_SECRET=self.secret)
+
+    def add_bucket(self, bucket: str) -> None:
+        self.s3.create_bucket(Bucket=bucket)
+        self.s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+
+    def buckets(self) -> list[str]:
+        return [bucket["Name"] for bucket in self.s3.list_buckets()["Buckets"]]
 
     def put(self, key: str, body: bytes) -> str:
         return self.s3.put_object(Bucket=BUCKET, Key=key, Body=body, ContentType="a/b", Metadata={"site": self.name})[
@@ -168,9 +183,10 @@ def mixed() -> None:
     check_direction(new, old, "to-upgraded")
 
 
-def write_golden() -> None:
+def write_pending_changes(*sites: Site) -> None:
     """Writes two sites, each of which has made changes while the other was down."""
-    sites = Site("a").start(), Site("b").start()
+    for site in sites:
+        site.start()
     pair(*sites, "--delete-versions")
     for site in sites:
         prepare(site, site.name)
@@ -183,28 +199,113 @@ def write_golden() -> None:
         site.remove(f"{site.name}/purged", 0)
         site.machine.stop()
 
+
+def check_pending_changes(first: Site, second: Site) -> None:
+    assert first.start().replicate()["waiting"] > 0
+    assert first.lacks("b/large")
+    settle(first, second.start())
+    for source, target in (first, second), (second, first):
+        check_changes(target, source.name)
+        # No comparison would send this delete, so it must have come from the stored feed.
+        assert target.ids(f"{source.name}/purged") == []
+
+
+def write_whole_sites(first: Site, second: Site) -> None:
+    """Writes two sites that replicate all their buckets. The first was rolled back, and its operator has not chosen."""
+    first.start().add_bucket(BUCKET)
+    first.add_bucket("private")
+    second.start()
+    for source, target, options in (first, second, ["--except", "private"]), (second, first, []):
+        user = target.machine.kvfs("user", "add", f"from-{source.name}", "--replicate-site")
+        Path("key").write_text(f"{user['id']}:{user['secret']}")
+        url = f"s3+{target.store.url}"
+        source.machine.kvfs("target", "add", target.name, url, "--key-file", "../key", "--bandwidth", "10MiB")
+        source.machine.kvfs("bucket", "replicate", "--all", "--to", target.name, "--wait", "2m", *options)
+    for key, body in ("report", b"good"), ("tidied", b"old"), ("tidied", b"new"):
+        first.put(key, body)
+    settle(first, second)
+    second.remove("tidied", 1)
+
+    Path("backup.key").write_text(json.dumps(first.machine.kvfs("backup", "add", "other")))
+    first.machine.kvfs("backup", "run", f"../{BACKUP}", "--from", first.store.url, "--key", "../backup.key", "--once")
+    first.put("report", b"bad")
+    first.put("ransom", b"pay")
+    first.replicate("--wait", "2m")
+    first.roll_back()
+    first.machine.ready()
+    for site in first, second:
+        site.machine.stop()
+
+
+def check_whole_sites(first: Site, second: Site) -> None:
+    status = first.start().machine.kvfs("status")
+    assert "`kvfs cluster resume`" in status["hold_deletes"], status
+    assert "rules-paused" in [warning["code"] for warning in status["warnings"]], status
+
+    # The store remembers its restore, so the same command does not roll it back again.
+    first.put("after-the-rollback", b"new")
+    assert first.roll_back()["outcome"] == "already-restored"
+    assert first.read("after-the-rollback") == b"new"
+
+    # The store accepts nothing from the other site until its operator has chosen.
+    second.start().put("of-second", b"new")
+    until(lambda: "was rolled back" in (second.replicate()["problem"] or ""))
+    assert first.read("report") == b"good" and first.lacks("of-second")
+    assert second.read("report") == b"bad"
+    assert "--keep-rollback" in first.machine.kvfs("cluster", "resume", code=4)
+
+    assert first.machine.kvfs("cluster", "resume", "--keep-rollback")["rollback"] == "keep"
+    assert first.machine.kvfs("status")["hold_deletes"] is None
+    for site in first, second:
+        assert site.replicate("--wait", "2m")["failures"] == []
+    for site in first, second:
+        assert site.read("report") == b"good" and site.lacks("ransom")
+        assert site.read("of-second") == site.read("after-the-rollback") == b"new"
+    # The restore has caused a comparison, in which a tombstone has kept the removed version from returning.
+    assert first.replicate()["differences"]["keys"] == [{"key": "tidied", "kind": "removed"}]
+    assert (len(first.ids("tidied")), len(second.ids("tidied"))) == (2, 1)
+
+    # The rules for all buckets still cover new buckets, and still leave one out.
+    for site in first, second:
+        site.add_bucket(f"later-at-{site.name}")
+        site.machine.kvfs("bucket", "replicate", "--wait", "2m")
+    assert second.buckets() == [BUCKET, "later-at-c", "later-at-d"]
+    assert first.buckets() == [*second.buckets(), "private"]
+    assert [target["bandwidth"] for target in first.machine.kvfs("target", "list")["targets"]] == [10 << 20]
+
+
+def golden_sites() -> list[Site]:
+    """Returns two sites that replicate one bucket, and two that replicate all. Their order decides their addresses."""
+    return [Site("a"), Site("b"), Site("c", buckets=""), Site("d", buckets="")]
+
+
+def write_golden() -> None:
+    sites = golden_sites()
+    write_pending_changes(*sites[:2])
+    write_whole_sites(*sites[2:])
     with tarfile.open(sys.argv[3], "x:gz") as archive:
-        for site in sites:
-            # A server creates its reserve of space again.
-            archive.add(site.name, filter=lambda entry: None if entry.name.endswith("/ballast") else entry)
+        for name in [*(site.name for site in sites), BACKUP]:
+            # Servers and backups create their reserves of space again.
+            archive.add(name, filter=lambda entry: None if entry.name.endswith(("/ballast", "/reserve")) else entry)
 
 
 def golden() -> None:
     archives = sorted(GOLDEN.iterdir())
     assert archives
-    first, second = Site("a"), Site("b")
+    sites = golden_sites()
     for archive in archives:
         shutil.unpack_archive(archive)
-        assert first.start().replicate()["waiting"] > 0
-        assert first.lacks("b/large")
-        settle(first, second.start())
-        for source, target in (first, second), (second, first):
-            check_changes(target, source.name)
-            # No comparison would send this delete, so it must have come from the stored feed.
-            assert target.ids(f"{source.name}/purged") == []
-        for site in first, second:
+        check_pending_changes(*sites[:2])
+        for site in sites[:2]:
             site.machine.destroy()
-        print(f"{archive.name}: the pending changes have arrived")
+        print(f"{archive.name}: the pending changes have arrived", flush=True)
+
+        if archive.name != WITHOUT_WHOLE_SITES:
+            check_whole_sites(*sites[2:])
+            for site in sites[2:]:
+                site.machine.destroy()
+            shutil.rmtree(BACKUP)
+            print(f"{archive.name}: the other site has followed the rollback", flush=True)
 
 
 machines.isolate()

@@ -34,12 +34,12 @@ jobs:
           git clone https://github.com/ceph/s3-tests "$RUNNER_TEMP/s3-tests"
           git -C "$RUNNER_TEMP/s3-tests" checkout --detach 8f0ae7b
           echo "S3_TESTS=$RUNNER_TEMP/s3-tests" >> "$GITHUB_ENV"
-      # These commits are 0.3 and the last release, 0.7.0. Move the second one after each release.
+      # These commits are 0.3 and the last release, 0.8.0. Move the second one after each release.
       - name: Build the previous releases
         if: matrix.part != 'no-soak'
         timeout-minutes: 60
         run: |
-          for pair in KVFS_OLD_BIN=9fb3279 KVFS_LAST_RELEASE_BIN=9ab94f0d; do
+          for pair in KVFS_OLD_BIN=9fb3279 KVFS_LAST_RELEASE_BIN=65ff0c23; do
             commit="${pair#*=}"
             git worktree add --detach "$RUNNER_TEMP/$commit" "$commit"
             (

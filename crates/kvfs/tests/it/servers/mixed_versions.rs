@@ -1,5 +1,5 @@
-//! A rolling upgrade from the last release, with transfers of the leadership and Raft snapshots in
-//! both directions.
+//! A rolling upgrade from the last release, with elections, transfers of the leadership and Raft
+//! snapshots in both directions.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -10,14 +10,15 @@ use harness::report::number;
 use harness::{Machine, Servers, Stopwatch, scenario};
 
 use super::contents::{check, lose_data_dirs, put, recover};
-use super::upgrade::{read, until_refused, work};
+use super::upgrade::{read, work};
 use crate::releases::LAST_RELEASE;
 use crate::s3_load::retry::Gateways;
 
-/// A command that needs a feature which the last release lacks. No rule uses the target that it
-/// adds, so no server connects to that target.
+/// A command that needs the level of the last release. An upgrade must not take a feature away, so
+/// every server of a mixed cluster must accept it. No rule uses the target that it adds, so no
+/// server connects to that target.
 #[rustfmt::skip]
-const NEW_FEATURE: &[&str] = &[
+const RELEASED_FEATURE: &[&str] = &[
     "target", "add", "other", "s3+http://other.invalid/docs", "--key-file", KEY_FILE,
     "--bandwidth", "10MiB",
 ];
@@ -50,6 +51,7 @@ async fn roll() -> Result<()> {
     put(&servers[0], 0..5).await?;
     servers.until_safe().await?;
 
+    let members = member_ids(&servers).await?;
     let gateways = Gateways::connect(servers.s3_clients()).await?;
     let is_over = Cell::new(false);
     let mut roll = Roll {
@@ -73,6 +75,9 @@ async fn roll() -> Result<()> {
     let mut servers = roll.servers;
     servers.until_safe().await?;
     check(&servers[0], 0..5).await?;
+    // A member that distrusts its log joins again under a new id, which clients would not notice.
+    let now = member_ids(&servers).await?;
+    ensure!(now == members, "the members {members:?} are now {now:?}");
 
     // Both versions have written the metadata backups that this recovery finds on the disks.
     servers.stop().await?;
@@ -83,6 +88,22 @@ async fn roll() -> Result<()> {
         read(&gateways, key).await?;
     }
     check(&servers[0], 0..5).await
+}
+
+/// Returns the ids of the members of the Raft group.
+async fn member_ids(servers: &Servers) -> Result<Vec<u64>> {
+    let leader = servers.until_led().await?;
+    let members = servers[leader].admin()?.coordinators().await?;
+    Ok(members.iter().map(|member| member.node).collect())
+}
+
+/// The way in which a server ends.
+#[derive(Clone, Copy, Debug)]
+enum Exit {
+    /// The server gets SIGTERM. A leader then hands over to a follower of its choice.
+    Stop,
+    /// The server is killed. If it has led, the others time out and hold an election.
+    Crash,
 }
 
 struct Roll<'a> {
@@ -96,36 +117,34 @@ impl Roll<'_> {
         let old = [(new + 1) % 3, (new + 2) % 3];
         self.servers[new].binary = harness::binary()?;
         self.force_snapshot(new).await.context("from old to new")?;
-        self.check_new_feature_is_refused().await?;
+        self.check_released_feature().await?;
 
-        self.make_leader(new).await?;
-        self.check_new_feature_is_refused().await?;
+        self.make_leader(new, Exit::Stop).await?;
         self.force_snapshot(old[0])
             .await
             .context("from new to old")?;
-        self.restart_leader().await?;
+        self.restart_leader(Exit::Stop).await?;
 
-        for nth in old {
-            self.stop(nth).await?;
-            self.servers[nth].binary = harness::binary()?;
-            self.servers[nth].start().await?;
-        }
-        let machine = &self.servers[new];
-        machine
-            .eventually("the new feature is accepted", || machine.kvfs(NEW_FEATURE))
-            .await?;
-        Ok(())
+        self.make_leader(new, Exit::Crash)
+            .await
+            .context("a new leader of old followers")?;
+        self.check_released_feature().await?;
+
+        self.upgrade(old[0]).await?;
+        self.make_leader(old[1], Exit::Crash)
+            .await
+            .context("an old leader of new followers")?;
+        self.check_released_feature().await?;
+
+        self.upgrade(old[1]).await?;
+        self.check_released_feature().await
     }
 
-    async fn check_new_feature_is_refused(&mut self) -> Result<()> {
-        let new = harness::binary()?;
-        for machine in self.servers.iter_mut() {
-            let why = if machine.binary == new {
-                "Upgrade all servers"
-            } else {
-                "unknown field `bandwidth`"
-            };
-            until_refused(machine, NEW_FEATURE, why).await?;
+    async fn check_released_feature(&self) -> Result<()> {
+        for machine in self.servers.iter() {
+            machine
+                .eventually("the feature is accepted", || machine.kvfs(RELEASED_FEATURE))
+                .await?;
         }
         Ok(())
     }
@@ -138,10 +157,10 @@ impl Roll<'_> {
         };
         let before = installed(&self.servers[nth])?;
         for _ in 0..ATTEMPTS {
-            self.stop(nth).await?;
+            self.end(nth, Exit::Stop).await?;
             // waits: for a few checkpoints. If they have purged too little, the loop repeats it.
             tokio::time::sleep(Duration::from_secs(12)).await;
-            self.servers[nth].start().await?;
+            self.start(nth).await?;
             if installed(&self.servers[nth])? > before {
                 return Ok(());
             }
@@ -149,20 +168,20 @@ impl Roll<'_> {
         bail!("{} has got no snapshot", self.servers[nth].name())
     }
 
-    async fn make_leader(&mut self, nth: usize) -> Result<()> {
+    async fn make_leader(&mut self, nth: usize, exit: Exit) -> Result<()> {
         for _ in 0..ATTEMPTS {
-            if self.restart_leader().await? == nth {
+            if self.restart_leader(exit).await? == nth {
                 return Ok(());
             }
         }
         bail!("{} has not become the leader", self.servers[nth].name())
     }
 
-    /// Restarts the leader, which hands over. Returns its successor.
-    async fn restart_leader(&mut self) -> Result<usize> {
+    /// Restarts the leader, and returns its successor.
+    async fn restart_leader(&mut self, exit: Exit) -> Result<usize> {
         let leader = self.servers.until_led().await?;
         let begun = Stopwatch::start();
-        self.stop(leader).await?;
+        self.end(leader, exit).await?;
         let has_changed = || async {
             let next = self.servers.until_led().await?;
             ensure!(next != leader, "the stopped server counts as the leader");
@@ -178,17 +197,34 @@ impl Roll<'_> {
                 "old"
             }
         };
-        let what = format!("stop and hand-over, {} to {}", age(leader), age(next));
+        let what = format!("{exit:?} of the leader, {} to {}", age(leader), age(next));
         number(&what, format!("{:.0?}", begun.elapsed()));
-        self.servers[leader].start().await?;
+        self.start(leader).await?;
         Ok(next)
     }
 
-    /// Takes a server out of the load balancer, and stops it.
-    async fn stop(&mut self, nth: usize) -> Result<()> {
+    async fn upgrade(&mut self, nth: usize) -> Result<()> {
+        self.end(nth, Exit::Stop).await?;
+        self.servers[nth].binary = harness::binary()?;
+        self.start(nth).await
+    }
+
+    /// Starts a server, and adds it to the load balancer when it is ready.
+    async fn start(&mut self, nth: usize) -> Result<()> {
+        self.servers[nth].start().await?;
+        self.gateways.replace(self.servers.s3_clients());
+        Ok(())
+    }
+
+    /// Takes a server out of the load balancer, and ends it.
+    async fn end(&mut self, nth: usize, exit: Exit) -> Result<()> {
         let mut others = self.servers.s3_clients();
         others.remove(nth);
         self.gateways.replace(others);
-        self.servers[nth].stop().await
+        match exit {
+            Exit::Stop => self.servers[nth].stop().await?,
+            Exit::Crash => self.servers[nth].kill(),
+        }
+        Ok(())
     }
 }

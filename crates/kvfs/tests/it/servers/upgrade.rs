@@ -195,11 +195,7 @@ async fn mixed_store(release: Release) -> Result<Servers> {
 
 /// Runs a command of this version against a server of any version, until its error contains `why`.
 /// Other errors are possible during an election, but the command must never succeed.
-pub(super) async fn until_refused(
-    machine: &mut Machine,
-    command: &[&str],
-    why: &str,
-) -> Result<()> {
+async fn until_refused(machine: &mut Machine, command: &[&str], why: &str) -> Result<()> {
     let of_server = std::mem::replace(&mut machine.binary, harness::binary()?);
     let attempt = || async {
         let output = machine.run(command).await?;

@@ -201,8 +201,7 @@ def one_file_makes_both_sites_equal():
 
 def the_status_has_a_line_for_the_other_site():
     says("status --store a", "sites     other: 1 bucket is up to date\n", "1 of 2 buckets has no replication rule")
-    if IS_RELEASED:
-        says("status --store b", "other: at least 1 bucket is replicated")
+    says("status --store b", "sites     other: 1 bucket is up to date\n")
 
 
 def each_setting_is_compared_and_restored():
@@ -299,8 +298,6 @@ def the_server_checks_the_rules_of_a_plan():
 
 
 def one_file_pairs_whole_sites():
-    if IS_RELEASED:
-        return
     text = "[buckets.docs]\nversions = true\nreplicate = []\n[buckets.scratch]\nversions = true\n"
     for here, there, url in ("a", "b", b.url), ("b", "a", a.url):
         text += f"""

@@ -56,6 +56,8 @@ pub(crate) enum Access {
     Full,
     NoUploads(Outage),
     Stopped(Outage),
+    /// The metadata is an old copy. Clients can read and list its objects, but cannot write.
+    OldStateOnly,
     /// The leader has a Raft majority, but has not received gossip from the servers in that
     /// majority yet. So it cannot tell yet whether clients can write.
     Unsettled,
@@ -67,7 +69,6 @@ pub(crate) enum Access {
 /// The reason why requests of clients fail.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outage {
-    OutdatedMetadata,
     DataNotRestored,
     NoServerReady,
     Uploads(UploadProblem),
@@ -168,7 +169,7 @@ fn hidden_loss(status: &ClusterStatus) -> Option<HiddenLoss> {
 
 fn access(status: &ClusterStatus) -> Access {
     if status.outdated.is_some() {
-        return Access::Stopped(Outage::OutdatedMetadata);
+        return Access::OldStateOnly;
     }
     if has_warning(status, WarningCode::DataRestoreNeeded) {
         return Access::Stopped(Outage::DataNotRestored);

@@ -54,7 +54,10 @@ pub fn describe(assessment: &Assessment, status: &ClusterStatus) -> Description 
         data: data(assessment, status, &verdict, counts),
         clients: clients(assessment, status),
         is_disrupted: code == HealthCode::Unreadable
-            || matches!(assessment.access, Access::NoUploads(_) | Access::Stopped(_)),
+            || matches!(
+                assessment.access,
+                Access::NoUploads(_) | Access::Stopped(_) | Access::OldStateOnly
+            ),
         failures: failures::describe(status, code, assessment.access == Access::Full),
         advice: assessment
             .advice
@@ -210,6 +213,11 @@ fn clients(assessment: &Assessment, status: &ClusterStatus) -> String {
         }
         Access::NoUploads(why) => format!("{reads}, and cannot write: {}", outage(why)),
         Access::Stopped(why) => format!("can neither read nor write: {}", outage(why)),
+        Access::OldStateOnly => "can read only an old state, and cannot write: the servers run on \
+            an outdated copy of the metadata. A get of an object that this copy lacks fails with \
+            HTTP status 503, but listings leave the object out. Stop all clients that synchronize \
+            with deletes, because they would delete their own copies of such objects"
+            .into(),
         Access::Unsettled => {
             "may have to wait, because too few servers have been heard from".into()
         }
@@ -224,7 +232,6 @@ fn clients(assessment: &Assessment, status: &ClusterStatus) -> String {
 
 fn outage(outage: &Outage) -> String {
     match outage {
-        Outage::OutdatedMetadata => "the servers run on an outdated copy of the metadata".into(),
         Outage::DataNotRestored => "the data has not been copied back from the backup yet".into(),
         Outage::NoServerReady => "no remaining server is ready for clients".into(),
         Outage::Uploads(problem) => problem.to_string(),

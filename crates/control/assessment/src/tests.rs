@@ -88,7 +88,7 @@ fn clients_get_the_same_sentence_from_leaders_of_all_releases() {
         ("too few disks",         &[few_disks],           no_uploads()),
         ("unready for that",      &[few_disks, unready],  no_uploads()),
         ("unready otherwise",     &[unready],             Access::Stopped(Outage::NoServerReady)),
-        ("outdated",              &[few_disks, outdated], Access::Stopped(Outage::OutdatedMetadata)),
+        ("outdated",              &[few_disks, outdated], Access::OldStateOnly),
         ("no gossip of voters",   &[no_majority],         Access::Unsettled),
         ("separate roles",        &[roles],               Access::DependsOnGateway),
     ];

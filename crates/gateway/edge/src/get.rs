@@ -8,7 +8,7 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use domain::quorum;
 use domain::record::ObjectName;
-use objects::GetRequest;
+use objects::{GetRequest, OUTDATED_METADATA, ObjectError};
 
 use crate::reply::{Failure, describe};
 use crate::request::{bad_argument, text};
@@ -21,7 +21,8 @@ pub(crate) async fn get(edge: &Edge, name: ObjectName, parts: &Parts) -> Result<
     let usual = edge.objects.policy(&name.bucket).read_quorum.unwrap_or(1);
     let read_quorum = quorum::parse("X-KVFS-R", wanted, u8::MAX, usual)
         .map_err(|error| bad_argument(error.to_string()))?;
-    let mut reader = edge.objects.open(GetRequest { name, read_quorum }).await?;
+    let opened = edge.objects.open(GetRequest { name, read_quorum }).await;
+    let mut reader = opened.map_err(|error| lookup_failure(edge, error))?;
     let head = reader.head();
 
     if usize::from(read_quorum) > head.fewest_copies {
@@ -85,6 +86,15 @@ pub(crate) async fn get(edge: &Edge, name: ObjectName, parts: &Parts) -> Result<
     }
 
     Ok(response)
+}
+
+/// Converts the error of a lookup. Outdated metadata cannot prove that an object does not exist.
+fn lookup_failure(edge: &Edge, error: ObjectError) -> Failure {
+    let is_missing = matches!(error.code(), ErrorCode::NoSuchKey | ErrorCode::NoSuchBucket);
+    if is_missing && edge.objects.is_metadata_outdated() {
+        return Failure::new(ErrorCode::Unavailable, OUTDATED_METADATA);
+    }
+    error.into()
 }
 
 fn unsatisfiable(size: u64) -> Response {

@@ -115,6 +115,11 @@ impl Cluster {
         self.keys.subscribe()
     }
 
+    /// Returns whether the metadata is known to be an old copy, which may lack objects.
+    pub(crate) fn is_metadata_outdated(&self) -> bool {
+        self.objects.is_metadata_outdated()
+    }
+
     /// Waits until there is an access key.
     pub async fn until_keyed(&self) {
         // This cannot fail, because `self` owns the sender.

@@ -20,6 +20,7 @@ mod hashing;
 mod headers;
 mod operations;
 mod origin;
+mod outdated;
 mod recognition;
 mod refusal;
 pub mod requests;
@@ -317,6 +318,9 @@ async fn verify_and_dispatch(
             Err(error) if error.code == Code::OperationAborted && attempt < ATTEMPTS => {}
             Err(error) if error.code == Code::AccessDenied => {
                 return call.check_budget().and(Err(error));
+            }
+            Err(error) if outdated::reports_absence(call.operation, error.code) => {
+                return outdated::check(&call).and(Err(error));
             }
             // If evaluating the policies has exceeded the request's work limit, the list may lack
             // entries that the caller may see. Fail instead of returning it.

@@ -9,6 +9,7 @@ mod redirects;
 
 use std::sync::Arc;
 
+use ::objects::OUTDATED_METADATA;
 use api::routes::OperationName;
 use api::summary::Reach;
 use axum::Router;
@@ -25,6 +26,7 @@ use tower::ServiceExt;
 use self::redirects::Url;
 use crate::access::survey::Survey;
 use crate::access::{Budget, Caller};
+use crate::cluster::Cluster;
 use crate::service::{S3Service, add_cors, cors_of_bucket};
 use crate::store::Bucket;
 use crate::wire::address::bucket_in;
@@ -98,6 +100,9 @@ impl Sites {
 
         // Give the same response for a bucket without a website as for a missing bucket.
         let none = || {
+            if self.s3_service.store.is_metadata_outdated() {
+                return page(Code::ServiceUnavailable, OUTDATED_METADATA);
+            }
             page(
                 Code::NoSuchWebsiteConfiguration,
                 "There is no website with this host name.",
@@ -131,6 +136,7 @@ impl Sites {
         };
         let visit = Visit {
             s3: &self.s3,
+            store: &self.s3_service.store,
             parts,
             name: &name,
             bucket: &bucket,
@@ -172,6 +178,7 @@ impl Sites {
 /// A request for a bucket that has a website.
 struct Visit<'a> {
     s3: &'a Router,
+    store: &'a Cluster,
     parts: &'a Parts,
     name: &'a BucketName,
     bucket: &'a Bucket,
@@ -218,7 +225,9 @@ impl Visit<'_> {
         let (mut head, _) = response.into_parts();
         head.headers.remove(header::CONTENT_TYPE);
         head.headers.remove(header::CONTENT_LENGTH);
-        (head.headers, page(code, "")).into_response()
+        let is_outdated = code == Code::ServiceUnavailable && self.store.is_metadata_outdated();
+        let text = if is_outdated { OUTDATED_METADATA } else { "" };
+        (head.headers, page(code, text)).into_response()
     }
 
     /// Returns the object or the index of a URL, a redirect, or a refusal with its [`Code`].

@@ -260,6 +260,12 @@ impl Objects {
             .or_else(|| self.not_readable())
     }
 
+    /// Returns whether the metadata is known to be an old copy. An object or bucket that it lacks
+    /// may then exist in the newer metadata, so no client may be told that it does not exist.
+    pub fn is_metadata_outdated(&self) -> bool {
+        self.inner.view.get().outdated.is_some()
+    }
+
     /// Returns the reason why this gateway cannot read right now, whichever nodes are up.
     pub fn not_readable(&self) -> Option<String> {
         if let Some(reason) = &self.inner.view.get().outdated {

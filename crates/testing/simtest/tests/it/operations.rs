@@ -19,6 +19,7 @@ mod master_keys;
 mod memory;
 mod metadata_drives;
 mod moved_disks;
+mod outdated_metadata;
 mod possible_losses;
 mod predictions;
 mod recoveries;

@@ -14,7 +14,7 @@ use crate::cluster::{ObjectLookup, Opened};
 use crate::service::attributes::attributes;
 use crate::service::context::{RequestContext, Resource};
 use crate::service::headers::checksum_type;
-use crate::service::{checksums, document, encryption, set};
+use crate::service::{checksums, document, encryption, outdated, set};
 use crate::store::{Bucket, STORAGE_CLASS, StoredChecksum, Tags, VersionId, Versioning};
 use crate::wire::address::parse_source;
 use crate::wire::encryption::SOURCE;
@@ -102,7 +102,7 @@ impl Source {
                     // Record the check, so that the error names the same missing permission as for
                     // an existing key, and does not reveal that this key is missing.
                     call.is_authorized(&bucket, "s3:GetObject", None, target(name, version, &[]));
-                    Code::AccessDenied.into()
+                    outdated::access_denied(call, &bucket, target(name, version, &[]))
                 }
                 Some(id) => missing(Code::NoSuchVersion).detail("VersionId", id),
                 None => missing(Code::NoSuchKey),
@@ -124,7 +124,8 @@ impl Source {
         let source = if source.is_authorized(call, "s3:GetObject", read) {
             Ok(source)
         } else {
-            Err(Code::AccessDenied.into())
+            let target = target(name, version, &[]);
+            Err(outdated::access_denied(call, &source.bucket, target))
         };
         Ok(Lookup {
             source,

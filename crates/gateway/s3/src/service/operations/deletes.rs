@@ -10,7 +10,7 @@ use domain::{BucketName, LogPosition, ObjectKey};
 use crate::access::acl::Permission;
 use crate::cluster::ObjectLookup;
 use crate::service::context::{RequestContext, Resource};
-use crate::service::{document, empty, set};
+use crate::service::{document, empty, outdated, set};
 use crate::store::{Bucket, Deleted, Deletion, NewMarker};
 use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
@@ -244,7 +244,7 @@ async fn pinned(
     }
     match call.store().find(&name, deletion.version).await?.1 {
         ObjectLookup::Marker { .. } => return Err(Code::PreconditionFailed.into()),
-        ObjectLookup::Nothing if needs_pin => return Ok(None),
+        ObjectLookup::Nothing if needs_pin => return outdated::check(call).map(|()| None),
         ObjectLookup::Object(opened) if needs_pin => {
             let object = opened.object;
             let second = (object.modified_ms / 1000) as i64;

@@ -18,7 +18,7 @@ use crate::service::context::{EXPECTED_OWNER, RequestContext, Resource};
 use crate::service::headers::{
     STORED, checksum_type, date, describe, describe_checksum, describe_expiration, describe_version,
 };
-use crate::service::{checksums, document, empty, encryption, set};
+use crate::service::{checksums, document, empty, encryption, outdated, set};
 use crate::store::{Attributes, Bucket, Object, ObjectPart, Stored, StoredChecksum, Versioning};
 use crate::wire::encryption::TARGET;
 use crate::wire::error::{Code, Result, S3Error};
@@ -150,7 +150,7 @@ pub(in crate::service) async fn find(
         return if call.is_authorized(&bucket, action, grant, target) {
             Ok((bucket, *opened))
         } else {
-            Err(Code::AccessDenied.into())
+            Err(outdated::access_denied(call, &bucket, call.target()?))
         };
     }
 
@@ -160,7 +160,7 @@ pub(in crate::service) async fn find(
         // Record the check, so that the error names the same missing permission as for an existing
         // key, and does not reveal that this key is missing.
         call.is_authorized(&bucket, action, None, call.target()?);
-        return Err(Code::AccessDenied.into());
+        return Err(outdated::access_denied(call, &bucket, call.target()?));
     }
     let is_marker = matches!(found, ObjectLookup::Marker { .. });
     let code = match version {

@@ -11,6 +11,7 @@ use axum::Router;
 use bootstrap::access_log::{self, Verbosity};
 use bootstrap::admin_router::AdminAuth;
 use bootstrap::client_file::FIRST_KID;
+use bootstrap::date::DateHeader;
 use bootstrap::metrics::Metrics;
 use bootstrap::paced::Slowest;
 use bootstrap::respond::Respond;
@@ -159,9 +160,12 @@ impl Process {
                     .as_ref()
                     .and_then(|gateway| gateway.s3_service.domain.as_deref());
                 let router = metrics_route::serve(&self.metrics, router, &access, domain);
-                self.main_port.run(server, router, self.main_limits());
+                self.main_port
+                    .run(server, router, self.main_limits(platform));
             }
-            Port::Websites => self.main_port.run(server, router, self.main_limits()),
+            Port::Websites => self
+                .main_port
+                .run(server, router, self.main_limits(platform)),
             Port::Cluster => {
                 let limits = ServerOptions {
                     drain: STEP_TIMEOUT,
@@ -388,7 +392,7 @@ impl Process {
         }
     }
 
-    fn main_limits(self: &Arc<Self>) -> ServerOptions {
+    fn main_limits(self: &Arc<Self>, platform: &Platform) -> ServerOptions {
         let Some(gateway) = &self.config.gateway else {
             return ServerOptions::default();
         };
@@ -420,6 +424,7 @@ impl Process {
             send_timeout: gateway.send_timeout,
             proxies: gateway.proxies.clone(),
             is_public: true,
+            date: DateHeader(platform.clock.clone()),
             ..ServerOptions::default()
         }
     }

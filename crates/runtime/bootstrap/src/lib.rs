@@ -16,6 +16,7 @@ pub mod bearer;
 pub mod checked_body;
 pub mod client_file;
 mod closing;
+pub mod date;
 pub mod disk_threads;
 pub mod durations;
 pub mod file_systems;

@@ -33,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::admission::{Admission, Slot};
+use crate::date::DateHeader;
 use crate::half_close::HalfClose;
 use crate::handshake::handshake;
 use crate::heads::{HeadWatch, Turns};
@@ -71,6 +72,8 @@ pub struct ServerOptions {
     pub is_public: bool,
     /// The reverse proxies that are trusted to name the client in their headers.
     pub proxies: TrustedProxies,
+    /// The source of the header `Date`.
+    pub date: DateHeader,
 }
 
 /// Upper limit for the default number of connections, even if the process may open more files.
@@ -119,6 +122,7 @@ impl Default for ServerOptions {
             buffer_bytes: 64 << 10,
             is_public: false,
             proxies: TrustedProxies::default(),
+            date: DateHeader::default(),
         }
     }
 }
@@ -406,6 +410,7 @@ async fn serve_with(
         let router = router.clone();
         let handling = handling.clone();
         let request_id = request_id.clone();
+        let date = options.date.clone();
         handling.store(may_half_close, Ordering::Relaxed);
         async move {
             let mut response = match admitted {
@@ -417,6 +422,7 @@ async fn serve_with(
                 .get(const { http::HeaderName::from_static(HEADER_REQUEST_ID) })
                 .cloned();
             handling.store(false, Ordering::Relaxed);
+            response.headers_mut().insert(header::DATE, date.now());
             if lacks_interim || unread.get() && response.status().as_u16() >= 400 {
                 let close = HeaderValue::from_static("close");
                 response.headers_mut().insert(header::CONNECTION, close);
@@ -431,6 +437,7 @@ async fn serve_with(
     });
 
     let connection = hyper::server::conn::http1::Builder::new()
+        .auto_date_header(false)
         .timer(TokioTimer::new())
         .header_read_timeout(options.idle_timeout)
         .max_buf_size(options.buffer_bytes.max(8 << 10)) // Hyper panics below 8 KiB.

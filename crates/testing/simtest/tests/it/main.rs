@@ -6,6 +6,7 @@
 mod accidents;
 mod admin_api;
 mod connections;
+mod date_header;
 mod deletes;
 mod durability;
 mod elections;

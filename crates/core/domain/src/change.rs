@@ -33,8 +33,9 @@ pub use crate::condition::Precondition;
 use crate::feed;
 use crate::keys_version::KeysVersion;
 use crate::level::{
-    COMPRESSION_LEVEL, DATED_LEVEL, ENCRYPTION_LEVEL, ENFORCING_LEVEL, FALLBACK_LEVEL, FEED_LEVEL,
-    LOWEST_LEVEL, REPLICA_LEVEL, SCALE_LEVEL, SITES_LEVEL, VERSIONS_LEVEL,
+    ATOMIC_LEVEL, COMPRESSION_LEVEL, DATED_LEVEL, ENCRYPTION_LEVEL, ENFORCING_LEVEL,
+    FALLBACK_LEVEL, FEED_LEVEL, LOWEST_LEVEL, REPLICA_LEVEL, SCALE_LEVEL, SITES_LEVEL,
+    VERSIONS_LEVEL,
 };
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
 use crate::stripe::{StripeRef, Unit, rows_of};
@@ -437,6 +438,15 @@ pub enum Change {
     /// A step that this [site] takes for itself, such as a lifecycle delete or a rollback, and that
     /// replication from other sites must not undo.
     Site(SiteChange),
+    /// Removes a bucket without objects, and aborts its multipart uploads. If they are too many for
+    /// one command, it only aborts some, and its outcome is [`Outcome::Unfinished`].
+    DeleteBucketAndUploads {
+        /// Its name.
+        bucket: BucketName,
+        /// The log position of the bucket settings with which the gateway has authorized the
+        /// change.
+        settings: Option<LogPosition>,
+    },
 }
 
 impl Change {
@@ -540,6 +550,7 @@ impl Change {
     /// Returns the feature level that a coordinator must support to apply the change.
     pub fn level(&self) -> u32 {
         match self {
+            Change::DeleteBucketAndUploads { .. } => ATOMIC_LEVEL,
             Change::Site(_) => SITES_LEVEL,
             Change::Replica(_) => REPLICA_LEVEL,
             _ if matches!(self.body(), Some(NewBody::Compressed { .. })) => COMPRESSION_LEVEL,
@@ -613,6 +624,8 @@ pub enum Outcome {
         /// Whether the client must compare the bucket with its copy before it advances the cursor.
         is_comparing: bool,
     },
+    /// A part of the work was done. The same change must be sent again.
+    Unfinished,
 }
 
 /// The reason why a change was refused. It is the same on every coordinator, and a retry gives the

@@ -13,7 +13,7 @@
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
-pub const LEVEL: u32 = 19;
+pub const LEVEL: u32 = 20;
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;
@@ -183,6 +183,11 @@ pub const COMPRESSING_REWRITE_LEVEL: u32 = 19;
 /// From this level on, servers follow a rotation of the credentials in their client files. An older
 /// server would keep accepting the old admin token.
 pub const CREDENTIAL_ROTATION_LEVEL: u32 = 19;
+
+/// From this level on, one command removes a bucket together with its multipart uploads, and one
+/// command enables or disables an access key. Before, a concurrent change could come between the
+/// steps of either.
+pub const ATOMIC_LEVEL: u32 = 20;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

@@ -230,7 +230,16 @@ pub fn compare(
         Some(disk_header) => foreign(cluster_id, id, disk_header),
     };
 
-    // Check for outdated metadata first, because all other fields of an outdated row may be wrong.
+    // A directory that was rolled back proves nothing, whatever has been stored in it since.
+    if let (None, Some(disk_header), Some(loss)) = (stranger, &found, &row.lost)
+        && disk_header.incarnation == loss.was
+        && !row.rollback_counter.adopt
+        && let LossCause::OlderBoot { .. } | LossCause::OlderRollbackCounter { .. } = loss.cause
+    {
+        return Recognition::Lost(loss.cause);
+    }
+
+    // Check for outdated metadata next, because all other fields of an outdated row may be wrong.
     if let (None, Some(disk_header)) = (stranger, &found)
         && disk_header.rollback_counter > row.rollback_counter.last
         && !row.rollback_counter.adopt
@@ -557,6 +566,39 @@ mod tests {
         assert_eq!(replaced_since, Recognition::AheadOfMetadata(70));
         let formatted_again = compare(7, NodeId(3), &row(Some(9)), disk_header(10, 0));
         assert!(matches!(formatted_again, Recognition::Lost(_)));
+    }
+
+    #[test]
+    fn rolled_back_directory_does_not_outdate_the_metadata() {
+        let ahead = Recognition::AheadOfMetadata(70);
+        let older = LossCause::OlderRollbackCounter {
+            found: 40,
+            known: 50,
+        };
+        #[rustfmt::skip]
+        let cases = [
+            // case                       cause              incarnation  result
+            ("it was rolled back",        older,             9,           Recognition::Lost(older)),
+            ("it was replaced since",     older,             10,          ahead),
+            ("it has only been silent",   LossCause::Silent, 9,           ahead),
+        ];
+        for (case, cause, incarnation, expected) in cases {
+            let mut row = row(None);
+            row.lost = Some(Loss {
+                was: Incarnation(9),
+                cause,
+                since_ms: 0,
+            });
+            let disk_header = DiskHeader {
+                cluster_id: 7,
+                node: NodeId(3),
+                incarnation: Incarnation(incarnation),
+                boot: 5,
+                rollback_counter: 70,
+            };
+            let found = compare(7, NodeId(3), &row, Some(disk_header));
+            assert_eq!(found, expected, "{case}");
+        }
     }
 
     #[test]

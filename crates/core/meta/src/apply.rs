@@ -257,6 +257,9 @@ impl Machine<'_> {
                 user,
                 state,
             } => self.put_credential(access_key, secret, user, *state),
+            Command::SwitchCredential { access_key, state } => {
+                self.switch_credential(access_key, *state)
+            }
             Command::RemoveCredential { access_key } => self.remove_credential(access_key),
             Command::EmptyTrash { since, body } => self.empty_trash(*since, *body),
             Command::Review { units, scan } => self.review(units, scan.as_ref()),

@@ -23,11 +23,11 @@ use domain::config::{
 use domain::event::{Event, EventKind};
 use domain::keys_version::KeysVersion;
 use domain::level::{
-    AUTHOR_LEVEL, BOUND_LEVEL, COMPRESSING_REWRITE_LEVEL, COMPRESSION_LEVEL, ENCRYPTION_LEVEL,
-    EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, FORK_LEVEL, HISTORY_LEVEL, IDENTITY_LEVEL,
-    KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL, OFFSITE_LEVEL, PASSES_LEVEL,
-    REDUNDANCY_LEVEL, RETENTION_LEVEL, SCALE_LEVEL, SIGN_OUT_LEVEL, TARGET_RECORD_LEVEL,
-    USAGE_LEVEL,
+    ATOMIC_LEVEL, AUTHOR_LEVEL, BOUND_LEVEL, COMPRESSING_REWRITE_LEVEL, COMPRESSION_LEVEL,
+    ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, FORK_LEVEL, HISTORY_LEVEL,
+    IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL, OFFSITE_LEVEL,
+    PASSES_LEVEL, REDUNDANCY_LEVEL, RETENTION_LEVEL, SCALE_LEVEL, SIGN_OUT_LEVEL,
+    TARGET_RECORD_LEVEL, USAGE_LEVEL,
 };
 use domain::passes::{RestoreTestRow, RowCursor};
 use domain::policy::StoragePolicy;
@@ -470,6 +470,13 @@ pub enum Command {
         /// The bucket.
         bucket: BucketName,
     },
+    /// Enables or disables an existing S3 credential.
+    SwitchCredential {
+        /// The access key id.
+        access_key: String,
+        /// Its new state.
+        state: CredentialState,
+    },
 }
 
 /// The content of [`Command::Fork`].
@@ -539,6 +546,7 @@ impl Command {
             | Self::ResealUrlKey { .. }
             | Self::RemoveUrlKey { .. }
             | Self::PutCredential { .. }
+            | Self::SwitchCredential { .. }
             | Self::RemoveCredential { .. }
             | Self::EmptyTrash { .. }
             | Self::Review { .. }
@@ -588,6 +596,7 @@ impl Command {
                 Self::PutUrlKey { .. }
                     | Self::RemoveUrlKey { .. }
                     | Self::PutCredential { .. }
+                    | Self::SwitchCredential { .. }
                     | Self::RemoveCredential { .. }
                     | Self::SetBucketPolicy { .. }
                     | Self::SetConfig { .. }
@@ -657,6 +666,7 @@ impl Command {
             Self::SetFeed { .. } | Self::TrimFeed { .. } => FEED_LEVEL,
             Self::DropCopies { .. } => FALLBACK_LEVEL,
             Self::Fork { .. } => FORK_LEVEL,
+            Self::SwitchCredential { .. } => ATOMIC_LEVEL,
             Self::StartCompressingRewrite { .. } => COMPRESSING_REWRITE_LEVEL,
             Self::Offsite {
                 step: offsite::Step::RecordTarget(_),

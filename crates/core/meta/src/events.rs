@@ -125,7 +125,10 @@ impl Machine<'_> {
                 Event::new(Kind::KeyChanged, kid)
             }
             Command::RemoveUrlKey { kid } => Event::new(Kind::KeyRemoved, kid),
-            Command::PutCredential { access_key, .. } => Event::new(Kind::KeyChanged, access_key),
+            Command::PutCredential { access_key, .. }
+            | Command::SwitchCredential { access_key, .. } => {
+                Event::new(Kind::KeyChanged, access_key)
+            }
             Command::RemoveCredential { access_key } => Event::new(Kind::KeyRemoved, access_key),
             _ if let Some(Change::SetBucket {
                 bucket,

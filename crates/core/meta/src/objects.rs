@@ -46,6 +46,9 @@ impl Machine<'_> {
         match change {
             Change::CreateBucket { bucket } => self.create_bucket(bucket)?,
             Change::DeleteBucket { bucket } => self.delete_bucket(bucket)?,
+            Change::DeleteBucketAndUploads { bucket, settings } => {
+                return self.delete_bucket_and_uploads(bucket, *settings);
+            }
             Change::BeginBody { class, kind } => return self.begin_body(lease, *class, *kind),
             Change::Append {
                 body,
@@ -92,7 +95,7 @@ impl Machine<'_> {
                 return self.begin_upload(name, attributes);
             }
             Change::PutPart(put) => return self.put_part(lease, put),
-            Change::AbortUpload { name, upload } => self.abort_upload(name, *upload)?,
+            Change::AbortUpload { name, upload } => _ = self.abort_upload(name, *upload)?,
             Change::Guarded { settings, change } => {
                 self.check_settings(change.bucket(), Some(*settings))?;
                 return self.change(lease, &change.unguarded());
@@ -130,17 +133,38 @@ impl Machine<'_> {
         self.put_bucket(bucket, &[])
     }
 
-    fn delete_bucket(&mut self, bucket: &BucketName) -> Result<(), CommandError> {
+    fn delete_bucket_and_uploads(
+        &mut self,
+        bucket: &BucketName,
+        settings: Option<LogPosition>,
+    ) -> Result<Outcome, CommandError> {
+        self.check_settings(bucket, settings)?;
+        self.check_removable(bucket, &[Table::Objects, Table::History])?;
+        if !self.abort_uploads_of(bucket)? {
+            return Ok(Outcome::Unfinished);
+        }
+        self.delete_bucket(bucket)?;
+        Ok(Outcome::Done)
+    }
+
+    /// Refuses the removal of a bucket that has rows in one of `tables`, or whose history must
+    /// stay.
+    fn check_removable(&self, bucket: &BucketName, tables: &[Table]) -> Result<(), CommandError> {
         self.must_exist(bucket)?;
         let objects = keys::objects_of(bucket);
-        for table in [Table::Objects, Table::History, Table::Multiparts] {
-            if !machine::scan_prefix(&*self.tables, table, &objects, 1)?.is_empty() {
+        for table in tables {
+            if !machine::scan_prefix(&*self.tables, *table, &objects, 1)?.is_empty() {
                 return Err(Refusal::BucketNotEmpty {
                     bucket: bucket.clone(),
                 }
                 .into());
             }
         }
+        self.check_feed_may_end(bucket)
+    }
+
+    fn delete_bucket(&mut self, bucket: &BucketName) -> Result<(), CommandError> {
+        self.check_removable(bucket, &[Table::Objects, Table::History, Table::Multiparts])?;
 
         self.end_feed_of_deleted(bucket)?;
         self.delete(Table::Policies, &keys::bucket(bucket))?;

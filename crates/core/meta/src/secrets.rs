@@ -173,6 +173,21 @@ impl Machine<'_> {
         self.keys_changed()
     }
 
+    /// Enables or disables a credential.
+    pub fn switch_credential(
+        &mut self,
+        access_key: &str,
+        state: CredentialState,
+    ) -> Result<Reply, CommandError> {
+        let known: Option<CredentialRow> = self.get(Table::Credentials, access_key.as_bytes())?;
+        let Some(known) = known else {
+            return Ok(no_credential(access_key));
+        };
+        let row = CredentialRow { state, ..known };
+        self.put(Table::Credentials, access_key.as_bytes(), &row)?;
+        self.keys_changed()
+    }
+
     /// Removes a credential.
     pub fn remove_credential(&mut self, access_key: &str) -> Result<Reply, CommandError> {
         if self
@@ -180,9 +195,7 @@ impl Machine<'_> {
             .get(Table::Credentials, access_key.as_bytes())?
             .is_none()
         {
-            return Ok(Reply::NoSuch(format!(
-                "there is no credential {access_key:?}"
-            )));
+            return Ok(no_credential(access_key));
         }
         self.delete(Table::Credentials, access_key.as_bytes())?;
         self.keys_changed()
@@ -197,6 +210,10 @@ impl Machine<'_> {
         self.put_cluster()?;
         Ok(Reply::Done)
     }
+}
+
+fn no_credential(access_key: &str) -> Reply {
+    Reply::NoSuch(format!("there is no credential {access_key:?}"))
 }
 
 fn problem(name: &str, secret: &Sealed) -> Option<String> {

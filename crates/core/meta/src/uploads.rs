@@ -15,19 +15,23 @@
 //! An upload has no time limit and is not tied to a running gateway, because clients continue
 //! uploads after days.
 
-use domain::LogPosition;
 use domain::change::{NewBody, Outcome, PutPart, Refusal};
 use domain::compression::{Compressed, CompressedLength, Encoding};
 use domain::encryption::Envelope;
 use domain::record::{BodyKind, BodyRow, MAX_EXTENT_CHUNKS, ObjectName};
 use domain::usage::Usage;
 use domain::version::{MAX_ATTRIBUTES, MAX_PARTS, PartExtent, PartRef, PartRow, UploadRow};
+use domain::{BucketName, LogPosition, ObjectKey};
 
 use crate::keys;
 use crate::limits::within;
 use crate::machine::{self, CommandError, Machine, contradiction, damaged_key, decode};
 use crate::tables::{StorageError, Table, Tables};
 use crate::unsized_rows::Unsized;
+
+/// Maximum number of uploads that one command aborts. The value matches the limit on the deletes of
+/// one command. The result of log entries depends on it, so a change needs a new level.
+const MAX_ABORTS: usize = 1000;
 
 /// Returns an upload.
 pub fn upload(
@@ -146,19 +150,45 @@ impl Machine<'_> {
         })
     }
 
-    /// Removes an upload and its parts.
-    pub fn abort_upload(&mut self, name: &ObjectName, id: LogPosition) -> Result<(), CommandError> {
+    /// Aborts the uploads of a bucket. Stops early after [`MAX_ABORTS`] uploads, or once it has
+    /// removed more than [`MAX_PARTS`] parts. Returns whether all uploads are gone.
+    pub(crate) fn abort_uploads_of(&mut self, bucket: &BucketName) -> Result<bool, CommandError> {
+        let prefix = keys::objects_of(bucket);
+        let rows = machine::scan_prefix(&*self.tables, Table::Multiparts, &prefix, MAX_ABORTS + 1)?;
+        let mut removed_parts = 0;
+        for (aborted, (row_key, _)) in rows.iter().enumerate() {
+            if aborted == MAX_ABORTS || removed_parts > MAX_PARTS {
+                return Ok(false);
+            }
+            let damaged = || damaged_key(Table::Multiparts);
+            let (key, id) = keys::parse_upload(&row_key[prefix.len()..]).ok_or_else(damaged)?;
+            let name = ObjectName {
+                bucket: bucket.clone(),
+                key: ObjectKey::parse(&key).map_err(|_| damaged())?,
+            };
+            removed_parts += self.abort_upload(&name, id)?;
+        }
+        Ok(true)
+    }
+
+    /// Removes an upload and its parts. Returns the number of parts.
+    pub fn abort_upload(
+        &mut self,
+        name: &ObjectName,
+        id: LogPosition,
+    ) -> Result<usize, CommandError> {
         if upload(&*self.tables, name, id)?.is_none() {
             return Err(Refusal::NoSuchUpload.into());
         }
         let parts = parts(&*self.tables, id)?;
         self.count_parts(name, id, Usage::minus, size_of_parts(&parts))?;
-        for (number, part) in parts {
-            self.delete(Table::Parts, &keys::part(id, number))?;
+        for (number, part) in &parts {
+            self.delete(Table::Parts, &keys::part(id, *number))?;
             self.drop_reference(part.body, &"a part")?;
         }
         self.remove_unsized(&name.bucket, Unsized::Upload, id)?;
-        self.delete(Table::Multiparts, &keys::upload(name, id))
+        self.delete(Table::Multiparts, &keys::upload(name, id))?;
+        Ok(parts.len())
     }
 
     /// Makes one body from parts of an upload, and ends the upload. Writes nothing if it refuses.

@@ -105,7 +105,9 @@ pub fn name_of(change: &Change) -> Cow<'static, str> {
         Change::PutObject(put) => format!("put {}", text_of(&put.name)).into(),
         Change::DeleteObject { name, .. } => format!("delete {}", text_of(name)).into(),
         Change::CreateBucket { .. } => "create a bucket".into(),
-        Change::DeleteBucket { .. } => "delete a bucket".into(),
+        Change::DeleteBucket { .. } | Change::DeleteBucketAndUploads { .. } => {
+            "delete a bucket".into()
+        }
         Change::BeginBody { .. } | Change::Append { .. } => "part of an upload".into(),
         Change::Abort { .. } => "end an upload".into(),
         Change::Confirm { .. } => "more copies".into(),

@@ -247,10 +247,9 @@ impl Machine<'_> {
         self.keep(bucket, Rule::default())
     }
 
-    /// Ends the feed of a bucket that is being deleted. Refuses while it has versions to restore.
-    pub(crate) fn end_feed_of_deleted(&mut self, bucket: &BucketName) -> Result<(), CommandError> {
+    /// Refuses the removal of a bucket while its feed has versions to restore.
+    pub(crate) fn check_feed_may_end(&self, bucket: &BucketName) -> Result<(), CommandError> {
         match of_bucket(&*self.tables, bucket)? {
-            None => Ok(()),
             // A strict history, which never drops changes early, keeps the bucket from being
             // deleted even if the history is empty. Otherwise someone with a stolen access key
             // could get rid of the history by deleting and recreating the bucket.
@@ -263,6 +262,14 @@ impl Machine<'_> {
                 );
                 Err(Problem::KeepsData.because(why).into())
             }
+            _ => Ok(()),
+        }
+    }
+
+    /// Ends the feed of a bucket that is being deleted, after [`Self::check_feed_may_end`].
+    pub(crate) fn end_feed_of_deleted(&mut self, bucket: &BucketName) -> Result<(), CommandError> {
+        match of_bucket(&*self.tables, bucket)? {
+            None => Ok(()),
             Some(feed) => self.close_feed(bucket, feed),
         }
     }

@@ -116,6 +116,46 @@ fn parts_become_one_object() {
 }
 
 #[test]
+fn bucket_is_deleted_with_a_limited_number_of_uploads_per_command() {
+    let mut cluster = new_cluster();
+    let upload = begin(&mut cluster, "k");
+    cluster.change(put_part(upload, 1, b"a")).unwrap();
+    for _ in 0..1000 {
+        begin(&mut cluster, "other");
+    }
+    let bucket = name("k").bucket;
+    let remove = Change::DeleteBucketAndUploads {
+        bucket: bucket.clone(),
+        settings: None,
+    };
+    let uploads = |cluster: &Cluster| cluster.tables.count(Table::Multiparts).unwrap();
+
+    cluster.change(put("k", whole(written(b"b")), 1)).unwrap();
+    let refusal = Refusal::BucketNotEmpty { bucket };
+    assert_eq!(cluster.change(remove.clone()), Err(refusal));
+    assert_eq!(uploads(&cluster), 1001);
+
+    let delete = Change::DeleteObject {
+        name: name("k"),
+        when: Default::default(),
+    };
+    cluster.change(delete).unwrap();
+    assert_eq!(cluster.change(remove.clone()), Ok(Outcome::Unfinished));
+    assert_eq!(uploads(&cluster), 1);
+    assert_eq!(cluster.change(remove), Ok(Outcome::Done));
+    cluster.empty_trash();
+    for table in [
+        Table::Buckets,
+        Table::Multiparts,
+        Table::Parts,
+        Table::Bodies,
+    ] {
+        assert_eq!(cluster.tables.count(table).unwrap(), 0, "{table:?}");
+    }
+    assert_eq!(consistency::check(&cluster.tables).unwrap(), [""; 0]);
+}
+
+#[test]
 fn an_upload_is_aborted_with_its_parts() {
     let mut cluster = new_cluster();
     let upload = begin(&mut cluster, "k");

@@ -55,6 +55,7 @@ pub fn store(to: &Path) {
         requests.extend(sites::write(&store));
         requests.extend(write_safeguards(&store));
         requests.extend(write_forks(&store));
+        requests.extend(write_deleted_uploads(&store));
         requests.extend(write_fallback(&store));
         requests.extend(write_quota(&store));
         requests.push(write_class(&store));
@@ -81,6 +82,16 @@ pub fn store(to: &Path) {
         copy(&store.dir.join("kvfs-data/meta"), &to.join("killed"));
     }
     remove_prepared_space(to);
+}
+
+/// Deletes a bucket together with an unfinished upload, and creates it again.
+fn write_deleted_uploads(store: &LegacyCluster) -> Vec<Request> {
+    let owner = User::create(store, "quitter");
+    owner.send("PUT abandoned", &[], "");
+    owner.upload("abandoned/open", &["a part".into()]);
+    owner.send("DELETE abandoned", &[], "");
+    owner.send("PUT abandoned", &[], "");
+    vec![owner.later("GET abandoned?uploads")]
 }
 
 fn command(line: &str) -> Request {

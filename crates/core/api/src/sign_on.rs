@@ -113,8 +113,8 @@ pub trait SignOn: Send + Sync + 'static {
         until_s: u64,
     ) -> Result<bool, String>;
     /// Reloads the access keys and identities. It gives up after a short time, so that the console
-    /// also works without a leader.
-    async fn refresh_keys(&self);
+    /// also works without a leader. Returns whether it has succeeded.
+    async fn refresh_keys(&self) -> bool;
     /// Returns the URLs of the issuers with which people can sign in.
     fn issuers(&self) -> Vec<String>;
     /// Returns the address of the provider's page for an attempt.

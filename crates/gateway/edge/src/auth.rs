@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::sync::watch;
-use api::{Clock, MetaError, Metadata};
+use api::{Clock, ErrorCode, MetaError, Metadata};
 use axum::http::request::Parts;
 use axum::http::{Method, Uri};
 use domain::keys_version::KeysVersion;
@@ -15,6 +15,7 @@ use futures_util::future::BoxFuture;
 use objects::{Credentials, FollowedKeys, KeyCheck, ObjectError, Objects};
 
 use crate::path;
+use crate::reply::Failure;
 
 /// Maximum time for which a request with a wrong signature waits while the gateway refreshes its
 /// keys. The request may be signed with a key that was just created.
@@ -73,7 +74,7 @@ impl Auth {
         parts: &Parts,
         clock: &dyn Clock,
         objects: &Objects,
-    ) -> Result<Option<KeyCheck>, UrlKeyError> {
+    ) -> Result<Option<KeyCheck>, Failure> {
         let Auth::UrlKey(UrlKeys(keys)) = self else {
             return Ok(None);
         };
@@ -84,20 +85,29 @@ impl Auth {
             uri: parts.uri.clone(),
             begun_s: (clock.wall_ms() / 1000) as i64,
         };
-        match signed.verify() {
-            Err(UrlKeyError::UnknownKid | UrlKeyError::Mismatch) => {
-                // The key may be newer than this gateway's copy, so refresh the keys and verify
-                // again. If the refresh fails, the known keys decide.
-                let news = async {
-                    Ok::<_, ObjectError>(keys.catch_up(objects.keys_version().await?).await?)
-                };
-                tokio::time::timeout(NEWS_WITHIN, news).await.ok();
-                signed.verify()?;
+        let mut verified = signed.verify();
+        if may_be_new(&verified) {
+            let news =
+                async { Ok::<_, ObjectError>(keys.catch_up(objects.keys_version().await?).await?) };
+            let refreshed = tokio::time::timeout(NEWS_WITHIN, news).await;
+            verified = signed.verify();
+            if may_be_new(&verified) && !matches!(refreshed, Ok(Ok(()))) {
+                let why = "the signature matches none of the URL keys that this server knows, and \
+                           it cannot read the newest keys; try again";
+                return Err(Failure::new(ErrorCode::Unavailable, why));
             }
-            verified => verified?,
         }
+        verified.map_err(|error| Failure::new(ErrorCode::Unsigned, error.to_string()))?;
         Ok(Some(KeyCheck::new(version, signed)))
     }
+}
+
+/// Returns whether a refusal can mean that the key is newer than this gateway's copy.
+fn may_be_new(verified: &Result<(), UrlKeyError>) -> bool {
+    matches!(
+        verified,
+        Err(UrlKeyError::UnknownKid | UrlKeyError::Mismatch)
+    )
 }
 
 /// The signed parts of a request.

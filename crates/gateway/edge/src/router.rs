@@ -86,11 +86,7 @@ async fn dispatch(
     if matches!(edge.auth, Auth::Skip) && rebinding::is_suspicious(&parts.headers) {
         return Err(Failure::new(ErrorCode::Forbidden, rebinding::REFUSAL));
     }
-    let check = edge
-        .auth
-        .check(parts, &*edge.clock, &edge.objects)
-        .await
-        .map_err(|error| Failure::new(ErrorCode::Unsigned, error.to_string()))?;
+    let check = edge.auth.check(parts, &*edge.clock, &edge.objects).await?;
     if check.is_some() {
         *signature = "native";
     }

@@ -88,8 +88,8 @@ pub trait Identities: Send + Sync + 'static {
     /// Returns the name of the account of each enabled key.
     fn enabled_accounts(&self) -> Vec<String>;
     /// Waits briefly for a change of the access keys. A client can use a new key before this
-    /// gateway has heard of it.
-    async fn until_keys_change(&self);
+    /// gateway has heard of it. Fails if the newest keys cannot be read.
+    async fn until_keys_change(&self) -> Result<()>;
     /// Returns this gateway's cached directory, which may lag slightly behind. It sends no request.
     fn directory(&self) -> Arc<Directory>;
     /// Returns a directory with all changes that were acknowledged. It also refreshes the access

@@ -196,6 +196,13 @@ impl Cluster {
         Ok(())
     }
 
+    /// Reads the access keys and the directory once. It does not retry, because anybody can cause
+    /// this read with invented credentials.
+    pub(crate) async fn read_keys_once(&self) -> Result<()> {
+        let read = tokio::time::timeout(READ_WITHIN, self.refresh_keys()).await;
+        read.map_err(|_| Code::ServiceUnavailable)?.map(drop)
+    }
+
     /// Returns the newest directory, and brings the access keys to its version.
     async fn refresh_keys(&self) -> Result<Arc<Directory>> {
         let directory = self.directory.refresh().await.map_err(failed)?;
@@ -232,13 +239,12 @@ impl Identities for Cluster {
             .collect()
     }
 
-    async fn until_keys_change(&self) {
+    async fn until_keys_change(&self) -> Result<()> {
         let mut keys = self.keys.subscribe();
-        // The caller has met an unknown access key. If the keys do not change within this time,
-        // that key does not exist.
+        // Only the read decides. The wait also limits how often a client with an invented key can
+        // cause one.
         let news = tokio::time::timeout(NEWS_WITHIN, keys.changed());
-        let read = tokio::time::timeout(READ_WITHIN, self.refresh_keys());
-        drop(tokio::join!(news, read));
+        tokio::join!(news, self.read_keys_once()).1
     }
 
     fn directory(&self) -> Arc<Directory> {

@@ -176,12 +176,9 @@ impl SignOn for ConsoleSignOn {
         }
     }
 
-    async fn refresh_keys(&self) {
-        // If the refresh fails, use the cached keys.
-        let read = self.store.fresh_directory();
-        tokio::time::timeout(Duration::from_secs(1), read)
-            .await
-            .ok();
+    async fn refresh_keys(&self) -> bool {
+        let read = tokio::time::timeout(Duration::from_secs(1), self.store.fresh_directory());
+        matches!(read.await, Ok(Ok(_)))
     }
 
     fn issuers(&self) -> Vec<String> {

@@ -1,7 +1,6 @@
 //! The credentials that have signed a request.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::MetaError;
 use api::sync::Mutex;
@@ -14,10 +13,6 @@ use crate::cluster::Cluster;
 use crate::iam::Identities;
 use crate::iam::credentials::{identify, revocation_mark};
 use crate::wire::error::{Code, Result, S3Error};
-
-/// Maximum wait for a refresh of the cached access keys before a wrong signature is refused. The
-/// secret may have just been changed.
-const SECRET_WITHIN: Duration = Duration::from_secs(1);
 
 /// The access key id of a request, and its caller.
 #[derive(Clone)]
@@ -139,7 +134,7 @@ impl objects::Credentials for RequestCredentials {
 }
 
 /// Verifies a signature. If the failure may be due to outdated cached access keys, refreshes the
-/// cache and tries once more.
+/// cache and tries once more. Credentials are refused only after a successful refresh.
 pub(super) async fn with_new_keys<T>(
     s3_service: &S3Service,
     verify: impl Fn() -> Result<T>,
@@ -148,17 +143,23 @@ pub(super) async fn with_new_keys<T>(
         Ok(verified) => return Ok(verified),
         Err(error) => error,
     };
-    if may_be_new(&error) {
-        s3_service.store.until_keys_change().await;
+    let refreshed = if may_be_new(&error) {
+        s3_service.store.until_keys_change().await
     } else if error.code == Code::SignatureDoesNotMatch {
-        // If the refresh fails, the second attempt uses the cached secret.
-        tokio::time::timeout(SECRET_WITHIN, s3_service.store.fresh_directory())
-            .await
-            .ok();
+        // The secret may have just been changed.
+        s3_service.store.read_keys_once().await
     } else {
         return Err(error);
-    }
-    verify()
+    };
+    verify().map_err(|error| {
+        let depends_on_keys = may_be_new(&error) || error.code == Code::SignatureDoesNotMatch;
+        if depends_on_keys && refreshed.is_err() {
+            let message = "The credentials match none of the access keys that this server knows, \
+                           and it cannot read the newest keys. Try again.";
+            return S3Error::new(Code::ServiceUnavailable, message);
+        }
+        error
+    })
 }
 
 /// Returns whether an error can mean that the credentials are newer than this gateway's copy.

@@ -135,7 +135,7 @@ impl Server {
             }
         };
 
-        self.refresh_keys().await;
+        let has_newest_keys = self.refresh_keys().await;
         let found = self.subject_of(&login);
         // Links are exempt from the throttle, so that they work while another client at this
         // address guesses secrets.
@@ -147,6 +147,12 @@ impl Server {
         }
 
         let found = found.and_then(|subject| Some((self.signing_key(&subject)?, subject)));
+        let names_key = matches!(login, Login::Key { .. } | Login::Signed { .. });
+        if found.is_none() && names_key && !has_newest_keys {
+            let why = "the credentials match none of the access keys that this server knows, and \
+                       it cannot read the newest keys: try again";
+            return Err(Refusal::new(ErrorCode::Unavailable, why));
+        }
         let (key, subject) = found.ok_or_else(|| Refusal::new(ErrorCode::Unsigned, wrong))?;
         let kind = if wants_link {
             Kind::Link
@@ -361,9 +367,11 @@ impl Server {
         })
     }
 
-    async fn refresh_keys(&self) {
-        if let Some(sign_on) = &self.console.sign_on {
-            sign_on.refresh_keys().await;
+    /// Returns `false` if the cached keys may be outdated.
+    async fn refresh_keys(&self) -> bool {
+        match &self.console.sign_on {
+            Some(sign_on) => sign_on.refresh_keys().await,
+            None => true,
         }
     }
 

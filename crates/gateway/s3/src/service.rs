@@ -6,7 +6,8 @@
 //!
 //! A change is committed only if its bucket still has the settings that allowed it. Otherwise, the
 //! gateway runs the request again, beginning with the permission check. It reuses the XML or JSON
-//! body that it has already read.
+//! body that it has already read. A handler asks for this with the error `OperationAborted`, also
+//! if anything else that it has read is gone before its next step.
 
 mod admin_caller;
 mod attributes;
@@ -176,7 +177,10 @@ async fn handle(listener: &Listener, request: Request) -> Response {
 
     // A handler takes the body when it needs it. Until then, the request can be retried.
     let body = Mutex::new(Some(body));
-    let sites = cors_headers(service, &parts).await;
+    let (sites, cors_failure) = match cors_headers(service, &parts).await {
+        Ok(sites) => (sites, None),
+        Err(error) => (None, Some(error)),
+    };
     let audit = AuditContext::default();
     let is_for_identities = identities::is_for(service, &parts);
 
@@ -196,6 +200,12 @@ async fn handle(listener: &Listener, request: Request) -> Response {
         ),
         Err(error) => (None, Err(error.into())),
     };
+    // Without the bucket's rules, a preflight can be neither allowed nor denied.
+    if let Some(failure) = cors_failure
+        && parts.method == Method::OPTIONS
+    {
+        result = Err(failure);
+    }
 
     // Record the result for `kvfs trace`, and render an error in the format of its API.
     traced::record(service, &parts, &audit, &id, begun, &mut result);
@@ -316,6 +326,11 @@ async fn verify_and_dispatch(
         };
         match response {
             Err(error) if error.code == Code::OperationAborted && attempt < ATTEMPTS => {}
+            // SDKs repeat a request after 503, but not after the 409 of `OperationAborted`.
+            Err(error) if error.code == Code::OperationAborted => {
+                let message = "Other requests keep changing the bucket or the object. Try again.";
+                return Err(S3Error::new(Code::ServiceUnavailable, message));
+            }
             Err(error) if error.code == Code::AccessDenied => {
                 return call.check_budget().and(Err(error));
             }
@@ -430,16 +445,18 @@ async fn dispatch(
 async fn cors_headers(
     service: &S3Service,
     parts: &axum::http::request::Parts,
-) -> Option<Vec<(&'static str, String)>> {
-    parts.headers.get(header::ORIGIN)?;
+) -> Result<Option<Vec<(&'static str, String)>>> {
+    if !parts.headers.contains_key(header::ORIGIN) {
+        return Ok(None);
+    }
     let host = parts.headers.get(header::HOST);
     let host = host.and_then(|host| host.to_str().ok()).unwrap_or_default();
     let address = Address::parse(parts.uri.path(), host, service.settings.domain.as_deref());
-    let (Address::Bucket(bucket) | Address::Object(bucket, _)) = address.ok()? else {
-        return None;
+    let Ok(Address::Bucket(bucket) | Address::Object(bucket, _)) = address else {
+        return Ok(None);
     };
-    let bucket = service.store.bucket(&bucket).await.ok()?;
-    cors_of_bucket(service, &bucket, parts)
+    let bucket = service.store.bucket_if_any(&bucket).await?;
+    Ok(bucket.and_then(|bucket| cors_of_bucket(service, &bucket, parts)))
 }
 
 /// Like [`cors_headers`], for a bucket that was already read.

@@ -35,6 +35,7 @@ pub mod rebuild_run;
 pub mod repair_run;
 pub mod requests;
 pub mod run_seed;
+mod s3_histories;
 mod scenario;
 pub mod server_client;
 mod server_scenario;

@@ -137,7 +137,9 @@ impl Model {
             .for_each(|event| by_key.entry(&event.key).or_default().push(event));
         for (key, events) in by_key {
             let before = self.states(key);
-            let after = outcomes(&before, &events);
+            let span = |event: &&Event| event.begun..event.ended;
+            let spans: Vec<_> = events.iter().map(span).collect();
+            let after = final_states(&before, &spans, |state, nth| steps(state, events[nth]));
             if after.is_empty() {
                 return Err(Wrong(explain(key, &before, &events)));
             }
@@ -152,31 +154,33 @@ impl Model {
     }
 }
 
-/// Returns all states in which an order of `events` can end, if it starts in one of `before`.
-fn outcomes(before: &BTreeSet<KeyVersion>, events: &[&Event]) -> BTreeSet<KeyVersion> {
+/// Returns all states in which an order of some events can end, if it starts in one of `before`.
+/// Each event takes effect within its span. `step` returns the possible states after the event with
+/// this index, and none if its response would be wrong.
+pub(crate) fn final_states<S: Clone + Ord>(
+    before: &BTreeSet<S>,
+    spans: &[Range<u64>],
+    step: impl Fn(&S, usize) -> Vec<S>,
+) -> BTreeSet<S> {
     assert!(
-        events.len() < 64,
+        spans.len() < 64,
         "a mask of 64 bits contains the processed events"
     );
 
-    let all = (1u64 << events.len()) - 1;
+    let all = (1u64 << spans.len()) - 1;
     let mut found = BTreeSet::new();
-    let mut known: BTreeSet<(u64, KeyVersion)> =
-        before.iter().map(|state| (0, state.clone())).collect();
+    let mut known: BTreeSet<(u64, S)> = before.iter().map(|state| (0, state.clone())).collect();
     let mut open: Vec<_> = known.iter().cloned().collect();
     while let Some((done, state)) = open.pop() {
         if done == all {
             found.insert(state);
             continue;
         }
-        let left = || (0..events.len()).filter(move |nth| done & (1 << nth) == 0);
-        let first_end = left()
-            .map(|nth| events[nth].ended)
-            .min()
-            .unwrap_or(u64::MAX);
+        let left = || (0..spans.len()).filter(move |nth| done & (1 << nth) == 0);
+        let first_end = left().map(|nth| spans[nth].end).min().unwrap_or(u64::MAX);
         // A request that started after another one's response takes effect after it.
-        for nth in left().filter(|nth| events[*nth].begun <= first_end) {
-            for next in steps(&state, events[nth]) {
+        for nth in left().filter(|nth| spans[*nth].start <= first_end) {
+            for next in step(&state, nth) {
                 let reached = (done | 1 << nth, next);
                 if known.insert(reached.clone()) {
                     open.push(reached);

@@ -67,6 +67,13 @@ pub fn run_servers(
     })
 }
 
+/// Checks that some order of the requests explains all responses to concurrent S3 clients.
+pub fn run_s3_histories(seed: u64) -> Result<RunSummary, Box<Finding>> {
+    report(seed, async |notes| {
+        Box::pin(crate::s3_histories::run(seed, notes)).await
+    })
+}
+
 /// Lets the simulated [`operator`] do this number of tasks.
 pub fn run_operator(
     seed: u64,

@@ -10,15 +10,15 @@ use api::reads::FoundBucket;
 use api::sync::Mutex;
 use api::usage::BucketUsage;
 use domain::BucketName;
-use domain::change::guarded::BucketChange;
-use domain::change::{Change, Refusal};
+use domain::change::{Change, Outcome, Refusal};
 use domain::encryption::{BucketEncryption, Encryption};
+use domain::level::ATOMIC_LEVEL;
 
 use super::attributes::{self, Outline};
 use super::{Cluster, refused};
 use crate::iam::require_level;
-use crate::store::{Bucket, DecidedAt, ListRequest, Listed, ListedBucket, Setting};
-use crate::wire::error::{Code, Result};
+use crate::store::{Bucket, DecidedAt, ListedBucket, Setting};
+use crate::wire::error::{Code, Result, S3Error};
 
 /// Maximum number of buckets that a gateway remembers. Most have less than 1 KiB of settings.
 const MAX_RECENT: usize = 4096;
@@ -96,7 +96,9 @@ impl Cluster {
         match self.commit_settings(name, None, &bucket).await? {
             Ok(()) => Ok(None),
             Err(ObjectError::Refused(Refusal::BucketExists { .. })) => {
-                self.bucket(name).await.map(Some)
+                // If the bucket was deleted meanwhile, the request must be repeated.
+                let known = self.bucket_if_any(name).await?;
+                Ok(Some(known.ok_or(Code::OperationAborted)?))
             }
             Err(error) => Err(refused(error)),
         }
@@ -162,28 +164,33 @@ impl Cluster {
 
     /// Removes a bucket without objects. Its uploads are aborted.
     pub async fn delete_bucket(&self, name: &BucketName, decided_at: DecidedAt) -> Result<()> {
-        let first = |what| ListRequest {
-            what,
-            prefix: Vec::new(),
-            delimiter: Vec::new(),
-            after: Vec::new(),
-            after_place: None,
-            limit: 1,
-        };
-        if !self
-            .browse(name, &first(Listed::Versions))
-            .await?
-            .entries
-            .is_empty()
-        {
-            return Err(Code::BucketNotEmpty.into());
+        if self.has_level(ATOMIC_LEVEL).await? {
+            self.delete_with_uploads(name, decided_at).await?;
+        } else {
+            self.delete_after_uploads(name, decided_at).await?;
         }
-        self.abort_all(name, decided_at).await?;
-        let bucket = name.clone();
-        self.commit(BucketChange::DeleteBucket { bucket }, decided_at)
-            .await?;
         self.buckets.forget(name);
         Ok(())
+    }
+
+    async fn delete_with_uploads(&self, name: &BucketName, settings: DecidedAt) -> Result<()> {
+        let mut has_aborted = false;
+        loop {
+            let bucket = name.clone();
+            let change = Change::DeleteBucketAndUploads { bucket, settings };
+            match self.objects.commit(change).await {
+                Ok(Outcome::Unfinished) => has_aborted = true,
+                Ok(_) => return Ok(()),
+                // A refusal would tell the client that nothing has changed.
+                Err(ObjectError::Refused(refusal)) if has_aborted => {
+                    let message = format!(
+                        "Some uploads were aborted, but the bucket was not deleted: {refusal}."
+                    );
+                    return Err(S3Error::new(Code::ServiceUnavailable, message));
+                }
+                Err(error) => return Err(refused(error)),
+            }
+        }
     }
 
     /// Returns the buckets that belong to `user`, or name this user in their policy or ACL.

@@ -7,12 +7,18 @@
 use std::sync::atomic::Ordering;
 
 use api::Query;
-use domain::BucketName;
+use domain::change::guarded::BucketChange;
 use domain::level::ENFORCING_LEVEL;
+use domain::record::ObjectName;
+use domain::{BucketName, ObjectKey};
 
 use super::{Cluster, refused};
-use crate::store::{Attributes, DecidedAt};
+use crate::store::{Attributes, DecidedAt, Entry, ListRequest, Listed};
 use crate::wire::error::{Code, Result};
+
+/// The number of uploads that are listed at once in order to abort them, before their bucket is
+/// deleted.
+const UPLOADS_PAGE: usize = 100;
 
 impl Cluster {
     /// Returns whether all coordinators know this level.
@@ -57,6 +63,53 @@ impl Cluster {
             attributes.lock.add_default(lock, self.clock.wall_ms());
         }
         Ok(())
+    }
+
+    /// Aborts the uploads of a bucket without objects, and then deletes the bucket, if the state
+    /// machine is too old to do both at once. If the delete is refused, the uploads are gone.
+    pub(super) async fn delete_after_uploads(
+        &self,
+        name: &BucketName,
+        decided_at: DecidedAt,
+    ) -> Result<()> {
+        let first = |what, limit| ListRequest {
+            what,
+            prefix: Vec::new(),
+            delimiter: Vec::new(),
+            after: Vec::new(),
+            after_place: None,
+            limit,
+        };
+        let versions = self.browse(name, &first(Listed::Versions, 1)).await?;
+        if !versions.entries.is_empty() {
+            return Err(Code::BucketNotEmpty.into());
+        }
+
+        let uploads = first(Listed::Uploads, UPLOADS_PAGE);
+        loop {
+            let page = self.browse(name, &uploads).await?;
+            for entry in &page.entries {
+                let Entry::Upload { key, upload } = entry else {
+                    continue;
+                };
+                let object = ObjectName {
+                    bucket: name.clone(),
+                    key: ObjectKey::parse(key).map_err(|_| Code::InternalError)?,
+                };
+                match self.abort(&object, &upload.id, decided_at).await {
+                    // The client has completed or aborted the upload in the meantime.
+                    Err(error) if error.code == Code::NoSuchUpload => {}
+                    result => result?,
+                }
+            }
+            if !page.more {
+                break;
+            }
+        }
+
+        let bucket = name.clone();
+        let change = BucketChange::DeleteBucket { bucket };
+        self.commit(change, decided_at).await.map(drop)
     }
 
     /// Returns whether the state machine knows guards and default retentions. It does unless an

@@ -143,7 +143,8 @@ impl Cluster {
 
     /// Stores content, and commits the change that refers to it. Also returns the content's length,
     /// ETag and checksum, which are meaningless if the commit has failed. Fails if the source of a
-    /// copy cannot be read, or if the content is known to exceed the quota.
+    /// copy cannot be read, or if the content is known to exceed the quota. Fails with
+    /// `OperationAborted` if the source was replaced or deleted before the commit.
     pub(super) async fn store_content(
         &self,
         to: Destination,
@@ -166,7 +167,12 @@ impl Cluster {
                         checksum: source.object.checksum,
                     };
                     let change = change(NewBody::Share(body), size, &summary);
-                    return Ok((self.objects.commit(change).await, size, summary));
+                    return match self.objects.commit(change).await {
+                        Err(ObjectError::Refused(Refusal::BodyGone { .. })) => {
+                            Err(Code::OperationAborted.into())
+                        }
+                        outcome => Ok((outcome, size, summary)),
+                    };
                 }
                 copied(*source, range).await?
             }
@@ -245,8 +251,9 @@ impl Cluster {
         Ok((bucket, found))
     }
 
-    /// Changes an attribute of a version that was found. Fails if another version has replaced it,
-    /// because the caller may have no permissions for the new version.
+    /// Changes an attribute of a version that was found. Fails with `OperationAborted` if that
+    /// version is gone. The request must then begin again, because another version may have
+    /// replaced it, for which the caller needs other permissions.
     pub async fn set_object(
         &self,
         name: &ObjectName,
@@ -258,7 +265,7 @@ impl Cluster {
         let opened = opened.await.map_err(refused)?.version;
         let opened =
             opened.filter(|version| version.at.0 == object.number && !version.row.info.is_marker);
-        let opened = opened.ok_or(Code::NoSuchKey)?;
+        let opened = opened.ok_or(Code::OperationAborted)?;
         let stored = StoredAttributes::of(&opened.row)?;
         let Object {
             mut attributes,
@@ -287,18 +294,20 @@ impl Cluster {
             lock: enforced,
             attributes: StoredAttributes::new(&attributes, checksum, stored.upload).encode(),
         };
-        if !self.has_level(FEED_LEVEL).await? {
-            return self
-                .commit(BucketChange::SetVersion(set), decided_at)
-                .await
-                .map(drop);
+        let change = if self.has_level(FEED_LEVEL).await? {
+            Change::Feed(FeedChange::Set {
+                kind,
+                settings: decided_at,
+                set,
+            })
+        } else {
+            let settings = self.guard(&name.bucket, decided_at).await?;
+            BucketChange::SetVersion(set).guarded_by(settings)
+        };
+        match self.objects.commit(change).await {
+            Err(ObjectError::NotFound) => Err(Code::OperationAborted.into()),
+            outcome => outcome.map(drop).map_err(refused),
         }
-        let change = Change::Feed(FeedChange::Set {
-            kind,
-            settings: decided_at,
-            set,
-        });
-        self.objects.commit(change).await.map(drop).map_err(refused)
     }
 
     /// Deletes objects or versions, and returns a result for each. A missing object is not an

@@ -6,28 +6,24 @@
 //! Gateways of old releases cannot parse an id with a secret, so uploads get no secret while such a
 //! gateway runs.
 
+use ::objects::ObjectError;
 use api::Query;
 use domain::change::guarded::BucketChange;
-use domain::change::{NewBody, Outcome, PutPart};
+use domain::change::{NewBody, Outcome, PutPart, Refusal};
 use domain::encryption::{Encryption, Envelope};
 use domain::record::ObjectName;
 use domain::usage::Destination;
-use domain::{BucketName, LogPosition, codec};
+use domain::{LogPosition, codec};
 use subtle::ConstantTimeEq;
 
 use super::attributes::{self, SECRET, StoredAttributes, StoredUpload, encode_checksum, id_of};
 use super::objects::{new_version, stored};
 use super::{Cluster, Content, refused, refused_condition, unexpected};
 use crate::store::{
-    Attributes, Completion, DecidedAt, Entry, ListRequest, Listed, Part, Stored, Summary, Upload,
-    upload_place,
+    Attributes, Completion, DecidedAt, Part, Stored, Summary, Upload, upload_place,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result};
-
-/// The number of uploads that are listed at once in order to abort them, before their bucket is
-/// deleted.
-const PAGE: usize = 100;
 
 /// Returns the log position in an upload id.
 pub(super) fn position(id: &str) -> Result<LogPosition> {
@@ -70,19 +66,25 @@ impl Cluster {
         }
     }
 
-    /// Returns an upload, or the error `NoSuchUpload`.
+    /// Returns an upload, or the error `NoSuchUpload` or `NoSuchBucket`.
     pub async fn upload(&self, name: &ObjectName, id: &str) -> Result<Upload> {
         let at = position(id)?;
         let row = self.query(Query::upload(name.clone(), at)).await?;
         let found = row.map(|row| attributes::upload(at, &row)).transpose()?;
         let found = found.filter(|upload| upload.id.as_bytes().ct_eq(id.as_bytes()).into());
+        if found.is_none() {
+            // The upload may have ended together with its bucket, since the caller has read that.
+            self.bucket(&name.bucket).await?;
+        }
         found.ok_or_else(|| Code::NoSuchUpload.into())
     }
 
     /// Returns the parts of an upload, in the order of their numbers.
     pub async fn parts(&self, name: &ObjectName, id: &str) -> Result<Vec<Part>> {
-        self.upload(name, id).await?;
+        // Look for the upload last. If it ended just before its parts were read, it would otherwise
+        // seem to have none.
         let parts = self.query(Query::parts(position(id)?)).await?;
+        self.upload(name, id).await?;
         parts.into_iter().map(attributes::part).collect()
     }
 
@@ -190,6 +192,14 @@ impl Cluster {
             when.clone(),
         );
         let outcome = self.objects.commit(change).await;
+        // A part that was sent again meanwhile can still have the ETag that the client has named.
+        if matches!(
+            outcome,
+            Err(ObjectError::Refused(Refusal::PartDiffers { .. }))
+        ) && self.query(Query::parts(position(&id)?)).await? != found
+        {
+            return Err(Code::OperationAborted.into());
+        }
         let outcome = outcome.map_err(|error| refused_condition(error, &when))?;
         stored(outcome, size, summary)
     }
@@ -222,38 +232,5 @@ impl Cluster {
             upload: position(id)?,
         };
         self.commit(change, decided_at).await.map(drop)
-    }
-
-    /// Aborts all uploads in a bucket.
-    pub(super) async fn abort_all(&self, bucket: &BucketName, decided_at: DecidedAt) -> Result<()> {
-        let first = ListRequest {
-            what: Listed::Uploads,
-            prefix: Vec::new(),
-            delimiter: Vec::new(),
-            after: Vec::new(),
-            after_place: None,
-            limit: PAGE,
-        };
-        loop {
-            let page = self.browse(bucket, &first).await?;
-            for entry in &page.entries {
-                let Entry::Upload { key, upload } = entry else {
-                    continue;
-                };
-                let key = domain::ObjectKey::parse(key).map_err(|_| Code::InternalError)?;
-                let bucket = bucket.clone();
-                match self
-                    .abort(&ObjectName { bucket, key }, &upload.id, decided_at)
-                    .await
-                {
-                    // The client has completed or aborted the upload in the meantime.
-                    Err(error) if error.code == Code::NoSuchUpload => {}
-                    result => result?,
-                }
-            }
-            if !page.more {
-                return Ok(());
-            }
-        }
     }
 }

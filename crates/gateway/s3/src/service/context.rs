@@ -77,7 +77,7 @@ pub(super) struct RequestContext<'a> {
     /// For the audit log.
     pub audit: &'a AuditContext,
     /// The tags that an object gets, if they are not in a header.
-    new_tags: OnceLock<Tags>,
+    new_tags: Mutex<Option<Tags>>,
     /// The tags in the header, parsed once, because a policy can ask for them for each condition
     /// and key.
     header_tags: OnceLock<Result<Tags>>,
@@ -134,7 +134,7 @@ impl<'a> RequestContext<'a> {
             signer: None,
             body,
             audit,
-            new_tags: OnceLock::new(),
+            new_tags: Mutex::new(None),
             header_tags: OnceLock::new(),
             envelope: None,
             new_lock: OnceLock::new(),
@@ -310,7 +310,7 @@ impl<'a> RequestContext<'a> {
             signer: None,
             body: self.body,
             audit: self.audit,
-            new_tags: tags.map_or_else(OnceLock::new, OnceLock::from),
+            new_tags: Mutex::new(tags),
             header_tags: OnceLock::new(),
             envelope: None,
             new_lock: OnceLock::new(),
@@ -430,17 +430,18 @@ impl<'a> RequestContext<'a> {
 
     /// Returns the tags that the request gives to an object. Policies can have conditions on them.
     pub fn new_tags(&self) -> Result<Tags> {
-        if let Some(tags) = self.new_tags.get() {
-            return Ok(tags.clone());
+        if let Some(tags) = self.new_tags.lock().clone() {
+            return Ok(tags);
         }
         let tagging = self.header("x-amz-tagging").unwrap_or_default();
         let parse = || documents::tags_in_header(tagging, MAX_TAGS);
         self.header_tags.get_or_init(parse).clone()
     }
 
-    /// Replaces the tags in the header. Call it before permissions are checked.
+    /// Replaces the tags in the header. Call it before permissions are checked. The retry of a copy
+    /// can set other tags than its first attempt.
     pub fn set_new_tags(&self, tags: Tags) {
-        self.new_tags.set(tags).ok();
+        *self.new_tags.lock() = Some(tags);
     }
 
     /// Sets the object lock that policy conditions see, if it does not come from the request's
@@ -462,12 +463,16 @@ impl<'a> RequestContext<'a> {
         Some(bucket)
     }
 
-    /// Returns the cached settings of the bucket, if they let the caller put into it. This saves a
-    /// round trip. The store refuses the put if the settings have changed.
-    pub fn recent_bucket_to_write(&self) -> Option<Arc<Bucket>> {
+    /// Returns the cached settings of the bucket, if they allow `action`. This saves a round trip.
+    /// A later step of the request must notice if the settings have changed.
+    pub fn recent_bucket_for(
+        &self,
+        action: &'static str,
+        permission: Permission,
+    ) -> Option<Arc<Bucket>> {
         let bucket = self.recent_bucket()?;
-        let grant = Some((&bucket.acl, Permission::Write));
-        let is_allowed = self.is_authorized(&bucket, "s3:PutObject", grant, self.target().ok()?);
+        let grant = Some((&bucket.acl, permission));
+        let is_allowed = self.is_authorized(&bucket, action, grant, self.target().ok()?);
         is_allowed.then_some(bucket)
     }
 

@@ -44,6 +44,50 @@ fn server_that_is_cut_off_from_the_leader_follows_each_change() {
 }
 
 #[test]
+fn server_that_cannot_read_the_keys_does_not_deny_new_ones() {
+    on_one_thread(async {
+        let store = Store::start().await;
+        store.put_url_key(1).await;
+        assert_eq!(store.native_status(1, "PUT").await, 201);
+
+        store.cut_off();
+        store.put_key("third", SECRET).await;
+        store.put_key("second", "another-secret-of-this-key").await;
+        store.put_url_key(2).await;
+        let statuses = async || {
+            [
+                store.status("third", SECRET, Method::GET).await,
+                store
+                    .status("second", "another-secret-of-this-key", Method::GET)
+                    .await,
+                store.native_status(2, "GET").await,
+                store.status("invented", SECRET, Method::GET).await,
+                store.native_status(3, "GET").await,
+            ]
+        };
+        assert_eq!(statuses().await, [503; 5]);
+
+        store.cluster.network().mend();
+        pass(30 * SECOND).await;
+        assert_eq!(statuses().await, [200, 200, 200, 403, 401]);
+    })
+}
+
+#[test]
+fn server_that_cannot_read_the_cors_rules_does_not_deny_a_preflight() {
+    on_one_thread(async {
+        let store = Store::start().await;
+        let preflight = format!(
+            "OPTIONS /{SERVER_BUCKET}/k HTTP/1.1\r\nhost: kvfs\r\norigin: https://example.org\r\n\
+             access-control-request-method: GET\r\n\r\n"
+        );
+        assert_eq!(store.raw_status(&preflight).await, 403);
+        store.cut_off();
+        assert_eq!(store.raw_status(&preflight).await, 503);
+    })
+}
+
+#[test]
 fn paused_server_refuses_only_the_waiting_requests_of_a_removed_key() {
     on_one_thread(async {
         let store = Store::start().await;
@@ -225,6 +269,14 @@ impl Store {
         self.coordinator().rotate_url_key(&rotation).await.unwrap();
     }
 
+    /// Cuts the follower off from both other servers.
+    fn cut_off(&self) {
+        for other in (0..3).filter(|other| *other != self.follower) {
+            let network = self.cluster.network();
+            network.set_cut(Server(self.follower), Server(other), true);
+        }
+    }
+
     fn pause(&self) {
         self.cluster
             .network()
@@ -245,9 +297,13 @@ impl Store {
     }
 
     async fn native_status(&self, kid: u8, method: &str) -> u16 {
+        self.raw_status(&head(kid, method, "k", "content-length: 0\r\n"))
+            .await
+    }
+
+    async fn raw_status(&self, head: &str) -> u16 {
         let address = Server(self.follower).address();
         let mut connection = self.cluster.connector().connect(&address).await.unwrap();
-        let head = head(kid, method, "k", "content-length: 0\r\n");
         connection.write_all(head.as_bytes()).await.unwrap();
         read_status(&mut connection).await.unwrap()
     }

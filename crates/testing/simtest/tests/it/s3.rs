@@ -17,18 +17,21 @@ mod ended_access;
 mod events;
 mod failover;
 mod forks;
+mod histories;
 mod identities;
 mod levels;
 mod limits;
 mod model;
 mod operators;
 mod quotas;
+mod races;
 mod replication_rules;
 mod signer;
 mod sites;
 mod summaries;
 mod targets;
 mod tokens;
+mod unknown_keys;
 mod websites;
 
 use std::collections::BTreeMap;
@@ -506,7 +509,7 @@ fn a_replaced_version_stays_readable_and_cannot_be_changed() {
         assert_eq!(to_bytes(body, 3).await.unwrap(), "old");
         let held = Attribute::LegalHold(true);
         let changed = run.store.set_object(&name, &old.object, held, None).await;
-        assert_eq!(changed, Err(Code::NoSuchKey.into()));
+        assert_eq!(changed, Err(Code::OperationAborted.into()));
     });
 }
 

@@ -169,9 +169,10 @@ pub(in crate::service) async fn create(call: &RequestContext<'_>) -> Result<Resp
         let target = call.target()?;
         let is_own =
             |bucket: Arc<Bucket>| bucket.acl.owner == user && may_locate(call, &bucket, target);
-        // If the bucket cannot be read, treat it as another account's, so the request is still
-        // refused.
-        let is_own = call.any_bucket().await.is_ok_and(is_own);
+        let is_own = match call.any_bucket().await {
+            Err(error) if error.code.status().is_server_error() => return Err(error),
+            found => found.is_ok_and(is_own),
+        };
         return Err(if is_own {
             Code::BucketAlreadyOwnedByYou
         } else {
@@ -191,10 +192,7 @@ pub(in crate::service) async fn create(call: &RequestContext<'_>) -> Result<Resp
             S3Error::new(Code::InvalidArgument, message)
         })?),
     };
-    let acl = Acl::in_headers(call.headers, &user, &user, &|name| {
-        call.store().is_user(name)
-    })?;
-    let acl = acl.filter(|_| !call.s3_service.settings.ignores_acl_headers);
+    let acl = acl_of_new_bucket(call, &user).await?;
     let is_private = acl.as_ref().is_none_or(|acl| *acl == Acl::private(&user));
     if ownership == Some(Ownership::BucketOwnerEnforced) && !is_private {
         return Err(Code::InvalidBucketAclWithObjectOwnership.into());
@@ -251,6 +249,19 @@ pub(in crate::service) async fn create(call: &RequestContext<'_>) -> Result<Resp
             Ok(response)
         }
     }
+}
+
+/// Returns the ACL that the headers ask for.
+async fn acl_of_new_bucket(call: &RequestContext<'_>, owner: &str) -> Result<Option<Acl>> {
+    let parse = || {
+        let is_user = |name: &str| call.store().is_user(name);
+        Acl::in_headers(call.headers, owner, owner, &is_user)
+    };
+    if parse().is_err() {
+        // A grantee may be newer than the cached keys, and this request has not read anything yet.
+        call.store().confirm_keys().await?;
+    }
+    Ok(parse()?.filter(|_| !call.s3_service.settings.ignores_acl_headers))
 }
 
 pub(in crate::service) async fn delete(call: &RequestContext<'_>) -> Result<Response> {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api::conditions::{self, ConditionResult, ReadPart};
 use axum::response::Response;
+use domain::change::Precondition;
 use domain::encryption::Parent;
 use domain::record::ObjectName;
 
@@ -204,7 +205,17 @@ pub(in crate::service) async fn object(call: &RequestContext<'_>) -> Result<Resp
         let inherited = inherited.filter(|(name, _)| !is_own(name));
         attributes.headers.extend(inherited.cloned());
     }
-    let when = call.precondition().await?;
+    let mut when = call.precondition().await?;
+    // A copy of an object onto itself must not undo a put or a delete that commits meanwhile.
+    let etag = &source.opened.object.etag;
+    let is_pinned =
+        source.name == name && source.version.is_none() && when.holds(Some(etag.as_str()));
+    if is_pinned {
+        when = Precondition {
+            if_match: Some(vec![etag.clone()]),
+            if_none_match: None,
+        };
+    }
     let (version, tags) = (source.shown_version(), attributes.tags.clone());
     // In two cases, the copy must not share the stored content of its source. Copying an encrypted
     // object onto itself is the way to encrypt it again with the newest version of its KMS key. And
@@ -217,7 +228,10 @@ pub(in crate::service) async fn object(call: &RequestContext<'_>) -> Result<Resp
     let is_written = of_client || (source.name == name && encryption.is_some());
     let content = checksums::copy(source.opened, None, algorithm, is_written).await?;
     let stored = call.store().put(&name, attributes, content, when).await;
-    let stored = stored.map_err(of_source)?;
+    let stored = stored.map_err(|error| match error.code {
+        Code::PreconditionFailed | Code::NoSuchKey if is_pinned => Code::OperationAborted.into(),
+        _ => of_source(error),
+    })?;
     let text = XmlWriter::document("CopyObjectResult", NAMESPACE, |xml| {
         write_result(
             xml,

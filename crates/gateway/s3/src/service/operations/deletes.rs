@@ -10,7 +10,7 @@ use domain::{BucketName, LogPosition, ObjectKey};
 use crate::access::acl::Permission;
 use crate::cluster::ObjectLookup;
 use crate::service::context::{RequestContext, Resource};
-use crate::service::{document, empty, outdated, set};
+use crate::service::{ATTEMPTS, document, empty, outdated, set};
 use crate::store::{Bucket, Deleted, Deletion, NewMarker};
 use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
@@ -22,6 +22,11 @@ const MAX_DOCUMENT: usize = 2 << 20;
 /// Maximum number of denied keys in a line of the audit log. Callers without any permission could
 /// otherwise flood the log.
 const MAX_DENIED: usize = 10;
+
+const NOTHING_DELETED: Deleted = Deleted {
+    version: None,
+    is_marker: false,
+};
 
 const IF_SIZE: &str = "x-amz-if-match-size";
 const IF_TIME: &str = "x-amz-if-match-last-modified-time";
@@ -67,16 +72,7 @@ async fn delete_in(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Respons
     let Some(deletion) = pinned(call, &name.bucket, deletion, size, time).await? else {
         return Ok(empty(StatusCode::NO_CONTENT));
     };
-    let mut results = call
-        .store()
-        .delete(
-            &name.bucket,
-            marker(call, bucket)?,
-            vec![deletion],
-            bucket.changed_at,
-        )
-        .await?;
-    let deleted = results.pop().ok_or(Code::InternalError)??;
+    let deleted = commit_one(call, bucket, deletion).await?;
 
     let mut response = empty(StatusCode::NO_CONTENT);
     if let Some(version) = deleted.version {
@@ -97,14 +93,13 @@ pub(in crate::service) async fn delete_many(call: &RequestContext<'_>) -> Result
     // The results keep the order of the request. All allowed deletes go to the store in one batch.
     let mut results: Vec<Option<Result<Deleted>>> = Vec::with_capacity(wanted.len());
     let mut deletions = Vec::new();
+    let mut sent = Vec::new();
     for deletion in &wanted {
         match allowed_deletion(call, &bucket, &name, deletion).await {
-            Ok(None) => results.push(Some(Ok(Deleted {
-                version: None,
-                is_marker: false,
-            }))),
-            Ok(Some(deletion)) => {
-                deletions.push(deletion);
+            Ok(None) => results.push(Some(Ok(NOTHING_DELETED))),
+            Ok(Some(allowed)) => {
+                deletions.push(allowed);
+                sent.push(deletion);
                 results.push(None);
             }
             Err(error) => results.push(Some(Err(error))),
@@ -127,10 +122,20 @@ pub(in crate::service) async fn delete_many(call: &RequestContext<'_>) -> Result
             })
         });
     *call.audit.keys.lock() = named.chain(denied.take(MAX_DENIED)).collect();
-    let done = call
+    let mut done = call
         .store()
         .delete(&name, marker(call, &bucket)?, deletions, bucket.changed_at)
         .await?;
+    // Repeat only the keys that were overwritten after their conditions were checked. Repeating the
+    // whole request would give the other keys a second delete marker.
+    for (deletion, result) in sent.into_iter().zip(&mut done) {
+        for _ in 1..ATTEMPTS {
+            if !matches!(result, Err(error) if error.code == Code::OperationAborted) {
+                break;
+            }
+            *result = delete_again(call, deletion).await;
+        }
+    }
     for (named, result) in call.audit.keys.lock().iter_mut().zip(&done) {
         named.error = result.as_ref().err().map(|error| error.code.name());
     }
@@ -154,6 +159,34 @@ pub(in crate::service) async fn delete_many(call: &RequestContext<'_>) -> Result
         }
     });
     Ok(document(text))
+}
+
+/// Authorizes one key of a batch again, checks its conditions, and deletes it.
+async fn delete_again(call: &RequestContext<'_>, wanted: &documents::Deletion) -> Result<Deleted> {
+    let bucket = call.any_bucket().await?;
+    let name = call.bucket_name()?;
+    match allowed_deletion(call, &bucket, name, wanted).await? {
+        Some(deletion) => commit_one(call, &bucket, deletion).await,
+        None => Ok(NOTHING_DELETED),
+    }
+}
+
+async fn commit_one(
+    call: &RequestContext<'_>,
+    bucket: &Bucket,
+    deletion: Deletion,
+) -> Result<Deleted> {
+    let name = call.bucket_name()?;
+    let mut results = call
+        .store()
+        .delete(
+            name,
+            marker(call, bucket)?,
+            vec![deletion],
+            bucket.changed_at,
+        )
+        .await?;
+    results.pop().ok_or(Code::InternalError)?
 }
 
 pub(in crate::service) fn marker(call: &RequestContext<'_>, bucket: &Bucket) -> Result<NewMarker> {

@@ -57,7 +57,10 @@ pub(in crate::service) async fn list(call: &RequestContext<'_>) -> Result<Respon
         Operation::ListMultipartUploads => (Listed::Uploads, "s3:ListBucketMultipartUploads"),
         _ => (Listed::Current, "s3:ListBucket"),
     };
-    let bucket = call.bucket(action, Some(Permission::Read)).await?;
+    let before = match call.recent_bucket_for(action, Permission::Read) {
+        Some(recent) => recent,
+        None => call.bucket(action, Some(Permission::Read)).await?,
+    };
     let is_url = match call.parameter("encoding-type") {
         None | Some("") => false,
         Some("url") => true,
@@ -71,6 +74,14 @@ pub(in crate::service) async fn list(call: &RequestContext<'_>) -> Result<Respon
     let encoding = Encoding { is_url };
     let query = query(call, what).await?;
     let mut page = call.store().browse(call.bucket_name()?, &query).await?;
+
+    // Decide with settings that are at least as new as the page. The bucket may have been deleted
+    // since it was last read, and its name may belong to another account.
+    let bucket = call.bucket(action, Some(Permission::Read)).await?;
+    if bucket.created_ms != before.created_ms {
+        return Err(Code::OperationAborted.into());
+    }
+
     // If a page continues after a position within a key, the metadata reports none of that key's
     // versions as the latest. But after `BEFORE_NEWEST` the first entry is the latest, so correct
     // the flag.

@@ -29,7 +29,7 @@ use crate::wire::xml::{NAMESPACE, XmlWriter};
 pub(in crate::service) async fn put(call: &RequestContext<'_>) -> Result<Response> {
     // Use the cached bucket settings only if they allow the put. If they are stale, the commit then
     // fails. A refusal has no commit to reveal that, so it is checked again with fresh settings.
-    let recent = call.recent_bucket_to_write();
+    let recent = call.recent_bucket_for("s3:PutObject", Permission::Write);
     let recent = recent.and_then(|bucket| Some((new_attributes(call, &bucket).ok()?, bucket)));
     let (attributes, bucket) = match recent {
         Some(recent) => recent,

@@ -236,32 +236,19 @@ pub(in crate::service) async fn complete(call: &RequestContext<'_>) -> Result<Re
     let store = call.store();
     let (mut stored, tags, envelope) = match store.upload(&name, &id).await {
         Ok(upload) => {
-            // The bucket may have forbidden public ACLs since the upload began.
-            refuse_public(&bucket, Some(&upload.attributes.acl))?;
-            encryption::refuse_blocked(&bucket, &upload)?;
-            encryption::of_upload(call, upload.envelope.as_ref())?;
-            let parts = store.parts(&name, &id).await?;
-            let chosen = choose(&named, &parts, call.s3_service.settings.min_part_bytes)?;
-            let summary = summary(call, &upload, &chosen)?;
-            let completion = Completion {
-                name: name.clone(),
-                id,
-                parts: named
-                    .into_iter()
-                    .map(|part| (part.number, part.etag))
-                    .collect(),
-                summary,
-                source: crate::service::source_marks::sent(call, &bucket)?,
-                original_ms: crate::service::source_marks::original_ms(call, &bucket)?,
-                replica: None,
-                when: call.precondition().await?,
-                decided_at: bucket.changed_at,
-            };
-            (
-                store.complete(completion).await?,
-                upload.attributes.tags,
-                upload.envelope,
-            )
+            let stored = join_parts(call, &bucket, &upload, named).await;
+            // If another request has ended the upload meanwhile, the refusal may be due to that.
+            // The other request can even be an earlier attempt of the same client.
+            if stored.as_ref().is_err_and(is_refusal)
+                && store
+                    .upload(&name, &id)
+                    .await
+                    .as_ref()
+                    .is_err_and(is_refusal)
+            {
+                return Err(Code::OperationAborted.into());
+            }
+            (stored?, upload.attributes.tags, upload.envelope)
         }
         // The upload may already be complete: a client that did not get the response repeats the
         // request with the same parts.
@@ -286,6 +273,42 @@ pub(in crate::service) async fn complete(call: &RequestContext<'_>) -> Result<Re
     encryption::describe(&mut response, encryption.as_ref());
     describe_checksum(&mut response, stored.checksum.as_ref());
     Ok(response)
+}
+
+/// Writes the object of an upload from the parts that the client has named.
+async fn join_parts(
+    call: &RequestContext<'_>,
+    bucket: &Bucket,
+    upload: &Upload,
+    named: Vec<NamedPart>,
+) -> Result<Stored> {
+    // The bucket may have forbidden public ACLs since the upload began.
+    refuse_public(bucket, Some(&upload.attributes.acl))?;
+    encryption::refuse_blocked(bucket, upload)?;
+    encryption::of_upload(call, upload.envelope.as_ref())?;
+    let name = call.object_name()?;
+    let parts = call.store().parts(&name, &upload.id).await?;
+    let chosen = choose(&named, &parts, call.s3_service.settings.min_part_bytes)?;
+    let summary = summary(call, upload, &chosen)?;
+    let completion = Completion {
+        name,
+        id: upload.id.clone(),
+        parts: named
+            .into_iter()
+            .map(|part| (part.number, part.etag))
+            .collect(),
+        summary,
+        source: crate::service::source_marks::sent(call, bucket)?,
+        original_ms: crate::service::source_marks::original_ms(call, bucket)?,
+        replica: None,
+        when: call.precondition().await?,
+        decided_at: bucket.changed_at,
+    };
+    call.store().complete(completion).await
+}
+
+fn is_refusal(error: &S3Error) -> bool {
+    error.code.status().is_client_error()
 }
 
 fn completed_document(call: &RequestContext<'_>, name: &ObjectName, stored: &Stored) -> String {

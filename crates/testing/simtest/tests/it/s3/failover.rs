@@ -36,6 +36,13 @@ impl Gateway {
         (status, String::from_utf8_lossy(&body).into())
     }
 
+    /// Runs a line of a script.
+    pub async fn line(&self, line: &str) {
+        let clock = self.service.clock.clone();
+        let mut run = Run::new(self.store.clone(), clock, None, None);
+        run.line(line).await;
+    }
+
     /// Sends a request that must succeed.
     pub async fn send_request(&self, head: &str, body: &str) -> String {
         let (status, body) = self.send(head, body).await;

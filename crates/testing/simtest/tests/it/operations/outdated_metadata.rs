@@ -155,7 +155,7 @@ async fn roll_back_a_majority() -> (Site, String) {
             config.gateway.as_mut().unwrap().website_addr = Some(format!(":{WEBSITE_PORT}"));
         });
     }
-    site.files(0).restore(&image);
+    site.restore(0, &image);
     site.switch_on(0);
     site.switch_on(2);
     pass(30 * SECOND).await;

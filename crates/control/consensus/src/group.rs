@@ -21,6 +21,7 @@ mod start;
 mod status;
 #[cfg(test)]
 mod tests;
+mod withdrawal;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -82,6 +83,8 @@ pub(crate) struct Inner {
     read_rounds: Arc<ReadRounds>,
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,
+    /// The first index of the log that this process can have written.
+    first_own_index: u64,
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) failure: Failure,
     pub(crate) ballast: Ballast,
@@ -251,6 +254,10 @@ impl Group {
 
             let lost = || ProposeError::OutcomeUnknown("the group is shutting down".into());
             match self.unless_it_hangs(reply).await {
+                // This member may already have saved its tables, without the change.
+                Some(Ok(Ok(_))) if self.inner.rolled_back.is_withdrawing() => Err(
+                    ProposeError::OutcomeUnknown("this coordinator was rolled back".into()),
+                ),
                 Some(reply) => reply.unwrap_or_else(|_| {
                     Err(self
                         .inner
@@ -512,6 +519,12 @@ impl Group {
     pub fn has_saved_lost_changes(&self) -> bool {
         self.must_be_replaced()
             && self.inner.rolled_back.cause() == Some(RollbackCause::LostChanges)
+    }
+
+    /// As the leader: returns whether the member `node` has withdrawn because it was set back to a
+    /// time when it was the only voter. It may have used its disks without the others since then.
+    pub fn was_only_voter(&self, node: u64) -> bool {
+        self.inner.followers.was_only_voter(node)
     }
 
     /// Returns `false` if requests must fail because the disk hangs. A sole voter first waits for a

@@ -21,6 +21,7 @@
 //! |---|---|
 //! | acknowledged proposals survive a power failure | the log is synced before a commit (`log`) |
 //! | a log id is never used twice | opening syncs the log; a restarted leader needs an election |
+//! | no member follows another history | members compare the contents of entries (`raft::divergence`) |
 //! | the tables match the log | every transaction contains its log index (`tables`) |
 //! | reads see all acknowledged proposals | they await a majority's read index ([`Group::read`]) |
 //! | a restore repeats no log index | it skips far ahead and starts a new generation (`recovery`) |

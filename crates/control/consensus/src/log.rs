@@ -15,12 +15,14 @@
 //! | [`frame`] | the format, and how an incomplete write is distinguished from damage |
 //! | [`files`] | writes frames, and prepares files |
 //! | [`contents`] | the newest entries in memory, and the file positions of the others |
+//! | [`fingerprint`] | checksums with which members compare their logs |
 //! | [`store`] | the log in openraft's terms |
 //! | [`holds`] | keeps entries that are still needed |
 //! | [`salvage`] | reads what is left of a damaged log |
 
 mod contents;
 pub(crate) mod files;
+pub(crate) mod fingerprint;
 pub(crate) mod frame;
 pub(crate) mod holds;
 pub(crate) mod salvage;
@@ -180,8 +182,15 @@ impl Log {
         let mut state = LogState::default();
         let files = Files::open(directory, |operations, place| {
             for operation in operations {
+                let purged = match operation {
+                    Operation::Purge(upto, _) => {
+                        fingerprint::in_contents(&state.contents, upto.index)
+                    }
+                    _ => None,
+                };
                 state.contents.apply(operation)?;
                 state.contents.note_written(operation, place);
+                state.contents.remember_purged(purged);
             }
             state.contents.shrink(settings.log_cache_bytes, u64::MAX);
             Ok(())
@@ -235,7 +244,9 @@ impl Log {
 
     /// Removes the entries up to and including `upto`.
     pub(crate) fn purge(self: &Arc<Self>, upto: EntryId, done: Done) {
+        let purged = self.fingerprint_at(upto.index);
         self.write(done, |contents| Operation::Purge(upto, contents.vote));
+        self.state.lock().contents.remember_purged(purged);
     }
 
     /// Applies an operation to the entries in memory, and adds it to the next frame.
@@ -311,12 +322,7 @@ impl Log {
             }
             state.contents.find(from, to, bytes)?
         };
-        let mut entries = Vec::new();
-        for (place, indexes) in found.stored {
-            entries.extend(api::workers::blocking(|| place.read(indexes))?);
-        }
-        entries.extend(found.recent);
-        Ok(entries)
+        found.read()
     }
 
     /// Returns statistics about syncs.

@@ -1,6 +1,7 @@
 //! The state machine and the network for openraft, and the detection of faults that openraft does
 //! not notice.
 
+mod compat;
 pub(crate) mod divergence;
 pub(crate) mod leadership;
 pub(crate) mod machine;
@@ -10,6 +11,7 @@ pub(crate) mod peer;
 pub(crate) mod read_ahead;
 pub(crate) mod rollback;
 pub(crate) mod running;
+pub(crate) mod shared_history;
 pub(crate) mod slow_syncs;
 pub(crate) mod stall;
 mod throttle;

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::{Commands, Entry, Membership, Node, StoredMembership, TypeConfig, Vote};
 
 /// The position of an entry: the term of the leader that wrote it, and its index. No two entries
-/// have the same position.
+/// have the same position, unless a member was set back to an older copy (see [`Fingerprint`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct EntryId {
     pub(crate) term: u64,
@@ -37,6 +37,51 @@ impl EntryId {
     pub(crate) fn to_raft(self) -> RaftLogId {
         LogId::new_term_index(self.term, self.index)
     }
+
+    /// Returns whether no log can contain both entries, because terms never fall along a log.
+    pub(crate) fn contradicts(self, other: Self) -> bool {
+        self.term != other.term && self.term.cmp(&other.term) != self.index.cmp(&other.index)
+    }
+}
+
+/// Identifies an entry by its contents, and with it the history that ends in this entry (see
+/// [`fingerprint`](crate::log::fingerprint)).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Fingerprint {
+    pub(crate) id: EntryId,
+    /// `None` if the entry was purged or cannot be read.
+    pub(crate) crc: Option<u32>,
+}
+
+impl Fingerprint {
+    /// Returns whether a log with this entry has `other`, which has the same index.
+    pub(crate) fn compare(self, other: Self) -> Presence {
+        match self.crc.zip(other.crc) {
+            _ if self.id != other.id => Presence::Missing,
+            Some((own, other)) if own == other => Presence::Present,
+            Some(_) => Presence::Missing,
+            None => Presence::Unknown,
+        }
+    }
+}
+
+/// Whether a log has an entry of another log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Presence {
+    Present,
+    /// The log ends before the entry, or has another entry in its place.
+    Missing,
+    /// One of the two entries was purged or cannot be read.
+    Unknown,
+}
+
+/// The voters of a group, as one member sees them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Voters {
+    OnlyThisMember,
+    /// This also describes a new member, which knows no voters yet.
+    OnlyAnother,
+    Several,
 }
 
 /// A vote: the candidate, the term, and whether a majority granted it. Ordered like Raft's votes.
@@ -164,6 +209,16 @@ impl Members {
     /// Returns the number of voters and learners.
     pub(crate) fn count(&self) -> usize {
         self.addresses.len()
+    }
+
+    /// Returns the voters, as the member `me` sees them.
+    pub(crate) fn voters(&self, me: u64) -> Voters {
+        let mut ids = self.voters.iter().flatten();
+        match ids.next() {
+            Some(first) if ids.any(|id| id != first) => Voters::Several,
+            Some(first) if *first == me => Voters::OnlyThisMember,
+            _ => Voters::OnlyAnother,
+        }
     }
 
     /// Returns all members: id, address, and `true` if it votes.

@@ -42,7 +42,7 @@ use redb::{Database, WriteTransaction};
 
 use crate::failure::Failure;
 use crate::progress::{CountingTables, Progress};
-use crate::record::{Applied, EntryId, Kind, LogEntry, Members, damaged, decode};
+use crate::record::{Applied, EntryId, Kind, LogEntry, Members, Voters, damaged, decode};
 use buffer::{Buffer, Change};
 use change_log::ChangeLog;
 use copy::CompactCopy;
@@ -445,6 +445,16 @@ impl Store {
     /// Returns the log position of the tables.
     pub(crate) fn applied(&self) -> Applied {
         self.state.lock().applied.clone()
+    }
+
+    /// Returns the last applied entry.
+    pub(crate) fn last_applied(&self) -> Option<EntryId> {
+        self.state.lock().applied.last
+    }
+
+    /// Returns the voters after the last applied entry, as the member `me` sees them.
+    pub(crate) fn voters(&self, me: u64) -> Voters {
+        self.state.lock().applied.members.voters(me)
     }
 
     /// Returns the last applied entry, unless this is the only member.

@@ -12,8 +12,11 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::ops::RangeInclusive;
 
-use crate::record::{EntryId, Kind, LogEntry, StoredVote};
+use crate::record::{EntryId, Fingerprint, Kind, LogEntry, Presence, StoredVote, Voters};
 use crate::types::TypeConfig;
+
+/// The beginning of the refusal of a message that cannot be decoded, in all releases.
+pub(crate) const UNKNOWN_MESSAGE: &str = "not a message between coordinators";
 
 /// A cluster and its generation. A restore or a recovery starts a new generation, and members of
 /// the old one must not take part in it.
@@ -92,6 +95,65 @@ pub(crate) enum MemberRequest {
     /// From the leader: all members have the log up to this index. Releases below level 19 refuse
     /// this request, which the leader ignores.
     Replicated(u64),
+    /// Like [`MemberRequest::Append`], but both sides compare the contents of their logs. Releases
+    /// up to 0.8.0 know neither this request nor the following ones.
+    CheckedAppend(CheckedAppend),
+    /// Like [`MemberRequest::Ballot`], but asks for a [`LogSummary`].
+    CheckedBallot,
+    /// Like [`MemberRequest::ReadIndexWith`], but the leader checks the sender's history first.
+    CheckedReadIndex(LogSummary),
+    /// From the leader, whose history differs from the receiver's: asks for a comparison.
+    Compare(History),
+    /// From the leader, after a comparison: the receiver must leave the group.
+    Withdraw {
+        /// An index up to which the leader is known to have the receiver's history.
+        shared: Option<u64>,
+    },
+}
+
+/// Entries or a heartbeat, with the facts that the follower checks before it accepts them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct CheckedAppend {
+    pub(crate) append: Append,
+    /// The checksum in the fingerprint of the entry `append.previous`.
+    pub(crate) previous_crc: Option<u32>,
+    /// The voters, as the leader sees them.
+    pub(crate) voters: Voters,
+}
+
+/// A member's vote, and the newest of its entries that its leader must have too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LogSummary {
+    /// The vote is read last, so it is at least as new as the terms that wrote the entries.
+    pub(crate) vote: Option<StoredVote>,
+    pub(crate) applied: Option<Fingerprint>,
+    /// The last entry of the log, if it is of the vote's term, and was not applied yet.
+    pub(crate) newest: Option<Fingerprint>,
+}
+
+/// What a member tells another member whose history differs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct History {
+    pub(crate) summary: LogSummary,
+    pub(crate) voters: Voters,
+    pub(crate) landmarks: Vec<Landmark>,
+}
+
+/// Something by which another member can tell that it has this member's last change by a user (see
+/// [`shared_history`](crate::raft::shared_history)).
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Landmark {
+    /// The entry with that change, or a later one.
+    Entry(Fingerprint),
+    /// The last event of the cluster in the term of that change.
+    Event {
+        number: u64,
+        crc: u32,
+        /// The index of the entry with the change.
+        change: u64,
+        /// The wall clock in that entry.
+        change_ms: u64,
+    },
 }
 
 /// The hash of a range of rows after a *mark*, a log entry at which all members compare their
@@ -168,6 +230,27 @@ pub(crate) enum PeerResponse {
     Report(MemberReport),
     /// To [`MemberRequest::Ballot`].
     Ballot(Option<StoredVote>),
+    /// To [`MemberRequest::CheckedAppend`].
+    CheckedAppend {
+        appended: Appended,
+        level: u32,
+        summary: LogSummary,
+    },
+    /// To [`MemberRequest::CheckedBallot`].
+    Summary(LogSummary),
+    /// To a checked request, which has had no effect: the two histories differ.
+    Diverged,
+    /// To [`MemberRequest::Compare`].
+    Compared {
+        history: History,
+        /// Whether this member has the last entry that the leader has applied.
+        applied: Presence,
+        /// An index up to which this member is known to have the leader's history.
+        shared: Option<u64>,
+    },
+    /// Like [`PeerResponse::RolledBack`], from a member that was set back to a time when it was the
+    /// only voter. Only senders of checked requests get this response.
+    OnlyVoterRolledBack(String),
 }
 
 /// The state of a coordinator.
@@ -189,7 +272,31 @@ pub(crate) enum Appended {
     HigherVote(StoredVote),
 }
 
+impl MemberRequest {
+    /// Returns whether the sender compares the contents of entries, and not only their ids.
+    pub(crate) fn is_checked(&self) -> bool {
+        matches!(
+            self,
+            Self::CheckedAppend(_)
+                | Self::CheckedBallot
+                | Self::CheckedReadIndex(_)
+                | Self::Compare(_)
+                | Self::Withdraw { .. }
+        )
+    }
+}
+
 impl Append {
+    /// Returns a request that only announces the leader with the vote `ballot`.
+    pub(crate) fn announcing(ballot: StoredVote) -> Self {
+        Self {
+            ballot,
+            previous: None,
+            entries: Vec::new(),
+            commit: None,
+        }
+    }
+
     /// Returns the id, the kind and the body of each entry, in the order of the log.
     pub(crate) fn entries(&self) -> &[(EntryId, u8, Bytes)] {
         &self.entries
@@ -323,14 +430,24 @@ pub fn name_of(request: &[u8]) -> &'static str {
         Ok(Message::GetState) => "who are you?",
         Ok(Message::Join(..)) => "join",
         Ok(Message::Member { ask, .. }) => match ask {
-            MemberRequest::Append(append) if append.entries.is_empty() => "heartbeat",
-            MemberRequest::Append(_) => "append",
+            MemberRequest::Append(append)
+            | MemberRequest::CheckedAppend(CheckedAppend { append, .. }) => {
+                if append.is_empty() {
+                    "heartbeat"
+                } else {
+                    "append"
+                }
+            }
             MemberRequest::Vote(_) => "vote for me",
             MemberRequest::PreVote(_) => "would you vote?",
             MemberRequest::TransferLeader { .. } => "lead",
             MemberRequest::RolledBack(_) => "you lost entries",
-            MemberRequest::ReadIndex | MemberRequest::ReadIndexWith(_) => "read",
-            MemberRequest::Ballot => "do I lead?",
+            MemberRequest::ReadIndex
+            | MemberRequest::ReadIndexWith(_)
+            | MemberRequest::CheckedReadIndex(_) => "read",
+            MemberRequest::Ballot | MemberRequest::CheckedBallot => "do I lead?",
+            MemberRequest::Compare(_) => "our logs differ",
+            MemberRequest::Withdraw { .. } => "withdraw",
             MemberRequest::Snapshot { .. } => "snapshot",
             MemberRequest::Report { .. } => "compare",
             MemberRequest::TermStarts { .. } => "terms",
@@ -347,7 +464,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
 
 /// Decodes a message or a response.
 pub(crate) fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    codec::decode(bytes).map_err(|error| format!("not a message between coordinators: {error}"))
+    codec::decode(bytes).map_err(|error| format!("{UNKNOWN_MESSAGE}: {error}"))
 }
 
 #[cfg(test)]

@@ -24,6 +24,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use crate::group::Group;
+use crate::raft::divergence::is_missing_at_leader;
 use crate::raft::metrics;
 use crate::record::StoredVote;
 use crate::wire::{MemberRequest, PeerResponse};
@@ -51,8 +52,17 @@ impl Group {
             .map(|(id, _)| id);
         let request = async |(id, address)| {
             let (peer, within) = (self.peer(id, address), inner.settings.timers.heartbeat / 2);
-            let response = peer.send_request(MemberRequest::Ballot, within).await;
-            let agrees = matches!(response, Ok(PeerResponse::Ballot(vote)) if vote == Some(ballot));
+            let agrees = match peer
+                .send_checked(MemberRequest::CheckedBallot, within)
+                .await
+            {
+                Ok(PeerResponse::Summary(summary)) => {
+                    summary.vote == Some(ballot)
+                        && !is_missing_at_leader(&summary, ballot, &inner.log)
+                }
+                Ok(PeerResponse::Ballot(vote)) => vote == Some(ballot),
+                _ => false,
+            };
             if !agrees {
                 inner.followers.set_round_trip(id, None);
             }

@@ -14,6 +14,7 @@ use crate::error::ReadError;
 use crate::group::Group;
 use crate::group::confirmation::FollowerVote;
 use crate::group::sole_voter::SoleVoter;
+use crate::raft::divergence;
 use crate::raft::stall::HANGS;
 use crate::tables::Snapshot;
 use crate::wire::{MemberRequest, PeerResponse};
@@ -125,20 +126,18 @@ impl Group {
         if let Some(why) = self.inner.rolled_back.why() {
             return Err(ReadError::Unavailable(why));
         }
-        let vote = self.inner.log.vote();
-        let mut response = peer
-            .send_request(
-                vote.map_or(MemberRequest::ReadIndex, MemberRequest::ReadIndexWith),
-                left(),
-            )
-            .await;
-        // Retry without the vote, because a leader of an older version does not know
-        // `ReadIndexWith`.
+        let summary = divergence::summarize(&self.inner.log, &self.inner.store);
+        let ask = || peer.send_checked(MemberRequest::CheckedReadIndex(summary), left());
+        let mut response = ask().await;
+        // The connection may have broken since its last use.
         if response.is_err() && !left().is_zero() {
-            response = peer.send_request(MemberRequest::ReadIndex, left()).await;
+            response = ask().await;
         }
         match response.map_err(|error| ReadError::Unavailable(error.to_string()))? {
             PeerResponse::ReadIndex(index) => Ok(index),
+            PeerResponse::Diverged => Err(ReadError::Unavailable(
+                "the log of this coordinator differs from the leader's".into(),
+            )),
             other => Err(ReadError::Unavailable(format!(
                 "the leader sent an unexpected response: {other:?}"
             ))),

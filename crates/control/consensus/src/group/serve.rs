@@ -4,23 +4,35 @@ use std::sync::atomic::Ordering;
 
 use openraft::raft::TransferLeaderRequest;
 
-use crate::error::ReadError;
 use crate::group::Group;
-use crate::raft::divergence::{contradicts, reuses_an_id};
+use crate::raft::divergence::{is_missing_at_leader, reuses_an_id, summarize};
 use crate::raft::peer::Peer;
 use crate::raft::slow_syncs::{ELECTING, Follower, awaits_election};
 use crate::raft::stall::HANGS;
-use crate::record::{EntryId, StoredVote};
-use crate::wire::{MemberRequest, PeerResponse};
+use crate::record::{EntryId, Fingerprint, Members, Presence, StoredVote, Voters};
+use crate::wire::{Append, CheckedAppend, LogSummary, MemberRequest, PeerResponse};
 
 impl Group {
     /// Handles a message of member `from`.
     pub(crate) async fn respond_to(&self, from: u64, request: MemberRequest) -> PeerResponse {
+        let is_checked = request.is_checked();
+        match self.respond_unless_stopped(from, request).await {
+            PeerResponse::RolledBack(why) if is_checked && self.is_only_voter() => {
+                PeerResponse::OnlyVoterRolledBack(why)
+            }
+            response => response,
+        }
+    }
+
+    async fn respond_unless_stopped(&self, from: u64, request: MemberRequest) -> PeerResponse {
         if let Some(why) = self.inner.failure.get() {
             return PeerResponse::Refused(format!("storage failed here: {why}"));
         }
         if let Some(why) = self.inner.rolled_back.why() {
             return PeerResponse::RolledBack(why);
+        }
+        if self.inner.rolled_back.is_withdrawing() {
+            return PeerResponse::Refused("this coordinator is leaving the group".into());
         }
         if self.hangs() {
             return PeerResponse::Refused(HANGS.into());
@@ -38,37 +50,36 @@ impl Group {
     async fn take_up(&self, from: u64, ask: MemberRequest) -> PeerResponse {
         let raft = &self.inner.raft;
         let refused = |why: &dyn std::fmt::Display| PeerResponse::Refused(why.to_string());
-        let index = |found: Result<u64, ReadError>| {
-            found.map_or_else(|error| refused(&error), PeerResponse::ReadIndex)
-        };
+        let level = self.inner.settings.level;
         match ask {
+            MemberRequest::CheckedAppend(checked) => {
+                let response = self.append_checked(checked).await;
+                response.unwrap_or_else(PeerResponse::Refused)
+            }
+            // A leader of an older release cannot compare histories, so this member yields.
             MemberRequest::Append(append)
                 if self.has_diverged(append.ballot, append.named())
-                    || reuses_an_id(&append, &self.inner.log) =>
+                    || self.inner.log.vote() == Some(append.ballot)
+                        && reuses_an_id(&append, None, &self.inner.log) =>
             {
-                self.withdraw().await
+                self.withdraw(None).await
             }
+            MemberRequest::Append(append) => match self.follower().append(append).await {
+                Ok(appended) => PeerResponse::Append { appended, level },
+                Err(why) => PeerResponse::Refused(why),
+            },
             MemberRequest::TermStarts { ballot, starts } => {
                 if self.has_diverged(ballot, starts.into_iter()) {
-                    self.withdraw().await
+                    self.withdraw(None).await
                 } else {
                     PeerResponse::Member
                 }
             }
-            MemberRequest::Append(append) => {
-                let follower = Follower {
-                    raft,
-                    log: &self.inner.log,
-                    followers: &self.inner.followers,
-                    me: self.inner.member.identity.node,
-                    heartbeat: self.inner.settings.timers.heartbeat,
-                };
-                let level = self.inner.settings.level;
-                match follower.append(append).await {
-                    Ok(appended) => PeerResponse::Append { appended, level },
-                    Err(why) => PeerResponse::Refused(why),
-                }
+            MemberRequest::Compare(leader) => {
+                let response = self.respond_to_comparison(leader).await;
+                response.unwrap_or_else(|error| refused(&error))
             }
+            MemberRequest::Withdraw { shared } => self.respond_to_withdrawal(shared).await,
             MemberRequest::Vote(candidacy) => {
                 match raft.vote(candidacy.to_raft(self.inner.log.vote())).await {
                     Ok(response) => PeerResponse::vote(&response),
@@ -105,8 +116,12 @@ impl Group {
                 PeerResponse::Member
             }
             MemberRequest::Ballot => PeerResponse::Ballot(self.inner.log.vote()),
-            MemberRequest::ReadIndex => index(self.read_index(None).await),
-            MemberRequest::ReadIndexWith(vote) => index(self.read_index(Some((from, vote))).await),
+            MemberRequest::CheckedBallot => PeerResponse::Summary(self.summary()),
+            MemberRequest::ReadIndex => self.respond_with_read_index(from, None).await,
+            MemberRequest::ReadIndexWith(vote) => {
+                self.respond_with_read_index(from, Some(vote)).await
+            }
+            MemberRequest::CheckedReadIndex(summary) => self.check_reader(from, summary).await,
             MemberRequest::Snapshot {
                 ballot,
                 transfer,
@@ -126,6 +141,112 @@ impl Group {
                     Err(why) => PeerResponse::Refused(why),
                 }
             }
+        }
+    }
+
+    /// Appends a leader's entries, unless its history differs from this member's.
+    async fn append_checked(&self, checked: CheckedAppend) -> Result<PeerResponse, String> {
+        let ballot = checked.append.ballot;
+        if let Some(refusal) = self.check_leader(&checked).await? {
+            return Ok(refusal);
+        }
+        // Until openraft has the new leader's vote, the former leader can still add entries, even if
+        // that leader is this member. So announce the new leader, and check again.
+        if self.inner.log.vote() < Some(ballot) && checked.append.last().is_some() {
+            self.follower().append(Append::announcing(ballot)).await?;
+            if let Some(refusal) = self.check_leader(&checked).await? {
+                return Ok(refusal);
+            }
+        }
+
+        let appended = self.follower().append(checked.append).await?;
+        Ok(PeerResponse::CheckedAppend {
+            appended,
+            level: self.inner.settings.level,
+            summary: self.summary(),
+        })
+    }
+
+    /// Returns the response to a leader whose history differs from this member's.
+    async fn check_leader(&self, checked: &CheckedAppend) -> Result<Option<PeerResponse>, String> {
+        let (append, log) = (&checked.append, &self.inner.log);
+        let voters = self.inner.store.voters(self.node());
+        if voters == Voters::OnlyThisMember && self.excludes_other_leader(append).await? {
+            return Ok(Some(PeerResponse::Diverged));
+        }
+
+        if self.has_diverged(append.ballot, append.named()) {
+            // An only voter may be a snapshot from before the group grew. A comparison must then
+            // decide, so that such a voter expels nobody, and saves only changes of its own.
+            let must_compare = voters == Voters::OnlyThisMember
+                || (checked.voters, voters) == (Voters::OnlyThisMember, Voters::Several);
+            if must_compare {
+                return Ok(Some(PeerResponse::Diverged));
+            }
+            return Ok(Some(self.withdraw(None).await));
+        }
+
+        // Openraft refuses a leader of an earlier term, which then steps down.
+        let is_current = log.vote().is_none_or(|own| own.term <= append.ballot.term);
+        let differs = is_current && reuses_an_id(append, checked.previous_crc, log);
+        Ok(differs.then_some(PeerResponse::Diverged))
+    }
+
+    /// Returns whether this member is the only voter, and the request shows an election or a commit
+    /// without it. Neither can happen, unless one of the two was set back.
+    async fn excludes_other_leader(&self, append: &Append) -> Result<bool, String> {
+        // Ask openraft, because the log may have further voters that the tables do not know yet.
+        let me = self.node();
+        let state = self.inner.raft.with_raft_state(move |state| {
+            let members = Members::of(state.membership_state.effective().membership());
+            (members.voters(me), StoredVote::of(state.vote_ref()))
+        });
+        let (voters, vote) = state.await.map_err(|error| error.to_string())?;
+
+        let leads = vote.granted && vote.node == me;
+        let log = &self.inner.log;
+        let lacks = |id| log.look_for(Fingerprint { id, crc: None }) == Presence::Missing;
+        let is_impossible =
+            leads && vote.term <= append.ballot.term || append.commit.is_some_and(lacks);
+        Ok(voters == Voters::OnlyThisMember && is_impossible)
+    }
+
+    /// As the leader: returns a read index, unless the history of member `from` differs.
+    async fn check_reader(&self, from: u64, summary: LogSummary) -> PeerResponse {
+        let log = &self.inner.log;
+        let is_own = |vote: &StoredVote| vote.granted && vote.node == self.node();
+        match log.vote().filter(is_own) {
+            None => PeerResponse::Refused("this coordinator is not the leader".into()),
+            Some(ballot) if is_missing_at_leader(&summary, ballot, log) => {
+                // After a restart, the stored vote is still that of a leader, but the log may have
+                // lost entries that it had not synced.
+                if self.leadership().mine {
+                    self.inner.followers.note_divergence(from, ballot);
+                }
+                PeerResponse::Diverged
+            }
+            Some(_) => self.respond_with_read_index(from, summary.vote).await,
+        }
+    }
+
+    async fn respond_with_read_index(&self, from: u64, vote: Option<StoredVote>) -> PeerResponse {
+        match self.read_index(vote.map(|vote| (from, vote))).await {
+            Ok(index) => PeerResponse::ReadIndex(index),
+            Err(error) => PeerResponse::Refused(error.to_string()),
+        }
+    }
+
+    fn summary(&self) -> LogSummary {
+        summarize(&self.inner.log, &self.inner.store)
+    }
+
+    pub(super) fn follower(&self) -> Follower<'_> {
+        Follower {
+            raft: &self.inner.raft,
+            log: &self.inner.log,
+            followers: &self.inner.followers,
+            me: self.node(),
+            heartbeat: self.inner.settings.timers.heartbeat,
         }
     }
 
@@ -156,12 +277,7 @@ impl Group {
                 .followers
                 .acknowledged(self.node(), vote)
                 .is_none();
-        is_second_leader || entries.any(|entry| contradicts(applied, entry))
-    }
-
-    async fn withdraw(&self) -> PeerResponse {
-        self.inner.raft.runtime_config().elect(false);
-        self.inner.rolled_back.diverged(&self.inner.store).await
+        is_second_leader || entries.any(|entry| applied.contradicts(entry))
     }
 
     /// Returns a connection to another member.

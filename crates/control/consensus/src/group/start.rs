@@ -19,7 +19,7 @@ use super::opening::{self, open_files};
 use super::proposals::{self, Proposal};
 use super::retention::share_replicated_index;
 use super::sole_voter::SoleVoter;
-use super::{ALONE, Group, Inner, Member};
+use super::{ALONE, Group, Inner, Member, withdrawal};
 use crate::ballast::Ballast;
 use crate::error::ConsensusError;
 use crate::failure::Failure;
@@ -81,6 +81,7 @@ impl Group {
             transport: member.transport.clone(),
             sender: sender.clone(),
             log: log.clone(),
+            store: store.clone(),
             followers: followers.clone(),
             key,
             me: node,
@@ -88,6 +89,7 @@ impl Group {
 
         let rolled_back = blocking(|| RolledBack::read(disk.clone(), clock.clone(), &settings.dir));
         let config = opening::config(&settings, rolled_back.why().is_none())?;
+        let first_own_index = log.bounds().last.map_or(0, |last| last.index + 1);
         let raft = Raft::new(node, Arc::new(config), network, log_store, machine).await;
         let raft = raft.map_err(ConsensusError::raft("starting"))?;
         let (proposals, queue) = mpsc::channel(proposals::QUEUE);
@@ -128,6 +130,7 @@ impl Group {
             raft,
             store,
             log,
+            first_own_index,
             disk,
             failure,
             settings,
@@ -138,9 +141,10 @@ impl Group {
         inner.spawn_checks(applying, progress);
         inner.spawn_upkeep(sender, applied, tracked);
         inner.spawn_proposals(queue, seen, clock);
-        Ok(Group {
-            inner: Arc::new(inner),
-        })
+        let inner = Arc::new(inner);
+        let withdrawals = withdrawal::run(Arc::downgrade(&inner), inner.followers.clone());
+        inner.spawn("withdrawals", withdrawals);
+        Ok(Group { inner })
     }
 }
 

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::files::FramePosition;
 use super::frame::{Operation, after};
-use crate::record::{EntryId, LogEntry, StoredVote, damaged};
+use crate::record::{EntryId, Fingerprint, LogEntry, StoredVote, damaged};
 
 /// The result of a lookup of a range of entries, in the order of the log.
 pub(crate) struct RequestedEntries {
@@ -17,11 +17,26 @@ pub(crate) struct RequestedEntries {
     pub(crate) recent: Vec<LogEntry>,
 }
 
+impl RequestedEntries {
+    /// Reads the older entries from the files, and returns all entries.
+    pub(crate) fn read(self) -> io::Result<Vec<LogEntry>> {
+        let mut entries = Vec::new();
+        for (place, indexes) in self.stored {
+            entries.extend(api::workers::blocking(|| place.read(indexes))?);
+        }
+        entries.extend(self.recent);
+        Ok(entries)
+    }
+}
+
 /// The state of the log after all operations so far.
 #[derive(Default)]
 pub(crate) struct Contents {
     pub(crate) vote: Option<StoredVote>,
     pub(crate) purged: Option<EntryId>,
+    /// The checksum of the last purged entry. The log of a member that was absent often ends at that
+    /// entry, because the purge has waited for that member.
+    purged_crc: Option<u32>,
     /// The last entry, or the last purged one if there are no others.
     pub(crate) last: Option<EntryId>,
     /// The newest entries, without a gap. Includes all entries that are not in a file yet.
@@ -76,7 +91,10 @@ impl Contents {
                 }
             }
             Operation::Purge(upto, vote) => {
-                self.purged = self.purged.max(Some(*upto));
+                if self.purged < Some(*upto) {
+                    self.purged = Some(*upto);
+                    self.purged_crc = None;
+                }
                 self.vote = vote.or(self.vote);
                 if self.last.is_none_or(|last| last.index <= upto.index) {
                     self.last = self.purged;
@@ -90,6 +108,25 @@ impl Contents {
             }
         }
         Ok(())
+    }
+
+    /// Keeps the fingerprint of an entry, if that entry has just been purged last.
+    pub(crate) fn remember_purged(&mut self, entry: Option<Fingerprint>) {
+        if let Some(entry) = entry.filter(|entry| Some(entry.id) == self.purged) {
+            self.purged_crc = entry.crc;
+        }
+    }
+
+    /// Returns the fingerprint of the last purged entry.
+    pub(crate) fn purged_fingerprint(&self) -> Option<Fingerprint> {
+        let crc = self.purged_crc;
+        self.purged.map(|id| Fingerprint { id, crc })
+    }
+
+    /// Returns the entry at `index`, unless it would have to be read from a file.
+    pub(crate) fn in_memory(&self, index: u64) -> Option<&LogEntry> {
+        let offset = index.checked_sub(self.recent.front()?.at.index)?;
+        self.recent.get(usize::try_from(offset).ok()?)
     }
 
     /// Fails if entries are missing that were not purged.

@@ -6,7 +6,7 @@ use testkit::entropy::split_mix;
 use testkit::sim_disk::SimDisk;
 
 use super::*;
-use crate::record::Kind;
+use crate::record::{Kind, Presence};
 
 /// Small files and little memory, so that entries are read from files.
 fn settings() -> Settings {
@@ -288,4 +288,62 @@ fn write_that_waits_at_the_close_is_no_error_of_the_disk() {
     });
     let error = written.unwrap_err();
     assert!(NotAttempted::of(&error).is_some(), "{error}");
+}
+
+/// Returns a log with an entry for each of these bodies. An empty body stands for a blank entry.
+fn log_with(disk: &SimDisk, bodies: &[&str]) -> Arc<Log> {
+    let log = open(disk);
+    for (index, body) in (0..).zip(bodies) {
+        let entry = LogEntry {
+            at: at(index),
+            kind: if body.is_empty() {
+                Kind::Blank
+            } else {
+                Kind::Commands
+            },
+            // Long entries do not stay in memory.
+            body: body.repeat(300).into(),
+        };
+        durably(|done| log.append(vec![entry], done)).unwrap();
+    }
+    log
+}
+
+#[test]
+fn fingerprints_tell_histories_with_equal_ids_apart() {
+    let own = log_with(&SimDisk::new(1), &["a", "b", "", "", "", "c", "d"]);
+    #[rustfmt::skip]
+    let cases: [(&str, &[&str], Presence); 6] = [
+        ("a prefix",                       &["a", "b"],                            Presence::Present),
+        ("a prefix that ends blank",       &["a", "b", "", "", ""],                Presence::Present),
+        ("other commands",                 &["a", "x"],                            Presence::Missing),
+        ("blanks after other commands",    &["a", "x", "", "", ""],                Presence::Missing),
+        ("a blank in place of commands",   &["a", ""],                             Presence::Missing),
+        ("a longer log",                   &["a", "b", "", "", "", "c", "d", "e"], Presence::Missing),
+    ];
+    for (case, bodies, expected) in cases {
+        let other = log_with(&SimDisk::new(2), bodies);
+        let last = other.fingerprint(at(bodies.len() as u64 - 1));
+        assert_eq!(own.look_for(last), expected, "{case}");
+    }
+}
+
+#[test]
+fn last_purged_entry_keeps_its_fingerprint_but_earlier_ones_prove_nothing() {
+    let disk = SimDisk::new(1);
+    let mut own = log_with(&disk, &["a", "b", "", "c"]);
+    let same = log_with(&SimDisk::new(2), &["a", "b", ""]);
+    let other = log_with(&SimDisk::new(3), &["y", "x", ""]);
+    durably(|done| own.purge(at(1), done)).unwrap();
+
+    for start in ["first", "second"] {
+        let look_for = |log: &Log, index| own.look_for(log.fingerprint(at(index)));
+        assert_eq!(look_for(&other, 0), Presence::Unknown, "{start} start");
+        for index in [1, 2] {
+            assert_eq!(look_for(&same, index), Presence::Present, "{start} start");
+            assert_eq!(look_for(&other, index), Presence::Missing, "{start} start");
+        }
+        own.close();
+        own = open(&disk);
+    }
 }

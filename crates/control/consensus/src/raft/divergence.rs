@@ -1,18 +1,23 @@
-//! Detects that the group has lost entries which this member has applied.
+//! Detects that the histories of a leader and a member differ, because a member was set back to an
+//! older copy of itself.
 //!
-//! Example: `c` is off, and `a` and `b` commit entry 9 in term 1. Both crash. `b` returns from an
+//! **By ids.** `c` is off, and `a` and `b` commit entry 9 in term 1. Both crash. `b` returns from an
 //! older disk image, and elects a leader with `c`, whose entry 9 is of term 2. Raft cannot prevent
-//! this, and only `a` can notice it.
+//! this, and only `a` can notice it. Each leader has all committed entries (Raft, §5.4), and terms
+//! never decrease along a log. So `a` compares the leader's entries with the last entry that it has
+//! applied itself. If no log could contain both, entries were lost. `a` then saves its tables, and
+//! withdraws from the group (see [`rollback`](super::rollback)).
 //!
-//! Each leader has all committed entries (Raft, §5.4), and terms never decrease along a log. So
-//! this member compares the leader's entries with the last entry that it has applied itself. If no
-//! log could contain both, such as entry 9 of term 1 and entry 9 of term 2, entries were lost. The
-//! member then saves its tables, and withdraws from the group (see [`rollback`](super::rollback)).
+//! **By contents.** Ids are not enough if the member that was set back leads. It can resume its term
+//! from a snapshot of its memory, or win the same term again, and give the same ids to other entries.
+//! So both sides compare [fingerprints](crate::log::fingerprint):
 //!
-//! Ids are not enough if the leader itself was rolled back. It has forgotten its election, so it
-//! can win the same term again with the vote of a member that was off, and give the same ids to
-//! other entries. A new leader sends each follower its whole term, so the follower also compares
-//! the contents of the entries that it already has (see [`reuses_an_id`]).
+//! - A follower checks before it appends, so it never continues a different history
+//!   ([`reuses_an_id`]).
+//! - A leader checks before it counts a response or returns a read index, so it neither commits nor
+//!   reads with the help of a member that knows better ([`is_missing_at_leader`]).
+//!
+//! `group::withdrawal` then decides which of the two leaves.
 //!
 //! Two small files keep the evidence for comparing ids. If one is missing or damaged, the member
 //! still works, but may overlook a loss.
@@ -23,7 +28,8 @@
 //! | `terms` | the first entry of each purged term | a snapshot does not show its history |
 //!
 //! Limit: after a power failure, a member may not know what it applied since its last checkpoint.
-//! Reused ids are overlooked if another term has begun, or if either side has purged the entries.
+//! If the leader has purged a member's entries, reused ids are overlooked, and a snapshot replaces
+//! the tables of that member.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -33,10 +39,10 @@ use api::sync::Mutex;
 use domain::{Crc32c, codec};
 
 use crate::MAX_ENTRY_BYTES;
-use crate::log::Log;
-use crate::record::{EntryId, Kind, LogEntry, damaged};
+use crate::log::{Log, fingerprint};
+use crate::record::{EntryId, Fingerprint, Presence, StoredVote, damaged};
 use crate::tables::Store;
-use crate::wire::{Append, ClusterKey};
+use crate::wire::{Append, ClusterKey, LogSummary};
 
 const APPLIED: &str = "applied";
 const TERMS: &str = "terms";
@@ -44,44 +50,58 @@ const TERMS: &str = "terms";
 /// The number of terms that are remembered. A guess: a stable group has a few in a month.
 const MAX_TERMS: usize = 1000;
 
-/// Returns whether no log can contain both entries.
-pub(crate) fn contradicts(one: EntryId, other: EntryId) -> bool {
-    one.term != other.term && one.term.cmp(&other.term) != one.index.cmp(&other.index)
+/// Returns whether a request names an entry whose id belongs to a different entry in `log`. Openraft
+/// would take the two entries for the same. `previous_crc` is the checksum of `append.previous`.
+pub(crate) fn reuses_an_id(append: &Append, previous_crc: Option<u32>, log: &Log) -> bool {
+    let end = log.bounds().last.map_or(0, |last| last.index + 1);
+    let mut crc = previous_crc;
+    let previous = append.previous.map(|id| Fingerprint { id, crc });
+    let repeated = append
+        .entries()
+        .iter()
+        .take_while(|(id, ..)| id.index < end);
+    let repeated = Vec::from_iter(repeated.map(|(id, kind, body)| {
+        crc = fingerprint::checksum(crc, *id, *kind, body);
+        Fingerprint { id: *id, crc }
+    }));
+
+    // The newest entry that can be compared decides, because it stands for the whole history.
+    let compare = |sent: Fingerprint| Some(sent.crc? != log.fingerprint(sent.id).crc?);
+    let mut newest_first = repeated.into_iter().rev().chain(previous);
+    newest_first.find_map(compare).unwrap_or(false)
 }
 
-/// Returns whether this member's leader sends an entry of its term whose id belongs to a different
-/// entry in `log`. Openraft would skip that entry as a duplicate.
-///
-/// The log is read only if the request repeats entries, which is rare. Entries that cannot be read
-/// are no evidence.
-pub(crate) fn reuses_an_id(append: &Append, log: &Log) -> bool {
-    let sent = append.entries();
-    let mut ids = sent.iter().map(|(at, ..)| *at);
-    let Some(first) = ids.find(|at| at.term == append.ballot.term) else {
-        return false;
-    };
-    if log.bounds().last < Some(first) || log.vote() != Some(append.ballot) {
-        return false;
+/// Returns the vote of this member, and the entries that its leader must have.
+pub(crate) fn summarize(log: &Log, store: &Store) -> LogSummary {
+    let applied = store.last_applied();
+    let newest = log.bounds().last.filter(|last| Some(*last) > applied);
+    let applied = applied.map(|id| log.fingerprint(id));
+    let newest = newest.map(|id| log.fingerprint(id));
+    let vote = log.vote();
+    LogSummary {
+        vote,
+        applied,
+        newest: newest.filter(|newest| Some(newest.id.term) == vote.map(|vote| vote.term)),
     }
+}
 
-    let differs = |own: &LogEntry| {
-        let found = sent.binary_search_by_key(&own.at, |(at, ..)| *at);
-        found.is_ok_and(|nth| {
-            let (_, kind, body) = &sent[nth];
-            // Only commands are stored as they were sent. Each member encodes a membership itself.
-            *kind != own.kind as u8 || (own.kind == Kind::Commands && *body != own.body)
-        })
-    };
-    let end = append.last().unwrap_or(first).index.saturating_add(1);
-    let mut next = first.index;
-    while next < end {
-        let own = log.read(next, end, MAX_ENTRY_BYTES).unwrap_or_default();
-        if own.iter().any(differs) {
-            return true;
-        }
-        next = own.last().map_or(end, |last| last.at.index + 1);
-    }
-    false
+/// Returns whether `log`, which belongs to the leader with the vote `ballot`, lacks an entry of a
+/// member that it must have.
+///
+/// A leader has all entries that were committed up to its term, and all entries of its own term. Its
+/// log only grows, so a delayed summary cannot make a correct leader look wrong.
+pub(crate) fn is_missing_at_leader(member: &LogSummary, ballot: StoredVote, log: &Log) -> bool {
+    // A member of a later term may have applied entries that this leader has never seen.
+    let is_later = member.vote.is_some_and(|vote| vote.term > ballot.term);
+    let applied = member.applied.filter(|_| !is_later);
+    let newest = member.newest.filter(|_| member.vote == Some(ballot));
+
+    // The newest entry that can be compared decides, because it stands for the whole history.
+    let found = newest.into_iter().chain(applied);
+    let mut found = found.map(|entry| log.look_for(entry));
+    // Read the vote last, because a later leader may truncate this log at any moment.
+    found.find(|found| *found != Presence::Unknown) == Some(Presence::Missing)
+        && log.vote() == Some(ballot)
 }
 
 /// The files `applied` and `terms` of a member. All functions block.

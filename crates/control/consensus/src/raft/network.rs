@@ -14,15 +14,20 @@ use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use tokio::time::Instant;
 
 use crate::log::Log;
+use crate::raft::divergence;
 use crate::raft::machine::{Snapshot, SnapshotSource};
 use crate::raft::peer::Peer;
 use crate::raft::rollback::{Asked, Followers};
 use crate::raft::slow_syncs;
 use crate::raft::transfer::{self, Sender};
 use crate::raft::transport::{Transport, Unreachable};
-use crate::record::{EntryId, StoredVote};
+use crate::record::{EntryId, Fingerprint, StoredVote};
+use crate::tables::Store;
 use crate::types::{Node, TypeConfig, Vote};
-use crate::wire::{Append, ClusterKey, MemberRequest, PeerResponse, VoteMessage};
+use crate::wire::{
+    Append, Appended, CheckedAppend, ClusterKey, LogSummary, MemberRequest, PeerResponse,
+    VoteMessage,
+};
 
 /// Time after which a member that did not respond is asked again. It is short, so that a restarted
 /// member follows at once.
@@ -33,6 +38,7 @@ pub(crate) struct Network {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) sender: Arc<Sender>,
     pub(crate) log: Arc<Log>,
+    pub(crate) store: Arc<Store>,
     pub(crate) followers: Arc<Followers>,
     pub(crate) key: ClusterKey,
     pub(crate) me: u64,
@@ -43,6 +49,11 @@ pub(crate) struct Connection {
     peer: Peer,
     sender: Arc<Sender>,
     log: Arc<Log>,
+    store: Arc<Store>,
+    /// The entry before those that were sent last, and the member's last summary that was checked.
+    /// Heartbeats repeat both, and for a member that lags, each would need a read from the disk.
+    previous: Option<Fingerprint>,
+    checked: Option<LogSummary>,
     /// Timeout for sending entries, which grows while the member's syncs are slow (see
     /// [`slow_syncs`]). Openraft's own timeout applies if it is longer.
     timeout: Duration,
@@ -64,6 +75,9 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             peer,
             sender: self.sender.clone(),
             log: self.log.clone(),
+            store: self.store.clone(),
+            previous: None,
+            checked: None,
             timeout: Duration::ZERO,
         }
     }
@@ -74,12 +88,19 @@ impl Connection {
     /// slow syncs.
     async fn send(&mut self, append: Append, ttl: Duration) -> Result<PeerResponse, Unreachable> {
         self.peer.followers.note_commit(append.commit);
-        if append.is_empty() {
+        let is_heartbeat = append.is_empty();
+        if self.previous.map(|known| known.id) != append.previous {
+            self.previous = append.previous.map(|id| self.log.fingerprint(id));
+        }
+        let request = MemberRequest::CheckedAppend(CheckedAppend {
+            append,
+            previous_crc: self.previous.and_then(|previous| previous.crc),
+            voters: self.store.voters(self.peer.me),
+        });
+
+        if is_heartbeat {
             let begun = Instant::now();
-            let response = self
-                .peer
-                .send_request(MemberRequest::Append(append), ttl)
-                .await;
+            let response = self.peer.send_checked(request, ttl).await;
             let took = response.is_ok().then(|| begun.elapsed());
             self.peer.followers.set_round_trip(self.peer.id, took);
             return response;
@@ -87,10 +108,7 @@ impl Connection {
         let responses = |peer: &Peer| peer.followers.responses(peer.id);
         let (begun, before) = (Instant::now(), responses(&self.peer));
         let timeout = self.timeout.max(ttl);
-        let response = self
-            .peer
-            .send_request(MemberRequest::Append(append), timeout)
-            .await;
+        let response = self.peer.send_checked(request, timeout).await;
 
         let is_alive = response.is_ok() || responses(&self.peer) > before;
         let needed = slow_syncs::next_timeout(begun.elapsed(), is_alive);
@@ -98,6 +116,42 @@ impl Connection {
         // fast.
         self.timeout = needed.max(self.timeout / 2);
         response
+    }
+
+    /// Sends a request as [`Self::send`] does, and returns the response and the member's level. Fails
+    /// if the member's history differs, so that openraft does not count the response.
+    async fn append(
+        &mut self,
+        append: Append,
+        ttl: Duration,
+    ) -> Result<(Appended, u32), Unreachable> {
+        let (node, ballot) = (self.peer.id, append.ballot);
+        // Send no heartbeats either. They would keep the member from electing a better leader.
+        if !self.peer.followers.has_diverged(node, ballot) {
+            match self.send(append, ttl).await? {
+                PeerResponse::Append { appended, level } => return Ok((appended, level)),
+                PeerResponse::CheckedAppend {
+                    appended,
+                    level,
+                    summary,
+                } => {
+                    if self.checked == Some(summary)
+                        || !divergence::is_missing_at_leader(&summary, ballot, &self.log)
+                    {
+                        self.checked = Some(summary);
+                        return Ok((appended, level));
+                    }
+                }
+                PeerResponse::Diverged => {}
+                other => return Err(self.peer.confused(&other)),
+            }
+            self.peer.followers.note_divergence(node, ballot);
+        }
+        self.peer.followers.set_round_trip(node, None);
+        Err(Unreachable {
+            to: self.peer.address.clone(),
+            why: "its log differs from this leader's".into(),
+        })
     }
 
     async fn candidacy(
@@ -146,32 +200,24 @@ impl RaftNetworkV2<TypeConfig> for Connection {
             .peer
             .followers
             .acknowledged(self.peer.id, asked.ballot());
-        let response = self.send(append, option.hard_ttl()).await;
-        match response.map_err(unreachable)? {
-            PeerResponse::Append { appended, level } => {
-                self.peer.followers.set_level(self.peer.id, level);
-                if let Some(had) = before.filter(|_| asked.contradicts(&appended, before)) {
-                    let told = self
-                        .peer
-                        .send_request(MemberRequest::RolledBack(had), option.hard_ttl())
-                        .await
-                        .map_err(unreachable)?;
-                    return Err(unreachable(self.peer.confused(&told)));
-                }
-                self.peer.followers.note(
-                    self.peer.id,
-                    asked.ballot(),
-                    asked.acknowledged(&appended),
-                );
-                appended.to_raft(sent).ok_or_else(|| {
-                    unreachable(
-                        self.peer
-                            .confused(&PeerResponse::Append { appended, level }),
-                    )
-                })
-            }
-            other => Err(unreachable(self.peer.confused(&other))),
+        let response = self.append(append, option.hard_ttl()).await;
+        let (appended, level) = response.map_err(unreachable)?;
+        self.peer.followers.set_level(self.peer.id, level);
+        if let Some(had) = before.filter(|_| asked.contradicts(&appended, before)) {
+            let told = self
+                .peer
+                .send_request(MemberRequest::RolledBack(had), option.hard_ttl())
+                .await
+                .map_err(unreachable)?;
+            return Err(unreachable(self.peer.confused(&told)));
         }
+
+        let upto = asked.acknowledged(&appended);
+        self.peer.followers.note(self.peer.id, asked.ballot(), upto);
+        appended.to_raft(sent).ok_or_else(|| {
+            let response = PeerResponse::Append { appended, level };
+            unreachable(self.peer.confused(&response))
+        })
     }
 
     async fn transfer_leader(

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::raft::compat;
 use crate::raft::rollback::Followers;
 use crate::raft::transport::{self, Transport, Unreachable};
 use crate::wire::{self, ClusterKey, MemberRequest, Message, PeerResponse};
@@ -37,6 +38,36 @@ impl Peer {
         self.check_rollback(response)
     }
 
+    /// Sends a request that has an older form, which is used if the member does not know the new one
+    /// (see [`compat`]).
+    pub(crate) async fn send_checked(
+        &self,
+        mut ask: MemberRequest,
+        timeout: Duration,
+    ) -> Result<PeerResponse, Unreachable> {
+        let old = &self.followers.old;
+        if old.contains(self.id) {
+            ask = compat::older_form(ask.clone()).unwrap_or(ask);
+        }
+        loop {
+            let (address, message) = self.envelope(ask);
+            let call = self
+                .transport
+                .call(&address, wire::encode(&message), timeout);
+            let bytes = call.await.inspect_err(|_| old.remove(self.id))?;
+            let response = wire::decode(&bytes);
+            if response.as_ref().is_ok_and(compat::is_unknown_request)
+                && let Message::Member { ask: sent, .. } = message
+                && let Some(older) = compat::older_form(sent)
+            {
+                old.insert(self.id);
+                ask = older;
+                continue;
+            }
+            return self.check_rollback(transport::unless_refused(&address, response)?);
+        }
+    }
+
     /// Sends a request until the member responds, for at most `retry_for` after the first failure.
     /// A refusal is final.
     pub(crate) async fn send_with_retries(
@@ -66,7 +97,10 @@ impl Peer {
 
     /// Records and fails if the member responds that it was rolled back.
     fn check_rollback(&self, response: PeerResponse) -> Result<PeerResponse, Unreachable> {
-        if let PeerResponse::RolledBack(why) = response {
+        if matches!(response, PeerResponse::OnlyVoterRolledBack(_)) {
+            self.followers.note_only_voter(self.id);
+        }
+        if let PeerResponse::RolledBack(why) | PeerResponse::OnlyVoterRolledBack(why) = response {
             self.followers.lost(self.id, why.clone());
             return Err(Unreachable {
                 to: self.address.clone(),

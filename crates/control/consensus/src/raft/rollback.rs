@@ -15,7 +15,7 @@
 //! member was down, the new leader sends it the missing entries, and nothing is reported.
 //! If committed entries are lost in this way, [`divergence`](super::divergence) detects it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,8 +26,10 @@ use api::clock::Clock;
 use api::disk::{self, Disk};
 use api::poison::Marker;
 use api::sync::{Mutex, watch};
+use tokio::sync::Notify;
 
 use crate::log::Log;
+use crate::raft::compat::OldMembers;
 use crate::record::{EntryId, StoredVote};
 use crate::snapshot::Writer;
 use crate::tables::Store;
@@ -39,10 +41,14 @@ pub const LOST_CHANGES: &str = "lost-changes.kvfs";
 /// Name of the marker file.
 const MARKER: &str = "rolled-back";
 
+/// The stored form of [`RollbackCause::OldCopy`] for a member whose log differs.
+const DIVERGED_REASON: &str = "the log of this coordinator differs from that of the others: it \
+    was set back to an old copy. Replace it with `kvfs coord members replace`";
+
 /// Why a member no longer takes part after a rollback.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RollbackCause {
-    /// The member's own directory is an old copy.
+    /// The member's own directory is an old copy, and has no changes that the others lack.
     OldCopy,
     /// The group has lost changes, which the member saves in [`LOST_CHANGES`].
     LostChanges,
@@ -69,6 +75,12 @@ pub(crate) struct Followers {
     acknowledged: Mutex<BTreeMap<u64, (StoredVote, EntryId)>>,
     /// Members that reported a rollback, and their reasons.
     rolled_back: Mutex<BTreeMap<u64, String>>,
+    /// Those of them that were set back to a time when they were the only voter.
+    only_voters: Mutex<BTreeSet<u64>>,
+    /// Members whose history differs from that of the leader with this vote.
+    diverged: Mutex<BTreeMap<u64, StoredVote>>,
+    new_divergence: Notify,
+    pub(super) old: OldMembers,
     /// The command level of each member: a number that says which commands the member's release can
     /// apply.
     levels: Mutex<BTreeMap<u64, u32>>,
@@ -138,9 +150,51 @@ impl Followers {
             tracing::error!(
                 node,
                 why,
-                "a coordinator lacks log entries that it had acknowledged, so its data directory \
-                 may be an old copy; `kvfs status` shows the next step"
+                "a coordinator no longer takes part, because it or another one was set back to an \
+                 old copy; `kvfs status` shows the next step"
             );
+        }
+    }
+
+    /// Records that `node` was set back to a time when it was the only voter.
+    pub(crate) fn note_only_voter(&self, node: u64) {
+        self.only_voters.lock().insert(node);
+    }
+
+    /// Returns whether `node` has said that it was set back to a time when it was the only voter.
+    pub(crate) fn was_only_voter(&self, node: u64) -> bool {
+        self.only_voters.lock().contains(&node)
+    }
+
+    /// Records that the history of `node` differs from that of the leader with the vote `ballot`.
+    pub(crate) fn note_divergence(&self, node: u64, ballot: StoredVote) {
+        if self.diverged.lock().insert(node, ballot) != Some(ballot) {
+            tracing::warn!(
+                node,
+                "the log of another coordinator differs from this leader's, so one of the two was \
+                 set back to an old copy; comparing them"
+            );
+            self.new_divergence.notify_one();
+        }
+    }
+
+    pub(crate) fn has_diverged(&self, node: u64, ballot: StoredVote) -> bool {
+        self.diverged.lock().get(&node) == Some(&ballot)
+    }
+
+    pub(crate) fn forget_divergence(&self, node: u64) {
+        self.diverged.lock().remove(&node);
+    }
+
+    /// Waits until the history of any member differs. Returns those members, each with the vote of
+    /// the leader that has noticed it.
+    pub(crate) async fn until_diverged(&self) -> BTreeMap<u64, StoredVote> {
+        loop {
+            let diverged = self.diverged.lock().clone();
+            if !diverged.is_empty() {
+                return diverged;
+            }
+            self.new_divergence.notified().await;
         }
     }
 
@@ -205,6 +259,8 @@ pub(crate) struct RolledBack {
     clock: Arc<dyn Clock>,
     dir: PathBuf,
     is_recorded: AtomicBool,
+    /// Set as soon as the withdrawal begins, before its reason is known.
+    is_withdrawing: AtomicBool,
     why: watch::Sender<Option<String>>,
 }
 
@@ -217,6 +273,7 @@ impl RolledBack {
             clock,
             dir: dir.to_owned(),
             is_recorded: AtomicBool::new(why.is_some()),
+            is_withdrawing: AtomicBool::new(why.is_some()),
             why: watch::Sender::new(why),
         }
     }
@@ -246,11 +303,31 @@ impl RolledBack {
         self.withdraw(why, |_| Ok(())).await
     }
 
-    /// Withdraws this member because it has applied entries that the leader lacks. Saves its tables
+    /// Begins the withdrawal. From now on, this member must not acknowledge any change.
+    pub(crate) fn stop_acknowledging(&self) {
+        self.is_withdrawing.store(true, Ordering::SeqCst);
+    }
+
+    /// Returns whether this member has withdrawn, or is about to.
+    pub(crate) fn is_withdrawing(&self) -> bool {
+        self.is_withdrawing.load(Ordering::SeqCst)
+    }
+
+    /// Withdraws this member because its log differs from that of the others, although it has no
+    /// changes that they lack.
+    pub(crate) async fn diverged(&self) -> PeerResponse {
+        self.withdraw(DIVERGED_REASON.into(), |_| Ok(())).await
+    }
+
+    /// Withdraws this member because it has applied changes that the leader lacks. Saves its tables
     /// as a backup, so that an operator can restore those changes.
-    pub(crate) async fn diverged(&self, store: &Arc<Store>) -> PeerResponse {
+    pub(crate) async fn save_changes(
+        &self,
+        store: &Arc<Store>,
+        is_only_voter: bool,
+    ) -> PeerResponse {
         let path = self.dir.join(LOST_CHANGES);
-        let why = lost_changes_reason(store.applied().index(), &path);
+        let why = lost_changes_reason(store.applied().index(), &path, is_only_voter);
         let store = store.clone();
         let now_ms = self.clock.wall_ms();
         self.withdraw(why, move |disk| {
@@ -272,7 +349,13 @@ impl RolledBack {
         why: String,
         save: impl FnOnce(&dyn Disk) -> io::Result<()> + Send + 'static,
     ) -> PeerResponse {
-        if self.why.send_replace(Some(why.clone())).is_none() {
+        self.stop_acknowledging();
+        let is_first = self.why.send_if_modified(|known| {
+            let is_first = known.is_none();
+            known.get_or_insert_with(|| why.clone());
+            is_first
+        });
+        if is_first {
             tracing::error!(
                 why,
                 "this coordinator no longer participates in the replication of the metadata; \
@@ -289,7 +372,7 @@ impl RolledBack {
                 }
             }
         }
-        PeerResponse::RolledBack(why)
+        PeerResponse::RolledBack(self.why().unwrap_or(why))
     }
 
     /// Returns whether the marker is durable.
@@ -307,11 +390,21 @@ fn old_copy_reason(acknowledged: u64, last: u64) -> String {
 }
 
 /// Returns the stored form of [`RollbackCause::LostChanges`].
-fn lost_changes_reason(applied: u64, backup: &Path) -> String {
+fn lost_changes_reason(applied: u64, backup: &Path, is_only_voter: bool) -> String {
+    let loss = if is_only_voter {
+        format!(
+            "the group may lack changes up to log entry {applied}, because this coordinator was \
+            rolled back to a copy in which it was the only voter. It"
+        )
+    } else {
+        format!(
+            "the group has lost changes up to log entry {applied}, because another coordinator \
+            was rolled back to an old copy. This one"
+        )
+    };
     format!(
-        "the group has lost changes up to log entry {applied}, because another coordinator was \
-         rolled back to an old copy. This one saves them in the backup {}. Keep its directory, \
-         and restore that file, or accept the loss with `kvfs coord members replace`",
+        "{loss} saves them in the backup {}. Keep its directory, and restore that file, or accept \
+        the loss with `kvfs coord members replace`",
         backup.display()
     )
 }
@@ -325,7 +418,15 @@ mod tests {
         let backup = Path::new("meta").join(LOST_CHANGES);
         for (reason, cause) in [
             (old_copy_reason(9, 7), RollbackCause::OldCopy),
-            (lost_changes_reason(9, &backup), RollbackCause::LostChanges),
+            (DIVERGED_REASON.into(), RollbackCause::OldCopy),
+            (
+                lost_changes_reason(9, &backup, false),
+                RollbackCause::LostChanges,
+            ),
+            (
+                lost_changes_reason(9, &backup, true),
+                RollbackCause::LostChanges,
+            ),
         ] {
             assert_eq!(RollbackCause::parse_stored(&reason), cause, "{reason}");
         }

@@ -9,10 +9,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{from_value, json};
 
-use crate::record::{EntryId, StoredVote};
+use crate::record::{EntryId, Fingerprint, Presence, StoredVote, Voters};
 use crate::wire::{
-    self, Appended, ClusterKey, MarkHash, MemberReport, MemberRequest, MemberState, Message,
-    PeerResponse,
+    self, Append, Appended, CheckedAppend, ClusterKey, History, Landmark, LogSummary, MarkHash,
+    MemberReport, MemberRequest, MemberState, Message, PeerResponse,
 };
 
 const KEY: ClusterKey = ClusterKey {
@@ -29,6 +29,29 @@ const MARK: MarkHash = MarkHash {
     index: 7,
     hash: [0xee; 32],
 };
+const FINGERPRINT: Fingerprint = Fingerprint {
+    id: ENTRY,
+    crc: Some(300),
+};
+const SUMMARY: LogSummary = LogSummary {
+    vote: Some(BALLOT),
+    applied: Some(FINGERPRINT),
+    newest: None,
+};
+
+fn history(voters: Voters) -> History {
+    let event = Landmark::Event {
+        number: 7,
+        crc: 8,
+        change: 9,
+        change_ms: 10,
+    };
+    History {
+        summary: SUMMARY,
+        voters,
+        landmarks: vec![Landmark::Entry(FINGERPRINT), event],
+    }
+}
 
 #[test]
 fn envelopes_keep_their_bytes() {
@@ -73,6 +96,13 @@ fn requests_keep_their_bytes() {
         MemberRequest::ReadIndexWith(BALLOT),
         MemberRequest::TermStarts { ballot: BALLOT, starts: vec![ENTRY] },
         MemberRequest::Replicated(8),
+        MemberRequest::CheckedAppend(CheckedAppend {
+            append: Append::announcing(BALLOT), previous_crc: Some(8), voters: Voters::Several,
+        }),
+        MemberRequest::CheckedBallot,
+        MemberRequest::CheckedReadIndex(SUMMARY),
+        MemberRequest::Compare(history(Voters::OnlyThisMember)),
+        MemberRequest::Withdraw { shared: Some(8) },
     ];
     for request in examples {
         let bytes = match request {
@@ -88,6 +118,11 @@ fn requests_keep_their_bytes() {
             MemberRequest::ReadIndexWith(_) => "09 030104",
             MemberRequest::TermStarts { .. } => "0a 030104 01 0506",
             MemberRequest::Replicated(_) => "0b 08",
+            MemberRequest::CheckedAppend(_) => "0c 030104 00 00 00 0108 02",
+            MemberRequest::CheckedBallot => "0d",
+            MemberRequest::CheckedReadIndex(_) => "0e SUMMARY",
+            MemberRequest::Compare(_) => "0f SUMMARY 00 LANDMARKS",
+            MemberRequest::Withdraw { .. } => "10 0108",
         };
         check(&request, bytes);
     }
@@ -96,6 +131,11 @@ fn requests_keep_their_bytes() {
 #[test]
 fn responses_keep_their_bytes() {
     let append = |appended| PeerResponse::Append { appended, level: 8 };
+    let compared = |applied| PeerResponse::Compared {
+        history: history(Voters::OnlyAnother),
+        applied,
+        shared: None,
+    };
     #[rustfmt::skip]
     let examples = [
         PeerResponse::State(MemberState::Uninitialized(vec!["ab".into()])),
@@ -113,6 +153,13 @@ fn responses_keep_their_bytes() {
         PeerResponse::Refused("ab".into()),
         PeerResponse::Report(MemberReport { hash: Some(MARK), free_bytes: Some(8) }),
         PeerResponse::Ballot(Some(BALLOT)),
+        PeerResponse::CheckedAppend { appended: Appended::All, level: 8, summary: SUMMARY },
+        PeerResponse::Summary(SUMMARY),
+        PeerResponse::Diverged,
+        compared(Presence::Present),
+        compared(Presence::Missing),
+        compared(Presence::Unknown),
+        PeerResponse::OnlyVoterRolledBack("ab".into()),
     ];
     for response in examples {
         let bytes = match &response {
@@ -133,6 +180,15 @@ fn responses_keep_their_bytes() {
             PeerResponse::Refused(_) => "08 026162",
             PeerResponse::Report(_) => "09 0107 HASH 0108",
             PeerResponse::Ballot(_) => "0a 01 030104",
+            PeerResponse::CheckedAppend { .. } => "0b 00 08 SUMMARY",
+            PeerResponse::Summary(_) => "0c SUMMARY",
+            PeerResponse::Diverged => "0d",
+            PeerResponse::Compared { applied, .. } => match applied {
+                Presence::Present => "0e SUMMARY 01 LANDMARKS 00 00",
+                Presence::Missing => "0e SUMMARY 01 LANDMARKS 01 00",
+                Presence::Unknown => "0e SUMMARY 01 LANDMARKS 02 00",
+            },
+            PeerResponse::OnlyVoterRolledBack(_) => "0f 026162",
         };
         check(&response, bytes);
     }
@@ -140,6 +196,9 @@ fn responses_keep_their_bytes() {
 
 /// Compares a message with the bytes that follow the number of the format.
 fn check<T: Serialize + DeserializeOwned>(message: &T, expected: &str) {
+    let expected = expected
+        .replace("SUMMARY", "01030104 01050601ac02 00")
+        .replace("LANDMARKS", "02 00050601ac02 010708090a");
     let expected = expected.replace(' ', "").replace("HASH", &hex(&MARK.hash));
     let bytes = wire::encode(message);
     assert_eq!(hex(&bytes), format!("05{expected}"));

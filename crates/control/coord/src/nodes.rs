@@ -2,6 +2,7 @@
 //! recorded for it.
 
 pub(crate) mod domains;
+mod former_only_voters;
 pub(crate) mod heartbeat;
 pub(crate) mod identity;
 mod moves;

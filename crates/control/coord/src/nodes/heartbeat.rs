@@ -28,7 +28,7 @@ use meta::{Command, query};
 use crate::core::Core;
 use crate::core::probes::PROBE_TIMEOUT;
 use crate::nodes::identity::{self, Known, ProbeError};
-use crate::nodes::{domains, moves};
+use crate::nodes::{domains, former_only_voters, moves};
 
 /// Probes all nodes until it is dropped.
 pub(crate) async fn run(core: Arc<Core>) {
@@ -71,11 +71,11 @@ pub(crate) async fn round(core: &Arc<Core>) -> Result<(), MetaError> {
 
     // A node's rollback counter may show that this metadata is not the newest. Nothing that is
     // derived from outdated metadata may then be written.
-    let ahead = probed.iter().find_map(Probed::ahead_of_metadata);
-    if let (Some((known, rollback_counter)), None) = (ahead, &cluster.outdated) {
-        mark_outdated(core, known, rollback_counter).await?;
+    let ahead = Vec::from_iter(probed.iter().filter_map(Probed::ahead_of_metadata));
+    if cluster.outdated.is_none() {
+        explain_counters(core, &ahead).await?;
     }
-    let settled = ahead.is_none() && cluster.outdated.is_none();
+    let settled = ahead.is_empty() && cluster.outdated.is_none();
     if settled && follow_moves(core, &probed).await {
         // Some addresses have changed, so the responses came from other nodes than those that were
         // asked. Discard them.
@@ -307,6 +307,20 @@ async fn judge(core: &Arc<Core>, probed: Probed, settled: bool) {
         domains::send_request(core, known.id, &*store, status).await;
     }
     note(core, &known, verdict, latency);
+}
+
+/// Records why the rollback counters of these nodes are ahead of their rows.
+async fn explain_counters(core: &Arc<Core>, ahead: &[(&Known, u64)]) -> Result<(), MetaError> {
+    let since = tokio::time::Instant::now();
+    for (known, rollback_counter) in ahead {
+        if !former_only_voters::has_used(core, known, since).await {
+            return mark_outdated(core, known, *rollback_counter).await;
+        }
+    }
+    for (known, rollback_counter) in ahead {
+        former_only_voters::record_rollback(core, known, *rollback_counter).await?;
+    }
+    Ok(())
 }
 
 /// Marks the metadata as outdated, which stops changes and deletes. Called when a node shows a

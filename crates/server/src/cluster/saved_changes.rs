@@ -13,8 +13,8 @@ use api::warning::{Step, Warning, WarningCode};
 use api::workers::blocking;
 use async_trait::async_trait;
 use consensus::LOST_CHANGES;
-use consensus::snapshot::Reader;
-use membership::{LogEnd, Report, gossip};
+use consensus::snapshot::{Header, Reader};
+use membership::{LogEnd, Report, gossip, names};
 use recovery::histories::{SavedChanges, SavedFiles};
 use recovery::settled_changes;
 
@@ -60,14 +60,41 @@ pub fn ends(state: &State) -> Vec<LogEnd> {
 /// Returns a warning for each file.
 pub fn warnings(state: &State) -> Vec<Warning> {
     let warning = |path: PathBuf| {
-        let problem = "the cluster has lost acknowledged changes, because a server was rolled \
-                       back to an old copy";
+        let header = header_of(state, &path);
+        let has_led_alone = header
+            .as_ref()
+            .is_some_and(|header| has_led_alone(state, header));
+        let problem = if has_led_alone {
+            format!(
+                "{} was rolled back to a copy in which it was the only voter, and may have \
+                 accepted changes alone, which the cluster lacks",
+                state.name
+            )
+        } else {
+            "the cluster has lost acknowledged changes, because a server was rolled back to an \
+             old copy"
+                .into()
+        };
         let saved = format!(
             "{} has saved these changes in {}",
             state.name,
             path.display()
         );
-        let step = if end_of(state, &path).is_some() {
+        let step = if header.is_none() {
+            Step::by_hand(format!(
+                "{saved}, but cannot read that file. Check its disk and its permissions. To give \
+                 the changes up for good, move the file away"
+            ))
+        } else if has_led_alone {
+            Step::run(
+                format!(
+                    "{saved}. Do not choose that history, because it sets the whole store back. \
+                     Upload the objects that you still need, and then end this warning with `kvfs \
+                     cluster recover --history current`. To list the objects, run"
+                ),
+                "kvfs cluster recover --dry-run",
+            )
+        } else {
             Step::run(
                 format!(
                     "{saved}. To bring them back, or to see both histories if you have to choose \
@@ -75,15 +102,17 @@ pub fn warnings(state: &State) -> Vec<Warning> {
                 ),
                 "kvfs cluster recover",
             )
-        } else {
-            Step::by_hand(format!(
-                "{saved}, but cannot read that file. Check its disk and its permissions. To give \
-                 the changes up for good, move the file away"
-            ))
         };
         Warning::new(WarningCode::ChangesLost, &state.name, problem).then(step)
     };
     paths(state).into_iter().map(warning).collect()
+}
+
+/// Returns whether this server was the only voter in the saved metadata with this header.
+fn has_led_alone(state: &State, header: &Header) -> bool {
+    let mut voters = header.members().into_iter().filter(|(.., votes)| *votes);
+    let is_own = |address: &str| names::server(address) == Some(&state.name);
+    matches!((voters.next(), voters.next()), (Some((_, address, _)), None) if is_own(&address))
 }
 
 /// Returns whether this server's coordinator has left the group, because it has lost changes.
@@ -187,15 +216,19 @@ fn paths(state: &State) -> Vec<PathBuf> {
 
 /// Returns the last log entry of a file, or `None` if its header cannot be read.
 fn end_of(state: &State, path: &Path) -> Option<LogEnd> {
-    let bytes = read_at(state, path, 0, HEADER_BYTES).ok()?;
-    let mut reader = Reader::new();
-    // Damage after the header does not matter here. A recovery verifies the whole file.
-    reader.push(&bytes, &mut |_| Ok(())).ok();
-    reader.header().map(|header| LogEnd {
+    header_of(state, path).map(|header| LogEnd {
         generation: header.generation,
         term: header.term(),
         index: header.index(),
     })
+}
+
+fn header_of(state: &State, path: &Path) -> Option<Header> {
+    let bytes = read_at(state, path, 0, HEADER_BYTES).ok()?;
+    let mut reader = Reader::new();
+    // Damage after the header does not matter here. A recovery verifies the whole file.
+    reader.push(&bytes, &mut |_| Ok(())).ok();
+    reader.header().cloned()
 }
 
 fn read_at(state: &State, path: &Path, offset: u64, max_bytes: u64) -> io::Result<Vec<u8>> {

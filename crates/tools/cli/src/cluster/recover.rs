@@ -75,7 +75,7 @@ pub struct Recover {
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     lost: Vec<String>,
     /// Keep this one of the two histories that a rollback has left, and give the other one up:
-    /// `earlier` is the one from before the rollback, and `current` the one since then.
+    /// `current` is the one that the store has used since then, and `earlier` the other one.
     #[arg(long, value_name = "NAME", conflicts_with = "entry")]
     history: Option<HistoryName>,
     /// Use the backup on the disks that ends at this log entry, even if the store works.
@@ -501,8 +501,8 @@ fn show_histories(out: &mut dyn Write, plan: &RecoveryPlan) -> io::Result<()> {
     let is_chosen = plan.histories.iter().any(|history| history.is_kept);
     for history in &plan.histories {
         let age = match history.name {
-            HistoryName::Current => "since the rollback",
-            HistoryName::Earlier => "from before the rollback",
+            HistoryName::Current => "in use since the rollback",
+            HistoryName::Earlier => "set aside after the rollback",
         };
         let fate = match (is_chosen, history.is_kept) {
             (false, _) => "",

@@ -25,6 +25,7 @@ use simio::clock::SimClock;
 use simio::entropy::SeededEntropy;
 use simio::sim_disk::SimDisk;
 
+use crate::agreement::{self, Agreement, Expected};
 use crate::configs;
 pub use crate::configs::{META, NODE_RESERVE_BYTES, home};
 use crate::coordinator_links::RaftLinks;
@@ -71,7 +72,8 @@ struct Parts {
     settable_clock: Arc<SimClock>,
     /// The clocks of the machines that do not use the shared clock.
     own_clocks: Mutex<BTreeMap<ProcessId, Arc<dyn Clock>>>,
-    entropy: Arc<dyn Entropy>,
+    entropy: Arc<SeededEntropy>,
+    agreement: Agreement,
     ports: Arc<Ports>,
     /// The settings for the next start of each machine.
     configs: Mutex<BTreeMap<ProcessId, Config>>,
@@ -88,7 +90,8 @@ impl Cluster {
     pub fn new(options: Options) -> Self {
         let settable_clock = Arc::new(SimClock::new(BEGIN_MS));
         let clock: Arc<dyn Clock> = settable_clock.clone();
-        let entropy: Arc<dyn Entropy> = Arc::new(SeededEntropy::new(options.seed));
+        let seeded_entropy = Arc::new(SeededEntropy::new(options.seed));
+        let entropy: Arc<dyn Entropy> = seeded_entropy.clone();
         let secret = Secret::generate(&*entropy);
         let mut random = Random::new(options.seed);
         consensus::seed_elections(random.number());
@@ -113,7 +116,8 @@ impl Cluster {
             clock,
             settable_clock,
             own_clocks: Mutex::default(),
-            entropy,
+            entropy: seeded_entropy,
+            agreement: Agreement::default(),
             ports,
             configs: Mutex::new(configs),
             exits: Mutex::default(),
@@ -140,6 +144,17 @@ impl Cluster {
     /// Returns the network.
     pub fn network(&self) -> &Arc<Network> {
         &self.0.network
+    }
+
+    /// Returns what the members of the Raft group have applied so far, and which have withdrawn.
+    pub fn agreement(&self) -> &Agreement {
+        self.0.inspect_all();
+        &self.0.agreement
+    }
+
+    /// Lets all machines generate other ids from now on than the seed of the cluster would give.
+    pub fn reseed_entropy(&self, seed: u64) {
+        self.0.entropy.reseed(seed);
     }
 
     /// Returns connections for a client outside of the cluster. No fault of the network hits them.
@@ -242,6 +257,9 @@ impl Cluster {
     /// Injects a bug, or removes it.
     pub fn plant(&self, plant: Option<InjectedBug>) {
         self.0.directory.plant(plant);
+        if let Some(InjectedBug::CoordinatorForgetsSyncs | InjectedBug::NodesForgetSyncs) = plant {
+            self.agreement().expect(Expected::SplitBrain);
+        }
         let is_off = plant == Some(InjectedBug::NoFallback);
         self.0
             .options
@@ -341,6 +359,7 @@ impl Cluster {
         let (handle, running) = server::start(config, self.platform(who, &process, disk));
         self.0.directory.enter(who, handle, process.clone());
         self.0.exits.lock().remove(&who);
+        self.inspect_regularly(who, process.clone());
 
         let parts = Arc::downgrade(&self.0);
         process.spawn(async move {
@@ -354,6 +373,7 @@ impl Cluster {
 
     /// Stops a process like SIGTERM. Returns how it has ended.
     pub async fn stop(&self, who: ProcessId) -> Option<Result<Exit, String>> {
+        self.0.inspect(who);
         self.handle(who)?.stop();
         self.0.power.process(who).ended().await;
         self.exit(who)
@@ -368,6 +388,21 @@ impl Cluster {
             }
         }
         Ok(())
+    }
+
+    /// Inspects the member of a machine until its process ends. The task waits only for a timer,
+    /// because a channel would use up random numbers of the runtime, and so change the simulation.
+    fn inspect_regularly(&self, who: ProcessId, process: Arc<Process>) {
+        self.0.agreement.remove(who);
+        let parts = Arc::downgrade(&self.0);
+        tokio::spawn(async move {
+            while !process.is_over() {
+                if let Some(parts) = parts.upgrade() {
+                    parts.inspect(who);
+                }
+                tokio::time::sleep(agreement::INSPECT_EVERY).await;
+            }
+        });
     }
 
     async fn until_ready(&self, who: ProcessId) -> Result<(), BootError> {
@@ -449,6 +484,8 @@ impl Cluster {
     /// Forgets the processes that have ended.
     fn reap(&self) {
         for who in self.down() {
+            self.0.inspect(who);
+            self.0.agreement.remove(who);
             self.0.directory.remove(who);
         }
     }
@@ -508,10 +545,28 @@ impl Cluster {
     }
 }
 
+impl Parts {
+    fn inspect(&self, who: ProcessId) {
+        if let Some(group) = self.directory.handle(who).and_then(|handle| handle.group()) {
+            self.agreement.inspect(who, &group);
+        }
+    }
+
+    fn inspect_all(&self) {
+        for who in self.power.all() {
+            self.inspect(who);
+        }
+    }
+}
+
 impl Drop for Parts {
-    /// Breaks the reference cycle between the components, their connections and the registry of
-    /// running processes.
+    /// Checks the members for the last time. Then breaks the reference cycle between the
+    /// components, their connections and the registry of running processes.
     fn drop(&mut self) {
+        if !std::thread::panicking() {
+            self.inspect_all();
+            self.agreement.conclude();
+        }
         for who in self.power.all() {
             self.power.process(who).end();
             self.power.mounts(who).mend();
@@ -521,8 +576,16 @@ impl Drop for Parts {
 }
 
 /// Runs `story` on one thread with paused time. All of its tasks have ended when this returns.
+///
+/// # Panics
+/// If a cluster of the story fails the checks of [`agreement`].
 pub fn on_one_thread<T>(story: impl Future<Output = T>) -> T {
-    paused_runtime().block_on(story)
+    // An earlier story on this thread may have panicked before its violations were taken.
+    agreement::take_violations();
+    let output = paused_runtime().block_on(story);
+    let violations = agreement::take_violations();
+    assert!(violations.is_empty(), "{}", violations.join("\n"));
+    output
 }
 
 /// Returns the runtime of [`on_one_thread`].

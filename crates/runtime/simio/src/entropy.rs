@@ -40,6 +40,11 @@ impl SeededEntropy {
     pub fn new(seed: u64) -> Self {
         Self(Mutex::new(seed))
     }
+
+    /// Continues with the bytes of another seed.
+    pub fn reseed(&self, seed: u64) {
+        *self.0.lock() = seed;
+    }
 }
 
 impl Entropy for SeededEntropy {

@@ -9,6 +9,7 @@
 //! | [`run_seed`] | Runs one simulation: of servers, or of gateways, coordinators and data nodes |
 //! | [`operator`], [`site`] | An operator who changes machines and runs the real commands |
 //! | [`accidents`] | Stalls, rollbacks, damage and unadvised commands, and the recoveries after them |
+//! | [`snapshots`] | A server that is set back to a snapshot, with or without its memory |
 //! | [`layouts`] | `kvfs status`, its advice and data moves, on random sets of nearly full disks |
 //! | [`model`] | The correct responses |
 //! | [`contents`], [`requests`], [`faults`] | Random objects, requests and faults |
@@ -40,3 +41,4 @@ mod scenario;
 pub mod server_client;
 mod server_scenario;
 pub mod site;
+pub mod snapshots;

@@ -10,6 +10,7 @@ use crate::operator::{self, SwitchedOff, Task};
 use crate::panics;
 use crate::scenario::Scenario;
 use crate::server_scenario::ServerScenario;
+use crate::snapshots::{self, Plan};
 
 /// An error that a simulation found.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -129,12 +130,25 @@ pub fn run_accidents(seed: u64) -> Result<RunSummary, Box<Finding>> {
     })
 }
 
+/// Checks the promises of [`snapshots`] after the accident of a plan.
+pub fn run_snapshot(seed: u64, plan: Plan) -> Result<RunSummary, Box<Finding>> {
+    report_runs(seed, |notes| snapshots::run(seed, plan, notes))
+}
+
 fn report(
     seed: u64,
     scenario: impl AsyncFnOnce(&mut Notes) -> Result<(), String>,
 ) -> Result<RunSummary, Box<Finding>> {
+    report_runs(seed, |notes| on_one_thread(scenario(notes)))
+}
+
+/// Does the same as [`report`] for a function that starts its own simulations.
+fn report_runs(
+    seed: u64,
+    runs: impl FnOnce(&mut Notes) -> Result<(), String>,
+) -> Result<RunSummary, Box<Finding>> {
     let mut notes = Notes::default();
-    let ended = panics::caught(|| on_one_thread(scenario(&mut notes)));
+    let ended = panics::caught(|| runs(&mut notes));
 
     let what = match ended {
         Ok(Ok(())) => {

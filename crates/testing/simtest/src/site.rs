@@ -15,6 +15,7 @@ use objects::encryption::{KeySettings, MasterKeys};
 use serde::de::DeserializeOwned;
 use server::Peers;
 use server::config::{ClusterConfig, Flaw, ListedServer, ServerList};
+use sim::agreement::Expected;
 use sim::cluster::Cluster;
 use sim::mounts::Mounts;
 use sim::options::Options;
@@ -145,6 +146,15 @@ impl Output {
 impl Site {
     /// Starts the servers of `shape`, and waits until all are ready.
     pub async fn start(seed: u64, shape: Shape) -> Result<Self, String> {
+        Self::start_with(seed, shape, |_| {}).await
+    }
+
+    /// Does the same, after `change` has changed the settings of the simulation.
+    pub async fn start_with(
+        seed: u64,
+        shape: Shape,
+        change: impl FnOnce(&mut Options),
+    ) -> Result<Self, String> {
         let mut options = Options::servers(seed, MACHINES);
         options.coord.repair_after = REPAIR_AFTER;
         options.coord.rebalance_after = Duration::from_secs(5);
@@ -157,6 +167,7 @@ impl Site {
         if let Some(scheme) = shape.scheme {
             options.objects.keep = Redundancy::Stripes(scheme.parse().map_err(|_| scheme)?);
         }
+        change(&mut options);
 
         let cluster = Cluster::new(options);
         let clients = (0..MACHINES)
@@ -326,6 +337,7 @@ impl Site {
 
     /// Starts the machine `copy` with a copy of the disks of `original`, and without a network.
     pub fn start_copy(&self, original: usize, copy: usize, has_data_dir: bool) {
+        self.cluster.agreement().expect(Expected::Rollback);
         self.isolate(copy);
         self.files(copy).restore(self.files(original));
         if !has_data_dir {
@@ -364,8 +376,16 @@ impl Site {
         self.rename(nth, away, &path);
     }
 
+    /// Kills a server, and sets all its disks back to an earlier image of its machine.
+    pub fn restore(&self, nth: usize, image: &SimDisk) {
+        self.cluster.agreement().expect(Expected::Rollback);
+        self.cluster.kill(Server(nth));
+        self.files(nth).restore(image);
+    }
+
     /// Kills a server, and sets the directory `path` back to an earlier image of its machine.
     pub fn set_back(&self, nth: usize, path: &Path, image: &SimDisk) {
+        self.cluster.agreement().expect(Expected::Rollback);
         self.take_away(nth, path);
         copy(image, self.files(nth), path).expect("the disk has enough space");
     }

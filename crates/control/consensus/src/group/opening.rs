@@ -7,11 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::disk::{self, Disk};
+use domain::Crc32c;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::{Config, ReadPolicy, SnapshotPolicy};
 
 use crate::error::ConsensusError;
 use crate::failure::Failure;
+use crate::group::Group;
 use crate::legacy::old_log;
 use crate::log::{self, Log};
 use crate::raft::machine::Raft;
@@ -31,6 +33,26 @@ pub const MIGRATING: &[u8] = b"kvfs migrate\n";
 const RECOVERY: Duration = Duration::from_secs(600);
 
 pub(crate) type Files = (Box<dyn Send + Sync>, Arc<Log>, Arc<Store>);
+
+impl Group {
+    /// Returns the index, the term and the checksum of the applied entries from index `from` on, so
+    /// that the simulator can compare the members. Leaves out what the log no longer has.
+    pub fn applied_checksums(&self, from: u64) -> Vec<(u64, u64, Crc32c)> {
+        let Some(last) = self.inner.store.applied().last else {
+            return Vec::new();
+        };
+        let entries = self.inner.log.read(from, last.index + 1, usize::MAX);
+        let entries = entries.unwrap_or_default();
+        // While a snapshot is installed, the log can still have entries that were never applied.
+        if entries.last().is_none_or(|entry| entry.at != last) {
+            return Vec::new();
+        }
+        let entries = entries.iter();
+        entries
+            .map(|entry| (entry.at.index, entry.at.term, Crc32c::of(&entry.body)))
+            .collect()
+    }
+}
 
 /// Fails if there is an unfinished restore in `dir`.
 pub(crate) fn refuse_unfinished(dir: &Path, disk: &dyn Disk) -> io::Result<()> {

@@ -269,7 +269,7 @@ impl Operator<'_> {
         let image = self.site.files(nth).image();
         pass(*self.random.pick(&[3, 25])).await;
         if self.stop_if_allowed(&[nth]).await? {
-            self.site.files(nth).restore(&image);
+            self.site.restore(nth, &image);
             self.site.switch_on(nth);
         }
         Ok(true)

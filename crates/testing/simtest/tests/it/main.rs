@@ -44,6 +44,7 @@ mod signed_bodies;
 mod slow_clients;
 mod slow_elections;
 mod slow_syncs;
+mod snapshots;
 mod stalled_clients;
 mod support;
 

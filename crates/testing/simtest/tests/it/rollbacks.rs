@@ -7,6 +7,7 @@ use api::endpoints::STATUS;
 use api::warning::WarningCode;
 use consensus::{Group, LOST_CHANGES};
 use http::Method;
+use sim::agreement::Expected;
 use sim::cluster::{Cluster, on_one_thread};
 use sim::configs::SERVER_DIR;
 use sim::options::Options;
@@ -131,6 +132,7 @@ fn copy_metadata(cluster: &Cluster, nth: usize) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 fn set_back(cluster: &Cluster, nth: usize, copy: Vec<(PathBuf, Vec<u8>)>) {
+    cluster.agreement().expect(Expected::Rollback);
     let disk = cluster.power().disk(Server(nth));
     disk.remove_all(&Path::new(SERVER_DIR).join("meta"))
         .unwrap();

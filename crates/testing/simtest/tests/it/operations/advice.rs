@@ -211,8 +211,7 @@ fn server_that_was_set_back_to_a_snapshot_needs_one_command() {
         let image = site.files(2).image();
         put(&site, 0, 5..10).await;
         pass(25 * SECOND).await;
-        site.cluster.kill(Server(2));
-        site.files(2).restore(&image);
+        site.restore(2, &image);
         site.switch_on(2);
         pass(10 * SECOND).await;
 
@@ -242,8 +241,7 @@ fn advice_works_after_the_file_with_lost_changes_was_moved_away() {
             put(&site, 0, 5..8).await;
             pass(seconds * SECOND).await;
             site.cluster.kill(Server(0));
-            site.cluster.kill(Server(1));
-            site.files(1).restore(&image);
+            site.restore(1, &image);
             site.switch_on(1);
             site.switch_on(2);
             pass(10 * SECOND).await;

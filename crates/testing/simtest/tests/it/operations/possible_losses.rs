@@ -58,8 +58,8 @@ fn operator_chooses_either_of_two_histories_by_its_name() {
                 let command = format!("{RECOVER} --history {name}");
                 assert_eq!(plan.code, 4, "{plan:?}");
                 for part in [
-                    "earlier (from before the rollback) has 60 objects",
-                    "current (since the rollback) has 3 objects",
+                    "earlier (set aside after the rollback) has 60 objects",
+                    "current (in use since the rollback) has 3 objects",
                     &format!("`{command}`"),
                 ] {
                     assert!(plan.text.contains(part), "{plan:?}");
@@ -126,8 +126,7 @@ fn three_voters_keep_either_history_even_if_only_the_saved_file_has_one() {
                 put(&site, 0, monday).await;
                 pass(seconds * SECOND).await;
                 site.cluster.kill(Server(0));
-                site.cluster.kill(Server(1));
-                site.files(1).restore(&image);
+                site.restore(1, &image);
                 site.switch_on(1);
                 site.switch_on(2);
                 pass(10 * SECOND).await;
@@ -308,7 +307,7 @@ async fn roll_back(later: Range<u64>) -> Site {
     site.cluster.kill(Server(1));
     site.cluster.kill(Server(0));
 
-    site.files(0).restore(&image);
+    site.restore(0, &image);
     site.switch_on(0);
     pass(10 * SECOND).await;
     put(&site, 0, later).await;

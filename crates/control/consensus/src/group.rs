@@ -4,6 +4,7 @@
 //! all voters know its level.
 
 mod backups;
+mod candidates;
 mod checkpoints;
 mod compaction;
 mod comparison;
@@ -36,6 +37,7 @@ use openraft::async_runtime::Instant as _;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use crate::MAX_ENTRY_BYTES;
 use crate::ballast::Ballast;
@@ -100,6 +102,8 @@ pub(crate) struct Inner {
     file_sizes: watch::Sender<FileSizes>,
     leadership: watch::Receiver<Leadership>,
     proposals: mpsc::Sender<Proposal>,
+    /// When the leader that this member follows has last sent a request.
+    leader_contact: Mutex<Option<Instant>>,
     /// Held while a member is added.
     pub(crate) taking_in: tokio::sync::Mutex<()>,
     pub(crate) followers: Arc<Followers>,

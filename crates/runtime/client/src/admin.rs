@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use crate::compat;
 use crate::download::Download;
 use crate::http::Http;
-use crate::leader::{LeaderSearch, leader_named};
+use crate::leader::{LeaderFilter, LeaderSearch, leader_named};
 use crate::request::{HttpError, HttpRequest, Reply};
 
 /// Maximum number of searches for the leader during an election. They last five seconds, and an
@@ -46,6 +46,7 @@ enum NoLeader {
 pub struct HttpAdmin {
     http: Http,
     addresses: Vec<String>,
+    filter: Option<LeaderFilter>,
     token: String,
     /// The access key that signs the requests. If it is set, the token is not sent.
     key: Option<AccessKey>,
@@ -58,6 +59,7 @@ impl HttpAdmin {
         Self {
             http,
             addresses,
+            filter: None,
             token: token.into(),
             key: None,
             session_token: None,
@@ -70,6 +72,12 @@ impl HttpAdmin {
             key: Some(key),
             ..Self::new(http, addresses, "")
         }
+    }
+
+    /// Looks for the leader only among the coordinators that `filter` accepts.
+    pub fn with_filter(self, filter: LeaderFilter) -> Self {
+        let filter = Some(filter);
+        Self { filter, ..self }
     }
 
     /// Adds the session token for the key of [`Self::with_key`].
@@ -179,7 +187,7 @@ impl HttpAdmin {
     /// Sends a request to one coordinator after the other until one responds as the leader. If a
     /// response names the leader, that address is tried next.
     async fn find_leader(&self, request: &HttpRequest) -> Result<Reply, NoLeader> {
-        let mut search = LeaderSearch::default();
+        let mut search = LeaderSearch::new(None, self.filter.as_ref());
         let mut electing = false;
         while let Some(address) = search.next(&self.addresses) {
             match self

@@ -5,20 +5,35 @@
 //! address gets one attempt, so coordinators that name each other cause no loop. The caller decides
 //! after which failures its request may be sent again.
 
+use std::sync::Arc;
+
 use api::routes;
 
 use crate::request::Reply;
 
+/// Says whether the coordinator at an address can be the leader. Others get no requests.
+pub type LeaderFilter = Arc<dyn Fn(&str) -> bool + Send + Sync>;
+
 /// The failed attempts of one request.
-#[derive(Default)]
-pub(crate) struct LeaderSearch {
+pub(crate) struct LeaderSearch<'a> {
+    filter: Option<&'a LeaderFilter>,
     tried: Vec<String>,
     reasons: Vec<String>,
     /// The leader that the last response has named.
     named: Option<String>,
 }
 
-impl LeaderSearch {
+impl<'a> LeaderSearch<'a> {
+    /// Begins a search. `first` is the address that has last responded as the leader.
+    pub fn new(first: Option<String>, filter: Option<&'a LeaderFilter>) -> Self {
+        Self {
+            filter,
+            tried: Vec::new(),
+            reasons: Vec::new(),
+            named: first,
+        }
+    }
+
     /// Records a failed attempt, and the leader that its response has named.
     pub fn failed(&mut self, address: String, reason: String, named: Option<String>) {
         self.tried.push(address);
@@ -27,11 +42,18 @@ impl LeaderSearch {
     }
 
     /// Returns the address for the next attempt, or `None` if all were tried.
-    pub fn next(&self, known: &[String]) -> Option<String> {
-        let mut candidates = self.named.iter().chain(known);
-        candidates
-            .find(|candidate| !self.tried.contains(candidate))
-            .cloned()
+    pub fn next(&mut self, known: &[String]) -> Option<String> {
+        for candidate in self.named.take().into_iter().chain(known.iter().cloned()) {
+            if self.tried.contains(&candidate) {
+                continue;
+            }
+            if self.filter.is_none_or(|can_lead| can_lead(&candidate)) {
+                return Some(candidate);
+            }
+            let reason = format!("{candidate} is not known to be the leader");
+            self.failed(candidate, reason, None);
+        }
+        None
     }
 
     /// Returns why the attempts have failed.
@@ -57,7 +79,7 @@ mod tests {
     #[test]
     fn the_named_leader_comes_first_and_no_address_twice() {
         let known = ["a", "b"].map(String::from);
-        let mut search = LeaderSearch::default();
+        let mut search = LeaderSearch::new(None, None);
         for (expected, named) in [("a", "c"), ("c", "a"), ("b", "c")] {
             let address = search.next(&known).unwrap();
             assert_eq!(address, expected);
@@ -65,5 +87,19 @@ mod tests {
         }
         assert_eq!(search.next(&known), None);
         assert_eq!(search.reasons(), "not a; not c; not b");
+    }
+
+    #[test]
+    fn a_filter_also_excludes_the_named_leader() {
+        let known = ["a", "b", "c"].map(String::from);
+        let filter: LeaderFilter = Arc::new(|address| address != "a");
+        let mut search = LeaderSearch::new(Some("a".into()), Some(&filter));
+        assert_eq!(search.next(&known).as_deref(), Some("b"));
+        search.failed("b".into(), "b follows".into(), Some("a".into()));
+        assert_eq!(search.next(&known).as_deref(), Some("c"));
+        assert_eq!(
+            search.reasons(),
+            "a is not known to be the leader; b follows"
+        );
     }
 }

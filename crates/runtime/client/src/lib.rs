@@ -42,6 +42,7 @@ pub use error::{ErrorCode, NativeError};
 pub use external::{Endpoint, ExternalClient, ExternalConnector};
 pub use frames::NoResponse;
 pub use http::Http;
+pub use leader::LeaderFilter;
 pub use metadata::{HttpMetadata, framed_metadata, http_metadata};
 pub use native::Native;
 pub use request::{HttpError, HttpRequest, Reply};

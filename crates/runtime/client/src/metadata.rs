@@ -28,7 +28,7 @@ use crate::calls::Calls;
 use crate::compat;
 use crate::frames::NoResponse;
 use crate::http::Http;
-use crate::leader::{LeaderSearch, leader_named};
+use crate::leader::{LeaderFilter, LeaderSearch, leader_named};
 use crate::request::{HttpError, HttpRequest, Reply};
 
 /// Timeout for one attempt, if the coordinator does not say that it leads.
@@ -51,6 +51,7 @@ pub struct Coordinators {
     /// `None` if all requests use HTTP.
     calls: Option<Calls>,
     known: Mutex<Vec<String>>,
+    filter: Option<LeaderFilter>,
     leader: watch::Sender<String>,
     /// The coordinator that was last asked whether it leads, when, and its response.
     asked: tokio::sync::Mutex<Option<(String, Instant, bool)>>,
@@ -63,6 +64,7 @@ pub fn http_metadata(http: Http, addresses: Vec<String>) -> HttpMetadata {
         http,
         calls: None,
         known: Mutex::new(addresses),
+        filter: None,
         leader,
         asked: tokio::sync::Mutex::default(),
     })
@@ -92,8 +94,8 @@ impl Transport for Coordinators {
         // The HTTP client must not retry a change. If the first attempt was applied, and the retry
         // cannot connect, the error would wrongly say that nothing was changed.
         let ask = if request.changes() { ask.once() } else { ask };
-        let mut search = LeaderSearch::default();
-        let mut next = Some(self.leader.get());
+        let mut search = LeaderSearch::new(Some(self.leader.get()), self.filter.as_ref());
+        let mut next = search.next(&self.known.lock());
         while let Some(address) = next {
             let response = if request.is_watch() {
                 self.ask_while_it_leads(&address, &ask, &request).await
@@ -132,6 +134,12 @@ impl Transport for Coordinators {
 }
 
 impl Coordinators {
+    /// Sends requests only to the coordinators that `filter` accepts.
+    pub fn with_filter(self, filter: LeaderFilter) -> Self {
+        let filter = Some(filter);
+        Self { filter, ..self }
+    }
+
     /// Sends further requests to `address` first.
     fn leads(&self, address: &str) {
         let changed = self.leader.send_if_modified(|leader| {

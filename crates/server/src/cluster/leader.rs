@@ -1,18 +1,20 @@
 //! Routes a server's requests to the current metadata leader.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::MetaError;
-use api::rpc::{self, MetaReply, MetaRequest, Transport};
+use api::rpc::{self, MetaReply, MetaRequest, Remote, Transport};
 use api::sync::Mutex;
 use async_trait::async_trait;
 use axum::Router;
 use bootstrap::Secret;
 use bootstrap::admin_router::AdminAuth;
-use client::{HttpAdmin, HttpMetadata, framed_metadata};
+use client::{HttpAdmin, HttpMetadata, LeaderFilter, framed_metadata};
 use coord::http::forwarding_router;
 use coord::{Coordinator, Leader};
+use membership::gossip::Responses;
 use membership::{AddressBook, names};
 use tokio::time::{Instant, timeout};
 
@@ -38,7 +40,20 @@ struct Shared {
     own: OnceLock<Coordinator>,
     /// When a read from this server's tables has last failed.
     failed_at: Mutex<Option<Instant>>,
+    /// The last index in the log of each other server, and when the server was asked for it.
+    log_ends: Mutex<BTreeMap<String, (u64, Instant)>>,
     clients: Mutex<Option<Arc<Clients>>>,
+}
+
+impl Shared {
+    /// Returns whether the coordinator at `address` may get this server's requests.
+    fn can_lead(&self, address: &str) -> bool {
+        let (Some(own), Some(name)) = (self.own.get(), names::server(address)) else {
+            return true;
+        };
+        let reported = self.log_ends.lock().get(name).copied();
+        own.group().can_be_led_by(address, reported) || name == self.address_book.own().name
+    }
 }
 
 /// Clients for one list of coordinators.
@@ -58,6 +73,7 @@ impl ToLeader {
             cluster_secret: keys.cluster.clone(),
             own: OnceLock::new(),
             failed_at: Mutex::default(),
+            log_ends: Mutex::default(),
             clients: Mutex::default(),
         }))
     }
@@ -65,6 +81,15 @@ impl ToLeader {
     /// Sets the coordinator of this server.
     pub fn set_own(&self, coordinator: Coordinator) {
         self.0.own.get_or_init(|| coordinator);
+    }
+
+    /// Records the ends of the logs from a round of gossip that has begun at `asked_at`.
+    pub fn note_log_ends(&self, responses: &Responses, asked_at: Instant) {
+        let ends = responses.values().flatten().filter_map(|gossip| {
+            let end = gossip.report.as_ref()?.log?;
+            Some((gossip.profile.name.clone(), (end.index, asked_at)))
+        });
+        *self.0.log_ends.lock() = ends.collect();
     }
 
     /// Returns the coordinator of this server, if it is a member of the Raft group.
@@ -146,9 +171,18 @@ impl ToLeader {
         );
         let http = platform.http_to_coords(Some(&secret));
         let admin = HttpAdmin::new(http.clone(), addresses.clone(), secret.expose_text());
+        // The reference is weak, because `Shared` owns the clients.
+        let shared = Arc::downgrade(&self.0);
+        let filter: LeaderFilter = Arc::new(move |address| {
+            shared
+                .upgrade()
+                .is_none_or(|shared| shared.can_lead(address))
+        });
+        let admin = admin.with_filter(filter.clone());
+        let meta = framed_metadata(http.clone(), addresses.clone());
         let auth = AdminAuth::from(&self.0.admin_token);
         let clients = Clients {
-            meta: framed_metadata(http.clone(), addresses.clone()),
+            meta: Remote(meta.0.with_filter(filter)),
             router: forwarding_router(admin.clone(), auth),
             admin,
             addresses,

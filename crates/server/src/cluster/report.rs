@@ -26,6 +26,7 @@ pub async fn run_gossip(state: Arc<State>) -> Result<()> {
         }
         refresh(&state);
         let responses = state.network.gossiper.round().await;
+        state.leader.note_log_ends(&responses, begun);
 
         if let Some((address, problem)) =
             preflight::second_store(&state.network.gossiper, &state.settings, &responses)

@@ -64,10 +64,13 @@ impl Group {
             {
                 self.withdraw(None).await
             }
-            MemberRequest::Append(append) => match self.follower().append(append).await {
-                Ok(appended) => PeerResponse::Append { appended, level },
-                Err(why) => PeerResponse::Refused(why),
-            },
+            MemberRequest::Append(append) => {
+                self.note_contact(append.ballot);
+                match self.follower().append(append).await {
+                    Ok(appended) => PeerResponse::Append { appended, level },
+                    Err(why) => PeerResponse::Refused(why),
+                }
+            }
             MemberRequest::TermStarts { ballot, starts } => {
                 if self.has_diverged(ballot, starts.into_iter()) {
                     self.withdraw(None).await
@@ -159,6 +162,7 @@ impl Group {
             }
         }
 
+        self.note_contact(ballot);
         let appended = self.follower().append(checked.append).await?;
         Ok(PeerResponse::CheckedAppend {
             appended,

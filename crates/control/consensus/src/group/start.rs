@@ -124,6 +124,7 @@ impl Group {
             taking_in: tokio::sync::Mutex::default(),
             sole_voter: SoleVoter::default(),
             confirmed: Mutex::default(),
+            leader_contact: Mutex::default(),
             comparison,
             spools,
             read_rounds: Arc::default(),

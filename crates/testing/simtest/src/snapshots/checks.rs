@@ -357,10 +357,13 @@ impl Run<'_> {
             self.report(Promise::StatusTells, how);
         }
 
-        // Without the purged entries, the victim cannot prove that it has no changes of its own.
+        // To prove that it has no changes of its own, the victim needs its log since the rollback. If
+        // it has resumed from its memory, the leader needs those entries too.
+        let has_proof = !self.plan.purges
+            || self.plan.snapshot != Snapshot::Memory && self.plan.kept_entries() >= 40;
         let mut warnings = status.warnings.iter();
         if !self.plan.writes_alone
-            && !self.plan.purges
+            && has_proof
             && let Some(warning) = warnings.find(|warning| warning.code == WarningCode::ChangesLost)
         {
             let how = format!("no change was lost, but the status says: {}", warning.text);

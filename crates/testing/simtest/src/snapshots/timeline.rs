@@ -16,9 +16,6 @@ use super::{Accident, Plan, Run, Snapshot, seconds};
 use crate::notes::Notes;
 use crate::site::{Machine, Shape, Site};
 
-/// The number of applied entries that the members keep if [`Plan::purges`] is set.
-const FEW_ENTRIES: u64 = 4;
-
 /// Everything but the victim, at the moment of the rollback.
 pub(super) struct Others {
     images: BTreeMap<usize, SimDisk>,
@@ -42,7 +39,7 @@ impl<'a> Run<'a> {
             accident => &[1, 1, 1][..accident.servers()],
         };
         let site = Site::start_with(seed, Shape::of(disks), |options| {
-            options.log_keep_entries = if plan.purges { FEW_ENTRIES } else { u64::MAX };
+            options.log_keep_entries = plan.kept_entries();
         });
         let mut run = Self {
             site: site.await?,

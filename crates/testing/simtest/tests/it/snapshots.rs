@@ -60,6 +60,29 @@ fn former_sole_voter_saves_its_own_writes_even_after_a_restart() {
 }
 
 #[test]
+fn healthy_servers_without_a_leader_send_no_requests_to_a_former_sole_voter() {
+    assert!(matches!(
+        Plan::of_seed(23).accident,
+        Accident::BeforeGrowth { .. }
+    ));
+    run_seeds(23..24);
+}
+
+#[test]
+fn former_sole_voter_saves_only_its_own_writes_after_the_leader_has_purged_its_log() {
+    for writes_alone in [false, true] {
+        check(Plan {
+            age_seconds: 240,
+            purges: true,
+            link_delay_seconds: 4,
+            writes_alone,
+            restarts: writes_alone,
+            ..before_growth()
+        });
+    }
+}
+
+#[test]
 fn disks_of_a_former_sole_voter_do_not_stop_the_healthy_servers() {
     // The victim runs alone for so long that its disks overtake their rollback counters.
     check(Plan {

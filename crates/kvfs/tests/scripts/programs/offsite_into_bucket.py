@@ -162,6 +162,20 @@ def check_acls_and_locks() -> None:
         assert s3.head_object(Bucket="locked", Key=key).get("ObjectLockLegalHoldStatus") == hold, key
 
 
+def check_lost_content() -> None:
+    """An object whose metadata is equal is still replaced if the store cannot read it."""
+    parts = OBJECTS["site/parts"][0]
+    server.stop()
+    files = [path for path in Path("a").rglob("*") if path.is_file() and MIB < path.stat().st_size < 5 * MIB]
+    lost = [path for path in files if parts[0][:64] in path.read_bytes()]
+    assert lost
+    for path in lost:
+        path.unlink()
+    server.start().ready()
+    assert counts(get("app/site s3://app/site -r --force")) == (1, 3, 0)
+    assert s3.get_object(Bucket="app", Key="site/parts")["Body"].read() == b"".join(parts)
+
+
 def check_damage() -> None:
     """An object whose last part is lost does not appear, and leaves no upload behind."""
     damaged = 0
@@ -189,6 +203,7 @@ check_names()
 check_replacement()
 check_encryption()
 check_acls_and_locks()
+check_lost_content()
 check_damage()
 server.stop()
 print("objects came back into a bucket with their headers, tags and encryption")

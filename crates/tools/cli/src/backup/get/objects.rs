@@ -157,7 +157,8 @@ impl Objects {
         Ok(Some(encryption))
     }
 
-    /// Compares an object with the one in the bucket, by content if their ETags cannot tell.
+    /// Compares an object with the one in the bucket, by content if their ETags cannot tell. An
+    /// object that may be replaced is always read, because the store may have lost its content.
     async fn compare(
         &self,
         source: &Source,
@@ -167,20 +168,24 @@ impl Objects {
     ) -> Result<Likeness> {
         let bucket = &self.path.bucket;
         let likeness = description.compare(&self.store, bucket, key).await?;
-        let Likeness::Undecided { etag } = &likeness else {
-            return Ok(likeness);
+        let etag = match &likeness {
+            Likeness::Undecided { etag } => etag.as_str(),
+            Likeness::Equal if self.may_replace => "*",
+            _ => return Ok(likeness),
         };
         let found = match description.digest_in(&self.store, bucket, key, etag).await {
-            // A client has replaced or deleted the object since the comparison above.
+            // A client has replaced or deleted the object since the comparison above, or the object
+            // is unreadable and may be replaced.
             Err(error)
-                if error.is_failed_precondition()
+                if self.may_replace
+                    || error.is_failed_precondition()
                     || error.status() == Some(StatusCode::NOT_FOUND) =>
             {
                 None
             }
             found => Some(found?),
         };
-        if found == Some(source.digest(object).await?) {
+        if found.is_some() && found == Some(source.digest(object).await?) {
             return Ok(Likeness::Equal);
         }
         Ok(Likeness::Different("content".into()))

@@ -50,6 +50,10 @@ impl Coordinator {
                     let open = meta::sites::open_rollback(&core.read().await?);
                     return Ok(offsite::encode(&open.map_err(api::MetaError::from)?, &[]));
                 }
+                Order::ListReceivingOnly => {
+                    let found = meta::sites::receiving_only(&core.read().await?);
+                    return Ok(offsite::encode(&found.map_err(api::MetaError::from)?, &[]));
+                }
                 Order::IsSendingRollback => {
                     let found = meta::sites::is_sending_rollback(&core.read().await?);
                     return Ok(offsite::encode(&found.map_err(api::MetaError::from)?, &[]));

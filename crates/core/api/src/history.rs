@@ -186,6 +186,14 @@ pub struct NewTarget {
     pub token: Option<String>,
 }
 
+/// The result of comparing a [`NewTarget`] with the stored target of its name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct TargetCheck {
+    /// Whether the target exists, and has the same access key or token.
+    pub has_same_token: bool,
+}
+
 /// A rule that replicates all buckets with versioning to a whole site, including later ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

@@ -133,6 +133,9 @@ pub enum Order {
     /// Returns whether a replication rule is still returning its target to the restore point of a
     /// rollback that was kept. Release 0.7 refuses this order as invalid.
     IsSendingRollback,
+    /// Returns the buckets that cannot keep the rollback, because they receive changes from other
+    /// sites but have no rule. Releases before 0.9 refuse this order as invalid.
+    ListReceivingOnly,
 }
 
 /// The response to [`Pull::Describe`].

@@ -189,6 +189,10 @@ pub const CREDENTIAL_ROTATION_LEVEL: u32 = 19;
 /// steps of either.
 pub const ATOMIC_LEVEL: u32 = 20;
 
+/// From this level on, a store tells other sites that it can store the delete markers of their
+/// lifecycle rules as expiries. An older gateway would pass such a marker on like that of a client.
+pub const SENT_EXPIRY_LEVEL: u32 = 20;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

@@ -27,7 +27,7 @@ pub const MAX_SITES: usize = 16;
 pub const RUN_IS_OVER: &str =
     "another `kvfs backup run` with this key, or a recovery, has ended the round";
 
-const NO_ROLLBACK: &str = "there is no rollback to keep, because the store was not rolled back, \
+const NO_ROLLBACK: &str = "there is no rollback to keep, because the store was not restored, \
     or has already been told to catch up";
 
 /// Returns the state of all backups at other sites.
@@ -41,30 +41,47 @@ pub fn targets(tables: &dyn Tables) -> Result<BTreeMap<String, TargetRecord>, St
     Ok(machine::get(tables, Table::Cluster, keys::OFFSITE_TARGETS)?.unwrap_or_default())
 }
 
+/// The facts about a restore from a backup that decide what follows it.
+#[derive(Clone, Copy, Debug)]
+pub struct RestoreFacts {
+    /// The time of the restore point, in Unix milliseconds.
+    pub point_ms: u64,
+    /// Whether the backup has no later restore point.
+    pub is_newest: bool,
+    /// Whether the restore replaces the metadata of an existing store.
+    pub is_in_place: bool,
+    /// Whether the restored store continues with the disks of the restore point.
+    pub keeps_disks: bool,
+}
+
+impl RestoreFacts {
+    /// Returns whether the operator goes back on purpose, and so must say explicitly what happens
+    /// to the later changes of other sites.
+    pub fn is_rollback(&self) -> bool {
+        self.is_in_place || !self.is_newest
+    }
+}
+
 /// Prepares tables that were restored from another site at `now_ms`, so that the object data can be
 /// copied back next. Unless `keeps_disks` is set, all nodes and replicas are removed. That rewrites
-/// every record, and `progress` receives the number of records so far. If the restore is a
-/// rollback, `rollback_ms` is the time of its restore point, and the store accepts no versions from
-/// other sites until its operator has decided how to continue (see [`crate::sites`]).
+/// every record, and `progress` receives the number of records so far. The store then accepts no
+/// versions from other sites until its operator has decided how to continue (see [`crate::sites`]).
 pub fn prepare_data_restore(
     tables: &mut dyn TablesMut,
     (index, now_ms): (u64, u64),
-    keeps_disks: bool,
-    rollback_ms: Option<u64>,
+    facts: RestoreFacts,
     progress: &dyn Fn(u64),
 ) -> Result<(), StorageError> {
     let cluster = query::cluster(&*tables)?;
     let cluster = cluster.ok_or_else(|| StorageError("the cluster has no row".into()))?;
     let totals = totals::totals(&*tables)?;
     let mut machine = Machine::new(tables, LogPosition::new(index, 0), now_ms, cluster, totals);
-    if !keeps_disks {
+    if !facts.keeps_disks {
         machine
             .forget_nodes(progress)
             .map_err(CommandError::fatal)?;
     }
-    machine
-        .note_restore(rollback_ms)
-        .map_err(CommandError::fatal)?;
+    machine.note_restore(facts).map_err(CommandError::fatal)?;
     // The restore point may have the record of an earlier restore.
     machine
         .delete(Table::Config, domain::config::RESTORE.as_bytes())

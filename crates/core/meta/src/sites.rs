@@ -1,7 +1,7 @@
 //! Keeps other replicating sites from undoing what this site has decided: its deletes by lifecycle
 //! rules (expiries), and its rollbacks to a restore point of a backup.
 //!
-//! After a rollback, the other sites still have the later versions, and would send them back within
+//! After any restore, the other sites still have the later versions, and would send them back within
 //! a minute. So the store accepts no replicated versions until its operator has made a choice. To
 //! *catch up*, the store just accepts them again. To *keep the rollback*, each replication rule
 //! first finds the objects that differ at the other site, and writes their local state again as a
@@ -12,12 +12,12 @@ use std::collections::BTreeSet;
 use domain::change::site::{SiteChange, SiteStep};
 use domain::change::{NewBody, Outcome, Refusal};
 use domain::feed::ChangeKind;
-use domain::feed::replication::WantedFailures;
+use domain::feed::replication::{RuleState, WantedFailures};
 use domain::feed::sites::{
     Differences, Inbound, RollbackChoice, RollbackPass, RollbackRow, Suspension,
 };
 use domain::record::ObjectName;
-use domain::version::number::VersionNumber;
+use domain::version::number::{BucketClock, VersionNumber};
 use domain::version::tombstone::RemovedBy;
 use domain::version::{MAX_ATTRIBUTES, VersionRow, Versioning};
 use domain::{BucketName, LogPosition};
@@ -25,6 +25,7 @@ use domain::{BucketName, LogPosition};
 use crate::feed::{rule_details, rule_states};
 use crate::limits::within;
 use crate::machine::{self, CommandError, Machine};
+use crate::offsite::RestoreFacts;
 use crate::tables::{StorageError, Table, Tables};
 pub use crate::versions::tombstones::{QUEUE_BYTES, of_key as tombstones_of_key, removed_keys};
 use crate::versions::{arrivals, bucket_info, tombstones};
@@ -46,7 +47,7 @@ pub fn outdated_sender(tables: &dyn Tables) -> Result<Option<(BucketName, u64)>,
     machine::get(tables, Table::Cluster, keys::OUTDATED_SENDER)
 }
 
-/// Returns the rollback that still awaits the operator's choice between catching up and keeping it,
+/// Returns the restore that still awaits the operator's choice between catching up and keeping it,
 /// if there is one.
 pub fn open_rollback(tables: &dyn Tables) -> Result<Option<RollbackRow>, StorageError> {
     match machine::get(tables, Table::Cluster, keys::ROLLBACK)? {
@@ -64,6 +65,41 @@ pub fn is_sending_rollback(tables: &dyn Tables) -> Result<bool, StorageError> {
         }
     }
     Ok(false)
+}
+
+/// Returns whether another site may send versions to this store. That is assumed of each bucket
+/// that takes part in replication, unless it has only sent plain copies to other kinds of stores.
+pub fn has_other_sites(tables: &dyn Tables) -> Result<bool, StorageError> {
+    for (bucket, _) in query::buckets(tables, None, usize::MAX)? {
+        let clock: Option<BucketClock> =
+            machine::get(tables, Table::Settings, &keys::bucket_clock(&bucket))?;
+        let rules = rule_states(tables, Some(&bucket), &WantedFailures::Nothing)?;
+        let is_plain =
+            |rule: &RuleState| rule.progress.peer.is_some() && !rule.progress.has_versions();
+        let only_sends = !rules.is_empty() && rules.iter().all(is_plain);
+        if clock.is_some() && !only_sends || arrivals(tables, &bucket)? > 0 {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the buckets that cannot keep the open rollback, because they have received changes from
+/// another site, but have no rule that could return that site to the restore point.
+pub fn receiving_only(tables: &dyn Tables) -> Result<Vec<BucketName>, StorageError> {
+    let Some(open) = open_rollback(tables)? else {
+        return Ok(Vec::new());
+    };
+    let mut found = Vec::new();
+    for (bucket, _) in query::buckets(tables, None, usize::MAX)? {
+        if arrivals(tables, &bucket)? > 0
+            && !open.caught_up.contains(&bucket)
+            && rule_states(tables, Some(&bucket), &WantedFailures::Nothing)?.is_empty()
+        {
+            found.push(bucket);
+        }
+    }
+    Ok(found)
 }
 
 fn is_keeping(tables: &dyn Tables, bucket: &BucketName) -> Result<bool, StorageError> {
@@ -151,25 +187,15 @@ impl Machine<'_> {
         Ok(Outcome::Done)
     }
 
-    /// Records a rollback to the restore point at `rollback_ms`. `None` means that the newest
-    /// restore point was restored on new machines, after which the other sites may send their
-    /// versions.
-    pub(crate) fn note_restore(&mut self, rollback_ms: Option<u64>) -> Result<(), CommandError> {
-        let Some(point_ms) = rollback_ms else {
-            // If the backup was taken while an earlier rollback awaited the operator's choice, that
-            // choice is still open.
-            if open_rollback(&*self.tables)?.is_none() {
-                self.delete(Table::Cluster, keys::ROLLBACK)?;
-            }
-            return Ok(());
-        };
-        let mut has_sites = false;
-        for (bucket, _) in query::buckets(&*self.tables, None, usize::MAX)? {
-            has_sites |= self.has_clock_numbers(&bucket)?;
-        }
+    /// Records a restore, which suspends the versions from other sites for all buckets.
+    pub(crate) fn note_restore(&mut self, facts: RestoreFacts) -> Result<(), CommandError> {
+        // If the backup was taken while an earlier restore awaited the operator's choice, that
+        // choice is still open.
+        let earlier = open_rollback(&*self.tables)?;
+        let is_rollback = facts.is_rollback() || earlier.as_ref().is_some_and(|row| row.has_sites);
         let row = RollbackRow {
-            point_ms,
-            has_sites,
+            point_ms: earlier.map_or(facts.point_ms, |row| row.point_ms),
+            has_sites: is_rollback && has_other_sites(&*self.tables)?,
             caught_up: BTreeSet::new(),
         };
         self.put(Table::Cluster, keys::ROLLBACK, &row)

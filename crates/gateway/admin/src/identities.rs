@@ -3,7 +3,7 @@
 use api::caller::AdminPermission;
 use api::endpoints::requests::{Nothing, WhichUser};
 use api::endpoints::responses::Permissions;
-use api::history::{NewTarget, Target, WhichTarget};
+use api::history::{NewTarget, Target, TargetCheck, WhichTarget};
 use api::keys::AccountInfo;
 use api::sign_on::{Issuer, NewIssuer, WhichIssuer};
 use s3::iam::{accounts, issuers, targets};
@@ -67,6 +67,13 @@ pub async fn put_target(call: Call, _: Nothing, new: NewTarget) -> Outcome<Vec<T
         .await
         .map_err(failed)?;
     targets::put(store, &new).await.map_err(failed)
+}
+
+pub async fn check_target(call: Call, _: Nothing, new: NewTarget) -> Outcome<TargetCheck> {
+    let found = targets::has_same_token(&*call.s3_service.store, &new).await;
+    Ok(TargetCheck {
+        has_same_token: found.map_err(failed)?,
+    })
 }
 
 pub async fn remove_target(call: Call, which: WhichTarget, _: Nothing) -> Outcome<Vec<Target>> {

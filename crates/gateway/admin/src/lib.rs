@@ -57,6 +57,7 @@ pub fn router(context: Context, token: &Secret) -> (Vec<&'static str>, Router) {
         .serve(&endpoints::REMOVE_ISSUER, identities::remove_issuer)
         .serve(&endpoints::TARGETS, identities::list_targets)
         .serve(&endpoints::PUT_TARGET, identities::put_target)
+        .serve(&endpoints::CHECK_TARGET, identities::check_target)
         .serve(&endpoints::REMOVE_TARGET, identities::remove_target)
         .serve(&endpoints::SITE_RULES, sites::list_rules)
         .serve(&endpoints::PUT_SITE_RULE, sites::put_rule)

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use api::endpoints::requests::Nothing;
+use api::endpoints::requests::{ExistingRules, Nothing};
 use api::history::{SiteRule, WhichTarget};
 use api::warning::{Warning, WarningCode};
 use s3::cluster::{Cluster, Route};
@@ -29,9 +29,16 @@ pub async fn list_rules(call: Call, _: Nothing, _: Nothing) -> Outcome<Vec<SiteR
     Ok(directory.site_rules(None))
 }
 
-pub async fn put_rule(call: Call, _: Nothing, rule: SiteRule) -> Outcome<Vec<SiteRule>> {
+pub async fn put_rule(
+    call: Call,
+    existing: ExistingRules,
+    rule: SiteRule,
+) -> Outcome<Vec<SiteRule>> {
     let store = &call.s3_service.store;
-    store.put_site_rule(&rule).await.map_err(failed)?;
+    store
+        .put_site_rule(&rule, existing.keep_options)
+        .await
+        .map_err(failed)?;
     list_rules(call, Nothing {}, Nothing {}).await
 }
 

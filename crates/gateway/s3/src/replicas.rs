@@ -13,7 +13,7 @@
 //! signature of the request covers the items. Each item can be repeated without harm.
 //!
 //! An *entry* is a version or a delete marker, and its *number* sorts the entries of a key alike at
-//! all sites. After a *rollback* to a backup, a site refuses replicas until its operator has chosen
+//! all sites. After a restore from a backup, a site refuses replicas until its operator has chosen
 //! between catching up and keeping the rollback.
 //!
 //! The sites are upgraded separately, so these records follow the format rule of ADR 121: a field
@@ -50,6 +50,11 @@ pub const TARGET_DOCUMENT: &str = "ReplicaTarget";
 /// The header of a response that lists the items which were refused for lack of space, as in `0,3`.
 /// It is not a kind of [`Reply`], so that a sender of 0.7.0 can still read the replies.
 pub const FULL_HEADER: &str = "x-kvfs-full";
+
+/// The header with the number of changes that the receiving bucket has got from other sites. A
+/// response has the number after its items. A request has the greatest number that the sender has
+/// seen, and is refused if the bucket has fewer, because it was then set back to an older state.
+pub const ARRIVALS_HEADER: &str = "x-kvfs-arrivals";
 
 /// Maximum number of items in a batch. The receiver works on all of them at once.
 pub const MAX_ITEMS: usize = 64;
@@ -126,6 +131,10 @@ pub enum Action {
     /// Makes a copy of an old version or delete marker current, because the sender has rolled back
     /// all newer entries. It is refused if one of them comes from another site.
     Reinstate(VersionId),
+    /// Stores the delete marker of a lifecycle rule as an expiry, unless the receiver already has
+    /// something of the key. The versions that it hides follow. Only a receiver of
+    /// [`SENT_EXPIRY_LEVEL`](domain::level::SENT_EXPIRY_LEVEL) knows this action.
+    Expiry(Replica),
 }
 
 /// Everything about a version that is the same at all sites, apart from its bytes.
@@ -183,8 +192,8 @@ pub enum Reply {
 pub fn describe_suspension(suspension: Suspension) -> &'static str {
     match suspension {
         Suspension::Undecided => {
-            "the target was rolled back, and accepts no changes until you run `kvfs cluster \
-             resume` there, with --keep-rollback or --catch-up"
+            "the target was rolled back or restored, and accepts no changes until you run `kvfs \
+             cluster resume` there, with --keep-rollback or --catch-up"
         }
         Suspension::Keeping => {
             "the target keeps its rollback, and accepts changes again once its rules have compared \
@@ -207,7 +216,7 @@ impl Action {
     /// Returns the id of the version that the step concerns. A part does not name it.
     pub fn version_id(&self) -> Option<VersionId> {
         match self {
-            Self::Marker(replica) => Some(replica.id()),
+            Self::Marker(replica) | Self::Expiry(replica) => Some(replica.id()),
             Self::Offer(version)
             | Self::Put(version)
             | Self::BeginUpload(version)

@@ -20,6 +20,7 @@ mod worker;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -86,6 +87,9 @@ pub(crate) struct Link {
     /// The id of the source bucket. If the target is a whole site and not one bucket, each request
     /// names this id, so that the site can check that the two buckets are paired.
     pub copy_of: Option<String>,
+    /// The greatest number of received changes that the target has reported since it was last
+    /// checked. A target that has fewer has lost some, and refuses the rule's requests.
+    pub arrivals: AtomicU64,
 }
 
 impl Link {
@@ -233,6 +237,7 @@ impl Replicator {
             job: self.job(name, site)?,
             site_id: store.site_id().await?,
             copy_of: is_whole_site.then(|| store.source_id(settings)),
+            arrivals: AtomicU64::new(0),
         })
     }
 
@@ -406,7 +411,7 @@ impl Rules {
         };
         let mut outcome = Ok(false);
         if asks_to_pair {
-            let paired = contact::pair(worker.link(), &site, &state).await;
+            let paired = contact::pair(worker.link(), &site, Some(&state)).await;
             outcome = paired.map(|()| false).map_err(Stop::from);
         }
         if outcome.is_ok() {

@@ -40,6 +40,11 @@ fn objects_are_listed_and_copied_without_a_store() {
 }
 
 #[test]
+fn a_site_that_was_rebuilt_from_its_newest_point_waits_for_a_decision() {
+    scenario::run(&[BOTO3], scripts::python("rolled_back_site.py rebuilt"));
+}
+
+#[test]
 fn objects_come_back_into_a_bucket_as_they_were() {
     scenario::run(&[BOTO3], scripts::python("offsite_into_bucket.py"));
 }

@@ -87,10 +87,12 @@ pub async fn restore(
 
     let now_ms = context.clock.wall_ms();
     let time_ms = repository.points[&point].time_ms;
-    // A restore in place or of an older point is a *rollback*: the operator goes back on purpose.
-    // Record its time, so that replication from other sites does not bring the later changes back.
-    let is_rollback = is_in_place || !is_newest(repository, point);
-    let rollback_ms = is_rollback.then_some(time_ms);
+    let facts = meta::offsite::RestoreFacts {
+        point_ms: time_ms,
+        is_newest: is_newest(repository, point),
+        is_in_place,
+        keeps_disks: is_in_place,
+    };
     let how = consensus::Restore {
         from: context.scratch.clone(),
         force,
@@ -103,7 +105,7 @@ pub async fn restore(
         let change = |summary: &Summary, tables: &mut dyn TablesMut| {
             let at = (summary.header.index(), now_ms);
             let progress = |done| context.say(format!("giving up the old disks: {done} records"));
-            meta::offsite::prepare_data_restore(tables, at, is_in_place, rollback_ms, &progress)
+            meta::offsite::prepare_data_restore(tables, at, facts, &progress)
                 .map_err(io::Error::other)?;
             if !is_in_place {
                 // The old servers may still exist. This record tells them to ignore the new store.

@@ -19,13 +19,14 @@ const SHOWN_SITES: usize = 10;
 /// without any rule gets no sentence.
 pub(super) fn describe(status: &ClusterStatus) -> Vec<String> {
     match &status.replication {
-        Some(report) => of_report(report),
+        Some(report) => of_report(report, &status.readers),
         None => Vec::from_iter(of_readers(&status.readers)),
     }
 }
 
-fn of_report(report: &ReplicationReport) -> Vec<String> {
-    let mut sentences: Vec<_> = report.sites.iter().take(SHOWN_SITES).map(of_site).collect();
+fn of_report(report: &ReplicationReport, readers: &[CursorInfo]) -> Vec<String> {
+    let shown = report.sites.iter().take(SHOWN_SITES);
+    let mut sentences = Vec::from_iter(shown.map(|site| of_site(site, readers)));
     if report.sites.len() > SHOWN_SITES {
         let further = counted(report.sites.len() - SHOWN_SITES, "further site");
         sentences.push(format!("`kvfs status --output json` lists {further}"));
@@ -39,7 +40,7 @@ fn of_report(report: &ReplicationReport) -> Vec<String> {
     sentences
 }
 
-fn of_site(site: &SiteReport) -> String {
+fn of_site(site: &SiteReport, readers: &[CursorInfo]) -> String {
     let states = [
         (site.failing, "failing"),
         (site.paused, "paused"),
@@ -65,6 +66,14 @@ fn of_site(site: &SiteReport) -> String {
         let partial = counted_as(site.partial, "bucket is", "buckets are");
         text += &format!("; {partial} replicated only in part");
     }
+    // Name a cause at once, because the warning about a failing rule takes minutes to appear.
+    let interrupted = readers.iter().find_map(|rule| {
+        let is_of_site =
+            rule.kind == Reader::Replication.name() && site.targets.contains(&rule.name);
+        let problem = rule.problem.as_ref().filter(|_| is_of_site)?;
+        Some(format!("; for {}: {problem}", rule.bucket))
+    });
+    text.extend(interrupted.filter(|_| site.failing > 0));
     text
 }
 
@@ -114,7 +123,7 @@ mod tests {
             buckets_without_rule: 2,
         };
         assert_eq!(
-            of_report(&report),
+            of_report(&report, &[]),
             [
                 "invoices-b and photos-b: 1 bucket is failing, 1 is behind and 2 are up to date; \
                  the lag is up to 43 s; 1 bucket is replicated only in part",
@@ -124,6 +133,6 @@ mod tests {
         );
 
         report.sites.clear();
-        assert!(of_report(&report).is_empty());
+        assert!(of_report(&report, &[]).is_empty());
     }
 }

@@ -36,6 +36,10 @@ pub(crate) fn report(
         Some(_) => "kvfs cluster resume",
         None => "kvfs backup resume",
     };
+    let has_choice = match &rollback {
+        Some(rollback) => rollback.has_sites || meta::sites::has_other_sites(tables)?,
+        None => false,
+    };
     let mut warnings = Vec::new();
     if row.needs_data_restore {
         let text = "the store was restored from another site, and lacks its chunks, which are the \
@@ -48,10 +52,14 @@ pub(crate) fn report(
             "start all servers, and run `{command}` on one of them to copy the data back"
         ));
         warnings.push(Warning::new(Code::DataRestoreNeeded, "", text).then(step));
-    } else if let Some(rollback) = rollback.filter(|rollback| rollback.has_sites) {
-        warnings.push(of_rollback(&rollback, resume));
+    } else if let Some(rollback) = rollback.as_ref().filter(|_| has_choice) {
+        warnings.push(of_rollback(rollback, resume));
     } else if row.is_paused {
-        let text = "webhooks and lifecycle rules are paused since the restore";
+        let mut text = String::from("webhooks and lifecycle rules are paused since the restore");
+        // Another site may have begun to replicate to this store only after the restore point.
+        if rollback.is_some() {
+            text += ", and so is any replication to this store";
+        }
         let check = "leave them paused if you are only testing the restore. Otherwise check that \
             the rules will not delete objects that you need, and";
         let step = if record.is_some_and(|record| record.is_rollback) {
@@ -91,7 +99,7 @@ pub(crate) fn report(
     Ok((all, warnings))
 }
 
-/// Returns the warning for a store that was rolled back to an older backup. Its operator has yet to
+/// Returns the warning for a restored store that has other sites. Its operator has yet to
 /// choose between catching up with the other sites and keeping the rollback.
 fn of_rollback(rollback: &RollbackRow, resume: &str) -> Warning {
     let choice = format!(
@@ -99,9 +107,16 @@ fn of_rollback(rollback: &RollbackRow, resume: &str) -> Warning {
          restore point too, run `{resume} --keep-rollback`. To take their later changes instead, \
          run `{resume} --catch-up`"
     );
+    let event = if rollback.has_sites {
+        "the store was rolled back"
+    } else {
+        "the store was restored"
+    };
     if rollback.caught_up.is_empty() {
-        let text = "the store was rolled back, so it accepts no changes from other sites, and its \
-            webhooks, replication and lifecycle rules are paused";
+        let text = format!(
+            "{event}, so it accepts no changes from other sites, and its webhooks, replication and \
+             lifecycle rules are paused"
+        );
         return Warning::new(Code::RulesPaused, "", text).then(Step::by_hand(choice));
     }
 
@@ -111,9 +126,9 @@ fn of_rollback(rollback: &RollbackRow, resume: &str) -> Warning {
         names += &format!(" and {} more", rollback.caught_up.len() - SHOWN_BUCKETS);
     }
     let text = format!(
-        "the store was rolled back, but a resync at another site has chosen catching up for {} \
-         ({names}). All other buckets refuse the changes of other sites, and the store's webhooks, \
-         replication and lifecycle rules are paused",
+        "{event}, but a resync at another site has chosen catching up for {} ({names}). All other \
+         buckets refuse the changes of other sites, and the store's webhooks, replication and \
+         lifecycle rules are paused",
         counted(rollback.caught_up.len(), "bucket")
     );
     let step = Step::by_hand(format!(

@@ -160,6 +160,15 @@ impl From<bool> for Force {
     }
 }
 
+/// Says how a rule for all buckets treats the rules that buckets already have.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct ExistingRules {
+    /// Leaves their options as they are. Otherwise, they get the options of the rule.
+    pub keep_options: bool,
+}
+
 /// Limits a run of repairs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

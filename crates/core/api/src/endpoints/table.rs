@@ -29,7 +29,9 @@ use crate::compression::{CompressionReport, NewCompression, WhichCompression};
 use crate::diagnostics::{Authorship, Events, Heartbeat, ObjectRecord, RoleInfo};
 use crate::doctor::Findings;
 use crate::forks::{ForkList, ForkReport, NewFork};
-use crate::history::{HistoryChange, HistoryReport, NewTarget, SiteRule, Target, WhichTarget};
+use crate::history::{
+    HistoryChange, HistoryReport, NewTarget, SiteRule, Target, TargetCheck, WhichTarget,
+};
 use crate::keys::{AccessKeyInfo, AccountInfo, AllKeys, NewAccessKey, Rotation, UrlKeyInfo};
 use crate::kms::{KeyChange, KeyUsage, NamedKeys, WhichKeyVersion};
 use crate::meta_admin::{BackupHistory, InventoryReport, StateHash};
@@ -345,6 +347,10 @@ endpoints! {
     PUT_TARGET: POST "/v1/admin/targets" (Nothing, NewTarget) -> Vec<Target>,
         by: Gateway,
         example: r#"{"target": {"name": "thumbs", "url": "https://…", "accounts": ["admin"]}}"#;
+    /// Says whether a target is already stored with exactly this key or token. Changes nothing.
+    CHECK_TARGET: POST "/v1/admin/targets/check" (Nothing, NewTarget) -> TargetCheck,
+        by: Gateway,
+        example: r#"{"target": {"name": "thumbs", "url": "https://…", "accounts": ["admin"]}}"#;
     /// Removes a target, unless a replication rule names it. A webhook's events stay queued.
     REMOVE_TARGET: DELETE "/v1/admin/targets" (WhichTarget, Nothing) -> Vec<Target>,
         by: Gateway;
@@ -352,7 +358,7 @@ endpoints! {
     SITE_RULES: GET "/v1/admin/site-rules" (Nothing, Nothing) -> Vec<SiteRule>,
         by: Gateway, needs: Operate;
     /// Adds or changes a rule for a whole site, and applies it to each bucket with versioning.
-    PUT_SITE_RULE: POST "/v1/admin/site-rules" (Nothing, SiteRule) -> Vec<SiteRule>,
+    PUT_SITE_RULE: POST "/v1/admin/site-rules" (ExistingRules, SiteRule) -> Vec<SiteRule>,
         by: Gateway,
         example: r#"{"target": "site-b"}"#;
     /// Removes the rule for all buckets of a target, and the rules that it has added.

@@ -126,13 +126,14 @@ pub struct RollbackPass {
     pub after: Option<ObjectKey>,
 }
 
-/// The record that a store was rolled back. It has an effect only while the replication rules are
+/// The record of a restore from a backup. It has an effect only while the replication rules are
 /// still paused after the restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RollbackRow {
     /// The time of the restore point, in Unix milliseconds.
     pub point_ms: u64,
-    /// Whether a bucket of the restore point takes part in replication.
+    /// Whether the operator must name a choice, because the restore is a rollback and the store
+    /// replicates with another site. Otherwise, a plain resume catches up.
     pub has_sites: bool,
     /// The buckets that accept replicas again before this store's operator has chosen, because an
     /// operator of another site has started a resync to them.
@@ -151,7 +152,7 @@ pub enum RollbackChoice {
 /// Why a bucket accepts no replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Suspension {
-    /// The store was rolled back, and its operator has not chosen yet.
+    /// The store was restored, and its operator has not chosen yet.
     Undecided,
     /// The operator has chosen `RollbackChoice::Keep`, and the [`RollbackPass`] that applies this
     /// to the other sites has not ended yet.

@@ -404,8 +404,9 @@ pub(super) fn of_marker(marker: NewMarker) -> Vec<u8> {
 }
 
 /// Returns what is stored with a delete marker that another site has replicated to this one.
-pub(super) fn of_replica_marker(owner: &str, request: Option<String>) -> Vec<u8> {
+pub(super) fn of_replica_marker(owner: &str, request: Option<String>, tags: Tags) -> Vec<u8> {
     let attributes = Attributes {
+        tags,
         acl: Acl {
             owner: owner.into(),
             grants: Vec::new(),

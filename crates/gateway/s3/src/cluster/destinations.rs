@@ -19,7 +19,7 @@ use crate::iam::Identities;
 use crate::iam::targets::{Site, SiteAddress};
 use crate::store::{Bucket, ListRequest, Listed};
 use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::replication::Rule;
+use crate::wire::replication::{CatchUp, Rule};
 
 /// Timeout for contacting a target. It is short, because a client is waiting, and an unreachable
 /// target only causes a warning.
@@ -28,6 +28,8 @@ const CONTACT_WITHIN: Duration = Duration::from_secs(3);
 /// Timeout for asking a target to confirm a rule's progress. It is longer, because a client that
 /// waits for the replication to finish cannot succeed without that confirmation.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(10);
+
+const NO_CLIENT: &str = "this server cannot contact the target yet";
 
 /// The number of versions in a [`Sample`].
 const SAMPLE_SIZE: usize = 100;
@@ -76,6 +78,15 @@ pub trait TargetClient: Send + Sync {
         rule: &'a Rule,
         state: &'a RuleState,
     ) -> BoxFuture<'a, std::result::Result<(), String>>;
+
+    /// Lets the target accept the changes of `source` again, if it waits for that choice after a
+    /// restore.
+    fn catch_up<'a>(
+        &'a self,
+        site: &'a Site,
+        source: &'a BucketName,
+        rule: Rule,
+    ) -> BoxFuture<'a, CatchUp>;
 }
 
 /// Says whether the first versions below a prefix were written at this site or replicated to it.
@@ -132,7 +143,7 @@ impl Cluster {
     ) -> Result<Option<String>> {
         let client = self.target_client.lock().as_ref().and_then(Weak::upgrade);
         let Some(client) = client else {
-            return Ok(Some("this server cannot contact the target yet".into()));
+            return Ok(Some(NO_CLIENT.into()));
         };
         let confirmed = tokio::time::timeout(CONFIRM_WITHIN, client.confirm(site, rule, state));
         let problem = match confirmed.await {
@@ -148,6 +159,46 @@ impl Cluster {
             self.step_rule(&state.bucket, &rule.target, step).await.ok();
         }
         Ok(Some(problem))
+    }
+
+    /// Calls [`TargetClient::catch_up`] with a timeout, for a resync that is being requested right
+    /// now. Nothing may repeat this later, because the target could have been restored meanwhile.
+    pub async fn ask_to_catch_up(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        rule: Rule,
+    ) -> Result<CatchUp> {
+        let states = self
+            .rule_states(Some(name), WantedFailures::Nothing)
+            .await?;
+        let state = states
+            .iter()
+            .find(|state| state.progress.scope.target == rule.target);
+        let state = state.ok_or(Code::OperationAborted)?;
+        if state.progress.peer.is_some() && !state.progress.has_versions() {
+            return Ok(CatchUp::Needless);
+        }
+        // A store that is paused may be a test of a restore, which must not reach the real sites.
+        if state.is_paused || state.progress.scope.is_disabled {
+            return Ok(CatchUp::Unasked(state.blocker().unwrap_or_default().into()));
+        }
+        let site = self
+            .fresh_directory()
+            .await?
+            .site(&rule.target, &bucket.acl.owner);
+        let client = self.target_client.lock().as_ref().and_then(Weak::upgrade);
+        Ok(match (site, client) {
+            (Err(why), _) => CatchUp::Unasked(why),
+            (_, None) => CatchUp::Unasked(NO_CLIENT.into()),
+            (Ok(site), Some(client)) => {
+                let asked =
+                    tokio::time::timeout(CONFIRM_WITHIN, client.catch_up(&site, name, rule));
+                asked
+                    .await
+                    .unwrap_or_else(|_| CatchUp::Unasked(late(CONFIRM_WITHIN)))
+            }
+        })
     }
 
     /// Looks at the first versions whose keys begin with `prefix`.

@@ -14,14 +14,14 @@ use domain::change::{Change, SetVersion};
 use domain::level::REPLICA_LEVEL;
 use domain::record::ObjectName;
 use domain::version::number::VersionNumber;
-use domain::version::{Entry, Origin, VersionRow};
+use domain::version::{EXPIRY_MARK, Entry, Origin, VersionRow};
 use domain::{BucketName, LogPosition, ObjectKey};
 
 use super::attributes::{self, StoredAttributes};
 use super::{Cluster, Reader, refused};
 use crate::access::lock::{ObjectLock, Retention};
 use crate::replicas::Version;
-use crate::store::{Bucket, DecidedAt, ListRequest, Listed, VersionId};
+use crate::store::{Bucket, DecidedAt, ListRequest, Listed, Tags, VersionId};
 use crate::wire::error::{Code, Result, S3Error};
 
 /// The prefix of a replica's sender mark. A replica has no client request id, so the field for that
@@ -52,6 +52,7 @@ pub struct LocalVersion {
     /// For a replica, the shortened id of the site that has written it, if that site has sent an
     /// id.
     pub sender: Option<String>,
+    is_received_expiry: bool,
     row: VersionRow,
 }
 
@@ -70,6 +71,7 @@ impl LocalVersion {
             lock.retention = StoredAttributes::of(&row)?.shared_retention();
         }
         let is_sender = |mark: &String| origin.is_replica && mark.starts_with(SENDER_MARK);
+        let is_received_expiry = row.info.is_marker && object.attributes.tags == expiry_tags();
         let version = Version {
             replica,
             size: object.size,
@@ -88,13 +90,15 @@ impl LocalVersion {
             version: (!row.info.is_marker).then_some(version),
             retention: object.attributes.lock.retention,
             sender: object.attributes.request.filter(is_sender),
+            is_received_expiry,
             row,
         })
     }
 
-    /// Returns whether this is a delete marker that a lifecycle rule of this site has written.
+    /// Returns whether this is a delete marker that a lifecycle rule has written, either at this
+    /// site or at one that has sent it as an expiry.
     pub fn is_expiry(&self) -> bool {
-        self.row.is_expiry()
+        self.row.is_expiry() || self.is_received_expiry
     }
 
     /// Returns the id of the site that has written a replica, as far as this site has stored it. A
@@ -210,6 +214,7 @@ impl Cluster {
         bucket: &Bucket,
         replica: Replica,
         sender: Option<&str>,
+        is_expiry: bool,
     ) -> Result<()> {
         let change = Change::Replica(ReplicaChange::Marker {
             replica,
@@ -218,6 +223,11 @@ impl Cluster {
             attributes: attributes::of_replica_marker(
                 &bucket.acl.owner,
                 sender.map(LocalVersion::mark_of),
+                if is_expiry {
+                    expiry_tags()
+                } else {
+                    Tags::new()
+                },
             ),
         });
         self.objects.commit(change).await.map(drop).map_err(refused)
@@ -262,4 +272,10 @@ impl Cluster {
         });
         self.objects.commit(change).await.map(drop).map_err(refused)
     }
+}
+
+/// Returns the tags that mark a replicated delete marker as an expiry. Delete markers have no other
+/// tags, and no request shows them.
+fn expiry_tags() -> Tags {
+    vec![(EXPIRY_MARK.into(), String::new())]
 }

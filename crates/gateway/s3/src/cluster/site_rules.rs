@@ -38,8 +38,9 @@ impl Rule {
 }
 
 impl Cluster {
-    /// Adds or changes the site rule of a target, and applies it to the existing buckets.
-    pub async fn put_site_rule(&self, rule: &SiteRule) -> Result<()> {
+    /// Adds or changes the site rule of a target, and applies it to the existing buckets. With
+    /// `keeps_options`, the rules that buckets already have do not change.
+    pub async fn put_site_rule(&self, rule: &SiteRule, keeps_options: bool) -> Result<()> {
         let target = rule.target.as_str();
         targets::check_whole_site(&*self.fresh_directory().await?, target)?;
         if rule.except.len() > MAX_EXCEPTIONS {
@@ -67,7 +68,7 @@ impl Cluster {
             self.add_site_rules(&directory, bucket);
             // A bucket's owner may have split the added rule into several rules with different
             // prefixes. All rules for one target must have equal options, so update each of them.
-            if has_added(bucket, target) {
+            if has_added(bucket, target) && !keeps_options {
                 let rules = bucket.replication.iter_mut();
                 for own in rules.filter(|own| own.target == target) {
                     own.deletes_versions = rule.deletes_versions;

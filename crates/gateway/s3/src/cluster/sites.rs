@@ -10,7 +10,7 @@ use api::Query;
 use domain::change::Change;
 use domain::change::site::{SiteChange, SiteStep};
 use domain::feed::sites::{Inbound, RuleDetails};
-use domain::level::SITES_LEVEL;
+use domain::level::{SENT_EXPIRY_LEVEL, SITES_LEVEL};
 use domain::record::ObjectName;
 use domain::version::number::VersionNumber;
 use domain::version::tombstone::{RemovedKeys, Tombstone};
@@ -27,6 +27,17 @@ impl Cluster {
     pub async fn site_id(&self) -> Result<Option<String>> {
         let is_upgraded = self.has_level(SITES_LEVEL).await?;
         Ok(is_upgraded.then(|| format!("{:x}", self.objects.view().cluster_id)))
+    }
+
+    /// Returns the level that tells a sender which actions this store supports, provided that the
+    /// store has a [site id](Self::site_id).
+    pub(crate) async fn replica_level(&self) -> Result<u32> {
+        let stores_expiries = self.has_level(SENT_EXPIRY_LEVEL).await?;
+        Ok(if stores_expiries {
+            SENT_EXPIRY_LEVEL
+        } else {
+            SITES_LEVEL
+        })
     }
 
     /// Returns whether a bucket accepts replicas, and what it has received and removed.

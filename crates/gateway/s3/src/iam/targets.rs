@@ -220,6 +220,14 @@ pub async fn list(store: &dyn Identities) -> Result<Vec<Target>> {
     Ok(all.map(|(stored, _)| stored.target.clone()).collect())
 }
 
+/// Returns whether a target exists, and has the access key or token of `new`.
+pub async fn has_same_token(store: &dyn Identities, new: &NewTarget) -> Result<bool> {
+    let directory = store.fresh_directory().await?;
+    let wanted = new.token.as_deref().map(str::as_bytes);
+    let stored = directory.targets.get(&new.target.name);
+    Ok(stored.is_some_and(|(_, token)| token.as_deref() == wanted))
+}
+
 /// Adds or changes a target. Returns all targets.
 pub async fn put(store: &dyn Identities, new: &NewTarget) -> Result<Vec<Target>> {
     check(new).map_err(invalid)?;

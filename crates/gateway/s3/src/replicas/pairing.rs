@@ -30,6 +30,9 @@ pub use crate::store::{SiteLink, SiteLinks};
 /// The query parameter that marks a request as one about pairing.
 pub const PAIRING: &str = "kvfs-pairing";
 
+/// The header of a response that says that an operator's request has changed a pairing.
+pub const PAIRED_HEADER: &str = "x-kvfs-paired";
+
 /// The parameter with the id of the sender's bucket. Only requests to a whole site have it.
 pub const COPY_OF: &str = "copy-of";
 

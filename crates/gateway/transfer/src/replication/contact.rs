@@ -3,10 +3,12 @@
 //!
 //! At a whole site, the rule must first be [paired](s3::replicas::pairing) with the bucket of the
 //! same name. Any gateway can also inspect a target without changing it: to check a new rule, or to
-//! confirm a rule's progress for a client that waits for the replication.
+//! confirm a rule's progress for a client that waits for the replication. The gateway that
+//! accepts a resync also tells a restored target to catch up.
 
 use domain::BucketName;
 use domain::feed::replication::{Depth, Peer, RuleState, RuleStep};
+use domain::feed::sites::Suspension;
 use futures_util::future::BoxFuture;
 use http::Method;
 use s3::cluster::{Contact, FoundObjects, TargetClient};
@@ -14,7 +16,7 @@ use s3::iam::targets::Site;
 use s3::replicas::pairing::{COPY_OF, NewCopy, PAIRING, PairingReply, PairingRequest};
 use s3::replicas::{TARGET_DOCUMENT, describe_suspension};
 use s3::store::Bucket;
-use s3::wire::replication::Rule;
+use s3::wire::replication::{CatchUp, Rule};
 use s3::wire::xml::Element;
 
 use super::{Link, Replicator, recognition, versions};
@@ -27,8 +29,8 @@ const HAS_CHANGED: &str = "the target was restored or replaced, so the rule must
     objects again";
 
 /// Makes sure that the bucket at a whole site is paired with the rule's bucket, and creates it if
-/// it has never existed.
-pub(super) async fn pair(link: &Link, site: &Site, state: &RuleState) -> Result<()> {
+/// it has never existed. Only the gateway that runs the rule passes its `state`.
+pub(super) async fn pair(link: &Link, site: &Site, state: Option<&RuleState>) -> Result<()> {
     let (store, target) = (&link.store, link.rule.target.as_str());
     // An empty edit creates the bucket's pairing secret for this target if the secret is missing.
     // That is the case if the target's URL still named a single bucket when the rule was added.
@@ -68,8 +70,8 @@ pub(super) async fn pair(link: &Link, site: &Site, state: &RuleState) -> Result<
 
     // The target has no paired bucket, so the copies that were sent earlier are gone. Begin a
     // comparison, so that no version is still reported as replicated.
-    let progress = &state.progress;
-    if let Some(peer) = &progress.peer
+    if let Some(RuleState { progress, .. }) = state
+        && let Some(peer) = &progress.peer
         && progress.comparison.is_none()
     {
         let step = RuleStep::Compare(peer.clone(), Depth::WithReplicas);
@@ -125,9 +127,41 @@ impl TargetClient for Replicator {
             checked.map_err(|error| error.to_string())
         })
     }
+
+    fn catch_up<'a>(
+        &'a self,
+        site: &'a Site,
+        source: &'a BucketName,
+        rule: Rule,
+    ) -> BoxFuture<'a, CatchUp> {
+        Box::pin(async move {
+            let asked = self.ask_to_catch_up(site, source, rule).await;
+            asked.unwrap_or_else(|error| CatchUp::Unasked(error.to_string()))
+        })
+    }
 }
 
 impl Replicator {
+    async fn ask_to_catch_up(
+        &self,
+        site: &Site,
+        source: &BucketName,
+        rule: Rule,
+    ) -> Result<CatchUp> {
+        let store = self.store.upgrade().ok_or_else(stopped)?;
+        let settings = store.bucket(source).await?;
+        let link = self.link(&store, source, &settings, rule, site).await?;
+        if link.copy_of.is_some() {
+            pair(&link, site, None).await?;
+        }
+        let found = versions::probe(&link).await?;
+        if found.and_then(|found| found.suspension) != Some(Suspension::Undecided) {
+            return Ok(CatchUp::Needless);
+        }
+        versions::ask_to_catch_up(&link).await?;
+        Ok(CatchUp::Chosen)
+    }
+
     async fn check_progress(&self, site: &Site, rule: &Rule, state: &RuleState) -> Result<()> {
         let store = self.store.upgrade().ok_or_else(stopped)?;
         let settings = store.bucket(&state.bucket).await?;

@@ -70,6 +70,9 @@ pub(super) struct Sender<'a> {
     /// Whether both sites are newer than release 0.7. Only then do they keep tombstones (records of
     /// the versions that they have removed), and support actions such as `Compare` and `Inspect`.
     pub has_tombstones: bool,
+    /// Whether an expired key travels with its delete marker. That needs a resync or the rule's
+    /// first copy, and a target that stores the marker as an expiry.
+    pub sends_expiries: bool,
     /// The id of the target's store.
     pub site_id: String,
     /// A position in this store's metadata log. The target once had all versions that clients wrote
@@ -106,15 +109,6 @@ impl Sender<'_> {
         Ok(sent)
     }
 
-    /// Asks a target that was rolled back to a backup to accept replicas again.
-    pub async fn ask_to_catch_up(&self) -> Result<()> {
-        let item = Item {
-            key: self.any_key(),
-            action: Action::CatchUp,
-        };
-        requests::expect_done(requests::send_item(self.link, None, &item).await?)
-    }
-
     /// Runs the first two phases for the changes of the tasks, and counts their differences.
     async fn copy_named(&self, tasks: &[KeyTask], sent: &mut Sent) -> Result<()> {
         let mut readmits = Vec::new();
@@ -131,6 +125,7 @@ impl Sender<'_> {
                 sent.fail(item.key, error.to_string());
             }
         }
+        self.send_expiries(tasks).await?;
         let wanted: Vec<Wanted> = tasks.iter().flat_map(named_versions).collect();
         copy(self.link, &wanted, &mut sent.failures).await?;
         streams::heal_all(self.link, tasks, sent).await
@@ -143,12 +138,45 @@ impl Sender<'_> {
         }
     }
 
-    /// Returns a key that stands for all keys of the rule, for an item that concerns no single key.
-    fn any_key(&self) -> ObjectKey {
-        ObjectKey::parse(self.link.rule.prefixes()[0].as_bytes())
-            .or_else(|_| ObjectKey::parse(b"*"))
-            .expect("one character is a valid key")
+    /// Sends the delete markers of the expired keys among the tasks, before their versions, which
+    /// would otherwise become current at a target that lacks the key. A refusal is ignored, because
+    /// a target that accepts no delete markers must still get the versions.
+    async fn send_expiries(&self, tasks: &[KeyTask]) -> Result<()> {
+        let link = self.link;
+        if !self.sends_expiries || link.rule.skips_markers {
+            return Ok(());
+        }
+        let mut lookups = Vec::new();
+        for task in tasks.iter().filter(|task| !task.changes.is_empty()) {
+            let lookup = async move {
+                let request = list_request(task.key.as_bytes(), 1);
+                let (mut newest, _) = link.store.local_versions(&link.bucket, &request).await?;
+                Ok(newest.pop().filter(|local| local.key == task.key))
+            };
+            lookups.push(lookup.boxed());
+        }
+        let newest = run_limited(lookups, MAX_ITEMS).await?.into_iter().flatten();
+        let markers = newest
+            .filter(|local| stays_here(link, local))
+            .map(|local| Outgoing::of_entry(&local, Action::Expiry(local.replica)));
+        send_batches(link, markers.collect()).await.map(drop)
     }
+}
+
+/// Asks a target that was restored from a backup to accept replicas again.
+pub(super) async fn ask_to_catch_up(link: &Link) -> Result<()> {
+    let item = Item {
+        key: any_key(link),
+        action: Action::CatchUp,
+    };
+    requests::expect_done(requests::send_item(link, None, &item).await?)
+}
+
+/// Returns a key that stands for all keys of the rule, for an item that concerns no single key.
+fn any_key(link: &Link) -> ObjectKey {
+    ObjectKey::parse(link.rule.prefixes()[0].as_bytes())
+        .or_else(|_| ObjectKey::parse(b"*"))
+        .expect("one character is a valid key")
 }
 
 /// Returns each version that the changes of a task have written or changed, once.
@@ -260,12 +288,14 @@ fn is_sent(link: &Link, local: &LocalVersion, with_replicas: bool) -> bool {
     !stays_here(link, local) && (is_news || with_replicas)
 }
 
-/// Returns whether `local` is a delete marker that the rule never sends. Unless the rule has
-/// `deletes_versions`, that includes the markers of lifecycle rules. At the target, such a marker
-/// would make the object noncurrent, and the target's own lifecycle rule could then erase it.
+/// Returns whether `local` is a delete marker that the rule never sends as an ordinary one. That
+/// includes the markers of lifecycle rules, unless they are this site's own and the rule has
+/// `deletes_versions`. At the target, such a marker would make the object noncurrent, and the
+/// target's own lifecycle rule could then erase it.
 fn stays_here(link: &Link, local: &LocalVersion) -> bool {
     let is_skipped_marker = local.version.is_none() && link.rule.skips_markers;
-    is_skipped_marker || local.is_expiry() && !link.rule.deletes_versions
+    let is_passed_on = link.rule.deletes_versions && !local.origin.is_replica;
+    is_skipped_marker || local.is_expiry() && !is_passed_on
 }
 
 fn without_content(link: &Link, local: &LocalVersion) -> Outgoing {

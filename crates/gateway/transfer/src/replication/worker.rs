@@ -7,17 +7,19 @@
 //! follow the rollback.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::retry::Backoff;
 use client::ErrorCode;
-use domain::ObjectKey;
 use domain::feed::replication::{
     Depth, FAILURES_IN_PAGE, Failure, MAX_FAILURES, Peer, RuleState, RuleStep, WantedFailures, Work,
 };
-use domain::feed::sites::{Differences, RollbackPass, RuleDetails, Suspension};
+use domain::feed::sites::{Differences, RollbackPass, RuleDetails};
 use domain::feed::{MAX_CHANGES, MAX_PROBLEM_CHARS, Page, PageQuery, Start};
+use domain::level::{SENT_EXPIRY_LEVEL, SITES_LEVEL};
 use domain::version::VersionId;
+use domain::{LogPosition, ObjectKey};
 use s3::iam::Identities;
 use s3::iam::targets::Site;
 use s3::replicas::comparison::Purpose;
@@ -33,8 +35,8 @@ use super::{KeyTask, Link, Outcome, Review, Stop, contact, read_state, recogniti
 const PROBE_EVERY: Duration = Duration::from_secs(60);
 
 /// A round begins by probing the target if the last probe is older than this. The probe detects a
-/// restore of the target by a drop in its count of received changes. It must come before new copies
-/// are sent, because those would raise the count again and hide the drop.
+/// restore of the target by a drop in its count of received changes. A target before release 0.9
+/// does not check that count itself, so new copies would raise it again and hide the drop.
 const PROBE_VALID_FOR: Duration = Duration::from_secs(2);
 
 /// After this time, a round interrupts its comparison, so that new changes are replicated.
@@ -66,8 +68,8 @@ pub(super) struct Worker {
     probed_at: Option<Instant>,
     /// The number of received changes that the target has reported at the last probe.
     peer_position: u64,
-    /// Whether the last probe has found that the target is newer than release 0.7.
-    is_peer_upgraded: bool,
+    /// The feature level that the target has reported at the last probe, or 0 for release 0.7.
+    peer_level: u32,
     /// The rule's stored details, such as a rollback in progress, as they were at the start of this
     /// round.
     details: RuleDetails,
@@ -87,7 +89,7 @@ impl Worker {
             timeline,
             probed_at: None,
             peer_position: 0,
-            is_peer_upgraded: false,
+            peer_level: 0,
             details: RuleDetails::default(),
             next_retry: Instant::now(),
             backoff: Backoff::new(FIRST_PAUSE, MAX_PAUSE),
@@ -187,22 +189,15 @@ impl Worker {
                 if error.is_one_of(&[ErrorCode::NoSuchBucket])
                     && state.progress.comparison.is_none() =>
             {
-                self.begin_comparison(state, known.clone(), Depth::WithReplicas)
+                self.step(RuleStep::Compare(known.clone(), Depth::WithReplicas))
                     .await?;
                 return Err(error.into());
             }
             (found, _) => found?,
         };
         self.peer_position = found.as_ref().map_or(0, |found| found.arrivals);
-        self.is_peer_upgraded = found.as_ref().is_some_and(|found| found.is_upgraded);
-        let mut suspension = found.as_ref().and_then(|found| found.suspension);
-        // Only a new resync tells a rolled-back target to catch up. A resync that is already
-        // running may have been requested before the operator knew of the rollback.
-        let is_new_resync = known.is_none() && state.progress.depth == Depth::Resync;
-        if is_new_resync && suspension == Some(Suspension::Undecided) {
-            self.sender(state).ask_to_catch_up().await?;
-            suspension = None;
-        }
+        self.peer_level = found.as_ref().map_or(0, |found| found.level);
+        let suspension = found.as_ref().and_then(|found| found.suspension);
         let identity = found.map(|found| found.identity);
         if identity.is_none() {
             // A faulty proxy can make a kvfs look like another kind of store. Falling back to plain
@@ -212,8 +207,12 @@ impl Worker {
             }
         }
         let peer = contact::peer_of(&self.link, &self.site, identity);
-        if !contact::holds_for(state, &peer, self.peer_position) {
-            self.begin_comparison(state, peer, Depth::WithReplicas)
+        let seen = self
+            .link
+            .arrivals
+            .swap(self.peer_position, Ordering::Relaxed);
+        if !contact::holds_for(state, &peer, self.peer_position) || self.peer_position < seen {
+            self.step(RuleStep::Compare(peer, Depth::WithReplicas))
                 .await?;
             return Err(Stop::Outdated);
         }
@@ -245,10 +244,14 @@ impl Worker {
     }
 
     fn sender(&self, state: &RuleState) -> Sender<'_> {
-        let peer = state.progress.peer.as_ref();
+        let progress = &state.progress;
+        let peer = progress.peer.as_ref();
+        let is_first_copy = self.details.delivered == LogPosition(0);
+        let is_resync = progress.comparison.is_some() && progress.depth == Depth::Resync;
         Sender {
             link: &self.link,
-            has_tombstones: self.is_peer_upgraded && self.link.site_id.is_some(),
+            has_tombstones: self.peer_level >= SITES_LEVEL && self.link.site_id.is_some(),
+            sends_expiries: self.peer_level >= SENT_EXPIRY_LEVEL && (is_first_copy || is_resync),
             site_id: peer.and_then(Peer::site_id).unwrap_or_default().into(),
             delivered: self.details.delivered,
         }
@@ -400,7 +403,7 @@ impl Worker {
             && progress.failed < MAX_FAILURES / 2
             && let Some(peer) = progress.peer.clone()
         {
-            self.begin_comparison(&state, peer, Depth::Own).await?;
+            self.step(RuleStep::Compare(peer, Depth::Own)).await?;
         }
         Ok(())
     }
@@ -436,17 +439,6 @@ impl Worker {
         };
         let failures = sent.failures.into_iter().map(failure);
         Ok((failures.collect(), sent.differences))
-    }
-
-    /// Begins a comparison, unless an operator has asked for a resync since `state` was read.
-    /// Beginning one records the target in the rule's progress. Only a resync without a recorded
-    /// target tells a rolled-back target to catch up, so the operator's resync would fail to do
-    /// that.
-    async fn begin_comparison(&self, state: &RuleState, peer: Peer, depth: Depth) -> Outcome<()> {
-        if state.progress.peer.is_some() {
-            self.state(WantedFailures::Nothing).await?;
-        }
-        self.step(RuleStep::Compare(peer, depth)).await
     }
 
     /// Reads the rule's state again, before the next step of a round.

@@ -204,6 +204,21 @@ def the_status_has_a_line_for_the_other_site():
     says("status --store b", "sites     other: 1 bucket is up to date\n")
 
 
+def a_changed_key_of_a_target_is_listed_and_tried():
+    other_id = FILE.replace('id = "from-a"', 'id = "removed"')
+    expected = ["change the key of the target other"]
+    assert apply("a", FILE, "--dry-run", A_TO_B="another secret") == expected
+    assert apply("a", other_id, "--dry-run") == apply("a", other_id) == expected
+    assert apply("a", FILE) == expected
+
+    # The rule is idle, so only a contact with its target shows that the key has stopped working.
+    run("bucket replicate photos --store a --wait 2m")
+    run("user disable from-a --store b")
+    assert "copies nothing at the moment" in result("compare a b")["unprotected"][0]["reason"]
+    run("user enable from-a --store b")
+    run("bucket replicate photos --store a --wait 2m")
+
+
 def each_setting_is_compared_and_restored():
     removed = {
         "cors": "[]",
@@ -348,6 +363,7 @@ FILE = description()
 for part in (
     one_file_makes_both_sites_equal,
     the_status_has_a_line_for_the_other_site,
+    a_changed_key_of_a_target_is_listed_and_tried,
     each_setting_is_compared_and_restored,
     what_cannot_be_read_is_not_equal,
     the_plan_shows_what_a_rule_does,

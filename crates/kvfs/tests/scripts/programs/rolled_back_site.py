@@ -1,6 +1,7 @@
 """Rolls one of two sites back after ransomware, twice: its operator first keeps the rollback, and then catches up.
 
-With `online`, the server keeps running during its rollback, and a drill on another machine follows.
+With `online`, the server keeps running during its rollback, and a drill on another machine follows. With `rebuilt`,
+the site is restored on a new machine from its newest point, and fails back as the manuals of 0.7 and 0.8 describe.
 """
 
 import json
@@ -9,7 +10,9 @@ import select
 import socket
 import subprocess
 import sys
+from datetime import datetime, timezone
 from pathlib import Path
+from time import sleep
 
 from machines import ROOT, Machine
 from stores import KVFS, until
@@ -50,8 +53,12 @@ def objects(machine):
     return {key: s3.get_object(Bucket="docs", Key=key)["Body"].read() for key in keys}
 
 
-def back_up_and_attack():
+def back_up():
     kvfs(a, f"backup run ../target --from http://{a.place.s3} --key ../target.key --once")
+
+
+def back_up_and_attack():
+    back_up()
     put(a, "report", b"bad")
     put(a, "ransom", b"pay")
 
@@ -116,6 +123,66 @@ def check_online():
     until(lambda: objects(a) == objects(b) == {"report": b"bad", "ransom": b"pay"})
 
 
+def rebuild():
+    """Restores the newest point of site A on an empty machine, and returns its time once site B has found the pause."""
+    a.destroy()
+    a.settings["KVFS_AWAIT_RESTORE"] = "true"
+    a.start()
+    until(Path("a/kvfs-data/client.toml").exists)
+    point = json.loads(kvfs(a, "cluster recover --from ../target --output json").stdout)["point"]
+    a.ready().until("it names the choice", lambda status: "--keep-rollback" in str(status["warnings"]), "status")
+    kvfs(b, "bucket replicate docs --wait 0s", code=1)
+    b.until("it names the pause", lambda status: "kvfs cluster resume" in str(status["health"]["sites"]), "status")
+    return datetime.fromtimestamp(point["time_ms"] / 1000, timezone.utc).isoformat(timespec="milliseconds")
+
+
+def check_keeping_the_newest_point():
+    put(a, "shared", b"good")
+    back_up_and_attack()
+    # waits: `kvfs restore` compares the times of versions in whole seconds.
+    sleep(1)
+    put(b, "shared", b"bad at b")
+    put(a, "shared", b"bad at a")
+    time = rebuild()
+    good = {"report": b"good", "shared": b"good"}
+    assert objects(a) == good
+    assert a.kvfs("cluster", "resume", "--keep-rollback")["rollback"] == "keep"
+
+    # The advice for the spared key does not bring back the version that was rolled back.
+    advice = kvfs(a, "bucket replicate docs --wait 2m").stdout.split("spared")[1].split("`")[1]
+    kvfs(b, advice.removeprefix("kvfs ").replace("BUCKET/KEY", "docs/shared").replace("TIME", time))
+    kvfs(b, "bucket replicate docs --wait 2m")
+    assert objects(a) == objects(b) == good
+
+
+def check_failbacks():
+    resync = (b, "bucket replicate docs --to other --resync --wait 2m")
+    for name, steps in {
+        "0.7": [resync, (a, "backup resume")],
+        "0.8": [(a, "cluster resume --catch-up"), resync],
+        "plain": [(a, "cluster resume")],
+    }.items():
+        back_up()
+        put(b, name, b"later")
+        rebuild()
+        assert name not in objects(a)
+        notes = "".join(kvfs(machine, line).stderr for machine, line in steps)
+        assert ("has chosen catching up" in notes) == (name == "0.7"), notes
+        for machine in (b, a):
+            kvfs(machine, "bucket replicate docs --wait 2m")
+        assert objects(a) == objects(b) and name in objects(a)
+
+
+def check_site_that_only_receives():
+    kvfs(a, "bucket replicate docs --to other --off")
+    back_up()
+    rebuild()
+    for command in ("cluster", "backup"):
+        assert "would catch up: docs" in kvfs(a, f"{command} resume --keep-rollback", 4).stderr
+    assert "rules-paused" in str(a.kvfs("status")["warnings"])
+    assert "would catch up: docs" in kvfs(a, "cluster resume --keep-rollback --force").stderr
+
+
 def check_drill():
     """A socket takes the place of site B, and shows whether the restored store connects to it."""
     a.kill()
@@ -147,5 +214,9 @@ put(a, "report", b"good")
 if "online" in sys.argv:
     check_online()
     check_drill()
+elif "rebuilt" in sys.argv:
+    check_keeping_the_newest_point()
+    check_failbacks()
+    check_site_that_only_receives()
 else:
     check_offline()

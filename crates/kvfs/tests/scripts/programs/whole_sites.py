@@ -65,6 +65,14 @@ assert "photos/* to site-b, bucket photos" in kvfs(a, "bucket replicate photos")
 # The rule for all buckets warns if the key of the other site may not delete versions.
 for_all = "bucket replicate --all --to site-b --except private"
 assert "may not delete versions" in kvfs(a, f"{for_all} --delete-versions").stdout
+
+# A resync changes no rule. Without it, the command names the buckets whose option it changes.
+kvfs(a, "bucket replicate photos --to site-b")
+protected = a.s3.get_bucket_replication(Bucket="photos")["ReplicationConfiguration"]
+for command in (for_all, "bucket replicate --all --to site-b", "bucket replicate photos --to site-b"):
+    kvfs(a, f"{command} --resync")
+    assert a.s3.get_bucket_replication(Bucket="photos")["ReplicationConfiguration"] == protected, command
+assert "--delete-versions is now on for photos\n" in kvfs(a, f"{for_all} --delete-versions --wait 2m").stderr
 assert "may not delete versions" not in kvfs(a, f"{for_all} --wait 2m").stdout
 
 # A wait asks the target, although the idle rules have no reason to doubt their progress.
@@ -80,7 +88,7 @@ assert "not paired" in until(
     lambda: json.loads(kvfs(b, "bucket replicate private --output json").stdout)["rules"][0]["problem"]
 )
 advice = kvfs(b, "bucket replicate --wait 0s", code=1).stdout.split("`")[1]
-kvfs(a, advice.removeprefix("kvfs "))
+assert "pair the bucket private" in kvfs(a, advice.removeprefix("kvfs ")).stdout
 overview(b, "--wait 2m")
 a.s3.head_object(Bucket="private", Key="in/site-b")
 

@@ -139,12 +139,15 @@ impl Switch {
     ) -> Result<String> {
         let now_ms = state.platform.clock.wall_ms();
         let point = &self.record.point;
-        // The operator goes back on purpose, unless this is the newest point on new machines. Then
-        // replication from other sites must not bring the later changes back.
-        let rollback_ms = (self.record.is_rollback || !point.is_newest).then_some(point.time_ms);
+        let facts = meta::offsite::RestoreFacts {
+            point_ms: point.time_ms,
+            is_newest: point.is_newest,
+            is_in_place: self.record.is_rollback,
+            keeps_disks: self.keeps_disks,
+        };
         let at = (summary.header.index(), now_ms);
         let progress = |done| phases.explain(&format!("giving up the old disks in {done} records"));
-        meta::offsite::prepare_data_restore(tables, at, self.keeps_disks, rollback_ms, &progress)?;
+        meta::offsite::prepare_data_restore(tables, at, facts, &progress)?;
         lost_keys::give_up(tables, &state.keys.sealer(), &*state.platform.entropy)?;
 
         if self.record.is_rollback {

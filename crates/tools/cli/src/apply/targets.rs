@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
-use api::AdminErrorKind;
-use api::endpoints::requests::Nothing;
-use api::endpoints::{PUT_SITE_RULE, PUT_TARGET, REMOVE_SITE_RULE, SITE_RULES, TARGETS};
+use api::endpoints::requests::{ExistingRules, Nothing};
+use api::endpoints::{
+    CHECK_TARGET, PUT_SITE_RULE, PUT_TARGET, REMOVE_SITE_RULE, SITE_RULES, TARGETS,
+};
 use api::history::{NewTarget, SiteRule, Target, WhichTarget};
+use api::{AdminError, AdminErrorKind};
 
 use super::file::File;
 use super::values::Limit;
@@ -83,22 +85,33 @@ impl Targets {
         Ok(())
     }
 
-    /// Stores the targets of the file. The store does not reveal a target's secret, so it cannot be
-    /// compared. Every target is therefore sent each time, but listed as a change only if another
-    /// field differs.
+    /// Stores the targets of the file. A server before release 0.9 cannot compare a target's key or
+    /// token, so every target is sent each time.
     pub async fn apply(&self, session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> {
         for (target, wanted) in self.wanted.values().zip(file.targets.values()) {
+            let admin = session.gateway_admin()?;
+            let name = &target.name;
             let what = describe(target);
-            if !iam.is_dry_run {
-                let new = NewTarget {
-                    target: target.clone(),
-                    token: wanted.token.clone(),
+            let new = NewTarget {
+                target: target.clone(),
+                token: wanted.token.clone(),
+            };
+            let changes_token = self.stored(name).is_some()
+                && match admin.send(&CHECK_TARGET, &new).await {
+                    // An operator without the root key can still make a dry run.
+                    Err(AdminError::NotFound(_) | AdminError::Refused(_)) => false,
+                    checked => !checked.context(what.clone())?.has_same_token,
                 };
-                let sent = session.gateway_admin()?.send(&PUT_TARGET, &new).await;
-                sent.context(what.clone())?;
+            if !iam.is_dry_run {
+                admin.send(&PUT_TARGET, &new).await.context(what.clone())?;
             }
-            if self.changes(&target.name) {
+            if self.changes(name) {
                 iam.changes.push(what);
+            }
+            if changes_token {
+                let secret = if target.is_bucket() { "key" } else { "token" };
+                iam.changes
+                    .push(format!("change the {secret} of the target {name}"));
             }
         }
         Ok(())
@@ -139,7 +152,8 @@ pub(super) async fn set_site_rules(
         };
 
         let mut lines = Vec::new();
-        if old.is_none_or(|old| old.deletes_versions != wanted.delete_versions) {
+        let keep_options = old.is_some_and(|old| old.deletes_versions == wanted.delete_versions);
+        if !keep_options {
             let with = if wanted.delete_versions {
                 "and with"
             } else {
@@ -176,7 +190,9 @@ pub(super) async fn set_site_rules(
                 deletes_versions: wanted.delete_versions,
                 except: wanted.except.clone(),
             };
-            let sent = admin.send(&PUT_SITE_RULE, &rule).await;
+            let sent = admin
+                .call(&PUT_SITE_RULE, &ExistingRules { keep_options }, &rule)
+                .await;
             sent.with_context(|| format!("replicate all buckets to {name}"))?;
         }
         iam.changes.extend(lines);

@@ -4,7 +4,8 @@
 
 use std::io::{self, Write};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use api::AdminError;
 use api::offsite::Order;
 use clap::Args;
 use domain::feed::sites::{RollbackChoice, RollbackRow};
@@ -17,9 +18,9 @@ use crate::session::Session;
 /// The arguments of `resume`.
 #[derive(Args)]
 #[command(after_help = "\
-After a rollback, the store accepts no changes from other sites until you run this command. \
-Without an option, it chooses --catch-up, and asks first on a terminal. It leaves deletes on hold, \
-whereas `kvfs cluster resume` also ends that hold.")]
+After a restore, the store accepts no changes from other sites until you run this command. \
+Without an option, it chooses --catch-up; after a rollback, it asks first on a terminal. It leaves \
+deletes on hold, whereas `kvfs cluster resume` also ends that hold.")]
 pub struct Resume {
     #[command(flatten)]
     choice: Choice,
@@ -28,11 +29,11 @@ pub struct Resume {
 // The flags that choose what the other sites do after a rollback.
 #[derive(Args)]
 pub(crate) struct Choice {
-    /// After a rollback, take the later changes from the other sites.
+    /// Take the later changes from the other sites.
     #[arg(long)]
     catch_up: bool,
-    /// After a rollback, return the other sites to the restore point too. They get new versions and
-    /// delete markers, and lose no version. Keys that their own clients have written are spared.
+    /// Return the other sites to the restore point too. They get new versions and delete markers,
+    /// and lose no version. Keys that their own clients have written are spared.
     #[arg(long, conflicts_with = "catch_up")]
     keep_rollback: bool,
 }
@@ -45,6 +46,7 @@ impl Resume {
         let needs_choice = open.as_ref().is_some_and(|rollback| rollback.has_sites);
         warn_about_resyncs(open.as_ref());
         let chosen = self.choice.chosen();
+        self.choice.check(&store, false).await?;
         if needs_choice && chosen.is_none() {
             let notice = "this store was rolled back, and will now catch up: the other sites send \
                 back the changes that the rollback has removed. To prevent that, use \
@@ -78,6 +80,37 @@ impl Choice {
         } else {
             self.catch_up.then_some(RollbackChoice::CatchUp)
         }
+    }
+
+    /// Fails if some buckets would catch up although the choice is to keep the rollback. With
+    /// `force`, it only warns.
+    pub async fn check(&self, store: &Store, force: bool) -> Result<()> {
+        if !self.keep_rollback {
+            return Ok(());
+        }
+        let buckets: Vec<String> = match store.order(&Order::ListReceivingOnly).await {
+            // Release 0.8 does not know this request.
+            Err(AdminError::Invalid(_)) => Vec::new(),
+            response => response?,
+        };
+        if buckets.is_empty() {
+            return Ok(());
+        }
+        let problem = format!(
+            "these buckets receive changes from another site, but have no rule that could return \
+             that site to the restore point, so they would catch up: {}",
+            buckets.join(", ")
+        );
+        ensure!(
+            force,
+            AdminError::Conflict(format!(
+                "{problem}. Nothing was changed. Add the rules with `kvfs bucket replicate BUCKET \
+                 --to TARGET`, or let these buckets catch up with `kvfs cluster resume \
+                 --keep-rollback --force`"
+            ))
+        );
+        eprintln!("warning: {problem}");
+        Ok(())
     }
 }
 

@@ -17,8 +17,8 @@ pub(super) fn show(out: &mut dyn Write, report: &DifferenceReport) -> io::Result
             "got a new version or a delete marker, so that the target follows the rollback"),
         (Difference::Spared, "spared", report.spared, "key",
             "kept the state of the target instead of the restore point, so that no change or object \
-             of the target gets lost. Check each key, and take a bad write back with `kvfs undo` \
-             at the target"),
+             of the target gets lost. Check each key, and take a bad write back at the target with \
+             `kvfs restore BUCKET/KEY --to TIME`, where TIME is that of the restore point"),
         (Difference::Returned, "returned", report.returned, "version",
             "came back to the target after a removal or an expiry there"),
         (Difference::Healed, "healed", report.healed, "version",

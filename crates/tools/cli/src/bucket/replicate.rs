@@ -12,7 +12,7 @@ use clap::Args;
 use client::S3;
 use client::s3::S3Path;
 use http::{HeaderMap, Method};
-use s3::wire::replication::{Report, Rule, RuleReport, arn_of};
+use s3::wire::replication::{CatchUp, Report, Rule, RuleReport, arn_of};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
@@ -74,7 +74,7 @@ pub struct Replicate {
     #[arg(default_missing_value = "true")]
     no_tags: Option<bool>,
     /// Compare all objects with the target again, including those that came from other sites. An
-    /// existing rule keeps its options.
+    /// existing rule does not change. A target that is paused after a restore catches up.
     #[arg(long, conflicts_with_all = ["prefix", "delete_versions"])]
     resync: bool,
     /// Remove the rule. The target keeps the objects that it has.
@@ -270,10 +270,13 @@ impl Replicate {
             let why = format!("the bucket {bucket} has no rule for the target {target:?}");
             return Err(NotFound(why).into());
         }
+        if self.resync && at.is_some() {
+            return begin_resync(s3, bucket, target).await;
+        }
         let mut notes = Vec::new();
         if self.off {
             rules.retain(|rule| rule.target != target);
-        } else if !self.resync || at.is_none() {
+        } else {
             let old: Vec<Rule> = rules.extract_if(.., |rule| rule.target == target).collect();
             let new = self.new_rules(to, &old);
             notes = side_effects(bucket, target, &old, &new);
@@ -335,7 +338,8 @@ impl Replicate {
     }
 }
 
-/// Lets the rule of a bucket compare all objects with its target.
+/// Lets the rule of a bucket compare all objects with its target, and says what that means for a
+/// target that was restored.
 pub(super) async fn begin_resync(s3: &S3, bucket: &str, target: &str) -> Result<()> {
     let arn = arn_of(target);
     let path = S3Path {
@@ -343,8 +347,24 @@ pub(super) async fn begin_resync(s3: &S3, bucket: &str, target: &str) -> Result<
         key: b"",
         query: &[("replication-reset", ""), ("arn", arn.as_str())],
     };
-    s3.send_request(Method::PUT, path, HeaderMap::new(), "")
+    let (_, body) = s3
+        .send_request(Method::PUT, path, HeaderMap::new(), "")
         .await?;
+    let response: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+    let target = OneLine(target);
+    match CatchUp::deserialize(&response["catch_up"]) {
+        Ok(CatchUp::Chosen) => eprintln!(
+            "note: {target} was restored, and this resync has chosen catching up for {bucket}"
+        ),
+        Ok(CatchUp::Unasked(why)) => eprintln!(
+            "warning: the resync of {bucket} is stored, but {target} could not be asked to catch \
+             up ({}). If that site is paused after a restore, repeat this command, or run `kvfs \
+             cluster resume` there",
+            OneLine(&why)
+        ),
+        // A server before release 0.9 sends no such field.
+        Ok(CatchUp::Needless) | Err(_) => {}
+    }
     Ok(())
 }
 

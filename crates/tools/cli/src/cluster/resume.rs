@@ -20,11 +20,13 @@ Run this on a server, when you are sure that you have restored the right point. 
 written after that point is then deleted permanently, and lifecycle rules delete everything that \
 has expired in the meantime. Do not run it in a test of a restore.
 
-If the store was rolled back and has another site, you must pass --catch-up or --keep-rollback.")]
+Until then, the store accepts no changes from other sites. If it was rolled back and has another \
+site, you must pass --catch-up or --keep-rollback. Otherwise, it catches up by default.")]
 pub struct Resume {
     #[command(flatten)]
     choice: Choice,
-    /// Allow deletes even if objects lack data, or if disks are down.
+    /// Allow deletes even if objects lack data, or if disks are down. With --keep-rollback, let
+    /// the buckets without a replication rule catch up.
     #[arg(long)]
     force: bool,
 }
@@ -35,6 +37,7 @@ impl Resume {
         let store = Store(session.admin()?);
         let open = offsite::open_rollback(&store).await?;
         warn_about_resyncs(open.as_ref());
+        self.choice.check(&store, self.force).await?;
 
         let request = api::restore::Resume {
             choice: self.choice.chosen(),

@@ -187,8 +187,11 @@ pub(super) fn judge(first: &Links, second: &Links) -> (Vec<Unprotected>, Vec<Str
 }
 
 async fn rules_of(s3: &S3, bucket: &str) -> Result<Vec<RuleReport>> {
-    let document = Settings::of(s3, bucket).get("replication-status").await?;
-    let report: Report = serde_json::from_slice(&document.unwrap_or_default())?;
+    // An idle rule may not have noticed yet that its key has stopped working, so ask its target.
+    let document = Settings::of(s3, bucket)
+        .replication_status(Some(""))
+        .await?;
+    let report: Report = serde_json::from_slice(&document)?;
     Ok(report.rules)
 }
 

@@ -10,7 +10,7 @@ use client::s3::S3Path;
 use client::{NativeError, S3};
 use domain::BucketName;
 use http::{HeaderMap, Method, StatusCode};
-use s3::replicas::pairing::{PAIRING, SITE_POLICY, site_policy};
+use s3::replicas::pairing::{PAIRED_HEADER, PAIRING, SITE_POLICY, site_policy};
 use serde_json::json;
 
 /// The arguments of `kvfs user add` that concern replication.
@@ -56,8 +56,9 @@ impl ReplicationPermissions {
     }
 
     /// Records that the named buckets are the copies of the other site's buckets with the same
-    /// names (*pairs* them). Call it after the policies are stored.
-    pub async fn pair(&self, s3: &S3, user: &str) -> Result<()> {
+    /// names (*pairs* them). Call it after the policies are stored. Describes the changed pairings.
+    pub async fn pair(&self, s3: &S3, user: &str) -> Result<Vec<String>> {
+        let mut changes = Vec::new();
         for bucket in self.buckets()? {
             let path = S3Path {
                 bucket: bucket.as_str(),
@@ -68,6 +69,9 @@ impl ReplicationPermissions {
                 .send_request(Method::POST, path, HeaderMap::new(), "")
                 .await
             {
+                Ok((headers, _)) if headers.contains_key(PAIRED_HEADER) => {
+                    changes.push(format!("pair the bucket {bucket} for the user {user}"));
+                }
                 // An earlier release has no pairings, so there the policy alone decides about
                 // access.
                 Ok(_)
@@ -78,7 +82,7 @@ impl ReplicationPermissions {
                 Err(error) => return Err(error).context(format!("pair the bucket {bucket}")),
             }
         }
-        Ok(())
+        Ok(changes)
     }
 
     fn buckets(&self) -> Result<Vec<BucketName>> {

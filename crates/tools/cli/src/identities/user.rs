@@ -261,7 +261,8 @@ impl Add {
             for (name, text) in inline.iter().chain(&replication) {
                 user.set_inline(&mut iam, name, Some(text)).await?;
             }
-            self.replication.pair(&iam.s3, &self.name).await?;
+            let paired = self.replication.pair(&iam.s3, &self.name).await?;
+            iam.changes.extend(paired);
             user.attach(&mut iam, &attached).await?;
             user.join(&mut iam, &self.group).await?;
             user.add_buckets(&mut iam, &new_permissions).await?;

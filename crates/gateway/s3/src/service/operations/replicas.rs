@@ -19,7 +19,6 @@ use bootstrap::audit::NamedKey;
 use bytes::Bytes;
 use domain::change::site::SiteStep;
 use domain::feed::sites::{Inbound, Suspension};
-use domain::level::SITES_LEVEL;
 use domain::record::ObjectName;
 use domain::{ObjectKey, codec};
 use futures_util::future::join_all;
@@ -31,7 +30,7 @@ use crate::replicas::comparison::{FEATURES, SITE_HEADER, SUSPENSION};
 use crate::replicas::pairing::COPY_OF;
 use crate::replicas::stream::Sections;
 use crate::replicas::{
-    FULL_HEADER, Item, MAX_BATCH_BYTES, MAX_ITEM_BYTES, Reply, TARGET_DOCUMENT,
+    ARRIVALS_HEADER, FULL_HEADER, Item, MAX_BATCH_BYTES, MAX_ITEM_BYTES, Reply, TARGET_DOCUMENT,
     describe_suspension, digest, parse_batch, parse_item,
 };
 use crate::service::context::{RequestContext, Resource};
@@ -76,6 +75,7 @@ pub(in crate::service) async fn describe_target(call: &RequestContext<'_>) -> Re
         }
         state = Some((identity, inbound, is_upgraded));
     }
+    let level = call.store().replica_level().await?;
     let has_own_objects = !takes_copies && pairing::has_own_objects(call).await?;
     let is_sample = !takes_copies && call.parameter("sample").is_some();
     let refuses_deletes = is_sample && pairing::refuses_deletes(call, &bucket)?;
@@ -90,7 +90,7 @@ pub(in crate::service) async fn describe_target(call: &RequestContext<'_>) -> Re
             xml.text("Identity", identity);
             xml.text("Arrivals", inbound.arrivals);
             if *is_upgraded {
-                xml.text(FEATURES, SITES_LEVEL);
+                xml.text(FEATURES, level);
             }
             match inbound.suspension {
                 Some(Suspension::Undecided) => xml.text(SUSPENSION, "Undecided"),
@@ -118,6 +118,13 @@ pub(in crate::service) async fn receive(call: &RequestContext<'_>) -> Result<Res
             .any(|(item, _)| item.action.waits_during(suspension))
     {
         check_accepts_replicas(&inbound)?;
+    }
+
+    // New replicas would raise the count again, and hide the loss from the sender.
+    let seen = call.header(ARRIVALS_HEADER);
+    if seen.and_then(|count| count.parse().ok()) > Some(inbound.arrivals) {
+        let message = "The bucket has lost changes that it had received. Compare it again.";
+        return Err(S3Error::new(Code::InvalidBucketState, message));
     }
 
     // The items run at the same time, so that they share their disk syncs and their log entries.
@@ -152,6 +159,10 @@ pub(in crate::service) async fn receive(call: &RequestContext<'_>) -> Result<Res
     let mut response = Response::new(codec::encode(&replies).into());
     set(&mut response, "content-type", "application/octet-stream");
     set(&mut response, FULL_HEADER, &full);
+    if seen.is_some() {
+        let arrivals = call.store().inbound(call.bucket_name()?).await?.arrivals;
+        set(&mut response, ARRIVALS_HEADER, &arrivals.to_string());
+    }
     Ok(response)
 }
 
@@ -179,7 +190,7 @@ async fn admit(call: &RequestContext<'_>, bucket: &Bucket) -> Result<()> {
     call.store().check_replica_level().await
 }
 
-/// Fails while the bucket accepts no replicas because its store was rolled back to a backup.
+/// Fails while the bucket accepts no replicas because its store was restored from a backup.
 fn check_accepts_replicas(inbound: &Inbound) -> Result<()> {
     match inbound.suspension {
         None => Ok(()),

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::slice;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use domain::feed::sites::Suspension;
@@ -19,7 +20,8 @@ use s3::replicas::comparison::{FEATURES, SITE_HEADER, SUSPENSION};
 use s3::replicas::pairing::COPY_OF;
 use s3::replicas::stream::{CHECKSUM_BYTES, with_checksum};
 use s3::replicas::{
-    Action, Item, MAX_BATCH_BYTES, MAX_ITEMS, Reply, SUBRESOURCE, TARGET_DOCUMENT, digest,
+    ARRIVALS_HEADER, Action, Item, MAX_BATCH_BYTES, MAX_ITEMS, Reply, SUBRESOURCE, TARGET_DOCUMENT,
+    digest,
 };
 use s3::store::Body;
 use s3::wire::xml::{Element, malformed};
@@ -61,9 +63,8 @@ pub(in crate::replication) struct TargetState {
     pub identity: String,
     /// The number of changes that the bucket has received.
     pub arrivals: u64,
-    /// Whether the target is newer than release 0.7, and so supports actions such as `Compare` and
-    /// `Inspect`.
-    pub is_upgraded: bool,
+    /// The feature level that says which actions the target supports, or 0 for release 0.7.
+    pub level: u32,
     pub suspension: Option<Suspension>,
 }
 
@@ -161,7 +162,7 @@ pub(super) async fn send_stream(
 ) -> Result<Reply> {
     let record = codec::encode(item);
     let length = item.action.content_bytes() + (record.len() + CHECKSUM_BYTES) as u64;
-    let request = post(link, author)
+    let request = with_arrivals(link, post(link, author))
         .with("digest", digest(&record))
         .with("length", record.len().to_string())
         .header("content-length", &length.to_string())?;
@@ -237,8 +238,19 @@ async fn send_with(
     let request = request.with("digest", digest(batch));
     let target = &link.job.transfer.target;
     let _slot = target.upload_slot().await;
-    let (headers, body) = target.retrying(|| target.exchange(&request, batch)).await?;
+    // Each attempt gets the latest count, which other batches may have raised meanwhile.
+    let attempt = || {
+        let request = with_arrivals(link, request.clone());
+        async move { target.exchange(&request, batch).await }
+    };
+    let (headers, body) = target.retrying(attempt).await?;
     parse_replies(link, &headers, &body, items)
+}
+
+fn with_arrivals<'a>(link: &Link, mut request: Request<'a>) -> Request<'a> {
+    let seen = link.arrivals.load(Ordering::Relaxed);
+    request.headers.insert(ARRIVALS_HEADER, seen.into());
+    request
 }
 
 /// Returns one reply for each item. The status 200 alone, as from a proxy, confirms nothing.
@@ -250,6 +262,9 @@ fn parse_replies(
 ) -> Result<Vec<Reply>> {
     match codec::decode::<Vec<Reply>>(body) {
         Ok(mut replies) if replies.len() == items.len() => {
+            let arrivals = text(headers, ARRIVALS_HEADER).and_then(|count| count.parse().ok());
+            link.arrivals
+                .fetch_max(arrivals.unwrap_or(0), Ordering::Relaxed);
             full::note_refusals(link.target().space(), headers, items, &mut replies);
             Ok(replies)
         }
@@ -306,7 +321,10 @@ fn state_in(document: &[u8]) -> s3::wire::error::Result<Option<TargetState>> {
     Ok(Some(TargetState {
         identity: identity.into(),
         arrivals,
-        is_upgraded: root.text_of(FEATURES)?.is_some(),
+        level: root
+            .text_of(FEATURES)?
+            .map_or(Ok(0), str::parse::<u32>)
+            .map_err(malformed)?,
         suspension,
     }))
 }

@@ -36,7 +36,7 @@ use s3::store::{Attribute, Bucket};
 use super::comparison::earlier_end;
 use super::requests::{expect_done, refusal, run_limited, send_item, send_query};
 use super::verification::OwnState;
-use super::{Sender, list_request};
+use super::{Sender, any_key, list_request};
 use crate::error::{Result, TransferError};
 
 /// The number of this site's versions that are handled in one page.
@@ -180,7 +180,7 @@ impl Sender<'_> {
     ) -> Result<(Vec<ObjectKey>, Option<ObjectKey>)> {
         let link = self.link;
         let list = Item {
-            key: self.any_key(),
+            key: any_key(link),
             action: Action::ListReceived {
                 after: pass.after.clone(),
                 since_ms,

@@ -1,11 +1,12 @@
 //! `kvfs bucket replicate` without a bucket: sets the replication rule that covers all buckets, and
 //! shows the progress of every bucket's rules.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use api::endpoints::requests::Nothing;
+use api::endpoints::requests::{ExistingRules, Nothing};
 use api::endpoints::{BUCKETS, PUT_SITE_RULE, REMOVE_SITE_RULE, SITE_RULES};
 use api::history::{SiteRule, WhichTarget};
 use api::summary::{BucketBrief, BucketPage};
@@ -87,14 +88,26 @@ enum Reason {
 impl AllRules {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let s3 = session.s3()?;
+        let mut before = Overview::default();
+        if matches!(self.change, Some(SiteChange::Set { .. })) && !self.resync {
+            before = self.look(&s3, &list_buckets(session).await?).await?;
+        }
         let site_rules = self.change_site_rule(session).await?;
         let buckets = list_buckets(session).await?;
         let mut overview = self.look(&s3, &buckets).await?;
+        note_changed_options(&before, &overview);
         if self.resync {
-            for Replicated { bucket, rules, .. } in &overview.buckets {
-                for rule in rules {
-                    begin_resync(&s3, bucket, &rule.target).await?;
+            // Each request waits for its target, which may not respond.
+            for group in overview.buckets.chunks(AT_ONCE) {
+                let mut resyncs = Vec::new();
+                for Replicated { bucket, rules, .. } in group {
+                    resyncs.extend(
+                        rules
+                            .iter()
+                            .map(|rule| begin_resync(&s3, bucket, &rule.target)),
+                    );
                 }
+                try_join_all(resyncs).await?;
             }
             overview = self.look(&s3, &buckets).await?;
         }
@@ -139,13 +152,19 @@ impl AllRules {
             ));
         };
 
+        let keep_options = self.resync && old.is_some();
+        if keep_options && except.is_empty() {
+            return Ok(Some(before));
+        }
         let had_deletes = old.is_some_and(|old| old.deletes_versions);
         let rule = SiteRule {
             target: target.clone(),
             deletes_versions: *deletes_versions || self.resync && had_deletes,
             except: except.clone(),
         };
-        let after = admin.call(&PUT_SITE_RULE, &Nothing {}, &rule).await?;
+        let after = admin
+            .call(&PUT_SITE_RULE, &ExistingRules { keep_options }, &rule)
+            .await?;
         if had_deletes && !rule.deletes_versions {
             eprintln!(
                 "note: deletes of versions are no longer sent to {}, because --delete-versions \
@@ -287,6 +306,23 @@ impl AllRules {
             Some(_) => !has_copied(rule, bucket.newest),
             None => self.change.is_some() && rule.has_versions.is_none() && rule.problem.is_none(),
         })
+    }
+}
+
+/// Names the buckets whose rule has got other options. Both overviews are for one target.
+fn note_changed_options(before: &Overview, after: &Overview) {
+    let deletes = |old: &Replicated| old.rules.iter().any(|rule| rule.deletes_versions);
+    let had_deletes =
+        BTreeMap::from_iter(before.buckets.iter().map(|old| (&old.bucket, deletes(old))));
+    for (is_on, state) in [(true, "on"), (false, "off")] {
+        let changed = after
+            .buckets
+            .iter()
+            .filter(|new| deletes(new) == is_on && had_deletes.get(&new.bucket) == Some(&!is_on));
+        let names = Vec::from_iter(changed.map(|new| new.bucket.as_str())).join(", ");
+        if !names.is_empty() {
+            eprintln!("note: --delete-versions is now {state} for {names}");
+        }
     }
 }
 

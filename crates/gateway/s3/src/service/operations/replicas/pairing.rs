@@ -19,10 +19,10 @@ use crate::access::{AccessRequest, Budget, Caller, Case, Scope, authorize};
 use crate::iam::pairings::Pairing;
 use crate::iam::{Directory, Identities, change, require_level};
 use crate::replicas::pairing::{
-    COPY_OF, NewCopy, PAIRED_KEY, PairingReply, PairingRequest, SiteLinks,
+    COPY_OF, NewCopy, PAIRED_HEADER, PAIRED_KEY, PairingReply, PairingRequest, SiteLinks,
 };
 use crate::service::context::{RequestContext, Resource};
-use crate::service::{empty, json};
+use crate::service::{empty, json, set};
 use crate::store::{Bucket, VersionId, Versioning};
 use crate::wire::address::problem_with_name;
 use crate::wire::error::{Code, Result, S3Error};
@@ -359,6 +359,7 @@ async fn pair_by_name(call: &RequestContext<'_>, user: &str) -> Result<Response>
     // a user is paired only when a sender first uses it with a target for this whole site.
     let paired = |key: &str, _| (key == PAIRED_KEY).then(|| vec!["true".to_string()]);
     let any = format!("arn:aws:s3:::{ANY_OBJECT}");
+    let mut response = empty(StatusCode::NO_CONTENT);
     if directory.pairing(&user, name).is_some() || has_permission(&user, REPLICATE, &any, &paired) {
         let pairing = existing(call).await?.map(|bucket| Pairing {
             created_ms: bucket.created_ms,
@@ -366,16 +367,17 @@ async fn pair_by_name(call: &RequestContext<'_>, user: &str) -> Result<Response>
             is_by_name: true,
         });
         require_level(call.store(), SITES_LEVEL).await?;
-        change(call.store(), |directory| {
-            let mut rows = Vec::new();
-            if directory.pairing(&user, name) != pairing {
-                rows = directory.pairing_rows(&user, name, pairing.as_ref());
+        let is_changed = change(call.store(), |directory| {
+            if directory.pairing(&user, name) == pairing {
+                return Ok((Vec::new(), false));
             }
-            Ok((rows, ()))
-        })
-        .await?;
+            Ok((directory.pairing_rows(&user, name, pairing.as_ref()), true))
+        });
+        if is_changed.await? {
+            set(&mut response, PAIRED_HEADER, "true");
+        }
     }
-    Ok(empty(StatusCode::NO_CONTENT))
+    Ok(response)
 }
 
 /// Returns whether the caller's own policies allow an action.

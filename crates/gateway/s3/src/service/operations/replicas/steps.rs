@@ -12,7 +12,7 @@ use domain::version::number::VersionNumber;
 
 use super::checks::{REPLICATE, Receiver, check_content, check_date};
 use crate::access::lock::ObjectLock;
-use crate::cluster::Content;
+use crate::cluster::{Content, LocalVersion};
 use crate::replicas::comparison::{Offer, OfferedEntry, Purpose};
 use crate::replicas::merge::{longer, merged};
 use crate::replicas::{Action, Reply, Version};
@@ -38,8 +38,9 @@ impl Receiver<'_> {
         match action {
             Action::Marker(replica) => {
                 self.readmit_outdated_marker(replica).await?;
-                self.put_marker(replica).await
+                self.put_marker(replica, false).await
             }
+            Action::Expiry(replica) => self.put_expiry(replica).await,
             Action::Offer(version) => self.offer(&version).await,
             Action::Put(version) => {
                 let attributes = self.allow_version(&version).await?;
@@ -83,11 +84,28 @@ impl Receiver<'_> {
         }
     }
 
-    async fn put_marker(&self, replica: Replica) -> Result<Reply> {
+    async fn put_marker(&self, replica: Replica, is_expiry: bool) -> Result<Reply> {
         self.allow_marker(replica)?;
         let store = self.call.store();
-        let stored = store.put_replica_marker(&self.name, self.bucket, replica, self.sender);
+        let stored =
+            store.put_replica_marker(&self.name, self.bucket, replica, self.sender, is_expiry);
         self.settle(stored.await, replica, None).await
+    }
+
+    /// Stores the sender's expiry, unless this site has anything of the key but replicated delete
+    /// markers, which the sender's comparison may just have stored. So an expiry never hides an
+    /// object that this site already has.
+    async fn put_expiry(&self, marker: Replica) -> Result<Reply> {
+        let (entries, has_more) = self.call.store().versions_below(&self.name, None).await?;
+        let is_received_marker =
+            |local: &LocalVersion| local.version.is_none() && local.origin.is_replica;
+        if has_more || !entries.iter().all(is_received_marker) {
+            return Ok(Reply::Done);
+        }
+        if self.inbound.tombstones.is_some() && self.tombstone(marker.number).await?.is_some() {
+            self.readmit(marker.number).await?;
+        }
+        self.put_marker(marker, true).await
     }
 
     /// Merges the attributes of a version. Asks for its content, unless this site has removed it.
@@ -146,7 +164,7 @@ impl Receiver<'_> {
         }
         match self.removal(offer).await? {
             Some(removal) => Ok(Reply::Removed(removal)),
-            None if version.is_none() => self.put_marker(replica).await,
+            None if version.is_none() => self.put_marker(replica, false).await,
             None => Ok(Reply::Missing),
         }
     }

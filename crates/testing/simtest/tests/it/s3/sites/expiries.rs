@@ -1,5 +1,6 @@
 //! Each site decides for itself how long it keeps its objects, and how long it locks its replicas.
 
+use api::offsite::Order;
 use sim::cluster::on_one_thread;
 
 use super::links::Fault;
@@ -48,6 +49,56 @@ fn an_expiry_stays_at_its_site_also_in_a_resync() {
         main.expire_with(&[OLD_VERSIONS], 2).await;
         assert_eq!(main.paths("").await, [path]);
         assert_eq!(small.content("k").await, "404");
+    });
+}
+
+#[test]
+fn a_failback_revives_no_expired_object_and_hides_none_at_an_archive() {
+    on_one_thread(async {
+        let mut sites = Sites::start(1, 3, 1).await;
+        sites.connect(false).await;
+        sites.all[0].put("k", "old").await;
+        sites.all[0].ok("DELETE /docs/k", "").await;
+        let path = sites.all[0].put("k", "x").await;
+        sites.settle().await;
+        sites.all[1].expire_with(&[EXPIRE], 1).await;
+
+        // The first site is replaced, and gets its first copy from the site with the expiry.
+        sites.links.fail(2, 0, Fault::Cut);
+        sites.all[0].replicator.abort();
+        sites.all[0] = sites.new_site(0, 99, 1).await;
+        sites.connect(false).await;
+        pass(80 * SECOND).await;
+        assert_eq!(sites.all[0].content("k").await, "404");
+        assert_eq!(sites.all[0].head(&path).await.status, 200);
+
+        // The new store keeps the marker to itself, like an expiry of its own.
+        sites.links.mend();
+        for from in [0, 1] {
+            assert_eq!(sites.resync(from, 2).await.expired, 1);
+        }
+        assert_eq!(sites.all[2].content("k").await, "x");
+    });
+}
+
+#[test]
+fn a_restored_archive_gets_an_expiry_only_in_a_resync() {
+    on_one_thread(async {
+        let mut sites = Sites::pair(false).await;
+        sites.settle().await;
+        let point = sites.all[0].restore_point().await;
+        sites.all[1].put("k", "x").await;
+        sites.settle().await;
+        sites.all[1].expire_with(&[EXPIRE], 1).await;
+
+        sites.restore_first(&point, false).await;
+        assert!(sites.all[0].order(Order::Resume).await);
+        sites.settle_after_probes().await;
+        assert_eq!(sites.all[0].content("k").await, "x");
+
+        sites.all[0].remove_newest("k").await;
+        assert_eq!(sites.resync(1, 0).await.returned, 1);
+        assert_eq!(sites.all[0].content("k").await, "404");
     });
 }
 

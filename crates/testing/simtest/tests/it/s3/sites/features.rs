@@ -8,9 +8,10 @@
 //! 1. With default rules, an object stops being current at a site only through a client's write or
 //!    delete, or through that site's own expiration. A version disappears only through a client or
 //!    a rule of that site.
-//! 2. After a rollback, the other sites change nothing until the operator has made one of the
-//!    [choices].
-//! 3. What a client has removed does not come back unasked, except in a new or restored store.
+//! 2. After a restore, the other sites change nothing until the operator has made one of the
+//!    [choices]. A resync that was requested before the restore is no choice.
+//! 3. What a client has removed does not come back unasked, except in a new or restored store. A
+//!    new store does not serve the objects that their sender has expired.
 //! 4. After a resync, a client reads the same current objects at the target. Each other key is
 //!    listed as failed, or counted as a difference.
 //! 5. Whatever the intruder does, the other sites keep their locked versions, and all buckets that
@@ -69,6 +70,7 @@ enum Step {
     BreakLink,
     MendLinks,
     Resync,
+    FailResync,
     BackUp,
     LoseDisks,
     Recover,
@@ -79,7 +81,7 @@ enum Step {
 }
 
 /// How often each step is drawn, relative to the others.
-const WEIGHTS: [(Step, usize); 21] = [
+const WEIGHTS: [(Step, usize); 22] = [
     (Step::Write, 24),
     (Step::Delete, 8),
     (Step::RemoveVersion, 7),
@@ -93,6 +95,7 @@ const WEIGHTS: [(Step, usize); 21] = [
     (Step::BreakLink, 4),
     (Step::MendLinks, 4),
     (Step::Resync, 3),
+    (Step::FailResync, 1),
     (Step::BackUp, 3),
     (Step::LoseDisks, 2),
     (Step::Recover, 3),
@@ -217,6 +220,11 @@ impl Program {
                 let rules = self.rules();
                 let (from, to) = *self.random.pick(&rules);
                 self.resync(from, to).await;
+            }
+            Step::FailResync => {
+                let rules = self.rules();
+                let (from, to) = *self.random.pick(&rules);
+                self.fail_resync(from, to).await;
             }
             Step::BackUp => self.back_up(nth).await,
             Step::LoseDisks => self.lose_disks(nth).await,

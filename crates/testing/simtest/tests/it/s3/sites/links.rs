@@ -14,7 +14,7 @@ use bootstrap::server::{ServerOptions, serve_stream};
 use client::{Connector, Stream};
 use domain::codec;
 use http::{Method, StatusCode};
-use s3::replicas::{Action, Reply, digest, parse_batch};
+use s3::replicas::{ARRIVALS_HEADER, Action, Reply, digest, parse_batch};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
@@ -184,6 +184,9 @@ impl Links {
         }
         if fault == Some(Fault::LosesResponses) && is_post {
             return StatusCode::BAD_GATEWAY.into_response();
+        }
+        if fault == Some(Fault::ForgetsAnArrival) {
+            response.headers_mut().remove(ARRIVALS_HEADER);
         }
         if fault == Some(Fault::ForgetsAnArrival) && !is_post {
             let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();

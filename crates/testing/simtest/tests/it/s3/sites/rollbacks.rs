@@ -56,10 +56,15 @@ impl RestorePoint {
             own: None,
         };
         let settings = consensus::Settings::simulated(META);
-        let rollback_ms = is_rollback.then_some(self.time_ms);
+        let facts = meta::offsite::RestoreFacts {
+            point_ms: self.time_ms,
+            is_newest: !is_rollback,
+            is_in_place: false,
+            keeps_disks: true,
+        };
         consensus::restore_with(&settings, &disk, &how, |summary, tables| {
             let at = (summary.header.index(), now_ms);
-            meta::offsite::prepare_data_restore(tables, at, true, rollback_ms, &|_| {}).unwrap();
+            meta::offsite::prepare_data_restore(tables, at, facts, &|_| {}).unwrap();
             Ok("restored".into())
         })
         .unwrap();
@@ -140,6 +145,95 @@ fn a_resync_at_the_other_site_chooses_catching_up() {
 }
 
 #[test]
+fn the_newest_point_waits_too_and_allows_both_choices() {
+    let keep = Order::Choose(RollbackChoice::Keep);
+    for (order, expected) in [(Order::Resume, "bad"), (keep, "good")] {
+        on_one_thread(async {
+            let mut sites = Sites::pair(true).await;
+            sites.all[0].put("k", "good").await;
+            sites.settle().await;
+            let point = sites.all[0].restore_point().await;
+            sites.all[0].put("k", "bad").await;
+            sites.settle().await;
+
+            sites.restore_first(&point, false).await;
+            pass(70 * SECOND).await;
+            assert_eq!(sites.all[0].content("k").await, "good");
+            let warnings = format!("{:?}", status(&sites.all[0].cluster).await.warnings);
+            for part in ["accepts no changes", "--keep-rollback", "--catch-up"] {
+                assert!(warnings.contains(part), "{warnings}");
+            }
+
+            assert!(sites.all[0].order(order).await);
+            sites.settle_after_probes().await;
+            for site in &sites.all {
+                assert_eq!(site.content("k").await, expected);
+            }
+        });
+    }
+}
+
+#[test]
+fn a_resync_asks_its_target_only_once_and_says_so() {
+    on_one_thread(async {
+        let sites = Sites::rolled_back().await;
+        let reset = "PUT /docs?replication-reset&arn=arn:kvfs:s3:::site-0";
+        sites.links.cut(0, 1);
+        let failed = sites.all[1].ok(reset, "").await.body;
+        sites.links.mend();
+        pass(70 * SECOND).await;
+        assert!(
+            sites.all[1]
+                .confirmed_report("docs")
+                .await
+                .problem
+                .is_some()
+        );
+        assert_eq!(sites.all[0].content("k").await, "good");
+        assert!(failed.contains(r#""catch_up":{"unasked":"#), "{failed}");
+
+        for outcome in ["chosen", "needless"] {
+            let body = sites.all[1].ok(reset, "").await.body;
+            assert!(
+                body.contains(&format!(r#""catch_up":"{outcome}""#)),
+                "{body}"
+            );
+        }
+    });
+}
+
+#[test]
+fn a_resync_at_a_paused_store_asks_nobody() {
+    on_one_thread(async {
+        let sites = Sites::rolled_back().await;
+        sites.all[1].replicator.abort();
+        pass(SECOND).await;
+        let requests = || sites.links.state.lock().probes;
+        let before = requests();
+        let reset = "PUT /docs?replication-reset&arn=arn:kvfs:s3:::site-1";
+        sites.all[0].ok(reset, "").await;
+        assert_eq!(requests(), before);
+    });
+}
+
+#[test]
+fn a_choice_from_before_the_restore_point_does_not_count() {
+    on_one_thread(async {
+        let mut sites = Sites::rolled_back().await;
+        let reset = "PUT /docs?replication-reset&arn=arn:kvfs:s3:::site-0";
+        sites.all[1].ok(reset, "").await;
+        pass(20 * SECOND).await;
+        let point = sites.all[0].restore_point().await;
+        sites.all[1].put("later", "x").await;
+        pass(10 * SECOND).await;
+
+        sites.restore_first(&point, false).await;
+        pass(70 * SECOND).await;
+        assert_eq!(sites.all[0].content("later").await, "404");
+    });
+}
+
+#[test]
 fn the_status_of_a_rollback_names_the_buckets_that_have_caught_up() {
     on_one_thread(async {
         let sites = Sites::rolled_back().await;
@@ -179,8 +273,8 @@ fn a_resync_chooses_catching_up_although_a_probe_is_on_its_way() {
         until("the second site checks its target", is_probing).await;
 
         let reset = "PUT /docs?replication-reset&arn=arn:kvfs:s3:::site-0";
-        sites.all[1].ok(reset, "").await;
         let requests = held.lock().take().unwrap();
+        sites.all[1].ok(reset, "").await;
         for request in requests {
             request.deliver().await;
         }
@@ -336,13 +430,10 @@ fn the_old_markers_of_a_restored_site_do_not_hide_an_undeleted_object() {
         sites.all[0].put("later", "x").await;
         sites.settle().await;
 
-        // Restoring the newest restore point is not a rollback, so the site accepts replicas at
-        // once.
         sites.restore_first(&point, false).await;
-        pass(70 * SECOND).await;
-        assert_eq!(sites.all[0].content("later").await, "x");
         assert!(sites.all[0].order(Order::Resume).await);
         sites.settle_after_probes().await;
+        assert_eq!(sites.all[0].content("later").await, "x");
         assert_eq!(sites.all[1].content("k").await, "x");
         sites.compare().await.unwrap();
     });

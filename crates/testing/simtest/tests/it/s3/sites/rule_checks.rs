@@ -320,7 +320,7 @@ fn the_key_of_a_whole_site_is_checked_for_a_missing_bucket_and_for_the_rule_for_
                 deletes_versions: true,
                 except: Vec::new(),
             };
-            a.run.store.put_site_rule(&for_all).await.unwrap();
+            a.run.store.put_site_rule(&for_all, false).await.unwrap();
             catch_up().await;
             assert_eq!(kinds(a.confirmed_report("photos").await.warnings), expected);
         });

@@ -1,10 +1,11 @@
 //! Versions keep their ids, their order and their attributes at another site.
 
 use sim::cluster::on_one_thread;
+use sim::process_id::ProcessId;
 
 use super::links::Fault;
 use super::{Sites, VERSIONING};
-use crate::support::{SECOND, pass, until};
+use crate::support::{MS, SECOND, pass, until};
 
 #[test]
 fn the_later_of_two_concurrent_writes_wins_and_the_other_stays() {
@@ -172,6 +173,48 @@ fn a_target_that_was_set_back_to_a_snapshot_is_filled_again() {
         pass(10 * SECOND).await;
 
         sites.all[0].put("later", "x").await;
+        sites.settle().await;
+        assert_eq!(sites.all[1].head(&lost).await.status, 200);
+    });
+}
+
+#[test]
+fn a_target_that_was_set_back_is_noticed_although_it_has_received_more_since() {
+    on_one_thread(async {
+        let mut sites = Sites::pair(false).await;
+        sites.settle().await;
+        let cluster = sites.all[1].cluster.clone();
+        let mut disks = vec![cluster.power().disk(ProcessId::Coordinator(0)).clone()];
+        disks.extend((0..cluster.options().nodes).map(|node| cluster.node_disk(node).clone()));
+        let snapshots = Vec::from_iter(disks.iter().map(|disk| disk.image()));
+        let lost = sites.all[0].put("lost", "").await;
+        sites.settle().await;
+
+        // The sender checks its target, which is then set back while the next batch is under way.
+        let links = sites.links.clone();
+        *links.held.lock() = Some(Default::default());
+        sites.all[0].put("later", "").await;
+        let batch = loop {
+            let next = links.held.lock().as_mut().unwrap().pop_front();
+            match next {
+                Some(request) if request.from == 0 && !request.is_probe => break request,
+                Some(request) => request.deliver().await,
+                None => pass(20 * MS).await,
+            }
+        };
+        sites.all[1].replicator.abort();
+        cluster.power_cut();
+        pass(50 * MS).await;
+        for (disk, snapshot) in disks.iter().zip(&snapshots) {
+            disk.restore(snapshot);
+        }
+        cluster.restart().await.unwrap();
+        cluster.objects().unwrap().until_ready(true).await;
+        sites.all[1] = sites.serve(1, cluster).await;
+        assert_eq!(sites.all[1].head(&lost).await.status, 404);
+        *links.held.lock() = None;
+        batch.deliver().await;
+
         sites.settle().await;
         assert_eq!(sites.all[1].head(&lost).await.status, 200);
     });

@@ -75,7 +75,7 @@ impl Site {
             deletes_versions: false,
             except: except.iter().map(|name| name.to_string()).collect(),
         };
-        self.run.store.put_site_rule(&rule).await.unwrap();
+        self.run.store.put_site_rule(&rule, false).await.unwrap();
     }
 
     /// Creates a bucket with versioning and the object `key`, whose content is its key.

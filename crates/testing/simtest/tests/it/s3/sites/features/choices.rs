@@ -1,4 +1,4 @@
-//! A site was rolled back to an older backup. Its operator either lets it catch up with the other
+//! A site was restored from one of its backups. Its operator either lets it catch up with the other
 //! sites, or keeps the rollback, so that the site's own later writes stop being current everywhere.
 //!
 //! An entry is a version or a delete marker, and the targets are the sites to which the restored

@@ -102,7 +102,7 @@ impl Program {
 
         self.paused.retain(|paused| *paused != nth);
         self.paused.push(nth);
-        self.oracle.restore(nth, backup.model, is_rollback);
+        self.oracle.restore(nth, backup.model);
         self.pair_buckets().await;
         self.observe(nth, Cause::Maintenance).await;
     }

@@ -56,8 +56,10 @@ pub struct SiteModel {
     pub had: BTreeSet<Version>,
     /// The versions that the site no longer has.
     pub removed: BTreeMap<Version, Remover>,
-    /// Whether the site was rolled back, and its operator has not chosen yet.
+    /// Whether the site was restored, and its operator has not chosen yet.
     pub awaits_choice: bool,
+    /// The delete markers of other sites' lifecycle rules that this site has received as expiries.
+    received_expiries: BTreeSet<Version>,
 }
 
 /// A resync that an operator has asked for.
@@ -93,6 +95,9 @@ pub struct Oracle {
     pub purged_markers: BTreeSet<(usize, Version)>,
     /// The versions that have become current again, each with its site.
     revived: BTreeSet<(usize, Version)>,
+    /// The expiries that a sender had when the bucket of its target was replaced, each with the
+    /// sender and the target. The first copy must not revive their objects.
+    owed_expiries: BTreeSet<(usize, usize, Version)>,
     /// The resyncs by sender and target.
     pub resyncs: BTreeMap<(usize, usize), Resync>,
     /// The site that is keeping its rollback at the moment.
@@ -120,6 +125,7 @@ impl SiteModel {
             had: BTreeSet::new(),
             removed: BTreeMap::new(),
             awaits_choice: false,
+            received_expiries: BTreeSet::new(),
         }
     }
 }
@@ -134,6 +140,7 @@ impl Oracle {
             passed_on: BTreeSet::new(),
             purged_markers: BTreeSet::new(),
             revived: BTreeSet::new(),
+            owed_expiries: BTreeSet::new(),
             resyncs: BTreeMap::new(),
             keeping: None,
             rewritten_keys: BTreeSet::new(),
@@ -150,10 +157,12 @@ impl Oracle {
     }
 
     /// Records that a site has returned to a backup.
-    pub fn restore(&mut self, nth: usize, model: SiteModel, is_rollback: bool) {
+    pub fn restore(&mut self, nth: usize, model: SiteModel) {
+        self.owed_expiries
+            .retain(|(from, to, _)| ![*from, *to].contains(&nth));
         self.purged_markers.clear();
         self.sites[nth] = SiteModel {
-            awaits_choice: is_rollback || model.awaits_choice,
+            awaits_choice: true,
             ..model
         };
     }
@@ -165,6 +174,14 @@ impl Oracle {
                 *author = Author::FormerClient;
             }
         }
+        for (from, sender) in self.sites.iter().enumerate() {
+            for latest in sender.view.latest.values() {
+                if self.is_expiry_of(from, latest) && !sender.settings.deletes_versions {
+                    self.owed_expiries.insert((from, nth, latest.clone()));
+                }
+            }
+        }
+        self.owed_expiries.retain(|(from, ..)| *from != nth);
         let old = &self.sites[nth];
         self.purged_markers.clear();
         self.sites[nth] = SiteModel {
@@ -343,10 +360,10 @@ impl Oracle {
         let to = change.site;
         if self.sites[to].awaits_choice {
             let text = format!("site {from} has changed site {to}");
-            self.journal.report(Kind::RollbackUndone, text);
+            self.journal.report(Kind::RestoreUndone, text);
         }
         for version in &change.added {
-            if let Some(kind) = self.judge_arrival(from, to, version) {
+            if let Some(kind) = self.judge_arrival(from, change, version) {
                 let text = format!("site {from} has sent {version:?} to site {to}");
                 self.journal.report(kind, text);
             }
@@ -370,13 +387,28 @@ impl Oracle {
         }
     }
 
-    fn judge_arrival(&mut self, from: usize, to: usize, version: &Version) -> Option<Kind> {
+    fn judge_arrival(&mut self, from: usize, change: &Change, version: &Version) -> Option<Kind> {
+        let to = change.site;
+        let earlier = change.before.of_key(&version.key);
+        let had_no_object = earlier.iter().all(|entry| entry.is_marker);
+        let latest = self.sites[from].view.latest.get(&version.key).cloned();
+        if had_no_object
+            && self.sites[to].view.current(&version.key) == Some(version)
+            && latest.is_some_and(|latest| self.owed_expiries.contains(&(from, to, latest)))
+        {
+            return Some(Kind::ExpiredObjectRevived);
+        }
         match self.authors.get(version) {
             None => return Some(Kind::VersionInvented),
             Some(Author::Client(_) | Author::FormerClient) => {}
             Some(Author::Expiry { .. }) => {
-                if self.sites[from].settings.deletes_versions {
+                let sender = &self.sites[from];
+                if sender.settings.deletes_versions && !sender.received_expiries.contains(version) {
                     self.passed_on.insert(version.clone());
+                } else if had_no_object && self.is_expiry_of(from, version) {
+                    // The marker hides nothing that the target had.
+                    self.sites[to].received_expiries.insert(version.clone());
+                    return None;
                 } else if !self.passed_on.contains(version) {
                     return Some(Kind::ForeignExpiry);
                 }
@@ -424,9 +456,11 @@ impl Oracle {
         versions.any(|older| older.is_object_below(marker) && !self.sites[to].had.contains(older))
     }
 
-    /// Returns whether a lifecycle rule of this site has written a delete marker.
+    /// Returns whether a lifecycle rule of this site has written a delete marker, or the site has
+    /// received the marker as an expiry.
     pub fn is_expiry_of(&self, nth: usize, marker: &Version) -> bool {
         matches!(self.authors.get(marker), Some(Author::Expiry { site, .. }) if *site == nth)
+            || self.sites[nth].received_expiries.contains(marker)
     }
 
     /// Records the versions that are current again, and the keys that changed during a resync.

@@ -5,12 +5,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use tower::ServiceExt;
 
 use super::Program;
+use super::disasters::Point;
 use super::oracle::{Author, Remover, Resync};
 use super::settings::FIRST_CHOSEN_YEAR;
-use super::view::{Read, Status, Version};
+use super::view::{Read, Status, Version, View};
 use super::violation::Kind;
+use crate::s3::sites::links::Fault;
 use crate::support::{MS, SECOND};
 
 /// The number of half seconds after which a rule counts as stuck. Waiting for a dead gateway's
@@ -55,9 +58,7 @@ impl Program {
         if self.paused.contains(&from) {
             self.choose(from).await;
         }
-        let reset = format!("PUT /docs?replication-reset&arn=arn%3Akvfs%3As3%3A%3A%3Asite-{to}");
-        self.sites.all[from].ok(&reset, "").await;
-        // If the target was rolled back to a backup, an explicit resync counts as the operator's
+        // If the target was restored from a backup, an explicit resync counts as the operator's
         // choice that it catches up.
         self.oracle.sites[to].awaits_choice = false;
         let resync = Resync {
@@ -65,7 +66,7 @@ impl Program {
             unfinished: None,
             disturbed: BTreeSet::new(),
         };
-        self.oracle.resyncs.insert((from, to), resync);
+        self.request_resync(from, to, resync).await;
         if !self.wait_until_idle(&[(from, to)]).await {
             return;
         }
@@ -91,13 +92,55 @@ impl Program {
         }
     }
 
+    /// Requests a resync while its target is unreachable, so that the resync stays stored. In half
+    /// of the cases, the operator then rolls the target back instead.
+    pub(super) async fn fail_resync(&mut self, from: usize, to: usize) {
+        let line = format!("  site {from} cannot reach site {to}, and resyncs it");
+        self.oracle.journal.note(line);
+        self.sites.links.fail(from, to, Fault::Cut);
+        // The target can lose any version before the resync reaches it.
+        let resync = Resync {
+            target_before: View::default(),
+            unfinished: None,
+            disturbed: BTreeSet::new(),
+        };
+        self.request_resync(from, to, resync).await;
+        if self.random.chance(500) {
+            self.oracle
+                .journal
+                .note(format!("  site {to} is rolled back"));
+            self.restore(to, Point::Earlier).await;
+            self.sites.links.mend();
+        }
+    }
+
+    /// Delivers the requests between the sites until the sender has accepted a resync.
+    async fn request_resync(&mut self, from: usize, to: usize, resync: Resync) {
+        self.oracle.resyncs.insert((from, to), resync);
+        let run = &self.sites.all[from].run;
+        let arn = format!("arn%3Akvfs%3As3%3A%3A%3Asite-{to}");
+        let request = run.request(
+            &format!("alice PUT /docs?replication-reset&arn={arn}"),
+            vec![],
+        );
+        let response = tokio::spawn(run.router.clone().oneshot(request));
+        while !response.is_finished() {
+            self.deliver_for(20 * MS).await;
+        }
+        assert_eq!(response.await.unwrap().unwrap().status(), 200);
+    }
+
     /// A resync may bring back removed versions. Tells the oracle that this is no longer allowed
     /// for the keys that have stopped failing.
     pub(super) async fn forget_finished_resyncs(&mut self) {
         for (&(from, to), resync) in &mut self.oracle.resyncs {
-            if let Some(keys) = resync.unfinished.as_mut().filter(|keys| !keys.is_empty()) {
-                let status = self.sites.all[from].status(to).await;
-                keys.retain(|key| status.failed_keys.contains(key));
+            if resync.unfinished.as_ref().is_some_and(BTreeSet::is_empty) {
+                continue;
+            }
+            let status = self.sites.all[from].status(to).await;
+            match &mut resync.unfinished {
+                Some(keys) => keys.retain(|key| status.failed_keys.contains(key)),
+                None => resync.unfinished = status.is_idle.then_some(status.failed_keys),
             }
         }
     }

@@ -22,8 +22,10 @@ pub enum Kind {
     MaintenanceChangedVersions,
     /// A version has other bytes than its client has written.
     WrongContent,
-    /// Another site has changed a store that was rolled back, before its operator has chosen.
-    RollbackUndone,
+    /// Another site has changed a restored store, before its operator has chosen.
+    RestoreUndone,
+    /// The first copy to a new bucket has made an object current that its sender had expired.
+    ExpiredObjectRevived,
     /// A key that only this site has written since the restore point does not keep its rollback.
     RollbackNotKept,
     /// Keeping a rollback has written a key whose current version did not differ.

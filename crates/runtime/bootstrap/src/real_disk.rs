@@ -18,12 +18,14 @@
 
 pub(crate) mod anchored;
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use api::disk::{Disk, DiskDir, DiskFile, Space};
+use api::sync::Mutex;
 use api::workers::assert_may_block;
 use rustix::fs::{CWD, FlockOperation, StatVfs, StatVfsMountFlags};
 use rustix::io::Errno;
@@ -135,8 +137,10 @@ impl Disk for RealDisk {
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
+        // A disk that can leave and return while the process runs is anchored, and has its own.
+        static POOLS: Pools = Mutex::new(BTreeMap::new());
         assert_may_block();
-        Ok(space_of(path, &rustix::fs::statvfs(path)?))
+        Ok(space_of(path, &rustix::fs::statvfs(path)?, &POOLS))
     }
 
     fn file_system(&self, path: &Path) -> io::Result<u64> {
@@ -188,7 +192,17 @@ fn may_be_hidden(name: &str) -> bool {
     name.starts_with(['.', '@', '#'])
 }
 
-fn space_of(path: &Path, found: &StatVfs) -> Space {
+/// The results of [`os::pool`] by directory and file system. A put on a nearly full disk asks for
+/// the space, and must not search the system's devices each time.
+type Pools = Mutex<BTreeMap<(PathBuf, u64), u64>>;
+
+fn space_of(path: &Path, found: &StatVfs, pools: &Pools) -> Space {
+    let key = (path.to_owned(), found.f_fsid);
+    let known = pools.lock().get(&key).copied();
+    let device = known.unwrap_or_else(|| {
+        let pool = os::pool(path, found.f_fsid);
+        *pools.lock().entry(key).or_insert(pool)
+    });
     Space {
         free: found.f_bavail * found.f_frsize,
         total: found.f_blocks * found.f_frsize,
@@ -199,7 +213,7 @@ fn space_of(path: &Path, found: &StatVfs) -> Space {
             found.f_favail
         },
         total_inodes: found.f_files,
-        device: os::pool(path, found.f_fsid),
+        device,
     }
 }
 

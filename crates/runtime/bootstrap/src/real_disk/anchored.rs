@@ -15,7 +15,7 @@ use api::workers::assert_may_block;
 use rustix::fs::{self, AtFlags, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
-use super::{LOCK_FILE, RealDir, RealDisk, RealFile, lock_file, may_be_hidden, space_of};
+use super::{LOCK_FILE, Pools, RealDir, RealDisk, RealFile, lock_file, may_be_hidden, space_of};
 use crate::os;
 
 /// The modes of new files and directories before the umask, as in the standard library.
@@ -27,6 +27,8 @@ pub(crate) struct AnchoredDisk {
     /// The path at which the directory was opened.
     root: PathBuf,
     directory: File,
+    /// These end with this opening, because a disk can return under another device name.
+    pools: Pools,
 }
 
 impl AnchoredDisk {
@@ -34,6 +36,7 @@ impl AnchoredDisk {
         Self {
             root: root.into(),
             directory,
+            pools: Pools::default(),
         }
     }
 
@@ -172,7 +175,7 @@ impl Disk for AnchoredDisk {
             Err(error) if api::disk::is_shortage(&error) => fs::fstatvfs(&self.directory)?,
             Err(error) => return Err(error),
         };
-        Ok(space_of(path, &found))
+        Ok(space_of(path, &found, &self.pools))
     }
 
     fn make_private(&self, path: &Path) {

@@ -13,13 +13,12 @@
 //! Limits: if nothing is found, as in some containers, the file system counts as a device. Volumes
 //! that share only some of their disks count as different devices.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use api::sync::Mutex;
 use domain::capacity;
 
 use crate::mounts::Mounts;
@@ -27,22 +26,13 @@ use crate::mounts::Mounts;
 /// Returns an id for the storage [pool](capacity::pool) that provides the free space of `path`. No
 /// other machine has the same id. `file_system` is the id from `statvfs`.
 pub(crate) fn pool(path: &Path, file_system: u64) -> u64 {
-    /// Cached ids by directory and file system. The cache stays small, because a process has few
-    /// data directories.
-    static KNOWN: Mutex<BTreeMap<(PathBuf, u64), u64>> = Mutex::new(BTreeMap::new());
-    let key = (path.to_owned(), file_system);
-    if let Some(id) = KNOWN.lock().get(&key) {
-        return *id;
-    }
-
     // Include the boot id to make the result unique to this machine. Clones of a disk image have
     // the same file system id, and different machines have the same device names.
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     let volume = volume(path).ok_or(file_system);
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     let device = hasher.hash_one((boot, volume.as_deref().map(disks)));
-    let pool = capacity::pool(device, hasher.hash_one(&volume));
-    *KNOWN.lock().entry(key).or_insert(pool)
+    capacity::pool(device, hasher.hash_one(&volume))
 }
 
 /// Returns the volume that provides the free space of `path`: a directory in `/sys`, or another

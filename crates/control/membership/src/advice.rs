@@ -27,6 +27,9 @@ const STARTS_WITHIN_SECONDS: u64 = 10;
 /// Minimum clock skew that causes a warning. S3 refuses requests with a skew of 15 minutes or more.
 const MAX_SKEW_MS: u64 = 60_000;
 
+/// The end of each sentence about a disk on which objects may depend.
+pub const LAST_COPIES: &str = "may have the last copies of some objects";
+
 /// The facts for the warnings.
 #[expect(missing_docs)]
 pub struct Advice<'a> {
@@ -81,10 +84,11 @@ impl Advice<'_> {
             let step = Step::by_hand("check the network between them, and its MTU");
             Warning::new(Code::ServerDown, format!("{one},{other}"), problem).then(step)
         }));
-        all.extend(up().flat_map(|(name, report)| unmounted_disks(name, report)));
+        let has_all_data = self.losses.now().has_all_data;
+        all.extend(up().flat_map(|(name, report)| unmounted_disks(name, report, has_all_data)));
         all.extend(self.nodes.iter().filter_map(|node| self.changed_disk(node)));
         all.extend(self.nodes.iter().filter_map(|node| self.failed_disk(node)));
-        all.extend(up().flat_map(|(name, report)| unreadable_disks(name, report)));
+        all.extend(up().flat_map(|(name, report)| unreadable_disks(name, report, has_all_data)));
         all.extend(up().filter_map(|(name, report)| unready(name, report)));
         all.extend(up().flat_map(|(name, report)| self.unregistered_disks(name, report)));
         all.extend(clocks(
@@ -102,7 +106,12 @@ impl Advice<'_> {
              name and settings"
         );
         let mut disks = self.nodes.iter().filter(|node| leaves(node));
-        let step = if !disks.all(|node| self.overdue.contains(&node.id)) {
+        let step = if disks.clone().any(|node| self.is_needed(node)) {
+            Step::by_hand(format!(
+                "start {name}, because its disks {LAST_COPIES}. If its machine is broken, move \
+                 those disks to a new machine with the same server name and settings"
+            ))
+        } else if !disks.all(|node| self.overdue.contains(&node.id)) {
             Step::by_hand(start)
         } else if self.may_remove(leaves) {
             Step::give_up(
@@ -117,6 +126,12 @@ impl Advice<'_> {
             problem += " in time (if it is running, check the network and its MTU)";
         }
         Warning::new(Code::ServerDown, name, problem).then(step)
+    }
+
+    /// Returns whether objects may depend on this disk, which is not in use. No step may then offer
+    /// a new disk in its place without naming the loss.
+    fn is_needed(&self, node: &NodeInfo) -> bool {
+        node.copies > 0 && !self.losses.now().has_all_data
     }
 
     /// Returns the text that introduces the command to remove `what`. If the removal would weaken
@@ -154,13 +169,18 @@ impl Advice<'_> {
 
 /// Warns of the directories that a server has left out at its start, because their disks do not
 /// seem to be mounted.
-fn unmounted_disks(name: &str, report: &Report) -> impl Iterator<Item = Warning> {
+fn unmounted_disks(
+    name: &str,
+    report: &Report,
+    has_all_data: bool,
+) -> impl Iterator<Item = Warning> {
     let left_out = report.mounts.iter().filter(|mount| mount.slot == 0);
     left_out.filter_map(move |mount| {
-        let step = Step::by_hand(format!(
-            "mount its disk, and restart {name}. To use the system disk, set \
-             KVFS_ALLOW_SHARED_DISK=true"
-        ));
+        let step = Step::by_hand(if has_all_data {
+            replacement::left_out(name, mount)
+        } else {
+            format!("mount its disk, which {LAST_COPIES}, and restart {name}")
+        });
         let problem = format!("{name}:{}", mount.warning.as_ref()?);
         Some(Warning::new(Code::DiskUnused, name, problem).then(step))
     })
@@ -168,16 +188,23 @@ fn unmounted_disks(name: &str, report: &Report) -> impl Iterator<Item = Warning>
 
 /// Warns of the disks that a server has left out at its start, because it could not read the files
 /// that say which store they belong to.
-fn unreadable_disks(name: &str, report: &Report) -> impl Iterator<Item = Warning> {
+fn unreadable_disks(
+    name: &str,
+    report: &Report,
+    has_all_data: bool,
+) -> impl Iterator<Item = Warning> {
     let left_out = report
         .mounts
         .iter()
         .filter(|mount| mount.slot == 0 && mount.condition.is_faulty());
     left_out.map(move |mount| {
-        let problem = format!("disk {name}:{} {}", mount.path, mount.condition.phrase());
-        let step = Step::by_hand(format!(
-            "restart {name} with a working disk at its path, or without it"
-        ));
+        let fault = replacement::fault(mount.condition, mount);
+        let problem = format!("disk {name}:{} {fault}", mount.path);
+        let step = Step::by_hand(if has_all_data {
+            format!("restart {name} with a working disk at its path, or without it")
+        } else {
+            format!("repair the disk, because it {LAST_COPIES}, and restart {name}")
+        });
         Warning::new(Code::DiskFailed, name, problem).then(step)
     })
 }

@@ -114,6 +114,8 @@ pub struct Inspection {
     pub has_failed_sync: bool,
     /// The error behind `fault`.
     pub error: Option<String>,
+    /// Whether that error is a lack of permissions.
+    pub is_denied: bool,
     /// The file system on which the directory is, or would be created.
     pub drive: Option<Drive>,
 }
@@ -133,6 +135,8 @@ pub struct Drive {
     pub has_other_files: bool,
     /// Whether it may hold files outside the directory of the disk, as `/var` or `/home` does.
     pub has_files_beside: bool,
+    /// Whether the data directory is on this file system, or below its mount point.
+    pub has_data_dir: bool,
     /// The owner that `existing` needs, as `UID:GID`, if the server may not write there.
     pub required_owner: Option<String>,
 }

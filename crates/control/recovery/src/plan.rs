@@ -15,6 +15,7 @@ use consensus::Group;
 use domain::hold::HoldCause;
 use domain::plural::{counted, counted_as};
 use domain::registry::{NodeRow, RollbackCounter};
+use membership::advice::replacement;
 use membership::disk_names::DiskNames;
 use membership::{lost_disks, names};
 use meta::{Table, Tables, query};
@@ -366,10 +367,8 @@ fn of_disks(survey: &Survey) -> impl Iterator<Item = String> {
         .mounts()
         .filter(|(_, mount)| mount.condition == DiskCondition::NotMounted);
     silent.chain(unmounted.map(|(name, mount)| {
-        format!(
-            "{name}:{} is not mounted: mount its disk, and restart {name}",
-            mount.path
-        )
+        let step = replacement::left_out(name, mount);
+        format!("{name}:{} is not mounted: {step}", mount.path)
     }))
 }
 

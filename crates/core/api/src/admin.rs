@@ -63,6 +63,10 @@ pub struct NodeInfo {
     /// Total bytes of the recorded files.
     #[serde(default)]
     pub copy_bytes: u64,
+    /// The part of `copy_bytes` that only an earlier disk of the node had, and that is yet to be
+    /// rebuilt. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_bytes: Option<u64>,
     /// Free bytes on its disk.
     pub free_bytes: Option<u64>,
     /// All bytes of its disk.

@@ -130,18 +130,24 @@ const detach = node => ask({
   },
 });
 
+/** @param {Admin.Mount} mount */
+const machineOf = ({ swap }) =>
+  swap === 'container' || swap === 'kubernetes' ? "the container's host, with the disk's path there" : 'its machine';
+
 /**
  * Shows the command that unmounts a disk that was just detached, and warns if uploads now fail.
  * @param {ServerDisk} node
  * @param {Admin.DiskChange} change
  */
 function explainDetached(node, { disk: mount, stops_uploads }) {
-  if (!mount.mount_point && !stops_uploads) return;
+  const point = mount.shared_mount_point ?? mount.mount_point;
+  if (!point && !stops_uploads) return;
   ask({
     title: `${node.disk} is detached`,
     body: html`${stops_uploads ? html`<p class="risk">Without this disk, too few disks are up, so uploads fail.</p>` : nothing}
-      ${mount.mount_point ? html`<p>To take the disk out, run the command below on its server.</p>` : nothing}`,
-    command: mount.mount_point && command('umount', !mount.is_released && '-l', mount.mount_point),
+      ${mount.shared_mount_point ? html`<p class="risk">Make sure that nothing needs the other files on ${point}.</p>` : nothing}
+      ${point ? html`<p>To take the disk out, run the command below on ${machineOf(mount)}.</p>` : nothing}`,
+    command: point && command('umount', !mount.is_released && '-l', point),
   });
 }
 
@@ -256,8 +262,12 @@ const canUseNewDisk = node => hasNewDisk(node) && !isUnmounted(node) && !node.mo
 /** Returns what is wrong with a node, and what to do. The row has buttons for the commands that the store names. */
 function explain(node) {
   const { mount } = node;
+  const isOut = mount?.condition === 'detached' || isUnmounted(node) || hasNewDisk(node);
+  if (isOut && node.copies && state.status.outlook?.has_all_data === false) {
+    return 'The old disk may have the last copies of some objects. Bring it back, unless you accept their loss.';
+  }
   if (mount?.condition === 'detached') return 'The disk is detached. Attach it, or mount a new disk at its path.';
-  if (mount?.chown) return `The server cannot write to this disk. Run \`${mount.chown}\` on its machine.`;
+  if (mount?.chown) return `The server cannot write to this disk. Run \`${mount.chown}\` on ${machineOf(mount)}.`;
   if (isUnmounted(node)) return `${sentence(mount.doubt)} Mount the old disk or a new one.`;
   if (hasNewDisk(node)) {
     return 'The disk responds, but without its old data. Have you replaced it? Then use the new one.';
@@ -292,7 +302,7 @@ const row = (node, chosen) => html`<tr class=${node.addr === chosen ? 'chosen' :
   <td class=${isAway(node) ? 'risk' : ''}>${stateOf(node)}</td>
   <td class="wide">${isAway(node) || !node.total_bytes ? nothing : room(node)}</td>
   <td class="number wide">${number(node.copies)}<span class="soft small note">${size(node.copy_bytes)}${
-    hasNewDisk(node) && node.copies ? ', missing' : ''}</span></td>
+    hasNewDisk(node) && node.copies ? ', missing' : node.missing_bytes ? `, ${size(node.missing_bytes)} missing` : ''}</span></td>
   <td class="wide">${node.class || html`<span class="soft">–</span>`}</td>
   <td class="actions">${may('operate') ? actions(node).map(action => button(node, action)) : nothing}</td>
 </tr>`;

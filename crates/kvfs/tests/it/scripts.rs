@@ -45,6 +45,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "container_restores.py",
     "container_users.py",
     "container_volumes.py",
+    "disk_owner.py",
     "disk_swaps.py",
     "ended_access.py",
     "equal_sites.py",

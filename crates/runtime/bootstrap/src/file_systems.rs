@@ -67,7 +67,11 @@ impl FileSystems for RealFileSystems {
         assert_may_block();
         let needed = Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK;
         let is_denied = access(directory, needed) == Err(Errno::ACCESS);
-        is_denied.then(|| format!("{}:{}", geteuid().as_raw(), getegid().as_raw()))
+        is_denied.then(owner)
+    }
+
+    fn process_owner(&self) -> Option<String> {
+        (!geteuid().is_root()).then(owner)
     }
 
     fn anchor(&self, directory: &Path) -> io::Result<(Arc<dyn Disk>, DirectoryId)> {
@@ -87,6 +91,10 @@ pub fn swap() -> DiskSwap {
     } else {
         DiskSwap::Live
     }
+}
+
+fn owner() -> String {
+    format!("{}:{}", geteuid().as_raw(), getegid().as_raw())
 }
 
 fn id_of(directory: &Metadata) -> DirectoryId {

@@ -36,6 +36,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Time for which an attach waits for the disk to open. A large disk continues in the background.
 const OPENS_WITHIN: Duration = Duration::from_secs(30);
 
+/// Time for which a detach waits for the leader, which counts a silent disk as down after 5 s.
+const DOWN_WITHIN: Duration = Duration::from_secs(20);
+
 /// The change, or the reason why the disk's server has refused it.
 pub type Outcome = Result<DiskChange, String>;
 
@@ -141,6 +144,11 @@ pub async fn detach_own(state: &State, disk: WhichDisk) -> Result<Outcome> {
         tokio::time::sleep(LOOK_EVERY).await;
         state.slots.look_again().await;
     }
+    // Otherwise a script could find the store safe, and go on to the next disk. After the timeout,
+    // the disk is detached all the same.
+    timeout(DOWN_WITHIN, until_down(state, &disk.addr))
+        .await
+        .ok();
     let stops_uploads = forecast.is_some_and(|check| !check.failure_forecast.can_write);
     own.outcome(true, stops_uploads)
 }
@@ -221,7 +229,7 @@ pub async fn release_failed(state: Arc<State>, objects: Objects) {
     }
 }
 
-/// Returns the slots whose disks have been failing for a while, and could be unmounted.
+/// Returns the slots whose disks have been failing for a while, and could be closed.
 fn failed_slots<'a>(state: &'a State, objects: &Objects) -> Vec<&'a SlotState> {
     let has_failed = |shared: &SlotState| {
         let since = shared.facts.lock().failing_since;
@@ -235,9 +243,7 @@ fn failed_slots<'a>(state: &'a State, objects: &Objects) -> Vec<&'a SlotState> {
         // The leader's forecast only leaves out the disks that it knows to be down.
         let address = names::of_disk(&state.name, mount.slot);
         let node = view.nodes.iter().find(|node| node.addr == address);
-        node.is_none_or(|node| node.health == Health::Down)
-            && mount.mount_point.is_some()
-            && mount.swap != DiskSwap::DataDirectory
+        node.is_none_or(|node| node.health == Health::Down) && mount.swap != DiskSwap::DataDirectory
     });
     let slots = candidates.filter_map(|mount| state.slots.all.get(&mount.slot));
     slots.filter(|shared| has_failed(shared)).collect()
@@ -251,6 +257,16 @@ async fn may_be_needed(state: &State, address: &str, check: &Check) -> bool {
     }
     let node = registered(state, address).await;
     node.is_none_or(|node| node.copies > 0)
+}
+
+/// Waits until the leader counts the disk with this address as down, or does not report on it.
+async fn until_down(state: &State, address: &str) {
+    while registered(state, address)
+        .await
+        .is_some_and(|node| node.health != Health::Down)
+    {
+        tokio::time::sleep(LOOK_EVERY / 2).await;
+    }
 }
 
 /// Returns the data node with this address, if the leader responds soon and lists it.

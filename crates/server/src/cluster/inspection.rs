@@ -158,7 +158,9 @@ impl Inspector {
             && matches!(new_drive::has_files_beside(own, entries), Ok(false));
         let is_empty =
             may_be_new && is_alone && matches!(new_drive::has_other_files(own, entries), Ok(false));
+        let has_data_dir = own.data_dir.starts_with(&mount.point) || is_own(own.data_dir);
         Ok(Drive {
+            has_data_dir,
             required_owner: file_systems.required_owner(existing),
             existing: existing.into(),
             path: resolved,
@@ -206,6 +208,7 @@ pub fn failed(error: &io::Error) -> Inspection {
     Inspection {
         fault: Some(fault),
         error: Some(error.to_string()),
+        is_denied: error.kind() == ErrorKind::PermissionDenied,
         ..Inspection::default()
     }
 }

@@ -102,7 +102,7 @@ impl Layout {
             data_dir: &data_dir.path,
             nodes_in_data_dir: data_dir.nodes(),
             allows_shared_disk: settings.allows_shared_disk,
-            numbers_by_position: settings.refills_drives,
+            has_minio_drives: settings.refills_drives,
         };
         let recorded = Slots {
             server: self.name.clone(),

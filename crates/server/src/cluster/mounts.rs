@@ -39,7 +39,7 @@ pub fn current(state: &State) -> Vec<Mount> {
         data_dir: &state.data_dir.path,
         nodes_in_data_dir: 0,
         allows_shared_disk: state.settings.allows_shared_disk,
-        numbers_by_position: state.settings.refills_drives,
+        has_minio_drives: state.settings.refills_drives,
     };
 
     let described = mounts::without_headers(&slots, &start).into_iter();
@@ -144,12 +144,23 @@ fn complete(
     disks: &[Disk],
     found: &Inspections,
 ) -> Mount {
+    let address = names::of_disk(&state.name, disk.slot);
     let node = LocalNode {
         disk_header: disk_header(state, disk.slot),
-        fault: state.disks.fault(&names::of_disk(&state.name, disk.slot)),
+        fault: state.disks.fault(&address),
     };
     let mut mount = mounts::current(mount, node);
     let facts = state.slots.facts(disk.slot);
+    let error = if facts.is_watched {
+        facts.error.clone()
+    } else {
+        Some(state.disks.failure(&address))
+    };
+    let has_failed = matches!(
+        mount.condition,
+        DiskCondition::Dead | DiskCondition::ReadOnly
+    );
+    mount.error = error.filter(|error| has_failed && !error.is_empty());
     mount.is_released = facts.is_released;
     let is_good = mount.condition == DiskCondition::Good;
     mount.hold = facts.held_for().filter(|_| !is_good);
@@ -183,8 +194,12 @@ fn complete(
     }
     let is_unreadable =
         !is_good && own.is_some_and(|own| own.fault.is_some() || own.disk_labels.is_some());
-    if let Some(drive) = drive.filter(|_| is_empty || is_unreadable)
-        && let Some(owner) = &drive.required_owner
+    // The server may own the directory, and still be denied a file in it.
+    let of_files = facts
+        .is_denied
+        .then(|| state.machine.file_systems.process_owner());
+    if let Some(drive) = drive.filter(|_| is_empty || is_unreadable || facts.is_denied)
+        && let Some(owner) = drive.required_owner.clone().or(of_files.flatten())
     {
         let directory = disk_names::quote(&drive.existing.to_string_lossy());
         // A used disk has files of its former owner. A directory above it may have those of others.
@@ -192,7 +207,45 @@ fn complete(
         let option = if is_used { " -R" } else { "" };
         mount.chown = Some(format!("chown{option} {owner} {directory}"));
     }
+    name_mount_point(state, &mut mount, disk, disks, found);
     mount
+}
+
+/// Sets the mount point that the advice names for one of the `disks`.
+fn name_mount_point(
+    state: &State,
+    mount: &mut Mount,
+    disk: &Disk,
+    disks: &[Disk],
+    found: &Inspections,
+) {
+    // The last inspection describes the parent's file system once the disk is unmounted. That of a
+    // dead disk cannot tell whether there are other files, so it is the last resort.
+    let last = state.slots.facts(disk.slot).last_drive;
+    let is_unknown = last.is_none() && disk.mount_point.is_none();
+    let own = found.get(path_of(state, disk));
+    let own = own.filter(|own| own.disk_labels.is_some() || (own.fault.is_some() && is_unknown));
+    let drive = own.and_then(|own| own.drive.as_ref()).or(last.as_ref());
+    let shared = drive.filter(|drive| drive.has_files_beside && !drive.has_data_dir);
+
+    let others = Vec::from_iter(disks.iter().filter(|other| other.slot != disk.slot).map(
+        |other| {
+            let path = path_of(state, other);
+            (path, found.get(path).and_then(|found| found.drive.as_ref()))
+        },
+    ));
+    let shared = shared.filter(|drive| {
+        new_drive::may_unmount(
+            &drive.mount.point,
+            Some(drive.directory.file_system),
+            &others,
+        )
+    });
+    mount.shared_mount_point = shared.map(|drive| drive.mount.point.display().to_string());
+    // A recorded file system has no other disk, but another disk can be mounted below it.
+    mount
+        .mount_point
+        .take_if(|point| !new_drive::may_unmount(Path::new(point), None, &others));
 }
 
 /// Returns the mount point that another server has recorded for a disk with this path. The servers

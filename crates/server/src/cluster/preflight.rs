@@ -71,6 +71,12 @@ pub async fn check(
     let given = config.disks.iter().filter(|path| **path != data_dir.path);
     let paths = known.chain(given).cloned().collect();
     let mut found = inspection::all(platform, data_dir, paths).await;
+    // Without MinIO's settings, the drives only matter for a directory whose record is lost.
+    let lacks_record = layout.name.is_empty() || !layout.unmounted.is_empty();
+    let labelled = found.values().filter(|disk| disk.label.is_some()).count();
+    if !settings.refills_drives && lacks_record && (1..found.len()).contains(&labelled) {
+        dedicated_disks = drives::dedicated(platform, config).await;
+    }
     for (path, disk) in &mut found {
         disk.is_dedicated = dedicated_disks.contains(path);
     }

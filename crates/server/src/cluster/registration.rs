@@ -59,8 +59,10 @@ impl State {
                 let added = admin.send(&ADD_NODE, &WhichNode::new(&address)).await?;
                 let is_taken = added.node.incarnation.is_some() || added.node.lost;
                 let local = self.local_node(&address);
-                if registry::sets_labels(local, is_taken, self.settings.refills_drives) {
+                if registry::sets_labels(local, is_taken) {
                     label(&admin, &address, &labels).await?;
+                } else {
+                    self.slots.all[&disk.slot].facts.lock().was_taken = true;
                 }
                 self.change_layout(|all| {
                     all.disks
@@ -266,7 +268,7 @@ impl State {
     }
 
     /// Records the mount point of an accepted disk that was already faulty when the server was
-    /// upgraded. The server does not let go of a disk without that record.
+    /// upgraded. Without that record, the server would not accept the next disk by itself.
     fn learn_mount_point(&self, disk: &Disk) {
         if disk.mount_point.is_none()
             && let Some(point) = mounts::own_mount_point(self, disk)
@@ -277,14 +279,11 @@ impl State {
     }
 
     fn may_be_replacement(&self, slot: u32) -> bool {
-        let had_disk_header = self.slots.facts(slot).labels.is_some();
+        let facts = self.slots.facts(slot);
+        let may_be_taken = facts.was_taken || self.settings.refills_drives;
         self.at_start.mounts.iter().any(|mount| {
             mount.slot == slot
-                && registry::may_be_replacement(
-                    mount,
-                    had_disk_header,
-                    self.settings.refills_drives,
-                )
+                && registry::may_be_replacement(mount, facts.labels.is_some(), may_be_taken)
         })
     }
 

@@ -59,6 +59,14 @@ pub struct SlotFacts {
     pub hold: Option<Hold>,
     /// Since when the disk in use has been failing or read-only.
     pub failing_since: Option<Instant>,
+    /// The drive of the last formatted disk in this slot, as it was when that disk was opened.
+    pub last_drive: Option<Drive>,
+    /// The error with which the disk has last failed, or could not be opened.
+    pub error: Option<String>,
+    /// Whether the last attempt to open the disk has lacked a permission.
+    pub is_denied: bool,
+    /// Whether this start has registered an empty directory in a slot that already had a disk.
+    pub was_taken: bool,
     /// Whether the server has no file open on the disk.
     pub is_released: bool,
     /// What the watcher is asked to do in its next round.
@@ -237,6 +245,7 @@ mod tests {
             },
             has_other_files: false,
             has_files_beside: false,
+            has_data_dir: false,
             required_owner: None,
         }
     }

@@ -221,13 +221,17 @@ impl Watcher {
         }
         let Some(open) = &self.open else { return };
         let files = open.files.clone();
+        let drive = open.drive.clone();
         self.glance = Some(glance);
 
         let node = self.state.local_node(&self.address);
         let fault = node.fault.filter(|fault| *fault != DiskCondition::Hanging);
+        let error = fault.map(|_| self.state.disks.failure(&self.address));
         let request = {
             let mut facts = self.facts();
+            facts.error = error;
             if let Some(header) = node.disk_header {
+                facts.last_drive = Some(drive);
                 facts.last_header = Some(header);
                 facts.is_present = true;
                 facts.was_registered = true;
@@ -283,7 +287,12 @@ impl Watcher {
         }
 
         self.retry_at = None;
-        if let Err(error) = self.execute(occasion, &found).await {
+        let executed = self.execute(occasion, &found).await;
+        let cause = executed.as_ref().err().map(anyhow::Error::root_cause);
+        let kind = cause.and_then(|cause| Some(cause.downcast_ref::<io::Error>()?.kind()));
+        self.facts().is_denied = found.is_denied || kind == Some(ErrorKind::PermissionDenied);
+        if let Err(error) = executed {
+            self.facts().error = Some(error.root_cause().to_string());
             let reason = format!("{error:#}");
             let condition = self.condition_of(&found);
             if self.state.disks.failure(&self.address) != reason {

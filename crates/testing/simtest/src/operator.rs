@@ -14,6 +14,7 @@
 mod advice;
 mod gray;
 mod growth;
+mod last_copies;
 mod load;
 mod swaps;
 mod tasks;
@@ -66,6 +67,22 @@ const SWAP_SHAPES: [Shape; 6] = [
     Shape {
         is_aged: true,
         ..Shape::of(&[4])
+    },
+];
+
+/// The hardware for runs in which too many disks are away.
+const LAST_COPY_SHAPES: [Shape; 6] = [
+    Shape {
+        scheme: Some("4+2"),
+        ..Shape::of(&[6])
+    },
+    Shape::of(&[2]),
+    Shape::of(&[2, 2]),
+    Shape::of(&[4]),
+    Shape::of(&[1, 1, 1]),
+    Shape {
+        scheme: Some("4+2"),
+        ..Shape::of(&[2, 2, 2])
     },
 ];
 
@@ -149,7 +166,14 @@ pub(crate) async fn swap(seed: u64, notes: &mut Notes) -> Result<(), String> {
     run_on(seed, shape, None, Work::Swaps(count), notes).await
 }
 
+/// Takes more disks away than the data survives, and lets the advice decide about each of them.
+pub(crate) async fn rescue(seed: u64, notes: &mut Notes) -> Result<(), String> {
+    let shape = LAST_COPY_SHAPES[seed as usize % LAST_COPY_SHAPES.len()];
+    run_on(seed, shape, None, Work::Rescue, notes).await
+}
+
 enum Work<'a> {
+    Rescue,
     Swaps(usize),
     Tasks(&'a [Option<Task>]),
     Resize(&'a [Vec<usize>], &'a [Task]),
@@ -203,6 +227,7 @@ impl Operator<'_> {
         self.follow_advice().await?;
         let tasks = match work {
             Work::Tasks(tasks) => tasks,
+            Work::Rescue => return Box::pin(self.rescue_last_copies()).await,
             Work::Swaps(count) => {
                 for _ in 0..count {
                     self.do_task(Some(Task::SwapDisk)).await?;

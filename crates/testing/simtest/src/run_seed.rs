@@ -104,6 +104,13 @@ pub fn run_swaps(seed: u64) -> Result<RunSummary, Box<Finding>> {
     })
 }
 
+/// Lets the simulated [`operator`] follow the advice while disks with last copies are away.
+pub fn run_rescue(seed: u64) -> Result<RunSummary, Box<Finding>> {
+    report(seed, async |notes| {
+        Box::pin(operator::rescue(seed, notes)).await
+    })
+}
+
 /// Lets the simulated [`operator`] resize a store of one disk to each of `layouts`, which give the
 /// number of disks in each server. One of `faults` follows each change.
 pub fn run_growth(

@@ -342,6 +342,9 @@ impl Core {
         let problem =
             DiskProblem::describe_both(lost, probe.problem.as_ref(), &row.addr, deployment);
         let files = query::files_on(tables, id)?;
+        // A lost node has no new disk yet, and its old disk may still have all these files.
+        let earlier = query::files_on_earlier_disks(tables, id, row.incarnation)?;
+        let is_refilling = row.incarnation.is_some() && earlier.bytes > 0;
         Ok(NodeInfo {
             id,
             name: row.name.clone(),
@@ -369,6 +372,7 @@ impl Core {
             pool: probe.status.as_ref().map(|status| status.device),
             copies: files.files,
             copy_bytes: files.bytes,
+            missing_bytes: is_refilling.then_some(earlier.bytes),
         })
     }
 

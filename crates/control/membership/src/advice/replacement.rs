@@ -1,5 +1,9 @@
 //! The warnings about disks that have failed, are not mounted or are new. Their steps lead through
 //! a whole replacement, so that nobody needs the manual for it.
+//!
+//! A disk on which objects may depend gets none of these steps, but one from [`rescue`].
+
+mod rescue;
 
 use std::collections::BTreeSet;
 
@@ -16,7 +20,7 @@ use crate::{Report, disk_names, names};
 /// Returns the instruction to put a new disk in the place of this one.
 pub fn new_disk(server: &str, mount: &Mount) -> String {
     let path = &mount.path;
-    let point = mount.mount_point.as_ref().unwrap_or(path);
+    let point = mount_point(mount).unwrap_or(path);
     match mount.swap {
         DiskSwap::Live | DiskSwap::Container => {
             let exchange = match unmount(server, mount) {
@@ -36,6 +40,53 @@ pub fn new_disk(server: &str, mount: &Mount) -> String {
         DiskSwap::Restart => {
             format!("mount a new disk at its path, restart {server}, and read the status again")
         }
+    }
+}
+
+/// Returns the instruction to unmount a disk while its server runs, if that is possible.
+pub fn unmount(server: &str, mount: &Mount) -> Option<String> {
+    let point = disk_names::quote(mount_point(mount).filter(|_| is_live(mount))?);
+    // A plain `umount` fails while the server has a file open, or a call hangs.
+    let is_idle = mount.is_released && mount.condition != DiskCondition::Hanging;
+    let option = if is_idle { "" } else { " -l" };
+    let run = format!("run `umount{option} {point}` {}", on_machine(server, mount));
+    Some(if mount.shared_mount_point.is_some() {
+        format!("make sure that nothing needs the other files on {point}, then {run}")
+    } else {
+        run
+    })
+}
+
+/// Returns the words that say where to run a shell command for a disk.
+pub fn on_machine(server: &str, mount: &Mount) -> String {
+    if matches!(mount.swap, DiskSwap::Container | DiskSwap::Kubernetes) {
+        format!("on the host of the container {server} (with the path that the disk has there)")
+    } else {
+        format!("on {server}")
+    }
+}
+
+/// Returns the instruction for a directory that a start has left out, because its disk does not
+/// seem to be mounted.
+pub fn left_out(server: &str, mount: &Mount) -> String {
+    let step = format!("mount its disk, and restart {server}");
+    if mount.needs_shared_disk {
+        format!(
+            "{step}. If it never had a disk of its own, set KVFS_ALLOW_SHARED_DISK=true instead"
+        )
+    } else {
+        step
+    }
+}
+
+/// Returns the end of a sentence about a disk in this condition, with its error.
+pub(super) fn fault(condition: DiskCondition, mount: &Mount) -> String {
+    let phrase = condition.phrase();
+    match (condition, &mount.error) {
+        (DiskCondition::Dead | DiskCondition::ReadOnly, Some(error)) => {
+            format!("{phrase}, with the error {error:?}")
+        }
+        _ => phrase.into(),
     }
 }
 
@@ -61,19 +112,12 @@ impl Advice<'_> {
             format!("{disk} {problem}, and is not used"),
         );
 
-        let by_hand = mount_again(name, &mount).map(Step::by_hand);
-        if let Some(step) = by_hand.or_else(|| self.unmounted(name)) {
+        if let Some(step) = self.mount_step(name, node).or_else(|| self.unmounted(name)) {
             return Some(warning.then(step));
         }
         let command = self.replace_command(name, node);
-        let pace = pace_of_returns(self.nodes);
-        let old = format!(
-            "mount the old disk if you still have it{}{pace}",
-            and_restart(name, &mount)
-        );
-        let hold = self.status.hold_deletes.as_deref().map(HoldCause::parse);
-        // An interrupted recovery has to be completed anyway, and then accepts the disks itself.
-        Some(warning.then(if hold == Some(HoldCause::ClusterRecovery) {
+        let old = self.mount_old_disk(name, &mount);
+        Some(warning.then(if self.is_recovering() {
             let complete = "complete the recovery, which takes this disk into use, run";
             let text = if is_empty {
                 format!("{old}. Otherwise, to {complete}")
@@ -83,14 +127,6 @@ impl Advice<'_> {
             Step::run(text, "kvfs cluster recover")
         } else if !is_empty {
             Step::run("to verify its files and use it again, run", command)
-        } else if node.copies > 0 && !self.losses.now().has_all_data {
-            Step::give_up(
-                format!(
-                    "{old}, because that disk may have the last copies of some objects. Only if \
-                     you accept the loss of those objects, run"
-                ),
-                command + " --force",
-            )
         } else if let Some(chown) = change_owner(name, &mount) {
             Step::by_hand(chown)
         } else if self.is_accepted_by_itself(node, &mount) {
@@ -108,6 +144,19 @@ impl Advice<'_> {
                 command,
             )
         }))
+    }
+
+    fn mount_old_disk(&self, server: &str, mount: &Mount) -> String {
+        let restart = and_restart(server, mount);
+        let pace = pace_of_returns(self.nodes);
+        format!("mount the old disk if you still have it{restart}{pace}")
+    }
+
+    /// Returns whether a recovery was interrupted. It has to be completed anyway, and then accepts
+    /// the disks itself.
+    fn is_recovering(&self) -> bool {
+        let hold = self.status.hold_deletes.as_deref().map(HoldCause::parse);
+        hold == Some(HoldCause::ClusterRecovery)
     }
 
     /// Returns whether the server of an empty disk accepts it without a command.
@@ -137,17 +186,30 @@ impl Advice<'_> {
         let disk = self.roster.disk_name(&node.addr)?;
         let argument = disk_names::argument(node);
         let mount = self.mount_of(&node.addr);
-        let is_needed = node.copies > 0 && !self.losses.now().has_all_data;
         let (problem, remedy) = if report.slots.contains(&slot) {
             let condition = match mount.condition {
                 DiskCondition::Good | DiskCondition::Empty => DiskCondition::Dead,
                 other => other,
             };
-            (condition.phrase(), remedy(name, &disk, &argument, &mount))
+            (
+                fault(condition, &mount),
+                remedy(name, &disk, &argument, &mount),
+            )
         } else {
-            let start = format!("start {name} with the disk {disk}, or with a new one");
-            ("is missing", start)
+            let start = format!(
+                "start {name} with the disk {disk}, or with a new one. Once {name} has the new \
+                 disk, give up the old one with `kvfs cluster replace {name}`"
+            );
+            ("is missing".into(), start)
         };
+        let warning = Warning::new(
+            Code::DiskFailed,
+            &node.addr,
+            format!("disk {disk} {problem}"),
+        );
+        if let Some(step) = self.rescue(name, node) {
+            return Some(warning.then(step));
+        }
 
         let is_this = |other: &NodeInfo| other.id == node.id;
         let has_another = self
@@ -161,20 +223,14 @@ impl Advice<'_> {
             Some(offer) => format!(". {offer} `{remove}`"),
             None => self.way_to_shrink(is_this),
         };
-        let step = if let Some(step) = attach(name, &argument, &mount, is_needed, &without_disk) {
+        let step = if let Some(step) = attach(name, &argument, &mount, &without_disk) {
             step
-        } else if is_needed {
-            Step::by_hand(format!(
-                "bring {disk} back, because it may have the last copies: {}",
-                revive(name, &argument, &mount)
-            ))
         } else if let Some(offer) = offer {
             Step::give_up(format!("{remedy}. {offer}"), remove)
         } else {
             Step::by_hand(remedy + &without_disk)
         };
-        let problem = format!("disk {disk} {problem}");
-        Some(Warning::new(Code::DiskFailed, &node.addr, problem).then(step))
+        Some(warning.then(step))
     }
 
     /// Warns of new disks at the paths of removed ones.
@@ -204,9 +260,14 @@ impl Advice<'_> {
             .nodes
             .iter()
             .filter(|node| names::server(&node.addr) == Some(name));
-        own.filter(|node| node.directory.is_some())
-            .find_map(|node| mount_again(name, self.roster.mount(&node.addr)?))
-            .map(Step::by_hand)
+        own.filter(|node| node.directory.is_some() && self.mount_of(&node.addr).warning.is_some())
+            .find_map(|node| self.mount_step(name, node))
+    }
+
+    /// Returns the step for a disk that is needed, or does not seem to be mounted.
+    fn mount_step(&self, name: &str, node: &NodeInfo) -> Option<Step> {
+        self.rescue(name, node)
+            .or_else(|| mount_again(name, &self.mount_of(&node.addr)).map(Step::by_hand))
     }
 
     /// Returns the command that accepts the disk of `node`. If further disks of its server are new
@@ -237,7 +298,9 @@ impl Advice<'_> {
 
 /// Returns what to do about a disk that does not work, and on which no object depends.
 fn remedy(server: &str, disk: &str, argument: &str, mount: &Mount) -> String {
-    if let Some(step) = mount_again(server, mount).or_else(|| misplaced(server, mount)) {
+    if let Some(step) = mount_again(server, mount)
+        .or_else(|| misplaced(server, mount, "the old disk or a new disk"))
+    {
         return step;
     }
     let replace = format!(
@@ -252,40 +315,9 @@ fn remedy(server: &str, disk: &str, argument: &str, mount: &Mount) -> String {
     }
 }
 
-/// Returns how to get a disk back on which objects may depend.
-fn revive(server: &str, argument: &str, mount: &Mount) -> String {
-    if let Some(step) = misplaced(server, mount) {
-        return step;
-    }
-    if mount.hold == Some(DiskHold::FailedSync) {
-        let clear = clear_cache(server, argument, mount);
-        return if mount.is_released {
-            format!("read from it with `kvfs disk attach {argument}`. To write to it too, {clear}")
-        } else {
-            clear
-        };
-    }
-    let check = "check its power, cable and mount";
-    match unmount(server, mount) {
-        Some(_) if mount.condition == DiskCondition::NotMounted => check.into(),
-        Some(unmount) if mount.is_released => format!(
-            "{check}. To mount it again, first {unmount}. If it only refuses writes, read from it \
-             with `kvfs disk attach {argument}`"
-        ),
-        Some(unmount) => format!("{check}. To mount it again, first {unmount}"),
-        None => format!("{check}, and restart {server}"),
-    }
-}
-
 /// Returns the step for a disk that waits for `kvfs disk attach`. Such a disk may be dead, so the
 /// step includes `without_disk`, which says how the store can go on without a replacement.
-fn attach(
-    server: &str,
-    argument: &str,
-    mount: &Mount,
-    is_needed: bool,
-    without_disk: &str,
-) -> Option<Step> {
+fn attach(server: &str, argument: &str, mount: &Mount, without_disk: &str) -> Option<Step> {
     let condition = match mount.hold? {
         DiskHold::FailedSync => return None,
         DiskHold::Detached => "To use the disk again",
@@ -294,14 +326,8 @@ fn attach(
         }
         DiskHold::FailedAgain => "The disk has failed twice. If you have removed the cause",
     };
-    let text = if is_needed {
-        "the disk may have the last copies of some objects, so check its power, cable and mount, \
-         and use it again with"
-            .into()
-    } else {
-        let replace = new_disk(server, mount);
-        format!("to replace the disk, {replace}{without_disk}. {condition}, run")
-    };
+    let replace = new_disk(server, mount);
+    let text = format!("to replace the disk, {replace}{without_disk}. {condition}, run");
     Some(Step::run(text, format!("kvfs disk attach {argument}")))
 }
 
@@ -325,14 +351,15 @@ fn clear_cache(server: &str, argument: &str, mount: &Mount) -> String {
 }
 
 /// Returns the step for a disk that is not broken, but is the wrong one or has the wrong owner.
-fn misplaced(server: &str, mount: &Mount) -> Option<String> {
+/// `right_disk` names what to mount in the place of a wrong disk.
+fn misplaced(server: &str, mount: &Mount, right_disk: &str) -> Option<String> {
     if mount.condition != DiskCondition::Foreign {
         return change_owner(server, mount);
     }
     let unmount = unmount(server, mount).unwrap_or("unmount it".into());
     Some(format!(
         "the disk has data of another cluster, another server or another path, so {unmount}, and \
-         mount the old disk or a new disk in its place. If disks of {server} have exchanged their \
+         mount {right_disk} in its place. If disks of {server} have exchanged their \
          paths, restart {server} instead"
     ))
 }
@@ -345,31 +372,36 @@ fn mount_again(server: &str, mount: &Mount) -> Option<String> {
             "{warning}, so mount its disk, and restart {server}"
         ));
     }
-    let place = match &mount.mount_point {
-        Some(point) => format!("at {point} on {server}"),
-        None => format!("on {server}, with the directory {}", mount.path),
-    };
     Some(format!(
-        "{warning}, so mount its disk or a new disk {place}, and {}",
+        "{warning}, so mount its disk or a new disk {}, and {}",
+        place(server, mount),
         read_again(server, mount)
     ))
 }
 
-fn change_owner(server: &str, mount: &Mount) -> Option<String> {
-    Some(format!(
-        "the server may not write to the disk, so run `{}` on {server}, and read the status again",
-        mount.chown.as_ref()?
-    ))
+/// Returns the words that say where a disk is to be mounted.
+fn place(server: &str, mount: &Mount) -> String {
+    let path = &mount.path;
+    match (&mount.mount_point, &mount.shared_mount_point) {
+        (Some(point), _) => format!("at {point} on {server}"),
+        (None, Some(point)) => format!("at {point} on {server}, with the directory {path}"),
+        (None, None) => format!("on {server}, with the directory {path}"),
+    }
 }
 
-/// Returns the instruction to unmount a disk while its server runs, if that is possible.
-fn unmount(server: &str, mount: &Mount) -> Option<String> {
-    let point = mount.mount_point.as_ref().filter(|_| is_live(mount))?;
-    // A plain `umount` fails while the server has a file open, or a call hangs.
-    let is_idle = mount.is_released && mount.condition != DiskCondition::Hanging;
-    let option = if is_idle { "" } else { " -l" };
-    let point = disk_names::quote(point);
-    Some(format!("run `umount{option} {point}` on {server}"))
+fn mount_point(mount: &Mount) -> Option<&String> {
+    mount
+        .shared_mount_point
+        .as_ref()
+        .or(mount.mount_point.as_ref())
+}
+
+fn change_owner(server: &str, mount: &Mount) -> Option<String> {
+    Some(format!(
+        "the server may not write to the disk, so run `{}` {}, and read the status again",
+        mount.chown.as_ref()?,
+        on_machine(server, mount)
+    ))
 }
 
 fn read_again(server: &str, mount: &Mount) -> String {
@@ -425,6 +457,7 @@ mod tests {
     use DiskCondition::{Dead, Hanging};
     use DiskSwap::{Container, DataDirectory, Kubernetes, Live, Restart};
 
+    use super::rescue::revive;
     use super::*;
 
     fn mount(swap: DiskSwap, condition: DiskCondition, is_released: bool) -> Mount {
@@ -460,13 +493,51 @@ mod tests {
     }
 
     #[test]
+    fn unmount_is_lazy_only_while_files_are_open_and_follows_a_warning_of_other_files() {
+        let warned =
+            "make sure that nothing needs the other files on /d, then run `umount /d` on a";
+        #[rustfmt::skip]
+        let table = [
+            // own point    shared      released  instruction
+            (Some("/d"),    None,       true,     Some("run `umount /d` on a")),
+            (Some("/d 2"),  None,       false,    Some("run `umount -l '/d 2'` on a")),
+            (None,          Some("/d"), true,     Some(warned)),
+            (Some("/d"),    Some("/d"), true,     Some(warned)),
+            (None,          None,       true,     None),
+        ];
+        for (own, shared, is_released, expected) in table {
+            let mount = Mount {
+                mount_point: own.map(String::from),
+                shared_mount_point: shared.map(String::from),
+                ..mount(Live, Dead, is_released)
+            };
+            assert_eq!(unmount("a", &mount).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn shell_commands_for_a_container_belong_on_its_host() {
+        for swap in [Live, Container] {
+            let mount = Mount {
+                chown: Some("chown 1:1 /mnt/d2".into()),
+                ..mount(swap, Dead, true)
+            };
+            for step in [change_owner("a", &mount), unmount("a", &mount)] {
+                let step = step.unwrap();
+                let names_host = step.contains("` on the host of the container a (with the path");
+                assert_eq!(names_host, swap == Container, "{step}");
+            }
+        }
+    }
+
+    #[test]
     fn a_failed_sync_gets_its_command_only_after_an_unmount() {
         let held = |hold| Mount {
             hold: Some(hold),
             ..mount(Live, Dead, true)
         };
         let mounted = held(DiskHold::FailedSync);
-        assert!(attach("a", "a:2", &mounted, false, "").is_none());
+        assert!(attach("a", "a:2", &mounted, "").is_none());
         let advice = remedy("a", "a:2", "a:2", &mounted);
         assert!(advice.contains("on a, check its file system"), "{advice}");
 
@@ -479,7 +550,7 @@ mod tests {
         let advice = revive("a", "a:2", &open);
         assert!(advice.contains("the page cache stays"), "{advice}");
 
-        let step = attach("a", "a:2", &held(DiskHold::Remounted), false, "").unwrap();
+        let step = attach("a", "a:2", &held(DiskHold::Remounted), "").unwrap();
         assert_eq!(step.command.as_deref(), Some("kvfs disk attach a:2"));
     }
 }

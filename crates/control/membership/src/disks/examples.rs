@@ -110,6 +110,7 @@ pub fn drive(path: &str, mount_point: &str, file_system: u64) -> Drive {
         },
         has_other_files: false,
         has_files_beside: false,
+        has_data_dir: false,
         required_owner: None,
     }
 }

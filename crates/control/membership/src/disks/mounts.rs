@@ -29,6 +29,7 @@ pub fn without_headers(slots: &Slots, start: &Start<'_>) -> Vec<Mount> {
             condition: fault.or(unmounted).unwrap_or(DiskCondition::Empty),
             warning: warning.filter(|_| fault.is_none()),
             is_on_system_disk: inspection.is_some_and(|disk| disk.is_on_system_disk),
+            error: inspection.and_then(|disk| disk.error.clone()),
             ..Mount::default()
         }
     };
@@ -45,7 +46,14 @@ pub fn without_headers(slots: &Slots, start: &Start<'_>) -> Vec<Mount> {
     });
     let not_mounted = |path: &PathBuf| Some(format!("{} is not mounted", path.display()));
     let unmounted = slots.unmounted.iter();
-    let unmounted = unmounted.map(|path| mount(path, not_mounted(path)));
+    let unmounted = unmounted.map(|path| {
+        let own = &start.found[path];
+        let is_on_other_disk = own.file_system.is_some() && !own.is_on_system_disk;
+        Mount {
+            needs_shared_disk: is_on_other_disk && !start.has_minio_drives,
+            ..mount(path, not_mounted(path))
+        }
+    });
     let unreadable = slots.unreadable.iter().map(|path| mount(path, None));
     used.chain(unmounted).chain(unreadable).collect()
 }
@@ -127,7 +135,7 @@ mod tests {
             data_dir: Path::new("data"),
             nodes_in_data_dir: 0,
             allows_shared_disk,
-            numbers_by_position: false,
+            has_minio_drives: false,
         };
         without_headers(&slots, &start).remove(0)
     }
@@ -180,7 +188,7 @@ mod tests {
                 data_dir: Path::new("data"),
                 nodes_in_data_dir: 0,
                 allows_shared_disk: false,
-                numbers_by_position: false,
+                has_minio_drives: false,
             };
             let mount = without_headers(&slots, &start).remove(0);
             assert_eq!(mount.condition, expected, "{case}");
@@ -201,7 +209,7 @@ mod tests {
             data_dir: Path::new("data"),
             nodes_in_data_dir: 0,
             allows_shared_disk: false,
-            numbers_by_position: false,
+            has_minio_drives: false,
         };
         let why = why_unmounted(&linked, &Slots::default(), &start).unwrap();
         assert!(why.contains("create the directory"), "{why}");

@@ -57,6 +57,22 @@ pub fn own_mount_point(place: Place<'_>) -> Option<PathBuf> {
     (!place.is_shared() && !place.drive.has_files_beside).then(|| place.drive.mount.point.clone())
 }
 
+/// Returns whether unmounting `point`, with this file system if it is given, leaves the system and
+/// the other disks alone. `others` has the path of each other disk, and its drive if known.
+pub fn may_unmount(
+    point: &Path,
+    file_system: Option<u64>,
+    others: &[(&Path, Option<&Drive>)],
+) -> bool {
+    let is_affected = |(path, drive): &(&Path, Option<&Drive>)| match drive {
+        Some(drive) => {
+            drive.path.starts_with(point) || Some(drive.directory.file_system) == file_system
+        }
+        None => path.starts_with(point),
+    };
+    point != Path::new("/") && !others.iter().any(is_affected)
+}
+
 /// Returns why an empty directory needs an operator's command, or `None` if it is on a new drive.
 ///
 /// `recorded` is the mount point of the old drive. MinIO's drives also hold the data directory, so
@@ -191,6 +207,28 @@ mod tests {
             let found = needs_replace(place, Some(Path::new("/d1")), false);
             assert_eq!(found, expected, "{case}");
             assert_eq!(own_mount_point(place).is_some(), is_recorded, "{case}");
+        }
+    }
+
+    #[test]
+    fn no_other_disk_goes_away_with_an_unmount() {
+        #[rustfmt::skip]
+        let table = [
+            // case                      point   other disk  its file system  may unmount
+            ("a disk of its own",        "/d1",  "/d2/m",    Some(2),         true),
+            ("the root file system",     "/",    "other",    None,            false),
+            ("a bind mount of the same", "/d1",  "/d2/m",    Some(1),         false),
+            ("a mount below it",         "/srv", "/srv/d2",  Some(2),         false),
+            ("a dead disk below it",     "/srv", "/srv/d2",  None,            false),
+        ];
+        for (case, point, path, file_system, expected) in table {
+            let other = file_system.map(|id| drive(path, path, id));
+            let others = [(Path::new(path), other.as_ref())];
+            assert_eq!(
+                may_unmount(Path::new(point), Some(1), &others),
+                expected,
+                "{case}"
+            );
         }
     }
 

@@ -86,17 +86,18 @@ pub fn decide(disk: Facts<'_>) -> Action {
 /// Returns whether a directory that the server has just registered sets the weight and the failure
 /// domain of its slot. `is_slot_taken` says whether the registry had a disk in that slot before.
 ///
-/// A server that accepts replacement drives by itself (`refills_drives`) assigns an empty directory
-/// to a slot by its position in the settings. The slot's real drive may only be unmounted, so the
-/// slot keeps its weight until a new drive is accepted.
-pub fn sets_labels(local: LocalNode, is_slot_taken: bool, refills_drives: bool) -> bool {
-    !refills_drives || !is_slot_taken || local.disk_header.is_some()
+/// A server that has lost `server.toml` can assign an empty directory to a slot by its position in
+/// the settings. The slot's real disk may only be unmounted, so the slot keeps its weight until a
+/// new disk is accepted.
+pub fn sets_labels(local: LocalNode, is_slot_taken: bool) -> bool {
+    !is_slot_taken || local.disk_header.is_some()
 }
 
 /// Returns whether a disk may have replaced another disk since the start, and so needs the weight
-/// of its own size. `at_start` is its description from the start.
-pub fn may_be_replacement(at_start: &Mount, had_disk_header: bool, refills_drives: bool) -> bool {
-    !had_disk_header && (at_start.is_replaced || refills_drives)
+/// of its own size. `at_start` is its description from the start. `may_be_taken` says whether its
+/// slot may have had a disk of which this server has no record.
+pub fn may_be_replacement(at_start: &Mount, had_disk_header: bool, may_be_taken: bool) -> bool {
+    !had_disk_header && (at_start.is_replaced || may_be_taken)
 }
 
 /// Compares the weight that was `recorded` for a disk's size with the weight that is `measured`
@@ -160,14 +161,13 @@ mod tests {
     fn an_unmounted_drive_keeps_its_weight() {
         #[rustfmt::skip]
         let table = [
-            // case                           drive    taken  refills  sets labels
-            ("a new slot",                    "empty", false, true,    true),
-            ("a slot of an unmounted drive",  "empty", true,  true,    false),
-            ("a drive with data",             "good",  true,  true,    true),
-            ("a server that does not refill", "empty", true,  false,   true),
+            // case                          drive    taken  sets labels
+            ("a new slot",                   "empty", false, true),
+            ("a slot of an unmounted drive", "empty", true,  false),
+            ("a drive with data",            "good",  true,  true),
         ];
-        for (case, drive, is_taken, refills, expected) in table {
-            let found = sets_labels(local(drive), is_taken, refills);
+        for (case, drive, is_taken, expected) in table {
+            let found = sets_labels(local(drive), is_taken);
             assert_eq!(found, expected, "{case}");
         }
     }
@@ -176,18 +176,18 @@ mod tests {
     fn a_replacement_gets_its_own_weight() {
         #[rustfmt::skip]
         let table = [
-            // case                             known slot  header  refills  replacement
+            // case                             known slot  header  taken    replacement
             ("the same disk",                   true,       true,   true,    false),
             ("an empty disk in a known slot",   true,       false,  false,   true),
             ("a further disk",                  false,      false,  false,   false),
             ("a drive that may have been lost", false,      false,  true,    true),
         ];
-        for (case, is_replaced, had_header, refills, expected) in table {
+        for (case, is_replaced, had_header, may_be_taken, expected) in table {
             let mount = Mount {
                 is_replaced,
                 ..Mount::default()
             };
-            let found = may_be_replacement(&mount, had_header, refills);
+            let found = may_be_replacement(&mount, had_header, may_be_taken);
             assert_eq!(found, expected, "{case}");
         }
     }

@@ -14,7 +14,11 @@
 //! | cannot be read | it is left out as *unreadable*, but a server without a name fails |
 //! | seems to lack its disk | it is left out as *unmounted* |
 //! | does not exist, or shares a file system | the start fails |
-//! | is none of these | it is a new disk, and gets a new slot |
+//! | is none of these | it is a new disk, and gets a new slot or that of its position |
+//!
+//! If `server.toml` is lost, a new disk takes the place of the old one if all labelled disks have
+//! the slots of their positions in the settings, and no other path lacks a label. Otherwise, it
+//! could take the slot of a disk that is merely unmounted.
 //!
 //! Device letters can shift when a disk dies, so that the other disks appear at each other's paths.
 //! One path is then left without a label. It gets the slot of the missing disk, whose own path
@@ -56,10 +60,10 @@ pub struct Start<'a> {
     pub nodes_in_data_dir: u32,
     /// Whether two new disks may be on the same file system.
     pub allows_shared_disk: bool,
-    /// Whether a new disk takes the slot of its position in the settings, if that slot is free.
-    /// MinIO's drives keep their order. So a new drive gets the slot of the old drive, even if
-    /// `server.toml` was lost together with the old drive.
-    pub numbers_by_position: bool,
+    /// Whether the disks are MinIO's drives. These keep their order, so a new drive always takes
+    /// the slot of its position if that slot is free. They may always share a file system, so
+    /// `allows_shared_disk` says nothing about the operator's intention.
+    pub has_minio_drives: bool,
 }
 
 /// The reason why a server must not start with its disks.
@@ -111,17 +115,23 @@ impl Slots {
 
         // Labels come first, because only they prove which disk is at a path.
         let mut unlabelled = Vec::new();
+        let mut is_in_order = self.replaced.is_empty();
         for (position, path) in (1u32..).zip(paths) {
             if self.replaced.contains_key(&path) {
                 continue;
             }
             match &start.found[&path].label {
-                Some((owner, slot)) => self.add_labelled(path, owner, *slot)?,
+                Some((owner, slot)) => {
+                    is_in_order &= *slot == position;
+                    self.add_labelled(path, owner, *slot)?;
+                }
                 None => unlabelled.push((position, path)),
             }
         }
+        let has_one_gap = is_in_order && unlabelled.len() == 1;
         for (position, path) in unlabelled {
-            self.add_unlabelled(path, position, start, &expected)?;
+            let is_certain = start.has_minio_drives || (has_one_gap && expected.may_lack(&path));
+            self.add_unlabelled(path, is_certain.then_some(position), start, &expected)?;
         }
 
         self.add_data_dir(start);
@@ -207,11 +217,12 @@ impl Slots {
         Ok(())
     }
 
-    /// Decides about a directory without a label, which has this position among the paths.
+    /// Decides about a directory without a label. `position` is its position among the paths, if
+    /// that shows which slot the path had.
     fn add_unlabelled(
         &mut self,
         path: PathBuf,
-        position: u32,
+        position: Option<u32>,
         start: &Start<'_>,
         expected: &Expected,
     ) -> Result<(), SlotError> {
@@ -220,8 +231,7 @@ impl Slots {
             self.follow_shift(former, &path);
         }
 
-        let is_own_position =
-            start.numbers_by_position && self.disks.iter().all(|disk| disk.slot != position);
+        let own_slot = position.filter(|slot| self.disks.iter().all(|disk| disk.slot != *slot));
 
         // Keep the slot of a known path. The exception is a faulty disk that was never registered,
         // which has no data and can be left out.
@@ -236,22 +246,21 @@ impl Slots {
                 return Err(SlotError::Unreadable { path, fault });
             }
             self.unreadable.insert(path);
-        } else if is_own_position && found.file_system.is_none() && expected.may_lack(&path) {
+        } else if let Some(slot) = own_slot
+            && found.file_system.is_none()
+            && expected.may_lack(&path)
+        {
             // In a layout such as `/mnt/disk1/minio`, the directory goes away with its drive.
             if found.drive.as_ref().is_some_and(|drive| drive.seems_new()) {
-                self.use_slot(position, Some(path), false);
+                self.use_slot(slot, Some(path), false);
             } else {
                 self.unmounted.insert(path);
             }
-        } else if expected.lacks_disk(&path, found, start.allows_shared_disk) {
+        } else if expected.lacks_disk(&path, found, start) {
             self.unmounted.insert(path);
         } else {
             self.check_new_disk(&path, start)?;
-            let slot = if is_own_position {
-                position
-            } else {
-                self.next_slot()
-            };
+            let slot = own_slot.unwrap_or(self.next_slot());
             self.use_slot(slot, Some(path), false);
         }
         Ok(())
@@ -392,14 +401,17 @@ impl Expected {
     }
 
     /// Returns whether the directory seems to be a mount point whose disk is not mounted.
-    fn lacks_disk(&self, path: &Path, found: &Inspection, allows_shared_disk: bool) -> bool {
+    fn lacks_disk(&self, path: &Path, found: &Inspection, start: &Start<'_>) -> bool {
         let was_unmounted = self.unmounted.contains(path);
         let had_disk = was_unmounted || self.disk_at(path).is_some();
         if found.file_system.is_none() && had_disk {
             return true;
         }
 
-        let is_plain = found.is_on_system_disk || (self.dedicated_drives && !found.is_dedicated);
+        let allows_shared_disk = start.allows_shared_disk;
+        let is_strict = start.has_minio_drives || (self.may_lack(path) && !allows_shared_disk);
+        let needs_drive = is_strict && self.dedicated_drives;
+        let is_plain = found.is_on_system_disk || (needs_drive && !found.is_dedicated);
         let is_bare = is_plain && found.disk_labels.is_none();
         // If disks may share a file system, a plain directory at a known path can be intended.
         is_bare && (self.mount_points || was_unmounted || (had_disk && !allows_shared_disk))

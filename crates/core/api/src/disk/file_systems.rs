@@ -26,6 +26,12 @@ pub trait FileSystems: Send + Sync + 'static {
     /// create files in a directory.
     fn required_owner(&self, directory: &Path) -> Option<String>;
 
+    /// Returns the user and the group of this process as `UID:GID`, if the owner of a file can be
+    /// the reason why the process may not open it. That is never so for root.
+    fn process_owner(&self) -> Option<String> {
+        None
+    }
+
     /// Opens a directory, and returns a disk that is *anchored* to it: paths below `directory` lead
     /// into the opened directory, even after something else has taken its place. The file system
     /// is busy, so that `umount` fails, until the disk and its files are dropped.

@@ -228,10 +228,21 @@ pub struct Mount {
     pub hold: Option<DiskHold>,
     /// The reason why an empty disk waits for `kvfs disk replace`, if its server knows one.
     pub needs_replace: Option<NeedsReplace>,
-    /// The `chown` command that lets the server write to an empty disk, if one is needed.
+    /// The `chown` command that lets the server use the disk, if one is needed.
     pub chown: Option<String>,
     /// How the server gets to see another disk at this path.
     pub swap: DiskSwap,
+    /// The mount point of the disk's file system, if that may also have other files, but has
+    /// neither another disk nor the data directory.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_mount_point: Option<String>,
+    /// The error with which the disk has failed, if the server knows one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// Whether the server runs without this directory only because `KVFS_ALLOW_SHARED_DISK` is not
+    /// set.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_shared_disk: bool,
 }
 
 /// The reason why a server does not use a disk again by itself.

@@ -13,6 +13,21 @@ fn failed_disk_is_swapped_without_a_restart() {
 }
 
 #[test]
+fn disk_that_returns_under_another_name_gets_that_device() {
+    scenario::run(NEEDS, python("disk_swaps.py one changes_its_device"));
+}
+
+#[test]
+fn check_repairs_a_new_disk_onto_which_the_old_one_was_copied() {
+    scenario::run(NEEDS, python("disk_swaps.py one is_copied_over"));
+}
+
+#[test]
+fn status_prints_chown_for_disks_with_files_of_root() {
+    scenario::run(&[BOTO3, Need::Mounts], python("disk_owner.py"));
+}
+
+#[test]
 fn hanging_drive_is_swapped_in_the_layout_of_minio() {
     scenario::run(NEEDS, python("disk_swaps.py minio hangs"));
 }

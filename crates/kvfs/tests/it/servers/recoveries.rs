@@ -35,7 +35,7 @@ fn backup_from_before_new_servers_is_restored() {
 }
 
 #[test]
-fn disk_that_was_lost_with_the_metadata_is_removed() {
+fn disk_that_was_lost_with_the_metadata_is_replaced() {
     scenario::run(&[], replaced_first_disk());
 }
 
@@ -104,8 +104,7 @@ async fn moved_disks() -> Result<()> {
     check(&new, 0..12).await
 }
 
-/// The new disk gets another number within its server, and the printed command removes the old
-/// disk.
+/// The new disk gets the number of the old one, so the store needs no further command.
 async fn replaced_first_disk() -> Result<()> {
     let mut servers = Servers::started(1, 4).await?;
     put(&servers[0], 0..5).await?;
@@ -116,13 +115,6 @@ async fn replaced_first_disk() -> Result<()> {
 
     let machine = &servers[0];
     recover(machine, &[]).await?;
-    let status = machine
-        .until("the removal is advised", |status| {
-            warning(status, WarningCode::DiskFailed).is_some_and(|text| text.contains(":disk1`"))
-        })
-        .await?;
-    let advice = warning(&status, WarningCode::DiskFailed).context("no warning")?;
-    machine.kvfs(&printed_command(advice)?).await?;
     machine
         .until("four disks work", |status| {
             status.nodes.len() == 4 && warning(status, WarningCode::DiskFailed).is_none()

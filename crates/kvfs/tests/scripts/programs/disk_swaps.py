@@ -4,6 +4,7 @@ The arguments are a layout of `swap_sites`, and then names of scenarios. Without
 new store. In each, no server may restart, no acknowledged object may be lost, and the status must return to `safe`.
 """
 
+import itertools
 import os
 import sys
 from pathlib import Path
@@ -134,6 +135,46 @@ def goes_missing(site):
     assert not os.listdir(slot.point), "the server has written to the bare mount point"
     slot.mount(slot.device)
     slot.until_returned()
+
+
+@scenario(Device)
+def changes_its_device(site):
+    """Otherwise, the disk would seem to share a device with the next disk that gets its former name."""
+    slot = site.slots()[0]
+
+    def look():
+        return run("findmnt", "--noheadings", "--output=SOURCE", slot.point), slot.node(site.until_safe())["pool"]
+
+    old_name, old_pool = look()
+    # Further devices take the free names, until the disk gets another one.
+    for nth in itertools.count():
+        unmount_lazily(slot.point)
+        slot.until_unused()
+        until(slot.device.is_released)
+        Device().mount(Path(f"other{nth}").absolute())
+        slot.mount(slot.device)
+        name, pool = look()
+        if name != old_name:
+            break
+    assert pool != old_pool
+
+
+@scenario(Device)
+def is_copied_over(site):
+    """The manual warns against copying the old disk onto the new one, and names the command that repairs the damage."""
+    slot = site.slots()[0]
+    old = slot.device
+    site.load.advance(40)
+    slot.succeeds("detach")
+    until(lambda: unmount(slot.point))
+    until(old.is_released)
+    slot.mount(Device())
+    slot.until_refilled()
+
+    run("cp", "-a", f"{old.mount(Path('old').absolute()).point}/.", slot.point)
+    repaired = site.until_safe()["repair"]["bytes"]
+    until(lambda: slot.server.command("repair", "check").returncode == 0)
+    assert site.until_safe()["repair"]["bytes"] > repaired, "the check has found no damage"
 
 
 @scenario(UnsyncableDevice)

@@ -21,8 +21,8 @@ const REACTS_WITHIN: u64 = 90;
 /// The place of a disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Bay {
-    machine: usize,
-    point: PathBuf,
+    pub machine: usize,
+    pub point: PathBuf,
 }
 
 /// The state of the disk that the operator inserts.
@@ -250,7 +250,7 @@ impl Bay {
     }
 
     /// Returns the `SERVER:PATH` that the status prints.
-    fn name(&self) -> String {
+    pub fn name(&self) -> String {
         format!("{}:{}", Server(self.machine), self.point.display())
     }
 }

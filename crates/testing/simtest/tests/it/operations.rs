@@ -7,6 +7,7 @@ mod bad_disks;
 mod capacity;
 mod classes;
 mod compressing_rewrites;
+mod disk_advice;
 mod disk_commands;
 mod forks;
 mod full_disks;

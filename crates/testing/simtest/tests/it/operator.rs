@@ -4,7 +4,7 @@
 use harness::Scale;
 use simio::entropy::first_seed;
 use simtest::operator::{SwitchedOff, Task};
-use simtest::run_seed::{run_operator, run_swaps, run_task};
+use simtest::run_seed::{Finding, RunSummary, run_operator, run_rescue, run_swaps, run_task};
 
 use crate::support::seeds;
 
@@ -21,13 +21,24 @@ fn advice_leads_to_the_best_state() {
 
 #[test]
 fn disks_are_swapped_in_running_servers() {
-    swap_disks(Scale::Test);
+    all_seeds_pass(Scale::Test, run_swaps);
 }
 
 #[test]
 #[ignore = "soak test"]
 fn disks_are_swapped_in_running_servers_soak() {
-    swap_disks(Scale::Soak);
+    all_seeds_pass(Scale::Soak, run_swaps);
+}
+
+#[test]
+fn advice_gives_up_no_disk_with_last_copies() {
+    all_seeds_pass(Scale::Test, run_rescue);
+}
+
+#[test]
+#[ignore = "soak test"]
+fn advice_gives_up_no_disk_with_last_copies_soak() {
+    all_seeds_pass(Scale::Soak, run_rescue);
 }
 
 #[test]
@@ -102,10 +113,10 @@ fn servers_stop_and_recover_while_disks_are_listed() {
 }
 
 /// Runs all seeds, so that one run shows each failure. Six seeds cover all kinds of hardware.
-fn swap_disks(scale: Scale) {
+fn all_seeds_pass(scale: Scale, run: fn(u64) -> Result<RunSummary, Box<Finding>>) {
     let mut failed = Vec::new();
     for seed in seeds(if scale.is_small() { 6 } else { 200 }) {
-        match run_swaps(seed) {
+        match run(seed) {
             Ok(summary) => assert!(summary.counts.acknowledged > 16, "{summary:?}"),
             Err(finding) => {
                 eprintln!("{finding}");

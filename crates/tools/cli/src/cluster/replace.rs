@@ -9,7 +9,7 @@ use api::endpoints::{ADD_NODE, DRAIN_NODE, LOSE_NODE, REPLACE_NODE};
 use api::{AdminError, AdminErrorKind};
 use clap::Args;
 use client::HttpAdmin;
-use membership::advice::replacement;
+use membership::advice::{LAST_COPIES, replacement};
 use membership::names;
 use serde_json::json;
 
@@ -72,7 +72,7 @@ impl Replace {
         if let Some(problem) = unusable(&server, self.only.is_some()) {
             bail!(AdminError::Conflict(problem));
         }
-        replace(session, &admin, server, self.only.is_some()).await
+        replace(session, &admin, server, self.only.is_some(), has_all_data).await
     }
 }
 
@@ -112,9 +112,10 @@ fn unusable(server: &Server, is_one_disk: bool) -> Option<String> {
     let name = &server.name;
     server.mounts.iter().find_map(|mount| match &mount.chown {
         Some(chown) => Some(format!(
-            "the server cannot write to {name}:{}, so nothing was changed. Run `{chown}` on \
-             {name}, and then run this command again",
-            mount.path
+            "the server cannot write to {name}:{}, so nothing was changed. Run `{chown}` {}, \
+             and then run this command again",
+            mount.path,
+            replacement::on_machine(name, mount)
         )),
         None if is_one_disk && mount.condition == DiskCondition::Foreign => Some(format!(
             "the disk at {name}:{} belongs to another cluster, another server or another path, and \
@@ -127,15 +128,20 @@ fn unusable(server: &Server, is_one_disk: bool) -> Option<String> {
 }
 
 /// Returns the next step for each disk that cannot store data, such as one that has failed.
-fn faults(server: &Server) -> Vec<String> {
+fn faults(server: &Server, has_all_data: bool) -> Vec<String> {
     let name = &server.name;
     let faulty = server
         .mounts
         .iter()
         .filter(|mount| mount.condition.is_faulty());
+    let caution = if has_all_data {
+        String::new()
+    } else {
+        format!(", and {LAST_COPIES}. Only if you accept their loss")
+    };
     let steps = faulty.map(|mount| {
         format!(
-            "{name}:{} {}: {}",
+            "{name}:{} {}{caution}: {}",
             mount.path,
             mount.condition.phrase(),
             replacement::new_disk(name, mount)
@@ -162,8 +168,9 @@ async fn replace(
     admin: &HttpAdmin,
     server: Server,
     is_one_disk: bool,
+    has_all_data: bool,
 ) -> Result<()> {
-    let faults = faults(&server);
+    let faults = faults(&server, has_all_data);
     let mut replaced = Vec::new();
     let has_new_disk = server.disks.iter().any(|disk| disk.directory.is_some());
     let is_missing = |disk: &&NodeInfo| {

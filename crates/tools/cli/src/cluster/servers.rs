@@ -119,7 +119,10 @@ fn disk_rows(out: &mut dyn Write, disks: &[&NodeInfo], has_labels: bool) -> io::
             }
             .into(),
             health.to_lowercase(),
-            human(disk.copy_bytes),
+            human(
+                disk.copy_bytes
+                    .saturating_sub(disk.missing_bytes.unwrap_or(0)),
+            ),
             size(disk.free_bytes),
             size(disk.total_bytes),
             label(&disk.domain),

@@ -3,6 +3,9 @@
 use super::*;
 use crate::disks::examples::{disk, inspections};
 
+/// The options of a server under MinIO's name.
+const MINIO: &str = "minio shared";
+
 /// Returns the record of the server `a`, whose slots have these paths. An empty text stands for a
 /// server without `server.toml`.
 fn recorded(paths: &str) -> Slots {
@@ -27,7 +30,7 @@ fn assign(slots: Slots, found: &str, options: &str) -> Result<Slots, SlotError> 
         data_dir: Path::new("data"),
         nodes_in_data_dir: options.contains("up").into(),
         allows_shared_disk: options.contains("shared"),
-        numbers_by_position: options.contains("minio"),
+        has_minio_drives: options.contains("minio"),
     })
 }
 
@@ -71,8 +74,10 @@ fn each_directory_gets_its_slot() {
         ("an omitted disk",            "omitted x", "omitted=a1 x=a2",  "",       "1:omitted 2:x"),
         ("an omitted, empty path",     "omitted x", "omitted=new x=a2", "",       "2:x"),
         ("a lost data directory",      "",          "x=a2 y=a1",        "",       "1:y 2:x"),
-        ("that, and a new disk",       "",          "x=new y=a2",       "",       "2:y 3:x+"),
-        ("that, with MinIO's drives",  "",          "x=new y=a2",       "minio",  "1:x+ 2:y"),
+        ("that, and a new disk",       "",          "x=new y=a2",       "",       "1:x+ 2:y"),
+        ("that, in another order",     "",          "x=new y=a3",       "",       "3:y 4:x+"),
+        ("that, and two new disks",    "",          "x=new y=new z=a3", "",       "3:z 4:x+ 5:y+"),
+        ("that, with MinIO's drives",  "",          "x=new y=new z=a3", "minio",  "1:x+ 2:y+ 3:z"),
         ("shared disks, if allowed",   "",          "x=bare y=bare",    "shared", "1:x+ 2:y+"),
     ];
     for (case, paths, found, options, expected) in table {
@@ -89,6 +94,9 @@ fn uncertain_directories_stay_unused() {
         ("a bare mount point",            "",      "x=a1 y=bare", "",       "1:x unmounted:y"),
         ("the same, with shared disks",   "",      "x=a1 y=bare", "shared", "1:x unmounted:y"),
         ("the same, in a container",      "",      "x=a1 y=bind", "",       "1:x unmounted:y"),
+        ("that, with MinIO's drives",     "",      "x=a1 y=bind", MINIO,    "1:x unmounted:y"),
+        ("that, if the operator agrees",  "",      "x=a1 y=bind", "shared", "1:x 2:y+"),
+        ("a directory that is added",     "x",     "x=a1 y=bind", "",       "1:x 2:y+"),
         ("the path that a disk has left", "y",     "x=a1 y=bare", "",       "1:x unmounted:y"),
         ("that path no longer exists",    "y",     "x=a1 y=gone", "shared", "1:x unmounted:y"),
         ("that path, with shared disks",  "y",     "x=a1 y=bare", "shared", "1:x 2:y+"),
@@ -139,13 +147,37 @@ fn an_unmounted_directory_stays_unused_until_its_disk_is_mounted() {
 }
 
 #[test]
+fn a_directory_on_a_mounted_parent_waits_for_a_disk_or_the_setting() {
+    #[rustfmt::skip]
+    let table = [
+        // the later start  found          options   slots
+        ("no change",       "x=bind y=a2", "",       "2:y unmounted:x"),
+        ("the old disk",    "x=a1 y=a2",   "",       "1:x 2:y"),
+        ("a new disk",      "x=new y=a2",  "",       "1:x+ 2:y"),
+        ("the setting",     "x=bind y=a2", "shared", "1:x+ 2:y"),
+    ];
+    for (case, found, options, expected) in table {
+        let mut slots = assign(recorded(""), "x=bind y=a2", "").unwrap();
+        slots.disks[0].is_used = false;
+        assert_eq!(show(&assign(slots, found, options)), expected, "{case}");
+    }
+}
+
+#[test]
+fn a_new_disk_never_takes_the_slot_of_an_unmounted_one() {
+    let assigned = assign(recorded(""), "x=new y=bare z=a3", "");
+    assert_eq!(show(&assigned), "3:z 4:x+ unmounted:y");
+}
+
+#[test]
 fn a_missing_directory_of_a_lost_first_drive_does_not_refuse_the_start() {
     #[rustfmt::skip]
     let table = [
         // case                recorded found            options  slots
         ("a new drive",        "",      "x=below y=a2",  "minio", "1:x+ 2:y"),
         ("no drive",           "",      "x=gone y=a2",   "minio", "2:y unmounted:x"),
-        ("not MinIO's drives", "",      "x=below y=a2",  "",      "2:y unmounted:x"),
+        ("not MinIO's drives", "",      "x=below y=a2",  "",      "1:x+ 2:y"),
+        ("another order",      "",      "x=below y=a3",  "",      "3:y unmounted:x"),
         ("a first start",      "",      "x=gone y=new",  "minio", "NoDirectory"),
         ("an added path",      "x",     "x=a1 y=below",  "minio", "NoDirectory"),
     ];

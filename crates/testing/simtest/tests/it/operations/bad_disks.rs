@@ -76,7 +76,7 @@ fn recovery_completes_without_a_bad_disk() {
                 pass(30 * SECOND).await;
                 assert!(site.files(0).list(BAD.as_ref()).unwrap().is_empty());
                 mount_again(&site, &away);
-            } else {
+            } else if let Fault::Mount(_) = fault {
                 pass(10 * SECOND).await;
                 follow(&site, 0, WarningCode::DiskFailed).await;
                 // A read-only disk cannot record its removal.

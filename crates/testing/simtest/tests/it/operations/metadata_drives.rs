@@ -170,6 +170,27 @@ fn no_store_recovers_by_itself_while_deletes_are_on_hold() {
 }
 
 #[test]
+fn automatic_recovery_keeps_the_hold_of_a_rollback() {
+    on_one_thread(async {
+        let site = start_on_first_drives(&[4]).await;
+        let group = site.cluster.handle(Server(0)).unwrap().group().unwrap();
+        let reason = Some(domain::hold::cluster_restore_reason("2027-01-01T00:00:00Z"));
+        let hold = meta::Command::HoldDeletes {
+            reason: reason.clone(),
+        };
+        group.propose(vec![hold]).await.unwrap();
+        drop(group);
+        put(&site, 0, 5..6).await;
+
+        replace_first_drive(&site, 0);
+        site.switch_on(0);
+        let recovered = recover_by_itself(&site, 0, 200 * SECOND).await;
+        assert_eq!(recovered, (Some(true), Vec::new()));
+        assert_eq!(until(&site, 0, |_| true).await.hold_deletes, reason);
+    })
+}
+
+#[test]
 fn one_printed_command_recovers_from_the_first_drives_of_two_voters() {
     on_one_thread(async {
         let site = start_on_first_drives(&[2; 4]).await;

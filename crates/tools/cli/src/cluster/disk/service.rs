@@ -1,21 +1,20 @@
 //! `kvfs disk detach` and `kvfs disk attach`: take a disk out of service while its server keeps
 //! running, and return it.
 
-use std::io::{self, Write};
-
 use anyhow::{Result, bail};
 use api::AdminError;
 use api::endpoints::requests::WhichDisk;
-use api::endpoints::responses::{DiskCondition, Mount};
+use api::endpoints::responses::DiskCondition;
 use api::endpoints::{ATTACH_DISK, DETACH_DISK};
 use clap::Args;
 use client::HttpAdmin;
+use membership::advice::replacement;
 use membership::{disk_names, names};
 
 use crate::cluster::disk_name::DiskName;
 use crate::cluster::{list, named};
 use crate::errors::NotFound;
-use crate::output::terminal::{OneLine, quoted};
+use crate::output::terminal::OneLine;
 use crate::session::Session;
 
 /// The arguments of `kvfs disk detach`.
@@ -78,7 +77,9 @@ impl Detach {
             } else {
                 writeln!(out, "{name} is already detached")?;
             }
-            write_unmount(out, &self.disk.server, &change.disk)?;
+            if let Some(unmount) = replacement::unmount(&self.disk.server, &change.disk) {
+                writeln!(out, "to take it out, {}", OneLine(unmount))?;
+            }
             writeln!(
                 out,
                 "to use it again, run `kvfs disk attach {}`",
@@ -136,21 +137,6 @@ async fn present_address(admin: &HttpAdmin, name: &DiskName) -> Result<String> {
     Ok(address)
 }
 
-/// Writes the command that unmounts a detached disk, if the disk has a file system of its own.
-fn write_unmount(out: &mut dyn Write, server: &str, mount: &Mount) -> io::Result<()> {
-    let Some(point) = &mount.mount_point else {
-        return Ok(());
-    };
-    // A disk on which the server still has files open can only be unmounted lazily.
-    let lazily = if mount.is_released { "" } else { " -l" };
-    writeln!(
-        out,
-        "to take it out, run `umount{lazily} {}` on {}",
-        OneLine(quoted(point)),
-        OneLine(server)
-    )
-}
-
 /// Explains a "not found" for a disk of `server` that the store has just listed. The server that
 /// was asked then lacks the endpoint.
 fn of_older_server(error: AdminError, server: &str) -> AdminError {
@@ -166,26 +152,6 @@ fn of_older_server(error: AdminError, server: &str) -> AdminError {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn unmount_is_lazy_only_while_files_are_open() {
-        #[rustfmt::skip]
-        let cases = [
-            (Some("/mnt/d2"),  true,  "to take it out, run `umount /mnt/d2` on a\n"),
-            (Some("/mnt/d 2"), false, "to take it out, run `umount -l '/mnt/d 2'` on a\n"),
-            (None,             true,  ""),
-        ];
-        for (point, is_released, expected) in cases {
-            let mount = Mount {
-                mount_point: point.map(String::from),
-                is_released,
-                ..Mount::default()
-            };
-            let mut out = Vec::new();
-            write_unmount(&mut out, "a", &mount).unwrap();
-            assert_eq!(String::from_utf8(out).unwrap(), expected);
-        }
-    }
 
     #[test]
     fn only_a_missing_endpoint_is_blamed_on_the_version() {

@@ -267,7 +267,17 @@ impl Program {
             .versions
             .iter()
             .all(|old| view.versions.contains(old));
-        if !is_intact || !before.later.iter().all(is_own) {
+        // A site sends the delete marker of a key that its client has purged, although no site had
+        // that marker any more.
+        let is_purged_elsewhere = view.latest.get(key).is_some_and(|latest| {
+            let has_purged =
+                |site: usize| site != nth && oracle.sites[site].removed.contains_key(latest);
+            let author = oracle.authors.get(latest);
+            latest.is_marker
+                && !before.versions.contains(latest)
+                && matches!(author, Some(Author::Client(site)) if has_purged(*site))
+        });
+        if !is_intact || is_purged_elsewhere || !before.later.iter().all(is_own) {
             return;
         }
 

@@ -54,10 +54,15 @@ pub struct SiteModel {
     pub view: View,
     /// Every version that the site has or once had.
     pub had: BTreeSet<Version>,
+    /// The entries that the site has got from other sites. They include its own writes that have
+    /// returned after a restore, which it does not forward.
+    pub received: BTreeSet<Version>,
     /// The versions that the site no longer has.
     pub removed: BTreeMap<Version, Remover>,
     /// Whether the site was restored, and its operator has not chosen yet.
     pub awaits_choice: bool,
+    /// The delete markers of its lifecycle rules. Two sites can write the same marker.
+    own_expiries: BTreeSet<Version>,
     /// The delete markers of other sites' lifecycle rules that this site has received as expiries.
     received_expiries: BTreeSet<Version>,
 }
@@ -98,6 +103,9 @@ pub struct Oracle {
     /// The expiries that a sender had when the bucket of its target was replaced, each with the
     /// sender and the target. The first copy must not revive their objects.
     owed_expiries: BTreeSet<(usize, usize, Version)>,
+    /// The delete markers that a site may still get, because a version that they hide has arrived
+    /// there first.
+    overtaken: BTreeSet<(usize, Version)>,
     /// The resyncs by sender and target.
     pub resyncs: BTreeMap<(usize, usize), Resync>,
     /// The site that is keeping its rollback at the moment.
@@ -123,8 +131,10 @@ impl SiteModel {
             settings,
             view: View::default(),
             had: BTreeSet::new(),
+            received: BTreeSet::new(),
             removed: BTreeMap::new(),
             awaits_choice: false,
+            own_expiries: BTreeSet::new(),
             received_expiries: BTreeSet::new(),
         }
     }
@@ -141,6 +151,7 @@ impl Oracle {
             purged_markers: BTreeSet::new(),
             revived: BTreeSet::new(),
             owed_expiries: BTreeSet::new(),
+            overtaken: BTreeSet::new(),
             resyncs: BTreeMap::new(),
             keeping: None,
             rewritten_keys: BTreeSet::new(),
@@ -317,6 +328,7 @@ impl Oracle {
     fn record_removal(&mut self, site: usize, version: &Version, remover: Remover) {
         let model = &mut self.sites[site];
         model.removed.insert(version.clone(), remover);
+        self.overtaken.remove(&(site, version.clone()));
         if model.settings.deletes_versions || version.is_marker && remover == Remover::Client {
             self.travelling.insert(version.clone(), remover);
         }
@@ -333,6 +345,7 @@ impl Oracle {
                     let expired = expired.clone();
                     let author = Author::Expiry { site, expired };
                     self.authors.insert(marker.clone(), author);
+                    self.sites[site].own_expiries.insert(marker.clone());
                 }
                 _ => excess.push(marker),
             }
@@ -363,6 +376,14 @@ impl Oracle {
             self.journal.report(Kind::RestoreUndone, text);
         }
         for version in &change.added {
+            if !self.sites[to].had.contains(version) {
+                self.sites[to].received.insert(version.clone());
+                let entries = self.sites[from].view.versions.iter();
+                let above =
+                    entries.filter(|entry| entry.is_marker && version.is_object_below(entry));
+                self.overtaken
+                    .extend(above.map(|marker| (to, marker.clone())));
+            }
             if let Some(kind) = self.judge_arrival(from, change, version) {
                 let text = format!("site {from} has sent {version:?} to site {to}");
                 self.journal.report(kind, text);
@@ -450,16 +471,19 @@ impl Oracle {
         })
     }
 
-    /// Returns whether a marker hides a version at the sender that the target has never had.
+    /// Returns whether a marker hides a version at the sender that the target has never had, or
+    /// has got for the first time since it removed the marker.
     fn hides_undelivered(&self, from: usize, to: usize, marker: &Version) -> bool {
         let mut versions = self.sites[from].view.versions.iter();
         versions.any(|older| older.is_object_below(marker) && !self.sites[to].had.contains(older))
+            || self.overtaken.contains(&(to, marker.clone()))
     }
 
     /// Returns whether a lifecycle rule of this site has written a delete marker, or the site has
     /// received the marker as an expiry.
     pub fn is_expiry_of(&self, nth: usize, marker: &Version) -> bool {
         matches!(self.authors.get(marker), Some(Author::Expiry { site, .. }) if *site == nth)
+            || self.sites[nth].own_expiries.contains(marker)
             || self.sites[nth].received_expiries.contains(marker)
     }
 

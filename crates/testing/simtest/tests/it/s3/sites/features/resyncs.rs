@@ -209,6 +209,7 @@ impl Program {
         let is_owed = |version: &&Version| {
             oracle.authors.get(*version) == Some(&Author::Client(from))
                 && !status.failed_keys.contains(&version.key)
+                && !sender.received.contains(*version)
                 && !target.had.contains(*version)
         };
         let mut found = Vec::new();

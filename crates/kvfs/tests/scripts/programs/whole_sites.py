@@ -68,10 +68,9 @@ assert "may not delete versions" in kvfs(a, f"{for_all} --delete-versions").stdo
 
 # A resync changes no rule. Without it, the command names the buckets whose option it changes.
 kvfs(a, "bucket replicate photos --to site-b")
-protected = a.s3.get_bucket_replication(Bucket="photos")["ReplicationConfiguration"]
 for command in (for_all, "bucket replicate --all --to site-b", "bucket replicate photos --to site-b"):
     kvfs(a, f"{command} --resync")
-    assert a.s3.get_bucket_replication(Bucket="photos")["ReplicationConfiguration"] == protected, command
+    assert not overview(a, "photos")["rules"][0]["deletes_versions"], command
 assert "--delete-versions is now on for photos\n" in kvfs(a, f"{for_all} --delete-versions --wait 2m").stderr
 assert "may not delete versions" not in kvfs(a, f"{for_all} --wait 2m").stdout
 

@@ -1,11 +1,12 @@
 //! Keeps other replicating sites from undoing what this site has decided: its deletes by lifecycle
 //! rules (expiries), and its rollbacks to a restore point of a backup.
 //!
-//! After any restore, the other sites still have the later versions, and would send them back within
-//! a minute. So the store accepts no replicated versions until its operator has made a choice. To
-//! *catch up*, the store just accepts them again. To *keep the rollback*, each replication rule
-//! first finds the objects that differ at the other site, and writes their local state again as a
-//! new, newest version. The other sites' versions then arrive as noncurrent versions.
+//! After any restore, the other sites still have the later versions, and would send them back
+//! within a minute. So the store accepts no replicated versions until its operator has made a
+//! choice. To *catch up*, the store just accepts them again. To *keep the rollback*, each
+//! replication rule first finds the objects that differ at the other site, and writes their local
+//! state again as a new, newest version. The other sites' versions then arrive as noncurrent
+//! versions.
 
 use std::collections::BTreeSet;
 

@@ -62,6 +62,7 @@ use crate::snapshot::Spools;
 use crate::tables::Store;
 use crate::wire::ClusterKey;
 
+pub use candidates::ReportedLog;
 pub use members::{MemberStatus, MembersError};
 pub use proposals::Proposed;
 pub use status::{FileSizes, Status};
@@ -104,6 +105,8 @@ pub(crate) struct Inner {
     proposals: mpsc::Sender<Proposal>,
     /// When the leader that this member follows has last sent a request.
     leader_contact: Mutex<Option<Instant>>,
+    /// The address of a member that has become the only voter after this member's last entry.
+    newer_only_voter: Mutex<Option<String>>,
     /// Held while a member is added.
     pub(crate) taking_in: tokio::sync::Mutex<()>,
     pub(crate) followers: Arc<Followers>,

@@ -84,7 +84,7 @@ mod wire;
 
 pub use error::{ConsensusError, ProposeError, ReadError};
 pub use formation::{Formation, FormationConfig, init};
-pub use group::{FileSizes, Group, MemberStatus, MembersError, Proposed, Status};
+pub use group::{FileSizes, Group, MemberStatus, MembersError, Proposed, ReportedLog, Status};
 pub use growth::grow;
 pub use identity::Identity;
 pub use log::Commits;

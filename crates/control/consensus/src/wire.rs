@@ -102,9 +102,10 @@ pub(crate) enum MemberRequest {
     CheckedBallot,
     /// Like [`MemberRequest::ReadIndexWith`], but the leader checks the sender's history first.
     CheckedReadIndex(LogSummary),
-    /// From the leader, whose history differs from the receiver's: asks for a comparison.
+    /// From the leader, whose history differs from the receiver's, or from a member that has no
+    /// leader: asks for a comparison.
     Compare(History),
-    /// From the leader, after a comparison: the receiver must leave the group.
+    /// After a comparison: the receiver must leave the group.
     Withdraw {
         /// An index up to which the leader is known to have the receiver's history.
         shared: Option<u64>,
@@ -136,6 +137,8 @@ pub(crate) struct LogSummary {
 pub(crate) struct History {
     pub(crate) summary: LogSummary,
     pub(crate) voters: Voters,
+    /// The index of the entry that has named these voters.
+    pub(crate) voters_since: u64,
     pub(crate) landmarks: Vec<Landmark>,
 }
 
@@ -446,7 +449,7 @@ pub fn name_of(request: &[u8]) -> &'static str {
             | MemberRequest::ReadIndexWith(_)
             | MemberRequest::CheckedReadIndex(_) => "read",
             MemberRequest::Ballot | MemberRequest::CheckedBallot => "do I lead?",
-            MemberRequest::Compare(_) => "our logs differ",
+            MemberRequest::Compare(_) => "compare logs",
             MemberRequest::Withdraw { .. } => "withdraw",
             MemberRequest::Snapshot { .. } => "snapshot",
             MemberRequest::Report { .. } => "compare",

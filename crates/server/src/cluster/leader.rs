@@ -12,6 +12,7 @@ use axum::Router;
 use bootstrap::Secret;
 use bootstrap::admin_router::AdminAuth;
 use client::{HttpAdmin, HttpMetadata, LeaderFilter, framed_metadata};
+use consensus::ReportedLog;
 use coord::http::forwarding_router;
 use coord::{Coordinator, Leader};
 use membership::gossip::Responses;
@@ -40,8 +41,8 @@ struct Shared {
     own: OnceLock<Coordinator>,
     /// When a read from this server's tables has last failed.
     failed_at: Mutex<Option<Instant>>,
-    /// The last index in the log of each other server, and when the server was asked for it.
-    log_ends: Mutex<BTreeMap<String, (u64, Instant)>>,
+    /// The end of each other server's log, according to the last round of gossip.
+    log_ends: Mutex<BTreeMap<String, ReportedLog>>,
     clients: Mutex<Option<Arc<Clients>>>,
 }
 
@@ -86,8 +87,13 @@ impl ToLeader {
     /// Records the ends of the logs from a round of gossip that has begun at `asked_at`.
     pub fn note_log_ends(&self, responses: &Responses, asked_at: Instant) {
         let ends = responses.values().flatten().filter_map(|gossip| {
-            let end = gossip.report.as_ref()?.log?;
-            Some((gossip.profile.name.clone(), (end.index, asked_at)))
+            let report = gossip.report.as_ref()?;
+            let log = ReportedLog {
+                last_index: report.log?.index,
+                has_several_voters: report.members.iter().filter(|member| member.voter).count() > 1,
+                asked_at,
+            };
+            Some((gossip.profile.name.clone(), log))
         });
         *self.0.log_ends.lock() = ends.collect();
     }

@@ -153,8 +153,8 @@ impl Group {
         if let Some(refusal) = self.check_leader(&checked).await? {
             return Ok(refusal);
         }
-        // Until openraft has the new leader's vote, the former leader can still add entries, even if
-        // that leader is this member. So announce the new leader, and check again.
+        // Until openraft has the new leader's vote, the former leader can still add entries, even
+        // if that leader is this member. So announce the new leader, and check again.
         if self.inner.log.vote() < Some(ballot) && checked.append.last().is_some() {
             self.follower().append(Append::announcing(ballot)).await?;
             if let Some(refusal) = self.check_leader(&checked).await? {

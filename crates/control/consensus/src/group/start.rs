@@ -125,6 +125,7 @@ impl Group {
             sole_voter: SoleVoter::default(),
             confirmed: Mutex::default(),
             leader_contact: Mutex::default(),
+            newer_only_voter: Mutex::default(),
             comparison,
             spools,
             read_rounds: Arc::default(),
@@ -143,8 +144,7 @@ impl Group {
         inner.spawn_upkeep(sender, applied, tracked);
         inner.spawn_proposals(queue, seen, clock);
         let inner = Arc::new(inner);
-        let withdrawals = withdrawal::run(Arc::downgrade(&inner), inner.followers.clone());
-        inner.spawn("withdrawals", withdrawals);
+        inner.spawn_comparisons_of_histories();
         Ok(Group { inner })
     }
 }
@@ -228,6 +228,15 @@ impl Inner {
             "failures",
             stop_on_failure(self.raft.clone(), self.failure.clone()),
         );
+    }
+
+    /// Spawns the loops that expel a member which was set back to an older copy.
+    fn spawn_comparisons_of_histories(self: &Arc<Self>) {
+        let withdrawals = withdrawal::run(Arc::downgrade(self), self.followers.clone());
+        self.spawn("withdrawals", withdrawals);
+        let interval = 2 * self.settings.timers.election_max;
+        let search = withdrawal::look_for_only_voters(Arc::downgrade(self), interval);
+        self.spawn("only voters", search);
     }
 
     /// Spawns the loops that keep the log and the tables short.

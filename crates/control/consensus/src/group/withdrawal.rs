@@ -8,8 +8,13 @@
 //!   case: a former leader has resumed from a snapshot, and the others have gone on without it.
 //! - **The leader**, if it has committed nothing that the member lacks, and has itself lost entries
 //!   of its term. It was set back, and the member has changes that must not be given up.
-//! - **An only voter**, if the other one belongs to several voters. A snapshot from before the group
-//!   grew can commit anything alone, so its commits prove nothing.
+//! - **An only voter**, if the other one belongs to several voters that were named later. A
+//!   snapshot from before the group grew can commit anything alone, so its commits prove nothing.
+//!   But if the only voter was named later, the group has shrunk, and the several voters are the
+//!   snapshots.
+//!
+//! Such a snapshot calls itself the leader, and the others may be too few to elect one. So a member
+//! without a leader also compares, and looks for that last case (see [`look_for_only_voters`]).
 //!
 //! A member that withdraws first saves its tables if it may have changes that the others lack (see
 //! [`shared_history`]). It never takes part again under its id.
@@ -24,10 +29,11 @@ use openraft::ReadPolicy;
 
 use crate::group::{Group, Inner};
 use crate::log::Log;
+use crate::raft::peer::Peer;
 use crate::raft::rollback::Followers;
 use crate::raft::running::spawn_uncancellable;
 use crate::raft::shared_history;
-use crate::record::{Fingerprint, Presence, StoredVote, Voters};
+use crate::record::{Fingerprint, Members, Presence, StoredVote, Voters};
 use crate::tables::Store;
 use crate::wire::{Append, History, MemberRequest, PeerResponse};
 
@@ -45,6 +51,8 @@ const NOBODY: u64 = 0;
 struct Comparison {
     leader_voters: Voters,
     member_voters: Voters,
+    /// Whether the leader's voters were named later than the member's.
+    has_leader_newer_voters: bool,
     /// Whether the member has the last entry that the leader has applied.
     leader_entry: Presence,
     /// Whether the leader has the last entry that the member has applied.
@@ -58,8 +66,8 @@ struct Comparison {
 enum Decision {
     Member,
     Leader,
-    /// The member if a majority confirms the leader without it. Otherwise the leader, if it has lost
-    /// entries.
+    /// The member if a majority confirms the leader without it. Otherwise the leader, if it has
+    /// lost entries.
     AskMajority,
     /// Nobody yet. The leader may commit further entries, or another leader may be elected.
     Wait,
@@ -71,11 +79,13 @@ fn decide(found: Comparison) -> Decision {
     match (found.leader_voters, found.member_voters) {
         // After a group has shrunk, either of two only voters can be the snapshot.
         (OnlyThisMember, OnlyThisMember) => Decision::Wait,
+        (OnlyThisMember, Several) if found.has_leader_newer_voters => Decision::Member,
         (OnlyThisMember, Several) => match found.member_entry {
-            Presence::Missing => Decision::Leader,
             Presence::Present => Decision::Member,
-            Presence::Unknown => Decision::Wait,
+            Presence::Missing | Presence::Unknown => Decision::Leader,
         },
+        // The member's disks then show that this leader's metadata is outdated.
+        (_, OnlyThisMember) if !found.has_leader_newer_voters => Decision::Wait,
         // A learner cannot replace the only voter, so it saves what that voter has lost.
         (OnlyThisMember, _) => Decision::Member,
         _ => match found.leader_entry {
@@ -110,7 +120,50 @@ pub(super) async fn run(inner: Weak<Inner>, followers: Arc<Followers>) {
     }
 }
 
+/// While this member of several voters has no leader, expels each member that was set back to a
+/// time when it was the only voter. Runs until the group is dropped.
+pub(super) async fn look_for_only_voters(inner: Weak<Inner>, interval: Duration) {
+    loop {
+        tokio::time::sleep(interval).await;
+        let Some(inner) = inner.upgrade() else {
+            return;
+        };
+        let group = Group { inner };
+        if !group.has_lacked_a_leader_for(interval) {
+            continue;
+        }
+        let mut others = group.members();
+        others.retain(|other| other.node != group.node());
+        let peers = others.into_iter();
+        let peers = peers.map(|other| group.peer(other.node, other.address));
+        // Most members fail here because they are down, which is why there is no leader.
+        join_all(peers.map(|peer| group.expel_if_only_voter(peer, interval))).await;
+    }
+}
+
 impl Group {
+    /// Tells `peer` to withdraw if it is an only voter, and was named before this member's voters.
+    /// They could not have been named without it, so it has lost that entry.
+    async fn expel_if_only_voter(&self, peer: Peer, timeout: Duration) -> io::Result<()> {
+        let own = self.history().await?;
+        let (voters, voters_since) = (own.voters, own.voters_since);
+        let response = peer.send_request(MemberRequest::Compare(own), timeout);
+        let PeerResponse::Compared { history, .. } = response.await.map_err(io::Error::other)?
+        else {
+            return Ok(());
+        };
+        if (voters, history.voters) != (Voters::Several, Voters::OnlyThisMember) {
+            return Ok(());
+        }
+        if history.voters_since > voters_since {
+            *self.inner.newer_only_voter.lock() = Some(peer.address);
+            return Ok(());
+        }
+        let shared = self.shared_index(history).await?;
+        let left = peer.send_request(MemberRequest::Withdraw { shared }, TIMEOUT);
+        left.await.map(drop).map_err(io::Error::other)
+    }
+
     /// As the leader with the vote `ballot`: compares its history with that of `node`, and acts on
     /// the result. Fails once either of the two has withdrawn.
     async fn compare_with(&self, node: u64, ballot: StoredVote) -> io::Result<()> {
@@ -118,7 +171,7 @@ impl Group {
         let member = member.ok_or_else(|| io::Error::other("it is no longer a member"))?;
         let peer = self.peer(node, member.address);
         let own = self.history().await?;
-        let leader_voters = own.voters;
+        let (leader_voters, voters_since) = (own.voters, own.voters_since);
         let response = peer.send_request(MemberRequest::Compare(own), TIMEOUT);
         let (other, leader_entry, shared) = match response.await.map_err(io::Error::other)? {
             PeerResponse::Compared {
@@ -137,6 +190,7 @@ impl Group {
         let found = Comparison {
             leader_voters,
             member_voters: other.voters,
+            has_leader_newer_voters: voters_since > other.voters_since,
             leader_entry,
             member_entry: look_for(summary.applied),
             has_leader_lost_entries: summary.vote == Some(ballot)
@@ -255,8 +309,19 @@ impl Group {
 
     async fn history(&self) -> io::Result<History> {
         let (me, first_own) = (self.node(), self.inner.first_own_index);
-        self.with_files(move |log, store| shared_history::describe(me, first_own, log, store))
-            .await
+        let describe =
+            move |log: &Log, store: &Store| shared_history::describe(me, first_own, log, store);
+        let mut history = self.with_files(describe).await?;
+        if history.voters == Voters::OnlyThisMember {
+            // After a restart, the log may name other voters, which the tables do not know yet.
+            let newest = self.inner.raft.with_raft_state(move |state| {
+                let newest = state.membership_state.effective();
+                let since = newest.log_id().as_ref().map_or(0, |id| id.index());
+                (Members::of(newest.membership()).voters(me), since)
+            });
+            (history.voters, history.voters_since) = newest.await.map_err(io::Error::other)?;
+        }
+        Ok(history)
     }
 
     async fn shared_index(&self, other: History) -> io::Result<Option<u64>> {
@@ -285,23 +350,27 @@ mod tests {
     fn the_side_without_a_majority_withdraws() {
         #[rustfmt::skip]
         let cases = [
-            // case                                leader   member   its entry, the member's, lost
-            ("a former leader has resumed",        Several, Several, Missing, Present, false, Member),
-            ("both have committed their own",      Several, Several, Missing, Missing, true,  Member),
-            ("the leader has resumed",             Several, Several, Present, Missing, true,  Leader),
-            ("a new leader has applied little",    Several, Several, Present, Missing, false, Wait),
-            ("the member has purged its log",      Several, Several, Unknown, Missing, true,  AskMajority),
-            ("the member is from before growth",   Several, Alone,   Missing, Unknown, false, Member),
-            ("the leader is from before growth",   Alone,   Several, Missing, Missing, false, Leader),
-            ("the same, with a purged log",        Alone,   Several, Missing, Unknown, false, Wait),
-            ("the member is from before a shrink", Alone,   Several, Missing, Present, false, Member),
-            ("two only voters",                    Alone,   Alone,   Missing, Missing, false, Wait),
-            ("the first of two servers",           Alone,   Learner, Present, Missing, true,  Member),
+            // case                                leader   member   newer  its entry, the member's, lost
+            ("a former leader has resumed",        Several, Several, false, Missing, Present, false, Member),
+            ("both have committed their own",      Several, Several, false, Missing, Missing, true,  Member),
+            ("the leader has resumed",             Several, Several, false, Present, Missing, true,  Leader),
+            ("a new leader has applied little",    Several, Several, false, Present, Missing, false, Wait),
+            ("the member has purged its log",      Several, Several, false, Unknown, Missing, true,  AskMajority),
+            ("the member is from before growth",   Several, Alone,   true,  Missing, Unknown, false, Member),
+            ("the leader is from before a shrink", Several, Alone,   false, Missing, Missing, false, Wait),
+            ("the leader is from before growth",   Alone,   Several, false, Missing, Missing, false, Leader),
+            ("the same, with a purged log",        Alone,   Several, false, Missing, Unknown, false, Leader),
+            ("the member is from before a shrink", Alone,   Several, true,  Missing, Missing, false, Member),
+            ("two only voters",                    Alone,   Alone,   true,  Missing, Missing, false, Wait),
+            ("the first of two servers",           Alone,   Learner, false, Present, Missing, true,  Member),
         ];
-        for (case, leader, member, leader_entry, member_entry, has_lost, expected) in cases {
+        for (case, leader, member, is_newer, leader_entry, member_entry, has_lost, expected) in
+            cases
+        {
             let found = Comparison {
                 leader_voters: leader,
                 member_voters: member,
+                has_leader_newer_voters: is_newer,
                 leader_entry,
                 member_entry,
                 has_leader_lost_entries: has_lost,

@@ -34,8 +34,8 @@ impl RequestedEntries {
 pub(crate) struct Contents {
     pub(crate) vote: Option<StoredVote>,
     pub(crate) purged: Option<EntryId>,
-    /// The checksum of the last purged entry. The log of a member that was absent often ends at that
-    /// entry, because the purge has waited for that member.
+    /// The checksum of the last purged entry. The log of a member that was absent often ends at
+    /// that entry, because the purge has waited for that member.
     purged_crc: Option<u32>,
     /// The last entry, or the last purged one if there are no others.
     pub(crate) last: Option<EntryId>,

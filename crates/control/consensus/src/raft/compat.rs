@@ -1,8 +1,9 @@
 //! Talks to members of release 0.8.0 or earlier, which compare only the ids of entries.
 //!
 //! A member always sends the checked form of a request first, because the first append after an
-//! election is the one that matters. It uses the older form only if the receiver says that it cannot
-//! decode the request. A timeout is no such sign, or one lost message would switch the checks off.
+//! election is the one that matters. It uses the older form only if the receiver says that it
+//! cannot decode the request. A timeout is no such sign, or one lost message would switch the
+//! checks off.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

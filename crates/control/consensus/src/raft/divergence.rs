@@ -1,16 +1,16 @@
 //! Detects that the histories of a leader and a member differ, because a member was set back to an
 //! older copy of itself.
 //!
-//! **By ids.** `c` is off, and `a` and `b` commit entry 9 in term 1. Both crash. `b` returns from an
-//! older disk image, and elects a leader with `c`, whose entry 9 is of term 2. Raft cannot prevent
-//! this, and only `a` can notice it. Each leader has all committed entries (Raft, §5.4), and terms
-//! never decrease along a log. So `a` compares the leader's entries with the last entry that it has
-//! applied itself. If no log could contain both, entries were lost. `a` then saves its tables, and
-//! withdraws from the group (see [`rollback`](super::rollback)).
+//! **By ids.** `c` is off, and `a` and `b` commit entry 9 in term 1. Both crash. `b` returns from
+//! an older disk image, and elects a leader with `c`, whose entry 9 is of term 2. Raft cannot
+//! prevent this, and only `a` can notice it. Each leader has all committed entries (Raft, §5.4),
+//! and terms never decrease along a log. So `a` compares the leader's entries with the last entry
+//! that it has applied itself. If no log could contain both, entries were lost. `a` then saves its
+//! tables, and withdraws from the group (see [`rollback`](super::rollback)).
 //!
-//! **By contents.** Ids are not enough if the member that was set back leads. It can resume its term
-//! from a snapshot of its memory, or win the same term again, and give the same ids to other entries.
-//! So both sides compare [fingerprints](crate::log::fingerprint):
+//! **By contents.** Ids are not enough if the member that was set back leads. It can resume its
+//! term from a snapshot of its memory, or win the same term again, and give the same ids to other
+//! entries. So both sides compare [fingerprints](crate::log::fingerprint):
 //!
 //! - A follower checks before it appends, so it never continues a different history
 //!   ([`reuses_an_id`]).
@@ -50,8 +50,9 @@ const TERMS: &str = "terms";
 /// The number of terms that are remembered. A guess: a stable group has a few in a month.
 const MAX_TERMS: usize = 1000;
 
-/// Returns whether a request names an entry whose id belongs to a different entry in `log`. Openraft
-/// would take the two entries for the same. `previous_crc` is the checksum of `append.previous`.
+/// Returns whether a request names an entry whose id belongs to a different entry in `log`.
+/// Openraft would take the two entries for the same. `previous_crc` is the checksum of
+/// `append.previous`.
 pub(crate) fn reuses_an_id(append: &Append, previous_crc: Option<u32>, log: &Log) -> bool {
     let end = log.bounds().last.map_or(0, |last| last.index + 1);
     let mut crc = previous_crc;
@@ -88,8 +89,8 @@ pub(crate) fn summarize(log: &Log, store: &Store) -> LogSummary {
 /// Returns whether `log`, which belongs to the leader with the vote `ballot`, lacks an entry of a
 /// member that it must have.
 ///
-/// A leader has all entries that were committed up to its term, and all entries of its own term. Its
-/// log only grows, so a delayed summary cannot make a correct leader look wrong.
+/// A leader has all entries that were committed up to its term, and all entries of its own term.
+/// Its log only grows, so a delayed summary cannot make a correct leader look wrong.
 pub(crate) fn is_missing_at_leader(member: &LogSummary, ballot: StoredVote, log: &Log) -> bool {
     // A member of a later term may have applied entries that this leader has never seen.
     let is_later = member.vote.is_some_and(|vote| vote.term > ballot.term);

@@ -118,8 +118,8 @@ impl Connection {
         response
     }
 
-    /// Sends a request as [`Self::send`] does, and returns the response and the member's level. Fails
-    /// if the member's history differs, so that openraft does not count the response.
+    /// Sends a request as [`Self::send`] does, and returns the response and the member's level.
+    /// Fails if the member's history differs, so that openraft does not count the response.
     async fn append(
         &mut self,
         append: Append,

@@ -38,8 +38,8 @@ impl Peer {
         self.check_rollback(response)
     }
 
-    /// Sends a request that has an older form, which is used if the member does not know the new one
-    /// (see [`compat`]).
+    /// Sends a request that has an older form, which is used if the member does not know the new
+    /// one (see [`compat`]).
     pub(crate) async fn send_checked(
         &self,
         mut ask: MemberRequest,

@@ -1,20 +1,21 @@
 //! Finds out whether a member that must leave has changes which the others lack.
 //!
-//! Example: `a` is set back to a snapshot from the time when it was the only voter. It elects itself
-//! and commits alone, until the real leader reaches it. If no client has written anything meanwhile,
-//! `a` has nothing to save, and the store needs no operator.
+//! Example: `a` is set back to a snapshot from the time when it was the only voter. It elects
+//! itself and commits alone, until the real leader reaches it. If no client has written anything
+//! meanwhile, `a` has nothing to save, and the store needs no operator.
 //!
 //! So `a` names *landmarks* from its last change by a user onwards. If the leader has one of them,
 //! it has that change too. The first kind of landmark is the fingerprint of an entry.
 //!
 //! But the leader has usually purged those entries, or has joined with a snapshot. So the second
 //! kind is the last event of the cluster before `a` was started again. Each start of an only voter
-//! records an event, and the tables keep events far longer than the log keeps entries. If the leader
-//! has that event, then the process that made the change has run in the leader's history too.
+//! records an event, and the tables keep events far longer than the log keeps entries. If the
+//! leader has that event, then the process that made the change has run in the leader's history
+//! too.
 //!
-//! Limit: a process that resumes from a snapshot of its memory records no event. Its own changes are
-//! therefore never judged by events. If it is also restarted before any other member reaches it,
-//! only the time of its last change reveals that this change is newer than the snapshot.
+//! Limit: a process that resumes from a snapshot of its memory records no event. Its own changes
+//! are therefore never judged by events. If it is also restarted before any other member reaches
+//! it, only the time of its last change reveals that this change is newer than the snapshot.
 
 use std::io;
 
@@ -47,9 +48,12 @@ struct LastChange {
 /// Describes the history of the member `me`. `first_own` is the first index that this process can
 /// have written. Blocks.
 pub(crate) fn describe(me: u64, first_own: u64, log: &Log, store: &Store) -> io::Result<History> {
+    // Read the voters first, so that the summary includes the entry that has named them.
+    let applied = store.applied();
     let mut history = History {
         summary: divergence::summarize(log, store),
-        voters: store.voters(me),
+        voters: applied.members.voters(me),
+        voters_since: applied.members_at.map_or(0, |at| at.index),
         landmarks: Vec::new(),
     };
     // Any other member saves all that it has applied, unless the leader has it.

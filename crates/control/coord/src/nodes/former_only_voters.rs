@@ -1,9 +1,13 @@
 //! Tells outdated metadata from disks that a rolled-back server has used alone.
 //!
-//! A disk whose rollback counter is ahead normally shows that this metadata is outdated. But a server
-//! that was set back to a time when it was the only voter leads by itself until the others reach it,
-//! and advances the counters of its own disks meanwhile. Those disks are old copies, and say nothing
-//! about this metadata. So they are recorded as rolled back, and the store keeps working.
+//! A disk whose rollback counter is ahead normally shows that this metadata is outdated. But a
+//! server that was set back to a time when it was the only voter leads by itself until the others
+//! reach it, and advances the counters of its own disks meanwhile. Those disks are old copies, and
+//! say nothing about this metadata. So they are recorded as rolled back, and the store keeps
+//! working.
+//!
+//! The leader knows of such a server only until that server rejoins. So a disk of it that does not
+//! respond by then is recorded too. Otherwise it would stop the store when it returns.
 
 use std::time::Duration;
 
@@ -23,7 +27,8 @@ const RESPONSE_WITHIN: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// Returns whether the server of the disk `known` has withdrawn as a former only voter. Waits for
-/// the first response of its coordinator after `since`, because its disks may have responded sooner.
+/// the first response of its coordinator after `since`, because its disks may have responded
+/// sooner.
 pub(super) async fn has_used(core: &Core, known: &Known, since: Instant) -> bool {
     let Some(server) = names::server(&known.row.addr).filter(|_| !core.is_sole_voter()) else {
         return false;
@@ -43,7 +48,18 @@ pub(super) async fn has_used(core: &Core, known: &Known, since: Instant) -> bool
     }
 }
 
-/// Records that the disk `known`, which shows the rollback counter `found`, was rolled back.
+/// Returns the servers that have withdrawn as former only voters, and have not rejoined yet.
+pub(super) fn servers(core: &Core) -> Vec<String> {
+    let mut members = core.group.members();
+    members.retain(|member| core.group.was_only_voter(member.node));
+    let servers = members
+        .iter()
+        .filter_map(|member| names::server(&member.address));
+    servers.map(String::from).collect()
+}
+
+/// Records that the disk `known` was rolled back. `found` is the rollback counter that it shows, or
+/// 0 if it does not respond.
 pub(super) async fn record_rollback(
     core: &Core,
     known: &Known,
@@ -53,13 +69,16 @@ pub(super) async fn record_rollback(
     let Some(incarnation) = row.incarnation.or(row.lost.map(|loss| loss.was)) else {
         return Ok(());
     };
+    if row.lost.is_some_and(|loss| loss.cause != LossCause::Silent) {
+        return Ok(());
+    }
     let cause = LossCause::OlderRollbackCounter {
         found,
         known: row.rollback_counter.before,
     };
     tracing::error!(%node, addr = row.addr,
-        "a server that was set back to an old copy has used this disk alone, so its replicas count \
-         as missing; `kvfs status` shows the next step");
+        "a server that was set back to an old copy may have used this disk alone, so its replicas \
+         count as missing; `kvfs status` shows the next step");
 
     // A disk that is lost because it did not respond can get another cause only after its return.
     let mut commands = Vec::from_iter(row.lost.map(|_| Command::ReturnNode { node, incarnation }));

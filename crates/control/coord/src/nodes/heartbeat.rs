@@ -23,6 +23,7 @@ use domain::record::ClusterRow;
 use domain::registry::{LossCause, NodeRow, Recognition};
 use domain::view::{Health, NodeView};
 use futures_util::future::join_all;
+use membership::names;
 use meta::{Command, query};
 
 use crate::core::Core;
@@ -62,6 +63,7 @@ pub(crate) async fn round(core: &Arc<Core>) -> Result<(), MetaError> {
     };
     let nodes = query::nodes(&tables)?;
     drop(tables);
+    let former_only_voters = former_only_voters::servers(core);
     let probed = join_all(
         nodes
             .iter()
@@ -74,6 +76,9 @@ pub(crate) async fn round(core: &Arc<Core>) -> Result<(), MetaError> {
     let ahead = Vec::from_iter(probed.iter().filter_map(Probed::ahead_of_metadata));
     if cluster.outdated.is_none() {
         explain_counters(core, &ahead).await?;
+        for server in &former_only_voters {
+            give_up_absent_disks(core, server, &probed).await?;
+        }
     }
     let settled = ahead.is_empty() && cluster.outdated.is_none();
     if settled && follow_moves(core, &probed).await {
@@ -319,6 +324,29 @@ async fn explain_counters(core: &Arc<Core>, ahead: &[(&Known, u64)]) -> Result<(
     }
     for (known, rollback_counter) in ahead {
         former_only_voters::record_rollback(core, known, *rollback_counter).await?;
+    }
+    Ok(())
+}
+
+/// Records the disks of a former only voter that do not respond as rolled back, unless another disk
+/// shows that only the data directory of that server was set back.
+async fn give_up_absent_disks(core: &Core, server: &str, all: &[Probed]) -> Result<(), MetaError> {
+    let is_own = |disk: &&Probed| names::server(&disk.known.row.addr) == Some(server);
+    let is_current = |disk: &Probed| {
+        let status = disk.status.as_ref();
+        status.is_ok_and(|status| disk.known.compare(status) == Recognition::Itself)
+    };
+    if all.iter().filter(is_own).any(is_current) {
+        return Ok(());
+    }
+    for disk in all.iter().filter(is_own) {
+        let has_header = disk
+            .status
+            .as_ref()
+            .is_ok_and(|status| status.identity.is_some());
+        if !has_header {
+            former_only_voters::record_rollback(core, &disk.known, 0).await?;
+        }
     }
     Ok(())
 }

@@ -357,8 +357,8 @@ impl Run<'_> {
             self.report(Promise::StatusTells, how);
         }
 
-        // To prove that it has no changes of its own, the victim needs its log since the rollback. If
-        // it has resumed from its memory, the leader needs those entries too.
+        // To prove that it has no changes of its own, the victim needs its log since the rollback.
+        // If it has resumed from its memory, the leader needs those entries too.
         let has_proof = !self.plan.purges
             || self.plan.snapshot != Snapshot::Memory && self.plan.kept_entries() >= 40;
         let mut warnings = status.warnings.iter();

@@ -133,7 +133,8 @@ impl Plan {
     }
 
     /// Returns the number of applied entries that the members keep. An idle store writes more in
-    /// the time after the snapshot, so with [`Self::purges`], the leader lacks the victim's entries.
+    /// the time after the snapshot, so with [`Self::purges`], the leader lacks the victim's
+    /// entries.
     pub(super) fn kept_entries(&self) -> u64 {
         if self.purges {
             (self.age_seconds / 6).max(4)

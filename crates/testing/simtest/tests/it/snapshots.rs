@@ -3,6 +3,7 @@
 //! With `KVFS_LOG=info`, or another filter, a run prints its steps and the logs of all servers.
 
 mod false_alarms;
+mod only_voters;
 
 use std::ops::Range;
 

@@ -49,6 +49,7 @@ fn history(voters: Voters) -> History {
     History {
         summary: SUMMARY,
         voters,
+        voters_since: 11,
         landmarks: vec![Landmark::Entry(FINGERPRINT), event],
     }
 }
@@ -198,7 +199,7 @@ fn responses_keep_their_bytes() {
 fn check<T: Serialize + DeserializeOwned>(message: &T, expected: &str) {
     let expected = expected
         .replace("SUMMARY", "01030104 01050601ac02 00")
-        .replace("LANDMARKS", "02 00050601ac02 010708090a");
+        .replace("LANDMARKS", "0b 02 00050601ac02 010708090a");
     let expected = expected.replace(' ', "").replace("HASH", &hex(&MARK.hash));
     let bytes = wire::encode(message);
     assert_eq!(hex(&bytes), format!("05{expected}"));

@@ -187,12 +187,12 @@ async fn start(entries: u64) -> (Site, [usize; 3]) {
     (site, servers)
 }
 
-fn group(site: &Site, server: usize) -> Group {
+pub(super) fn group(site: &Site, server: usize) -> Group {
     let handle = site.cluster.handle(Server(server));
     handle.unwrap().group().unwrap()
 }
 
-async fn until_put(site: &Site, server: usize, key: &'static str) {
+pub(super) async fn until_put(site: &Site, server: usize, key: &'static str) {
     let client = &site.clients[server];
     until("a put succeeds", async || {
         let put = client.send(Method::PUT, key.as_bytes(), key.into());
@@ -207,7 +207,7 @@ async fn put_many(site: &Site, server: usize) {
     }
 }
 
-async fn read(site: &Site, server: usize, key: &str) {
+pub(super) async fn read(site: &Site, server: usize, key: &str) {
     let get = site.clients[server].send(Method::GET, key.as_bytes(), "".into());
     assert_eq!(get.await.unwrap(), key);
 }

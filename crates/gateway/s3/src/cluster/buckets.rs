@@ -89,6 +89,11 @@ impl Cluster {
         name: &BucketName,
         mut bucket: Bucket,
     ) -> Result<Option<Arc<Bucket>>> {
+        // Many clients create their bucket before each upload. A refused command would be logged,
+        // and a recovery would have to take it for a change that it must not give up.
+        if let Some(known) = self.bucket_if_any(name).await? {
+            return Ok(Some(known));
+        }
         if self.objects.encrypts_new(name) {
             self.new_envelope(Some(&Encryption::Managed)).await?;
             bucket.encryption = Some(BucketEncryption::default());

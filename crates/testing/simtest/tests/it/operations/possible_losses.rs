@@ -45,6 +45,21 @@ fn recovery_keeps_the_history_that_the_operator_has_kept() {
 }
 
 #[test]
+fn creation_of_an_existing_bucket_is_no_reason_for_a_choice() {
+    on_one_thread(async {
+        let site = roll_back_and(async |site| {
+            // Many clients send this request before each upload. Its result does not matter here.
+            let create = site.clients[0].send(http::Method::PUT, b"", "".into());
+            create.await.ok();
+        });
+        let site = site.await;
+        let output = site.run(0, RECOVER).await;
+        assert_eq!(output.code, 0, "{output:?}");
+        has_only(&site, MONDAY, TUESDAY).await;
+    })
+}
+
+#[test]
 fn operator_chooses_either_of_two_histories_by_its_name() {
     for (name, kept, dropped) in [("earlier", MONDAY, TUESDAY), ("current", TUESDAY, MONDAY)] {
         for loses_data_dir in [false, true] {
@@ -299,6 +314,11 @@ async fn two_histories() -> Site {
 
 /// Does the same, and puts the objects `later` after the rollback.
 async fn roll_back(later: Range<u64>) -> Site {
+    roll_back_and(async |site| put(site, 0, later).await).await
+}
+
+/// Does the same, and lets a client do `work` after the rollback.
+async fn roll_back_and(work: impl AsyncFnOnce(&Site)) -> Site {
     let site = start(Shape::of(&[2, 2])).await;
     until_state(&site, LogReplicaState::OtherServer).await;
     let image = site.files(0).image();
@@ -310,7 +330,7 @@ async fn roll_back(later: Range<u64>) -> Site {
     site.restore(0, &image);
     site.switch_on(0);
     pass(10 * SECOND).await;
-    put(&site, 0, later).await;
+    work(&site).await;
     pass(15 * SECOND).await;
     site.switch_on(1);
     until_warning(&site, 0, WarningCode::ChangesLost).await;

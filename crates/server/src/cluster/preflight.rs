@@ -88,17 +88,7 @@ pub async fn check(
         "{} was made by `kvfs up --processes`; move its buckets with `kvfs import`",
         data_dir.path.display()
     );
-    let mut disk_labels = BTreeMap::new();
-    for disk in layout.used() {
-        let of_disk = match &disk.path {
-            Some(path) => found[path].disk_labels.clone(),
-            // Ignore an error here, because the data node reports it when it opens the directory.
-            None => {
-                disk_labels::read(data_dir, &node_directory(disk, data_dir)).unwrap_or_default()
-            }
-        };
-        disk_labels.extend(of_disk.map(|of_disk| (disk.slot, of_disk)));
-    }
+    let disk_labels = labels_by_slot(data_dir, &layout, &found);
     if layout.used().any(|disk| disk.path.is_none()) {
         let of_data_dir = inspection::of_data_dir(platform, data_dir).await;
         found.insert(data_dir.path.clone(), of_data_dir);
@@ -172,6 +162,26 @@ pub async fn check(
         is_proven,
         creates_from,
     })
+}
+
+/// Returns the labels of each disk that is in use and has any.
+fn labels_by_slot(
+    data_dir: &DataDir,
+    layout: &Layout,
+    found: &Inspections,
+) -> BTreeMap<u32, DiskLabels> {
+    let mut disk_labels = BTreeMap::new();
+    for disk in layout.used() {
+        let of_disk = match &disk.path {
+            Some(path) => found[path].disk_labels.clone(),
+            // Ignore an error here, because the data node reports it when it opens the directory.
+            None => {
+                disk_labels::read(data_dir, &node_directory(disk, data_dir)).unwrap_or_default()
+            }
+        };
+        disk_labels.extend(of_disk.map(|of_disk| (disk.slot, of_disk)));
+    }
+    disk_labels
 }
 
 /// Detects that this server has created a second store beside an existing cluster, and must stop.

@@ -514,6 +514,7 @@ fn adds_rows(change: &Change) -> bool {
             | Change::Append { .. }
             | Change::SetBucket { .. }
             | Change::PutVersion(_)
+            | Change::CopyOntoItself { .. }
             | Change::SetVersion(_)
             | Change::BeginUpload { .. }
             | Change::PutPart(_)

@@ -447,6 +447,13 @@ pub enum Change {
         /// change.
         settings: Option<LogPosition>,
     },
+    /// Writes a copy of an object onto itself, unless the object or its attributes have changed.
+    CopyOntoItself {
+        /// The log position of the last change of the object that was copied.
+        seen: LogPosition,
+        /// The new version.
+        put: Box<PutVersion>,
+    },
 }
 
 impl Change {
@@ -499,7 +506,9 @@ impl Change {
             Change::Dated { change, .. } => change.undated().objects(),
             Change::Replica(change) => vec![change.name().clone()],
             Change::Site(change) => change.objects(),
-            Change::Feed(FeedChange::Put(_, put)) => vec![put.put.name.clone()],
+            Change::Feed(FeedChange::Put(_, put)) | Change::CopyOntoItself { put, .. } => {
+                vec![put.put.name.clone()]
+            }
             Change::Feed(FeedChange::RevertAs { bucket, key, .. }) => vec![ObjectName {
                 bucket: bucket.clone(),
                 key: key.key.clone(),
@@ -530,6 +539,7 @@ impl Change {
             } => Some(&put.body),
             Change::PutBackup(put) => Some(&put.body),
             Change::Feed(FeedChange::Put(_, put))
+            | Change::CopyOntoItself { put, .. }
             | Change::Replica(ReplicaChange::Put(_, put))
             | Change::Dated {
                 change: DatedChange::Put(put),
@@ -550,7 +560,7 @@ impl Change {
     /// Returns the feature level that a coordinator must support to apply the change.
     pub fn level(&self) -> u32 {
         match self {
-            Change::DeleteBucketAndUploads { .. } => ATOMIC_LEVEL,
+            Change::DeleteBucketAndUploads { .. } | Change::CopyOntoItself { .. } => ATOMIC_LEVEL,
             Change::Site(_) => SITES_LEVEL,
             Change::Replica(_) => REPLICA_LEVEL,
             _ if matches!(self.body(), Some(NewBody::Compressed { .. })) => COMPRESSION_LEVEL,

@@ -184,9 +184,9 @@ pub const COMPRESSING_REWRITE_LEVEL: u32 = 19;
 /// server would keep accepting the old admin token.
 pub const CREDENTIAL_ROTATION_LEVEL: u32 = 19;
 
-/// From this level on, one command removes a bucket together with its multipart uploads, and one
-/// command enables or disables an access key. Before, a concurrent change could come between the
-/// steps of either.
+/// From this level on, a single command removes a bucket with its multipart uploads, enables or
+/// disables an access key, or copies an object onto itself with its tags. At lower levels, a
+/// concurrent change can come between the steps of each.
 pub const ATOMIC_LEVEL: u32 = 20;
 
 /// From this level on, a store tells other sites that it can store the delete markers of their

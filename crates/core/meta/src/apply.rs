@@ -1,6 +1,7 @@
 //! Applies a log entry to the tables. The function is pure: the same tables and entry always give
 //! the same tables and replies.
 
+use domain::event::Event;
 use domain::event::{Event, EventKind};
 use domain::record::{ClusterRow, RepairSettings, TotalsRow};
 use domain::{LogPosition, clock_history};
@@ -212,12 +213,7 @@ impl Machine<'_> {
                 Ok(Reply::Done)
             }
             Command::RequireGateways { level } => self.require_gateways(*level),
-            Command::Record { events } => {
-                for event in events {
-                    self.record(event.clone())?;
-                }
-                Ok(Reply::Done)
-            }
+            Command::Record { events } => self.record_all(events),
             Command::AddNode { addr } => self.add_node(addr),
             Command::RenumberNode { node, to } => self.renumber_node(*node, *to),
             Command::SetConfig { seen, rows } => self.set_config(*seen, rows),
@@ -292,6 +288,13 @@ impl Machine<'_> {
             Command::Fork { target, step } => self.fork(target, step),
             Command::Offsite { name, step } => self.offsite(name, step),
         }
+    }
+
+    fn record_all(&mut self, events: &[Event]) -> Result<Reply, CommandError> {
+        for event in events {
+            self.record(event.clone())?;
+        }
+        Ok(Reply::Done)
     }
 
     fn set_repair(&mut self, settings: RepairSettings) -> Result<Reply, CommandError> {

@@ -84,6 +84,9 @@ impl Machine<'_> {
                 attributes,
             } => self.set_bucket(bucket, *seen, *versioning, attributes)?,
             Change::PutVersion(put) => return self.put_version_of(lease, put, None),
+            Change::CopyOntoItself { seen, put } => {
+                return self.copy_onto_itself(lease, *seen, put);
+            }
             Change::Feed(change) => return self.change_feed(lease, change),
             Change::SetVersion(set) => self.set_version(set, ChangeKind::Attributes)?,
             Change::DeleteVersions {

@@ -225,6 +225,20 @@ impl Machine<'_> {
         })
     }
 
+    /// Writes a copy of an object onto itself, if the last change of that object is still `seen`.
+    pub fn copy_onto_itself(
+        &mut self,
+        lease: LogPosition,
+        seen: LogPosition,
+        put: &PutVersion,
+    ) -> Result<Outcome, CommandError> {
+        let current = find(&*self.tables, &put.put.name, None)?;
+        if current.is_none_or(|current| current.row.origin(current.at).changed_at != seen) {
+            return Err(Refusal::Changed.into());
+        }
+        self.put_version_of(lease, put, Some(ChangeKind::Copy))
+    }
+
     /// Changes the attributes and the object lock of an existing version.
     pub fn set_version(&mut self, set: &SetVersion, kind: ChangeKind) -> Result<(), CommandError> {
         self.set_attributes(set, kind, None)

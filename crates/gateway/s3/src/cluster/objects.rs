@@ -15,7 +15,7 @@ use domain::change::{
 use domain::encryption::Encryption;
 use domain::feed::ChangeKind;
 use domain::id::hex;
-use domain::level::FEED_LEVEL;
+use domain::level::{ATOMIC_LEVEL, FEED_LEVEL};
 use domain::record::ObjectName;
 use domain::usage::Destination;
 use domain::{BucketName, LogPosition, ObjectKey};
@@ -37,13 +37,29 @@ use crate::wire::error::{Code, Result, S3Error};
 impl Cluster {
     /// Writes a new version of an object. Without a retention of its own, it gets the default of
     /// its bucket.
-    pub async fn put(
+    pub fn put(
+        &self,
+        name: &ObjectName,
+        attributes: Attributes,
+        content: Content,
+        when: Precondition,
+    ) -> impl Future<Output = Result<Stored>> {
+        self.put_unless_changed(name, attributes, content, when, None)
+    }
+
+    /// Does the same as [`Self::put`]. For a copy of an object onto itself, `seen` is the position
+    /// of that object's last change, and a later change makes the put fail with `OperationAborted`.
+    pub async fn put_unless_changed(
         &self,
         name: &ObjectName,
         mut attributes: Attributes,
         content: Content,
         when: Precondition,
+        mut seen: Option<LogPosition>,
     ) -> Result<Stored> {
+        if seen.is_some() && !self.has_level(ATOMIC_LEVEL).await? {
+            seen = None;
+        }
         self.add_default_retention(&name.bucket, &mut attributes)
             .await?;
         let when = with_stored_tags(when);
@@ -67,6 +83,10 @@ impl Cluster {
             new_version(name, &attributes, summary, body, size, condition),
             kind,
         ) {
+            (Change::PutVersion(put), _) if let Some(seen) = seen => {
+                let put = Box::new(put);
+                Change::CopyOntoItself { seen, put }
+            }
             (Change::PutVersion(put), Some(kind)) if is_labelled => {
                 Change::Feed(FeedChange::Put(kind, Box::new(put)))
             }

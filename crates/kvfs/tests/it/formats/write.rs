@@ -56,6 +56,7 @@ pub fn store(to: &Path) {
         requests.extend(write_safeguards(&store));
         requests.extend(write_forks(&store));
         requests.extend(write_deleted_uploads(&store));
+        requests.extend(write_copy_onto_itself(&store));
         requests.extend(write_fallback(&store));
         requests.extend(write_quota(&store));
         requests.push(write_class(&store));
@@ -92,6 +93,23 @@ fn write_deleted_uploads(store: &LegacyCluster) -> Vec<Request> {
     owner.send("DELETE abandoned", &[], "");
     owner.send("PUT abandoned", &[], "");
     vec![owner.later("GET abandoned?uploads")]
+}
+
+/// Replaces the metadata of an object with a copy onto itself, which keeps the tags.
+fn write_copy_onto_itself(store: &LegacyCluster) -> Vec<Request> {
+    let owner = User::create(store, "copier");
+    owner.send("PUT copies", &[], "");
+    owner.send("PUT copies/a", &[("x-amz-tagging", "kept=yes")], "content");
+    let copy = [
+        ("x-amz-copy-source", "/copies/a"),
+        ("x-amz-metadata-directive", "REPLACE"),
+        ("x-amz-meta-state", "new"),
+    ];
+    owner.send("PUT copies/a", &copy, "");
+    vec![
+        owner.later("GET copies/a"),
+        owner.later("GET copies/a?tagging"),
+    ]
 }
 
 fn command(line: &str) -> Request {

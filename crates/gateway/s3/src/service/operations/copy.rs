@@ -216,6 +216,9 @@ pub(in crate::service) async fn object(call: &RequestContext<'_>) -> Result<Resp
             if_none_match: None,
         };
     }
+    // Nor may it bring back the tags that it has read, if they were changed meanwhile.
+    let keeps_tags = is_pinned && keeps(call, "x-amz-tagging-directive")?;
+    let seen = keeps_tags.then_some(source.opened.object.origin.changed_at);
     let (version, tags) = (source.shown_version(), attributes.tags.clone());
     // In two cases, the copy must not share the stored content of its source. Copying an encrypted
     // object onto itself is the way to encrypt it again with the newest version of its KMS key. And
@@ -227,7 +230,10 @@ pub(in crate::service) async fn object(call: &RequestContext<'_>) -> Result<Resp
         .is_some_and(|envelope| matches!(envelope.parent, Parent::Client { .. }));
     let is_written = of_client || (source.name == name && encryption.is_some());
     let content = checksums::copy(source.opened, None, algorithm, is_written).await?;
-    let stored = call.store().put(&name, attributes, content, when).await;
+    let stored = call
+        .store()
+        .put_unless_changed(&name, attributes, content, when, seen)
+        .await;
     let stored = stored.map_err(|error| match error.code {
         Code::PreconditionFailed | Code::NoSuchKey if is_pinned => Code::OperationAborted.into(),
         _ => of_source(error),

@@ -65,6 +65,21 @@ fn copy_onto_itself_does_not_undo_a_put() {
 }
 
 #[test]
+fn copy_onto_itself_does_not_undo_a_change_of_tags() {
+    in_each_gap(async |race| {
+        race.other("PUT /docs/a x-amz-tagging:state=old | content -> 200")
+            .await;
+        let copy = "PUT /docs/a x-amz-copy-source:/docs/a x-amz-metadata-directive:REPLACE";
+        let tag = "PUT /docs/a?tagging | <Tagging><TagSet><Tag><Key>state</Key><Value>new</Value>\
+                   </Tag></TagSet></Tagging> -> 200";
+        let (status, text) = race.send(copy, "", &[tag]).await;
+        assert_eq!(status, 200, "{text}");
+        race.other("GET /docs/a?tagging -> 200 <Value>new</Value>")
+            .await;
+    });
+}
+
+#[test]
 fn bucket_that_is_deleted_meanwhile_is_created() {
     in_each_gap(async |race| {
         let (status, text) = race.send("PUT /docs", "", &["DELETE /docs -> 204"]).await;

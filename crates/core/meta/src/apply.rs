@@ -1,7 +1,6 @@
 //! Applies a log entry to the tables. The function is pure: the same tables and entry always give
 //! the same tables and replies.
 
-use domain::event::Event;
 use domain::event::{Event, EventKind};
 use domain::record::{ClusterRow, RepairSettings, TotalsRow};
 use domain::{LogPosition, clock_history};

@@ -22,7 +22,7 @@ pub fn status(roster: &Roster, has_cluster: bool) -> LocalStatus {
     let reports = roster.up.iter().map(|(name, peer)| (name, &peer.report));
     let (newest_name, newest) = reports
         .filter(|(_, report)| report.log.is_some())
-        .max_by_key(|(_, report)| (report.leads, report.log))
+        .max_by_key(|(_, report)| (report.leads, !is_former_only_voter(report), report.log))
         .unwrap_or((&roster.own, own));
     let leader = roster
         .up
@@ -70,6 +70,13 @@ pub fn status(roster: &Roster, has_cluster: bool) -> LocalStatus {
     }
 }
 
+/// Returns whether a server has withdrawn because it was set back to a time when it was the only
+/// voter. Its log can look newer than the real one, but does not know the real voters.
+fn is_former_only_voter(report: &Report) -> bool {
+    let mut voters = report.members.iter().filter(|member| member.voter);
+    matches!((voters.next(), voters.next()), (Some(only), None) if only.rolled_back.is_some())
+}
+
 /// Returns the cause and the next step. `newest` is the report of the server `name`, which has the
 /// newest log.
 fn without_leader(roster: &Roster, name: &str, newest: &Report) -> (String, Option<Step>) {
@@ -85,13 +92,18 @@ fn without_leader(roster: &Roster, name: &str, newest: &Report) -> (String, Opti
         );
     }
 
+    // Without a leader, only a former only voter itself reports that it has withdrawn.
+    let has_left = |address: &str| {
+        let server = names::server(address).and_then(|name| roster.up.get(name));
+        server.is_some_and(|peer| is_former_only_voter(&peer.report))
+    };
     let voters = newest
         .members
         .iter()
         .filter(|member| member.voter)
         .map(|member| Voter {
             server: names::server(&member.addr).unwrap_or(&member.addr).into(),
-            works: roster.has(member) && member.rolled_back.is_none(),
+            works: roster.has(member) && member.rolled_back.is_none() && !has_left(&member.addr),
             has_space: true,
         });
     let store = Store {
@@ -279,6 +291,21 @@ mod tests {
             roster.up.insert(name.into(), peer);
         }
         roster
+    }
+
+    #[test]
+    fn a_former_only_voter_does_not_hide_a_voter_that_is_down() {
+        let mut roster = roster("log down log");
+        let snapshot = &mut roster.up.get_mut("a").unwrap().report;
+        snapshot.members.truncate(1);
+        snapshot.members[0].rolled_back = Some("it was set back".into());
+        snapshot.log.as_mut().unwrap().term = 2;
+
+        let verdict = status(&roster, true).verdict.unwrap();
+        assert!(
+            verdict.headline.contains("b does not respond"),
+            "{verdict:?}"
+        );
     }
 
     #[test]

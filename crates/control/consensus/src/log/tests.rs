@@ -290,9 +290,19 @@ fn write_that_waits_at_the_close_is_no_error_of_the_disk() {
     assert!(NotAttempted::of(&error).is_some(), "{error}");
 }
 
+/// Opens a log whose entries share one file. If a purge removes the file with the last purged
+/// entry, the fingerprint of that entry does not outlast a restart.
+fn open_single_file(disk: &SimDisk) -> Arc<Log> {
+    let settings = Settings {
+        log_file_bytes: 1 << 18,
+        ..settings()
+    };
+    open_with(disk, settings)
+}
+
 /// Returns a log with an entry for each of these bodies. An empty body stands for a blank entry.
 fn log_with(disk: &SimDisk, bodies: &[&str]) -> Arc<Log> {
-    let log = open(disk);
+    let log = open_single_file(disk);
     for (index, body) in (0..).zip(bodies) {
         let entry = LogEntry {
             at: at(index),
@@ -344,6 +354,6 @@ fn last_purged_entry_keeps_its_fingerprint_but_earlier_ones_prove_nothing() {
             assert_eq!(look_for(&other, index), Presence::Missing, "{start} start");
         }
         own.close();
-        own = open(&disk);
+        own = open_single_file(&disk);
     }
 }

@@ -41,7 +41,8 @@ fn disk_of_a_former_only_voter_that_returns_late_does_not_stop_the_store() {
     on_one_thread(async {
         let (site, image) = grown_store(&[2]).await;
         run_alone(&site, &image, 60 * SECOND).await;
-        let away = site.take_away(0, "/mnt/d2".as_ref());
+        // The disk in its place is not empty, so the server does not accept that one instead.
+        let away = site.exchange_for_used_disk(0, "/mnt/d2".as_ref());
         site.switch_on(0);
         site.cluster.network().mend();
         pass(30 * SECOND).await;

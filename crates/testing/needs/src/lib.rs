@@ -77,6 +77,19 @@ pub const PACKAGES: &[(Need, &str)] = &[
     (Need::Python("ensurepip"), "python3-venv"),
 ];
 
+/// The Java Development Kit. Only soak tests may need it, or any of the three requirements below,
+/// because only `cargo xtask nightly` installs them.
+pub const JAVA: Need = Need::Program("javac");
+
+/// Maven, which downloads Java libraries and Keycloak.
+pub const MAVEN: Need = Need::Program("mvn");
+
+/// The Go toolchain.
+pub const GO: Need = Need::Program("go");
+
+/// The server of OpenLDAP. Its directory is not in the `PATH` of an ordinary user.
+pub const SLAPD: Need = Need::File("/usr/sbin/slapd", "slapd");
+
 /// The place of Compose below the target directory, if `cargo xtask test` has installed it.
 pub const COMPOSE: &str = "tools/compose";
 

@@ -14,5 +14,6 @@ mod lists;
 mod minio;
 mod mirrors;
 mod responses;
+mod sdks;
 mod upgrade;
 mod upgraded_sites;

@@ -157,6 +157,12 @@ impl TransferError {
             || self.is_one_of(&[ErrorCode::Other("PreconditionFailed".into())])
     }
 
+    /// Returns whether a conditional write has failed because a client has changed the key.
+    pub fn is_overtaken(&self) -> bool {
+        // If the client has deleted the key, `If-Match` fails with another code.
+        self.is_failed_precondition() || self.is_one_of(&[ErrorCode::NoSuchKey])
+    }
+
     pub(crate) fn is_one_of(&self, codes: &[ErrorCode]) -> bool {
         matches!(self, Self::Refused { code, .. } if codes.contains(code))
     }

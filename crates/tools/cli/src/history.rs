@@ -14,6 +14,10 @@ pub(crate) use crate::feed::Keys;
 use crate::output::span;
 use crate::output::terminal::OneLine;
 
+/// The reason why a restore or an undo leaves a key as it is, after its conditional write has
+/// failed.
+const OVERTAKEN: &str = "a client has changed it during the restore, and that change stays";
+
 /// Says in one line how far a snapshot, a webhook, a replication target or a mirror is behind the
 /// newest change.
 pub(crate) fn describe(cursor: &CursorInfo) -> String {

@@ -161,8 +161,8 @@ impl Remote {
         })
     }
 
-    /// Returns whether `copy` has all that a [copy](Self::copy) of `original` would have: its
-    /// content, headers, tags and encryption.
+    /// Returns whether `copy` has all that a [copy](Self::copy_with) of `original` would have:
+    /// its content, headers, tags and encryption.
     pub fn is_copy<'a>(
         &'a self,
         bucket: &'a str,
@@ -206,7 +206,7 @@ impl Remote {
     }
 
     async fn md5_of_listed(&self, bucket: &str, object: &Listed) -> Result<Vec<u8>> {
-        let request = object.request(Method::GET, bucket);
+        let request = object.request(Method::GET, bucket).for_stored_bytes();
         let attempt = || async {
             let mut found = self.send(&request, Payload::EMPTY).await?;
             let mut digest = Md5::new();
@@ -232,19 +232,29 @@ impl Remote {
         })
     }
 
-    /// Asks the store to copy an object of `bucket`, with its metadata, tags and encryption. This
-    /// is a single request, because kvfs has no size limit for a copy.
-    pub fn copy<'a>(
+    /// Makes a copy of an old `version` the current object of its key, provided that `current`, an
+    /// object or a delete marker, is still the newest entry. Otherwise it fails with an error for
+    /// which [`is_overtaken`](crate::TransferError::is_overtaken) holds.
+    pub fn restore_version<'a>(
         &'a self,
         bucket: &'a str,
-        object: &'a Listed,
-        to_bucket: &'a str,
-        to_key: &'a str,
+        version: &'a Listed,
+        current: &'a Listed,
     ) -> BoxFuture<'a, Result<()>> {
-        self.copy_with(bucket, object, (to_bucket, to_key), HeaderMap::new())
+        Box::pin(async move {
+            let put = Request::new(Method::PUT, bucket, &version.key);
+            let put = if current.is_marker {
+                put.header("if-none-match", "*")?
+            } else {
+                put.header("if-match", &format!("\"{}\"", current.etag))?
+            };
+            self.copy_with(bucket, version, (bucket, &version.key), put.headers)
+                .await
+        })
     }
 
-    /// Does the same as [`Self::copy`], with further headers.
+    /// Asks the store to copy an object of `bucket`, with its metadata, tags and encryption, and
+    /// with further `headers`. This is a single request, because kvfs has no size limit for a copy.
     pub fn copy_with<'a>(
         &'a self,
         bucket: &'a str,

@@ -1,12 +1,20 @@
-"""`kvfs restore --to` in buckets that have versioning, and no history of that time."""
+"""`kvfs restore --to` and `kvfs undo` in buckets that have versioning, and no history of that time."""
 
+import contextlib
+import functools
 import json
 import os
 import pty
+import select
+import socket
+import socketserver
 import subprocess
+import threading
+from collections.abc import Callable, Iterator
 from datetime import datetime, timezone
+from urllib.parse import urlsplit
 
-from command_checks import PLAIN, S3, check, keys, put, run, run_checks
+from command_checks import PLAIN, S3, STORE, check, keys, put, run, run_checks
 from stores import KVFS, until
 
 
@@ -116,6 +124,63 @@ def writes_of_clients_win(b):
     os.close(ours)
     assert process.returncode == 10 and text.count(b"a client has changed it") == 4, text
     assert contents(b) == {"d/deleted": "client", "d/replaced": "client", "d/new": "client", "d2": "old"}
+
+
+@contextlib.contextmanager
+def before_the_first_copy(write: Callable[[], object]) -> Iterator[dict[str, str]]:
+    """Yields the variables for commands whose first copy reaches the store only after `write` has run."""
+    store = urlsplit(STORE.url)
+    waiting = [write]
+
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            with socket.create_connection((store.hostname, store.port)) as upstream, contextlib.suppress(OSError):
+                other = {self.request: upstream, upstream: self.request}
+                while True:
+                    ready = select.select(list(other), [], [])[0][0]
+                    if not (piece := ready.recv(65536)):
+                        return
+                    if waiting and b"x-amz-copy-source" in piece:
+                        waiting.pop()()
+                    other[ready].sendall(piece)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as relay:
+        threading.Thread(target=relay.serve_forever, args=[0.01], daemon=True).start()
+        home = {"HOME": os.getcwd()}
+        url = f"http://127.0.0.1:{relay.server_address[1]}"
+        try:
+            run(f"login {url} --id {STORE.key} --secret-env SECRET", SECRET=STORE.secret, **home)
+            yield home
+        finally:
+            relay.shutdown()
+
+
+@check
+def writes_of_clients_survive_an_undo(b: str) -> None:
+    def change(key: str, body: str | None) -> None:
+        if body:
+            put(b, key, body=body)
+        else:
+            S3.delete_object(Bucket=b, Key=key)
+
+    # The damage, and the write of a client. `None` stands for a delete.
+    cases = {"replaced": ("bad", "client"), "deleted": (None, "client"), "removed": ("bad", None)}
+    run(f"bucket versions {b} on")
+    put(b, *(f"{name}/{key}" for name in cases for key in ["a", "b", "single"]), body="old")
+    time = moment()
+    since = datetime.fromtimestamp(datetime.strptime(time, "%Y-%m-%dT%H:%M:%S%z").timestamp() + 1, timezone.utc)
+    for name, (damage, newer) in cases.items():
+        change(f"{name}/single", damage)
+        with before_the_first_copy(functools.partial(change, f"{name}/single", newer)) as home:
+            run(f"undo {b}/{name}/single", "a client has changed it", code=4, **home)
+        assert contents(b).get(f"{name}/single") == newer
+
+        change(f"{name}/a", damage)
+        change(f"{name}/b", damage)
+        with before_the_first_copy(functools.partial(change, f"{name}/a", newer)) as home:
+            line = f"undo -r {b}/{name} --since {since:%Y-%m-%dT%H:%M:%SZ}"
+            run(line, f"failed: {name}/a: a client has changed it", f"restored {b}/{name}/b", code=10, **home)
+        assert [contents(b).get(f"{name}/{key}") for key in "ab"] == [newer, "old"]
 
 
 @check

@@ -14,8 +14,8 @@ use http::Method;
 use serde::Serialize;
 use transfer::files::Objects;
 
-use super::Keys;
 use super::restore::COPY_TIMEOUT;
+use super::{Keys, OVERTAKEN};
 use crate::errors::NotFound;
 use crate::feed::protection::{Protection, refuse_suspended};
 use crate::objects::target::RemotePath;
@@ -191,7 +191,9 @@ impl Undo {
         let mut versions = Objects::versions(&store, &target.bucket, &key);
         let mut changed_ms = 0;
         let mut is_unversioned = false;
+        let mut newest = None;
         while let Some(version) = versions.read().await?.filter(|version| version.key == key) {
+            let current = newest.get_or_insert_with(|| version.clone());
             if version.is_latest || version.is_marker {
                 changed_ms = version.modified_ms;
                 is_unversioned |=
@@ -204,9 +206,14 @@ impl Undo {
             // Copy the old version instead of deleting the newer one. A copy needs no permission to
             // delete versions, and works with object lock.
             if !self.dry_run {
-                store
-                    .copy(&target.bucket, &version, &target.bucket, &key)
-                    .await?;
+                let copied = store.restore_version(&target.bucket, &version, current);
+                match copied.await {
+                    Err(error) if error.is_overtaken() => bail!(AdminError::Conflict(format!(
+                        "{} was not restored: {OVERTAKEN}",
+                        OneLine(target)
+                    ))),
+                    copied => copied?,
+                }
             }
             return Ok(Some(Previous {
                 from: "versions",

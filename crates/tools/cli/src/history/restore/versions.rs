@@ -5,6 +5,9 @@
 //! lock, and can be taken back. Each write is conditional on the object that the plan has seen, so
 //! a client that changes a key meanwhile wins.
 //!
+//! The console has the same rules in `bucket/version-plan.js`. The tests of both read
+//! `version-cases.json`.
+//!
 //! **Limits:** a list of versions has only whole seconds. It has no trace of a version that has
 //! expired, was deleted by its id, or was overwritten while versioning was suspended.
 
@@ -15,12 +18,13 @@ use anyhow::Result;
 use api::changes::RevertError;
 use api::restore_plan::{Action, PlannedKey, RestorePlan};
 use futures_util::future::join_all;
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::StatusCode;
 use transfer::TransferError;
 use transfer::files::{Listed, Objects};
 use transfer::remote::Remote;
 
 use crate::feed::Keys;
+use crate::history::OVERTAKEN;
 use crate::output::progress::Progress;
 
 /// Number of keys that are checked or restored at once. It is a guess that hides the latency of a
@@ -186,15 +190,7 @@ impl Versions {
         let bucket = self.bucket.as_str();
         let KeyVersions { current, then, .. } = &self.changed[&planned.key];
         let written = if let Some(then) = then.as_ref().filter(|then| !then.is_marker) {
-            let mut condition = HeaderMap::new();
-            if current.is_marker {
-                condition.insert(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
-            } else {
-                let etag = HeaderValue::from_str(&format!("\"{}\"", current.etag))?;
-                condition.insert(header::IF_MATCH, etag);
-            }
-            let target = (bucket, then.key.as_str());
-            self.store.copy_with(bucket, then, target, condition).await
+            self.store.restore_version(bucket, then, current).await
         } else {
             assert_eq!(
                 planned.action,
@@ -268,11 +264,10 @@ fn of_key(error: TransferError) -> Result<RevertError> {
         TransferError::Refused { code, .. } => code.to_string(),
         _ => "InvalidRequest".into(),
     };
-    // If a client has deleted the key, `If-Match` fails with another code.
-    Ok(if error.is_failed_precondition() || code == "NoSuchKey" {
+    Ok(if error.is_overtaken() {
         RevertError {
             code: "PreconditionFailed".into(),
-            message: "a client has changed it during the restore, and that change stays".into(),
+            message: OVERTAKEN.into(),
         }
     } else {
         RevertError {
@@ -284,44 +279,29 @@ fn of_key(error: TransferError) -> Result<RevertError> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
 
     #[test]
     fn each_key_returns_to_its_newest_entry_of_that_time() {
-        use Action::{Delete, Forgotten, Revert, Undelete};
-
-        // Each entry is `v` for a version or `m` for a delete marker, and its time. The newest
-        // comes first, and the time to restore is 5.
-        #[rustfmt::skip]
-        let table = [
-            // case                                entries        action           source
-            ("unchanged",                          "v3 v1",       None,            Some(3)),
-            ("changed at that very time",          "v5 v1",       None,            Some(5)),
-            ("overwritten twice",                  "v8 v7 v3 v1", Some(Revert),    Some(3)),
-            ("deleted",                            "m7 v3",       Some(Undelete),  Some(3)),
-            ("overwritten and deleted",            "m8 v7 v3",    Some(Undelete),  Some(3)),
-            ("deleted and written again",          "v8 m7 v3",    Some(Revert),    Some(3)),
-            ("deleted before that time",           "m4 v3",       None,            Some(4)),
-            ("deleted before, and again later",    "m8 v7 m4 v3", None,            Some(4)),
-            ("deleted before, and written later",  "v7 m4 v3",    Some(Delete),    Some(4)),
-            ("new",                                "v7",          Some(Delete),    None),
-            ("new and deleted",                    "m8 v7",       None,            None),
-            ("its version has expired",            "m7",          Some(Forgotten), None),
-            ("the same, and written again",        "v8 m7",       Some(Forgotten), None),
-        ];
-        for (case, entries, action, source) in table {
-            let versions = Vec::from_iter(entries.split(' ').map(|entry| Listed {
-                version_id: Some(entry.into()),
+        let table: Value = serde_json::from_str(include_str!("version-cases.json")).unwrap();
+        let moment_ms = table["moment"].as_u64().unwrap();
+        for case in table["cases"].as_array().unwrap() {
+            let entries = case["entries"].as_str().unwrap().split(' ');
+            let versions = Vec::from_iter(entries.enumerate().map(|(nth, entry)| Listed {
+                version_id: Some(nth.to_string()),
                 is_marker: entry.starts_with('m'),
                 modified_ms: entry[1..].parse().unwrap(),
                 ..Listed::default()
             }));
             let mut key = KeyVersions::new(versions[0].clone());
             for version in versions {
-                key.add(version, 5);
+                key.add(version, moment_ms);
             }
-            assert_eq!(key.action(), action, "{case}");
-            assert_eq!(key.then.map(|then| then.modified_ms), source, "{case}");
+            assert_eq!(json!(key.action()), case["action"], "{case}");
+            let source = key.then.map(|then| then.modified_ms);
+            assert_eq!(json!(source), case["source"], "{case}");
         }
     }
 }

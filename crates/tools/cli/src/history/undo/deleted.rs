@@ -15,15 +15,15 @@ use anyhow::{Context, Result, bail, ensure};
 use api::changes::ChangeJson;
 use api::restore_plan::ChangedKeys;
 use domain::timestamp::rfc3339;
-use http::{HeaderMap, HeaderValue, header};
 use serde::Serialize;
-use transfer::files::Objects;
+use transfer::files::{Listed, Objects};
 
 use super::folder::whole_seconds_ms;
 use crate::confirmation::amount;
 use crate::errors::{NotFound, NotRestored};
 use crate::feed::protection::{Protection, refuse_suspended};
 use crate::feed::{Keys, is_delete};
+use crate::history::OVERTAKEN;
 use crate::history::restore::place;
 use crate::moment::{Moment, unix_ms};
 use crate::output::Output;
@@ -212,8 +212,10 @@ impl Undeletion {
             return Ok(());
         };
 
-        let mut if_absent = HeaderMap::new();
-        if_absent.insert(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
+        let marker = Listed {
+            is_marker: true,
+            ..Listed::default()
+        };
         let mut versions = Objects::versions(&store, bucket, prefix);
         // Whether all versions of the current key so far, newest first, are delete markers from
         // `since_ms` or later. If so, the next real version is the one to restore.
@@ -231,13 +233,12 @@ impl Undeletion {
             let copied = if self.is_dry_run {
                 Ok(())
             } else {
-                store
-                    .copy_with(bucket, &version, (bucket.as_str(), key), if_absent.clone())
-                    .await
+                store.restore_version(bucket, &version, &marker).await
             };
             match copied {
                 Ok(()) => self.add(session, folder, key, version.bytes)?,
                 Err(error) if error.is_transient() => return Err(error.into()),
+                Err(error) if error.is_overtaken() => self.fail(key, OVERTAKEN),
                 Err(error) => self.fail(key, &error.to_string()),
             }
         }

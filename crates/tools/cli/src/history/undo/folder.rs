@@ -4,8 +4,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 use transfer::files::Objects;
 
-use crate::errors::NotFound;
+use crate::errors::{NotFound, NotRestored};
 use crate::feed::protection::refuse_suspended;
+use crate::history::OVERTAKEN;
 use crate::moment::Moment;
 use crate::objects::target::RemotePath;
 use crate::output::terminal::{OneLine, quoted};
@@ -13,7 +14,7 @@ use crate::output::{Output, human};
 use crate::session::Session;
 
 /// Restores the objects of a folder. Skips objects that already have their old content, so a second
-/// run continues an interrupted one.
+/// run continues an interrupted one. An object that a client changes meanwhile keeps that change.
 pub(super) async fn undo(
     session: &mut Session<'_>,
     target: &RemotePath,
@@ -34,8 +35,9 @@ pub(super) async fn undo(
     let mut versions = Objects::versions(&store, bucket, &target.folder());
     let mut objects = 0_u64;
     let mut bytes = 0;
-    // The ETag of the current version of the key that is being listed. It is reset to `None` once
-    // the listing reaches the version that the key had at `since_ms`.
+    let mut failed = 0;
+    // The newest entry of the key that is being listed. It is reset to `None` once the listing
+    // reaches the version that the key had at `since_ms`.
     let mut current = None;
     let mut is_deleted = false;
     // The key that is being listed, if it is deleted and all its versions so far were written after
@@ -43,22 +45,30 @@ pub(super) async fn undo(
     let mut younger = None;
     while let Some(version) = versions.read().await? {
         if version.is_latest {
-            current = Some(version.etag.clone());
+            current = Some(version.clone());
             is_deleted = version.is_marker;
             note_younger(bucket, younger.take());
         }
         if is_deleted && !version.is_marker && current.is_some() {
             younger = (version.modified_ms >= since_ms).then(|| version.key.clone());
         }
-        let etag = current.take_if(|_| version.modified_ms < since_ms);
-        if version.is_marker || etag.is_none_or(|etag| etag == version.etag) {
+        let Some(current) = current.take_if(|_| version.modified_ms < since_ms) else {
+            continue;
+        };
+        if version.is_marker || current.etag == version.etag {
             continue;
         }
 
         let key = &version.key;
         if !is_dry_run {
-            let copied = store.copy(bucket, &version, bucket, key).await;
-            copied.with_context(|| format!("restoring {}", OneLine(key)))?;
+            match store.restore_version(bucket, &version, &current).await {
+                Err(error) if error.is_overtaken() => {
+                    eprintln!("failed: {}: {OVERTAKEN}", OneLine(key));
+                    failed += 1;
+                    continue;
+                }
+                copied => copied.with_context(|| format!("restoring {}", OneLine(key)))?,
+            }
         }
         if session.output == Output::Text {
             writeln!(session.out, "{verb} {bucket}/{}", OneLine(key))?;
@@ -71,7 +81,7 @@ pub(super) async fn undo(
 
     let time = &moment.shown;
     ensure!(
-        objects > 0,
+        objects > 0 || failed > 0,
         NotFound(format!(
             "the versions below {} show no delete or replacement of what existed at {time}. \
              To bring back all objects that were deleted since then, add --no-clobber",
@@ -80,11 +90,13 @@ pub(super) async fn undo(
     );
     let json = json!({
         "object": target.to_string(), "from": "versions", "objects": objects, "size": bytes,
-        "is_dry_run": is_dry_run,
+        "failed": failed, "is_dry_run": is_dry_run,
     });
     session.show(&json, |out, _| {
         writeln!(out, "{verb} {objects} ({}), as before {time}", human(bytes))
-    })
+    })?;
+    ensure!(failed == 0, NotRestored(failed));
+    Ok(())
 }
 
 /// Rounds a time down, because a list of versions has only whole seconds.

@@ -37,6 +37,12 @@ function showCommand() {
   render(html`<p class="soft small">On the command line</p>${copyable(all, 'the command', lines.join('\n'))}`, form.querySelector('.same'));
 }
 
+/** Draws the open dialog again, after something other than its fields has changed what it shows. */
+export function redraw() {
+  state.draw();
+  showCommand();
+}
+
 export function close() {
   document.querySelector('dialog')?.close();
 }

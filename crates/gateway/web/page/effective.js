@@ -4,11 +4,18 @@ import { get } from './api.js';
 import { caller } from './caller.js';
 import { row, section } from './controls.js';
 import { visible } from './names.js';
+import { missingBuckets } from './places.js';
 import { split } from './rights.js';
 import { when } from './widgets.js';
 
 /** @typedef {import('./iam.js').Holder} Holder */
-/** @typedef {{ buckets: Map<string, Admin.Holder[]>, isComplete: boolean }} Access */
+
+/**
+ * @typedef {object} Access
+ * @property {Map<string, Admin.Holder[]>} buckets
+ * @property {boolean} isComplete
+ * @property {string[]} [missing] The buckets that the permissions of one holder name, but that do not exist.
+ */
 
 /** Each bucket takes a request. */
 const MOST_BUCKETS = 100;
@@ -28,6 +35,15 @@ export async function readAccess() {
   return { buckets, isComplete: Boolean(page && !page.next) && buckets.size === own.length };
 }
 
+/**
+ * Returns the access as it concerns one holder. A disabled user has none, whatever its permissions say.
+ * @type {(access: Access, rights: import('./rights.js').Rights | undefined, isDisabled: boolean) => Promise<Access>}
+ */
+export const accessFor = async (access, rights, isDisabled) =>
+  isDisabled
+    ? { ...access, buckets: new Map() }
+    : { ...access, missing: await missingBuckets(rights?.keys() ?? [], access.buckets.keys()) };
+
 /** @type {(access: Access, holder: Holder) => (Admin.Holder & { bucket: string })[]} What it has beyond the public. */
 export const grantsOf = ({ buckets }, { kind, name }) =>
   [...buckets].flatMap(([bucket, holders]) =>
@@ -46,11 +62,15 @@ export const bucketPoliciesOf = (access, holder) =>
   });
 
 /**
- * Returns a remark if a permission of a holder is known to have no effect, as in a fork or under a Deny.
+ * Returns a remark if a permission of a holder is known to have no effect, as in a fork or under a Deny, or if
+ * its bucket does not exist.
  * @type {(access: Access, holder: Holder, place: string, right: import('./rights.js').Right) => string}
  */
 export function remarkOn(access, holder, place, right) {
-  const [bucket] = split(place);
+  const [bucket, folder] = split(place);
+  if (access.missing?.includes(bucket)) {
+    return ` (there is no such bucket${right === 'write' && !folder ? ', but this permission allows creating it' : ''})`;
+  }
   const found =
     grantsOf(access, holder).find(it => it.bucket === bucket) ??
     access.buckets.get(bucket)?.find(it => it.kind === 'public');
@@ -73,7 +93,7 @@ export const effectiveView = (access, holder) =>
           html`${visible(it.text)}<span class="note small">${visible(it.because.join('; '))}</span>`,
         ),
       ),
-      empty: 'It has no more permissions than the public.',
+      empty: 'In the existing buckets, it has no more permissions than the public.',
       after: when(
         !access.isComplete,
         () => html`<p class="soft small">Some buckets were not checked. See the tab “Access” of each.</p>`,

@@ -1,13 +1,15 @@
 // The page of a user, group or role. It leaves out what the caller's policies do not allow to list.
 import { html, nothing } from './view.js';
+import { caller } from './caller.js';
 import { checkForm } from './check.js';
 import { address, askToChange, button, linkTo, progress, row, section, showMore, suggesting } from './controls.js';
 import { ask } from './dialog.js';
-import { effectiveView, readAccess } from './effective.js';
+import { accessFor, effectiveView, readAccess } from './effective.js';
 import {
   all,
   attached,
   call,
+  DISABLED,
   documentIn,
   firstPage,
   ifAllowed,
@@ -27,13 +29,16 @@ import { keysView } from './user-keys.js';
 /** @typedef {import('./iam.js').Holder} Holder */
 /** @typedef {import('./iam.js').Listing} Listing */
 
+/** The text of the policy that disables a user. */
+const DENY_ALL = '{"Statement":[{"Action":"*","Effect":"Deny","Resource":"*"}],"Version":"2012-10-17"}';
+
 /**
  * Fetches everything about a holder, and returns a function that draws its page.
  * @param {Holder} holder
  */
 export async function load(holder) {
   const { kind, name } = holder;
-  const [described, rights, policies, names, memberships, keys, access] = await Promise.all([
+  const [described, rights, policies, inline, memberships, keys, everyone] = await Promise.all([
     ifAllowed(call(`Get${kind}`, named(holder))),
     ifAllowed(rightsOf(holder)),
     ifAllowed(attached(holder)),
@@ -42,10 +47,13 @@ export async function load(holder) {
     kind === 'User' ? ifAllowed(keysOf(name)) : undefined,
     readAccess(),
   ]);
-  if (!(described || policies || names || memberships || keys)) {
+  if (!(described || policies || inline || memberships || keys)) {
     throw new Error(`No policy allows you to see the ${kind.toLowerCase()} ${name}.`);
   }
 
+  const isDisabled = kind === 'User' && Boolean(inline?.includes(DISABLED));
+  const names = inline?.filter(it => !isDisabled || it !== DISABLED);
+  const access = await accessFor(everyone, rights, isDisabled);
   const own = described?.querySelector(`:scope > ${kind}`);
   const check = kind !== 'Group' && (policies || names) ? checkForm(holder) : undefined;
   /** The commands without which IAM refuses to remove a group. */
@@ -58,9 +66,11 @@ export async function load(holder) {
   return () => html`<header class="head holder">
       <div><h2>${name}</h2>${own ? html`<code class="soft">${text(own, 'Arn')}</code>` : nothing}</div>
       <p class="several">
+        ${kind === 'User' && inline ? switchButton(holder, isDisabled) : nothing}
         ${kind === 'Group' ? nothing : html`<button @click=${() => revoke(holder)}>Revoke sessions</button>`}
         ${kind === 'Role' ? nothing : html`<button class="risk" @click=${() => askToRemove(holder, emptying())}>Remove ${name}</button>`}</p>
     </header>
+    ${isDisabled ? html`<p class="banner">This user is disabled. All its requests are refused, whatever its permissions are.</p>` : nothing}
     <div class="browser">
       <div>${bucketsView(holder, access, rights)}${effectiveView(access, holder)}
         ${membershipsView(holder, memberships)}${policiesView(holder, policies, names)}
@@ -133,6 +143,23 @@ function membershipsView(holder, listing) {
 /** @param {Element} role */
 const trustView = role => html`<section><header><h2>Who can assume it</h2></header>
   <pre tabindex="0">${indented(documentIn(role, 'AssumeRolePolicyDocument'))}</pre></section>`;
+
+/** @type {(user: Holder, isDisabled: boolean) => unknown} Whoever disabled their own user would be locked out. */
+function switchButton(user, isDisabled) {
+  if (caller().self?.toLowerCase() === user.name.toLowerCase()) return nothing;
+  const verb = isDisabled ? 'Enable' : 'Disable';
+  const open = () =>
+    askToChange({
+      title: `${verb} ${user.name}?`,
+      body: isDisabled
+        ? html`<p>Its permissions apply again. A key that was disabled by itself stays disabled.</p>`
+        : html`<p>All requests of its keys and sessions are refused until you enable it. It keeps its keys and permissions.</p>`,
+      action: `${verb} the user`,
+      command: command('kvfs user', verb.toLowerCase(), user.name),
+      run: () => setInline(user, DISABLED, isDisabled ? undefined : DENY_ALL),
+    });
+  return html`<button @click=${open}>${verb} ${user.name}</button>`;
+}
 
 /** @param {Holder} holder */
 const revoke = holder =>

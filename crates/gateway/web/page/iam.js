@@ -12,6 +12,9 @@ import { parseXml } from './xml.js';
  * @property {() => Promise<void>} [more] Appends the next page. Absent after the last one.
  */
 
+/** The inline policy that disables a user. `kvfs user disable` and MinIO's admin API use the same name. */
+export const DISABLED = 'minio-disabled';
+
 /** Entries in a page that is shown, and the most that IAM returns at once. */
 const PAGE = 100;
 const LARGEST_PAGE = 1000;

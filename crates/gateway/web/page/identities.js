@@ -3,13 +3,14 @@
 import { html, nothing } from './view.js';
 import { get } from './api.js';
 import { caller, may } from './caller.js';
-import { address, area, linesOf, linkTo, progress, showMore, submitted } from './controls.js';
+import { address, linesOf, linkTo, progress, showMore, submitted } from './controls.js';
 import { ask, field } from './dialog.js';
-import { bucketPoliciesOf, readAccess, remarkOn } from './effective.js';
+import { accessFor, bucketPoliciesOf, readAccess, remarkOn } from './effective.js';
 import * as holders from './holder.js';
-import { all, attached, call, firstPage, inlineNames, named } from './iam.js';
+import { all, attached, call, DISABLED, firstPage, inlineNames, named } from './iam.js';
 import * as keys from './keys.js';
 import { command, flag, iamCommand, visible } from './names.js';
+import { PlaceFields } from './places.js';
 import { inlineCommand } from './policies.js';
 import { text } from './requests.js';
 import { BUCKETS, changeRights, placeOf, rightsOf } from './rights.js';
@@ -77,7 +78,7 @@ async function fetchPart(visit, part = '', name = '') {
       : undefined;
 
   // Each row needs several requests, so they are filled in one after the other.
-  /** @type {Map<string, string>} */
+  /** @type {Map<string, unknown>} */
   const known = new Map();
   const access = readAccess();
   let loading = Promise.resolve();
@@ -98,16 +99,19 @@ async function fetchPart(visit, part = '', name = '') {
 /**
  * Returns its buckets, policies and groups in one line.
  * @param {import('./iam.js').Holder} holder
- * @param {import('./effective.js').Access} access
+ * @param {import('./effective.js').Access} everyone
  */
-async function describe(holder, access) {
-  const [rights, names, policies, groups] = await Promise.all([
+async function describe(holder, everyone) {
+  const [rights, inline, policies, groups] = await Promise.all([
     rightsOf(holder),
     inlineNames(holder),
     attached(holder),
     holder.kind === 'User' ? all('ListGroupsForUser', named(holder), 'Groups') : [],
   ]);
-  return (
+  const isDisabled = holder.kind === 'User' && inline.includes(DISABLED);
+  const names = inline.filter(it => !isDisabled || it !== DISABLED);
+  const access = await accessFor(everyone, rights, isDisabled);
+  const permissions =
     visible(
       [
         ...[...rights].map(([place, right]) => `${right}s ${place}${remarkOn(access, holder, place, right)}`),
@@ -117,8 +121,8 @@ async function describe(holder, access) {
         ),
         ...groups.map(it => `group ${text(it, 'GroupName')}`),
       ].join(', '),
-    ) || 'only what buckets grant'
-  );
+    ) || 'only what buckets grant';
+  return isDisabled ? html`<span class="badge risk">disabled</span> ${permissions}` : permissions;
 }
 
 /** @param {Admin.KeyDetails[]} own */
@@ -174,11 +178,12 @@ export function add(kind) {
   const noun = kind.toLowerCase();
   const getsKey = kind === 'User' && !whyNoKeys();
   const keyNote = getsKey ? 'The user gets a key, which is shown once.' : `The user gets no key. ${whyNoKeys()}`;
+  const places = new PlaceFields();
   ask({
     title: `Add a ${noun}`,
-    body: html`${field('name', 'Name', { example: kind === 'User' ? 'loki' : 'staff' })}
-      ${area('write', 'May read and write these buckets or folders, one per line', { example: 'logs\nhome/ann/' })}
-      ${area('read', 'May only read these', { example: 'assets' })}
+    body: () => html`${field('name', 'Name', { example: kind === 'User' ? 'loki' : 'staff' })}
+      ${places.several('write', 'May read and write these buckets or folders, one per line', 'logs\nhome/ann/')}
+      ${places.several('read', 'May only read these', 'assets')}
       ${kind === 'User' ? html`<p class="soft small">${keyNote}</p>` : nothing}`,
     action: `Add the ${noun}`,
     command: (/** @type {Fields} */ { name, read, write }) =>

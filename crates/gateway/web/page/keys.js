@@ -39,14 +39,23 @@ export function show(user, id, secret) {
   ].join('\n');
   ask({
     title: `The key of ${user}`,
-    body: html`<p>Copy the secret now. It is not shown again.</p>
+    body: html`<p>Copy or download the key now. Its secret is not shown again.</p>
       <dl class="facts secret">
         <div><dt>Access key ID</dt><dd>${copyable(id, 'the access key ID')}</dd></div>
         <div><dt>Secret access key</dt><dd>${copyable(secret, 'the secret')}</dd></div>
       </dl>
       <p>For <code>aws</code>, boto3 and others:</p>
-      ${copyable(lines, 'these lines')}`,
+      ${copyable(lines, 'these lines')}
+      <p><button type="button" @click=${() => save(`${user}.env`, `${lines}\n`)}>Download these lines</button></p>`,
   });
+}
+
+/** @type {(name: string, content: string) => void} Saves a file without a request, so that the secret stays here. */
+function save(name, content) {
+  const href = URL.createObjectURL(new Blob([content], { type: 'application/octet-stream' }));
+  Object.assign(document.createElement('a'), { href, download: name }).click();
+  // The browser has read it long before.
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
 const begin = () => askToChange({
@@ -70,9 +79,11 @@ const enable = ({ id, user, is_enabled }) => askToChange({
   run: () => admin('PUT', `${user ? 'keys/all' : 'keys'}?id=${encodeURIComponent(id)}&enabled=${!is_enabled}`),
 });
 
-const remove = ({ id, account: user }, keys) => askToChange({
+const remove = ({ id, account: user, description }, keys) => askToChange({
   title: `Remove the key ${id}?`,
   body: html`<p>Programs that use it are refused from now on. The buckets of ${user} remain.</p>
+    ${description ? html`<p class="risk">This is the built-in key. Commands such as <code>kvfs user</code> fail on the
+      servers until you run <code>kvfs cluster rotate-credentials</code> on one of them.</p>` : ''}
     ${keys.some(key => !key.user && key.account === user && key.id !== id) ? '' : html`<p>This is the last key of ${user}. A later key
       with this name gets the same buckets and permissions.</p>`}`,
   action: 'Remove the key',

@@ -300,7 +300,7 @@ const row = (node, chosen) => html`<tr class=${node.addr === chosen ? 'chosen' :
   <td><strong>${node.disk ?? node.addr}</strong>
     ${explain(node) ? html`<span class="soft small note">${prose(explain(node))}</span>` : nothing}</td>
   <td class=${isAway(node) ? 'risk' : ''}>${stateOf(node)}</td>
-  <td class="wide">${isAway(node) || !node.total_bytes ? nothing : room(node)}</td>
+  <td>${isAway(node) || !node.total_bytes ? nothing : room(node)}</td>
   <td class="number wide">${number(node.copies)}<span class="soft small note">${size(node.copy_bytes)}${
     hasNewDisk(node) && node.copies ? ', missing' : node.missing_bytes ? `, ${size(node.missing_bytes)} missing` : ''}</span></td>
   <td class="wide">${node.class || html`<span class="soft">–</span>`}</td>
@@ -322,7 +322,7 @@ function view(known, chosen) {
     ${repair.notice(state.status)}
     <table class="list stacked">
       <thead><tr>
-        <th>Disk</th><th>State</th><th class="wide">Space</th><th class="number wide">Copies</th>
+        <th>Disk</th><th>State</th><th>Space</th><th class="number wide">Copies</th>
         <th class="wide">Class</th><th><span class="hidden">Actions</span></th>
       </tr></thead>
       ${domains.map(([name, members]) => html`<tbody>

@@ -5,6 +5,7 @@ import { ask, field } from './dialog.js';
 import { remarkOn } from './effective.js';
 import { all, call, documentIn, inline, inlineNames, named, setInline } from './iam.js';
 import { command, iamCommand, visible } from './names.js';
+import { PlaceFields } from './places.js';
 import { text } from './requests.js';
 import { BUCKETS, changeRights, placeOf, spelled } from './rights.js';
 import { attempt } from './state.js';
@@ -107,10 +108,11 @@ export const inlineCommand = (holder, PolicyName) =>
  * @param {string} [place]
  * @param {Right} [right]
  */
-const setRight = (holder, present, place, right = 'read') =>
+function setRight(holder, present, place, right = 'read') {
+  const places = place ? undefined : new PlaceFields();
   askToChange({
     title: place ? `Change the permission for ${place}` : `Add a permission for ${holder.name}`,
-    body: html`${place ? '' : field('place', 'Bucket or folder', { example: 'logs, or home/ann/' })}
+    body: () => html`${places?.one('place', 'Bucket or folder', 'logs, or home/ann/')}
     <label class="field"><span>Right</span><select name="right">${Object.entries(RIGHTS).map(
       ([value, words]) => html`<option value=${value} ?selected=${value === right}>${words}</option>`,
     )}</select></label>`,
@@ -130,6 +132,7 @@ const setRight = (holder, present, place, right = 'read') =>
         rights.set(place ?? placeOf(fields.place), /** @type {Right} */ (fields.right));
       }),
   });
+}
 
 /**
  * @param {string} name

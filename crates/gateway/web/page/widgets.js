@@ -18,6 +18,9 @@ export const alert = problem => (problem ? html`<p class="risk notice" role="ale
 /** @param {string | number} time Returns it as `today, 13:51:07`. */
 export const exactly = time => `${day(time)}, ${clockTime(time)}`;
 
+/** @param {number} time Returns it in the local zone, for a field. */
+export const onClock = time => new Date(time - new Date(time).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+
 /** @param {string} text Lines for a terminal, or a link. */
 export const copyable = (
   text,

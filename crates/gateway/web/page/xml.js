@@ -48,6 +48,29 @@ export function tag(name, content) {
 export const sourceOf = element =>
   tag(element.tagName, element.children.length ? [...element.children].map(sourceOf) : (element.textContent ?? ''));
 
+/** The elements that `aws` takes as a list with the plural of their name, and those that are no text there. */
+const LISTED = /^(Rule|CORSRule|(Allowed|Expose)\w+|\w*Transition)$/;
+const LITERAL = /Days|^(NewerNoncurrentVersions|MaxAgeSeconds|ObjectSize\w+|ExpiredObject\w+)$/;
+
+/** @param {Element} configuration Returns lifecycle or CORS rules as the JSON that `aws s3api` takes. */
+export const jsonOf = configuration => JSON.stringify(fieldsOf(configuration));
+
+/** @type {(element: Element) => Record<string, unknown>} */
+function fieldsOf(element) {
+  /** @type {Record<string, unknown>} */
+  const fields = {};
+  for (const child of element.children) {
+    const name = child.tagName;
+    const content = child.textContent ?? '';
+    const plain = LITERAL.test(name) ? JSON.parse(content.replace(/^0+(?=\d)/, '')) : content;
+    const value = child.children.length || name === 'Filter' ? fieldsOf(child) : plain;
+    const isListed = LISTED.test(name) || (name === 'Tag' && element.tagName === 'And');
+    if (isListed) fields[`${name}s`] = [fields[`${name}s`] ?? [], value].flat();
+    else fields[name] = value;
+  }
+  return fields;
+}
+
 /** @type {(element: Element | undefined, selector: string) => string[]} */
 export const textsOf = (element, selector) =>
   [...(element?.querySelectorAll(selector) ?? [])].map(it => it.textContent ?? '');

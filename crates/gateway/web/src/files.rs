@@ -72,6 +72,7 @@ const CONSOLE: &[PageFile] = files![
     "nodes.js": "text/javascript; charset=utf-8",
     "overview.js": "text/javascript; charset=utf-8",
     "parts.js": "text/javascript; charset=utf-8",
+    "places.js": "text/javascript; charset=utf-8",
     "policies.js": "text/javascript; charset=utf-8",
     "provider.js": "text/javascript; charset=utf-8",
     "queue.js": "text/javascript; charset=utf-8",
@@ -116,6 +117,9 @@ const CONSOLE: &[PageFile] = files![
     "bucket/timeline.js": "text/javascript; charset=utf-8",
     "bucket/upload.js": "text/javascript; charset=utf-8",
     "bucket/replication.js": "text/javascript; charset=utf-8",
+    "bucket/version-dialogs.js": "text/javascript; charset=utf-8",
+    "bucket/version-plan.js": "text/javascript; charset=utf-8",
+    "bucket/version-restore.js": "text/javascript; charset=utf-8",
     "bucket/webhooks.js": "text/javascript; charset=utf-8",
     "bucket/website.js": "text/javascript; charset=utf-8",
 ];

@@ -5,7 +5,7 @@ import { field } from '../dialog.js';
 import { ifAllowed } from '../iam.js';
 import { command, flag, visible } from '../names.js';
 import { quiet, select, setting, when } from '../widgets.js';
-import { tag, textsOf } from '../xml.js';
+import { jsonOf, parseXml, sourceOf, tag, textsOf } from '../xml.js';
 import { can } from './place.js';
 import { changeRules, readRules } from './rule-list.js';
 
@@ -47,12 +47,22 @@ export async function load(place) {
 
 /**
  * Returns the command for one rule. That of `kvfs` would also take its origins out of the other rules.
- * @type {(bucket: string, origins: string[], others: Element[], flags: string[]) => string}
+ * @type {(bucket: string, origins: string[], others: Element[], flags: string[], added?: string) => string}
  */
-const commandFor = (bucket, origins, others, flags) =>
-  others.some(rule => textsOf(rule, 'AllowedOrigin').some(it => origins.includes(it)))
-    ? command('aws s3api put-bucket-cors --bucket', bucket, '--cors-configuration', 'file://all-rules.json')
-    : command('kvfs bucket cors', bucket, flags);
+function commandFor(bucket, origins, others, flags, added = '') {
+  if (!others.some(rule => textsOf(rule, 'AllowedOrigin').some(it => origins.includes(it)))) {
+    return command('kvfs bucket cors', bucket, flags);
+  }
+  const rules = parseXml(tag('CORSConfiguration', [...others.map(sourceOf), added]));
+  return command('aws s3api put-bucket-cors --bucket', bucket, '--cors-configuration', jsonOf(rules));
+}
+
+/** @type {(origin: string, methods: string) => string} */
+function ruleFor(origin, methods) {
+  const allowed = methods.split(',').map(it => tag('AllowedMethod', it));
+  const exposed = ['ETag', 'Content-Range', 'x-amz-version-id', '*'].map(it => tag('ExposeHeader', it));
+  return tag('CORSRule', [tag('AllowedOrigin', origin), ...allowed, tag('AllowedHeader', '*'), ...exposed]);
+}
 
 /** @type {(bucket: string, rules: Element[]) => void} */
 const add = (bucket, rules) =>
@@ -63,13 +73,16 @@ const add = (bucket, rules) =>
     ${select('methods', 'Requests', { 'GET,HEAD': 'Reads', 'GET,HEAD,PUT,POST,DELETE': 'Reads and writes' })}`,
     action: 'Allow',
     command: ({ origin, methods }) =>
-      commandFor(bucket, [origin], rules, ['--allow', origin || 'ORIGIN', '--methods', methods]),
+      commandFor(
+        bucket,
+        [origin],
+        rules,
+        ['--allow', origin || 'ORIGIN', '--methods', methods],
+        ruleFor(origin, methods),
+      ),
     run: async ({ origin, methods }) => {
       if (!/^(\*|[a-z][a-z\d+.-]*:\/\/[^/\s]+)$/.test(origin))
         throw new Error('Enter an origin without a path, such as https://app.example.org, or *.');
-      const allowed = methods.split(',').map(it => tag('AllowedMethod', it));
-      const exposed = ['ETag', 'Content-Range', 'x-amz-version-id', '*'].map(it => tag('ExposeHeader', it));
-      const rule = tag('CORSRule', [tag('AllowedOrigin', origin), ...allowed, tag('AllowedHeader', '*'), ...exposed]);
-      await changeRules(bucket, 'cors', { add: rule });
+      await changeRules(bucket, 'cors', { add: ruleFor(origin, methods) });
     },
   });

@@ -8,13 +8,14 @@ import { count, moment, number, size } from '../text.js';
 import { alert, focus, inputOf, named, quiet, when } from '../widgets.js';
 import * as deleted from './deleted.js';
 import { downloadZip } from './download.js';
-import { objectsOf } from './listing.js';
+import { listPage, objectsOf } from './listing.js';
 import { askToCopy, askToMove } from './move.js';
 import * as object from './object.js';
-import { addressOf, can, canHere, folderOf } from './place.js';
+import { addressOf, canHere, folderOf } from './place.js';
 import { askToDelete } from './remove.js';
 import { MOST_ROWS, Rows } from './rows.js';
 import { askForFolder, chosenFiles, droppedFiles, upload } from './upload.js';
+import { listsVersions, restoreButtons } from './version-dialogs.js';
 
 /** @typedef {import('./listing.js').Entry} Entry */
 /** @typedef {import('./place.js').Place} Place */
@@ -23,10 +24,13 @@ import { askForFolder, chosenFiles, droppedFiles, upload } from './upload.js';
 /** @type {Record<string, (entry: Entry) => string | number>} The values by which the columns sort. */
 const COLUMNS = { Name: it => it.key, Size: it => it.size, Changed: it => it.changed ?? '' };
 
+/** The item of the session storage that keeps "Show deleted files" on from one folder to the next. */
+const SHOWS_DELETED = 'shows-deleted';
+
 /** @type {(visit: Visit, place: Place) => Promise<import('../console.js').Page>} */
 export async function open(visit, place) {
   const files = new Files(visit, place);
-  await Promise.all([files.rows.load(1), files.choose(keyIn(visit)), files.deleted.load()]);
+  await Promise.all([files.load(), files.choose(keyIn(visit)), files.deleted.load()]);
   events.addEventListener('ended', () => files.reload(), { signal: visit.signal });
   return {
     view: () => files.view(),
@@ -54,6 +58,8 @@ class Files {
   /** @type {string | undefined} */
   problem;
   isOver = false;
+  /** Whether the folder is empty, but has old versions or delete markers. */
+  isEmptied = false;
   order = ordering(() => this.sort());
   /** @type {WeakMap<Rows, Entry[]>} */
   sorted = new WeakMap();
@@ -65,7 +71,8 @@ class Files {
   constructor(visit, place) {
     this.visit = visit;
     this.place = place;
-    this.rows = new Rows(visit, place, {});
+    const hasDeleted = listsVersions(place) && sessionStorage.getItem(SHOWS_DELETED) === 'true';
+    this.rows = new Rows(visit, place, { hasDeleted });
     this.deleted = deleted.create(place);
     this.table = virtualTable({
       label: 'Files',
@@ -77,6 +84,35 @@ class Files {
         if (this.rows.next && !this.rows.filter.contains) this.rows.load(this.rows.entries.length + 1);
       },
     });
+  }
+
+  async load() {
+    await this.rows.load(1);
+    // A policy can allow the list of versions only in other folders.
+    if (this.rows.problem && this.rows.filter.hasDeleted) {
+      this.rows = new Rows(this.visit, this.place, {});
+      await this.rows.load(1);
+    }
+    await this.lookForDeleted(this.rows);
+  }
+
+  /** @param {Rows} rows */
+  async lookForDeleted(rows) {
+    const { bucket, prefix } = this.place;
+    const query = { prefix, delimiter: '/', hasVersions: true, signal: this.visit.signal };
+    const mayBeEmptied = rows.entries.length === 0 && listsVersions(this.place);
+    // If this list fails, the folder is only called empty.
+    const page = mayBeEmptied ? await listPage(bucket, query).catch(() => undefined) : undefined;
+    this.isEmptied = page?.entries.some(it => it.key !== prefix) ?? false;
+  }
+
+  /** @param {boolean} hasDeleted */
+  async showDeleted(hasDeleted) {
+    sessionStorage.setItem(SHOWS_DELETED, String(hasDeleted));
+    this.filter({ hasDeleted });
+    await this.rows.loading;
+    await this.lookForDeleted(this.rows);
+    this.visit.draw();
   }
 
   /** @param {string} key */
@@ -102,7 +138,7 @@ class Files {
     const rows = new Rows(this.visit, this.place, old.filter);
     this.reloaded = rows;
     await Promise.all([
-      rows.load(this.isSorted() ? Infinity : old.entries.length || 1),
+      rows.load(this.isSorted() ? Infinity : old.entries.length || 1).then(() => this.lookForDeleted(rows)),
       this.choose(this.key),
       this.deleted.load(),
     ]);
@@ -267,7 +303,7 @@ class Files {
         ${when(canHere(place, 'delete'), () => action('Delete', askToDelete))}`;
     }
     const canContinue = rows.next && rows.entries.length < MOST_ROWS;
-    const hasVersions = place.summary.versioning !== 'never' && can(place, 'ListBucketVersions') && !rows.isRefused;
+    const hasVersions = listsVersions(place) && !rows.isRefused;
     return html`<span class="soft" role="status">${describe(rows)}</span>
       ${when(canContinue && (rows.seen || rows.filter.contains), () =>
         rows.loading
@@ -277,8 +313,8 @@ class Files {
       ${quiet('Refresh', () => attempt(this, () => this.reload()))}
       ${when(
         hasVersions,
-        () => html`<label class="end"><input type="checkbox" name="deleted" .checked=${Boolean(rows.filter.hasDeleted)}
-        @change=${(/** @type {Event} */ event) => this.filter({ hasDeleted: inputOf(event).checked })}>Show deleted files</label>`,
+        () => html`${restoreButtons(place)}<label class="end"><input type="checkbox" name="deleted" .checked=${Boolean(rows.filter.hasDeleted)}
+        @change=${(/** @type {Event} */ event) => this.showDeleted(inputOf(event).checked)}>Show deleted files</label>`,
       )}`;
   }
 
@@ -306,18 +342,21 @@ class Files {
     return html`${alert(this.problem ?? rows.problem)}<div class=${details ? 'files has-details' : 'files'}>
       <section class=${this.isOver ? 'over' : ''} aria-label="Folder" @dragover=${drag} @dragleave=${drag} @drop=${drag}>
         ${this.tools()}<div class="strip small">${this.strip()}</div>
-        ${rows.entries.length ? this.table(this.shown()) : when(isEmpty, () => blank(this.place))}
+        ${rows.entries.length ? this.table(this.shown()) : when(isEmpty, () => blank(this.place, this.isEmptied))}
         ${this.deleted.view()}
       </section>${details?.()}</div>`;
   }
 }
 
-/** @param {Place} place */
-const blank = place =>
-  isUploadingTo(`${place.bucket}/${place.prefix}`)
-    ? html`<div class="blank"><h2>Uploading…</h2><p>The files appear here when the upload has ended.</p></div>`
-    : html`<div class="blank"><h2>This folder is empty</h2>
+/** @type {(place: Place, isEmptied: boolean) => unknown} */
+function blank(place, isEmptied) {
+  if (isUploadingTo(`${place.bucket}/${place.prefix}`)) {
+    return html`<div class="blank"><h2>Uploading…</h2><p>The files appear here when the upload has ended.</p></div>`;
+  }
+  return html`<div class="blank"><h2>${isEmptied ? 'The files of this folder are deleted' : 'This folder is empty'}</h2>
+    ${when(isEmptied, () => html`<p>The bucket keeps old versions. “Show deleted files” lists what was here.</p>`)}
     ${when(canHere(place, 'write'), () => html`<p>Drop files or folders here to upload them.</p>`)}</div>`;
+}
 
 /** @param {Entry} entry */
 const isSelectable = entry => !entry.isDeleted && !entry.isBinary;

@@ -8,13 +8,14 @@ import { command, visible } from '../names.js';
 import { events } from '../queue.js';
 import { attempt } from '../state.js';
 import { clockTime, day, number } from '../text.js';
-import { alert, exactly, inputOf, named, quiet, when } from '../widgets.js';
+import { alert, exactly, inputOf, named, onClock, quiet, when } from '../widgets.js';
 import { numberOf, readFeed } from './feed.js';
 import { authorOf, barsOf, eventsOf, isSame, isSameEvent, markMoves, momentAt, pointsOf } from './moments.js';
 import { addressOf, folderOf } from './place.js';
 import { Preview } from './preview.js';
 import { askForHistory } from './settings.js';
 import { legend, timelineView } from './timeline.js';
+import { listsVersions, restoreButtons } from './version-dialogs.js';
 
 /** @typedef {import('./place.js').Place} Place */
 /** @typedef {import('./moments.js').Stop} Stop */
@@ -238,11 +239,13 @@ class History {
   }
 }
 
-/** @param {number} time Returns it in the local zone, for a field. */
-const onClock = time => new Date(time - new Date(time).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
-
 /** @param {Place} place */
-const invitation = place => html`<div class="blank"><h2>This bucket has no history</h2>
+const invitation = place => html`${when(
+  listsVersions(place),
+  () => html`<div class="blank"><h2>This bucket has versions</h2>
+    <p>Deleted and replaced files can come back from their old versions.</p>
+    <p class="several">${restoreButtons(place)}</p></div>`,
+)}<div class="blank"><h2>This bucket has no history</h2>
   <p>A history keeps each file that is deleted or replaced. You can then put a folder, or the whole bucket, back to any
     moment. Clients notice nothing.</p>
   <button class="main" @click=${() => askForHistory(place)}>Keep a history</button></div>`;

@@ -9,7 +9,7 @@ import { field } from '../dialog.js';
 import { ifAllowed } from '../iam.js';
 import { command, flag } from '../names.js';
 import { named, quiet, setting, when } from '../widgets.js';
-import { parseXml, sourceOf } from '../xml.js';
+import { jsonOf, parseXml, sourceOf } from '../xml.js';
 import { can } from './place.js';
 import { append, change, describe, scope, textAt, valuesOf } from './rule.js';
 
@@ -68,11 +68,20 @@ function commandFor(bucket, it, rules, edited) {
       flag('--uploads', it.uploadDays),
     );
   }
+
+  // `aws` replaces all rules, so its command has to contain the other ones too.
+  const configuration = parseXml(`<LifecycleConfiguration>${rules.map(sourceOf).join('')}</LifecycleConfiguration>`);
+  try {
+    change(edited ? configuration.children[rules.indexOf(edited)] : append(configuration, it.id), parse(it));
+  } catch {
+    // The dialog shows the error when it is submitted.
+    return '# The command appears when the rule is complete.';
+  }
   return command(
     'aws s3api put-bucket-lifecycle-configuration --bucket',
     bucket,
     '--lifecycle-configuration',
-    'file://all-rules.json',
+    jsonOf(configuration),
   );
 }
 

@@ -11,6 +11,7 @@ import { parseXml } from '../xml.js';
  * @property {boolean} [isFolder] It stands for all keys that begin with its key.
  * @property {string} [changed]
  * @property {string} [version]
+ * @property {string} [etag] With its quotes.
  * @property {boolean} [isOld]
  * @property {boolean} [isDeleted] It is a delete marker.
  * @property {boolean} [isBinary] Its key is not UTF-8, and is still percent-encoded.
@@ -39,6 +40,7 @@ export async function listPage(bucket, { prefix, delimiter, hasVersions, signal 
     size: Number(text(it, 'Size')),
     changed: text(it, 'LastModified'),
     version: text(it, 'VersionId') || undefined,
+    etag: text(it, 'ETag'),
     isOld: text(it, 'IsLatest') === 'false',
     isDeleted: it.tagName === 'DeleteMarker',
   }));

@@ -20,7 +20,12 @@ const MOST_OBJECTS = 100_000;
 const MOST_BYTES = 5 * 2 ** 30;
 
 /** What a copy loses unless its request names it. */
-const CARRIED = ['x-amz-server-side-encryption', 'x-amz-server-side-encryption-aws-kms-key-id', 'x-amz-storage-class'];
+const CARRIED = [
+  'x-amz-server-side-encryption',
+  'x-amz-server-side-encryption-aws-kms-key-id',
+  'x-amz-storage-class',
+  'x-amz-website-redirect-location',
+];
 
 const MOVE = {
   verb: 'Move',
@@ -130,7 +135,7 @@ async function transferOne(from, to, deletes) {
 }
 
 /**
- * Returns the headers with which a copy keeps the encryption and the class of its source.
+ * Returns the headers with which a copy keeps the encryption, the class and the redirect of its source.
  * @param {XMLHttpRequest} head
  * @returns {Record<string, string>}
  */

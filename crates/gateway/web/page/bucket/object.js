@@ -6,7 +6,7 @@ import { ask } from '../dialog.js';
 import { ifAllowed } from '../iam.js';
 import { command, uri, visible } from '../names.js';
 import { isAway } from '../node.js';
-import { encode, link, path } from '../requests.js';
+import { link, path } from '../requests.js';
 import { squares } from '../squares.js';
 import { attempt, state } from '../state.js';
 import { size } from '../text.js';
@@ -17,6 +17,7 @@ import { listPage } from './listing.js';
 import { askToCopy, askToMove, carriedHeaders } from './move.js';
 import { addressOf, can, placeOf } from './place.js';
 import { askToDelete } from './remove.js';
+import { restoreVersion } from './version-restore.js';
 
 /** @typedef {import('./place.js').Place} Place */
 /** @typedef {import('./listing.js').Entry} Entry */
@@ -176,13 +177,6 @@ async function carriedFlags(bucket, key, { version }) {
 function versionsView(chosen, versions) {
   const { bucket, key, rights, reload } = chosen;
   /** @param {Entry} entry */
-  const restore = async ({ version }) => {
-    const head = await send('HEAD', bucket, key, { parameters: { versionId: version } });
-    const source = `${path(bucket, key)}?versionId=${encode(version)}`;
-    await send('PUT', bucket, key, { headers: { ...carriedHeaders(head), 'x-amz-copy-source': source } });
-    await reload();
-  };
-  /** @param {Entry} entry */
   const askToRestore = async entry =>
     ask({
       title: `Restore the version of ${exactly(entry.changed ?? 0)}?`,
@@ -201,7 +195,7 @@ function versionsView(chosen, versions) {
         `${bucket}/${key}?versionId=${entry.version}`,
         await carriedFlags(bucket, key, entry),
       ),
-      run: () => restore(entry),
+      run: () => restoreVersion(bucket, entry, versions[0]).finally(reload),
     });
   /** @param {Entry} entry */
   const remove = ({ version, changed, isOld, isDeleted }) =>

@@ -23,13 +23,28 @@ import { describeMoment } from './timeline.js';
 /** The plan is computed when the handle has rested for so many ms. */
 const REST = 150;
 
-const EFFECTS = {
+export const EFFECTS = {
   undelete: 'comes back',
   revert: 'is reverted',
   delete: 'is deleted',
   keep: 'stays',
   forgotten: 'is gone',
 };
+
+/** @type {Record<string, [string, string]>} */
+const TOTALS = {
+  undelete: ['deleted file comes back', 'deleted files come back'],
+  revert: ['changed file is reverted', 'changed files are reverted'],
+  delete: ['new file is deleted', 'new files are deleted'],
+  keep: ['new file stays', 'new files stay'],
+};
+
+/** @type {(keys: { action: string }[], actions: string[]) => unknown} Returns the number of keys for each action. */
+export const totalsView = (keys, actions) =>
+  html`<ul class="totals">${actions.map(action => {
+    const amount = keys.filter(it => it.action === action).length;
+    return html`<li class=${amount ? action : 'soft'}><strong>${number(amount)}</strong> ${TOTALS[action][amount === 1 ? 0 : 1]}</li>`;
+  })}</ul>`;
 
 export class Preview {
   /** @type {Moment | undefined} */
@@ -156,14 +171,7 @@ export class Preview {
   /** @param {Plan} plan */
   totals(plan) {
     const keys = this.mayRestore ? allowed(plan) : plan.keys;
-    /** @type {(action: string, one: string, many: string) => unknown} */
-    const total = (action, one, many) => {
-      const amount = action === 'keep' ? plan.kept.length : keys.filter(it => it.action === action).length;
-      return html`<li class=${amount ? action : 'soft'}><strong>${number(amount)}</strong> ${amount === 1 ? one : many}</li>`;
-    };
-    return html`<ul class="totals">${total('undelete', 'deleted file comes back', 'deleted files come back')}
-      ${total('revert', 'changed file is reverted', 'changed files are reverted')}
-      ${this.deletesNew ? total('delete', 'new file is deleted', 'new files are deleted') : total('keep', 'new file stays', 'new files stay')}</ul>`;
+    return totalsView([...keys, ...plan.kept], ['undelete', 'revert', this.deletesNew ? 'delete' : 'keep']);
   }
 
   view() {

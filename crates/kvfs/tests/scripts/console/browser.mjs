@@ -1,4 +1,4 @@
-// Headless Chromium, controlled through its DevTools pipe. A `Tab` uses the page with the keyboard alone.
+// Headless Chromium, controlled through its DevTools pipe. A `Tab` reaches each control with the keyboard.
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -201,6 +201,18 @@ class Tab {
     for (const name of names) await this.key((await this.reach(name)).type === 'checkbox' ? ' ' : 'Enter');
   }
 
+  /** Clicks controls with the mouse, once each. */
+  async click(...names) {
+    for (const name of names) {
+      await this.reach(name);
+      const { x, y, width, height } = await this.run('document.activeElement.getBoundingClientRect().toJSON()');
+      const at = { x: x + width / 2, y: y + height / 2, button: 'left', clickCount: 1 };
+      for (const type of ['mousePressed', 'mouseReleased'])
+        await this.send('Input.dispatchMouseEvent', { type, ...at });
+      await this.ready();
+    }
+  }
+
   async fill(fields) {
     for (const [name, value] of Object.entries(fields)) {
       const { type, options, checked } = await this.reach(name);
@@ -258,6 +270,15 @@ class Tab {
         ...wide.map(it => `${it.tagName} is too wide`),
       ];
     });
+  }
+
+  /** Fails if the open view has violations, narrow or wide. With PICTURES, saves it in that directory. */
+  async inspect(name) {
+    for (const width of [390, 1280]) {
+      await this.look(width);
+      if (process.env.PICTURES) await this.picture(`${process.env.PICTURES}/${name}-${width}.png`);
+      assert.deepEqual(await this.violations(), [], `${name}, ${width}`);
+    }
   }
 
   async picture(path) {

@@ -1,10 +1,12 @@
-// What can go wrong with sessions, names, uploads and rights. The cases of the timeline are in restores.mjs.
+// What can go wrong with sessions, names, uploads and rights. Restores are in restores.mjs and versions.mjs.
 import assert from 'node:assert/strict';
 import { mkdirSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { resolve } from 'node:path';
+import { administration } from './administration.mjs';
 import { details } from './details.mjs';
 import { restores } from './restores.mjs';
 import { eventually, pathOf, ROOT, writeFiles } from './store.mjs';
+import { versions } from './versions.mjs';
 
 /** Keys, and how the page shows them. */
 const NAMES = {
@@ -22,7 +24,8 @@ const LOOK = `let found; try { found = 'read ' + localStorage.getItem('session')
 export async function files(context) {
   await context.store.start(0, { KVFS_BUCKETS: 'seeded:public' });
   await context.tab.signIn(ROOT);
-  for (const part of [names, uploads, details, restores, rights, sessions]) await part(context);
+  for (const part of [names, uploads, details, restores, versions, administration, rights, sessions])
+    await part(context);
 }
 
 /** Downloads a selection, and returns the names in the central directory of the ZIP. */
@@ -167,6 +170,7 @@ async function uploads({ tab, store, step, isLong }) {
     await eventually(() => assert.equal(readFileSync(`downloads/${readdirSync('downloads')}`, 'utf8'), 'one'));
     await tab.dialog('Restore version 1');
     await store.has('versions', { a: 'one' });
+    await tab.fill({ deleted: false });
   });
 
   if (!isLong) return;

@@ -6,6 +6,13 @@
 
 use http::{HeaderMap, HeaderValue};
 
+/// The request header with which a client asks for [`CONTENT_LENGTH_COPY`]. Its value is ignored.
+pub const WANT_LENGTH: &str = "x-kvfs-want-length";
+
+/// The response header that repeats the `Content-Length` of an object. A proxy that compresses or
+/// decompresses the body adapts the original header, but passes this one on unchanged.
+pub const CONTENT_LENGTH_COPY: &str = "x-kvfs-content-length";
+
 /// Fast lookups for the headers that are checked in every request. They ignore the case of the
 /// name.
 pub trait Named {
@@ -33,6 +40,15 @@ pub fn forbids_cache(headers: &HeaderMap) -> bool {
     let values = headers.get_all(http::header::CACHE_CONTROL).into_iter();
     let mut directives = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
     directives.any(|directive| directive.trim_ascii().eq_ignore_ascii_case(b"no-cache"))
+}
+
+/// Sets the `Content-Length` in the response to a read of an object, and repeats it if the request
+/// asks for that.
+pub fn set_content_length(request: &HeaderMap, response: &mut HeaderMap, length: u64) {
+    response.insert(http::header::CONTENT_LENGTH, length.into());
+    if request.keys().any(|name| name.as_str() == WANT_LENGTH) {
+        response.insert(CONTENT_LENGTH_COPY, length.into());
+    }
 }
 
 fn key_of<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a http::HeaderName> {

@@ -74,9 +74,7 @@ pub(crate) async fn get(edge: &Edge, name: ObjectName, parts: &Parts) -> Result<
     };
 
     describe(&mut response, &head);
-    response
-        .headers_mut()
-        .insert(header::CONTENT_LENGTH, HeaderValue::from(length));
+    api::headers::set_content_length(&parts.headers, response.headers_mut(), length);
     if part != ReadPart::Whole {
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
         content_range(

@@ -137,7 +137,7 @@ impl Description {
     ) -> BoxFuture<'a, Result<[u8; 32]>> {
         Box::pin(async move {
             let request = self.read_request(Method::GET, bucket, key)?;
-            let request = request.header("if-match", etag)?;
+            let request = request.header("if-match", etag)?.for_stored_bytes();
             store.retrying(|| digest(store, &request)).await
         })
     }

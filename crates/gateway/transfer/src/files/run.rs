@@ -3,7 +3,7 @@
 use std::mem::take;
 use std::sync::Arc;
 
-use client::NativeError;
+use client::{HttpError, NativeError};
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, header};
 use tokio::io::AsyncWriteExt;
@@ -351,10 +351,14 @@ impl Worker {
     async fn download(&self, bucket: &str, directory: &Directory, item: &Item) -> Result<()> {
         let key = item.from.key();
         let mut found = self.plan.store.get(bucket, &key).await?;
+        found.expect_listed(&item.entry.etag, item.entry.bytes);
         let mut new = with_file(directory, &item.to.name, Directory::create).await?;
-        // No length check is needed, because the connection reports a body that ends early as an
-        // error.
-        while let Some(piece) = found.next().await.map_err(NativeError::from)? {
+        let failed = |error: HttpError| match error {
+            // A proxy that has changed the bytes would change them in the next attempt too.
+            HttpError::Invalid { reason, .. } => TransferError::Invalid(reason),
+            error => NativeError::from(error).into(),
+        };
+        while let Some(piece) = found.next().await.map_err(failed)? {
             new.file.write_all(&piece).await?;
             (self.options.observer)(Step::Moved(piece.len() as u64));
         }

@@ -1,5 +1,6 @@
 //! Sends the requests of a file copy over either API of kvfs: S3, or its native HTTP API.
 
+use api::headers::CONTENT_LENGTH_COPY;
 use client::{Download, Native, NativeError, Payload};
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, Method};
@@ -72,15 +73,15 @@ impl Store {
     pub(super) async fn entry(&self, bucket: &str, key: &[u8]) -> Result<Entry> {
         let found = match self {
             Self::S3(store) => {
-                store
-                    .call(&Request::new(Method::HEAD, bucket, utf8(key)?), b"")
-                    .await?
+                let request = Request::new(Method::HEAD, bucket, utf8(key)?).for_stored_bytes();
+                store.call(&request, b"").await?
             }
             Self::Native(native) => native.head(bucket, key).await?,
         };
         let value = |name| text(&found, name).unwrap_or_default();
+        let length = text(&found, CONTENT_LENGTH_COPY).unwrap_or(value("content-length"));
         Ok(Entry {
-            bytes: value("content-length").parse().unwrap_or(0),
+            bytes: length.parse().unwrap_or(0),
             etag: value("etag").trim_matches('"').into(),
         })
     }
@@ -89,7 +90,7 @@ impl Store {
     pub(super) async fn get(&self, bucket: &str, key: &[u8]) -> Result<Download> {
         match self {
             Self::S3(store) => {
-                let request = Request::new(Method::GET, bucket, utf8(key)?);
+                let request = Request::new(Method::GET, bucket, utf8(key)?).for_stored_bytes();
                 store.send(&request, Payload::EMPTY).await
             }
             Self::Native(native) => Ok(native.get(bucket, key, HeaderMap::new()).await?),

@@ -57,6 +57,12 @@ impl<'a> Request<'a> {
         self
     }
 
+    /// Makes a read of an object fail if a proxy changes the bytes.
+    pub fn for_stored_bytes(mut self) -> Self {
+        Download::ask_for_stored_bytes(&mut self.headers);
+        self
+    }
+
     /// Sets `Content-MD5` for this body.
     pub fn with_digest(self, body: &[u8]) -> Result<Self> {
         self.with_md5(&Md5::digest(body))

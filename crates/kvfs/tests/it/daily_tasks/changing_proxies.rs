@@ -1,0 +1,123 @@
+//! Downloads through proxies that change responses.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::thread;
+
+use super::Site;
+
+const STORED: &str = "the stored bytes";
+const CHANGED: &str = "a proxy has changed the download";
+
+/// What a proxy does with the object `packed`.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Proxy {
+    /// Decompresses unless the request names an encoding, as Caddy does.
+    DecompressesByDefault,
+    /// Passes the bytes on, but without their length.
+    DropsLength,
+    /// Always decompresses, and sends no length, as nginx does with `gunzip on`.
+    Decompresses,
+    /// Does the same in front of an older server, which does not repeat the length.
+    DecompressesForOlderServer,
+    /// Shortens the body, and announces its new length.
+    Shortens,
+}
+
+/// Checks that each command saves the stored bytes, or fails and leaves no file.
+pub(super) fn downloads_are_exact(site: &Site) {
+    site.remote.run("mb proxied");
+    site.put("proxied/packed", &[("content-encoding", "gzip")], STORED);
+    for (proxy, succeeds) in [
+        (Proxy::DecompressesByDefault, true),
+        (Proxy::DropsLength, true),
+        (Proxy::Decompresses, false),
+        (Proxy::DecompressesForOlderServer, false),
+        (Proxy::Shortens, false),
+    ] {
+        let endpoint = format!("--endpoint {}", start(proxy, &site.servers[0].address));
+        // The first shell uses S3, and the second one the native API.
+        for shell in [&site.remote, &site.local] {
+            let file = "fetched/packed";
+            std::fs::create_dir_all(shell.dir.join("fetched")).unwrap();
+            for (command, failure) in [
+                ("get proxied/packed fetched/packed", 5),
+                ("cp s3://proxied/packed fetched/packed", 1),
+                ("cp -r s3://proxied fetched", 1),
+            ] {
+                let line = format!("{command} {endpoint}");
+                if succeeds {
+                    shell.run(&line);
+                    assert_eq!(shell.read(file), STORED.as_bytes(), "{proxy:?}: {line}");
+                    std::fs::remove_file(shell.dir.join(file)).unwrap();
+                } else {
+                    shell.says(&line, failure, CHANGED);
+                    assert!(!shell.has(file), "{proxy:?}: {line}");
+                }
+            }
+        }
+        if !succeeds {
+            let shell = &site.remote;
+            shell.says(&format!("cp s3://proxied/packed - {endpoint}"), 5, CHANGED);
+            shell.says(
+                &format!("mv s3://proxied/packed moved {endpoint}"),
+                1,
+                CHANGED,
+            );
+            assert_eq!(shell.run("get proxied/packed"), STORED);
+        }
+    }
+}
+
+/// Returns the address of a new proxy.
+fn start(proxy: Proxy, server: &str) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap().to_string();
+    let server = server.to_string();
+    thread::spawn(move || {
+        for near in listener.incoming().flatten() {
+            let server = server.clone();
+            thread::spawn(move || serve(proxy, near, &server));
+        }
+    });
+    address
+}
+
+/// Passes on one request without a body.
+fn serve(proxy: Proxy, mut near: TcpStream, server: &str) -> io::Result<()> {
+    let lines = BufReader::new(&near).lines().map_while(Result::ok);
+    let request: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+    let request = request.join("\r\n");
+    let mut far = TcpStream::connect(server)?;
+    write!(far, "{request}\r\nconnection: close\r\n\r\n")?;
+    let mut response = String::new();
+    far.read_to_string(&mut response)?;
+
+    if request.starts_with("GET") && request.contains("/packed") {
+        response = change(proxy, &request, &response);
+    }
+    near.write_all(response.as_bytes())
+}
+
+fn change(proxy: Proxy, request: &str, response: &str) -> String {
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
+    let body = match proxy {
+        Proxy::DecompressesByDefault if request.contains("accept-encoding") => body.into(),
+        Proxy::DropsLength => body.into(),
+        Proxy::Shortens => body[1..].into(),
+        _ => body.repeat(3),
+    };
+    let mut changed = String::new();
+    for line in head.lines() {
+        let name = line.split(':').next().unwrap().to_ascii_lowercase();
+        let line = match (name.as_str(), proxy) {
+            ("content-length", Proxy::Shortens) => format!("{name}: {}", body.len()),
+            ("content-length", _) => continue,
+            ("x-kvfs-content-length", Proxy::DecompressesForOlderServer) => continue,
+            ("etag", Proxy::DecompressesForOlderServer) => line.replacen('"', "W/\"", 1),
+            _ => line.into(),
+        };
+        changed += &format!("{line}\r\n");
+    }
+    format!("{changed}\r\n{body}")
+}

@@ -20,7 +20,7 @@ use crate::access::acl::Acl;
 use crate::access::lock::{BucketLock, ObjectLock, Retention};
 use crate::access::policy::Policy;
 use crate::access::{BucketRules, Ownership, PublicAccess, Scope};
-use crate::wire::checksum::Algorithm;
+use crate::wire::checksum::{Algorithm, Checksum};
 use crate::wire::error::Result;
 use crate::wire::website::Website;
 use crate::wire::{cors, encryption, lifecycle, notification, replication};
@@ -389,6 +389,29 @@ impl Summary {
                 ..self
             },
             _ => self,
+        }
+    }
+}
+
+impl From<&Checksum> for StoredChecksum {
+    /// Converts the checksum of all bytes of an object or a part.
+    fn from(checksum: &Checksum) -> Self {
+        Self {
+            algorithm: checksum.algorithm(),
+            value: checksum.to_string(),
+            is_composite: false,
+        }
+    }
+}
+
+impl From<&Object> for Stored {
+    fn from(object: &Object) -> Self {
+        Self {
+            version: object.version,
+            size: object.size,
+            modified_ms: object.modified_ms,
+            etag: object.etag.clone(),
+            checksum: object.checksum.clone(),
         }
     }
 }

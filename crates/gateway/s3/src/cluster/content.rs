@@ -4,12 +4,16 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ::objects::{ContentState, Healing, ObjectReader, PartList};
+use api::sync::Mutex;
 use domain::encryption::{ClientKey, Encryption, Envelope};
+use domain::id::hex;
 use domain::{BucketName, LogPosition};
 use futures_util::StreamExt;
+use md5::{Digest, Md5};
 
 use super::{attributes, refused};
-use crate::store::{Body, Incoming, Object, ObjectPart, VersionId};
+use crate::store::{Body, Incoming, Object, ObjectPart, Summary, VersionId};
+use crate::wire::checksum::Hasher;
 use crate::wire::error::Result;
 
 /// The result of a search for an object.
@@ -33,6 +37,64 @@ pub struct Opened {
     pub object: Object,
     /// Its bytes.
     pub content: Reader,
+}
+
+impl Opened {
+    /// Reads the object, or a range of it, as the content of a copy. Without a range, the copy
+    /// keeps the ETag. A copy of all bytes keeps the algorithm of the checksum.
+    pub(super) async fn read_for_copy(self, range: Option<Range<u64>>) -> Result<Incoming> {
+        let object = self.object;
+        let wanted = range.clone().unwrap_or(0..object.size);
+        let length = wanted.end - wanted.start;
+        let checksum = object.checksum.filter(|_| length == object.size);
+
+        // The copy has no parts, so nobody could verify a composite checksum against it.
+        let composite = checksum.as_ref().filter(|checksum| checksum.is_composite);
+        let hashers = Arc::new(Mutex::new(CopyHashers {
+            etag: range.map(|_| Md5::new()),
+            checksum: composite.map(|checksum| Hasher::new(checksum.algorithm)),
+        }));
+        let running = hashers.clone();
+        let frames = self.content.read(wanted).await?.inspect(move |frame| {
+            if let Ok(frame) = frame {
+                running.lock().update(frame);
+            }
+        });
+
+        let summary = move || {
+            let hashers = std::mem::take(&mut *hashers.lock());
+            let computed = hashers.checksum.map(|hasher| (&hasher.finish()).into());
+            Summary {
+                etag: hashers.etag.map_or(object.etag, |md5| hex(&md5.finalize())),
+                checksum: computed.or(checksum),
+            }
+        };
+        Ok(Incoming {
+            hash: None,
+            length: Some(length),
+            algorithm: None,
+            bytes: frames.boxed(),
+            summary: Box::new(summary),
+        })
+    }
+}
+
+/// Computes the digests that a copy cannot inherit from its source.
+#[derive(Default)]
+struct CopyHashers {
+    etag: Option<Md5>,
+    checksum: Option<Hasher>,
+}
+
+impl CopyHashers {
+    fn update(&mut self, bytes: &[u8]) {
+        if let Some(md5) = &mut self.etag {
+            md5.update(bytes);
+        }
+        if let Some(hasher) = &mut self.checksum {
+            hasher.update(bytes);
+        }
+    }
 }
 
 /// The content of a new version or part.

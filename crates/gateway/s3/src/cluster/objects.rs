@@ -5,7 +5,6 @@ use std::sync::Arc;
 use ::objects::{ObjectError, StoredBody};
 use api::Query;
 use api::reads::NO_SETTINGS;
-use api::sync::Mutex;
 use domain::change::dated::DatedChange;
 use domain::change::guarded::BucketChange;
 use domain::change::replica::ReplicaChange;
@@ -14,13 +13,10 @@ use domain::change::{
 };
 use domain::encryption::Encryption;
 use domain::feed::ChangeKind;
-use domain::id::hex;
 use domain::level::{ATOMIC_LEVEL, FEED_LEVEL};
 use domain::record::ObjectName;
 use domain::usage::Destination;
 use domain::{BucketName, LogPosition, ObjectKey};
-use futures_util::StreamExt;
-use md5::{Digest, Md5};
 
 use super::attributes::{self, StoredAttributes, body_request, divide, lock, stored_etag};
 use super::{
@@ -28,8 +24,8 @@ use super::{
 };
 use crate::iam::require_level;
 use crate::store::{
-    Attribute, Attributes, Bucket, DecidedAt, Deleted, Deletion, Incoming, ListRequest, NewMarker,
-    Object, Page, Stored, Summary, VersionId,
+    Attribute, Attributes, Bucket, DecidedAt, Deleted, Deletion, ListRequest, NewMarker, Object,
+    Page, Stored, Summary, VersionId,
 };
 use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result, S3Error};
@@ -194,7 +190,7 @@ impl Cluster {
                         outcome => Ok((outcome, size, summary)),
                     };
                 }
-                copied(*source, range).await?
+                source.read_for_copy(range).await?
             }
         };
 
@@ -440,37 +436,4 @@ fn with_stored_tags(when: Precondition) -> Precondition {
         if_match: stored(when.if_match),
         if_none_match: stored(when.if_none_match),
     }
-}
-
-/// Reads an object, or a range of it, as the content of a copy. A copy of the whole object keeps
-/// the ETag and the checksum.
-async fn copied(source: Opened, range: Option<std::ops::Range<u64>>) -> Result<Incoming> {
-    let object = source.object;
-    let wanted = range.clone().unwrap_or(0..object.size);
-    let length = wanted.end - wanted.start;
-    let digest = Arc::new(Mutex::new(Md5::new()));
-    let hashed = digest.clone();
-    let frames = source.content.read(wanted).await?;
-    let frames = frames.inspect(move |frame| {
-        if let Ok(frame) = frame {
-            hashed.lock().update(frame);
-        }
-    });
-    let summary = move || match range {
-        None => Summary {
-            etag: object.etag,
-            checksum: object.checksum,
-        },
-        Some(_) => Summary {
-            etag: hex(&digest.lock().finalize_reset()),
-            checksum: None,
-        },
-    };
-    Ok(Incoming {
-        hash: None,
-        length: Some(length),
-        algorithm: None,
-        bytes: frames.boxed(),
-        summary: Box::new(summary),
-    })
 }

@@ -18,7 +18,7 @@ use subtle::ConstantTimeEq;
 
 use super::attributes::{self, SECRET, StoredAttributes, StoredUpload, encode_checksum, id_of};
 use super::objects::{new_version, stored};
-use super::{Cluster, Content, refused, refused_condition, unexpected};
+use super::{Cluster, Content, Opened, Reader, refused, refused_condition, unexpected};
 use crate::store::{
     Attributes, Completion, DecidedAt, Part, Stored, Summary, Upload, upload_place,
 };
@@ -204,9 +204,9 @@ impl Cluster {
         stored(outcome, size, summary)
     }
 
-    /// Returns the result of an upload that was completed recently. Clients repeat the request if
-    /// they did not get the response.
-    pub async fn completed(&self, name: &ObjectName, id: &str) -> Result<Option<Stored>> {
+    /// Returns the object that an upload has become, if it is still the current version. Clients
+    /// repeat a completion if they did not get the response.
+    pub async fn completed(&self, name: &ObjectName, id: &str) -> Result<Option<Opened>> {
         let opened = self.objects.open_version(name, None, None).await;
         let Some(opened) = opened.map_err(refused)?.version else {
             return Ok(None);
@@ -216,13 +216,8 @@ impl Cluster {
         if upload.is_none_or(|at| id_of(at, &object.attributes) != id) {
             return Ok(None);
         }
-        Ok(Some(Stored {
-            version: object.version,
-            size: object.size,
-            modified_ms: object.modified_ms,
-            etag: object.etag,
-            checksum: object.checksum,
-        }))
+        let content = Reader(opened.reader);
+        Ok(Some(Opened { object, content }))
     }
 
     /// Removes an upload and its parts.

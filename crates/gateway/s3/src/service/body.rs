@@ -3,11 +3,13 @@
 use api::headers::Named;
 use api::pace::TooSlow;
 use api::sync::Mutex;
-use axum::body::{Body, BodyDataStream};
+use axum::body::{Body, BodyDataStream, HttpBody};
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::try_unfold;
+use std::future::poll_fn;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use super::hashing::Hashing;
@@ -27,6 +29,8 @@ pub(super) struct CheckedBody {
     framing: Framing,
     /// Bytes that were received and not returned yet.
     rest: Bytes,
+    /// The trailer of HTTP's own chunked encoding, which is not that of `aws-chunked`.
+    http_trailers: Vec<(String, String)>,
     digests: Option<Hashing>,
     /// The algorithm of the checksum that the result will have.
     algorithm: Option<Algorithm>,
@@ -89,6 +93,7 @@ impl CheckedBody {
             frames: body.into_data_stream(),
             framing,
             rest: Bytes::new(),
+            http_trailers: Vec::new(),
             algorithm: digests.algorithm(),
             hash: digests.has_sha256().then(Arc::default),
             digests: Some(Hashing::new(digests)),
@@ -111,6 +116,7 @@ impl CheckedBody {
             frames,
             framing: Framing::Form(decoder),
             rest: Bytes::new(),
+            http_trailers: Vec::new(),
             algorithm: digests.algorithm(),
             hash: digests.has_sha256().then(Arc::default),
             digests: Some(Hashing::new(digests)),
@@ -188,10 +194,16 @@ impl CheckedBody {
                 }
                 return Ok(Some(data));
             }
-            match self.frames.next().await {
-                Some(Ok(frame)) => match &mut self.framing {
-                    Framing::Form(decoder) => decoder.push(&frame),
-                    Framing::Plain | Framing::Chunked(_) => self.rest = frame,
+            match poll_fn(|context| Pin::new(&mut self.frames).poll_frame(context)).await {
+                Some(Ok(frame)) => match (frame.into_data(), &mut self.framing) {
+                    (Ok(data), Framing::Form(decoder)) => decoder.push(&data),
+                    (Ok(data), Framing::Plain | Framing::Chunked(_)) => self.rest = data,
+                    (Err(other), _) => {
+                        for (name, value) in other.trailers_ref().into_iter().flatten() {
+                            let value = super::headers::text(value.as_bytes());
+                            self.http_trailers.push((name.to_string(), value));
+                        }
+                    }
                 },
                 Some(Err(error)) => return Err(broken(&error)),
                 None => {
@@ -216,7 +228,7 @@ impl CheckedBody {
         if let Some(signer) = &self.signer {
             signer.check_still_valid()?;
         }
-        let trailers = match std::mem::replace(&mut self.framing, Framing::Plain) {
+        let mut trailers = match std::mem::replace(&mut self.framing, Framing::Plain) {
             Framing::Plain => Vec::new(),
             Framing::Chunked(decoder) => decoder.finish()?,
             Framing::Form(decoder) => {
@@ -224,6 +236,7 @@ impl CheckedBody {
                 Vec::new()
             }
         };
+        trailers.append(&mut self.http_trailers);
         if self.received < *self.allowed.start() {
             let message = "The file is shorter than the form allows.";
             return Err(S3Error::new(Code::EntityTooSmall, message)
@@ -242,14 +255,9 @@ impl CheckedBody {
 }
 
 fn summary(digested: &Digested) -> Summary {
-    let checksum = digested.checksum.as_ref();
     Summary {
         etag: digested.md5.clone(),
-        checksum: checksum.map(|checksum| StoredChecksum {
-            algorithm: checksum.algorithm(),
-            value: checksum.to_string(),
-            is_composite: false,
-        }),
+        checksum: digested.checksum.as_ref().map(StoredChecksum::from),
     }
 }
 

@@ -26,23 +26,25 @@ pub(super) fn wanted(call: &RequestContext<'_>) -> Result<Option<Algorithm>> {
     })
 }
 
-/// Returns the content for a copy of `source` with a checksum of `algorithm`. If the source already
-/// has that checksum, the copy shares its stored content and its ETag. Otherwise, and always with
-/// `is_written`, the bytes are read, hashed and written again.
+/// Returns the content for a copy of `source` with a checksum of `algorithm`, which by default is
+/// that of the source. If no new checksum is needed, the copy keeps the ETag, and can share the
+/// stored content. Otherwise, and always with `is_written`, the bytes are read, hashed and written
+/// again.
 pub(super) async fn copy(
     source: Box<Opened>,
     range: Option<Range<u64>>,
     algorithm: Option<Algorithm>,
     is_written: bool,
 ) -> Result<Content> {
-    let known = source.object.checksum.as_ref();
-    let known = known.filter(|checksum| range.is_none() && !checksum.is_composite);
-    let known = known.map(|checksum| checksum.algorithm);
-    let algorithm = algorithm.or(known);
-    if algorithm == known && !is_written {
+    let known = source.object.checksum.as_ref().filter(|_| range.is_none());
+    let is_known = |algorithm| {
+        known.is_some_and(|checksum| checksum.algorithm == algorithm && !checksum.is_composite)
+    };
+    if algorithm.is_none_or(is_known) && !is_written {
         return Ok(Content::Copy { source, range });
     }
 
+    let algorithm = algorithm.or(known.map(|checksum| checksum.algorithm));
     let range = range.unwrap_or(0..source.object.size);
     let mut headers = HeaderMap::new();
     headers.insert("content-length", (range.end - range.start).into());

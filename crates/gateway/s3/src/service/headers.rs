@@ -120,6 +120,7 @@ pub(super) fn with_query<'h>(headers: &'h HeaderMap, query: &str) -> Result<Cow<
             headers.to_mut().remove(name);
         }
     }
+    super::keywords::normalize(&mut headers);
     Ok(headers)
 }
 
@@ -272,11 +273,10 @@ pub(super) fn stored(headers: &HeaderMap) -> Result<Vec<(String, String)>> {
             continue;
         }
         let mut value = text(value.as_bytes());
-        if name == "content-encoding" && (value.is_empty() || value.contains("aws-chunked")) {
+        let is_framing = |encoding: &str| encoding.trim().eq_ignore_ascii_case("aws-chunked");
+        if name == "content-encoding" && (value.is_empty() || value.split(',').any(is_framing)) {
             let encodings = value.split(',').map(str::trim);
-            let encodings: Vec<&str> = encodings
-                .filter(|encoding| *encoding != "aws-chunked")
-                .collect();
+            let encodings: Vec<&str> = encodings.filter(|encoding| !is_framing(encoding)).collect();
             value = encodings.join(", ");
             if value.is_empty() {
                 continue;

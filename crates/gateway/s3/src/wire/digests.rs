@@ -21,6 +21,9 @@ use super::sigv4::Payload;
 
 const PREFIX: &str = "x-amz-checksum-";
 
+/// The header that announces the names in the trailer.
+const TRAILER: &str = "x-amz-trailer";
+
 /// The digests of a body, while it arrives.
 pub struct Digests {
     md5: Md5,
@@ -71,12 +74,13 @@ impl Digests {
     }
 
     /// Like [`Self::expect`], but ignores the checksum headers. In some requests, these describe
-    /// the object, while the body is an XML document.
+    /// the object, while the body is an XML document. A trailer always describes the body.
     pub fn of_document(headers: &HeaderMap, payload: Payload) -> Result<Self> {
-        Ok(Self {
-            expected_md5: expected_md5(headers)?,
-            ..Self::expect(&HeaderMap::new(), payload)?
-        })
+        let of_body = headers
+            .iter()
+            .filter(|(name, _)| ["content-md5", TRAILER].contains(&name.as_str()))
+            .map(|(name, value)| (name.clone(), value.clone()));
+        Self::expect(&of_body.collect(), payload)
     }
 
     /// Makes the result contain a checksum of this algorithm, if one is given.
@@ -141,6 +145,7 @@ impl Digests {
 
     /// Compares all digests at the end of the body. `trailers` are the headers behind it.
     pub fn finish(self, trailers: &[(String, String)]) -> Result<Digested> {
+        self.refuse_unexpected(trailers)?;
         let md5 = self.md5.finish();
         if let Some(expected) = self.expected_md5.filter(|expected| *expected != md5) {
             // Like AWS, write the expected digest in hex, and the calculated one in base64.
@@ -179,6 +184,26 @@ impl Digests {
                 .map(|(_, hasher)| hasher.finish())
                 .or(checksum),
         })
+    }
+
+    /// Fails if the trailer has a checksum that would not be verified. The algorithm must be known
+    /// before the body, because the bytes are not kept.
+    fn refuse_unexpected(&self, trailers: &[(String, String)]) -> Result<()> {
+        let mut announced = match &self.checksum {
+            Some((Expected::Trailer(algorithm), _)) => Some(algorithm.header()),
+            _ => None,
+        };
+        for (name, _) in trailers {
+            let is_checksum = has_checksum(name) || name == "content-md5";
+            if is_checksum && announced.take() != Some(name.as_str()) {
+                let message = format!(
+                    "The trailer has {name}, which cannot be verified. It may have only one \
+                     {PREFIX}… value, whose name the header {TRAILER} must announce."
+                );
+                return Err(S3Error::new(Code::MalformedTrailerError, message));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -222,16 +247,12 @@ fn expected_checksum(headers: &HeaderMap) -> Result<Option<Expected>> {
     let mut found = Vec::new();
     for (name, value) in headers {
         let name = name.as_str();
-        let about = ["algorithm", "mode", "type"];
-        let is_value = name
-            .strip_prefix(PREFIX)
-            .is_some_and(|rest| !about.contains(&rest));
-        if is_value {
+        if has_checksum(name) {
             let value = String::from_utf8_lossy(value.as_bytes());
             found.push(Expected::Header(parse(known(name)?, &value)?));
         }
     }
-    for name in text("x-amz-trailer").unwrap_or_default().split(',') {
+    for name in text(TRAILER).unwrap_or_default().split(',') {
         let name = name.trim().to_ascii_lowercase();
         if name.starts_with(PREFIX) {
             found.push(Expected::Trailer(known(&name)?));
@@ -263,6 +284,12 @@ fn expected_checksum(headers: &HeaderMap) -> Result<Option<Expected>> {
             _ => Ok(Some(expected)),
         },
     }
+}
+
+/// Returns whether a header with this name holds the value of a checksum, even of an unknown one.
+pub fn has_checksum(header: &str) -> bool {
+    let rest = header.strip_prefix(PREFIX);
+    rest.is_some_and(|rest| !["algorithm", "mode", "type"].contains(&rest))
 }
 
 fn known(header: &str) -> Result<Algorithm> {
@@ -298,10 +325,11 @@ mod tests {
     ) -> std::result::Result<Digested, Code> {
         let mut digests = Digests::expect(&headers(pairs), payload).map_err(|error| error.code)?;
         BODY.chunks(4).for_each(|part| digests.update(part));
-        let trailers = trailer
-            .split_once(':')
-            .map(|(name, value)| (name.into(), value.into()));
-        let trailers: Vec<_> = trailers.into_iter().collect();
+        let trailers: Vec<_> = trailer
+            .split(' ')
+            .filter_map(|line| line.split_once(':'))
+            .map(|(name, value)| (name.into(), value.into()))
+            .collect();
         digests.finish(&trailers).map_err(|error| error.code)
     }
 
@@ -330,6 +358,12 @@ mod tests {
             (&[("x-amz-trailer", "x-amz-checksum-crc32c")], unsigned, "x-amz-checksum-crc32c:4waSgw==", Ok("4waSgw==")),
             (&[("x-amz-trailer", "x-amz-checksum-crc32c")], unsigned, "x-amz-checksum-crc32c:AAAAAA==", Err(Code::BadDigest)),
             (&[("x-amz-trailer", "x-amz-checksum-crc32c")], unsigned, "", Err(Code::MalformedTrailerError)),
+            (&[], unsigned, "x-amz-checksum-crc32:AAAAAA==", Err(Code::MalformedTrailerError)),
+            (&[], unsigned, "content-md5:AAAAAAAAAAAAAAAAAAAAAA==", Err(Code::MalformedTrailerError)),
+            (&[], unsigned, "x-note:hello", Ok("")),
+            (&[("x-amz-checksum-crc32", "y/Q5Jg==")], unsigned, "x-amz-checksum-crc32:AAAAAA==", Err(Code::MalformedTrailerError)),
+            (&[("x-amz-trailer", "x-amz-checksum-crc32c")], unsigned, "x-amz-checksum-crc32c:4waSgw== x-amz-checksum-crc32:AAAAAA==", Err(Code::MalformedTrailerError)),
+            (&[("x-amz-trailer", "x-amz-checksum-crc32c")], unsigned, "x-amz-checksum-crc32c:4waSgw== x-amz-checksum-crc32c:AAAAAA==", Err(Code::MalformedTrailerError)),
             (&[("x-amz-checksum-type", "FULL_OBJECT"), ("x-amz-checksum-algorithm", "CRC32")], unsigned, "", Ok("")),
         ];
         for (pairs, payload, trailer, expected) in table {

@@ -106,6 +106,10 @@ fn part(part: &Element<'_>) -> Result<NamedPart> {
     let mut checksum = None;
     for child in &part.children {
         match child.name.strip_prefix("Checksum").map(Algorithm::by_name) {
+            Some(Some(_)) if checksum.is_some() => {
+                let message = "A part has more than one checksum.";
+                return Err(S3Error::new(Code::InvalidRequest, message));
+            }
             Some(Some(algorithm)) => {
                 checksum = Some(Checksum::parse(algorithm, &child.text).ok_or_else(|| {
                     let message = format!("The value of {} is invalid.", child.name);

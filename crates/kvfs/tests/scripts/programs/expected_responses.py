@@ -175,6 +175,23 @@ def only_the_same_completion_is_repeated(bucket):
     assert found == [None, "NoSuchUpload", "NoSuchUpload", None], found
 
 
+def a_checksum_in_an_http_trailer_counts(bucket: str) -> None:
+    """This is the trailer of HTTP's own chunked encoding, and not that of `aws-chunked`."""
+    s3.put_bucket_acl(Bucket=bucket, ACL="public-read-write")
+    announced = "x-amz-trailer: x-amz-checksum-crc32\r\n"
+    for header, checksum, expected in [
+        ("", "AAAAAA==", 400),
+        (announced, "AAAAAA==", 400),
+        (announced, "NhCmhg==", 200),
+    ]:
+        head = f"PUT /{bucket}/a HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n{header}\r\n"
+        host, port = URL.removeprefix("http://").rsplit(":", 1)
+        with socket.create_connection((host, int(port))) as connection:
+            connection.sendall(f"{head}5\r\nhello\r\n0\r\nx-amz-checksum-crc32: {checksum}\r\n\r\n".encode())
+            status = connection.makefile().readline()
+        assert int(status.split()[1]) == expected, (header, checksum, status)
+
+
 def not_modified_has_no_length(bucket):
     s3.put_object(Bucket=bucket, Key="a", Body=b"four")
     known = send("HEAD", f"/{bucket}/a")[1]
@@ -324,6 +341,7 @@ CHECKS = [
     an_empty_part_is_read,
     a_failed_condition_needs_no_body,
     only_the_same_completion_is_repeated,
+    a_checksum_in_an_http_trailer_counts,
     not_modified_has_no_length,
     a_list_continues_after_each_version,
     an_exact_range_has_its_checksum,

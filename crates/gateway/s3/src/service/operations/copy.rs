@@ -23,6 +23,9 @@ use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::website::REDIRECT_LOCATION;
 use crate::wire::xml::{NAMESPACE, XmlWriter};
 
+/// The stored headers that a copy gets only from its request.
+const NOT_INHERITED: [&str; 2] = [STORAGE_CLASS, REDIRECT_LOCATION];
+
 /// The object that a copy reads.
 struct Source {
     bucket: Arc<Bucket>,
@@ -186,11 +189,16 @@ pub(in crate::service) async fn object(call: &RequestContext<'_>) -> Result<Resp
     let keeps_headers = keeps(call, "x-amz-metadata-directive")?;
     let algorithm = checksums::wanted(call)?;
     let encryption = encryption::of_new(call, &bucket)?;
+    // As in AWS, a copy inherits neither these headers nor the encryption. So it is also a change
+    // if the source has one of them, and the request does not.
+    let is_own = |name: &str| NOT_INHERITED.contains(&name);
+    let headers_of_source = &source.opened.object.attributes.headers;
     let changes = !keeps_headers
         || algorithm.is_some()
-        || call.header(STORAGE_CLASS).is_some()
-        || call.header(REDIRECT_LOCATION).is_some()
-        || encryption.is_some();
+        || NOT_INHERITED.iter().any(|name| call.header(name).is_some())
+        || headers_of_source.iter().any(|(name, _)| is_own(name))
+        || encryption.is_some()
+        || source.opened.content.envelope().is_some();
     if source.name == name && !changes && source.version.is_none() {
         let message = "The copy would change nothing. Set x-amz-metadata-directive to REPLACE.";
         return Err(S3Error::new(Code::InvalidRequest, message));
@@ -198,11 +206,8 @@ pub(in crate::service) async fn object(call: &RequestContext<'_>) -> Result<Resp
 
     let mut attributes = attributes(call, &bucket)?;
     if keeps_headers {
-        // As in AWS, a copy does not inherit the storage class and the redirect.
-        let is_own = |name: &str| [STORAGE_CLASS, REDIRECT_LOCATION].contains(&name);
         attributes.headers.retain(|(name, _)| is_own(name));
-        let inherited = source.opened.object.attributes.headers.iter();
-        let inherited = inherited.filter(|(name, _)| !is_own(name));
+        let inherited = headers_of_source.iter().filter(|(name, _)| !is_own(name));
         attributes.headers.extend(inherited.cloned());
     }
     let mut when = call.precondition().await?;

@@ -1,5 +1,7 @@
 //! Uploads from the form of a web page.
 
+use std::borrow::Cow;
+
 use axum::http::header::{REFERER, USER_AGENT};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::response::Response;
@@ -16,7 +18,7 @@ use crate::service::context::RequestContext;
 use crate::service::headers::{MAX_TAGS, SESSION_TOKEN, STORED, admit};
 use crate::service::origin::{Place, Signing};
 use crate::service::signer::{Signer, with_new_keys};
-use crate::service::{checksums, document, set};
+use crate::service::{checksums, document, keywords, set};
 use crate::wire::digests::Digests;
 use crate::wire::documents;
 use crate::wire::error::{Code, Result, S3Error};
@@ -61,7 +63,8 @@ pub(in crate::service) async fn post(call: &RequestContext<'_>) -> Result<Respon
     let key = fields.get("key").filter(|key| !key.is_empty());
     let key = key.ok_or(Code::UserKeyMustBeSpecified)?;
     let key = ObjectKey::parse(key.as_bytes()).map_err(|_| S3Error::long_key(key.len()))?;
-    let headers = headers(call.headers, &fields)?;
+    let mut headers = Cow::Owned(headers(call.headers, &fields)?);
+    keywords::normalize(&mut headers);
     admit(&headers, "")?;
     let tags = match fields.get("tagging") {
         Some(tagging) => Some(documents::tags(tagging.as_bytes(), MAX_TAGS)?),

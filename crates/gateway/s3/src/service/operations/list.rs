@@ -63,7 +63,7 @@ pub(in crate::service) async fn list(call: &RequestContext<'_>) -> Result<Respon
     };
     let is_url = match call.parameter("encoding-type") {
         None | Some("") => false,
-        Some("url") => true,
+        Some(encoding) if encoding.eq_ignore_ascii_case("url") => true,
         Some(_) => {
             return Err(S3Error::new(
                 Code::InvalidArgument,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::conditions::{self, ConditionResult, ReadPart};
 use axum::body::Body;
-use axum::http::{StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::Response;
 use domain::record::ObjectName;
 use futures_util::StreamExt;
@@ -72,13 +72,7 @@ async fn written_before(
     if request.is_none() || object.attributes.request != request {
         return Ok(None);
     }
-    Ok(Some(Stored {
-        version: object.version,
-        size: object.size,
-        modified_ms: object.modified_ms,
-        etag: object.etag,
-        checksum: object.checksum,
-    }))
+    Ok(Some(Stored::from(&object)))
 }
 
 /// Stores a body. If the body's checksum was wrong, returns that error and not the store's error
@@ -236,9 +230,8 @@ pub(in crate::service) async fn get(call: &RequestContext<'_>) -> Result<Respons
         let name = call.object_name()?;
         describe_expiration(&mut response, &bucket, name.key.as_bytes(), &seen);
     }
-    response
-        .headers_mut()
-        .insert(header::CONTENT_LENGTH, (range.end - range.start).into());
+    let length = range.end - range.start;
+    api::headers::set_content_length(call.headers, response.headers_mut(), length);
     // No Content-Range can describe an empty part.
     if wanted.range.is_some() && !range.is_empty() {
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
@@ -391,26 +384,7 @@ pub(in crate::service) async fn attributes(call: &RequestContext<'_>) -> Result<
     if !call.is_authorized(&bucket, "s3:GetObject", grant, target) {
         return Err(Code::AccessDenied.into());
     }
-    let names = call.headers.get_all("x-amz-object-attributes").iter();
-    let names = names.flat_map(|value| value.to_str().unwrap_or_default().split(','));
-    let names: Vec<&str> = names
-        .map(str::trim)
-        .filter(|name| !name.is_empty())
-        .collect();
-    let known = [
-        "ETag",
-        "Checksum",
-        "ObjectParts",
-        "StorageClass",
-        "ObjectSize",
-    ];
-    if names.is_empty() || names.iter().any(|name| !known.contains(name)) {
-        let message = format!(
-            "x-amz-object-attributes must name some of {}.",
-            known.join(", ")
-        );
-        return Err(S3Error::new(Code::InvalidArgument, message));
-    }
+    let names = wanted_attributes(call)?;
     let number = |name: &str, default| match call.header(name) {
         None => Ok(default),
         Some(value) => value.parse::<usize>().map_err(|_| {
@@ -450,6 +424,33 @@ pub(in crate::service) async fn attributes(call: &RequestContext<'_>) -> Result<
     set(&mut response, "last-modified", &date(object.modified_ms));
     describe_version(&mut response, &bucket, object.version);
     Ok(response)
+}
+
+/// Returns the attributes that GetObjectAttributes asks for, in the letter case of AWS's model.
+fn wanted_attributes(call: &RequestContext<'_>) -> Result<Vec<&'static str>> {
+    let known = [
+        "ETag",
+        "Checksum",
+        "ObjectParts",
+        "StorageClass",
+        "ObjectSize",
+    ];
+    let values = call.headers.get_all("x-amz-object-attributes").iter();
+    let names: Option<Vec<_>> = values
+        .flat_map(|value| value.to_str().unwrap_or_default().split(','))
+        .map(str::trim)
+        .filter(|name| !name.is_empty())
+        .map(|name| {
+            known
+                .into_iter()
+                .find(|known| known.eq_ignore_ascii_case(name))
+        })
+        .collect();
+    names.filter(|names| !names.is_empty()).ok_or_else(|| {
+        let known = known.join(", ");
+        let message = format!("x-amz-object-attributes must name some of {known}.");
+        S3Error::new(Code::InvalidArgument, message)
+    })
 }
 
 fn write_parts(xml: &mut XmlWriter, parts: &[ObjectPart], after: usize, limit: usize) {

@@ -12,13 +12,14 @@ use md5::{Digest, Md5};
 use super::objects::{describe_new_version, receive, write_checksum};
 use crate::access::Caller;
 use crate::access::acl::{Permission, write_user};
-use crate::cluster::ObjectLookup;
+use crate::cluster::Opened;
 use crate::service::attributes::{attributes, refuse_public};
 use crate::service::context::RequestContext;
 use crate::service::headers::{checksum_type, describe_abortion, describe_checksum};
 use crate::service::{checksums, document, empty, encryption, set};
 use crate::store::{Bucket, Completion, Part, Stored, StoredChecksum, Summary, Upload};
 use crate::wire::checksum::{Algorithm, Checksum};
+use crate::wire::digests::has_checksum;
 use crate::wire::documents::{self, MAX_PARTS, NamedPart};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::{NAMESPACE, XmlWriter};
@@ -229,7 +230,12 @@ pub(in crate::service) async fn list(call: &RequestContext<'_>) -> Result<Respon
 }
 
 pub(in crate::service) async fn complete(call: &RequestContext<'_>) -> Result<Response> {
-    let bucket = bucket_of_upload(call).await?;
+    let bucket = match bucket_of_upload(call).await {
+        Err(error) if error.code == Code::AccessDenied => {
+            bucket_of_completed(call).await?.ok_or(error)?
+        }
+        bucket => bucket?,
+    };
     let name = call.object_name()?;
     let id = upload_id(call);
     let named = documents::parts(call.document(MAX_DOCUMENT).await?)?;
@@ -254,13 +260,13 @@ pub(in crate::service) async fn complete(call: &RequestContext<'_>) -> Result<Re
         // request with the same parts.
         Err(error) => {
             let etag = joined_etag(named.iter().map(|part| &part.etag));
-            let stored = store.completed(&name, &id).await?;
-            let stored = stored.filter(|stored| stored.etag == etag).ok_or(error)?;
-            let ObjectLookup::Object(opened) = store.find(&name, Some(stored.version)).await?.1
-            else {
-                return Err(Code::NoSuchUpload.into());
-            };
-            (stored, Vec::new(), opened.content.envelope().cloned())
+            let opened = store.completed(&name, &id).await?;
+            let opened = opened.filter(|opened| opened.object.etag == etag);
+            let Opened { object, content } = opened.ok_or(error)?;
+            let envelope = content.envelope().cloned();
+            encryption::of_upload(call, envelope.as_ref())?;
+            compare(call, object.size, object.checksum.as_ref())?;
+            (Stored::from(&object), object.attributes.tags, envelope)
         }
     };
     let encryption = encryption::of_upload(call, envelope.as_ref())?;
@@ -273,6 +279,18 @@ pub(in crate::service) async fn complete(call: &RequestContext<'_>) -> Result<Re
     encryption::describe(&mut response, encryption.as_ref());
     describe_checksum(&mut response, stored.checksum.as_ref());
     Ok(response)
+}
+
+/// Returns the bucket if the upload is already complete, and the caller may repeat its completion.
+/// A policy that demands encryption or tags refuses the request as such, which names neither.
+async fn bucket_of_completed(call: &RequestContext<'_>) -> Result<Option<Arc<Bucket>>> {
+    let name = call.object_name()?;
+    let Some(opened) = call.store().completed(&name, &upload_id(call)).await? else {
+        return Ok(None);
+    };
+    let bucket = call.any_bucket().await?;
+    let is_allowed = call.may_complete_again(&bucket, &opened)?;
+    Ok(is_allowed.then_some(bucket))
 }
 
 /// Writes the object of an upload from the parts that the client has named.
@@ -387,17 +405,13 @@ fn joined_etag<'e>(etags: impl ExactSizeIterator<Item = &'e String>) -> String {
 fn summary(call: &RequestContext<'_>, upload: &Upload, parts: &[&Part]) -> Result<Summary> {
     let etag = joined_etag(parts.iter().map(|part| &part.etag));
     let checksum = upload.checksum.and_then(|wanted| checksum(wanted, parts));
-    compare(call, parts, checksum.as_ref())?;
+    let size = parts.iter().map(|part| part.size).sum();
+    compare(call, size, checksum.as_ref())?;
     Ok(Summary { etag, checksum })
 }
 
 /// Verifies the object against the size and the checksum that the client has sent.
-fn compare(
-    call: &RequestContext<'_>,
-    parts: &[&Part],
-    checksum: Option<&StoredChecksum>,
-) -> Result<()> {
-    let size: u64 = parts.iter().map(|part| part.size).sum();
+fn compare(call: &RequestContext<'_>, size: u64, checksum: Option<&StoredChecksum>) -> Result<()> {
     if let Some(claimed) = call.header("x-amz-mp-object-size")
         && claimed.parse() != Ok(size)
     {
@@ -405,11 +419,7 @@ fn compare(
         return Err(S3Error::new(Code::InvalidRequest, message));
     }
     let mut names = call.headers.keys().map(|name| name.as_str());
-    let is_unknown = |name: &&str| {
-        let about = name.strip_prefix("x-amz-checksum-");
-        about.is_some_and(|suffix| !["algorithm", "mode", "type"].contains(&suffix))
-            && Algorithm::by_header(name).is_none()
-    };
+    let is_unknown = |name: &&str| has_checksum(name) && Algorithm::by_header(name).is_none();
     if let Some(name) = names.find(is_unknown) {
         let message = format!("The checksum {name} is not supported.");
         return Err(S3Error::new(Code::InvalidRequest, message));

@@ -8,6 +8,7 @@ use std::pin::pin;
 
 use api::keys::NewAccessKey;
 use domain::level::SITES_LEVEL;
+use futures_util::future::join_all;
 use sim::cluster::{Cluster, on_one_thread};
 use sim::options::Options;
 use sim::process_id::ProcessId;
@@ -154,20 +155,58 @@ fn upload_is_listed_with_its_parts_or_not_at_all() {
 }
 
 #[test]
-fn upload_is_completed_although_its_client_repeats_requests() {
-    for repeats_part in [true, false] {
+fn upload_is_completed_although_its_client_repeats_a_part() {
+    in_each_gap(async |race| {
+        race.other("DELETE /docs/a -> 204").await;
+        let (upload, parts) = race.begin_upload().await;
+        let complete = format!("POST {upload} if-none-match:*");
+        let part = format!("PUT {upload}&partNumber=1");
+        let repeated = race.second.send(&part, "part");
+        let ((status, text), _) = race.send_with(&complete, &parts, repeated).await;
+        assert_eq!(status, 200, "{text}");
+    });
+}
+
+#[test]
+fn repeated_completion_gets_the_response_of_the_first() {
+    // The completion of an upload names no tags, so this policy must look them up.
+    let policy = r#"{"Statement":{"Effect":"Deny","Principal":"*","Action":"s3:PutObject",
+        "Resource":"arn:aws:s3:::docs/*","Condition":{"Null":{"s3:RequestObjectTag/a":"true"}}}}"#;
+    for (condition, has_policy) in [("", false), ("if-none-match:*", false), ("", true)] {
         in_each_gap(async |race| {
+            if has_policy {
+                race.other(&format!("PUT /docs?policy | {policy} -> 204"))
+                    .await;
+            }
             race.other("DELETE /docs/a -> 204").await;
             let (upload, parts) = race.begin_upload().await;
-            let complete = format!("POST {upload} if-none-match:*");
-            let part = format!("PUT {upload}&partNumber=1");
-            let repeated = if repeats_part {
-                race.second.send(&part, "part")
-            } else {
-                race.second.send(&complete, &parts)
-            };
-            let ((status, text), _) = race.send_with(&complete, &parts, repeated).await;
-            assert_eq!(status, 200, "{text}");
+            let complete = format!("POST {upload} {condition}");
+            let repeated = race.second.send(&complete, &parts);
+            let (first, second) = race.send_with(&complete, &parts, repeated).await;
+            assert_eq!(first.0, 200, "{}", first.1);
+            assert_eq!(first, second);
+        });
+    }
+}
+
+#[test]
+fn simultaneous_completions_write_one_version() {
+    let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    for condition in ["", "if-none-match:*"] {
+        in_each_gap(async |race| {
+            race.other(&format!("PUT /docs?versioning | {versioning} -> 200"))
+                .await;
+            race.other("DELETE /docs/a -> 204").await;
+            let (upload, parts) = race.begin_upload().await;
+            let complete = format!("POST {upload} {condition}");
+            let others = join_all((0..4).map(|_| race.second.send(&complete, &parts)));
+            let (first, others) = race.send_with(&complete, &parts, others).await;
+            assert_eq!(first.0, 200, "{}", first.1);
+            assert_eq!(others, vec![first; 4]);
+
+            let versions = race.second.send_request("GET /docs?versions", "").await;
+            let rounds = race.pause_after_ms as usize + 1;
+            assert_eq!(versions.matches("<Version>").count(), rounds);
         });
     }
 }
@@ -285,9 +324,11 @@ impl Race {
         (request.await, result)
     }
 
-    /// Begins an upload with one part. Returns its address, and the document that completes it.
+    /// Begins an upload with a tag and one part. Returns its address, and the document that
+    /// completes it.
     async fn begin_upload(&self) -> (String, String) {
-        let begun = self.second.send_request("POST /docs/a?uploads", "").await;
+        let begin = "POST /docs/a?uploads x-amz-tagging:a=b";
+        let begun = self.second.send_request(begin, "").await;
         let id = element_text(&begun, "UploadId").unwrap();
         let upload = format!("/docs/a?uploadId={id}");
         self.other(&format!("PUT {upload}&partNumber=1 | part -> 200"))

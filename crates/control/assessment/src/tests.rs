@@ -211,6 +211,24 @@ fn backup_line_says_that_a_restore_has_outdated_it() {
 }
 
 #[test]
+fn restored_store_with_other_sites_gets_the_choice_and_no_plain_resume() {
+    let choice = Step::by_hand("choose --keep-rollback or --catch-up");
+    let plain = Step::run("run", "kvfs cluster resume");
+    for (of_warning, command) in [(choice, None), (plain, Some("kvfs cluster resume"))] {
+        let mut status = status(&[]);
+        let reason = domain::hold::cluster_restore_reason("today");
+        status.hold_deletes = Some(reason.clone());
+        find_in_data(&mut status, DataFinding::OnHold(reason));
+        let warning = Warning::new(Code::RulesPaused, "", "paused").then(of_warning);
+        status.warnings.push(warning);
+        let Some(Next::Given(step)) = assess(&status).next else {
+            panic!("the status has no step")
+        };
+        assert_eq!(step.command.as_deref(), command);
+    }
+}
+
+#[test]
 fn locked_key_makes_the_data_unreadable_and_is_listed_once() {
     let key = json!({
         "name": "k", "is_enabled": true, "version": 1, "created_at": "", "roots": [],

@@ -54,6 +54,10 @@ impl Coordinator {
                     let found = meta::sites::receiving_only(&core.read().await?);
                     return Ok(offsite::encode(&found.map_err(api::MetaError::from)?, &[]));
                 }
+                Order::HasOtherSites => {
+                    let found = meta::sites::has_other_sites(&core.read().await?);
+                    return Ok(offsite::encode(&found.map_err(api::MetaError::from)?, &[]));
+                }
                 Order::IsSendingRollback => {
                     let found = meta::sites::is_sending_rollback(&core.read().await?);
                     return Ok(offsite::encode(&found.map_err(api::MetaError::from)?, &[]));

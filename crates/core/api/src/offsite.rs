@@ -133,9 +133,12 @@ pub enum Order {
     /// Returns whether a replication rule is still returning its target to the restore point of a
     /// rollback that was kept. Release 0.7 refuses this order as invalid.
     IsSendingRollback,
-    /// Returns the buckets that cannot keep the rollback, because they receive changes from other
-    /// sites but have no rule. Releases before 0.9 refuse this order as invalid.
+    /// Returns the buckets that cannot keep the rollback, because they receive changes from a site
+    /// for which they have no rule. Releases before 0.9 refuse this order as invalid.
     ListReceivingOnly,
+    /// Returns whether another site may send versions to this store. Releases before 0.9 refuse
+    /// this order as invalid.
+    HasOtherSites,
 }
 
 /// The response to [`Pull::Describe`].

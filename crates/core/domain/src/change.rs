@@ -34,8 +34,7 @@ use crate::feed;
 use crate::keys_version::KeysVersion;
 use crate::level::{
     ATOMIC_LEVEL, COMPRESSION_LEVEL, DATED_LEVEL, ENCRYPTION_LEVEL, ENFORCING_LEVEL,
-    FALLBACK_LEVEL, FEED_LEVEL, LOWEST_LEVEL, REPLICA_LEVEL, SCALE_LEVEL, SITES_LEVEL,
-    VERSIONS_LEVEL,
+    FALLBACK_LEVEL, FEED_LEVEL, LOWEST_LEVEL, REPLICA_LEVEL, SCALE_LEVEL, VERSIONS_LEVEL,
 };
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
 use crate::stripe::{StripeRef, Unit, rows_of};
@@ -561,7 +560,7 @@ impl Change {
     pub fn level(&self) -> u32 {
         match self {
             Change::DeleteBucketAndUploads { .. } | Change::CopyOntoItself { .. } => ATOMIC_LEVEL,
-            Change::Site(_) => SITES_LEVEL,
+            Change::Site(change) => change.level(),
             Change::Replica(_) => REPLICA_LEVEL,
             _ if matches!(self.body(), Some(NewBody::Compressed { .. })) => COMPRESSION_LEVEL,
             Change::Dated { .. } => DATED_LEVEL,

@@ -193,6 +193,16 @@ pub const ATOMIC_LEVEL: u32 = 20;
 /// lifecycle rules as expiries. An older gateway would pass such a marker on like that of a client.
 pub const SENT_EXPIRY_LEVEL: u32 = 20;
 
+/// From this level on, the [id of the root key](crate::secret::is_root_key_id) can have symbols.
+pub const ROOT_KEY_ID_LEVEL: u32 = 20;
+
+/// From this level on, a bucket records which other sites send changes to it.
+pub const SENDERS_LEVEL: u32 = 20;
+
+/// From this level on, a webhook or a replication target can have its own certificate authorities.
+/// Gateways need it as soon as one target does, because an older gateway could not read its row.
+pub const TARGET_CA_LEVEL: u32 = 20;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

@@ -213,6 +213,11 @@ pub fn arrivals(name: &BucketName) -> Vec<u8> {
     [name.as_str().as_bytes(), b"\0arrivals"].concat()
 }
 
+/// The other sites that send changes to a bucket.
+pub fn senders(name: &BucketName) -> Vec<u8> {
+    [name.as_str().as_bytes(), b"\0senders"].concat()
+}
+
 /// A multipart upload. The uploads of one object sort in the order in which they began.
 pub fn upload(name: &ObjectName, id: LogPosition) -> Vec<u8> {
     let mut key = versions_of(&name.bucket, name.key.as_bytes());

@@ -45,6 +45,7 @@ impl Machine<'_> {
     /// stay, because there may be many. They are ignored once the bucket's summary row is gone, and
     /// newer tombstones push them out of the store's bounded queues.
     pub(crate) fn remove_bucket_clock(&mut self, bucket: &BucketName) -> Result<(), CommandError> {
+        self.forget_senders(bucket)?;
         if self.bucket_clock(bucket)?.is_none() {
             return Ok(());
         }

@@ -32,6 +32,13 @@ pub use crate::versions::tombstones::{QUEUE_BYTES, of_key as tombstones_of_key, 
 use crate::versions::{arrivals, bucket_info, tombstones};
 use crate::{keys, offsite, query};
 
+/// Maximum number of sending sites that a bucket records. A further site replaces the one that has
+/// been silent for longest.
+const MAX_SENDERS: usize = 16;
+
+/// A site that has sent nothing for this long before a restore point counts as retired.
+const SENDER_RETIRES_MS: u64 = 30 * 86_400_000;
+
 /// Returns what a gateway needs to know before it accepts versions from other sites for a bucket.
 pub fn inbound(tables: &dyn Tables, bucket: &BucketName) -> Result<Inbound, StorageError> {
     Ok(Inbound {
@@ -85,22 +92,38 @@ pub fn has_other_sites(tables: &dyn Tables) -> Result<bool, StorageError> {
     Ok(false)
 }
 
-/// Returns the buckets that cannot keep the open rollback, because they have received changes from
-/// another site, but have no rule that could return that site to the restore point.
+/// Returns the buckets that cannot keep the open rollback, because they receive changes from a site
+/// for which they have no rule.
 pub fn receiving_only(tables: &dyn Tables) -> Result<Vec<BucketName>, StorageError> {
     let Some(open) = open_rollback(tables)? else {
         return Ok(Vec::new());
     };
     let mut found = Vec::new();
     for (bucket, _) in query::buckets(tables, None, usize::MAX)? {
-        if arrivals(tables, &bucket)? > 0
-            && !open.caught_up.contains(&bucket)
-            && rule_states(tables, Some(&bucket), &WantedFailures::Nothing)?.is_empty()
-        {
+        let rules = rule_states(tables, Some(&bucket), &WantedFailures::Nothing)?;
+        let has_rule_for = |site: u128| {
+            let id = format!("{site:x}");
+            let mut peers = rules.iter().filter_map(|rule| rule.progress.peer.as_ref());
+            peers.any(|peer| peer.site_id() == Some(&id))
+        };
+        let lacks_rule = senders(tables, &bucket)?
+            .into_iter()
+            .any(|(site, sent_ms)| {
+                open.point_ms.saturating_sub(sent_ms) < SENDER_RETIRES_MS && !has_rule_for(site)
+            });
+        // Releases before 0.9 have only counted the changes, without their senders.
+        let has_no_rule = rules.is_empty() && arrivals(tables, &bucket)? > 0;
+        if (lacks_rule || has_no_rule) && !open.caught_up.contains(&bucket) {
             found.push(bucket);
         }
     }
     Ok(found)
+}
+
+/// Returns the id of each site that sends changes to a bucket, and the time of its latest record.
+/// The site that was recorded last comes first.
+fn senders(tables: &dyn Tables, bucket: &BucketName) -> Result<Vec<(u128, u64)>, StorageError> {
+    Ok(machine::get(tables, Table::Settings, &keys::senders(bucket))?.unwrap_or_default())
 }
 
 fn is_keeping(tables: &dyn Tables, bucket: &BucketName) -> Result<bool, StorageError> {
@@ -184,8 +207,23 @@ impl Machine<'_> {
                 let row = (bucket, self.now_ms);
                 self.put(Table::Cluster, keys::OUTDATED_SENDER, &row)?;
             }
+            SiteStep::NoteSender(site) => {
+                let mut all = senders(&*self.tables, bucket)?;
+                all.retain(|(other, _)| other != site);
+                all.insert(0, (*site, self.now_ms));
+                all.truncate(MAX_SENDERS);
+                self.put(Table::Settings, &keys::senders(bucket), &all)?;
+            }
         }
         Ok(Outcome::Done)
+    }
+
+    /// Removes the record of the sites that send to a bucket, which is being deleted.
+    pub(crate) fn forget_senders(&mut self, bucket: &BucketName) -> Result<(), CommandError> {
+        if senders(&*self.tables, bucket)?.is_empty() {
+            return Ok(());
+        }
+        self.delete(Table::Settings, &keys::senders(bucket))
     }
 
     /// Records a restore, which suspends the versions from other sites for all buckets.

@@ -65,6 +65,7 @@ pub struct Cluster {
     directory: Arc<identities::Followed>,
     buckets: RecentBuckets,
     rule_states: replication::RecentStates,
+    noted_senders: sites::NotedSenders,
     /// The client for requests to other sites. The reference is weak, because the client keeps the
     /// store alive, and a cycle would leak both.
     target_client: api::sync::Mutex<Option<Weak<dyn TargetClient>>>,
@@ -100,6 +101,7 @@ impl Cluster {
             directory,
             buckets: RecentBuckets::default(),
             rule_states: Default::default(),
+            noted_senders: Default::default(),
             target_client: Default::default(),
             root: Default::default(),
             keys_revision: AtomicU64::new(0),

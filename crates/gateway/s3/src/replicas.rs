@@ -133,8 +133,14 @@ pub enum Action {
     Reinstate(VersionId),
     /// Stores the delete marker of a lifecycle rule as an expiry, unless the receiver already has
     /// something of the key. The versions that it hides follow. Only a receiver of
-    /// [`SENT_EXPIRY_LEVEL`](domain::level::SENT_EXPIRY_LEVEL) knows this action.
+    /// [`SENT_EXPIRY_LEVEL`](domain::level::SENT_EXPIRY_LEVEL) knows this action and the next two.
     Expiry(Replica),
+    /// Like `Expiry`, but only if a lifecycle rule of the receiver would also have expired this
+    /// version by now. The version is the one that the marker hides.
+    ExpiryIfDue(Replica, Box<Version>),
+    /// Removes a delete marker that has arrived as an expiry. Replies [`Reply::Missing`] if there
+    /// is none. A marker of the receiver's own lifecycle rule can have the same id, and stays.
+    UndoExpiry(VersionId),
 }
 
 /// Everything about a version that is the same at all sites, apart from its bytes.
@@ -216,13 +222,16 @@ impl Action {
     /// Returns the id of the version that the step concerns. A part does not name it.
     pub fn version_id(&self) -> Option<VersionId> {
         match self {
-            Self::Marker(replica) | Self::Expiry(replica) => Some(replica.id()),
+            Self::Marker(replica) | Self::Expiry(replica) | Self::ExpiryIfDue(replica, _) => {
+                Some(replica.id())
+            }
             Self::Offer(version)
             | Self::Put(version)
             | Self::BeginUpload(version)
             | Self::Complete(version, _) => Some(version.replica.id()),
             Self::Delete(id)
             | Self::Undelete(id)
+            | Self::UndoExpiry(id)
             | Self::Abandon(id)
             | Self::Heal(id, _)
             | Self::Reinstate(id) => Some(*id),

@@ -234,14 +234,16 @@ fn name_mount_point(
             (path, found.get(path).and_then(|found| found.drive.as_ref()))
         },
     ));
-    let shared = shared.filter(|drive| {
-        new_drive::may_unmount(
-            &drive.mount.point,
-            Some(drive.directory.file_system),
-            &others,
-        )
-    });
-    mount.shared_mount_point = shared.map(|drive| drive.mount.point.display().to_string());
+    let may_unmount = |drive: &&Drive| {
+        let file_system = Some(drive.directory.file_system);
+        new_drive::may_unmount(&drive.mount.point, file_system, &others)
+    };
+    let point_of = |drive: &Drive| drive.mount.point.display().to_string();
+    mount.shared_mount_point = shared.filter(may_unmount).map(point_of);
+    mount.common_mount_point = drive
+        .filter(|drive| !may_unmount(drive) && drive.mount.point != Path::new("/"))
+        .filter(|drive| !drive.has_data_dir)
+        .map(point_of);
     // A recorded file system has no other disk, but another disk can be mounted below it.
     mount
         .mount_point

@@ -159,15 +159,28 @@ fn of_warnings(status: &ClusterStatus, wanted: Option<Urgency>) -> Option<Next> 
 fn end_of_hold(status: &ClusterStatus) -> Option<Next> {
     match HoldCause::parse(status.hold_deletes.as_ref()?) {
         HoldCause::BackupRestore => Some(Next::ReleaseHold),
-        HoldCause::ClusterRestore => Some(Next::Given(Step::give_up(
-            "deletes are on hold since the restore, so that you can still choose another restore \
-             point. To keep this one, and to delete all later data permanently, run",
-            "kvfs cluster resume",
-        ))),
+        HoldCause::ClusterRestore => Some(Next::Given(end_of_restore(status))),
         HoldCause::ClusterRecovery => Some(Next::CompleteRecovery),
         HoldCause::MetadataRestore | HoldCause::LostChanges => Some(Next::GiveUpLostChanges),
         HoldCause::OutdatedMetadata | HoldCause::Other => None,
     }
+}
+
+/// Returns the step that ends the pause after `kvfs cluster recover --from`.
+fn end_of_restore(status: &ClusterStatus) -> Step {
+    // If the store has other sites, the warning has a choice in place of a command. A plain resume
+    // would then catch up, which can bring back the damage that the restore has undone.
+    let warnings = status.warnings.iter();
+    let choice = warnings
+        .filter(|warning| warning.code == WarningCode::RulesPaused)
+        .find_map(|warning| warning.next.clone().filter(|step| step.command.is_none()));
+    choice.unwrap_or_else(|| {
+        Step::give_up(
+            "deletes are on hold since the restore, so that you can still choose another restore \
+             point. To keep this one, and to delete all later data permanently, run",
+            "kvfs cluster resume",
+        )
+    })
 }
 
 /// Returns the step that completes a removal whose command was interrupted.

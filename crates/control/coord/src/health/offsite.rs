@@ -103,9 +103,10 @@ pub(crate) fn report(
 /// choose between catching up with the other sites and keeping the rollback.
 fn of_rollback(rollback: &RollbackRow, resume: &str) -> Warning {
     let choice = format!(
-        "leave them paused if you are only testing the restore. To return the other sites to the \
-         restore point too, run `{resume} --keep-rollback`. To take their later changes instead, \
-         run `{resume} --catch-up`"
+        "if you are only testing the restore, leave the store paused. To return the other sites \
+         to the restore point too, run `{resume} --keep-rollback`. To take their later changes and \
+         deletes instead, run `{resume} --catch-up`. After either, this store gives up its own \
+         data from after the restore point"
     );
     let event = if rollback.has_sites {
         "the store was rolled back"

@@ -385,7 +385,13 @@ fn place(server: &str, mount: &Mount) -> String {
     match (&mount.mount_point, &mount.shared_mount_point) {
         (Some(point), _) => format!("at {point} on {server}"),
         (None, Some(point)) => format!("at {point} on {server}, with the directory {path}"),
-        (None, None) => format!("on {server}, with the directory {path}"),
+        (None, None) => match &mount.common_mount_point {
+            Some(point) => format!(
+                "on {server}, with the directory {path} (the old file system is mounted at \
+                 {point}, and other disks of {server} depend on that mount)"
+            ),
+            None => format!("on {server}, with the directory {path}"),
+        },
     }
 }
 
@@ -513,6 +519,18 @@ mod tests {
             };
             assert_eq!(unmount("a", &mount).as_deref(), expected);
         }
+    }
+
+    #[test]
+    fn mount_point_of_several_disks_is_named_but_not_unmounted() {
+        let mount = Mount {
+            mount_point: None,
+            common_mount_point: Some("/pool".into()),
+            ..mount(Live, Dead, true)
+        };
+        let advice = remedy("a", "a:2", "a:2", &mount);
+        assert!(advice.contains("is mounted at /pool"), "{advice}");
+        assert!(!advice.contains("umount"), "{advice}");
     }
 
     #[test]

@@ -236,6 +236,9 @@ pub struct Mount {
     /// neither another disk nor the data directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shared_mount_point: Option<String>,
+    /// The mount point of the disk's file system, if unmounting it would take another disk away.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub common_mount_point: Option<String>,
     /// The error with which the disk has failed, if the server knows one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::level::{SENDERS_LEVEL, SITES_LEVEL};
 use crate::record::ObjectName;
 use crate::version::number::VersionNumber;
 use crate::version::{Deletion, VersionId};
@@ -65,9 +66,19 @@ pub enum SiteStep {
         /// Attributes of a new delete marker.
         attributes: Vec<u8>,
     },
+    /// Records that the site with this id sends changes to the bucket. After a restore, the record
+    /// shows whether the bucket has a rule for each such site.
+    NoteSender(u128),
 }
 
 impl SiteChange {
+    pub(super) fn level(&self) -> u32 {
+        match self.step {
+            SiteStep::NoteSender(_) => SENDERS_LEVEL,
+            _ => SITES_LEVEL,
+        }
+    }
+
     /// Returns the objects that the change writes or removes.
     pub(super) fn objects(&self) -> Vec<ObjectName> {
         let keys = match &self.step {
@@ -75,7 +86,10 @@ impl SiteChange {
                 deletions.iter().map(|deletion| &deletion.key).collect()
             }
             SiteStep::Supersede { key, .. } | SiteStep::Reinstate { key, .. } => vec![key],
-            SiteStep::Readmit(..) | SiteStep::CatchUp | SiteStep::NoteOutdatedSender => Vec::new(),
+            SiteStep::Readmit(..)
+            | SiteStep::CatchUp
+            | SiteStep::NoteOutdatedSender
+            | SiteStep::NoteSender(_) => Vec::new(),
         };
         let named = |key: &ObjectKey| ObjectName {
             bucket: self.bucket.clone(),

@@ -6,11 +6,13 @@
 //! until its operator has chosen whether to catch up. A version's *number* sorts it among the
 //! versions of its key, alike at all sites.
 
+use std::collections::BTreeMap;
+
 use api::Query;
 use domain::change::Change;
 use domain::change::site::{SiteChange, SiteStep};
 use domain::feed::sites::{Inbound, RuleDetails};
-use domain::level::{SENT_EXPIRY_LEVEL, SITES_LEVEL};
+use domain::level::{SENDERS_LEVEL, SENT_EXPIRY_LEVEL, SITES_LEVEL};
 use domain::record::ObjectName;
 use domain::version::number::VersionNumber;
 use domain::version::tombstone::{RemovedKeys, Tombstone};
@@ -19,6 +21,16 @@ use domain::{BucketName, ObjectKey};
 use super::{Cluster, attributes, refused};
 use crate::store::{Bucket, DecidedAt, NewMarker, VersionId};
 use crate::wire::error::Result;
+
+/// The interval at which a gateway records that a site still sends changes to a bucket.
+const NOTE_SENDER_EVERY_MS: u64 = 3_600_000;
+
+/// Maximum number of records that a gateway remembers. A forgotten record is only written again.
+const MAX_NOTED_SENDERS: usize = 10_000;
+
+/// The time at which this gateway has recorded a sender. The key has the name and the creation time
+/// of the bucket, and the id of the sending site.
+pub(super) type NotedSenders = api::sync::Mutex<BTreeMap<(BucketName, u64, u128), u64>>;
 
 impl Cluster {
     /// Returns the id by which other sites know this store. Returns `None` until all coordinators
@@ -129,6 +141,32 @@ impl Cluster {
         };
         self.change_site(&name.bucket, bucket.changed_at, step)
             .await
+    }
+
+    /// Records that a site sends changes to a bucket, unless this gateway has done so lately.
+    pub(crate) async fn note_sender(
+        &self,
+        name: &BucketName,
+        bucket: &Bucket,
+        site: u128,
+    ) -> Result<()> {
+        let key = (name.clone(), bucket.created_ms, site);
+        let now_ms = self.clock.wall_ms();
+        let noted_ms = self.noted_senders.lock().get(&key).copied();
+        if noted_ms.is_some_and(|noted_ms| now_ms.abs_diff(noted_ms) < NOTE_SENDER_EVERY_MS)
+            || !self.has_level(SENDERS_LEVEL).await?
+        {
+            return Ok(());
+        }
+        self.change_site(name, None, SiteStep::NoteSender(site))
+            .await?;
+
+        let mut noted = self.noted_senders.lock();
+        if noted.len() >= MAX_NOTED_SENDERS {
+            noted.clear();
+        }
+        noted.insert(key, now_ms);
+        Ok(())
     }
 
     /// Commits a change of this site's replication state that returns no result.

@@ -70,14 +70,27 @@ pub(super) struct Sender<'a> {
     /// Whether both sites are newer than release 0.7. Only then do they keep tombstones (records of
     /// the versions that they have removed), and support actions such as `Compare` and `Inspect`.
     pub has_tombstones: bool,
-    /// Whether an expired key travels with its delete marker. That needs a resync or the rule's
-    /// first copy, and a target that stores the marker as an expiry.
-    pub sends_expiries: bool,
+    /// When an expired key travels with its delete marker.
+    pub expiries: Expiries,
     /// The id of the target's store.
     pub site_id: String,
     /// A position in this store's metadata log. The target once had all versions that clients wrote
     /// here up to this position, except those of failed keys.
     pub delivered: LogPosition,
+}
+
+/// When the sender tells a target that lacks a key that a lifecycle rule has expired the key here.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Expiries {
+    /// The target runs an older release, which would store the marker like that of a client.
+    Unsupported,
+    /// The rule follows its changes. The target may be an archive that was merely unreachable.
+    Never,
+    /// An automatic comparison refills the target, for example after its restore. The target may be
+    /// an archive, so its own lifecycle rules decide.
+    IfDue,
+    /// The rule makes its first copy, or an operator has asked for a resync.
+    Always,
 }
 
 /// The result of a set of tasks.
@@ -143,24 +156,34 @@ impl Sender<'_> {
     /// a target that accepts no delete markers must still get the versions.
     async fn send_expiries(&self, tasks: &[KeyTask]) -> Result<()> {
         let link = self.link;
-        if !self.sends_expiries || link.rule.skips_markers {
+        let is_due_only = self.expiries == Expiries::IfDue;
+        if !(is_due_only || self.expiries == Expiries::Always) || link.rule.skips_markers {
             return Ok(());
         }
         let mut lookups = Vec::new();
         for task in tasks.iter().filter(|task| !task.changes.is_empty()) {
-            let lookup = async move {
-                let request = list_request(task.key.as_bytes(), 1);
-                let (mut newest, _) = link.store.local_versions(&link.bucket, &request).await?;
-                Ok(newest.pop().filter(|local| local.key == task.key))
-            };
-            lookups.push(lookup.boxed());
+            lookups.push(expiry_of(link, &task.key, is_due_only).boxed());
         }
-        let newest = run_limited(lookups, MAX_ITEMS).await?.into_iter().flatten();
-        let markers = newest
-            .filter(|local| stays_here(link, local))
-            .map(|local| Outgoing::of_entry(&local, Action::Expiry(local.replica)));
+        let markers = run_limited(lookups, MAX_ITEMS).await?.into_iter().flatten();
         send_batches(link, markers.collect()).await.map(drop)
     }
+}
+
+/// Returns the item for the newest entry of a key, if that is a delete marker of a lifecycle rule.
+async fn expiry_of(link: &Link, key: &ObjectKey, is_due_only: bool) -> Result<Option<Outgoing>> {
+    let request = list_request(key.as_bytes(), 2);
+    let (newest, _) = link.store.local_versions(&link.bucket, &request).await?;
+    let mut entries = newest.into_iter().filter(|local| local.key == *key);
+    let Some(marker) = entries.next().filter(|local| stays_here(link, local)) else {
+        return Ok(None);
+    };
+    let action = if is_due_only {
+        let hidden = entries.next().and_then(|local| local.version);
+        hidden.map(|hidden| Action::ExpiryIfDue(marker.replica, Box::new(hidden)))
+    } else {
+        Some(Action::Expiry(marker.replica))
+    };
+    Ok(action.map(|action| Outgoing::of_entry(&marker, action)))
 }
 
 /// Asks a target that was restored from a backup to accept replicas again.

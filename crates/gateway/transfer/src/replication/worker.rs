@@ -28,7 +28,7 @@ use s3::wire::replication::Rule;
 use tokio::time::Instant;
 
 use super::current::CurrentObjects;
-use super::versions::Sender;
+use super::versions::{Expiries, Sender};
 use super::{KeyTask, Link, Outcome, Review, Stop, contact, read_state, recognition, versions};
 
 /// The interval at which an idle rule checks that its target is still the same bucket.
@@ -248,10 +248,19 @@ impl Worker {
         let peer = progress.peer.as_ref();
         let is_first_copy = self.details.delivered == LogPosition(0);
         let is_resync = progress.comparison.is_some() && progress.depth == Depth::Resync;
+        let expiries = if self.peer_level < SENT_EXPIRY_LEVEL {
+            Expiries::Unsupported
+        } else if is_first_copy || is_resync {
+            Expiries::Always
+        } else if progress.comparison.is_some() {
+            Expiries::IfDue
+        } else {
+            Expiries::Never
+        };
         Sender {
             link: &self.link,
             has_tombstones: self.peer_level >= SITES_LEVEL && self.link.site_id.is_some(),
-            sends_expiries: self.peer_level >= SENT_EXPIRY_LEVEL && (is_first_copy || is_resync),
+            expiries,
             site_id: peer.and_then(Peer::site_id).unwrap_or_default().into(),
             delivered: self.details.delivered,
         }

@@ -264,7 +264,8 @@ fn show_data_restore(out: &mut dyn Write, data_restore: &DataRestored) -> io::Re
         writeln!(
             out,
             "next      replication, webhooks and lifecycle rules wait for `kvfs cluster resume`, \
-             which also allows deletes again"
+             which also allows deletes again. {}",
+            super::resume::SITES_CHOICE
         )?;
     }
     Ok(())

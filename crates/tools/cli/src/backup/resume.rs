@@ -15,6 +15,11 @@ use serde_json::json;
 use crate::confirmation::{Ask, confirm};
 use crate::session::Session;
 
+/// The advice that follows a restore, for a store that may have other sites.
+pub(crate) const SITES_CHOICE: &str = "If another site replicates to this store, add \
+    --keep-rollback to return that site to the restore point too, or --catch-up to take its later \
+    changes and deletes";
+
 /// The arguments of `resume`.
 #[derive(Args)]
 #[command(after_help = "\
@@ -56,6 +61,12 @@ impl Resume {
             } else {
                 eprintln!("warning: {notice}");
             }
+        } else if self
+            .choice
+            .is_default_catch_up(&store, open.as_ref())
+            .await?
+        {
+            eprintln!("warning: this store now takes the later changes of the other sites");
         }
 
         let gives_up = offsite::gives_up_rollback(&store, chosen).await?;
@@ -82,6 +93,22 @@ impl Choice {
         }
     }
 
+    /// Returns whether the store would take the changes of other sites, although no option says so.
+    pub async fn is_default_catch_up(
+        &self,
+        store: &Store,
+        open: Option<&RollbackRow>,
+    ) -> Result<bool> {
+        if self.chosen().is_some() || open.is_none() {
+            return Ok(false);
+        }
+        match store.order(&Order::HasOtherSites).await {
+            // Release 0.8 does not know this request.
+            Err(AdminError::Invalid(_)) => Ok(false),
+            response => Ok(response?),
+        }
+    }
+
     /// Fails if some buckets would catch up although the choice is to keep the rollback. With
     /// `force`, it only warns.
     pub async fn check(&self, store: &Store, force: bool) -> Result<()> {
@@ -97,16 +124,16 @@ impl Choice {
             return Ok(());
         }
         let problem = format!(
-            "these buckets receive changes from another site, but have no rule that could return \
-             that site to the restore point, so they would catch up: {}",
+            "these buckets receive changes from a site for which they have no rule, so they would \
+             catch up: {}",
             buckets.join(", ")
         );
         ensure!(
             force,
             AdminError::Conflict(format!(
-                "{problem}. Nothing was changed. Add the rules with `kvfs bucket replicate BUCKET \
-                 --to TARGET`, or let these buckets catch up with `kvfs cluster resume \
-                 --keep-rollback --force`"
+                "{problem}. Nothing was changed. If the later changes of that site are bad, first \
+                 take them back there, with `kvfs restore BUCKET/ --to TIME` and the time of the \
+                 restore point. Then run `kvfs cluster resume --keep-rollback --force` here"
             ))
         );
         eprintln!("warning: {problem}");

@@ -26,7 +26,7 @@ pub struct Resume {
     #[command(flatten)]
     choice: Choice,
     /// Allow deletes even if objects lack data, or if disks are down. With --keep-rollback, let
-    /// the buckets without a replication rule catch up.
+    /// a bucket catch up with the sites for which it has no replication rule.
     #[arg(long)]
     force: bool,
 }
@@ -44,10 +44,16 @@ impl Resume {
             force: self.force,
         };
         let gives_up = offsite::gives_up_rollback(&store, request.choice).await?;
+        let is_default_catch_up = self.choice.is_default_catch_up(&store, open.as_ref());
+        let is_default_catch_up = is_default_catch_up.await?;
         let progress = Progress::of_text().delayed();
         let say = |text: String| progress.show(text);
         let review = |later_copies: u64| {
             let mut what = String::from("let lifecycle rules delete objects again");
+            if is_default_catch_up {
+                what += ", and take the later changes and deletes of the other sites, as with \
+                    --catch-up";
+            }
             if gives_up {
                 what += ", and give up the rest of the rollback that was kept";
             }

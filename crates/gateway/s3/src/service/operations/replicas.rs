@@ -73,6 +73,10 @@ pub(in crate::service) async fn describe_target(call: &RequestContext<'_>) -> Re
         if is_upgraded && call.header(SITE_HEADER).is_none() {
             note_outdated_sender(call, &inbound).await?;
         }
+        // The restore point may be older than the sender's rule, or than the record of senders.
+        if inbound.suspension == Some(Suspension::Undecided) {
+            note_sender(call, &bucket).await?;
+        }
         state = Some((identity, inbound, is_upgraded));
     }
     let level = call.store().replica_level().await?;
@@ -125,6 +129,11 @@ pub(in crate::service) async fn receive(call: &RequestContext<'_>) -> Result<Res
     if seen.and_then(|count| count.parse().ok()) > Some(inbound.arrivals) {
         let message = "The bucket has lost changes that it had received. Compare it again.";
         return Err(S3Error::new(Code::InvalidBucketState, message));
+    }
+
+    let is_change = |(item, _): &(Item, Body)| item.action.waits_during(Suspension::Undecided);
+    if items.iter().any(is_change) {
+        note_sender(call, &bucket).await?;
     }
 
     // The items run at the same time, so that they share their disk syncs and their log entries.
@@ -198,6 +207,17 @@ fn check_accepts_replicas(inbound: &Inbound) -> Result<()> {
             let message = describe_suspension(suspension);
             Err(S3Error::new(Code::InvalidBucketState, message))
         }
+    }
+}
+
+async fn note_sender(call: &RequestContext<'_>, bucket: &Bucket) -> Result<()> {
+    let id = call.header(SITE_HEADER);
+    match id.and_then(|id| u128::from_str_radix(id, 16).ok()) {
+        Some(site) => {
+            let name = call.bucket_name()?;
+            call.store().note_sender(name, bucket, site).await
+        }
+        None => Ok(()),
     }
 }
 

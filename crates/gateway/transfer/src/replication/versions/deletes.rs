@@ -5,7 +5,8 @@
 //! destroys nothing, and only what a client has done:
 //!
 //! - A client that removes a marker above an existing version *undeletes* the object. The target
-//!   then removes its copy of the marker.
+//!   then removes its copy of the marker. That includes the marker of a lifecycle rule, which the
+//!   target can have received in a first copy or a comparison.
 //! - A client that removes a marker together with the versions below it *purges* the key. The
 //!   target keeps those versions, so it needs the marker, even if the marker was gone before it was
 //!   sent.
@@ -28,7 +29,7 @@ use s3::replicas::comparison::Purpose;
 use s3::replicas::{Action, MAX_ITEMS, Reply};
 
 use super::requests::{Outgoing, expect_done, run_limited, send_batches};
-use super::{Sender, Sent, list_request, streams};
+use super::{Expiries, Sender, Sent, list_request, streams};
 use crate::error::Result;
 use crate::replication::KeyTask;
 
@@ -69,7 +70,9 @@ impl Sender<'_> {
             "only a rule that passes on deletes of versions destroys one"
         );
         for (item, reply) in send_batches(self.link, items).await? {
-            if let Err(error) = expect_done(reply) {
+            let was_never_sent =
+                matches!(item.action, Action::UndoExpiry(_)) && reply == Reply::Missing;
+            if !was_never_sent && let Err(error) = expect_done(reply) {
                 sent.fail(item.key, error.to_string());
             }
         }
@@ -85,11 +88,12 @@ impl Sender<'_> {
         marker: &Tombstone,
         older: &[Tombstone],
     ) -> Result<Option<Action>> {
-        let is_of_client = matches!(
-            marker.entry,
-            RemovedEntry::OwnMarker | RemovedEntry::ReplicaMarker
-        );
-        if !is_of_client || marker.by != RemovedBy::Client || self.link.rule.skips_markers {
+        let is_expiry = marker.entry == RemovedEntry::ExpiryMarker;
+        if marker.entry == RemovedEntry::Version
+            || marker.by != RemovedBy::Client
+            || self.link.rule.skips_markers
+            || is_expiry && self.expiries == Expiries::Unsupported
+        {
             return Ok(None);
         }
 
@@ -102,7 +106,12 @@ impl Sender<'_> {
         });
         let number = marker.number;
         if has_expired_since || self.has_version_below(key, number).await? {
-            return Ok(Some(Action::Undelete(VersionId::Number(number.0))));
+            let id = VersionId::Number(number.0);
+            return Ok(Some(if is_expiry {
+                Action::UndoExpiry(id)
+            } else {
+                Action::Undelete(id)
+            }));
         }
         let own_ms = number
             .clock_ms()

@@ -12,6 +12,7 @@
 use domain::ObjectKey;
 use domain::feed::ChangeKind;
 use domain::feed::sites::Difference;
+use domain::version::VersionId;
 use domain::version::number::VersionNumber;
 use domain::version::tombstone::{RemovedBy, RemovedEntry};
 use futures_util::FutureExt;
@@ -183,6 +184,11 @@ impl Sender<'_> {
                         sent.differences.count(&task.key, difference);
                     }
                 }
+                // The marker is that of the target's own lifecycle rule.
+                (Reply::Missing, _) if matches!(item.action, Action::UndoExpiry(_)) => {
+                    sent.differences.count(&task.key, Difference::Expired);
+                    continue;
+                }
                 (Reply::Missing, Some(id)) => {
                     let purpose = task.review.purpose;
                     let mut copy = KeyTask::reviewing(item.key, task.with_replicas, purpose);
@@ -219,7 +225,7 @@ impl Sender<'_> {
                 (Some(expiry), _) if purpose == Purpose::Resync && !expiry.is_due => {
                     Verdict::Repair(Action::Undelete(expiry.marker), Some(Difference::Returned))
                 }
-                (Some(_), _) => Verdict::Differs(Difference::Expired),
+                (Some(expiry), _) => self.judge_expiry(&task.key, expiry.marker).await?,
                 (None, Some(difference)) => Verdict::Differs(difference),
                 (None, None) => Verdict::Equal,
             },
@@ -234,6 +240,23 @@ impl Sender<'_> {
             // send such entries.
             _ => Verdict::Equal,
         })
+    }
+
+    /// Explains an expiry that hides our current object at the target. We may have sent its marker,
+    /// and the target may have missed that a client has removed the marker here.
+    async fn judge_expiry(&self, key: &ObjectKey, marker: VersionId) -> Result<Verdict> {
+        if let VersionId::Number(number) = marker {
+            let number = VersionNumber(number);
+            let tombstones = self.link.store.tombstones(&self.name(key), number).await?;
+            if let Some((first, older)) = tombstones.split_first()
+                && first.number == number
+                && let Some(undo @ Action::UndoExpiry(_)) =
+                    self.marker_action(key, first, older).await?
+            {
+                return Ok(Verdict::Repair(undo, None));
+            }
+        }
+        Ok(Verdict::Differs(Difference::Expired))
     }
 
     /// Explains an entry of the target that is newer than all of ours. Either a client has written

@@ -350,7 +350,7 @@ fn show(out: &mut dyn Write, overview: &Overview) -> io::Result<()> {
         };
         writeln!(
             out,
-            "Each bucket with versioning gets a rule for {}, {deletes} deletes of versions.",
+            "Each new bucket with versioning gets a rule for {}, {deletes} deletes of versions.",
             OneLine(&rule.target)
         )?;
     }

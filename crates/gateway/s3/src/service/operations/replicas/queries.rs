@@ -159,7 +159,7 @@ impl Receiver<'_> {
 
     /// Returns whether a lifecycle rule would have expired a version by now, had the version
     /// arrived when it was written.
-    fn would_expire(&self, version: &Version, replaced: Option<Replaced>) -> bool {
+    pub fn would_expire(&self, version: &Version, replaced: Option<Replaced>) -> bool {
         let seen = Seen {
             modified_ms: version.replica.created_ms,
             size: Some(version.size),

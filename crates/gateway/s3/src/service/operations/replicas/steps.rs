@@ -41,6 +41,19 @@ impl Receiver<'_> {
                 self.put_marker(replica, false).await
             }
             Action::Expiry(replica) => self.put_expiry(replica).await,
+            Action::ExpiryIfDue(replica, hidden) => {
+                check_date(hidden.replica.created_ms)?;
+                if !self.would_expire(&hidden, None) {
+                    return Ok(Reply::Done);
+                }
+                self.put_expiry(replica).await
+            }
+            Action::UndoExpiry(id) => match store.local_version(&self.name, id).await? {
+                Some((local, _)) if local.is_expiry() && local.origin.is_replica => {
+                    self.delete(id, true).await
+                }
+                _ => Ok(Reply::Missing),
+            },
             Action::Offer(version) => self.offer(&version).await,
             Action::Put(version) => {
                 let attributes = self.allow_version(&version).await?;

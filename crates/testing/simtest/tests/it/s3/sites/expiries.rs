@@ -103,6 +103,61 @@ fn a_restored_archive_gets_an_expiry_only_in_a_resync() {
 }
 
 #[test]
+fn a_restored_site_with_the_same_rule_gets_an_expired_object_as_expired() {
+    on_one_thread(async {
+        let mut sites = Sites::pair(false).await;
+        sites.settle().await;
+        sites.all[0].expire_with(&[EXPIRE], 0).await;
+        let point = sites.all[0].restore_point().await;
+        let path = sites.all[1].put("k", "x").await;
+        sites.settle().await;
+        sites.all[1].expire_with(&[EXPIRE], 1).await;
+
+        sites.restore_first(&point, false).await;
+        // This pass expires nothing, and only tells the new gateway the length of a day.
+        let store = &sites.all[0].run.store;
+        store
+            .apply_rules_once(DAY_SECONDS * SECOND, &None)
+            .await
+            .unwrap();
+        assert!(sites.all[0].order(Order::Resume).await);
+        sites.settle_after_probes().await;
+        assert_eq!(sites.all[0].content("k").await, "404");
+        assert_eq!(sites.all[0].head(&path).await.status, 200);
+    });
+}
+
+#[test]
+fn an_undelete_removes_a_received_expiry_but_not_the_targets_own() {
+    on_one_thread(async {
+        let sites = Sites::start(1, 2, 1).await;
+        let [source, target] = &sites.all[..] else {
+            panic!()
+        };
+        source.accept_replicas(false).await;
+        source.put("received", "x").await;
+        source.expire_with(&[EXPIRE], 1).await;
+        sites.connect(false).await;
+        source.put("own", "x").await;
+        sites.settle().await;
+        for site in [source, target] {
+            site.expire_with(&[EXPIRE], 1).await;
+        }
+        assert_eq!(target.content("received").await, "404");
+
+        for key in ["received", "own"] {
+            source.remove_newest(key).await;
+        }
+        sites.settle().await;
+        sites.compare_automatically(0, 1).await;
+        assert_eq!(target.content("own").await, "404");
+        target.expire_with(&[OLD_VERSIONS], 2).await;
+        assert_eq!(target.content("received").await, "x");
+        assert_eq!(source.rules().await[0].progress.failed, 0);
+    });
+}
+
+#[test]
 fn a_rule_that_deletes_versions_passes_expiries_on() {
     on_one_thread(async {
         let sites = Sites::pair(true).await;

@@ -110,6 +110,33 @@ impl Sites {
 }
 
 #[test]
+fn a_rule_for_a_third_site_cannot_keep_the_rollback_against_the_sender() {
+    // The first site has a rule only for the second. The sender is the third site, and then the
+    // second.
+    for (sender, expected) in [(2, &["docs"][..]), (1, &[])] {
+        on_one_thread(async {
+            let mut sites = Sites::start(1, 3, 1).await;
+            sites.connect(false).await;
+            set_rules(&sites.all[0], &[""]).await;
+            sites.all[3 - sender]
+                .ok("DELETE /docs?replication", "")
+                .await;
+            sites.all[sender].put("k", "x").await;
+            sites.settle().await;
+            let point = sites.all[0].restore_point().await;
+            sites.all[sender].replicator.abort();
+            sites.restore_first(&point, true).await;
+
+            let admin = leader(&sites.all[0].cluster).await;
+            let request = encode(&Order::ListReceivingOnly, &[]);
+            let response = admin.serve_offsite(request).await.unwrap();
+            let buckets: Vec<String> = api::offsite::decode(&response).unwrap().0;
+            assert_eq!(buckets, expected);
+        });
+    }
+}
+
+#[test]
 fn the_other_site_waits_for_the_choice_and_a_plain_resume_catches_up() {
     on_one_thread(async {
         let sites = Sites::rolled_back().await;

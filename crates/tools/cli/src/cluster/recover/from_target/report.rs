@@ -7,6 +7,7 @@ use domain::plural::{counted, counted_as};
 use offsite::{DataRestored, Name, OnlineRestored, RestoreOutcome};
 
 use crate::backup::place::time;
+use crate::backup::resume::SITES_CHOICE;
 use crate::cluster::recover::list;
 use crate::confirmation::amount;
 use crate::output::human;
@@ -150,7 +151,7 @@ pub(super) fn show_result(
             out,
             "next      check the store, and then run `kvfs cluster resume`, unless this is only a \
              test. Until then, replication, webhooks, lifecycle rules and deletes on the disks are \
-             paused, and you can still choose another restore point"
+             paused, and you can still choose another restore point. {SITES_CHOICE}"
         )?;
     }
     Ok(())

@@ -6,6 +6,7 @@
 
 pub mod durable;
 pub mod file_systems;
+pub mod prefill;
 pub mod revocable;
 pub mod vacant;
 
@@ -258,23 +259,6 @@ pub fn is_shortage(error: &io::Error) -> bool {
 pub fn is_full(error: &io::Error) -> bool {
     use io::ErrorKind::{QuotaExceeded, StorageFull};
     matches!(error.kind(), StorageFull | QuotaExceeded)
-}
-
-/// Writes zeros to an empty file.
-///
-/// The blocks are then allocated and the length is final, so a later write changes no metadata of
-/// the file system. That halves the time of its sync.
-pub fn fill(file: &dyn DiskFile, bytes: u64) -> io::Result<()> {
-    const STEP: usize = 1 << 20;
-    let zeros = vec![0; STEP.min(bytes as usize)];
-    let mut at = 0;
-    while at < bytes {
-        let left = usize::try_from(bytes - at).unwrap_or(STEP);
-        let step = &zeros[..left.min(STEP)];
-        file.write_at(step, at)?;
-        at += step.len() as u64;
-    }
-    Ok(())
 }
 
 /// Returns the contents of the file at `path`.

@@ -33,6 +33,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 
+use api::disk::prefill::{self, Prefill};
 use api::sync::{MappedMutexGuard, Mutex, MutexGuard};
 use api::{Disk, DiskFile, disk};
 use bytes::Bytes;
@@ -109,6 +110,7 @@ pub struct Segments {
     begun: AtomicU32,
     /// Whether the next segment should be prepared.
     needs_spare: AtomicBool,
+    prefill: Prefill,
     /// Number of segments from which the disk gets a summary.
     summary_from: usize,
     /// The end of the summary. After the start, only the maintenance job uses it.
@@ -180,6 +182,7 @@ impl Segments {
             }),
             begun: AtomicU32::new(0),
             needs_spare: AtomicBool::new(false),
+            prefill: Prefill::default(),
             summary_from: summary::MIN_SEGMENTS,
             summary_end: Mutex::default(),
             needs_summary: AtomicBool::new(false),
@@ -472,6 +475,7 @@ impl Segments {
             self.needs_spare.store(true, Ordering::Relaxed);
         }
         open.end = batch.end();
+        self.prefill.note_position(open.end, open.size);
         self.index()
             .map_err(DiskError::Io)?
             .apply(open.number, &batch);
@@ -566,7 +570,7 @@ impl Segments {
 
     fn run_maintenance(&self) -> Result<(), DiskError> {
         let prepared = if self.needs_spare.swap(false, Ordering::Relaxed) {
-            self.prepare_spare()
+            self.prepare_spare_paced()
         } else {
             Ok(())
         };
@@ -591,6 +595,18 @@ impl Segments {
 
     /// Fills the next segment with zeros, if there is room for it.
     pub fn prepare_spare(&self) -> Result<(), DiskError> {
+        self.write_spare(prefill::fill)
+    }
+
+    /// Like [`Self::prepare_spare`], but gives way to the writes of clients.
+    fn prepare_spare_paced(&self) -> Result<(), DiskError> {
+        self.write_spare(|file, size| self.prefill.fill_paced(file, size))
+    }
+
+    fn write_spare(
+        &self,
+        fill: impl FnOnce(&dyn DiskFile, u64) -> io::Result<()>,
+    ) -> Result<(), DiskError> {
         let size = self.next_size();
         if !self.has_space_for_spare(size).map_err(DiskError::Io)? {
             return Ok(());
@@ -599,7 +615,7 @@ impl Segments {
         remove(&*self.disk, &new).map_err(DiskError::Io)?;
         let created = self.disk.create(&new).map(drop);
         let opened = created.and_then(|()| self.disk.open_for_blocks(&new));
-        let filled = opened.and_then(|file| disk::fill(&*file, size).map(|()| file));
+        let filled = opened.and_then(|file| fill(&*file, size).map(|()| file));
 
         match filled {
             Ok(file) => file.sync_data().map_err(DiskError::Sync)?,

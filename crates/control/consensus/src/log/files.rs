@@ -25,6 +25,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use api::disk::prefill::{self, Prefill};
 use api::disk::{self, Disk, DiskFile};
 
 use super::frame::{self, Operation, after, scan};
@@ -98,8 +99,9 @@ impl Directory {
         }
     }
 
-    /// Fills the next file with zeros, if there is enough space.
-    fn prepare(&self, bytes: u64) -> io::Result<()> {
+    /// Fills the next file with zeros, if there is enough space. With `pace`, this gives way to the
+    /// writes to the current file.
+    fn prepare(&self, bytes: u64, pace: Option<&Prefill>) -> io::Result<()> {
         if self.disk.space(&self.path)?.free < self.reserve_bytes.saturating_add(bytes) {
             return Ok(());
         }
@@ -107,15 +109,18 @@ impl Directory {
         let new = self.path.join(NEW_SPARE);
         self.disk.create(&new)?;
         let file = self.disk.open_for_blocks(&new)?;
-        disk::fill(&*file, bytes)?;
+        match pace {
+            Some(pace) => pace.fill_paced(&*file, bytes)?,
+            None => prefill::fill(&*file, bytes)?,
+        }
         file.sync_data()?;
         self.disk.rename(&new, &self.path.join(SPARE))
     }
 
     /// Like [`Directory::prepare`], but ignores failures. Without a spare file, commits only take
     /// longer.
-    fn try_to_prepare(&self, bytes: u64) {
-        if let Err(error) = self.prepare(bytes) {
+    fn try_to_prepare(&self, bytes: u64, pace: Option<&Prefill>) {
+        if let Err(error) = self.prepare(bytes, pace) {
             tracing::warn!(%error,
                 "failed to prepare the next file of the metadata log; check the free space in the \
                  data directory");
@@ -134,6 +139,7 @@ pub(crate) struct Files {
     /// The bytes of the last file's final block, which are written again with the next frame.
     tail: Vec<u8>,
     needs_spare: bool,
+    prefill: Arc<Prefill>,
     /// Whether a job is preparing the next file. This keeps a second job from starting.
     is_preparing: Arc<AtomicBool>,
     /// The first error. Nothing is written after it.
@@ -215,6 +221,7 @@ impl Files {
             size: 0,
             tail: Vec::new(),
             needs_spare: false,
+            prefill: Arc::default(),
             is_preparing: Arc::default(),
             failure: None,
         };
@@ -229,7 +236,7 @@ impl Files {
             files.read(name, nth + 1 == count, &mut found)?;
         }
         if files.is_full() {
-            files.directory.try_to_prepare(files.next_size());
+            files.directory.try_to_prepare(files.next_size(), None);
         }
         Ok(files)
     }
@@ -328,6 +335,7 @@ impl Files {
         self.next_frame += 1;
         let half = self.size / 2;
         self.needs_spare |= start < half && last.bytes >= half;
+        self.prefill.note_position(last.bytes, self.size);
         let place = FramePosition {
             file: last.file.clone(),
             start,
@@ -397,8 +405,9 @@ impl Files {
         }
         let (directory, bytes) = (self.directory.clone(), self.next_size());
         let is_preparing = self.is_preparing.clone();
+        let prefill = self.prefill.clone();
         self.directory.disk.spawn(Box::new(move || {
-            directory.try_to_prepare(bytes);
+            directory.try_to_prepare(bytes, Some(&prefill));
             is_preparing.store(false, Ordering::Release);
         }));
     }

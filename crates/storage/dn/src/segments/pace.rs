@@ -50,7 +50,7 @@ impl Segments {
         };
         // The same job prepares the next segment, which cannot wait for a slow compaction.
         if self.needs_spare.swap(false, Ordering::Relaxed) {
-            self.prepare_spare()?;
+            self.prepare_spare_paced()?;
         }
         // Simulated time stands still during a disk job, so a simulation never sleeps here.
         std::thread::sleep(SHARE.rest_after(now.saturating_sub(begun)).min(MAX_REST));

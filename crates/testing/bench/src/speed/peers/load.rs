@@ -56,7 +56,9 @@ pub struct Load {
 pub struct Measured {
     pub count: u64,
     pub per_second: f64,
+    pub median_ms: f64,
     pub p99_ms: f64,
+    pub p999_ms: f64,
 }
 
 /// Returns the key of an object. The keys are scattered, because consecutive ones would share the
@@ -81,10 +83,13 @@ impl Load {
 
         let mut times = results?.concat();
         times.sort_unstable();
+        let at_per_mille = |n: usize| times[times.len() * n / 1000].as_secs_f64() * 1e3;
         Ok(Measured {
             count: times.len() as u64,
             per_second: times.len() as f64 / seconds,
-            p99_ms: times[times.len() * 99 / 100].as_secs_f64() * 1e3,
+            median_ms: at_per_mille(500),
+            p99_ms: at_per_mille(990),
+            p999_ms: at_per_mille(999),
         })
     }
 

@@ -18,6 +18,10 @@ pub const LARGE: u64 = 64 << 20;
 /// Time for a row, unless `BENCH_SECONDS` is set.
 const LENGTH: Duration = Duration::from_secs(2);
 
+/// Time for the latencies of a single client. It must span several files of the logs, whose
+/// preparation causes most of the slow puts.
+const LATENCY_LENGTH: Duration = Duration::from_secs(60);
+
 /// Time in which a store must be ready.
 const READY_WITHIN: Duration = Duration::from_secs(90);
 
@@ -45,6 +49,9 @@ pub enum Row {
     PopularGet,
     ColdGet,
     Percentile,
+    SingleMedian,
+    SingleP99,
+    SingleP999,
     Memory,
     Space,
     Backup,
@@ -58,9 +65,8 @@ impl Row {
     pub fn requests(setup: Setup) -> Vec<Self> {
         use Row::*;
         let small: &[Self] = match setup {
-            // Small objects are stored as copies even with 4+2, so these set-ups do not measure
-            // them again.
-            Setup::Coded | Setup::CodedPlain | Setup::CodedTls => &[],
+            // kvfs stores small objects as copies even with 4+2, so two rows are enough.
+            Setup::Coded | Setup::CodedPlain | Setup::CodedTls => &[Put, Get],
             Setup::Tls => &[Put, Get, Percentile, Memory],
             Setup::One | Setup::Three => &[
                 Put, SignedPut, Get, SinglePut, SingleGet, Head, Delete, LongerPut, MediumPut,
@@ -68,6 +74,9 @@ impl Row {
             ],
         };
         let mut rows = small.to_vec();
+        if setup == Setup::One {
+            rows.extend([SingleMedian, SingleP99, SingleP999]);
+        }
         rows.extend([
             LargePut, Stream, Upload, FirstGet, SecondGet, LargeGet, PopularGet, ColdGet,
         ]);
@@ -97,6 +106,9 @@ impl Row {
             Self::FirstGet =>   ("first GET of 64 MiB × 8",            "MiB/s", [1.0, 1.0]),
             Self::ColdGet =>    ("cold GET of 64 MiB × 8",             "MiB/s", [1.0, 1.0]),
             Self::Percentile => ("99th percentile of PUT 4 KiB × 16",  "ms",    [1.0, 1.0]),
+            Self::SingleMedian => ("median of PUT 4 KiB × 1",          "µs",    [0.5, 0.5]),
+            Self::SingleP99 =>  ("99th percentile of PUT 4 KiB × 1",   "µs",    [1.0, 1.0]),
+            Self::SingleP999 => ("99.9th percentile of PUT 4 KiB × 1", "µs",    [1.0, 1.0]),
             Self::Memory =>     ("idle memory of a server",            "MiB",   [40.0, 48.0]),
             Self::Space =>      ("space for 1 GiB of objects",         "MiB",   [1.0, 1.0]),
             Self::Backup =>     ("restic backup",                      "MiB/s", [1.0, 1.0]),
@@ -107,7 +119,7 @@ impl Row {
 
     /// Returns whether lower values are better.
     pub fn is_cost(self) -> bool {
-        matches!(self, Self::Percentile | Self::Memory | Self::Space)
+        matches!(self.about().1, "ms" | "µs" | "MiB")
     }
 }
 
@@ -235,6 +247,7 @@ impl Run<'_> {
         }
         self.write_if_wanted(Row::SinglePut, self.load(Put, SMALL, 1))
             .await?;
+        self.single_latencies().await?;
         self.write_if_wanted(Row::SignedPut, self.load(SignedPut, SMALL, 16))
             .await?;
         if self.wants_any(&[Row::Delete]) {
@@ -248,6 +261,20 @@ impl Run<'_> {
             .await?;
         self.write_if_wanted(Row::MediumPut, self.load(Put, 1 << 20, 16))
             .await
+    }
+
+    async fn single_latencies(&mut self) -> Result<()> {
+        let rows = [Row::SingleMedian, Row::SingleP99, Row::SingleP999];
+        if !self.wants_any(&rows) {
+            return Ok(());
+        }
+        let mut puts = self.load(Operation::Put, SMALL, 1);
+        puts.length = LATENCY_LENGTH;
+        let (_, measured) = self.write(Row::SinglePut, puts).await?;
+        let times = [measured.median_ms, measured.p99_ms, measured.p999_ms];
+        self.values
+            .extend(rows.into_iter().zip(times.map(|ms| ms * 1e3)));
+        Ok(())
     }
 
     async fn large(&mut self) -> Result<()> {

@@ -41,6 +41,9 @@ const ROUND: u64 = 4096;
 /// each of two metadata backups, and the files of the phases `recovery` and `backup`.
 const LATER_BYTES_PER_STRIPE: u64 = 9000;
 
+/// The space of its rows alone, which is all that a store without metadata backups needs.
+const ROW_BYTES_PER_STRIPE: u64 = 1200;
+
 /// Number of written objects that are read back through the server.
 const SAMPLES: u64 = 1000;
 
@@ -81,16 +84,18 @@ pub async fn write(model: &mut Model) -> Result<()> {
     number("gets of written objects a second", rate.round());
 
     let admin = model.machines[0].admin()?;
-    let bytes = eventually_within(limit()?, "the metadata is backed up", || async {
-        let backups = admin.fetch(&BACKUP_HISTORY).await?.on_nodes;
-        let backups = backups.unwrap_or_default();
-        let complete = backups.history.iter().find(|backup| backup.nodes > 0);
-        let bytes = complete.map(|backup| backup.size_bytes);
-        bytes.ok_or_else(|| anyhow!("{backups:?}"))
-    })
-    .await?;
-    let value = format!("{} MiB, after {:.1?}", bytes >> 20, begun.elapsed());
-    number("first backup of the metadata on the disks", value);
+    if has_backups() {
+        let bytes = eventually_within(limit()?, "the metadata is backed up", || async {
+            let backups = admin.fetch(&BACKUP_HISTORY).await?.on_nodes;
+            let backups = backups.unwrap_or_default();
+            let complete = backups.history.iter().find(|backup| backup.nodes > 0);
+            let bytes = complete.map(|backup| backup.size_bytes);
+            bytes.ok_or_else(|| anyhow!("{backups:?}"))
+        })
+        .await?;
+        let value = format!("{} MiB, after {:.1?}", bytes >> 20, begun.elapsed());
+        number("first backup of the metadata on the disks", value);
+    }
     number("metadata file, MiB", model.table_mib()?);
     model.show_memory()?;
 
@@ -104,6 +109,14 @@ pub async fn write(model: &mut Model) -> Result<()> {
         Ok(())
     })
     .await
+}
+
+/// Returns whether the server backs up its metadata, which `BENCH_SETTINGS` can switch off.
+fn has_backups() -> bool {
+    let settings = std::env::var("BENCH_SETTINGS").unwrap_or_default();
+    !settings
+        .split(' ')
+        .any(|pair| pair == "KVFS_NODE_BACKUPS=0s")
 }
 
 /// Creates the store, and returns the number of objects that were written directly.
@@ -164,9 +177,14 @@ fn write_shards(
     puts: &SyncSender<Vec<PutObject>>,
 ) -> Result<()> {
     let (disks, begun) = (Disks::open(mounts, layout)?, Instant::now());
+    let later_bytes = if has_backups() {
+        LATER_BYTES_PER_STRIPE
+    } else {
+        ROW_BYTES_PER_STRIPE
+    };
     let mut written = 0;
     let reason = loop {
-        let later = written * STRIPES_PER_OBJECT * LATER_BYTES_PER_STRIPE;
+        let later = written * STRIPES_PER_OBJECT * later_bytes;
         if written == limits.objects {
             break "the size";
         } else if begun.elapsed() > limits.length {

@@ -540,7 +540,8 @@ mod tests {
         ("MEMORY", "an eighth of the usable memory, between 512 MiB and 8 GiB, but at most half"),
         ("BODY_BUDGET", "half of `KVFS_MEMORY`, but at most 256 MiB for each disk. Without \
             `KVFS_JOIN`, at least three disks count"),
-        ("TABLE_CACHE_BYTES", "a quarter of `KVFS_MEMORY`"),
+        ("TABLE_CACHE_BYTES", "a quarter of `KVFS_MEMORY`. Below 512 MiB, it is an eighth, but at \
+            least 16 MiB"),
     ];
 
     /// Returns the description of a default that `role` derives at its start.

@@ -16,6 +16,11 @@ const MIB: u64 = 1 << 20;
 /// Minimum memory of a server. The half for request bodies must hold two of the largest chunks.
 const LEAST: u64 = 64 * MIB;
 
+/// Below this memory, the cache of the metadata gets only an eighth. The program's code, the index
+/// of the chunks and the memory that the allocator keeps for a second have no share, but together
+/// take about 120 MiB under load. The kernel's page cache, which can shrink, serves the rest.
+const SMALL: u64 = 512 * MIB;
+
 /// Maximum memory for request bodies, for each disk of the server. More data would only queue up
 /// for the disk, until its writes time out.
 const BODIES_OF_A_DISK: u64 = 256 * MIB;
@@ -84,7 +89,12 @@ fn default_of(usable: u64) -> u64 {
 
 fn shares(memory: u64, disks: usize) -> [(&'static str, u64); 2] {
     let bodies = (memory / 2).min(BODIES_OF_A_DISK * disks.max(1) as u64);
-    [("BODY_BUDGET", bodies), ("TABLE_CACHE_BYTES", memory / 4)]
+    let tables = if memory < SMALL {
+        (memory / 8).max(LEAST / 4)
+    } else {
+        memory / 4
+    };
+    [("BODY_BUDGET", bodies), ("TABLE_CACHE_BYTES", tables)]
 }
 
 #[cfg(test)]
@@ -112,7 +122,8 @@ mod tests {
         // (MiB of the machine, disks, MiB of bodies and of the cache)
         for (usable, disks, expected) in [
             (100, 1, [32, 16]),
-            (256, 4, [64, 32]),
+            (256, 4, [64, 16]),
+            (512, 4, [128, 32]),
             (2048, 4, [256, 128]),
             (32 << 10, 0, [256, 1024]),
             (32 << 10, 12, [2048, 1024]),

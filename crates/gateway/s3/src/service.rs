@@ -19,9 +19,11 @@ mod context;
 mod encryption;
 mod hashing;
 mod headers;
+mod keywords;
 mod operations;
 mod origin;
 mod outdated;
+mod proxy_warnings;
 mod recognition;
 mod refusal;
 pub mod requests;
@@ -41,6 +43,7 @@ use axum::extract::Request;
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use bootstrap::audit::{Audit, Unwritable, reserve, to_its_end};
+use bootstrap::header_case::spell_like_aws;
 use bootstrap::respond::{Respond, Service};
 use futures_util::future::BoxFuture;
 
@@ -216,17 +219,6 @@ async fn handle(listener: &Listener, request: Request) -> Response {
         Err(error) => refusal(service, &parts, &id, error),
     };
 
-    // Pass the caller and the operation to the access log and the metrics.
-    if let Some((caller, ..)) = audit.caller.get()
-        && let Some(name) = name_in_logs(caller)
-    {
-        response.extensions_mut().insert(name);
-    }
-    if let Some(operation) = audit.name() {
-        let name = OperationName(operation);
-        response.extensions_mut().insert(name);
-    }
-
     // Every response gets the request id and the CORS headers, even an error.
     if let Ok(value) = HeaderValue::try_from(&*id) {
         let headers = response.headers_mut();
@@ -237,6 +229,22 @@ async fn handle(listener: &Listener, request: Request) -> Response {
         headers.insert(const { HeaderName::from_static("x-amz-id-2") }, value);
     }
     add_cors(&mut response, sites);
+    spell_like_aws(&mut response);
+
+    // Pass the error's code to the website layer, which shows it in its own error page.
+    if let Some(code) = refused {
+        response.extensions_mut().insert(code);
+    }
+    // Pass the caller and the operation to the access log and the metrics.
+    if let Some((caller, ..)) = audit.caller.get()
+        && let Some(name) = name_in_logs(caller)
+    {
+        response.extensions_mut().insert(name);
+    }
+    if let Some(operation) = audit.name() {
+        let name = OperationName(operation);
+        response.extensions_mut().insert(name);
+    }
 
     // Drain the unread body of a refused request, so that the connection can be reused.
     if let (Some(_), Some(body)) = (refused, body.into_inner()) {
@@ -495,8 +503,7 @@ fn preflight(parts: &axum::http::request::Parts, is_allowed: bool) -> Result<Res
         return Err(S3Error::new(Code::InvalidRequest, message));
     }
     if !is_allowed {
-        let message = "The bucket does not allow this request from this site.";
-        return Err(S3Error::new(Code::AccessDenied, message));
+        return Err(Code::AccessForbidden.into());
     }
     Ok(empty(StatusCode::OK))
 }

@@ -64,11 +64,10 @@ pub fn router(s3_service: S3Service, domain: Option<String>) -> Router {
     let s3 = crate::service::router(s3_service.clone());
     let respond = async |State(sites): State<Arc<Sites>>, parts: Parts| {
         let mut response = sites.respond(&parts).await;
-        if response.extensions().get::<OperationName>().is_none() {
-            response
-                .extensions_mut()
-                .insert(OperationName("s3.Website"));
-        }
+        // Keep only the name for the log. The spelling of headers is meant for S3 clients.
+        let name = std::mem::take(response.extensions_mut()).remove();
+        let name = name.unwrap_or(OperationName("s3.Website"));
+        response.extensions_mut().insert(name);
         response
     };
     Router::new().fallback(respond).with_state(Arc::new(Sites {

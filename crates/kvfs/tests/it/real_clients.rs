@@ -37,7 +37,7 @@ fn each_request_gets_its_response() {
     large += &"x".repeat(size);
     let refused = half_closed(&store, large.as_bytes());
     assert!(refused.starts_with("HTTP/1.1 403"), "{refused}");
-    assert!(refused.contains("connection: close"), "{refused}");
+    assert!(refused.contains("Connection: close"), "{refused}");
 
     share(&store, &json!({}));
     let put = "PUT /docs/a HTTP/1.1\r\nhost: x\r\nexpect: 100-continue\r\n";
@@ -53,7 +53,23 @@ fn each_request_gets_its_response() {
     }
     let expected = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 200";
     assert!(stored.starts_with(expected), "{stored}");
-    assert!(!stored.contains("connection: close"), "{stored}");
+    let is_closed = stored.to_lowercase().contains("connection: close");
+    assert!(!is_closed, "{stored}");
+
+    // Only S3 spells the standard headers as AWS does.
+    #[rustfmt::skip]
+    let spellings = [
+        ("HEAD /docs/a", "Content-Length Content-Type Date ETag Last-Modified x-amz-request-id"),
+        ("GET /docs/missing", "Content-Length Content-Type Date Vary x-amz-id-2"),
+        ("GET /healthz", "content-length date"),
+    ];
+    for (line, names) in spellings {
+        let request = format!("{line} HTTP/1.1\r\nhost: x\r\n\r\n");
+        let response = half_closed(&store, request.as_bytes());
+        for name in names.split(' ') {
+            assert!(response.contains(&format!("\n{name}: ")), "{response}");
+        }
+    }
 
     for (request, status) in [
         ("GET /healthz HTTP/1.1\r\n\r\n", " 400 "),

@@ -25,6 +25,7 @@ pub mod frames;
 mod fuzz;
 mod half_close;
 mod handshake;
+pub mod header_case;
 mod heads;
 mod interim;
 pub mod key_files;

@@ -6,6 +6,7 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
+use bootstrap::header_case::spell_like_aws;
 
 /// Refuses writes with the address of the gateway that accepts them.
 pub fn read_only(router: Router, writes_go_to: HeaderValue) -> Router {
@@ -25,5 +26,7 @@ async fn refuse_writes(
     let text = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error><Code>ServiceUnavailable</Code>\
                 <Message>This gateway is read-only. X-KVFS-Primary names the one that accepts \
                 writes.</Message></Error>";
-    (StatusCode::SERVICE_UNAVAILABLE, primary, xml, text).into_response()
+    let mut response = (StatusCode::SERVICE_UNAVAILABLE, primary, xml, text).into_response();
+    spell_like_aws(&mut response);
+    response
 }

@@ -7,6 +7,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use bootstrap::header_case::spell_like_aws;
 use bootstrap::respond::{Respond, Service};
 use futures_util::future::BoxFuture;
 use s3::service::is_for_bucket;
@@ -73,7 +74,9 @@ impl Respond for DeferredRouter {
                 xml.text("Code", "ServiceUnavailable");
                 xml.text("Message", &message);
             });
-            ([(header::CONTENT_TYPE, "application/xml")], error).into_response()
+            let mut response = ([(header::CONTENT_TYPE, "application/xml")], error).into_response();
+            spell_like_aws(&mut response);
+            response
         } else {
             axum::Json(serde_json::json!({ "error": message })).into_response()
         };

@@ -46,8 +46,6 @@ pub(super) fn refusal(
         Body::empty()
     });
     *response.status_mut() = error.code.status();
-    // Pass the code to the website layer, which shows it in its own error page.
-    response.extensions_mut().insert(error.code);
     let headers = response.headers_mut();
     if has_body {
         headers.insert(

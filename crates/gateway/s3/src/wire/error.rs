@@ -49,6 +49,7 @@ macro_rules! codes {
 codes! {
     AccessControlListNotSupported BAD_REQUEST "The bucket does not allow ACLs",
     AccessDenied FORBIDDEN "Access Denied",
+    AccessForbidden FORBIDDEN "No CORS rule of the bucket allows this request from this site.",
     AuthorizationHeaderMalformed BAD_REQUEST "The authorization header is malformed.",
     AuthorizationQueryParametersError BAD_REQUEST "The parameters of the signature are malformed.",
     BadDigest BAD_REQUEST "The body does not match its checksum.",

@@ -106,7 +106,8 @@ impl TracedRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Denial {
-    /// `explicit`, `too-costly`, `session`, `member`, `fork`, `account`, `trust` or `forwarded`.
+    /// `explicit`, `too-costly`, `session`, `member`, `fork`, `account`, `owner`, `trust` or
+    /// `forwarded`.
     pub kind: String,
     /// `user/NAME` or `assumed-role/NAME/SESSION`. `null` if the caller is the account itself, or
     /// anonymous.
@@ -119,6 +120,9 @@ pub struct Denial {
     pub is_own_account: bool,
     /// The JSON of the statement that denies it.
     pub statement: Option<String>,
+    /// Whether the caller is a user that was disabled. It is left out if it is `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_user_disabled: bool,
 }
 
 /// Selects the request to explain.

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::http::{HeaderMap, HeaderValue, Method};
+use ::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use api::Clock;
 use bytes::Bytes;
 use domain::sigv4::{AccessKey, Unsigned};
@@ -15,7 +15,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 use crate::connect::Connector;
 use crate::download::Download;
-use crate::error::{NativeError, successful};
+use crate::error::{ErrorCode, NativeError, successful};
 use crate::request::{GATEWAY_TIMEOUT, HttpError, HttpRequest};
 use crate::transport::{Payload, Transport};
 
@@ -171,7 +171,22 @@ impl S3 {
         document: impl Into<Bytes>,
     ) -> Result<(HeaderMap, Bytes), NativeError> {
         let payload = Payload::Bytes(document.into());
-        let mut response = successful(self.send(method, target, headers, payload).await).await?;
+        let is_for_policy = target.query == [("policy", "")];
+        let sent = self.send(method, target, headers, payload).await;
+        let mut response = successful(sent).await.map_err(|error| match error {
+            // S3 gives 405 to another account than the bucket's owner. For callers, that is a
+            // missing permission like any other.
+            NativeError::Refused {
+                status: StatusCode::METHOD_NOT_ALLOWED,
+                message,
+                ..
+            } if is_for_policy => NativeError::Refused {
+                status: StatusCode::FORBIDDEN,
+                code: ErrorCode::AccessDenied,
+                message,
+            },
+            error => error,
+        })?;
         let body = response.bytes(MAX_RESPONSE_BYTES).await?;
         Ok((response.headers, body))
     }

@@ -11,6 +11,8 @@
 //! 5. In a *fork*, a bucket that began as a copy of another bucket's objects, the member's own
 //!    policy is not enough, and the fork must allow the request too. Otherwise a member could read
 //!    objects in the fork that a `Deny` protects in the source bucket.
+//! 6. Whatever a bucket allows, only the owner's account can read or change its policy, and an
+//!    anonymous client cannot change its ACL. So granting `s3:*` does not hand the bucket over.
 //!
 //! A `Deny` is compared with the effect of a request, and not only with its text. For example, it
 //! sees the KMS key that will encrypt an object even if no header names that key, and the version
@@ -68,6 +70,9 @@ pub struct BucketRules<'a> {
 pub enum Verdict<'a> {
     /// A statement denies the request.
     DeniedBy(Source<'a>),
+    /// A statement denies this other action, which has the same effect as the requested one because
+    /// versioning is not enabled.
+    TwinDeniedBy(&'static str, Source<'a>),
     /// Evaluating the policies would exceed the amount of work that one request may cause.
     TooCostly,
     /// The session policy does not allow the request.
@@ -78,6 +83,8 @@ pub enum Verdict<'a> {
     NotInFork,
     /// The bucket does not allow the request to the caller's account.
     NotForAccount,
+    /// The policies allow the request, but it is reserved for the account that owns the bucket.
+    OnlyForOwner,
     /// The role does not trust the caller.
     NotTrusted,
     /// A statement allows the request.
@@ -94,7 +101,10 @@ impl Verdict<'_> {
 
     /// Returns whether the request is refused in a way that no `Allow` can override.
     pub fn is_denied(self) -> bool {
-        matches!(self, Self::DeniedBy(_) | Self::TooCostly)
+        matches!(
+            self,
+            Self::DeniedBy(_) | Self::TwinDeniedBy(..) | Self::TooCostly
+        )
     }
 }
 
@@ -109,6 +119,11 @@ impl fmt::Display for Verdict<'_> {
         };
         match self {
             Self::DeniedBy(source) => write!(f, "{} denies it", statement(source)),
+            Self::TwinDeniedBy(action, source) => write!(
+                f,
+                "{} denies {action}, which has the same effect unless versioning is enabled",
+                statement(source)
+            ),
             Self::AllowedBy(source) => write!(f, "{} allows it", statement(source)),
             Self::TooCostly => f.write_str(
                 "its policies take too long to check; name fewer keys, or use fewer wildcards",
@@ -119,6 +134,9 @@ impl fmt::Display for Verdict<'_> {
                 f.write_str("the bucket is a fork, and its policy does not allow it")
             }
             Self::NotForAccount => f.write_str("the bucket does not allow it to this account"),
+            Self::OnlyForOwner => {
+                f.write_str("only the account that owns a bucket can read or change its policy")
+            }
             Self::NotTrusted => f.write_str("the trust policy does not allow it"),
             Self::AllowedByAcl => f.write_str("the owner or an ACL allows it"),
         }
@@ -200,10 +218,15 @@ fn for_address<'a>(
         Scope::Account => by_own_policies(access.caller.own_permission(access)),
         Scope::Role { account, trust } => for_role(account, trust, access),
         Scope::Bucket(bucket) => {
-            let twin = twin(bucket, access).map(|action| AccessRequest { action, ..*access });
-            let of_twin = twin.map(|twin| for_bucket(bucket, &twin));
-            let denial = of_twin.filter(|decision| decision.is_denied());
-            denial.unwrap_or_else(|| for_bucket(bucket, access))
+            let verdict = reserve_for_owner(for_bucket(bucket, access), bucket, access);
+            let twin = twin(bucket, access).filter(|_| !verdict.is_denied());
+            let denial = twin.and_then(|action| {
+                match for_bucket(bucket, &AccessRequest { action, ..*access }) {
+                    Verdict::DeniedBy(source) => Some(Verdict::TwinDeniedBy(action, source)),
+                    _ => None,
+                }
+            });
+            denial.unwrap_or(verdict)
         }
     };
     if access.budget.is_spent() {
@@ -253,6 +276,25 @@ fn resolved(
             },
         },
         _ => sent(key),
+    }
+}
+
+/// Refuses the requests that no policy and no ACL can allow to this caller.
+fn reserve_for_owner<'a>(
+    verdict: Verdict<'a>,
+    bucket: BucketRules<'_>,
+    access: &AccessRequest<'_, '_>,
+) -> Verdict<'a> {
+    let account = access.caller.account();
+    match access.action {
+        _ if !verdict.is_allowed() => verdict,
+        "s3:GetBucketPolicy" | "s3:PutBucketPolicy" | "s3:DeleteBucketPolicy"
+            if account != Some(&bucket.acl.owner) =>
+        {
+            Verdict::OnlyForOwner
+        }
+        "s3:PutBucketAcl" if account.is_none() => Verdict::NotForAccount,
+        _ => verdict,
     }
 }
 

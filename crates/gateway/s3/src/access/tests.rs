@@ -150,6 +150,30 @@ fn only_the_owner_can_repair_a_policy_that_denies_everything() {
 }
 
 #[test]
+fn no_policy_hands_a_bucket_over() {
+    let policy = bucket_policy("Allow * * *");
+    let role = member(MemberKind::Role, 0, "Allow * *", "Allow * *");
+    let account = Caller::Account("owner".into());
+    for caller in [account, user("Allow * *"), role, Caller::Anonymous] {
+        for owner in ["owner", "other"] {
+            let acl = Acl::private(owner);
+            let bucket = Scope::Bucket(rules(&acl, Some(&policy)));
+            let is_owner = caller.account() == Some(owner);
+            for (action, expected) in [
+                ("s3:GetBucketPolicy", is_owner),
+                ("s3:PutBucketPolicy", is_owner),
+                ("s3:DeleteBucketPolicy", is_owner),
+                ("s3:GetBucketPolicyStatus", true),
+                ("s3:PutBucketAcl", caller != Caller::Anonymous),
+            ] {
+                let found = is_allowed(bucket, &caller, action);
+                assert_eq!(found, expected, "{caller:?} {owner} {action}");
+            }
+        }
+    }
+}
+
+#[test]
 fn denial_stops_another_action_with_the_same_effect() {
     let acl = Acl::private("owner");
     #[rustfmt::skip]

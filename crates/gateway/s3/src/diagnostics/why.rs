@@ -24,12 +24,14 @@ pub async fn explain(
     if who.permission < AdminPermission::Operate {
         hide_policies(who, &mut request);
     }
+    let own_account = who.caller.account().unwrap_or_default();
     let (text, fix) = match &request.denial {
+        Some(denial) if denial.is_user_disabled => of_disabled_user(&request, own_account),
         Some(denial) => {
             let permissions = current_permissions(store, &request, denial)
                 .await
                 .unwrap_or_default();
-            let step = fix(&request, denial, who.caller.account().unwrap_or_default());
+            let step = fix(&request, denial, own_account);
             (of_denial(&request, denial) + &permissions, step)
         }
         None => of_error(store, &request),
@@ -39,9 +41,10 @@ pub async fn explain(
 
 /// Removes the details of a denial that only callers who may read the policies are allowed to see.
 fn hide_policies(who: &AdminCaller, request: &mut TracedRequest) {
+    // The error has already told the caller if a request is reserved for the owner.
     if request
         .denial
-        .take_if(|denial| !denial.is_own_account)
+        .take_if(|denial| !denial.is_own_account && denial.kind != "owner")
         .is_some()
     {
         request.reason = Some(S3Error::from(Code::AccessDenied).message.into());
@@ -51,6 +54,27 @@ fn hide_policies(who: &AdminCaller, request: &mut TracedRequest) {
     {
         denial.statement = None;
     }
+}
+
+/// Explains a request of a disabled user. A command would act in `own_account`, so it is offered
+/// only for the users of that account.
+fn of_disabled_user(request: &TracedRequest, own_account: &str) -> (String, Option<Step>) {
+    let TracedRequest { user, account, .. } = request;
+    let step = if account == own_account && is_word(user) {
+        Step::run(
+            "to accept its requests again, run",
+            format!("kvfs user enable {user}"),
+        )
+    } else {
+        Step::by_hand(format!(
+            "with a key of the account {account}, enable {user} with `kvfs user enable`"
+        ))
+    };
+    let text = format!(
+        "The user {} was disabled at that time, so all its requests were refused.",
+        request.caller()
+    );
+    (text, Some(step))
 }
 
 fn of_denial(request: &TracedRequest, denial: &Denial) -> String {
@@ -114,6 +138,7 @@ fn fix(request: &TracedRequest, denial: &Denial, own_account: &str) -> Option<St
             "if this client should have access, name all your proxies in KVFS_TRUSTED_PROXIES, \
              and let them set X-Forwarded-For",
         ),
+        ("owner", ..) => Step::by_hand("use a key of the account that owns the bucket"),
         ("session", ..) => {
             Step::by_hand(format!("use credentials whose own policy allows {action}"))
         }
@@ -279,6 +304,19 @@ mod tests {
             };
             let command = fix(&request, &denial, "").unwrap().command.unwrap();
             assert!(command.ends_with(end), "{command}");
+        }
+    }
+
+    #[test]
+    fn a_disabled_user_is_enabled_in_its_own_account() {
+        for (account, command) in [("admin", Some("kvfs user enable loki")), ("shop", None)] {
+            let request = TracedRequest {
+                user: "loki".into(),
+                account: account.into(),
+                ..TracedRequest::default()
+            };
+            let (_, step) = of_disabled_user(&request, "admin");
+            assert_eq!(step.unwrap().command.as_deref(), command);
         }
     }
 

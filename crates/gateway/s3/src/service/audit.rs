@@ -21,6 +21,10 @@ use crate::wire::query;
 pub(super) struct Lack {
     pub denial: Denial,
     pub reason: String,
+    /// The code of the error that this refusal causes.
+    pub code: Code,
+    /// Whether the action is not the requested one, but a denied one with the same effect.
+    pub is_twin: bool,
     /// Whether the permission only decides if a missing key gives 403 or 404. If the request also
     /// lacks another permission, that one is recorded instead.
     pub is_minor: bool,

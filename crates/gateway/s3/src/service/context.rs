@@ -525,11 +525,8 @@ impl<'a> RequestContext<'a> {
     ) -> Result<Arc<Bucket>> {
         let bucket = self.any_bucket().await?;
         let grant = permission.map(|permission| (&bucket.acl, permission));
-        if self.is_authorized(&bucket, action, grant, self.target()?) {
-            Ok(bucket)
-        } else {
-            Err(Code::AccessDenied.into())
-        }
+        self.require(&bucket, action, grant)?;
+        Ok(bucket)
     }
 
     /// Returns the bucket. The permission must still be checked.

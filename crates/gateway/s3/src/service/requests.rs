@@ -5,15 +5,14 @@
 //! reader: a slow reader loses entries, and its cursor tells how many.
 
 use std::collections::{HashMap, VecDeque};
-use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use api::diagnostics::Authorship;
 use api::sync::Mutex;
 use api::trace::{MAX_REQUESTS, Trace, TraceQuery, TracedRequest};
-use bootstrap::proxies::UnverifiedClients;
 use tokio::sync::Notify;
 
+use super::proxy_warnings::ProxyWarnings;
 use crate::iam::credentials::TEMPORARY;
 
 /// The capacity of each ring. A typical entry has 500 bytes, and an entry that explains a denial
@@ -33,9 +32,8 @@ pub struct Requests {
     uses: Mutex<HashMap<String, u64>>,
     changes: Mutex<VecDeque<Authorship>>,
     has_changes: Notify,
-    /// The first sender of a request with a forwarding header whose address a policy has tested,
-    /// although it may be a proxy's, and what the header has claimed.
-    unknown_proxy: OnceLock<(IpAddr, UnverifiedClients)>,
+    /// The requests that may have come through a proxy that the settings do not list.
+    pub proxies: ProxyWarnings,
 }
 
 #[derive(Default)]
@@ -46,33 +44,6 @@ struct Ring {
 }
 
 impl Requests {
-    /// Returns a warning if a policy may have taken the address of a proxy for that of a client.
-    pub fn proxy_warning(&self) -> Option<String> {
-        let (peer, clients) = self.unknown_proxy.get()?;
-        if matches!(clients, UnverifiedClients::RealIp { .. }) {
-            return Some(format!(
-                "a policy has tested aws:SourceIp for a request from the trusted proxy {peer} that \
-                 named its client only in X-Real-IP. Clients can then forge their address: let the \
-                 proxy set X-Forwarded-For and remove Forwarded"
-            ));
-        }
-        Some(format!(
-            "a policy has tested aws:SourceIp for a request from {peer} that had a forwarding \
-             header. Behind a reverse proxy, all clients have the proxy's address, so the policy \
-             can admit outsiders: set KVFS_TRUSTED_PROXIES to the addresses of your proxies, or to \
-             `none` if you have no proxy"
-        ))
-    }
-
-    /// Remembers the cause of [`Self::proxy_warning`], and logs that warning once.
-    pub(super) fn note_unknown_proxy(&self, peer: IpAddr, clients: UnverifiedClients) {
-        if self.unknown_proxy.set((peer, clients)).is_ok()
-            && let Some(warning) = self.proxy_warning()
-        {
-            tracing::warn!("{warning}");
-        }
-    }
-
     /// Returns an empty entry for [`Self::add`].
     pub(super) fn blank(&self) -> TracedRequest {
         let old = self.spare.lock().pop().unwrap_or_default();
@@ -204,7 +175,7 @@ fn matches(request: &TracedRequest, query: &TraceQuery, now_ms: u64) -> bool {
         [&*request.user, role, &request.access_key].contains(&name) || request.caller() == name
     };
     // A batch delete has the status 200, even if it is denied.
-    let is_denied = request.error.as_deref() == Some("AccessDenied");
+    let is_denied = request.denial.is_some() || request.error.as_deref() == Some("AccessDenied");
     let age_ms = now_ms.saturating_sub(request.time_ms);
     query.since_seconds.is_none_or(|max| age_ms / 1000 < max)
         && query

@@ -9,6 +9,7 @@ use api::trace::{Denial, TracedRequest};
 use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::Response;
+use bootstrap::proxies::UnlistedProxy;
 
 use super::S3Service;
 use super::audit::{AuditContext, Lack};
@@ -40,12 +41,13 @@ impl AuditContext {
         let kind = match verdict {
             Verdict::AllowedBy(_) | Verdict::AllowedByAcl => return,
             _ if address.is_some() => "forwarded",
-            Verdict::DeniedBy(_) => "explicit",
+            Verdict::DeniedBy(_) | Verdict::TwinDeniedBy(..) => "explicit",
             Verdict::TooCostly => "too-costly",
             Verdict::OutsideSession => "session",
             Verdict::NotForMember => "member",
             Verdict::NotInFork => "fork",
             Verdict::NotForAccount => "account",
+            Verdict::OnlyForOwner => "owner",
             Verdict::NotTrusted => "trust",
         };
         let mut lack = self.lack.lock();
@@ -55,17 +57,21 @@ impl AuditContext {
         {
             return;
         }
-        let statement = match verdict {
-            Verdict::DeniedBy(denial) => denial.policy.json_of(denial.statement),
-            _ => None,
+        let (action, source) = match verdict {
+            Verdict::DeniedBy(source) => (access.action, Some(source)),
+            Verdict::TwinDeniedBy(twin, source) => (twin, Some(source)),
+            _ => (access.action, None),
         };
+        let statement = source.and_then(|source| source.policy.json_of(source.statement));
         let denial = Denial {
             kind: kind.into(),
             principal: access.caller.principal(),
-            action: access.action.into(),
+            action: action.into(),
             resource: access.resource.into(),
             is_own_account: owner.is_some() && owner == access.caller.account(),
             statement: statement.filter(|text| text.len() <= MAX_STATEMENT),
+            // `add_error` sets it, because only the directory of users can tell.
+            is_user_disabled: false,
         };
         let reason = match (address, verdict, access.caller) {
             (Some(address), ..) => address.to_string(),
@@ -75,6 +81,11 @@ impl AuditContext {
         *lack = Some(Lack {
             denial,
             reason,
+            code: match verdict {
+                Verdict::OnlyForOwner => Code::MethodNotAllowed,
+                _ => Code::AccessDenied,
+            },
+            is_twin: action != access.action,
             is_minor,
         });
     }
@@ -102,6 +113,10 @@ pub(super) fn record(
         s3_service
             .requests
             .note_use(&request.access_key, request.time_ms);
+    }
+    if let Some(UnlistedProxy(peer)) = parts.extensions.get() {
+        let proxies = &s3_service.requests.proxies;
+        proxies.note_unlisted(*peer, request.time_ms);
     }
 
     match result {
@@ -215,11 +230,11 @@ fn add_error(
         .find(|detail| detail.0 == SIGNED_METHOD);
     request.signed_method = method.map(|detail| detail.1.clone());
 
-    if let Some(lack) = audit
+    if let Some(mut lack) = audit
         .lack
         .lock()
         .take()
-        .filter(|_| is_denial && error.message == usual)
+        .filter(|lack| lack.code == error.code && (!is_denial || error.message == usual))
     {
         let Denial {
             action,
@@ -227,12 +242,25 @@ fn add_error(
             principal,
             ..
         } = &lack.denial;
-        if lack.denial.is_own_account {
+        let directory = s3_service.store.directory();
+        let is_user = principal.as_ref().is_some_and(|it| it.starts_with("user/"));
+        if is_user && directory.is_disabled(&request.account, &request.user) {
+            error.message = format!("{usual}. The user {} is disabled.", request.user).into();
+            lack.reason = "the user is disabled".into();
+            lack.denial.statement = None;
+            lack.denial.is_user_disabled = true;
+        } else if lack.denial.is_own_account {
             let who = principal.as_ref().unwrap_or(&request.account);
             let resource = resource.replace(char::is_control, "\u{fffd}");
             let id = &request.id;
+            let twin = if lack.is_twin {
+                " Unless versioning is enabled, a Deny of that action refuses this request too."
+            } else {
+                ""
+            };
             error.message =
-                format!("{usual}. {who} lacks {action} on {resource}. See `kvfs why {id}`.").into();
+                format!("{usual}. {who} lacks {action} on {resource}.{twin} See `kvfs why {id}`.")
+                    .into();
         }
         reason = lack.reason;
         request.denial = Some(lack.denial);

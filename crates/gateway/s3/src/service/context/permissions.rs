@@ -9,6 +9,7 @@ use super::{RequestContext, Resource};
 use crate::access::acl::{Acl, Permission};
 use crate::access::policy::with_version;
 use crate::access::{AccessRequest, Case, Scope, Verdict, authorize_with_address};
+use crate::cluster::Opened;
 use crate::store::{Attributes, Bucket, STORAGE_CLASS, Upload};
 use crate::wire::error::{Code, Result, S3Error};
 
@@ -22,6 +23,19 @@ const OF_OBJECTS: [&str; 4] = [
 ];
 
 impl RequestContext<'_> {
+    /// Fails unless the caller has a permission for the bucket or object that the request names.
+    pub fn require(&self, bucket: &Bucket, action: &'static str, grant: Grant<'_>) -> Result<()> {
+        let refuses = |verdict: Verdict<'_>| !verdict.is_allowed();
+        match self.refusal(bucket, action, grant, self.target()?, Case::Exact, refuses) {
+            None => Ok(()),
+            Some(Verdict::OnlyForOwner) => Err(S3Error::new(
+                Code::MethodNotAllowed,
+                "Only the account that owns a bucket can read or change its policy.",
+            )),
+            Some(_) => Err(Code::AccessDenied.into()),
+        }
+    }
+
     /// Returns whether the caller has a permission. The ACL in `grant` can give it, if there is
     /// one.
     pub fn is_authorized(
@@ -31,9 +45,9 @@ impl RequestContext<'_> {
         grant: Grant<'_>,
         target: Resource<'_>,
     ) -> bool {
-        !self.is_refused(bucket, action, grant, target, Case::Exact, |verdict| {
-            !verdict.is_allowed()
-        })
+        let refuses = |verdict: Verdict<'_>| !verdict.is_allowed();
+        self.refusal(bucket, action, grant, target, Case::Exact, refuses)
+            .is_none()
     }
 
     /// Returns whether the caller has a permission, whichever tags the object has.
@@ -44,21 +58,16 @@ impl RequestContext<'_> {
         grant: Grant<'_>,
         target: Resource<'_>,
     ) -> bool {
-        !self.is_refused(bucket, action, grant, target, Case::AnyTags, |verdict| {
-            !verdict.is_allowed()
-        })
+        let refuses = |verdict: Verdict<'_>| !verdict.is_allowed();
+        self.refusal(bucket, action, grant, target, Case::AnyTags, refuses)
+            .is_none()
     }
 
     /// Returns whether a policy denies an action.
     pub fn is_denied(&self, bucket: &Bucket, action: &'static str, target: Resource<'_>) -> bool {
-        self.is_refused(
-            bucket,
-            action,
-            None,
-            target,
-            Case::Exact,
-            Verdict::is_denied,
-        )
+        let refuses = Verdict::is_denied;
+        self.refusal(bucket, action, None, target, Case::Exact, refuses)
+            .is_some()
     }
 
     /// Returns what the caller's own policies say about an action on a bucket that need not exist,
@@ -93,10 +102,26 @@ impl RequestContext<'_> {
     /// Only the request that begins an upload names the encryption, the ACL, the tags and the lock.
     /// So conditions on these are evaluated against the stored upload.
     pub fn may_continue(&self, bucket: &Bucket, upload: Option<&Upload>) -> Result<bool> {
+        let stored = upload.map(|upload| (&upload.attributes, upload.envelope.as_ref()));
+        self.may_write_parts(bucket, stored)
+    }
+
+    /// Returns whether the caller may repeat the completion that has written this object. The
+    /// upload is gone, so the object stands in for it.
+    pub fn may_complete_again(&self, bucket: &Bucket, opened: &Opened) -> Result<bool> {
+        let stored = (&opened.object.attributes, opened.content.envelope());
+        self.may_write_parts(bucket, Some(stored))
+    }
+
+    fn may_write_parts(
+        &self,
+        bucket: &Bucket,
+        stored: Option<(&Attributes, Option<&Envelope>)>,
+    ) -> Result<bool> {
         let (write, target) = (Some((&bucket.acl, Permission::Write)), self.target()?);
         let may_put =
             |put: &RequestContext<'_>| put.is_authorized(bucket, "s3:PutObject", write, target);
-        let (Some(upload), Some(key)) = (upload, target.key) else {
+        let (Some((attributes, envelope)), Some(key)) = (stored, target.key) else {
             return Ok(may_put(self));
         };
         // Remove the headers that describe a new object. They have no effect on an upload that has
@@ -111,7 +136,6 @@ impl RequestContext<'_> {
             }
         }
 
-        let envelope = upload.envelope.as_ref();
         // If the upload has the bucket's default encryption, its first request may have named no
         // encryption. So try both forms.
         let default = bucket
@@ -123,7 +147,7 @@ impl RequestContext<'_> {
         for envelope in [envelope].into_iter().chain(is_default.then_some(None)) {
             let object = Described {
                 key,
-                attributes: &upload.attributes,
+                attributes,
                 envelope,
             };
             let is_allowed = self.any_put_of(bucket, &others, object, |mut put| {
@@ -165,7 +189,8 @@ impl RequestContext<'_> {
         Ok(false)
     }
 
-    fn is_refused<'v>(
+    /// Returns the verdict on an action if it is one that `refuses`, and records it for `kvfs why`.
+    fn refusal<'v>(
         &'v self,
         bucket: &'v Bucket,
         action: &'static str,
@@ -173,9 +198,9 @@ impl RequestContext<'_> {
         target: Resource<'_>,
         case: Case,
         refuses: fn(Verdict<'v>) -> bool,
-    ) -> bool {
+    ) -> Option<Verdict<'v>> {
         if self.origin.is_replication {
-            return false;
+            return None;
         }
         let action = target.version.map_or(action, |_| with_version(action));
         let resource = match target.key {
@@ -199,7 +224,7 @@ impl RequestContext<'_> {
             self.audit
                 .note_verdict(&access, verdict, address, Some(&bucket.acl.owner), is_minor);
         }
-        refuses(verdict)
+        refuses(verdict).then_some(verdict)
     }
 }
 

@@ -4,9 +4,9 @@ use axum::http::StatusCode;
 use axum::response::Response;
 
 use super::buckets::change;
+use crate::access::MemberKind;
 use crate::access::arn::{Arn, is_number};
 use crate::access::policy::{self, Policy};
-use crate::access::{Caller, MemberKind};
 use crate::iam::{Identities, require_level};
 use crate::service::context::RequestContext;
 use crate::service::{document, empty, set};
@@ -38,12 +38,10 @@ pub(in crate::service) async fn policy(call: &RequestContext<'_>) -> Result<Resp
         }
         Operation::DeleteBucketPolicy => {
             let bucket = call.bucket("s3:DeleteBucketPolicy", None).await?;
-            refuse_anonymous(call)?;
             change(call, &bucket, Setting::Policy(None)).await
         }
         _ => {
             let bucket = call.bucket("s3:PutBucketPolicy", None).await?;
-            refuse_anonymous(call)?;
             let text = call.document(policy::MAX_BYTES).await?;
             let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
             let text = String::from_utf8(text.to_vec())
@@ -98,14 +96,4 @@ fn is_member(call: &RequestContext<'_>, arn: &Arn<'_>) -> bool {
                 .directory()
                 .has_member(&account, MemberKind::User, arn.name())
     })
-}
-
-/// Keeps clients without a key from taking a bucket over, even if its policy allows them
-/// everything.
-fn refuse_anonymous(call: &RequestContext<'_>) -> Result<()> {
-    if call.caller == Caller::Anonymous {
-        let message = "Only a signed request can change the policy.";
-        return Err(S3Error::new(Code::MethodNotAllowed, message));
-    }
-    Ok(())
 }

@@ -64,14 +64,15 @@ impl Step {
         let Some(member) = self.member else {
             return true;
         };
-        // Within its account, a user also has the permissions of the public on objects.
-        let reaches = |name: Name, is_on_object: bool| {
+        // Within its account, a user also has the permissions of the public, which cover the
+        // objects and the policy of a shared bucket.
+        let reaches = |name: Name, is_open_if_shared: bool| {
             let is_public = state
                 .get(name)
                 .is_some_and(|bucket| bucket.is_shared && bucket.owner == self.user);
             member == Member::Keeper
                 || member == Member::OneBucket && name == BUCKETS[0]
-                || is_on_object && is_public
+                || is_open_if_shared && is_public
         };
         match &self.action {
             Action::NativePut(_) | Action::NativeDelete => true,
@@ -83,7 +84,6 @@ impl Step {
             | Action::DeleteBucket
             | Action::SetVersioning(_)
             | Action::SetLock(_)
-            | Action::Share(_)
             | Action::Encrypt(_) => reaches(self.bucket, false),
             _ => reaches(self.bucket, true),
         }

@@ -69,7 +69,15 @@ impl Step {
                     "Action": "s3:*",
                     "Resource": format!("arn:aws:s3:::{bucket}/*"),
                 });
-                put("policy", format!(r#"{{"Statement":[{statement}]}}"#))
+                // This reaches the users of the owner's account, and must reach nobody else.
+                let of_policy = serde_json::json!({
+                    "Effect": "Allow",
+                    "Principal": "*",
+                    "Action": "s3:*BucketPolicy",
+                    "Resource": format!("arn:aws:s3:::{bucket}"),
+                });
+                let policy = serde_json::json!({"Statement": [statement, of_policy]});
+                put("policy", policy.to_string())
             }
             Action::Encrypt(true) => {
                 let settings = s3::wire::encryption::Configuration {

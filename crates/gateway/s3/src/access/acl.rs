@@ -14,17 +14,21 @@ use crate::wire::xml::{Element, XmlWriter};
 const MAX_GRANTS: usize = 100;
 
 /// The canned ACLs, which are the valid values of `x-amz-acl`.
-const CANNED: [&str; 6] = [
+const CANNED: [&str; 8] = [
     "private",
     "public-read",
     "public-read-write",
     "authenticated-read",
     "bucket-owner-read",
     "bucket-owner-full-control",
+    "aws-exec-read",
+    "log-delivery-write",
 ];
 
 const EVERYBODY: &str = "http://acs.amazonaws.com/groups/global/AllUsers";
 const SIGNED_IN: &str = "http://acs.amazonaws.com/groups/global/AuthenticatedUsers";
+/// The group of AWS's logging service. A grant to it is accepted and dropped.
+const LOG_DELIVERY: &str = "http://acs.amazonaws.com/groups/s3/LogDelivery";
 const XSI: &str = " xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\"";
 
 /// The receiver of a permission.
@@ -105,7 +109,8 @@ impl Acl {
     pub fn canned(name: &str, owner: &str, bucket_owner: &str) -> Option<Self> {
         let bucket_owner = Grantee::User(bucket_owner.to_string());
         let further = match name {
-            "private" => vec![],
+            // The last two grant something only to services of AWS, which kvfs lacks.
+            "private" | "aws-exec-read" | "log-delivery-write" => vec![],
             "public-read" => vec![(Grantee::Everybody, Permission::Read)],
             "public-read-write" => vec![
                 (Grantee::Everybody, Permission::Read),
@@ -147,8 +152,9 @@ impl Acl {
                 }
             }
         }
-        check_length(&grants)?;
-        match (text("x-amz-acl")?, grants.is_empty()) {
+        let has_no_grants = grants.is_empty();
+        let grants = kept(grants)?;
+        match (text("x-amz-acl")?, has_no_grants) {
             (None, true) => Ok(None),
             (None, false) => Ok(Some(Self {
                 owner: owner.to_string(),
@@ -239,8 +245,7 @@ impl Acl {
                 permission.ok_or(Code::MalformedACLError)?,
             ))
         };
-        let grants = list.all("Grant").map(read).collect::<Result<Vec<_>>>()?;
-        check_length(&grants)?;
+        let grants = kept(list.all("Grant").map(read).collect::<Result<_>>()?)?;
         Ok(Self {
             owner: owner.to_string(),
             grants,
@@ -299,12 +304,15 @@ impl Acl {
     }
 }
 
-fn check_length(grants: &[(Grantee, Permission)]) -> Result<()> {
-    if grants.len() <= MAX_GRANTS {
-        return Ok(());
+/// Returns the grants of a request without those to groups that kvfs lacks, whose grantee is
+/// `None`. Fails if there are too many.
+fn kept(grants: Vec<(Option<Grantee>, Permission)>) -> Result<Vec<(Grantee, Permission)>> {
+    if grants.len() > MAX_GRANTS {
+        let message = format!("An ACL has at most {MAX_GRANTS} grants.");
+        return Err(S3Error::new(Code::MalformedACLError, message));
     }
-    let message = format!("An ACL has at most {MAX_GRANTS} grants.");
-    Err(S3Error::new(Code::MalformedACLError, message))
+    let known = |(grantee, permission): (Option<_>, _)| Some((grantee?, permission));
+    Ok(grants.into_iter().filter_map(known).collect())
 }
 
 /// Writes a user element. A user has only one name, which serves as both id and display name.
@@ -321,24 +329,28 @@ fn write_grantee(xml: &mut XmlWriter, grantee: &Grantee) {
         Grantee::Everybody | Grantee::SignedIn => "Group",
     };
     let attributes = format!("{XSI} xsi:type=\"{kind}\"");
-    xml.element_with("Grantee", &attributes, |xml| match grantee {
-        Grantee::User(name) => {
-            xml.text("ID", name);
-            xml.text("DisplayName", name);
+    xml.element_with("Grantee", &attributes, |xml| {
+        match grantee {
+            Grantee::User(name) => {
+                xml.text("ID", name);
+                xml.text("DisplayName", name);
+            }
+            Grantee::Everybody => xml.text("URI", EVERYBODY),
+            Grantee::SignedIn => xml.text("URI", SIGNED_IN),
         }
-        Grantee::Everybody => xml.text("URI", EVERYBODY),
-        Grantee::SignedIn => xml.text("URI", SIGNED_IN),
+        // AWS has only the attribute, but MinIO's SDK for Java requires this element.
+        xml.text("Type", kind);
     });
 }
 
 /// Parses `id="alice"`, `uri="http://…"` or `emailAddress="…"`.
-fn grantee_in_header(text: &str, is_user: &dyn Fn(&str) -> bool) -> Result<Grantee> {
+fn grantee_in_header(text: &str, is_user: &dyn Fn(&str) -> bool) -> Result<Option<Grantee>> {
     let (kind, value) = text.split_once('=').unwrap_or(("", text));
     let value = value.trim().trim_matches('"');
     match kind.trim() {
-        "id" => user(value, is_user),
+        "id" => user(value, is_user).map(Some),
         "uri" => group(value),
-        "emailAddress" => user_with_email(value, is_user),
+        "emailAddress" => user_with_email(value, is_user).map(Some),
         _ => Err(S3Error::new(
             Code::InvalidArgument,
             format!("Invalid grantee {text}; expected id=, uri= or emailAddress=."),
@@ -346,7 +358,10 @@ fn grantee_in_header(text: &str, is_user: &dyn Fn(&str) -> bool) -> Result<Grant
     }
 }
 
-fn grantee_in_document(grantee: &Element<'_>, is_user: &dyn Fn(&str) -> bool) -> Result<Grantee> {
+fn grantee_in_document(
+    grantee: &Element<'_>,
+    is_user: &dyn Fn(&str) -> bool,
+) -> Result<Option<Grantee>> {
     let kinds = ["CanonicalUser", "Group", "AmazonCustomerByEmail"];
     if let Some(kind) = grantee.kind.as_deref().filter(|kind| !kinds.contains(kind)) {
         let message = format!(
@@ -355,11 +370,11 @@ fn grantee_in_document(grantee: &Element<'_>, is_user: &dyn Fn(&str) -> bool) ->
         );
         Err(S3Error::new(Code::MalformedACLError, message))
     } else if let Some(name) = grantee.text_of("ID")? {
-        user(name.trim(), is_user)
+        user(name.trim(), is_user).map(Some)
     } else if let Some(uri) = grantee.text_of("URI")? {
         group(uri)
     } else if let Some(email) = grantee.text_of("EmailAddress")? {
-        user_with_email(email, is_user)
+        user_with_email(email, is_user).map(Some)
     } else {
         Err(Code::MalformedACLError.into())
     }
@@ -381,10 +396,11 @@ fn user_with_email(email: &str, is_user: &dyn Fn(&str) -> bool) -> Result<Grante
     user(email, is_user).map_err(|_| Code::UnresolvableGrantByEmailAddress.into())
 }
 
-fn group(uri: &str) -> Result<Grantee> {
+fn group(uri: &str) -> Result<Option<Grantee>> {
     match uri {
-        EVERYBODY => Ok(Grantee::Everybody),
-        SIGNED_IN => Ok(Grantee::SignedIn),
+        EVERYBODY => Ok(Some(Grantee::Everybody)),
+        SIGNED_IN => Ok(Some(Grantee::SignedIn)),
+        LOG_DELIVERY => Ok(None),
         _ => Err(S3Error::new(
             Code::InvalidArgument,
             format!("There is no group {uri}."),
@@ -436,8 +452,8 @@ mod tests {
             .grants
             .push((Grantee::User("bob".into()), Permission::Read));
         for (acl, bucket_owner, count) in [
-            (canned("private", "bob"), "bob", 4),
-            (canned("private", "alice"), "alice", 5),
+            (canned("private", "bob"), "bob", 6),
+            (canned("private", "alice"), "alice", 7),
             (canned("public-read", "bob"), "bob", 1),
             (canned("public-read-write", "bob"), "bob", 1),
             (canned("bucket-owner-full-control", "bob"), "bob", 3),

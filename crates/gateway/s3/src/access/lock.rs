@@ -203,6 +203,23 @@ impl Retention {
         Err(S3Error::new(Code::InvalidArgument, message))
     }
 
+    /// Like [`Self::new`], but its errors name the headers from which the values come.
+    pub fn in_headers(mode: &str, until: &str) -> Result<Self> {
+        Self::new(mode, until).map_err(|_| {
+            let (name, value, expected) = if Mode::parse(mode).is_err() {
+                ("x-amz-object-lock-mode", mode, "GOVERNANCE or COMPLIANCE")
+            } else {
+                let expected = "a date such as 2040-05-01T12:00:00Z";
+                ("x-amz-object-lock-retain-until-date", until, expected)
+            };
+            S3Error::argument(
+                name,
+                value,
+                format!("{name} is {value}; expected {expected}."),
+            )
+        })
+    }
+
     /// Creates a retention from the name of its mode and its date.
     pub fn new(mode: &str, until: &str) -> Result<Self> {
         let until_ms = parse_rfc3339_ms(until.trim()).and_then(|ms| u64::try_from(ms).ok());

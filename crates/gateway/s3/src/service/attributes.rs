@@ -52,10 +52,10 @@ fn new_lock(call: &RequestContext<'_>, bucket: &Bucket, is_imported: bool) -> Re
     let lock = ObjectLock {
         retention: match (mode, until) {
             (None, None) => (is_imported && has_default).then_some(Retention::NONE),
-            (Some(mode), Some(until)) if is_imported => Some(Retention::new(mode, until)?),
-            (Some(mode), Some(until)) => {
-                Some(Retention::new(mode, until)?.must_last(call.s3_service.clock.wall_ms())?)
-            }
+            (Some(mode), Some(until)) if is_imported => Some(Retention::in_headers(mode, until)?),
+            (Some(mode), Some(until)) => Some(
+                Retention::in_headers(mode, until)?.must_last(call.s3_service.clock.wall_ms())?,
+            ),
             _ => {
                 let message = "Send both x-amz-object-lock-mode and \
                                x-amz-object-lock-retain-until-date, or neither.";

@@ -147,6 +147,11 @@ pub fn check(fields: &Fields, bucket: &str, now: i64) -> Result<Lengths> {
     };
     match names.into_iter().find(|name| !is_free(name)) {
         None => Ok(lengths),
+        Some("x-minio-fanout-list") => Err(S3Error::new(
+            Code::NotImplemented,
+            "This store does not support MinIO's fan-out uploads. Upload the object once, and copy \
+             it to the other keys.",
+        )),
         Some(name) => {
             let message = format!("The policy of the form has no condition for the field {name}.");
             Err(S3Error::new(Code::AccessDenied, message))
@@ -262,6 +267,7 @@ mod tests {
             (format!("{start}{key},[\"content-length-range\",1,9]]}}"), &[], Ok(1..=9)),
             (format!("{start}{key}]}}"), &[("x-ignore-it", "1")], Ok(0..=u64::MAX)),
             (format!("{start}{key}]}}"), acl, Err(Code::AccessDenied)),
+            (format!("{start}{key}]}}"), &[("x-minio-fanout-list", "{}")], Err(Code::NotImplemented)),
             (format!("{start}{key},{{\"ACL\":\"private\"}}]}}"), acl, Ok(0..=u64::MAX)),
             (format!("{start}{key},[\"eq\",\"$acl\",\"public\"]]}}"), acl, Err(Code::AccessDenied)),
             (format!("{start}]}}"), &[], Err(Code::AccessDenied)),

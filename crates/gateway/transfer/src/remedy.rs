@@ -46,7 +46,7 @@ impl Display for Unrepaired {
                 "stop the writes to the source, and run the import again without --compare"
             }
             Self::PublicBucket => {
-                "the bucket is public in kvfs, so first follow the line about its policy"
+                "the bucket may be public in kvfs, so first follow the line about its policy"
             }
             Self::ChangingSource => "stop the writes to the source, and run the import again",
         })

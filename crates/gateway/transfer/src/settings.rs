@@ -182,9 +182,26 @@ impl Job {
         }
     }
 
-    /// Returns whether the policy in the target allows something to everyone.
-    pub async fn is_public_here(&self) -> Result<bool> {
-        Ok(is_public(&self.setting_here(POLICY.subresource).await?))
+    /// Returns whether the policy in the target allows something to everyone, or `None` if the
+    /// access key may read neither the policy nor its status.
+    pub async fn is_public_here(&self) -> Result<Option<bool>> {
+        let target = &self.transfer.target;
+        match self.setting(target, POLICY.subresource).await {
+            Ok(policy) => return Ok(Some(policy.as_deref().is_some_and(is_public))),
+            Err(error) if error.is_transient() => return Err(error),
+            Err(error) if error.is_not_found() => return Ok(Some(false)),
+            // Only the owner's account can read a policy, but others may ask for its status.
+            Err(_) => {}
+        }
+        let request = self.request(Method::GET, "").with("policyStatus", "");
+        let read = |root: &Element<'_>| root.flag("IsPublic");
+        match target
+            .send_request(&request, b"", "PolicyStatus", read)
+            .await
+        {
+            Err(error) if error.is_transient() => Err(error),
+            status => Ok(status.ok()),
+        }
     }
 
     /// Returns a setting of the source, as it must be written in the target.
@@ -226,29 +243,43 @@ impl Job {
         Ok(has_lock)
     }
 
-    /// Returns whether the target's policy is public, although that of the source is not. If the
-    /// policy may be replaced, that happens now, before the first object is exposed.
+    /// Returns whether the target's policy may be public, although that of the source is not known
+    /// to be. If the policy may be replaced, that happens now, before the first object is exposed.
     async fn check_exposure(&self, report: &mut Report) -> Result<bool> {
         if self.transfer.options.only_compares
             || self.skips(Skipped::Policy)
             || self.skips(Skipped::Settings)
-            || !self.is_public_here().await?
         {
             return Ok(false);
         }
-        let theirs = match self.translated(&POLICY).await {
-            Err(error) if error.is_transient() => return Err(error),
-            Ok(theirs) if !theirs.as_deref().is_some_and(is_public) => theirs,
-            // Ignore the error here, because `finish` reports a policy that cannot be read or set.
-            _ => return Ok(false),
-        };
-        if self.replaces_settings() && self.set(&POLICY, theirs.as_deref(), report).await.is_ok() {
+        let is_public_here = self.is_public_here().await?;
+        if is_public_here == Some(false) {
             return Ok(false);
         }
+        let problem = match self.translated(&POLICY).await {
+            Err(error) if error.is_transient() => return Err(error),
+            // A store without policies cannot say what is meant to be public.
+            Err(error) if error.is_unsupported() => return Ok(false),
+            Ok(Some(theirs)) if is_public(&theirs) => return Ok(false),
+            _ if is_public_here.is_none() => {
+                "the bucket may be public in kvfs; give the access key for kvfs the permission \
+                 s3:GetBucketPolicyStatus"
+            }
+            Err(_) => {
+                "the bucket is public in kvfs, and its policy in the source cannot be read; use a \
+                 key of its owner for the source"
+            }
+            Ok(theirs) => {
+                let theirs = theirs.as_deref();
+                if self.replaces_settings() && self.set(&POLICY, theirs, report).await.is_ok() {
+                    return Ok(false);
+                }
+                "the bucket is public in kvfs but not in the source; as its owner, import the \
+                 whole bucket with --overwrite to replace its policy"
+            }
+        };
         report.differ(format!(
-            "{}: no objects are copied, because the bucket is public in kvfs but not in the \
-             source; import the whole bucket with --overwrite to replace its policy, or pass {} \
-             if the objects should be public",
+            "{}: no objects are copied, because {problem}, or pass {} if the objects may be public",
             self.bucket,
             self.skip_argument("policy")
         ));

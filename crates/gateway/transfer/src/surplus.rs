@@ -87,7 +87,7 @@ async fn examine(job: &Job) -> Result<Option<Report>> {
     if origin == Origin::OtherSource {
         return Ok(None);
     }
-    let is_public = job.is_public_here().await?;
+    let is_public = job.is_public_here().await? == Some(true);
     let looks_imported = job.has_block_of_import().await?;
 
     let bucket = &job.bucket;

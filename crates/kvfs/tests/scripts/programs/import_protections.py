@@ -189,6 +189,38 @@ def closed_source():
     assert not is_public("closed")
 
 
+def unreadable_policies():
+    """Another account cannot read a policy, and must still not copy private objects into a public bucket."""
+    key = json.loads(stores.operate("keys", "create", "partner", "--output", "json", directory="."))
+    partner = stores.Store(here.url, key["id"], key["secret"])
+    hidden = {"Effect": "Deny", "Action": "s3:GetBucketPolicyStatus", "Principal": {"AWS": "partner"}}
+    for bucket, statements, copied, reason in (
+        ("lent", [], 1, "--skip policy"),
+        ("lent-public", [PUBLIC | {"Principal": "*"}], 0, "public in kvfs but not in the source"),
+        ("lent-unknown", [hidden], 0, "s3:GetBucketPolicyStatus"),
+    ):
+        create(bucket)
+        here.s3.create_bucket(Bucket=bucket)
+        resources = {"Resource": [f"arn:aws:s3:::{bucket}", f"arn:aws:s3:::{bucket}/*"]}
+        statements = [{"Effect": "Allow", "Action": "s3:*", "Principal": {"AWS": "partner"}}, *statements]
+        here.s3.put_bucket_policy(
+            Bucket=bucket, Policy=json.dumps({"Statement": [it | resources for it in statements]})
+        )
+        assert stores.refusal(partner.s3.get_bucket_policy, Bucket=bucket) == "MethodNotAllowed"
+        report = source.imported(f"s3://{bucket}", code=10, variables=source.variables() | partner.as_own())[bucket]
+        assert report["copied"] == copied and reason in str(report["differences"]), report
+
+    def as_partner(*arguments):
+        return subprocess.run(
+            [stores.KVFS, *arguments], env=os.environ | partner.as_own(), capture_output=True, text=True, check=False
+        )
+
+    refused = as_partner("bucket", "access", "lent", "--read", "public")
+    assert refused.returncode == 4 and "Only the account that owns" in refused.stderr, refused
+    explained = as_partner("why")
+    assert "use a key of the account that owns the bucket" in explained.stdout, explained
+
+
 def forged_stamp():
     create("forged")
     here.mirrored(source, "forged")
@@ -277,6 +309,7 @@ with stores.kvfs() as source:
         hold_below_a_delete_marker,
         failed_overwrite,
         closed_source,
+        unreadable_policies,
         forged_stamp,
         similar_name,
         mirror_notes,

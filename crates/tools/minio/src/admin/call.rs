@@ -149,13 +149,64 @@ impl<'a> Call<'a> {
     }
 }
 
+/// Parses the JSON of a request. Its errors never include the parser's message, because that could
+/// quote a secret.
 fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
     let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-    // Do not pass on the parser's message, because it could quote a secret.
-    serde_json::from_slice(body).map_err(|error| {
+    let mut document = serde_json::from_slice(body).map_err(|error| {
         let (line, column) = (error.line(), error.column());
         Refusal::invalid(format!(
             "The body is not the expected JSON: line {line}, column {column}."
         ))
+    })?;
+    remove_null_fields(&mut document);
+    serde_json::from_value(document).map_err(|_| {
+        Refusal::invalid("The body is not the expected JSON: a field is missing or invalid.")
     })
+}
+
+/// Removes the fields that are `null`, which some clients write for every field that is not set.
+fn remove_null_fields(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_null_fields),
+        Value::Object(fields) => {
+            fields.retain(|_, field| !field.is_null());
+            // Keep the conditions of a policy as they are. Without one, it would allow more.
+            for (name, field) in fields {
+                if !name.eq_ignore_ascii_case("Condition") {
+                    remove_null_fields(field);
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn null_counts_as_an_absent_field() {
+        let condition = json!({"StringEquals": {"s3:prefix": null}});
+        for (sent, expected) in [
+            (
+                json!({"group": "staff", "groupStatus": null, "isRemove": true}),
+                json!({"group": "staff", "isRemove": true}),
+            ),
+            (
+                json!({"policy": {"Statement": [{"Sid": null, "Condition": null}]}}),
+                json!({"policy": {"Statement": [{}]}}),
+            ),
+            (
+                json!({"Statement": {"Condition": condition}}),
+                json!({"Statement": {"Condition": condition}}),
+            ),
+        ] {
+            let parsed: Value = parse(sent.to_string().as_bytes()).unwrap();
+            assert_eq!(parsed, expected);
+        }
+    }
 }

@@ -120,7 +120,7 @@ pub(super) async fn list_many(call: &Call<'_>) -> Result<Response> {
 pub(super) async fn update(call: &Call<'_>) -> Result<Response> {
     let (user, key) = named(call).await?;
     let mut change: Map<String, Value> = call.decrypted_json().await?;
-    change.retain(|_, value| !value.is_null() && value != "");
+    change.retain(|_, value| value != "");
     let status = change.remove("newStatus");
     let is_enabled = match status.as_ref().map(Value::as_str) {
         None => key.is_enabled,

@@ -25,7 +25,10 @@ pub fn new_disk(server: &str, mount: &Mount) -> String {
         DiskSwap::Live | DiskSwap::Container => {
             let exchange = match unmount(server, mount) {
                 Some(unmount) => format!("{unmount}, mount a new disk at {point}"),
-                None => format!("mount a new disk at {path} on {server} in place of the old one"),
+                None => format!(
+                    "mount a new disk at {path} on {server} in place of the old one{}",
+                    common_mount(mount)
+                ),
             };
             format!("{exchange}, and {}", read_again(server, mount))
         }
@@ -385,14 +388,22 @@ fn place(server: &str, mount: &Mount) -> String {
     match (&mount.mount_point, &mount.shared_mount_point) {
         (Some(point), _) => format!("at {point} on {server}"),
         (None, Some(point)) => format!("at {point} on {server}, with the directory {path}"),
-        (None, None) => match &mount.common_mount_point {
-            Some(point) => format!(
-                "on {server}, with the directory {path} (the old file system is mounted at \
-                 {point}, and other disks of {server} depend on that mount)"
-            ),
-            None => format!("on {server}, with the directory {path}"),
-        },
+        (None, None) => format!(
+            "on {server}, with the directory {path}{}",
+            common_mount(mount)
+        ),
     }
+}
+
+/// Returns a remark that names the mount point of a disk that shares it with others, or nothing.
+fn common_mount(mount: &Mount) -> String {
+    let remark = |point| {
+        format!(
+            " (the old file system is mounted at {point}, and other disks depend on that mount)"
+        )
+    };
+    let point = mount.common_mount_point.as_ref();
+    point.map(remark).unwrap_or_default()
 }
 
 fn mount_point(mount: &Mount) -> Option<&String> {

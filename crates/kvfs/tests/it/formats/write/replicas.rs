@@ -13,6 +13,7 @@ use super::{Request, User};
 const CREATED_MS: u64 = 1_700_000_000_000;
 
 /// Writes a replica whose tags were merged, the replica of a delete marker, and a later version.
+/// Another key arrives as expired.
 pub(super) fn write(store: &LegacyCluster) -> Vec<Request> {
     let user = User::create(store, "receiver");
     let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
@@ -37,22 +38,31 @@ pub(super) fn write(store: &LegacyCluster) -> Vec<Request> {
         lifts_hold: false,
     };
     let number = replica.number.next(CREATED_MS, 2);
-    send(&user, Action::Marker(Replica { number, ..replica }), b"");
-    send(&user, Action::Put(version.clone()), b"hello");
+    send(
+        &user,
+        "k",
+        Action::Marker(Replica { number, ..replica }),
+        b"",
+    );
+    send(&user, "k", Action::Put(version.clone()), b"hello");
+    let expiry = Action::Expiry(Replica { number, ..replica });
+    send(&user, "expired", expiry, b"");
+    send(&user, "expired", Action::Put(version.clone()), b"hello");
     version.tags.push(("site".into(), "b".into()));
     version.replica.clocks.tags = number;
-    send(&user, Action::Offer(version), b"");
+    send(&user, "k", Action::Offer(version), b"");
     user.send("PUT received/k", &[], "written here");
 
     vec![
         user.later("GET received?versions"),
         user.later("GET received/k"),
+        user.later(&format!("GET received/expired?versionId={}", replica.id())),
         user.later(&format!("GET received/k?versionId={}", replica.id())),
     ]
 }
 
-fn send(user: &User<'_>, action: Action, content: &[u8]) {
-    let key = ObjectKey::parse(b"k").unwrap();
+fn send(user: &User<'_>, key: &str, action: Action, content: &[u8]) {
+    let key = ObjectKey::parse(key.as_bytes()).unwrap();
     let mut batch = codec::encode(&Item { key, action });
     batch.extend_from_slice(content);
     let line = format!("POST received?kvfs-replicas=1&digest={}", digest(&batch));

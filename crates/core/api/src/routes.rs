@@ -45,6 +45,8 @@ pub const HEADER_CHUNK_MODE: &str = "x-kvfs-chunk-mode";
 pub const HEADER_R: &str = "x-kvfs-r";
 /// Erasure coding of one request.
 pub const HEADER_EC: &str = "x-kvfs-ec";
+/// With the value `true`, a put accepts the erasure code that the store has chosen, as S3 puts do.
+pub const HEADER_STORE_EC: &str = "x-kvfs-store-ec";
 /// The object's version.
 pub const HEADER_VERSION: &str = "x-kvfs-version";
 /// Number of chunks of the object.

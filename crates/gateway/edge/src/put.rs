@@ -45,9 +45,7 @@ pub(crate) async fn put(
     let request = request(edge, &name, &parts.headers)?;
     // The bucket's storage policy, which chooses between copies and erasure coding, is needed here
     // only for the metrics. `Objects::put` resolves it again.
-    let policy =
-        edge.objects
-            .resolve_native_policy(&name.bucket, request.keep, request.write_quorum)?;
+    let policy = edge.objects.resolve_put_policy(&request)?;
     let own_quorum = request.write_quorum.filter(|_| policy.scheme.is_none());
 
     edge.counts.put(policy.scheme.is_some(), own_quorum);
@@ -128,10 +126,21 @@ fn request(edge: &Edge, name: &ObjectName, headers: &HeaderMap) -> Result<PutReq
         user_metadata: Vec::new(),
         when: precondition(headers)?,
         keep,
+        accepts_store_scheme: accepts_store_scheme(headers)?,
         write_quorum,
         chunk_mode: chunk_mode(headers)?,
         make_bucket: true,
     })
+}
+
+fn accepts_store_scheme(headers: &HeaderMap) -> Result<bool, Failure> {
+    match text(headers, routes::HEADER_STORE_EC)?.map(str::trim) {
+        None | Some("false") => Ok(false),
+        Some("true") => Ok(true),
+        Some(other) => Err(bad_argument(format!(
+            "X-KVFS-Store-EC: invalid value {other:?}; expected true or false"
+        ))),
+    }
 }
 
 /// Returns the chunking mode that the request asks for, if any.

@@ -107,6 +107,13 @@ fn wrong_requests_get_specific_errors(store: &LegacyCluster) {
         (
             "PUT",
             KEY,
+            vec![("X-KVFS-Store-EC", "4+2")],
+            400,
+            "expected true or false",
+        ),
+        (
+            "PUT",
+            KEY,
             vec![("X-KVFS-EC", "4+2")],
             400,
             "EC 4+2 requires 6 DNs, cluster has 3: add data nodes",

@@ -12,7 +12,7 @@ use domain::stripe::SMALL_BODY_BYTES;
 use domain::{BucketName, Scheme};
 
 use crate::error::ObjectError;
-use crate::put::Replication;
+use crate::put::{Api, PutRequest, Replication};
 use crate::service::Objects;
 
 /// The redundancy of an object.
@@ -157,6 +157,48 @@ impl Objects {
         write_quorum: Option<u8>,
     ) -> Result<ResolvedPolicy, ObjectError> {
         self.resolve(self.policy(bucket), None, keep, write_quorum)
+    }
+
+    /// Returns the redundancy that a native put would get.
+    pub fn resolve_put_policy(&self, request: &PutRequest) -> Result<ResolvedPolicy, ObjectError> {
+        let api = self.api_of(request);
+        self.resolve_for(
+            api,
+            &request.name.bucket,
+            request.keep,
+            request.write_quorum,
+        )
+    }
+
+    /// Returns the rules for a native put. Unless the store's scheme really applies, accepting it
+    /// changes nothing, not even the ETag.
+    pub(crate) fn api_of(&self, request: &PutRequest) -> Api {
+        let has_own_choice = request.keep != Redundancy::AsConfigured
+            || request.write_quorum.is_some()
+            || request.chunk_mode.is_some();
+        if request.accepts_store_scheme
+            && !has_own_choice
+            && self
+                .chosen_scheme(self.policy(&request.name.bucket))
+                .is_some()
+        {
+            Api::NativeWithStoreScheme
+        } else {
+            Api::Native
+        }
+    }
+
+    pub(crate) fn resolve_for(
+        &self,
+        api: Api,
+        bucket: &BucketName,
+        keep: Redundancy,
+        write_quorum: Option<u8>,
+    ) -> Result<ResolvedPolicy, ObjectError> {
+        match api {
+            Api::Native => self.resolve_native_policy(bucket, keep, write_quorum),
+            Api::S3 | Api::NativeWithStoreScheme => self.resolve_policy(bucket, keep, write_quorum),
+        }
     }
 
     /// Returns the scheme of the store, unless a policy or a setting asks for something else.

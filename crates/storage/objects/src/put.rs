@@ -75,6 +75,9 @@ pub struct PutRequest {
     /// Redundancy, if it differs from the bucket's policy. With erasure coding, small objects are
     /// still stored as copies, see [`domain::stripe`].
     pub keep: Redundancy,
+    /// Whether the erasure code that the store has chosen applies, unless the request or the bucket
+    /// says how to store the object.
+    pub accepts_store_scheme: bool,
     /// Write quorum, if it differs from the bucket's policy. Erasure coding has its own rule.
     pub write_quorum: Option<u8>,
     /// Chunking, if it differs from the configuration.
@@ -143,6 +146,9 @@ pub enum Api {
     /// Clients of the native API see [`StoredBody::etag`], which depends on the chunk boundaries.
     /// So a body is cut only as the settings say.
     Native,
+    /// A native put whose client has accepted the scheme that the store has chosen. It gets the
+    /// stripes of an S3 upload, but is neither compressed nor cut early.
+    NativeWithStoreScheme,
 }
 
 /// The replication of each chunk of a body.
@@ -207,7 +213,7 @@ impl Objects {
             write_quorum: request.write_quorum,
             chunk_mode: request.chunk_mode,
             hash: None,
-            api: Api::Native,
+            api: self.api_of(&request),
         };
         let change = |stored: &StoredBody| {
             Change::PutObject(PutObject {
@@ -489,8 +495,14 @@ impl<'a> Upload<'a> {
 
     /// Returns the form of the body, if it ends after `stored` bytes.
     pub fn form(&self, stored: u64) -> Form {
+        // A native body is never compressed, so its end also gives a length that was not announced.
+        let uncompressed = if self.api == Api::NativeWithStoreScheme {
+            stored
+        } else {
+            self.uncompressed_bytes
+        };
         self.rule.form(BodyLength {
-            uncompressed: self.uncompressed_bytes,
+            uncompressed,
             stored,
         })
     }

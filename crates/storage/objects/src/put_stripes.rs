@@ -104,12 +104,13 @@ impl Objects {
             }
             ChunkMode::Fixed => {
                 let set = self.settings().shard_bytes.map(u64::from);
-                let full = set.unwrap_or(if api == Api::S3 {
+                let full = set.unwrap_or(match api {
                     // Size the shards so that two stripes fit into the 3/16 of the budget that is
                     // meant for fast uploads.
-                    scheme.long_shard(self.settings().budget_bytes as u64 / 32 * 3)
-                } else {
-                    scheme.full_shard(DEFAULT_PAYLOAD_BYTES)
+                    Api::S3 | Api::NativeWithStoreScheme => {
+                        scheme.long_shard(self.settings().budget_bytes as u64 / 32 * 3)
+                    }
+                    Api::Native => scheme.full_shard(DEFAULT_PAYLOAD_BYTES),
                 });
                 (full, full * scheme.data() as u64)
             }

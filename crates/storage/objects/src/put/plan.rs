@@ -9,7 +9,7 @@ use domain::packets;
 use domain::redundancy::COPIED_BYTES;
 use domain::view::Health;
 
-use super::{Api, BodyRequest, Replication};
+use super::{BodyRequest, Replication};
 use crate::error::ObjectError;
 use crate::fallback::Fallback;
 use crate::service::Objects;
@@ -61,12 +61,12 @@ impl Objects {
             request.chunk_mode = Some(ChunkMode::Fixed);
         }
 
-        let bucket = &request.bucket;
-        let keep = request.keep;
-        let policy = match request.api {
-            Api::Native => self.resolve_native_policy(bucket, keep, request.write_quorum)?,
-            Api::S3 => self.resolve_policy(bucket, keep, request.write_quorum)?,
-        };
+        let policy = self.resolve_for(
+            request.api,
+            &request.bucket,
+            request.keep,
+            request.write_quorum,
+        )?;
         let rule = rewriting.map_or(policy.rule(), |rewriting| rewriting.rule);
         let stored = request.length.unwrap_or(u64::MAX);
         let length = BodyLength {

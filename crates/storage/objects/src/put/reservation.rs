@@ -179,7 +179,7 @@ impl Upload<'_> {
     ) -> Result<Option<T>, ObjectError> {
         self.objects.inner.read_cache.yield_to_requests();
         let limit = match (self.api, self.scheme) {
-            (Api::Native, _) => IN_FLIGHT,
+            (Api::Native | Api::NativeWithStoreScheme, _) => IN_FLIGHT,
             (Api::S3, None) => CHUNKS_IN_FLIGHT,
             (Api::S3, Some(_)) => STRIPES_IN_FLIGHT,
         };

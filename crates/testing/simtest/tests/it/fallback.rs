@@ -166,6 +166,7 @@ fn wide_code_has_fewer_files_and_rows_through_s3_and_after_a_conversion() {
             user_metadata: Vec::new(),
             when: Default::default(),
             keep: Default::default(),
+            accepts_store_scheme: false,
             write_quorum: None,
             chunk_mode: None,
             make_bucket: false,

@@ -125,9 +125,8 @@ pub(crate) async fn note_copies(
         && let Some(scheme) = missed_scheme.await
     {
         eprintln!(
-            "note: with a URL key, large objects are stored as copies, which take more space than \
-             the store's {scheme}. Upload files with `kvfs cp` and an access key, or convert \
-             the objects with `kvfs bucket rewrite {bucket}`"
+            "note: this upload has stored large objects as copies, which take more space than the \
+             store's {scheme}. `kvfs bucket rewrite {bucket}` converts them"
         );
     }
 }

@@ -25,9 +25,9 @@ use crate::objects::copying::{Caution, show_kept};
 use crate::objects::files::{media_type, pieces};
 use crate::objects::sides::{Place, STREAM, Sides};
 use crate::objects::target::RemotePath;
-use crate::output::human;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
+use crate::output::{Output, human};
 use crate::session::Session;
 
 /// Store a file, or standard input, as an object.
@@ -115,8 +115,20 @@ impl Put {
 
         let is_new = provide_bucket(&store, &target.bucket, Ask::IfSeen).await?;
         let progress = Progress::of_one(file.as_ref().map(SourceFile::size));
+        // The JSON of a striped object has no chunks, and another ETag. Programs rely on both.
+        let accepts_store_scheme = !self.has_native_flag() && session.output == Output::Text;
         let stored = match &store {
-            Store::Native(native) => self.put_native(native, &target, file, &progress).await,
+            Store::Native(native) => {
+                let mut headers = self.headers(&target.key)?;
+                if accepts_store_scheme {
+                    headers.insert(
+                        api::routes::HEADER_STORE_EC,
+                        HeaderValue::from_static("true"),
+                    );
+                }
+                self.put_native(native, &target, headers, file, &progress)
+                    .await
+            }
             Store::S3(store) => self.put_s3(store, &target, file, &progress).await,
         };
         progress.end();
@@ -139,7 +151,7 @@ impl Put {
 
         let stored = stored?;
         let size = stored["size"].as_u64().unwrap_or(0);
-        if self.ec.is_none() && self.chunk_mode.is_none() && self.write_quorum.is_none() {
+        if !self.has_native_flag() && !accepts_store_scheme {
             note_copies(session, &store, &target.bucket, size).await;
         }
         session.show(&stored, |out, stored| {
@@ -150,6 +162,11 @@ impl Put {
                 _ => writeln!(out),
             }
         })
+    }
+
+    /// Returns whether a flag says how to store the object.
+    fn has_native_flag(&self) -> bool {
+        self.ec.is_some() || self.chunk_mode.is_some() || self.write_quorum.is_some()
     }
 
     fn open(&self) -> Result<SourceFile> {
@@ -166,11 +183,11 @@ impl Put {
         &self,
         native: &Native,
         target: &RemotePath,
+        headers: HeaderMap,
         file: Option<SourceFile>,
         progress: &Progress,
     ) -> Result<Value> {
         let RemotePath { bucket, key } = target;
-        let headers = self.headers(key)?;
         let Some(file) = file else {
             let body = pieces(tokio::io::stdin(), progress.clone());
             return Ok(json!(native.put(bucket, key, None, headers, body).await?));

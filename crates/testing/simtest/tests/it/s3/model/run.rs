@@ -607,6 +607,7 @@ async fn send_native(objects: objects::Objects, step: Step) -> Response {
             user_metadata: Vec::new(),
             when: Precondition::default(),
             keep: Default::default(),
+            accepts_store_scheme: false,
             write_quorum: None,
             chunk_mode: None,
             make_bucket: false,

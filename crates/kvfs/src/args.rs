@@ -19,7 +19,8 @@ use crate::settings::declared::{
     after_help = "\
 Examples:
   kvfs server                            run a store in ./kvfs-data, with S3 on port 9000
-  kvfs put cat.jpg photos/cat.jpg        store a file
+  kvfs cp cat.jpg s3://photos/           upload a file
+  kvfs cp s3://photos/cat.jpg copy.jpg   download it
   kvfs sync site s3://www                copy the files that have changed
   kvfs share photos/cat.jpg --for 1h     make a link for somebody without keys
 

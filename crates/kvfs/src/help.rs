@@ -14,10 +14,11 @@ type Groups = [(&'static str, &'static [&'static str])];
 /// The commands for daily tasks.
 #[rustfmt::skip]
 const COMMON: &Groups = &[
-    ("Run a store", &["server", "login", "ui", "cluster", "disk", "backup"]),
+    ("Run a store", &["server", "login", "ui", "cluster", "disk"]),
     ("Find a problem", &["status", "doctor", "trace", "why"]),
-    ("Objects", &["ls", "put", "get", "cp", "sync", "rm", "undo", "share"]),
-    ("Buckets and users", &["bucket", "user", "snapshot", "restore", "import", "mirror"]),
+    ("Objects", &["ls", "cp", "sync", "rm", "undo", "share"]),
+    ("Buckets and users", &["bucket", "user", "keys", "import"]),
+    ("Backups and replication", &["backup", "bucket replicate", "mirror", "snapshot", "restore"]),
 ];
 
 #[rustfmt::skip]
@@ -45,6 +46,7 @@ const HABITS: &Groups = &[
     ("ls", &["list", "find", "tree"]), ("rm", &["delete", "del", "remove"]),
     ("mv", &["move", "rename"]), ("mb", &["mkdir"]), ("share", &["presign"]),
     ("bucket fork", &["fork", "clone"]), ("cluster plan", &["plan"]),
+    ("bucket replicate", &["replicate", "replication"]),
 ];
 
 /// Commands that people expect but that do not exist, and how to do those tasks.
@@ -98,7 +100,8 @@ pub fn command() -> Command {
         let name = format!("--{} {value}", option.get_long().unwrap_or_default());
         text += &format!("  {name:<22}{}\n", first_sentence(option.get_help()));
     }
-    text += "\n`kvfs help --all` lists all commands, and `kvfs help COMMAND` explains one.";
+    text += "\n`kvfs help --all` lists all commands, and `kvfs help COMMAND` explains one.\n\
+        `kvfs demo` and `kvfs lab` show how the store works, in the terminal and in your browser.";
     let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
     without_empty_variables(command, &is_empty)
         .help_template(text + "{after-help}")
@@ -120,15 +123,18 @@ fn listed(command: &Command, groups: &Groups) -> String {
     let mut text = String::from("{about}\n\n{usage-heading} {usage}\n");
     for (title, names) in groups {
         text += &format!("\n{title}:\n");
-        for found in names
-            .iter()
-            .filter_map(|name| command.find_subcommand(name))
-        {
-            let sentence = first_sentence(found.get_about());
-            text += &format!("  {:<15}{sentence}\n", found.get_name());
+        for name in *names {
+            let sentence = first_sentence(find(command, name).and_then(Command::get_about));
+            text += &format!("  {name:<18}{sentence}\n");
         }
     }
     text
+}
+
+/// Returns the command with a name such as `bucket replicate`.
+fn find<'a>(top: &'a Command, name: &str) -> Option<&'a Command> {
+    name.split(' ')
+        .try_fold(top, |above, word| above.find_subcommand(word))
 }
 
 fn first_sentence(text: Option<&impl ToString>) -> String {
@@ -222,11 +228,10 @@ mod tests {
         visible.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(visible, grouped);
-        assert!(
-            COMMON
-                .iter()
-                .flat_map(|group| group.1)
-                .all(|name| visible.contains(name))
-        );
+        let common = COMMON.iter().flat_map(|group| group.1).copied();
+        for name in common.chain(HABITS.iter().map(|habit| habit.0)) {
+            let found = find(&command, name);
+            assert!(found.is_some_and(|found| !found.is_hide_set()), "{name}");
+        }
     }
 }

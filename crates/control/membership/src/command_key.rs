@@ -1,4 +1,5 @@
-//! Chooses the access key that `kvfs` commands use, and that `kvfs keys env` prints.
+//! Chooses the *built-in key*: the access key that `kvfs` commands use on a server, and that `kvfs
+//! keys env` prints.
 //!
 //! All servers must choose the same key, and none may bring back a key that an operator has
 //! removed. The first matching row applies:
@@ -15,10 +16,14 @@
 //! key is replaced when the secret changes, provided that clients have a root key to use instead.
 
 use api::keys::{AccessKeyInfo, access_key_id};
+use api::warning::{Step, Warning, WarningCode};
 use bootstrap::Secret;
 
 use crate::rows::CommandKey;
 use crate::trust::derive;
+
+/// The command that gives the store a new built-in key.
+pub const ROTATE: &str = "kvfs cluster rotate-credentials";
 
 /// What a server knows about the access keys of the store.
 pub struct Facts<'a> {
@@ -80,6 +85,42 @@ pub fn id(key: &Secret) -> String {
 /// Returns whether the key with this id is among the `registered` keys, and is enabled.
 pub fn is_enabled(id: &str, registered: &[AccessKeyInfo]) -> bool {
     registered.iter().any(|key| key.id == id && key.is_enabled)
+}
+
+/// Returns the warning about the built-in key with this id, unless that key is registered and
+/// enabled.
+pub fn warning(id: &str, registered: &[AccessKeyInfo]) -> Option<Warning> {
+    match registered.iter().find(|key| key.id == id) {
+        Some(key) if key.is_enabled => None,
+        Some(_) => Some(disabled_warning(id)),
+        None => Some(removed_warning()),
+    }
+}
+
+/// Returns the warning for a store without a built-in key.
+pub fn removed_warning() -> Warning {
+    let step = Step::run(
+        "to get a new key, which briefly restarts all servers and also replaces the admin token \
+         and the URL keys, run on a server",
+        ROTATE,
+    );
+    Warning::new(WarningCode::BuiltInKey, "", problem("was removed")).then(step)
+}
+
+/// Returns the warning for a built-in key that is disabled.
+pub fn disabled_warning(id: &str) -> Warning {
+    let step = Step::run(
+        format!("if the key has leaked, replace it with `{ROTATE}` on a server. Otherwise run"),
+        format!("kvfs keys enable {id}"),
+    );
+    Warning::new(WarningCode::BuiltInKey, "", problem("is disabled")).then(step)
+}
+
+fn problem(state: &str) -> String {
+    format!(
+        "the built-in access key {state}, so commands such as `kvfs user` and `kvfs share` fail on \
+         the servers"
+    )
 }
 
 fn derived(cluster_secret: &Secret) -> Secret {

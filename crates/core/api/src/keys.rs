@@ -2,7 +2,9 @@
 //! Responses never contain a secret.
 
 use domain::ChunkId;
-use domain::secret::{ACCESS_KEY_ID_FORM, is_access_key_id, is_key_name};
+use domain::secret::{
+    ACCESS_KEY_ID_FORM, ROOT_KEY_ID_FORM, is_access_key_id, is_key_name, is_root_key_id,
+};
 use domain::urlkey::MIN_SECRET_BYTES;
 use serde::{Deserialize, Serialize};
 
@@ -121,6 +123,14 @@ pub struct KeyDetails {
     pub last_used_at: Option<String>,
 }
 
+impl KeyDetails {
+    /// Returns whether this is the *built-in key*, which commands on the servers use. Among the
+    /// keys of accounts, only that one has a description.
+    pub fn is_built_in(&self) -> bool {
+        self.user.is_none() && !self.description.is_empty()
+    }
+}
+
 /// An account, and the names of the identities within it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
@@ -165,11 +175,25 @@ impl std::fmt::Debug for NewAccessKey {
 impl NewAccessKey {
     /// Returns why the key is invalid.
     pub fn problem(&self) -> Option<String> {
+        self.problem_with(is_access_key_id, ACCESS_KEY_ID_FORM)
+    }
+
+    /// Returns why the key is invalid as a key of an account. The administrator's account has the
+    /// root key, whose id can have further characters.
+    pub fn problem_for_account(&self) -> Option<String> {
+        if self.user == domain::usage::NATIVE_OWNER {
+            self.problem_with(is_root_key_id, ROOT_KEY_ID_FORM)
+        } else {
+            self.problem()
+        }
+    }
+
+    fn problem_with(&self, is_id: fn(&str) -> bool, id_form: &str) -> Option<String> {
         let shown = |text: &str| text.chars().take(80).collect::<String>();
-        if !is_access_key_id(&self.id) {
+        if !is_id(&self.id) {
             let id = shown(&self.id);
             return Some(format!(
-                "{id:?} is not a valid access key id; expected {ACCESS_KEY_ID_FORM}"
+                "{id:?} is not a valid access key id; expected {id_form}"
             ));
         }
         if !is_key_name(&self.user) {

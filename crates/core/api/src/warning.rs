@@ -224,6 +224,9 @@ pub enum WarningCode {
     /// Another site runs release 0.7, which also replicates the deletes of its lifecycle rules, so
     /// they remove objects here too.
     SiteOutdated,
+    /// The access key with which commands on the servers sign their S3 requests was removed or
+    /// disabled.
+    BuiltInKey,
     /// A kind that only a later version knows.
     #[serde(other)]
     Unknown,
@@ -231,7 +234,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 34] = [
+    pub const ALL: [(Self, &str); 35] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -266,6 +269,7 @@ impl WarningCode {
         (Self::DataRestoreNeeded, "fill-needed"),
         (Self::RulesPaused, "rules-paused"),
         (Self::SiteOutdated, "site-outdated"),
+        (Self::BuiltInKey, "built-in-key"),
     ];
 
     /// Returns its name in JSON and metrics.

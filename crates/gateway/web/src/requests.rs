@@ -416,7 +416,10 @@ impl Server {
             }
         };
         let (id, secret) = key.ok_or_else(|| {
-            let why = format!("the user {user} has no access key: create one");
+            let why = format!(
+                "the user {user} has no access key: create one. If the built-in key of a `kvfs \
+                 server` was removed, `kvfs cluster rotate-credentials` replaces it"
+            );
             Refusal::new(ErrorCode::Conflict, why)
         })?;
         let key = AccessKey {

@@ -3,6 +3,7 @@
 mod broken_lists;
 mod buckets;
 mod careful_copies;
+mod changing_proxies;
 mod confirmation;
 mod copies;
 mod folders;
@@ -194,6 +195,16 @@ fn help_is_short_and_has_the_global_options_once() {
     assert!((15..=24).contains(&commands.count()), "{short}");
     assert_eq!(short.matches("\n  --endpoint").count(), 1, "{short}");
     assert!(!short.contains("placement-sim"), "{short}");
+    for name in ["bucket replicate", "\n  keys ", "kvfs demo", "kvfs lab"] {
+        assert!(short.contains(name), "{name}: {short}");
+    }
+    assert!(
+        short.contains("kvfs cp cat.jpg") && !short.contains("kvfs put"),
+        "{short}"
+    );
+    for habit in ["replicate", "replication"] {
+        shell.says(habit, 2, "'bucket replicate'");
+    }
     shell.says("help --all", 0, "placement-sim");
     assert!(!shell.run("help sync").contains("--endpoint"));
     for (alias, name) in [("keys add", "keys create"), ("target create", "target add")] {

@@ -185,6 +185,47 @@ async fn an_operator_sees_only_the_host_of_a_webhook() -> Result<()> {
 }
 
 #[tokio::test]
+async fn data_directory_names_a_store_only_if_nothing_else_does() -> Result<()> {
+    let servers = Servers::started(1, 1).await?;
+    let server = &servers[0];
+    let file = bootstrap::client_file::ClientFile::read(&server.data_dir().join("client.toml"))?;
+    let own_key = file.access_secret.unwrap_or_default();
+    let run = |shell: &Laptop, line: &str, variables: &[(&str, &str)]| {
+        let mut command = shell.command(line);
+        command.env("KVFS_DATA_DIR", server.data_dir());
+        command.envs(variables.iter().copied()).output().unwrap()
+    };
+
+    let shell = Laptop(tempfile::tempdir()?);
+    let url = format!("http://{}", server.address);
+    let aws = |secret| {
+        [
+            ("AWS_ENDPOINT_URL", &*url),
+            ("AWS_SECRET_ACCESS_KEY", secret),
+        ]
+    };
+    let token = server.admin_token()?;
+    let with_token = [("KVFS_ADMIN_TOKEN", &*token)];
+    let with_endpoint = [("KVFS_ENDPOINT", &*url)];
+    for (line, variables, works) in [
+        ("ready", &[][..], true),
+        ("mb docs", &[][..], true),
+        ("keys list", &with_token[..], true),
+        ("keys list", &aws(own_key.as_str())[..], true),
+        ("keys list", &aws("the key of another store")[..], false),
+        // The credentials of the file must not go to an address that something else has named.
+        ("keys list", &with_endpoint[..], false),
+    ] {
+        let output = run(&shell, line, variables);
+        assert_eq!(output.status.success(), works, "{variables:?}: {output:?}");
+    }
+
+    let caller = String::from_utf8(run(&Laptop::root(server), "whoami", &[]).stdout)?;
+    assert!(caller.contains("the root key"), "{caller}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn ending_the_own_key_names_the_way_back() -> Result<()> {
     let servers = Servers::started(1, 1).await?;
     let root = Laptop::root(&servers[0]);

@@ -289,8 +289,10 @@ fn own_notices(state: &State, has_peers: bool, of_disks: Vec<Warning>) -> Notice
     let name = &state.name;
     let mut problems = state.warnings.settings.lock().clone();
     problems.extend(state.warnings.root_key.lock().map(String::from));
-    let local = state.local.get();
-    problems.extend(local.and_then(|local| local.requests.proxy_warning()));
+    if let Some(local) = state.local.get() {
+        let now_ms = state.machine.clock.wall_ms();
+        problems.extend(local.requests.proxies.current(now_ms));
+    }
     if has_peers && state.settings.join.is_empty() {
         problems.push(
             "it has no --join, so it would create a second store if it lost its \
@@ -343,6 +345,8 @@ pub fn all_notices(state: &State) -> Notices {
     }
     all.warnings
         .extend(weak_secret(state).map(|text| Warning::new(WarningCode::ServerSettings, "", text)));
+    all.warnings
+        .extend(state.warnings.built_in_key.lock().clone());
     let lineage = state.network.gossiper.lineage();
     for (address, other) in state.network.gossiper.strangers() {
         let name = &other.profile.name;

@@ -67,7 +67,8 @@ pub async fn register(state: &State) -> Result<()> {
     Ok(())
 }
 
-/// Keeps the client file valid when its credentials are rotated through another server.
+/// Keeps the client file valid when its credentials are rotated through another server, and warns
+/// if its access key no longer works.
 pub async fn follow_keys(state: Arc<State>, mut views: watch::Receiver<Arc<ClusterView>>) {
     let mut known = None;
     let revision = |view: &ClusterView| Some((view.generation, view.keys_revision));
@@ -75,6 +76,7 @@ pub async fn follow_keys(state: Arc<State>, mut views: watch::Receiver<Arc<Clust
         let current = revision(&views.get());
         let update = async {
             credentials::enforce(&state).await?;
+            check_command_key(&state).await?;
             replace_removed_url_key(&state).await
         };
         match update.await {
@@ -85,6 +87,14 @@ pub async fn follow_keys(state: Arc<State>, mut views: watch::Receiver<Arc<Clust
         // revision number of the keys, and so wakes the loop.
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
+}
+
+async fn check_command_key(state: &State) -> Result<()> {
+    let key = Row::read(state, CommandKey::path()).await?.value.secret;
+    let registered = state.leader.admin().fetch(&ACCESS_KEYS).await?;
+    let warning = key.and_then(|key| command_key::warning(&command_key::id(&key), &registered));
+    *state.warnings.built_in_key.lock() = warning;
+    Ok(())
 }
 
 async fn replace_removed_url_key(state: &State) -> Result<()> {

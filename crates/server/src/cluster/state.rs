@@ -138,6 +138,8 @@ pub struct Warnings {
     pub settings: Mutex<Vec<String>>,
     /// Why the root key of the settings is not in effect, if so.
     pub root_key: Mutex<Option<&'static str>>,
+    /// The warning about a built-in access key that was removed or disabled.
+    pub built_in_key: Mutex<Option<Warning>>,
     /// The warnings from the last check of whether this server could restart.
     pub next_start: Mutex<Vec<Warning>>,
     /// Warnings about the SSD space or memory that this server will lack as its disks fill.

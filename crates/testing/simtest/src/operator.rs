@@ -12,6 +12,7 @@
 //! not occur here, but in `server_scenario`.
 
 mod advice;
+mod built_in_key;
 mod gray;
 mod growth;
 mod last_copies;

@@ -66,7 +66,7 @@ fn drives_of_minio() -> Vec<PathBuf> {
 
 /// Returns the client file in `data_dir`, if there is one. If this user may not read the directory,
 /// the file is assumed to exist, so that the later error names it.
-fn file_in(data_dir: PathBuf) -> Option<PathBuf> {
+pub(crate) fn file_in(data_dir: PathBuf) -> Option<PathBuf> {
     let file = data_dir.join("client.toml");
     let is_closed = |error: Error| error.kind() == ErrorKind::PermissionDenied && data_dir.is_dir();
     file.try_exists().unwrap_or_else(is_closed).then_some(file)

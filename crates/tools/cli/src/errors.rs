@@ -4,6 +4,7 @@ use api::caller::AdminPermission;
 use api::repair::DataState;
 use api::{AdminCode, AdminError, AdminErrorKind};
 use bootstrap::settings::SettingsError;
+use bootstrap::text::variable;
 use client::{ErrorCode, NativeError, TlsProblem};
 use consensus::{ConsensusError, RestoreError};
 use fsck::Verdict;
@@ -142,6 +143,11 @@ impl NotSafe {
     }
 }
 
+/// No data is missing, but the store has only one disk.
+#[derive(Debug, thiserror::Error)]
+#[error("the store has only one disk, so its data has no redundancy")]
+pub(crate) struct Unprotected;
+
 /// The reason why servers must not stop. Its number is the exit code.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(crate) enum MustNotStop {
@@ -200,11 +206,22 @@ pub fn hint(error: &anyhow::Error) -> Option<String> {
         );
     }
 
-    if let Some(problem) = TlsProblem::parse_reported(&format!("{error:#}")) {
+    if error.is::<NoAccessKey>() || code_of(error) == Some(&ErrorCode::MissingAuthenticationToken) {
+        return variable("AWS_WEB_IDENTITY_TOKEN_FILE").map(|_| {
+            "kvfs does not sign in with AWS_WEB_IDENTITY_TOKEN_FILE; exchange the token with `aws \
+             sts assume-role-with-web-identity`, and pass the credentials to `kvfs login`"
+                .into()
+        });
+    }
+    // A TLS problem in a response concerns a connection of the server, and not of this command.
+    if let Some(problem) = TlsProblem::parse_reported(&format!("{error:#}"))
+        && !is_refusal(error)
+    {
         let advice = match problem {
             TlsProblem::UnknownCa => {
                 "name a private CA with `kvfs login --ca FILE`, or in KVFS_TLS_CA"
             }
+            TlsProblem::UnknownOutsideCa => return None,
             TlsProblem::NoTls => "if the store has no certificate, write http:// in its address",
         };
         return Some(advice.into());
@@ -279,6 +296,9 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
             BackupFault::Lost => 11,
         };
     }
+    if error.is::<Unprotected>() {
+        return 10;
+    }
     if let Some(not_safe) = error.downcast_ref::<NotSafe>() {
         return not_safe.exit_code();
     }
@@ -314,6 +334,12 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
         Some(AdminErrorKind::Unavailable) => 5,
         None => 1,
     }
+}
+
+/// Returns whether a store has received a request, and refused it.
+fn is_refusal(error: &anyhow::Error) -> bool {
+    let kind = error.downcast_ref().map(AdminError::kind);
+    code_of(error).is_some() || kind.is_some_and(|kind| kind != AdminErrorKind::Unavailable)
 }
 
 /// Returns whether S3 has refused a session token. Its status, 400, does not show that.

@@ -1,6 +1,7 @@
 //! The commands for users, their permissions, and all kinds of keys.
 
 pub(crate) mod account;
+pub(crate) mod built_in_key;
 mod grants;
 pub(crate) mod iam;
 mod key_format;

@@ -223,7 +223,7 @@ impl Command {
     /// Runs the command.
     pub fn run<'a>(self, session: &'a mut Session<'_>) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
-            match self {
+            let done = match self {
                 Command::Put(put) => put.run(session).await,
                 Command::Get(get) => get.run(session).await,
                 Command::Cp(cp) => cp.run(session).await,
@@ -289,6 +289,10 @@ impl Command {
                 Command::Migrate(migrate) => migrate.run(session),
                 Command::PlacementSim(simulation) => simulation.run(session).await,
                 Command::Bench(bench) => bench.run(session).await,
+            };
+            match done {
+                Ok(()) => Ok(()),
+                Err(error) => Err(identities::built_in_key::explain(session, error).await),
             }
         })
     }

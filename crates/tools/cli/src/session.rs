@@ -4,6 +4,7 @@
 //! A local server writes its address and credentials to a *client file*. Requests to the S3 API
 //! need an access key, and those to kvfs's native HTTP API need a *URL key*.
 
+mod data_dir;
 pub(crate) mod login;
 mod sources;
 
@@ -29,7 +30,7 @@ use client::{
 use domain::sigv4::AccessKey;
 use serde::Serialize;
 
-use self::sources::Found;
+use self::sources::{Found, Origin};
 use crate::errors::{NoAccessKey, NoKey, NoStore};
 use crate::link::{self, Link};
 use crate::output::Output;
@@ -55,7 +56,8 @@ pub struct ClientOptions {
     )]
     pub profile: Option<String>,
     /// URL or host:port of the store. Default: the server that runs in the current directory, the
-    /// store that `kvfs login` has saved, or else the server of the Debian package.
+    /// store that `kvfs login` has saved, the server in KVFS_DATA_DIR, or else the server of the
+    /// Debian package.
     #[arg(
         long,
         alias = "edge",
@@ -117,18 +119,24 @@ impl ClientOptions {
     }
 
     /// Returns the path of the client file: the one in the options, that of this container's
-    /// server, that of this directory, or that of the Debian package's server.
+    /// server, that of this directory, that in `KVFS_DATA_DIR`, or that of the Debian package's
+    /// server.
     pub(crate) fn client_path(&self) -> Option<PathBuf> {
         let default = Path::new("kvfs-data").join("client.toml");
         let default = Some(default).filter(|path| path.exists());
         let named = self.client.clone();
         let found = named.or_else(crate::container::client_file).or(default);
-        // Ask even if a file was found, so that the package stays ruled out if that file vanishes.
-        let of_package = (!self.names_store()).then(package::client_file).flatten();
-        found.or(of_package).filter(|_| self.profile.is_none())
+        // Ask even if a file was found, so that these two stay ruled out if that file vanishes.
+        let last_resort = if self.names_store() {
+            None
+        } else {
+            data_dir::client_file(found.is_some()).or(package::client_file())
+        };
+        found.or(last_resort).filter(|_| self.profile.is_none())
     }
 
-    /// Returns whether the options name a store, which rules out the package's server.
+    /// Returns whether the options name a store, which rules out `KVFS_DATA_DIR` and the
+    /// package's server.
     pub(crate) fn names_store(&self) -> bool {
         self.profile.is_some()
             || self.endpoint.is_some()
@@ -175,12 +183,12 @@ impl Session<'_> {
     /// Returns a client for the gateway.
     pub fn native(&self) -> Result<Native> {
         let (address, connector) = self.gateway()?;
-        // Without a URL key, sign with a dummy one. That works with a gateway that has
+        // Without a URL key, sign with an empty one. That works with a gateway that has
         // authentication switched off.
         let (kid, secret) = self
             .found()?
             .url_key
-            .unwrap_or_else(|| (FIRST_KID.into(), b"unsigned".to_vec()));
+            .unwrap_or_else(|| (FIRST_KID.into(), Vec::new()));
         let clock = Arc::new(SystemClock::new());
         Ok(Native::new(connector, clock, address, &kid, &secret))
     }
@@ -210,6 +218,12 @@ impl Session<'_> {
     /// Returns the access key.
     pub fn access_key(&self) -> Result<AccessKey> {
         self.found()?.key.ok_or_else(|| anyhow!(NoAccessKey))
+    }
+
+    /// Returns whether the access key comes from a client file, or is missing from that file.
+    pub(crate) fn signs_with_client_file(&self) -> bool {
+        self.found()
+            .is_ok_and(|found| matches!(found.key_from, Origin::ClientFile(_)))
     }
 
     /// Returns the session token, if the access key is temporary.

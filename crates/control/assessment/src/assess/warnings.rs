@@ -69,9 +69,10 @@ pub(super) fn urgency(code: WarningCode) -> Urgency {
         | WarningCode::ChangesLeftOut
         | WarningCode::ChangesLost
         | WarningCode::DataRestoreNeeded => Urgency::Choice,
-        WarningCode::SchemeMisfit | WarningCode::PoorSpread | WarningCode::RulesPaused => {
-            Urgency::Improvement
-        }
+        WarningCode::SchemeMisfit
+        | WarningCode::PoorSpread
+        | WarningCode::RulesPaused
+        | WarningCode::BuiltInKey => Urgency::Improvement,
         WarningCode::OffsiteBehind
         | WarningCode::BackupFails
         | WarningCode::RestoreFails

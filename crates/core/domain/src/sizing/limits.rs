@@ -38,13 +38,22 @@ impl Size {
     /// Returns a note for the status if the store exceeds the supported size. It is not a warning,
     /// because such a store can be healthy, and warnings raise alerts.
     pub fn note(self) -> Option<String> {
+        self.excess().map(|excess| {
+            format!(
+                "{excess}. kvfs refuses nothing, but recoveries and backups take longer, so \
+                 consider a second store for new buckets"
+            )
+        })
+    }
+
+    /// Describes how the store exceeds the supported size, if it does.
+    pub fn excess(self) -> Option<String> {
         let is_supported = self.versions <= SUPPORTED_VERSIONS && self.units <= SUPPORTED_UNITS;
         (!is_supported).then(|| {
             format!(
                 "the store has {} objects and versions, and {} chunks and stripes. That exceeds \
                  the supported size of {} million objects, and {} million chunks and stripes \
-                 (about {} TB with 4+2, or {} TB as copies). kvfs refuses nothing, but recoveries \
-                 and backups take longer, so consider a second store for new buckets",
+                 (about {} TB with 4+2, or {} TB as copies)",
                 self.versions,
                 self.units,
                 SUPPORTED_VERSIONS / MILLION,

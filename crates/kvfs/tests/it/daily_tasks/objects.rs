@@ -33,6 +33,7 @@ fn an_access_key_is_enough_for_objects() {
     shows_names_as_text(&site);
     has_the_fields_of_the_native_api(&site);
     stat_shows_encryption(&site);
+    super::changing_proxies::downloads_are_exact(&site);
 }
 
 fn stat_shows_encryption(site: &Site) {
@@ -59,6 +60,9 @@ fn stores_and_removes(shell: &Shell, folder: &str) {
         ("get @/d/a --range 1-", 0, "ne"),
         ("stat @/d/a", 0, "text/plain"),
         ("ls -l @", 0, "3 B  20"),
+        ("ls -r @", 0, "/d/e/empty"),
+        ("ls --recursive @/d", 0, "/d/e/empty"),
+        ("ls -r --folders @", 2, "cannot be used with"),
         ("du @ --depth 2", 0, "/d/e/"),
         ("rm @/d/a --dry-run", 2, "needs -r"),
         ("rm -r @/d --dry-run", 0, "would delete 2 objects (3 B)"),

@@ -63,6 +63,73 @@ fn rotation_needs_the_secret_and_reaches_a_server_that_was_off() {
 }
 
 #[test]
+fn store_says_how_to_replace_its_built_in_key() {
+    const REMEDY: &str = "`kvfs cluster rotate-credentials`";
+    async fn says_remedy(server: &Machine, line: &str, succeeds: bool) -> Result<()> {
+        let output = server.run(&Vec::from_iter(line.split(' '))).await?;
+        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+        let is_right = output.status.success() == succeeds && text.contains(REMEDY);
+        ensure!(is_right, "{line}: {text}");
+        Ok(())
+    }
+    async fn all_say_remedy(server: &Machine) -> Result<()> {
+        let share = format!("share {BUCKET}/x");
+        let upload_link = format!("{share} --upload");
+        let du = format!("du {BUCKET}");
+        for (line, succeeds) in [
+            ("status", true),
+            ("doctor", true),
+            ("user list", false),
+            (&share, false),
+            (&upload_link, false),
+            (&du, false),
+            ("keys env", false),
+        ] {
+            let check = || says_remedy(server, line, succeeds);
+            server.eventually(line, check).await?;
+        }
+        Ok(())
+    }
+
+    scenario::run(&[], async {
+        let mut servers = Servers::started(1, 1).await?;
+        put(&servers[0], 0..1).await?;
+        let secret = client_file(&servers[0])?.access_secret;
+        let id = access_key_id(&secret.context("no access key")?);
+
+        // Another key is no reason for the warning.
+        let other = servers[0].kvfs(&["keys", "create", "admin"]).await?;
+        let removal = format!("keys remove {}", other["id"].as_str().context("no id")?);
+        ensure!(says_remedy(&servers[0], &removal, true).await.is_err());
+
+        for verb in ["disable", "remove"] {
+            says_remedy(&servers[0], &format!("keys {verb} {id}"), true).await?;
+            all_say_remedy(&servers[0]).await?;
+            // This upload falls back to the native API.
+            std::fs::write(servers[0].dir.join(verb), "content")?;
+            says_remedy(&servers[0], &format!("cp {verb} s3://{BUCKET}/"), true).await?;
+        }
+        // A start takes the removed key out of the client file.
+        servers.stop().await?;
+        servers.start().await?;
+        let server = &servers[0];
+        all_say_remedy(server).await?;
+
+        run(server, RANDOM_SECRET, &ROTATE).await?;
+        let is_mended = || async {
+            server.kvfs(&["user", "list"]).await?;
+            server.kvfs(&["keys", "env"]).await?;
+            let status = server.admin()?.fetch(&STATUS).await?;
+            ensure!(warning(&status, WarningCode::BuiltInKey).is_none());
+            Ok(())
+        };
+        server
+            .eventually("the commands work again", is_mended)
+            .await
+    });
+}
+
+#[test]
 fn rollback_does_not_revive_rotated_credentials() {
     scenario::run(&[], async {
         let servers = Servers::started(1, 1).await?;

@@ -184,6 +184,10 @@ impl Operator<'_> {
                 }
             }
             (WarningCode::DiskFailed, Some(_)) => self.retire_failed_disk(nth, command).await?,
+            (WarningCode::BuiltInKey, _) => {
+                let line = command.ok_or("the warning about the built-in key has no command")?;
+                self.mend_built_in_key(nth, line).await?;
+            }
             _ => {}
         }
         Ok(())

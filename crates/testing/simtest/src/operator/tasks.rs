@@ -45,8 +45,12 @@ pub enum Task {
     MistakeKey,
     Drill,
     SwapDisk,
+    DisableBuiltInKey,
+    RemoveBuiltInKey,
 }
 
+/// The tasks of a random run. Those with the built-in key do not depend on the hardware, so they
+/// have tests of their own.
 const TASKS: [Task; 27] = {
     use Task::*;
     [
@@ -182,6 +186,8 @@ impl Operator<'_> {
             }
             Task::Clone => self.start_clone(nth, &machine).await,
             Task::ChangeSecret => self.change_secret().await?,
+            Task::DisableBuiltInKey => self.revoke_built_in_key(nth, "disable").await?,
+            Task::RemoveBuiltInKey => self.revoke_built_in_key(nth, "remove").await?,
             Task::Mistype => self.mistype(nth, machine).await,
             Task::LoseMetadata => self.lose_metadata(nth).await,
             _ => return self.attempt_gray(task, nth, &disk).await,
@@ -411,7 +417,7 @@ impl Operator<'_> {
         self.needs_recovery = true;
     }
 
-    async fn stop_all(&self) {
+    pub(super) async fn stop_all(&self) {
         for nth in self.site.running() {
             self.site.cluster.stop(Server(nth)).await;
         }

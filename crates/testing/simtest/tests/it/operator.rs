@@ -72,6 +72,12 @@ fn drill_does_not_disturb_the_store() {
 }
 
 #[test]
+fn advice_mends_the_built_in_key() {
+    passes(Task::DisableBuiltInKey, 0);
+    passes(Task::RemoveBuiltInKey, 1);
+}
+
+#[test]
 fn full_store_keeps_its_backup() {
     passes(Task::FillStore, 5);
 }

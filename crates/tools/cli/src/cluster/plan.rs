@@ -205,7 +205,7 @@ fn warnings(layout: &Layout<'_>, contents: &Contents) -> Vec<String> {
         units: rows.chunks + rows.stripes,
         disks: layout.disks.len() as u64,
     };
-    let limits = size.warnings().into_iter();
+    let limits = size.excess().into_iter().chain(size.warnings());
     let mut warnings: Vec<_> = limits.map(|text| format!("when full, {text}")).collect();
 
     // The disks of any store fill up at slightly different times, so warn only if more than 5 % of
@@ -348,6 +348,24 @@ mod tests {
         for (arguments, part) in cases {
             let text = printed(arguments).unwrap_or_else(|error| error.to_string());
             assert!(text.contains(part), "{arguments}: {text}");
+        }
+    }
+
+    #[test]
+    fn plan_beyond_the_supported_size_says_so() {
+        #[rustfmt::skip]
+        let cases = [
+            ("4x20TB --servers 3",                        true),
+            ("8x20TB --servers 6",                        true),
+            ("8x20TB --redundancy copies",                true),
+            ("2x1TB --servers 3 --small-objects 11000000", true),
+            ("6x20TB",                                    false),
+            ("2x8TB --servers 3 --small-objects 5000000", false),
+        ];
+        for (arguments, is_too_large) in cases {
+            let text = printed(arguments).unwrap();
+            let says_so = text.contains("exceeds the supported size") && text.contains("85 TB");
+            assert_eq!(says_so, is_too_large, "{arguments}: {text}");
         }
     }
 }

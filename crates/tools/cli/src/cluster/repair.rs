@@ -6,13 +6,12 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use api::endpoints::requests::Most;
 use api::endpoints::{CHANGE_REPAIRS, CHECK_DATA, PLAN_REPAIRS, RUN_REPAIRS, STATUS};
-use api::repair::{CheckState, DataReport, DataState, RepairChange, RepairPlan, RepairRun, WhatIf};
+use api::repair::{CheckState, DataReport, RepairChange, RepairPlan, RepairRun, WhatIf};
 use bootstrap::sizes;
 use clap::{Args, Subcommand};
 use domain::record::Paused;
 
 use crate::cluster::{disk_name, status};
-use crate::errors::NotSafe;
 use crate::output::progress::Progress;
 use crate::output::{human, span};
 use crate::session::Session;
@@ -244,11 +243,9 @@ async fn check(session: &mut Session<'_>) -> Result<()> {
     }
     progress.end();
     session.show(&report, |out, report| status::data(out, report))?;
-    if report.state == DataState::Safe {
-        Ok(())
-    } else {
-        Err(NotSafe(report.state).into())
-    }
+    let mut current = admin.fetch(&STATUS).await?;
+    assessment::complete(&mut current, None);
+    status::require_safe(report.state, current.health.unwrap_or_default().code)
 }
 
 fn check_state(report: &DataReport) -> String {

@@ -18,7 +18,7 @@ use domain::plural::counted;
 
 use super::health::{self, lines};
 use super::servers;
-use crate::errors::NotSafe;
+use crate::errors::{NotSafe, Unprotected};
 use crate::output::Column::{Left, Right};
 use crate::output::terminal::OneLine;
 use crate::output::{Table, human, span};
@@ -46,12 +46,13 @@ The first lines deal with four questions:
 The word after \"data\" is one of these:
   safe        every chunk has all its copies, and all disks were compared with the metadata
   reduced     everything can be read, but copies are missing
-  unprotected the store has one disk, so each chunk has one copy; --check calls this reduced
+  unprotected the store has one disk, so each chunk has one copy
   unreadable  some objects cannot be read right now
   checking    nothing is known to be missing, but not everything was compared yet
   unavailable the server reaches no leader, and shows what it knows; the exit code is 5
 
-With --check, the exit code says the same: 0 safe, 10 reduced, 11 unreadable, 12 checking.
+With --check, the exit code is 0 if safe, 10 if reduced or unprotected, 11 if unreadable, and 12 \
+while checking.
 Lines with \"warning\" need attention, even if the data is safe.
 To verify all files on all disks now, run `kvfs repair check`.")]
 pub struct Status {
@@ -101,10 +102,22 @@ impl Status {
         // As with several disks, the check fails until the hold of a restore is ended.
         let is_accepted =
             self.accept.as_deref() == Some(summary.code.name()) && status.hold_deletes.is_none();
-        if self.check && status.data.state != DataState::Safe && !is_accepted {
-            return Err(NotSafe(status.data.state).into());
+        if self.check && !is_accepted {
+            return require_safe(status.data.state, summary.code);
         }
         Ok(())
+    }
+}
+
+/// Fails unless the data is safe. `code` is that of the health summary, which alone knows of a
+/// store with one disk. Such a store lacks copies by design, or has no data yet.
+pub(super) fn require_safe(state: DataState, code: HealthCode) -> Result<()> {
+    match state {
+        DataState::Safe | DataState::Reduced if code == HealthCode::Unprotected => {
+            Err(Unprotected.into())
+        }
+        DataState::Safe => Ok(()),
+        _ => Err(NotSafe(state).into()),
     }
 }
 

@@ -217,9 +217,8 @@ fn key_fields(user: &str, key: &Node) -> Fields {
 async fn add_accounts(admin: &HttpAdmin, own: &str, inventory: &mut Inventory) -> Result<()> {
     for key in admin.fetch(&ALL_KEYS).await?.keys {
         // Skip the root key and the built-in key for commands on a server, because they differ
-        // between stores by design. Among the keys of accounts, only the built-in one has a
-        // description.
-        if key.user.is_none() && !key.is_root && key.description.is_empty() {
+        // between stores by design.
+        if key.user.is_none() && !key.is_root && !key.is_built_in() {
             let fields = Fields::from([
                 ("account", value_of([&key.account])),
                 ("enabled", value_of([key.is_enabled])),

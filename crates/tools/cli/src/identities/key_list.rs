@@ -76,16 +76,14 @@ pub(super) async fn show(session: &mut Session<'_>, all: bool) -> Result<()> {
     })
 }
 
-/// Returns the user of a key. Returns `None` for the key of an account, and if no gateway reports
-/// the user.
-pub(super) async fn user_of(session: &Session<'_>, id: &str) -> Option<String> {
+/// Returns the details of a key, if a gateway reports them.
+pub(super) async fn find(session: &Session<'_>, id: &str) -> Option<KeyDetails> {
     of_gateway(session)
         .await
         .ok()?
         .keys
         .into_iter()
-        .find(|key| key.id == id)?
-        .user
+        .find(|key| key.id == id)
 }
 
 async fn of_gateway(session: &Session<'_>) -> Result<AllKeys> {

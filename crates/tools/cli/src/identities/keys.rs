@@ -12,10 +12,11 @@ use bootstrap::client_file::ClientFile;
 use bootstrap::{Secret, SystemEntropy};
 use clap::Subcommand;
 use domain::sigv4::AccessKey;
+use membership::command_key;
 use serde_json::json;
 
 use super::key_format::Format;
-use super::{key_list, users};
+use super::{built_in_key, key_list, users};
 use crate::secrets::Existing;
 use crate::session::Session;
 
@@ -165,7 +166,8 @@ async fn create(
 }
 
 async fn remove(session: &mut Session<'_>, id: &str) -> Result<()> {
-    if let Some(user) = key_list::user_of(session, id).await {
+    let details = key_list::find(session, id).await.unwrap_or_default();
+    if let Some(user) = &details.user {
         let text = format!("that is a key of a user: run `kvfs user key {user} --remove {id}`");
         return Err(AdminError::NotFound(text).into());
     }
@@ -182,6 +184,9 @@ async fn remove(session: &mut Session<'_>, id: &str) -> Result<()> {
              buckets and permissions. `kvfs account remove {user}` prevents that"
         );
     }
+    if details.is_built_in() {
+        eprintln!("warning: {}", command_key::removed_warning().text);
+    }
     if is_own(session, id)? {
         warn_about_lockout("kvfs user add NAME --policy admin --policy operator");
     }
@@ -195,13 +200,17 @@ async fn set_enabled(session: &mut Session<'_>, id: &str, is_enabled: bool) -> R
         id: id.into(),
         enabled: is_enabled,
     };
-    if key_list::user_of(session, id).await.is_some() {
+    let details = key_list::find(session, id).await.unwrap_or_default();
+    if details.user.is_some() {
         session
             .gateway_admin()?
             .query(&SWITCH_USER_KEY, &switch)
             .await?;
     } else {
         session.admin()?.query(&SWITCH_ACCESS_KEY, &switch).await?;
+    }
+    if !is_enabled && details.is_built_in() {
+        eprintln!("warning: {}", command_key::disabled_warning(id).text);
     }
     // If this command has disabled its own key, it can no longer list the keys.
     if !is_enabled && is_own(session, id)? {
@@ -228,6 +237,7 @@ fn warn_about_lockout(way_back: &str) {
 async fn env(session: &mut Session<'_>) -> Result<()> {
     let mut key = session.access_key();
     if let Some(path) = session.store.client_path() {
+        built_in_key::check(session).await?;
         let file = ClientFile::read(&path)?;
         let missing = || {
             format!(

@@ -12,6 +12,7 @@ use super::api;
 use super::files::media_type;
 use super::sides::{Scope, Sides};
 use crate::confirmation::{Ask, Loss, amount};
+use crate::identities::built_in_key;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
@@ -154,6 +155,11 @@ impl Copying {
         if let Some(bucket) = written.filter(|_| report.copied > 0 && report.failure.is_none()) {
             if let Some(failure) = &report.s3_failure {
                 api::note_s3_failure(failure);
+                if session.signs_with_client_file()
+                    && let Err(problem) = built_in_key::check(session).await
+                {
+                    eprintln!("note: {problem}");
+                }
             } else if !prefers_s3 {
                 api::note_copies(session, &store, &bucket, longest).await;
             }

@@ -41,6 +41,9 @@ pub struct Ls {
     /// Show one level: the objects and the folders directly in BUCKET/FOLDER.
     #[arg(long, requires = "target", conflicts_with = "versions")]
     folders: bool,
+    /// List the objects in all folders below, which is the default.
+    #[arg(short, long, conflicts_with = "folders")]
+    recursive: bool,
     #[command(flatten)]
     search: Search,
 }

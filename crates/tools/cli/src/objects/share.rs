@@ -129,7 +129,12 @@ async fn key_end_ms(session: &Session<'_>) -> Result<Option<u64>> {
 }
 
 fn is_unusable_key(error: &NativeError) -> bool {
-    matches!(error, NativeError::Refused { code, .. } if code.to_string() == "InvalidAccessKeyId")
+    // S3 and STS have different codes for an unknown key.
+    let code = error.code().map(ToString::to_string);
+    matches!(
+        code.as_deref(),
+        Some("InvalidAccessKeyId" | "InvalidClientTokenId")
+    )
 }
 
 fn seconds(text: &str) -> Result<u32, String> {

@@ -4,7 +4,7 @@
 //! writes, and the default *profile* that `kvfs login` has saved. With `--store`, only the named
 //! profile replaces those three sources, so that the secrets of one store are never sent to another
 //! one. Temporary credentials in the variables of AWS apply only if there are no others. The client
-//! file of the Debian package's server is the last resort, and never mixes with another source.
+//! files in `KVFS_DATA_DIR` and of the Debian package's server are the last resort.
 
 use std::fmt;
 use std::path::PathBuf;

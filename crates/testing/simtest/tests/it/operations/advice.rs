@@ -90,6 +90,23 @@ fn two_disks_are_safe_and_can_become_one() {
 }
 
 #[test]
+fn one_disk_fails_the_check_with_and_without_objects() {
+    on_one_thread(async {
+        let site = Site::start(1, Shape::of(&[1])).await.unwrap();
+        for objects in [0..0, 0..1] {
+            put(&site, 0, objects).await;
+            pass(30 * SECOND).await;
+            for line in ["kvfs status --check", "kvfs repair check"] {
+                let output = site.run(0, line).await;
+                assert_eq!(output.code, 10, "{line}: {output:?}");
+                assert!(output.error.contains("only one disk"), "{line}: {output:?}");
+            }
+            expect(&site, 0, "kvfs status --check --accept unprotected", 0, "").await;
+        }
+    })
+}
+
+#[test]
 fn two_servers_shrink_to_one_disk() {
     on_one_thread(async {
         let site = start(Shape::of(&[2, 2])).await;

@@ -97,12 +97,14 @@ func readsCompositeChecksum(client *s3.Client) {
 			digests = append(digests, digest[:]...)
 		}
 		completed := must(client.CompleteMultipartUpload(ctx, uploadParts(client, "composite", parts...)))
-		equal(fmt.Sprint(checksum(digests), "-", len(parts)), aws.ToString(completed.ChecksumSHA256))
+		composite := fmt.Sprint(checksum(digests), "-", len(parts))
+		equal(composite, aws.ToString(completed.ChecksumSHA256))
 
+		// AWS leaves out the number of parts here. The reference lists this difference.
 		attributes := must(client.GetObjectAttributes(ctx, &s3.GetObjectAttributesInput{
 			Bucket: bucket, Key: completed.Key, ObjectAttributes: []types.ObjectAttributes{"Checksum"},
 		}))
-		equal(checksum(digests), aws.ToString(attributes.Checksum.ChecksumSHA256))
+		equal(composite, aws.ToString(attributes.Checksum.ChecksumSHA256))
 	}
 }
 

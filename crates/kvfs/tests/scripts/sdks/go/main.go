@@ -32,7 +32,7 @@ func main() {
 		{"presigns an upload", presigns},
 		{"transfers an object in parts", transfersInParts},
 		{"gets one response to simultaneous completions", repeatsCompletions},
-		{"reads a composite checksum as Base64", readsCompositeChecksum},
+		{"reads a composite checksum", readsCompositeChecksum},
 		{"keeps the checksum algorithm when it encrypts in place", keepsChecksumInCopy},
 		{"removes SSE-C with a copy in place", removesEncryption},
 		{"cannot reach the policy of another account's bucket", keepsPolicyToOwner},

@@ -100,7 +100,8 @@ impl<'a> Gateway<'a> {
             platform.entropy.clone(),
         ));
         let to_providers =
-            ExternalClient::new(settings.oidc_ca.clone(), s3::iam::oidc::PROVIDER_WITHIN);
+            ExternalClient::new(settings.oidc_ca.clone(), s3::iam::oidc::PROVIDER_WITHIN)
+                .with_ca_option(s3::iam::oidc::CA_OPTION);
         // Read the token file for each use, because Kubernetes replaces the file before the token
         // expires.
         let own_token = settings
@@ -139,10 +140,10 @@ impl<'a> Gateway<'a> {
         } else {
             let notifier = Notifier {
                 store: Arc::downgrade(&buckets),
-                outside: Arc::new(ExternalClient::new(
-                    settings.webhook_ca.clone(),
-                    WEBHOOK_WITHIN,
-                )),
+                outside: Arc::new(
+                    ExternalClient::new(settings.webhook_ca.clone(), WEBHOOK_WITHIN)
+                        .with_ca_option(s3::iam::targets::CA_OPTION),
+                ),
                 region: settings.s3_service.own_region().into(),
             };
             loops.spawn("notifications", notifier.run());

@@ -31,6 +31,19 @@ pub struct Issuer {
     pub allows_http: bool,
 }
 
+/// An issuer in a response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct IssuerInfo {
+    /// The issuer.
+    #[serde(flatten)]
+    pub issuer: Issuer,
+    /// Whether a secret is stored for the console's client. Servers before release 0.9 leave this
+    /// field out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_client_secret: Option<bool>,
+}
+
 /// A request to add an issuer, or to change it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
@@ -40,6 +53,10 @@ pub struct NewIssuer {
     /// The secret of the client, if the provider requires one.
     #[serde(default)]
     pub client_secret: Option<String>,
+    /// Whether the stored secret stays if `client_secret` is missing. It stays only if the client
+    /// id and the provider's address do not change.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_client_secret: bool,
 }
 
 /// Names an issuer.
@@ -64,6 +81,9 @@ pub struct Attempt {
     pub nonce: String,
     /// The secret of PKCE, which binds the code to this attempt.
     pub verifier: String,
+    /// Whether the provider must ask for a login, even if the person is still signed in there.
+    #[serde(default)]
+    pub asks_for_login: bool,
 }
 
 /// Temporary credentials for a role.
@@ -120,5 +140,6 @@ pub trait SignOn: Send + Sync + 'static {
     /// Returns the address of the provider's page for an attempt.
     async fn begin(&self, attempt: &Attempt) -> Result<String, String>;
     /// Exchanges the provider's code. Returns credentials for each role that trusts the person.
+    /// Fails with an explanation if there is no such role.
     async fn finish(&self, attempt: &Attempt, code: &str) -> Result<Vec<RoleSession>, String>;
 }

@@ -3,9 +3,9 @@
 use api::caller::AdminPermission;
 use api::endpoints::requests::{Nothing, WhichUser};
 use api::endpoints::responses::Permissions;
-use api::history::{NewTarget, Target, TargetCheck, WhichTarget};
+use api::history::{NewTarget, Target, TargetCheck, TargetCheckOptions, WhichTarget};
 use api::keys::AccountInfo;
-use api::sign_on::{Issuer, NewIssuer, WhichIssuer};
+use api::sign_on::{IssuerInfo, NewIssuer, WhichIssuer};
 use s3::iam::{accounts, issuers, targets};
 
 use crate::context::{Call, Outcome, failed};
@@ -32,17 +32,19 @@ pub async fn remove_account(call: Call, which: WhichUser, _: Nothing) -> Outcome
         .map_err(failed)
 }
 
-pub async fn list_issuers(call: Call, _: Nothing, _: Nothing) -> Outcome<Vec<Issuer>> {
-    issuers::list(&*call.s3_service.store).await.map_err(failed)
+pub async fn list_issuers(call: Call, _: Nothing, _: Nothing) -> Outcome<Vec<IssuerInfo>> {
+    issuers::describe(&*call.s3_service.store)
+        .await
+        .map_err(failed)
 }
 
-pub async fn put_issuer(call: Call, _: Nothing, new: NewIssuer) -> Outcome<Vec<Issuer>> {
+pub async fn put_issuer(call: Call, _: Nothing, new: NewIssuer) -> Outcome<Vec<IssuerInfo>> {
     issuers::put(&*call.s3_service.store, &call.providers, &new)
         .await
         .map_err(failed)
 }
 
-pub async fn remove_issuer(call: Call, which: WhichIssuer, _: Nothing) -> Outcome<Vec<Issuer>> {
+pub async fn remove_issuer(call: Call, which: WhichIssuer, _: Nothing) -> Outcome<Vec<IssuerInfo>> {
     issuers::remove(&*call.s3_service.store, &which.url)
         .await
         .map_err(failed)
@@ -69,11 +71,17 @@ pub async fn put_target(call: Call, _: Nothing, new: NewTarget) -> Outcome<Vec<T
     targets::put(store, &new).await.map_err(failed)
 }
 
-pub async fn check_target(call: Call, _: Nothing, new: NewTarget) -> Outcome<TargetCheck> {
-    let found = targets::has_same_token(&*call.s3_service.store, &new).await;
-    Ok(TargetCheck {
-        has_same_token: found.map_err(failed)?,
-    })
+pub async fn check_target(
+    call: Call,
+    options: TargetCheckOptions,
+    new: NewTarget,
+) -> Outcome<TargetCheck> {
+    let store = &*call.s3_service.store;
+    let mut check = targets::compare(store, &new).await.map_err(failed)?;
+    if options.contact {
+        check.problem = store.test_target(&new).await;
+    }
+    Ok(check)
 }
 
 pub async fn remove_target(call: Call, which: WhichTarget, _: Nothing) -> Outcome<Vec<Target>> {

@@ -7,7 +7,10 @@ import { html, nothing } from './view.js';
 import { ask, session, useSession } from './requests.js';
 import { attempt, state } from './state.js';
 
-/** @typedef {{ issuer: string, redirect_uri: string, state: string, nonce: string, verifier: string }} Attempt */
+/**
+ * @typedef {{ issuer: string, redirect_uri: string, state: string, nonce: string, verifier: string,
+ *   asks_for_login: boolean }} Attempt
+ */
 /** @typedef {{ role: string, person: string, session: string }} Offer */
 
 const ROUTE = '/v1/session/provider';
@@ -23,6 +26,9 @@ let issuers = [];
 
 /** @type {Offer[]} The roles to choose from. They are never stored. */
 let offers = [];
+
+/** @type {string | undefined} The provider at which the person has signed in, but without getting a role. */
+let refusedIssuer;
 
 /** Whether the operator allows signing in without TLS. */
 export let allowsPlainHttp = false;
@@ -48,7 +54,9 @@ export async function resume() {
 
   await attempt(progress, async () => {
     const code = codeIn(response, pending?.sent);
+    refusedIssuer = pending?.sent.issuer;
     offers = (await ask('POST', ROUTE, { ...pending?.sent, code })).roles;
+    refusedIssuer = undefined;
     if (offers.length === 1) accept(offers[0]);
   });
 }
@@ -56,6 +64,7 @@ export async function resume() {
 /** Forgets the roles and the message of the last attempt. */
 export function reset() {
   offers = [];
+  refusedIssuer = undefined;
   progress.problem = undefined;
 }
 
@@ -83,17 +92,32 @@ export function choice() {
 export function view() {
   /** @param {string} issuer */
   const button = issuer => html`<button class="main" ?disabled=${progress.isBusy}
-    @click=${() => attempt(progress, () => begin(issuer))}>Sign in with ${shortName(issuer)}</button>`;
+    @click=${() => attempt(progress, () => begin(issuer, false))}>Sign in with ${shortName(issuer)}</button>`;
+  // The provider remembers the person, so its usual button would sign the same person in again.
+  /** @param {string} issuer */
+  const otherLogin = issuer => html`<p><button class="link" ?disabled=${progress.isBusy}
+    @click=${() => attempt(progress, () => begin(issuer, true))}>Use another login</button></p>`;
   // Without encryption, everybody on the way could take the session.
   const isOffered = isSecureContext && issuers.length > 0;
   return html`${progress.problem ? html`<p class="risk" role="alert">${progress.problem}</p>` : nothing}
+    ${isOffered && refusedIssuer ? otherLogin(refusedIssuer) : nothing}
     ${isOffered ? html`<p class="choices">${issuers.map(button)}</p>` : nothing}`;
 }
 
-/** @param {string} issuer */
-async function begin(issuer) {
+/**
+ * @param {string} issuer
+ * @param {boolean} asksForLogin Whether the provider must show its form, even if the person is still signed in there.
+ */
+async function begin(issuer, asksForLogin) {
   /** @type {Attempt} */
-  const sent = { issuer, redirect_uri: `${location.origin}/ui/`, state: draw(), nonce: draw(), verifier: draw() };
+  const sent = {
+    issuer,
+    redirect_uri: `${location.origin}/ui/`,
+    state: draw(),
+    nonce: draw(),
+    verifier: draw(),
+    asks_for_login: asksForLogin,
+  };
   const { url } = await ask('POST', ROUTE, sent);
   sessionStorage.setItem(PENDING, JSON.stringify({ sent, hash: location.hash }));
   location.assign(url);

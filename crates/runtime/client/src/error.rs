@@ -103,6 +103,7 @@ error_codes! {
     InvalidObjectState,
     InvalidToken,
     MetadataTooLarge,
+    MissingAuthenticationToken,
     NoSuchBucket,
     NoSuchBucketPolicy,
     NoSuchEntity,

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use ::http::{HeaderMap, Method, header};
+use ::http::{HeaderMap, Method, StatusCode, header};
 use api::{Clock, routes};
 use bytes::Bytes;
 use domain::BucketName;
@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::connect::Connector;
 use crate::download::Download;
-use crate::error::{NativeError, successful};
+use crate::error::{ErrorCode, NativeError, successful};
 use crate::request::HttpRequest;
 use crate::s3::{GOOD_FOR_S, MAX_RESPONSE_BYTES, PATH, S3, S3Path, Settings};
 use crate::transport::{Payload, Transport};
@@ -29,6 +29,8 @@ pub struct Native {
     transport: Transport,
     address: String,
     kid: String,
+    /// Empty if the client has no key. It then works only with a gateway that has authentication
+    /// switched off.
     secret: Arc<[u8]>,
     /// The settings for the S3 API, if requests about objects and buckets go there.
     s3: Option<Arc<Settings>>,
@@ -236,13 +238,14 @@ impl Native {
         .await
     }
 
-    /// Reads an object. `headers` may select a range or a condition.
+    /// Reads an object as it is stored. `headers` may select a range or a condition.
     pub fn get<'a>(
         &'a self,
         bucket: &'a str,
         key: &'a [u8],
-        headers: HeaderMap,
+        mut headers: HeaderMap,
     ) -> BoxFuture<'a, Result<Download, NativeError>> {
+        Download::ask_for_stored_bytes(&mut headers);
         Box::pin(self.request(Method::GET, bucket, Some(key), headers, Payload::EMPTY))
     }
 
@@ -354,14 +357,34 @@ impl Native {
         };
         let target = self.sign(method.as_str(), &path, GOOD_FOR_S.into());
         let ask = HttpRequest::public(method, target, headers);
-        successful(self.transport.send(&self.address, ask, payload).await).await
+        self.send_signed(ask, payload).await
     }
 
     async fn json<T: DeserializeOwned>(&self, path: &str, query: &str) -> Result<T, NativeError> {
         let target = self.sign("GET", path, GOOD_FOR_S.into()) + query;
         let request = HttpRequest::public(Method::GET, target, HeaderMap::new());
-        let sending = self.transport.send(&self.address, request, Payload::EMPTY);
-        self.parse(successful(sending.await).await?).await
+        self.parse(self.send_signed(request, Payload::EMPTY).await?)
+            .await
+    }
+
+    /// Sends a request to the native API. Without a key, a refusal names that as its cause.
+    async fn send_signed(
+        &self,
+        request: HttpRequest,
+        payload: Payload,
+    ) -> Result<Download, NativeError> {
+        match successful(self.transport.send(&self.address, request, payload).await).await {
+            Err(NativeError::Refused {
+                status: status @ StatusCode::UNAUTHORIZED,
+                ..
+            }) if self.secret.is_empty() => Err(NativeError::Refused {
+                status,
+                code: ErrorCode::MissingAuthenticationToken,
+                message: "no access key: run `kvfs login URL`, or set KVFS_SECRET_ACCESS_KEY"
+                    .into(),
+            }),
+            response => response,
+        }
     }
 
     async fn parse<T: DeserializeOwned>(&self, mut response: Download) -> Result<T, NativeError> {
@@ -381,8 +404,6 @@ pub fn check_bucket(name: &str) -> Result<(), domain::id::ParseError> {
 #[cfg(test)]
 pub(crate) mod tests {
     use std::time::Duration;
-
-    use ::http::StatusCode;
 
     use super::*;
     use crate::TcpConnector;

@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use s3::iam::declared_logins::{self, Discovered, Login, Skipped};
 use s3::iam::discovery::{self, address_in, document_in, standard_document};
 use s3::iam::issuers;
-use s3::iam::oidc::{OwnToken, PROVIDER_WITHIN, Providers};
+use s3::iam::oidc::{CA_OPTION, OwnToken, PROVIDER_WITHIN, Providers};
 use s3::iam::rows::PolicySource;
 use server::extension::Store;
 use tokio::sync::Mutex;
@@ -169,6 +169,13 @@ pub(crate) async fn apply(
     let mut has_pending_query = false;
     for (login, progress) in logins.iter().zip(states.iter()) {
         let mut found = progress.found.clone();
+        if let Some(warning) = found
+            .issuer
+            .as_ref()
+            .and_then(discovery::warning_about_template)
+        {
+            store.warn(warning);
+        }
         if let Some(issuer) = &progress.found.issuer
             && let Some(level) = discovery::level_of(issuer)
             && !has_level(store, level).await?
@@ -233,11 +240,11 @@ async fn discover(store: &Store, login: &Login, progress: &mut Progress) {
         return;
     };
     let settings = store.settings();
-    let client = ExternalClient::shared(settings.oidc_ca.clone(), timeout);
+    let client = ExternalClient::new(settings.oidc_ca.clone(), timeout).with_ca_option(CA_OPTION);
     let own_token = settings.oidc_token.clone().map(|path| {
         Box::new(move || api::workers::blocking(|| bootstrap::text::read(&path))) as OwnToken
     });
-    let providers = Providers::new(client, Arc::new(SystemClock::default()));
+    let providers = Providers::new(Arc::new(client), Arc::new(SystemClock::default()));
     let providers = providers.with_own_token(own_token);
     let found = login.discover(&providers).await;
     progress.record(found, Instant::now());

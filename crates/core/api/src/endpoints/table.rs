@@ -30,7 +30,8 @@ use crate::diagnostics::{Authorship, Events, Heartbeat, ObjectRecord, RoleInfo};
 use crate::doctor::Findings;
 use crate::forks::{ForkList, ForkReport, NewFork};
 use crate::history::{
-    HistoryChange, HistoryReport, NewTarget, SiteRule, Target, TargetCheck, WhichTarget,
+    HistoryChange, HistoryReport, NewTarget, SiteRule, Target, TargetCheck, TargetCheckOptions,
+    WhichTarget,
 };
 use crate::keys::{AccessKeyInfo, AccountInfo, AllKeys, NewAccessKey, Rotation, UrlKeyInfo};
 use crate::kms::{KeyChange, KeyUsage, NamedKeys, WhichKeyVersion};
@@ -40,7 +41,7 @@ use crate::repair::{
     DataReport, DrainForecast, GcReport, Leaving, RepairChange, RepairPlan, RepairRun, WhatIf,
 };
 use crate::servers::{Check, LocalStatus, NewRedundancy, RedundancyReport, Without};
-use crate::sign_on::{Issuer, NewIssuer, WhichIssuer};
+use crate::sign_on::{IssuerInfo, NewIssuer, WhichIssuer};
 use crate::space::{Footprint, RewritePlan, WhichRewrite};
 use crate::summary::{BucketList, BucketPage, BucketSummary, WhichSummary};
 use crate::trace::{Explanation, Trace, TraceQuery, WhichRequest};
@@ -331,14 +332,14 @@ endpoints! {
     KEY_USAGE: GET "/v1/admin/key-usage" (WhichKeyVersion, Nothing) -> KeyUsage,
         timeout: LONG, needs: Operate;
     /// Lists the OIDC issuers that gateways may contact.
-    ISSUERS: GET "/v1/admin/oidc" (Nothing, Nothing) -> Vec<Issuer>,
+    ISSUERS: GET "/v1/admin/oidc" (Nothing, Nothing) -> Vec<IssuerInfo>,
         by: Gateway, needs: Operate;
     /// Adds or changes an OIDC issuer, if its signing keys can be fetched.
-    PUT_ISSUER: POST "/v1/admin/oidc" (Nothing, NewIssuer) -> Vec<Issuer>,
+    PUT_ISSUER: POST "/v1/admin/oidc" (Nothing, NewIssuer) -> Vec<IssuerInfo>,
         by: Gateway, timeout: Duration::from_secs(30),
         example: r#"{"issuer": {"url": "https://id.example.org", "client_id": "kvfs"}}"#;
     /// Removes an OIDC issuer. Credentials that were obtained with its tokens stop working.
-    REMOVE_ISSUER: DELETE "/v1/admin/oidc" (WhichIssuer, Nothing) -> Vec<Issuer>,
+    REMOVE_ISSUER: DELETE "/v1/admin/oidc" (WhichIssuer, Nothing) -> Vec<IssuerInfo>,
         by: Gateway;
     /// Lists the targets, which are webhooks and buckets at other sites.
     TARGETS: GET "/v1/admin/targets" (Nothing, Nothing) -> Vec<Target>,
@@ -347,8 +348,8 @@ endpoints! {
     PUT_TARGET: POST "/v1/admin/targets" (Nothing, NewTarget) -> Vec<Target>,
         by: Gateway,
         example: r#"{"target": {"name": "thumbs", "url": "https://…", "accounts": ["admin"]}}"#;
-    /// Says whether a target is already stored with exactly this key or token. Changes nothing.
-    CHECK_TARGET: POST "/v1/admin/targets/check" (Nothing, NewTarget) -> TargetCheck,
+    /// Compares a target with the stored one, and can test it. Changes nothing.
+    CHECK_TARGET: POST "/v1/admin/targets/check" (TargetCheckOptions, NewTarget) -> TargetCheck,
         by: Gateway,
         example: r#"{"target": {"name": "thumbs", "url": "https://…", "accounts": ["admin"]}}"#;
     /// Removes a target, unless a replication rule names it. A webhook's events stay queued.

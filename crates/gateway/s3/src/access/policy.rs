@@ -279,6 +279,13 @@ impl Policy {
         )
     }
 
+    /// Returns the claims of the OIDC provider with this host that the conditions test.
+    pub fn tested_claims<'a>(&'a self, host: &'a str) -> impl Iterator<Item = &'a str> {
+        let statements = self.statements().iter();
+        let conditions = statements.flat_map(|statement| &statement.conditions);
+        conditions.filter_map(move |condition| condition.key.strip_prefix(host)?.strip_prefix(':'))
+    }
+
     /// Returns whether a statement is about this account, or about a user or role of it.
     pub fn names(&self, name: &str) -> bool {
         let mut principals = self

@@ -1,6 +1,7 @@
 //! All actions of IAM and STS, and the check of their permission.
 //!
 //! `RevokeUserSessions` and `RevokeRoleSessions` exist only in kvfs.
+//! `AssumeRoleWithClientGrants` comes from MinIO.
 
 use super::request::On::{
     self, Account, Entity, Policy, Profile, Provider, Session, Source, UserOrSelf,
@@ -146,6 +147,7 @@ actions! {
     "iam" ListOpenIDConnectProviderTags Provider, |r, xml| tagging::list(r, Provider, xml);
 
     "sts" AssumeRole Session, sts::assume_role;
+    "sts" AssumeRoleWithClientGrants Session, sts::assume_with_token;
     "sts" AssumeRoleWithWebIdentity Session, sts::assume_with_token;
     "sts" GetCallerIdentity Session, sts::caller_identity;
     "sts" GetSessionToken Session, sts::session_token;

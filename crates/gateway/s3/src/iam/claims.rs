@@ -28,9 +28,6 @@ use crate::access::caller::WebIdentity;
 /// The longest path of a nested claim, in bytes. It bounds the memory for the paths of a token.
 const MAX_PATH_BYTES: usize = 255;
 
-/// Maximum number of names of claims in a log line.
-const MAX_LOGGED: usize = 50;
-
 /// Claims that describe a token and not a person, so that UserInfo cannot add them.
 const OF_TOKENS: [&str; 7] = ["iss", "aud", "azp", "nonce", "acr", "amr", "auth_time"];
 
@@ -48,7 +45,8 @@ pub(super) struct View {
     /// The token without any unverified e-mail address. Temporary credentials take their claims
     /// from it.
     pub verified: Arc<WebIdentity>,
-    /// The token with and without an unverified address. A trust policy must accept each of these.
+    /// The token with an unverified address, if it has one, and then without it. A trust policy
+    /// must accept each of these.
     pub callers: Vec<Caller>,
 }
 
@@ -135,23 +133,6 @@ pub(super) fn add_user_info(token: &mut WebIdentity, info: Claims) {
             token.claims.entry(name).or_insert(values);
         }
     }
-}
-
-/// Logs the names of the claims of a token that no role trusts. Returns a likely cause, if the
-/// token shows one.
-pub(super) fn note_refusal(token: &WebIdentity) -> Option<&'static str> {
-    let claims: Vec<_> = token.claims.keys().take(MAX_LOGGED).collect();
-    tracing::info!(subject = ?token.subject(), ?claims, "no role trusts an OIDC token");
-
-    let has = |name: &str| token.claims.contains_key(name);
-    if has("_claim_names.groups") || has("hasgroups") {
-        return Some(
-            "The provider left out the groups, because there are too many (_claim_names). Let \
-             it send only those that are assigned to this application.",
-        );
-    }
-    (has("email") && is_unverified(&token.claims))
-        .then_some("The claim email does not count, because the provider has not verified it.")
 }
 
 fn names_provider(trust: &str) -> bool {

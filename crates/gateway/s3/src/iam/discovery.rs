@@ -72,8 +72,21 @@ pub fn is_same_url(one: &str, other: &str) -> bool {
 }
 
 /// Returns whether two providers have the same address.
-pub(super) fn is_same_address(one: &Issuer, other: &Issuer) -> bool {
+pub fn is_same_address(one: &Issuer, other: &Issuer) -> bool {
     is_same_url(address_of(one), address_of(other))
+}
+
+/// Returns a warning if a provider states a template as its issuer, as the documents of Microsoft
+/// Entra for several tenants do. No token has that issuer.
+pub fn warning_about_template(issuer: &Issuer) -> Option<String> {
+    issuer.url.contains("{tenantid}").then(|| {
+        format!(
+            "nobody can sign in with {}, because its issuer {} is only a template. Use the \
+             discovery document of your own tenant",
+            address_of(issuer),
+            issuer.url
+        )
+    })
 }
 
 /// Fails unless the URLs of a provider are valid.

@@ -1,6 +1,6 @@
 //! The OIDC issuers that gateways may contact. Only the operator changes this list.
 
-use api::sign_on::{Issuer, NewIssuer};
+use api::sign_on::{Issuer, IssuerInfo, NewIssuer};
 
 use super::discovery::{self, address_of, document_of, is_at_own_address, is_same_address};
 use super::oidc::Providers;
@@ -26,6 +26,19 @@ pub async fn list(store: &dyn Identities) -> Result<Vec<Issuer>> {
     Ok(all.map(|(issuer, _)| issuer.clone()).collect())
 }
 
+/// Returns all issuers, as the admin API shows them.
+pub async fn describe(store: &dyn Identities) -> Result<Vec<IssuerInfo>> {
+    let directory = store.fresh_directory().await?;
+    let all = directory
+        .issuers
+        .values()
+        .map(|(issuer, secret)| IssuerInfo {
+            issuer: issuer.clone(),
+            has_client_secret: Some(secret.is_some()),
+        });
+    Ok(all.collect())
+}
+
 /// Returns the issuers that gateways may reach over plain HTTP.
 pub fn with_plain_http(directory: &Directory) -> impl Iterator<Item = &Issuer> {
     let all = directory.issuers.values().map(|(issuer, _)| issuer);
@@ -37,10 +50,11 @@ pub async fn put(
     store: &dyn Identities,
     providers: &Providers,
     new: &NewIssuer,
-) -> Result<Vec<Issuer>> {
+) -> Result<Vec<IssuerInfo>> {
     let NewIssuer {
         issuer,
         client_secret,
+        keeps_client_secret,
     } = new;
     let named = Issuer {
         url: discovery::address_in(&issuer.url).into(),
@@ -87,7 +101,14 @@ pub async fn put(
             .filter(|other| *other != host)
             .count();
         at_most(others + 1, MAX_ISSUERS, "issuers")?;
+        // The secret is sent to the provider, so it must not pass to another client or address.
+        let kept = directory.issuers.get(host).filter(|(known, _)| {
+            *keeps_client_secret
+                && known.client_id == issuer.client_id
+                && is_same_address(known, &issuer)
+        });
         let secret = client_secret.clone().map(String::into_bytes);
+        let secret = secret.or_else(|| kept?.1.clone());
         let row = rows::row(rows::path("", "issuer", host), &issuer, secret);
         Ok((vec![row], ()))
     };
@@ -97,12 +118,12 @@ pub async fn put(
         require_level(store, level).await?;
     }
     change(store, plan).await?;
-    list(store).await
+    describe(store).await
 }
 
 /// Removes the issuer with this URL or address, and its provider in the operator's account. Returns
 /// the remaining issuers.
-pub async fn remove(store: &dyn Identities, url: &str) -> Result<Vec<Issuer>> {
+pub async fn remove(store: &dyn Identities, url: &str) -> Result<Vec<IssuerInfo>> {
     change(store, |directory| {
         let mut all = directory.issuers.iter();
         let at_address =
@@ -121,7 +142,7 @@ pub async fn remove(store: &dyn Identities, url: &str) -> Result<Vec<Issuer>> {
         Ok((known.map(rows::removal).collect(), ()))
     })
     .await?;
-    list(store).await
+    describe(store).await
 }
 
 /// Fails if a provider would take the place of another. `is_stated` is `true` if the operator has

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use super::directory::{Account, BUILT_INS};
 use super::minio_names::{self, CANNED, MAX_POLICY};
 use super::parameters::{invalid, is_text};
+use super::refusal::list_values;
 use super::request::{Request, at_most};
 use super::rows::{Entity, PolicySource};
 use crate::access::Caller;
@@ -69,8 +70,13 @@ pub(super) fn for_token(
             // A claim often lists all groups of a person, and most of those names are not policies.
             names.retain(exists);
             if names.is_empty() {
+                let found = if values.is_empty() {
+                    "Your token lacks that claim".into()
+                } else {
+                    format!("Your token has {}", list_values(&values))
+                };
                 return denied(format!(
-                    "The claim {claim:?} of the token is missing, or names no policy of this store."
+                    "The claim {claim:?} of the token names no policy of this store. {found}."
                 ));
             }
             names

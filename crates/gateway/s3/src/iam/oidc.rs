@@ -34,6 +34,9 @@ use crate::wire::error::{Code, Result, S3Error};
 /// The timeout of a request to a provider. It is short, because a client may be waiting.
 pub const PROVIDER_WITHIN: Duration = Duration::from_secs(5);
 
+/// The setting for the private CA of a provider, as an error about its certificate names it.
+pub const CA_OPTION: &str = "KVFS_OIDC_CA_FILE on all servers, and restart them";
+
 /// How far the provider's clock may be ahead, in seconds.
 const MAX_SKEW_S: f64 = 60.0;
 
@@ -129,12 +132,9 @@ impl Providers {
         let has_no_scheme = !url.contains("://");
         let issuer = issuer.filter(|issuer| has_no_scheme || is_same_url(&issuer.url, url));
         let provider = directory.account(account).providers.get(host);
-        let (issuer, provider) = issuer.zip(provider).ok_or_else(|| {
-            refused(&format!(
-                "its issuer {} is unknown; `kvfs oidc add` adds one",
-                shown(url)
-            ))
-        })?;
+        let (issuer, provider) = issuer
+            .zip(provider)
+            .ok_or_else(|| unknown_issuer(directory, &token))?;
 
         let published = self
             .published(directory, issuer, token.key_id.as_deref())
@@ -390,6 +390,40 @@ fn issuer_of<'a>(token: &'a Jwt<'_>) -> &'a str {
         .get("iss")
         .and_then(Value::as_str)
         .unwrap_or_default()
+}
+
+/// Returns the error for a token whose issuer is unknown. If the token is for the console's client
+/// at another issuer, the error names that issuer too. The token is not verified, but the sign-in
+/// page shows these issuers to everybody.
+fn unknown_issuer(directory: &Directory, token: &Jwt<'_>) -> S3Error {
+    let url = issuer_of(token);
+    let claims = claims::top_level(&token.claims);
+    let is_audience = |client_id: &String| {
+        let mut lists = ["aud", "azp"]
+            .into_iter()
+            .filter_map(|name| claims.get(name));
+        lists.any(|audiences| audiences.contains(client_id))
+    };
+    let all = directory.issuers.values().map(|(issuer, _)| issuer);
+    let expected: Vec<_> = all
+        .filter(|issuer| !is_same_url(&issuer.url, url))
+        .filter(|issuer| issuer.client_id.as_ref().is_some_and(is_audience))
+        .map(|issuer| shown(&issuer.url))
+        .collect();
+
+    let url = shown(url);
+    if expected.is_empty() {
+        return refused(&format!(
+            "its issuer {url} is unknown; `kvfs oidc add` adds one"
+        ));
+    }
+    refused(&format!(
+        "its issuer {url} is unknown, and its client is registered for {}. If that is the same \
+         provider, its discovery document must state the issuer of its tokens: give Keycloak a \
+         fixed --hostname, or use the document of your own Entra tenant. Otherwise, `kvfs oidc \
+         add` adds a provider",
+        expected.join(" and ")
+    ))
 }
 
 fn check_times(claims: &Map<String, Value>, now_ms: u64) -> Result<()> {

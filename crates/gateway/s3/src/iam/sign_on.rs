@@ -24,7 +24,7 @@ use super::claims::{self, Claims, Views};
 use super::directory::{ADMIN, WithSecret};
 use super::oidc::{Providers, Published};
 use super::rows::{Kind, host_of};
-use super::{Identities, change, credentials, named_policies, revoked, sts};
+use super::{Identities, change, credentials, named_policies, refusal, revoked, sts};
 use crate::access::{Caller, time_value};
 use crate::wire::query::encode;
 
@@ -216,7 +216,12 @@ impl SignOn for ConsoleSignOn {
             ("code_challenge_method", "S256"),
         ]);
         let mark = if page.contains('?') { '&' } else { '?' };
-        Ok(format!("{page}{mark}{query}"))
+        let prompt = if attempt.asks_for_login {
+            "&prompt=login"
+        } else {
+            ""
+        };
+        Ok(format!("{page}{mark}{query}{prompt}"))
     }
 
     async fn finish(&self, attempt: &Attempt, code: &str) -> Result<Vec<RoleSession>, String> {
@@ -242,7 +247,7 @@ impl SignOn for ConsoleSignOn {
 
         // A failure of UserInfo is not fatal. Some providers refuse their own access tokens there,
         // but put all claims into the ID token.
-        let mut failure = None;
+        let mut failure = String::new();
         match self.user_info(attempt, &tokens).await {
             Ok(Some(info)) if info.get("sub") != person.claims.get("sub") => {
                 return Err(
@@ -252,7 +257,7 @@ impl SignOn for ConsoleSignOn {
             Ok(info) => claims::add_user_info(&mut person, info.unwrap_or_default()),
             Err(why) => {
                 tracing::warn!(why, "failed to read UserInfo, using only the ID token");
-                failure = Some(why);
+                failure = format!(" The provider's UserInfo could not be read: {why}.");
             }
         }
 
@@ -267,14 +272,14 @@ impl SignOn for ConsoleSignOn {
                 let view = views.of_role(role)?;
                 sts::trusts_token(role, view, &values).then_some((role, view))
             });
-            let mut refusal = None;
+            let mut last_error = None;
             for (role, view) in trusting.take(MAX_ROLES) {
                 let role = &role.entity;
                 let mut grant = sts::web_grant(&view.verified)?;
                 match named_policies::for_token(&account, role, &view.verified) {
                     Ok(names) => grant.named_policies = names,
                     Err(error) => {
-                        refusal = Some(error);
+                        last_error = Some(error);
                         continue;
                     }
                 }
@@ -284,7 +289,7 @@ impl SignOn for ConsoleSignOn {
                 let issued = match sts::issue(&*self.store, &directory, &mut grant, "") {
                     Ok(issued) => issued,
                     Err(error) => {
-                        refusal = Some(error);
+                        last_error = Some(error);
                         continue;
                     }
                 };
@@ -302,17 +307,23 @@ impl SignOn for ConsoleSignOn {
                     token: issued.token,
                 });
             }
-            match refusal {
+            match last_error {
                 Some(error) if sessions.is_empty() => Err(error),
                 _ => Ok((rows, sessions)),
             }
         });
         let sessions = sessions.await.map_err(|error| error.message)?;
-        if sessions.is_empty()
-            && let Some(cause) = claims::note_refusal(&person).or(failure.as_deref())
-        {
+        if sessions.is_empty() {
+            let directory = self.store.directory();
+            let account = directory.account(ADMIN);
+            let values = |key: &str, _| time_value(key, now_ms);
+            let needs_verified_email = account.all(Kind::Role).any(|role| {
+                let view = views.of_role(role);
+                view.is_some_and(|view| sts::would_trust_email(role, view, &values))
+            });
+            let cause = refusal::explain(account, &person, needs_verified_email);
             return Err(format!(
-                "you have signed in, but no role trusts you: {cause}"
+                "you have signed in, but no role trusts you. {cause}{failure}"
             ));
         }
         Ok(sessions)

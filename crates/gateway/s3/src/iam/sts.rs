@@ -5,13 +5,13 @@
 
 use domain::timestamp::rfc3339;
 
-use super::claims::{self, View, Views};
+use super::claims::{View, Views};
 use super::credentials::{self, Grant, TEMPORARY};
 use super::directory::Parsed;
 use super::parameters::{invalid, is_in_names, shown};
 use super::request::{Request, Rows};
 use super::rows::{self, Kind, PolicySource, Row};
-use super::{Directory, Identities, named_policies, session_policy};
+use super::{Directory, Identities, named_policies, refusal, session_policy};
 use crate::access::arn::{Arn, account_number};
 use crate::access::caller::WebIdentity;
 use crate::access::policy::{FURTHER_CLAIMS, SESSION_CLAIMS};
@@ -44,6 +44,9 @@ const DUMMY_ACCOUNTS: [&str; 3] = ["123456789012", "111122223333", "000000000000
 
 const ASSUME: &str = "sts:AssumeRole";
 const ASSUME_WITH_TOKEN: &str = "sts:AssumeRoleWithWebIdentity";
+
+/// MinIO's second name for `AssumeRoleWithWebIdentity`. Trust policies do not tell them apart.
+const WITH_CLIENT_GRANTS: &str = "AssumeRoleWithClientGrants";
 
 /// Temporary credentials.
 pub(super) struct Issued {
@@ -110,8 +113,18 @@ pub(super) fn assume_role(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     respond(request, xml, grant, Some(role))
 }
 
-/// Handles `AssumeRoleWithWebIdentity`. The caller holds a token that was verified for the account
-/// in `RoleArn`. Clients for MinIO name no role, and get the only role that trusts the token.
+/// Returns the parameter with the OIDC token, if the action takes one in place of a signature.
+pub fn token_parameter(action: &str) -> Option<&'static str> {
+    match action {
+        "AssumeRoleWithWebIdentity" => Some("WebIdentityToken"),
+        WITH_CLIENT_GRANTS => Some("Token"),
+        _ => None,
+    }
+}
+
+/// Handles `AssumeRoleWithWebIdentity` and `AssumeRoleWithClientGrants`. The caller holds a token
+/// that was verified for the account in `RoleArn`. Clients for MinIO name no role, and get the only
+/// role that trusts the token.
 pub(super) fn assume_with_token(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     let Caller::Token(token) = request.caller else {
         return Err(request.denied(ASSUME_WITH_TOKEN));
@@ -124,7 +137,8 @@ pub(super) fn assume_with_token(request: &Request<'_>, xml: &mut XmlWriter) -> R
     let views = Views::of(token);
     let mut trusting = Vec::new();
     let account = request.directory.account(&token.account);
-    let mut refusal = None;
+    let mut failure = None;
+    let mut needs_verified_email = false;
     for role in requested_roles(request, &token.account) {
         let Some(view) = views.of_role(role) else {
             continue;
@@ -143,8 +157,10 @@ pub(super) fn assume_with_token(request: &Request<'_>, xml: &mut XmlWriter) -> R
                     grant.named_policies = names;
                     trusting.push((role, grant));
                 }
-                Err(error) => refusal = Some(error),
+                Err(error) => failure = Some(error),
             }
+        } else {
+            needs_verified_email |= would_trust_email(role, view, &values);
         }
     }
     if let [(one, _), (other, _), ..] = &trusting[..] {
@@ -155,9 +171,10 @@ pub(super) fn assume_with_token(request: &Request<'_>, xml: &mut XmlWriter) -> R
     }
     let Some((role, grant)) = trusting.pop() else {
         let message = "The role does not exist, or its trust policy does not accept this token.";
-        let cause = claims::note_refusal(token).unwrap_or_default();
-        let message = format!("{message} {cause}").trim_end().to_string();
-        return Err(refusal.unwrap_or_else(|| S3Error::new(Code::AccessDenied, message)));
+        return Err(failure.unwrap_or_else(|| {
+            let cause = refusal::explain(account, token, needs_verified_email);
+            S3Error::new(Code::AccessDenied, format!("{message} {cause}"))
+        }));
     };
 
     xml.text("Provider", &token.host);
@@ -165,7 +182,11 @@ pub(super) fn assume_with_token(request: &Request<'_>, xml: &mut XmlWriter) -> R
         xml.text("Audience", audience);
     }
     if let Some(subject) = grant.claims.get("sub") {
-        xml.text("SubjectFromWebIdentityToken", subject);
+        let name = match request.parameters.get("Action") {
+            Some(WITH_CLIENT_GRANTS) => "SubjectFromToken",
+            _ => "SubjectFromWebIdentityToken",
+        };
+        xml.text(name, subject);
     }
     respond(request, xml, grant, Some(role))
 }
@@ -214,6 +235,16 @@ pub(super) fn trusts_token(role: &Parsed, view: &View, values: Values<'_>) -> bo
     let account = &view.verified.account;
     let mut callers = view.callers.iter();
     callers.all(|caller| trust(role, account, caller, ASSUME_WITH_TOKEN, values).is_some())
+}
+
+/// Returns whether the token has an unverified e-mail address, and the role would accept the token
+/// if that address were verified.
+pub(super) fn would_trust_email(role: &Parsed, view: &View, values: Values<'_>) -> bool {
+    let [with_address, _] = &view.callers[..] else {
+        return false;
+    };
+    let account = &view.verified.account;
+    trust(role, account, with_address, ASSUME_WITH_TOKEN, values).is_some()
 }
 
 /// Returns `None` unless a caller may assume a role with this action.

@@ -40,10 +40,6 @@ impl Server {
         };
 
         let sessions = sign_on.finish(&attempt, &code).await.map_err(refused)?;
-        if sessions.is_empty() {
-            let why = "you have signed in, but no role trusts you: ask for one of the groups";
-            return Err(refused(why.into()));
-        }
         let now_s = self.console.clock.wall_ms() / 1000;
         let show = |RoleSession {
                         role,

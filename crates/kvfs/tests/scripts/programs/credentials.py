@@ -51,9 +51,9 @@ def s3_routes():
 def iam_routes():
     names = re.findall(r'^    "(?:iam|sts)" (\w+) ', source("gateway/s3/src/iam/actions.rs"), re.MULTILINE)
     assert len(names) > 70
-    return [
-        Route("iam", "POST", "/", f"Action={name}".encode()) for name in names if name != "AssumeRoleWithWebIdentity"
-    ]
+    # These actions take an OIDC token, and ignore the signature.
+    unsigned = "AssumeRoleWithClientGrants", "AssumeRoleWithWebIdentity"
+    return [Route("iam", "POST", "/", f"Action={name}".encode()) for name in names if name not in unsigned]
 
 
 def other_routes():

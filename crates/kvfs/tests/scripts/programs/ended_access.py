@@ -36,6 +36,7 @@ assert credentials.variants("gateway/s3/src/access/policy/caller.rs", "Caller") 
 assert credentials.variants("gateway/s3/src/service/origin.rs", "Place") == {"Header", "Url", "Form"}
 assert set(re.findall(r'"sts" (\w+)', credentials.source("gateway/s3/src/iam/actions.rs"))) == {
     "AssumeRole",
+    "AssumeRoleWithClientGrants",
     "AssumeRoleWithWebIdentity",
     "GetCallerIdentity",
     "GetSessionToken",
@@ -109,6 +110,8 @@ class World:
 
         web = dict(RoleArn=f"arn:aws:iam::admin:role/{name}", WebIdentityToken=id_token(self.issuer, name))
         self.table["web identity"] = iam(None, "AssumeRoleWithWebIdentity", **web), {"provider"}, False
+        granted = iam(None, "AssumeRoleWithClientGrants", RoleArn=web["RoleArn"], Token=web["WebIdentityToken"])
+        self.table["client grants"] = granted, {"provider"}, False
         attempt = dict(
             issuer=self.issuer,
             redirect_uri="http://localhost/ui/",

@@ -1,13 +1,17 @@
 """A mock with the published rules of common OIDC providers: their tokens assume roles, and their people sign in."""
 
 import base64
+import contextlib
 import datetime
+import html
 import http.server
 import json
 import os
 import pathlib
 import re
 import shlex
+import socket
+import ssl
 import subprocess
 import threading
 import time
@@ -18,7 +22,7 @@ import urllib.request
 import boto3
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, utils
-from stores import KVFS, here, refusal
+from stores import KVFS, free_address, here, refusal, running, until
 
 ORIGIN = os.environ["AWS_ENDPOINT_URL"]
 DISCOVERY = "/.well-known/openid-configuration"
@@ -106,21 +110,15 @@ class Issuer:
 
     def add(self, *arguments, suffix="", code=0):
         """Returns the roles that `kvfs oidc add` creates, and its warnings or its error."""
-        command = [
-            KVFS,
-            "oidc",
-            "add",
-            self.url + suffix,
-            "--client-id",
-            "kvfs",
-            "--client-secret-env",
-            "SECRET",
-            *arguments,
-        ]
-        done = subprocess.run(command, env=os.environ | {"SECRET": SECRET}, capture_output=True, text=True, check=False)
-        assert done.returncode == code, done
-        self.printed = done.stdout
-        return re.findall(r"create the role \S+:role/(\S+)", done.stdout), done.stderr
+        client = ["--client-id", "kvfs", "--client-secret-env", "SECRET"]
+        self.printed, errors = kvfs("oidc", "add", self.url + suffix, *client, *arguments, code=code)
+        return re.findall(r"create the role \S+:role/(\S+)", self.printed), errors
+
+    def query(self, **more):
+        """Returns the parameters with which the console sends a person to the provider, or its error."""
+        attempt = dict(issuer=self.url, redirect_uri=f"{ORIGIN}/ui/", state="s", nonce="n", verifier="v" * 43, **more)
+        status, text = post("/v1/session/provider", json.dumps(attempt).encode())
+        return dict(urllib.parse.parse_qsl(json.loads(text)["url"].split("?")[1])) if status == 200 else text
 
     def sign_in(self, code="good"):
         """Returns the roles that the console offers, or its error."""
@@ -128,7 +126,7 @@ class Issuer:
             issuer=self.url, redirect_uri=f"{ORIGIN}/ui/", state="state", nonce="nonce", verifier="v" * 43, code=code
         )
         status, text = post("/v1/session/provider", json.dumps(attempt).encode())
-        return [it["role"] for it in json.loads(text)["roles"]] if status == 200 else text
+        return [it["role"] for it in json.loads(text)["roles"]] if status == 200 else json.loads(text)["error"]
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -146,6 +144,20 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
     def log_message(self, *_):
         pass
+
+
+def kvfs(*arguments, code=0, variables=None, cwd=None):
+    """Returns the output and the errors of a command."""
+    variables = variables or os.environ | {"SECRET": SECRET}
+    done = subprocess.run([KVFS, *arguments], env=variables, cwd=cwd, capture_output=True, text=True, check=False)
+    assert done.returncode == code, done
+    return done.stdout, done.stderr
+
+
+def run_printed_commands(error):
+    for line in re.findall(r"^aws iam update-assume-role-policy (.*)", error, re.MULTILINE):
+        name, _, document = shlex.split(line)
+        iam.update_assume_role_policy(RoleName=name.removeprefix("--role-name="), PolicyDocument=document)
 
 
 def post(path, body=b""):
@@ -359,9 +371,7 @@ def changed_issuer():
     subprocess.run([KVFS, "oidc", "remove", old], capture_output=True, check=True)
     _, error = issuer.add(*arguments, suffix=DISCOVERY, code=1)
     assert outcome(issuer.token(iss=new, groups=groups[:1])) == "AccessDenied"
-    for line in re.findall(r"^aws iam update-assume-role-policy (.*)", error, re.MULTILINE):
-        name, _, document = shlex.split(line)
-        iam.update_assume_role_policy(RoleName=name.removeprefix("--role-name="), PolicyDocument=document)
+    run_printed_commands(error)
     assert issuer.add(*arguments, suffix=DISCOVERY)[0] == []
     assert [outcome(issuer.token(iss=new, groups=[it])) for it in groups] == roles, roles
     print("the printed commands move each role to the new issuer")
@@ -379,9 +389,208 @@ def plain_endpoint():
     print("the doctor tells a plain endpoint from a plain address")
 
 
+def repeated_command():
+    issuer = Issuer("repeated")
+    issuer.in_token = {"groups": ["first"]}
+    issuer.add("--scopes=profile groups", "--group=first=readonly")
+    pathlib.Path("empty").touch()
+
+    def repeat(client, *arguments, url=issuer.url):
+        printed, warnings = kvfs("oidc", "add", url, "--client-id", client, *arguments)
+        return [it.removeprefix("done: ") for it in printed.splitlines() if "console" in it], warnings
+
+    for client, arguments, warning in [
+        ("kvfs", ["--group=second=readonly"], ""),
+        ("job", ["--no-console", "--subject=job=readonly"], ""),
+        ("job", ["--no-console", "--client-secret-file=empty", "--scopes=other"], "are ignored"),
+        ("job", [], "keeps its client kvfs"),
+    ]:
+        changes, warnings = repeat(client, *arguments)
+        assert issuer.sign_in() == ["first"], (arguments, issuer.sign_in())
+        assert issuer.query()["scope"] == "openid profile groups", arguments
+        assert changes == [] and warning in warnings and bool(warning) == bool(warnings), (changes, warnings)
+    assert outcome(issuer.token(aud="job", sub="job")) == "job"
+
+    assert repeat("kvfs", "--scopes=")[0] == ['change the console\'s scopes from "profile groups" to ""']
+    assert issuer.query()["scope"] == "openid" and issuer.sign_in() == ["first"]
+    removed = "remove the console's client secret"
+    assert repeat("kvfs", "--client-secret-file=empty") == ([removed], "")
+    assert "invalid_client" in issuer.sign_in()
+
+    # The secret goes neither to another client nor to another address.
+    issuer.add()
+    changes, warnings = repeat("other", "--scopes=")
+    assert changes == ["change the console's client from kvfs to other", removed] and "another client" in warnings
+    issuer.bearers.clear()
+    assert "invalid_client" in issuer.sign_in() and issuer.bearers == []
+    issuer.add()
+    moved = Issuer("moved")
+    moved.in_document = dict(issuer=issuer.url)
+    changes, warnings = repeat("kvfs", f"--issuer={issuer.url}", url=moved.url)
+    assert changes == [removed] and "another address" in warnings
+    assert "invalid_client" in issuer.sign_in() and moved.bearers == []
+
+    assert repeat("kvfs", "--no-console")[0] == ["end the console's sign-in with the client kvfs"]
+    assert "not set up for the console" in issuer.sign_in()
+    print("a repeated command keeps the console's client, secret and scopes, and prints each change")
+
+
+def explained_refusals():
+    issuer = Issuer("refusing")
+    issuer.add("--group=refused=readonly")
+    unverified = dict(email="ann@example.org", email_verified=False)
+    for claims, expected in [
+        (dict(groups=["/refused", "/x"]), 'the claim "groups", and your token has "/refused", "/x".'),
+        (dict(groups=["line\nbreak"]), '"line\\nbreak"'),
+        (dict(groups=[f"g{nth}" for nth in range(152)]), '"g49" and 102 more.'),
+        ({}, 'the claim "groups", which your token lacks.'),
+    ]:
+        issuer.in_token = claims | unverified
+        token = issuer.token(**issuer.in_token)
+        messages = [html.unescape(assume(token, role)["Message"]) for role in ("refused", "unknown")]
+        assert messages[0] == messages[1], messages
+        for message in issuer.sign_in(), messages[0]:
+            assert expected in message and "email" not in message and '"refused"' not in message, message
+    issuer.user_info = None
+    assert "invalid_token" in issuer.sign_in()
+
+    issuer.add("--groups-claim=email", "--group=ben@example.org=readonly")
+    assert "not verified" not in issuer.sign_in()
+    assert "not verified" in assume(issuer.token(**unverified | dict(email="ben@example.org")))["Message"]
+    assert "prompt" not in issuer.query() and issuer.query(asks_for_login=True)["prompt"] == "login"
+
+    def name_claim(params, **_):
+        params["body"]["KvfsPolicyClaim"] = "policy"
+
+    iam.meta.events.register("before-call.iam.CreateRole", name_claim)
+    create_role("by-claim", issuer, ("Allow", "StringEquals", "aud", "kvfs"))
+    iam.meta.events.unregister("before-call.iam.CreateRole", name_claim)
+    for claims, expected in (dict(policy=["/readonly"]), 'has "/readonly".'), ({}, "lacks that claim"):
+        assert expected in html.unescape(assume(issuer.token(**claims), "by-claim")["Message"]), claims
+    print("a refusal shows the claims that the roles test, and blames the address only if that is the cause")
+
+
+def second_roles():
+    issuer = Issuer("paths")
+    assert issuer.add("--group=sales=readonly", "--group=/presales=readonly")[1] == ""
+    others = []
+    for group in "/sales", "/europe/sales":
+        (role,), warning = issuer.add(f"--group={group}=readonly")
+        assert 'the role sales trusts "sales"' in warning and role in warning, warning
+        others.append(role)
+    (wide,), _ = issuer.add("--group=/europe/*=readonly")
+
+    def named(role):
+        return set(re.findall(r"kvfs user revoke (\S+) --role", kvfs("user", "revoke", role, "--role")[1]))
+
+    assert named("sales") == set(others)
+    assert named("europe-sales") == {"sales", wide}
+    assert named("presales") == set()
+    print("a second role for a group causes a warning, and a revocation names the group's other roles")
+
+
+def changed_claim():
+    issuer = Issuer("claims")
+    groups = ["p q", "p:q"]
+    arguments = [f"--group={it}=readonly" for it in groups]
+    roles, _ = issuer.add(*arguments)
+    for options, claims in [
+        (["--client-id=kvfs", "--groups-claim=realm.roles"], lambda group: dict(realm=dict(roles=[group]))),
+        (["--client-id=job", "--no-console"], lambda group: dict(aud="job", groups=[group])),
+    ]:
+        command = ["oidc", "add", issuer.url, *options, *arguments]
+        _, error = kvfs(*command, code=1)
+        assert outcome(issuer.token(**claims(groups[0]))) == "AccessDenied"
+        run_printed_commands(error)
+        assert [outcome(issuer.token(**claims(it))) for it in groups] == roles, error
+        kvfs(*command)
+    print("the printed commands move each role to another claim or client")
+
+
+def other_issuers():
+    for name, stated, in_token in [
+        ("inner", "https://inner.test/staff", "https://public.test/staff"),
+        ("common", "https://login.test/{tenantid}/v2.0", "https://login.test/1234/v2.0"),
+    ]:
+        issuer = Issuer(name)
+        issuer.in_document = dict(issuer=stated)
+        _, warning = kvfs("oidc", "add", issuer.url + DISCOVERY, "--client-id", name)
+        assert ("only a template" in warning) == (name == "common"), warning
+        message = assume(issuer.token(iss=in_token, aud=name))["Message"]
+        assert stated in message and in_token in message and "--hostname" in message, message
+        assert stated not in assume(issuer.token(iss=in_token, aud="stranger"))["Message"]
+
+    os.symlink(KVFS, "minio")
+    os.mkdir("volume")
+    address, home = free_address(), dict(PATH=os.environ["PATH"], HOME=os.path.abspath("volume"))
+    settings = dict(MINIO_IDENTITY_OPENID_CONFIG_URL=issuer.url + DISCOVERY, MINIO_IDENTITY_OPENID_CLIENT_ID="kvfs")
+    settings |= dict(KVFS_CLUSTER_ADDR=free_address(), KVFS_RESERVE_BYTES="0")
+    with running(["./minio", "server", "--address", address, "volume/data"], log="minio.log", env=home | settings):
+        until(lambda: "only a template" in pathlib.Path("minio.log").read_text())
+    print("a token with another name of its provider is refused with both names")
+
+
+def client_grants():
+    issuer = Issuer("grants")
+    issuer.add("--group=granted=readonly")
+    for group, expected in ("granted", "<SubjectFromToken>ann<"), ("other", "<Code>AccessDenied<"):
+        query = dict(Action="AssumeRoleWithClientGrants", Token=issuer.token(groups=[group]), DurationSeconds=900)
+        _, text = post("/?" + urllib.parse.urlencode(query))
+        assert expected in text and ("assumed-role/granted/" in text) == (group == "granted"), text
+    print("MinIO's AssumeRoleWithClientGrants gets the role that trusts the token")
+
+
+def private_ca():
+    request = "req -x509 -newkey rsa:2048 -nodes -keyout id.key -out id.pem -subj /CN=provider"
+    request += " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+    subprocess.run(["openssl", *request.split()], check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain("id.pem", "id.key")
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+    server.socket = context.wrap_socket(server.socket, server_side=True)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    url = f"https://127.0.0.1:{server.server_port}"
+    _, error = kvfs("oidc", "add", url, "--client-id=kvfs", code=2)
+    assert "KVFS_OIDC_CA_FILE on all servers, and restart" in error and "kvfs login" not in error, error
+    assert "kvfs login --ca" in kvfs("status", "--endpoint", url, code=5)[1]
+
+    # The store has no part in it if the provider answers without TLS.
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+
+        def answer():
+            with listener.accept()[0] as connection:
+                connection.sendall(b"HTTP/1.0 400 Bad Request\r\n\r\n")
+                with contextlib.suppress(OSError):
+                    while connection.recv(4096):
+                        pass
+
+        threading.Thread(target=answer, daemon=True).start()
+        _, error = kvfs("oidc", "add", f"https://127.0.0.1:{listener.getsockname()[1]}", "--client-id=kvfs", code=2)
+    assert "does not speak TLS" in error and "hint:" not in error, error
+    print("a TLS problem between the server and a provider gets no hint for the command's own connection")
+
+
+def without_key():
+    os.mkdir("elsewhere")
+    pathlib.Path("elsewhere/file").write_text("text")
+    variables = dict(KVFS_ENDPOINT=ORIGIN, HOME=os.path.abspath("elsewhere"))
+    for command, code in ("ls", 4), ("stat homes/a", 4), ("cp file s3://homes/", 1):
+        printed = "".join(kvfs(*command.split(), code=code, variables=variables, cwd="elsewhere"))
+        assert "no access key" in printed and "URL key" not in printed, printed
+    _, error = kvfs("ls", code=4, variables=variables | dict(AWS_WEB_IDENTITY_TOKEN_FILE="file"), cwd="elsewhere")
+    assert "assume-role-with-web-identity" in error, error
+    _, error = kvfs("ls", code=4, variables=variables | dict(EDGE_URLKEY_SECRET="wrong"), cwd="elsewhere")
+    assert "does not know the URL key" in error, error
+    print("a command without a key says so")
+
+
 mock = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
 threading.Thread(target=mock.serve_forever, daemon=True).start()
 for part in sign_in, user_info, keycloak, patterns_and_names, addresses, tokens, closed_keys, added_again:
     part()
 changed_issuer()
 plain_endpoint()
+for part in repeated_command, explained_refusals, second_roles, changed_claim, other_issuers, client_grants:
+    part()
+private_ca()
+without_key()

@@ -17,6 +17,7 @@ use serde_json::json;
 
 use super::grants;
 use super::key_format::NewKey;
+use super::oidc::trust::warn_about_other_roles;
 use super::replicate::ReplicationPermissions;
 use crate::bucket_settings::Settings;
 use crate::identities::iam::permissions::{self, BucketPermissions, Holder};
@@ -192,6 +193,9 @@ impl User {
                     &[holder.pair()],
                 )
                 .await?;
+                if role {
+                    warn_about_other_roles(&iam, &name).await;
+                }
             }
             Self::Remove { name } => {
                 // An administrator may not remove a user with operator permissions, but may delete

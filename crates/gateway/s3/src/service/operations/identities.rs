@@ -87,8 +87,8 @@ pub(in crate::service) async fn respond_to(
     // These cells are set only here, so setting them cannot fail.
     audit.action.set(action.operation).ok();
 
-    let (signer, caller) = if action.name == "AssumeRoleWithWebIdentity" {
-        let caller = token_holder(s3_service, &parameters).await?;
+    let (signer, caller) = if let Some(name) = iam::token_parameter(action.name) {
+        let caller = token_holder(s3_service, &parameters, parameters.required(name)?).await?;
         audit
             .caller
             .set((caller.clone(), String::new(), "token"))
@@ -282,8 +282,11 @@ pub(in crate::service) async fn authenticate(
     Ok(signer)
 }
 
-async fn token_holder(s3_service: &S3Service, parameters: &Parameters) -> Result<Caller> {
-    let token = parameters.required("WebIdentityToken")?;
+async fn token_holder(
+    s3_service: &S3Service,
+    parameters: &Parameters,
+    token: &str,
+) -> Result<Caller> {
     let wrong = |text| {
         invalid(format!(
             "RoleArn is {}; expected arn:aws:iam::{ADMIN}:role/NAME.",

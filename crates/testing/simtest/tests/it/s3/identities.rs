@@ -74,15 +74,17 @@ fn a_user_without_policies_is_refused_everything() {
                 action.name,
                 "RoleArn=arn:aws:iam::alice:role/r&RoleSessionName=s",
             );
+            let tokens = "WebIdentityToken=a.b.c&Token=a.b.c";
             for user in ["ann", "-"] {
                 let expected = match name {
-                    "AssumeRoleWithWebIdentity" => "400 InvalidIdentityToken",
+                    "AssumeRoleWithWebIdentity" | "AssumeRoleWithClientGrants" => {
+                        "400 InvalidIdentityToken"
+                    }
                     // It needs no permission, and takes none of these parameters.
                     "GetCallerIdentity" if user == "ann" => continue,
                     _ => "403 AccessDenied",
                 };
-                let all =
-                    format!("Action={name}&UserName=ann&RoleName=r&{role}&WebIdentityToken=a.b.c");
+                let all = format!("Action={name}&UserName=ann&RoleName=r&{role}&{tokens}");
                 run.line(&format!("{user} POST / | {all} -> {expected}"))
                     .await;
             }

@@ -87,6 +87,7 @@ async fn store() -> (Run, Arc<Cluster>) {
     let new = NewIssuer {
         issuer,
         client_secret: None,
+        keeps_client_secret: false,
     };
     issuers::put(&*store, &providers(run.clock.clone()), &new)
         .await
@@ -319,6 +320,7 @@ fn fetched_keys_end_with_their_issuer() {
         let new = NewIssuer {
             issuer: issuers::list(&*store).await.unwrap().remove(0),
             client_secret: None,
+            keeps_client_secret: false,
         };
         assert!(accepts(0).await);
 

@@ -111,7 +111,7 @@ impl<'a> OtherKvfs<'a> {
         let targets = self.get(&TARGETS, &[]).await?.into_iter();
         list(report, "webhooks", targets.map(|target| target.name));
         let issuers = self.get(&ISSUERS, &[]).await?.into_iter();
-        list(report, "OIDC issuers", issuers.map(|issuer| issuer.url));
+        list(report, "OIDC issuers", issuers.map(|info| info.issuer.url));
         Ok(())
     }
 

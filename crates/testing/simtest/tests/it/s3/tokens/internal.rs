@@ -71,6 +71,7 @@ impl Setup {
         let new = NewIssuer {
             issuer,
             client_secret: None,
+            keeps_client_secret: false,
         };
         let added = issuers::put(&*self.run.store, &self.providers, &new).await;
         added.map_or_else(|error| error.message.into(), |_| String::new())
@@ -181,6 +182,7 @@ fn the_issuer_comes_from_the_named_document() {
                 .contains("not a valid URL")
         );
         let left = issuers::remove(&*setup.run.store, INTERNAL).await.unwrap();
+        let left = Vec::from_iter(left.into_iter().map(|info| info.issuer));
         assert_eq!(json!(left), stored);
     });
 }

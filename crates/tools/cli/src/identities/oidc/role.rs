@@ -1,0 +1,227 @@
+//! The role that `kvfs oidc add` creates for a group or a subject.
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+use sha2::{Digest, Sha256};
+
+use super::trust::{Members, Trust};
+use crate::identities::iam::Iam;
+use crate::identities::iam::permissions::{self, BucketPermissions, Holder};
+use crate::output::terminal::OneLine;
+
+/// The longest session of a role for people: a working day, in seconds.
+const WORKING_DAY_S: &str = "28800";
+
+/// The longest name of a role, in characters.
+const MAX_NAME: usize = 64;
+
+/// A role for the tokens in which a claim has a value.
+pub(super) struct Role<'a> {
+    claim: &'a str,
+    value: &'a str,
+    buckets: BucketPermissions,
+    policies: Vec<(String, String)>,
+}
+
+/// The result of setting up a role.
+pub(super) enum Outcome {
+    /// The role with this name is new.
+    Created(String),
+    /// The role has existed, and now has the permissions.
+    Updated,
+    /// The role has another trust policy, and is unchanged. These shell lines replace that policy.
+    TrustsOthers(String),
+}
+
+impl<'a> Role<'a> {
+    pub fn parse(claim: &'a str, text: &'a str, all: &[(String, String)]) -> Result<Self> {
+        let wrong = || format!("expected NAME=PERMISSIONS, such as staff=readonly, not {text:?}");
+        let (value, list) = text
+            .rsplit_once('=')
+            .filter(|parts| !parts.0.is_empty())
+            .with_context(wrong)?;
+        let (mut read, mut write, mut names) = (Vec::new(), Vec::new(), Vec::new());
+        for permission in list.split(',').map(str::trim) {
+            match permission.split_once(':') {
+                Some(("read", place)) => read.push(place.into()),
+                Some(("write", place)) => write.push(place.into()),
+                _ => names.push(permission.into()),
+            }
+        }
+        Ok(Self {
+            claim,
+            value,
+            buckets: permissions::bucket_permissions(&read, &write)?,
+            policies: permissions::resolve(all, &names)?,
+        })
+    }
+
+    /// Returns whether the condition on the claim is a pattern, and its value.
+    fn condition(&self) -> (bool, String) {
+        let value = self.value.replace('$', "${$}");
+        let parts: Vec<_> = value.split("\\*").collect();
+        if !parts.iter().any(|part| part.contains('*')) {
+            return (false, parts.join("*"));
+        }
+        // Do not treat a lone `*` as a pattern. A public provider gives tokens to anybody, who
+        // could then assume the role.
+        if value.chars().all(|character| character == '*') {
+            eprintln!(
+                "warning: {value} alone is not a pattern, because it would trust all tokens of the \
+                 provider. Add a fixed part, as in repo:ORG/*"
+            );
+            return (false, value);
+        }
+        let parts: Vec<_> = parts.iter().map(|part| part.replace('?', "${?}")).collect();
+        (true, parts.join("${*}"))
+    }
+
+    /// Returns the usual name of the role, and a fallback name that is unique to this claim value.
+    fn names(&self) -> [String; 2] {
+        let name = self
+            .value
+            .trim_start_matches("system:serviceaccount:")
+            .trim_start_matches('/');
+        let name = name.replace(
+            |character: char| !character.is_ascii_alphanumeric() && !".@_-".contains(character),
+            "-",
+        );
+        let end = |text: &str| text[text.len().saturating_sub(MAX_NAME)..].to_string();
+        let hash = domain::id::hex(&Sha256::digest(self.value)[..4]);
+        let stem = Some(name.trim_matches('-')).filter(|stem| !stem.is_empty());
+        [
+            end(&name),
+            end(&format!("{}-{hash}", stem.unwrap_or("role"))),
+        ]
+    }
+
+    /// Creates the role for the tokens of a provider's client, and gives it its permissions.
+    pub async fn set_up(
+        self,
+        iam: &mut Iam,
+        account: &str,
+        provider: &str,
+        client_id: &str,
+    ) -> Result<Outcome> {
+        let (is_pattern, value) = self.condition();
+        let trust = Trust {
+            client_id: client_id.into(),
+            members: Members {
+                provider: provider.into(),
+                claim: self.claim.into(),
+                value,
+                is_pattern,
+            },
+        };
+
+        // Different groups or subjects can map to the same role name. Recognize the roles that this
+        // command has created, for this one or for another.
+        let is_own =
+            |known: &Value| Trust::parse(known).is_some_and(|known| known.has_value_of(&trust));
+        let is_for_another =
+            |known: &Value| Trust::parse(known).is_some_and(|known| known.has_claim_of(&trust));
+        let [usual, unique] = self.names();
+        let of_usual = trust_of(iam, &usual).await?;
+        let of_unique = trust_of(iam, &unique).await?;
+        let has_unique = of_unique.as_ref().is_some_and(is_own);
+        let keeps_usual = match &of_usual {
+            Some(known) => is_own(known) || !(has_unique || is_for_another(known)),
+            None => self.value.is_ascii() && of_unique.is_none(),
+        };
+        let (name, known) = if keeps_usual {
+            (&usual, of_usual)
+        } else {
+            (&unique, of_unique)
+        };
+        let role = Holder { kind: "Role", name };
+
+        let policy = trust.to_json();
+        let text = policy.to_string();
+        let outcome = match known {
+            None => {
+                let what = format!("create the role arn:aws:iam::{account}:role/{name}");
+                // The role's name may not show who can assume the role, so its description does.
+                let description: String = format!("{}: {}", self.claim, self.value)
+                    .chars()
+                    .filter(|character| !character.is_control())
+                    .take(255)
+                    .collect();
+                let pairs = [
+                    role.pair(),
+                    ("AssumeRolePolicyDocument", &text),
+                    ("MaxSessionDuration", WORKING_DAY_S),
+                    ("Description", &description),
+                ];
+                iam.change(what, "CreateRole", &pairs).await?;
+                Outcome::Created(name.clone())
+            }
+            // With another trust policy, the subjects that the role already trusts would get the
+            // new permissions.
+            Some(known) if known != policy => {
+                return Ok(Outcome::TrustsOthers(replacement(name, &known, &text)));
+            }
+            Some(_) => {
+                // Save the unchanged policy again. A policy that an earlier release has stored sees
+                // only the top-level claims of a token. Saving it anew lets it match nested claims
+                // too.
+                let pairs = [role.pair(), ("PolicyDocument", &text)];
+                iam.call("UpdateAssumeRolePolicy", &pairs).await?;
+                self.warn_about_other_permissions(iam, role).await?;
+                Outcome::Updated
+            }
+        };
+        role.add_buckets(iam, &self.buckets).await?;
+        role.attach(iam, &self.policies).await?;
+        Ok(outcome)
+    }
+
+    /// Warns about the permissions of an existing role that the command line does not name. The
+    /// role can be left over from a provider that was removed.
+    async fn warn_about_other_permissions(&self, iam: &Iam, role: Holder<'_>) -> Result<()> {
+        let mut buckets = role.buckets(iam).await?;
+        buckets.retain(|place, permission| self.buckets.get(place) < Some(permission));
+        let mut attached = role.attached(iam).await?;
+        attached.retain(|_, arn| self.policies.iter().all(|policy| policy.1 != *arn));
+        let mut inline = role.inline_names(iam).await?;
+        inline.retain(|name| name != permissions::BUCKETS);
+
+        let policies = attached.into_keys().chain(inline);
+        let mut others: Vec<_> = policies.map(|name| format!("policy {name}")).collect();
+        others.extend((!buckets.is_empty()).then(|| permissions::describe(&buckets)));
+        if !others.is_empty() {
+            let others = OneLine(others.join(", "));
+            eprintln!(
+                "warning: the {role} also keeps these permissions: {others}. Remove them in the \
+                 console, or with `aws iam`"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Returns the shell lines that describe a role's trust policy `known`, and replace it with `text`.
+fn replacement(name: &str, known: &Value, text: &str) -> String {
+    let trusted = match Trust::parse(known) {
+        Some(Trust { client_id, members }) => format!(
+            "trusts {}, from the client {client_id} of {}",
+            members.describe(),
+            members.host()
+        ),
+        None => format!(
+            "was not created by this command. Check it first: aws iam get-role --role-name={name}"
+        ),
+    };
+    format!(
+        "# The role {name} {}\naws iam update-assume-role-policy --role-name={name} \
+         --policy-document '{}'",
+        OneLine(trusted),
+        text.replace('\'', "'\\''")
+    )
+}
+
+/// Returns the trust policy of a role, or `None` if there is no such role.
+async fn trust_of(iam: &Iam, name: &str) -> Result<Option<Value>> {
+    let found = iam.find("GetRole", &[("RoleName", name)]).await?;
+    let text = found.map(|result| result.child("Role").policy("AssumeRolePolicyDocument"));
+    Ok(text.map(|text| serde_json::from_str(&text)).transpose()?)
+}

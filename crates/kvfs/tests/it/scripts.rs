@@ -76,6 +76,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "offsite_into_bucket.py",
     "one_server.py",
     "online_restores.py",
+    "private_ca.py",
     "replication_rules.py",
     "reports.py",
     "rolled_back_site.py",

@@ -18,12 +18,13 @@ const SOAK_PACKAGES: &[(Need, &str)] = &[
     (needs::JAVA, "default-jdk-headless"),
     (needs::MAVEN, "maven"),
     (needs::SLAPD, "slapd"),
+    (Need::Program("jq"), "jq"),
     (Need::Program("ldapmodify"), "ldap-utils"),
 ];
 
 /// The packages of soak tests that come from conda-forge. Debian's Go is too old for the AWS SDK.
-const SOAK_CONDA: &str = "etcd garage go-nocgo kubernetes-helm kubernetes-server minio-client \
-    minio-server opentofu seaweedfs traefik";
+const SOAK_CONDA: &str = "caddy etcd garage go-nocgo kubernetes-helm kubernetes-server \
+    minio-client minio-server opentofu seaweedfs traefik";
 
 /// As root on Debian, installs the missing programs. On a terminal, asks first.
 pub fn provide(root: &Path) -> Result<()> {

@@ -39,6 +39,7 @@ fn browser_uploads_through_reverse_proxies_soak() {
     let needs = [
         Need::Program("nginx"),
         Need::Program("traefik"),
+        Need::Program("caddy"),
         Need::Program("chromium"),
     ];
     scenario::run(&needs, proxies());

@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use harness::scenario;
 use needs::Need;
+use tokio::process::Command;
 
 use crate::releases::{LAST_RELEASE, RELEASE_0_3, Release};
 use crate::scripts::{self, BENCHMARK, BOTO3};
@@ -54,7 +55,11 @@ fn user_check_agrees_with_real_requests_soak() {
 
 #[test]
 fn defaults_of_common_oidc_providers_work() {
-    let needs = [BOTO3, Need::Python("cryptography")];
+    let needs = [
+        BOTO3,
+        Need::Python("cryptography"),
+        Need::Program("openssl"),
+    ];
     scenario::run(&needs, providers());
 }
 
@@ -92,6 +97,23 @@ fn single_sign_on_works_with_an_internal_provider_soak() {
 
 #[test]
 #[ignore = "soak test"]
+fn single_sign_on_works_with_keycloak_and_ldap_soak() {
+    let needs = [
+        BOTO3,
+        needs::JAVA,
+        needs::MAVEN,
+        needs::SLAPD,
+        Need::Program("ldapmodify"),
+        Need::Program("chromedriver"),
+        Need::Program("aws"),
+        Need::Program("curl"),
+        Need::Program("jq"),
+    ];
+    scenario::run(&needs, keycloak());
+}
+
+#[test]
+#[ignore = "soak test"]
 fn users_cost_little_more_than_accounts_timed_soak() {
     scenario::run(&[BENCHMARK, BOTO3], scripts::benchmark("identity_speed.py"));
 }
@@ -113,6 +135,23 @@ async fn providers() -> Result<()> {
         &token,
     )
     .await
+}
+
+/// Follows the manual's recipe for Keycloak. Maven runs here, because it needs the user's settings.
+async fn keycloak() -> Result<()> {
+    let home = tempfile::tempdir()?;
+    let directory = home.path().display();
+    let copied = Command::new("mvn")
+        .args(["--batch-mode", "--quiet"])
+        .arg("org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy")
+        .arg("-Dartifact=org.keycloak:keycloak-quarkus-dist:26.7.3:tar.gz")
+        .arg(format!("-DoutputDirectory={directory}"))
+        .current_dir(home.path())
+        .output()
+        .await?;
+    ensure!(copied.status.success(), "mvn: {copied:?}");
+    let script = format!("keycloak.py {directory}");
+    scripts::run(Path::new("/usr/bin/python3"), &script, home.path(), &[]).await
 }
 
 /// Manages identities with OpenTofu. Installs it from conda-forge, unless `TOFU_PLUGINS` is set.

@@ -1,6 +1,7 @@
 """boto3 and a page in Chromium use the store through the proxies of the manual, over TLS."""
 
 import contextlib
+import gzip
 import http.client
 import http.server
 import json
@@ -57,6 +58,13 @@ def traefik(port):
     (HERE / "traefik.yml").write_text(static)
     (HERE / "kvfs.yml").write_text(routes)
     return ["traefik", "--configFile", "traefik.yml"]
+
+
+def caddy(port):
+    (block,) = configurations("caddyfile", port)
+    options = "{\nadmin off\npersist_config off\nauto_https off\ndefault_bind 127.0.0.1\n}\n"
+    (HERE / "Caddyfile").write_text(options + block)
+    return ["caddy", "run", "--config", "Caddyfile"]
 
 
 @contextlib.contextmanager
@@ -135,6 +143,14 @@ def check(port, bucket):
     for claim in ({"X-Forwarded-For": CLIENT}, {"Forwarded": f"for={CLIENT}"}):
         assert status(port, f"/{bucket}/plain", claim, source="127.0.0.8") == 403, claim
 
+    # If the client names no encoding, Traefik asks for gzip itself, and unpacks the response. The others must not.
+    packed = gzip.compress(bytes(5000))
+    s3.put_object(Bucket=bucket, Key="in/packed", Body=packed, ContentEncoding="gzip")
+    connection = http.client.HTTPSConnection("127.0.0.1", port, context=ssl.create_default_context(cafile="cert.pem"))
+    connection.putrequest("GET", f"/{bucket}/in/packed", skip_accept_encoding=True)
+    connection.endheaders()
+    assert connection.getresponse().read() == (bytes(5000) if bucket == "traefik" else packed)
+
     rule = dict(
         AllowedOrigins=["*"], AllowedMethods=["GET", "PUT", "POST"], AllowedHeaders=["*"], ExposeHeaders=["Location"]
     )
@@ -147,7 +163,7 @@ def check(port, bucket):
 
 request = "req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem -subj /CN=proxy -addext subjectAltName=IP:127.0.0.1"
 subprocess.run(["openssl", *request.split()], check=True, capture_output=True)
-for proxy in (nginx, traefik):
+for proxy in (nginx, traefik, caddy):
     with socket.create_server(("127.0.0.1", 0)) as probe:
         free = probe.getsockname()[1]
     with running(proxy(free)):

@@ -85,7 +85,8 @@ function change(name, value, moment = present()) {
     value.forEach(one => address.append(name, one));
   } else if (value) address.set(name, value);
   else address.delete(name);
-  if (name === 'story') address.delete('then');
+  // Faults and planted bugs belong to the story in which the reader has added them.
+  if (name === 'story') for (const part of ['then', 'plant', 'sabotage']) address.delete(part);
   setMoment(address, moment);
   history.pushState(null, '', `?${address}`);
   load();
@@ -159,7 +160,7 @@ addEventListener('keydown', press => {
 const sign = path => svg`<path d=${path}/>`;
 const signs = { play: sign('M3 1.5v11l9-5.5z'), pause: sign('M3 2h3v10H3zM8 2h3v10H8z'), back: sign('M11 1.5v11L4 7zM2 2h2v10H2z'), next: sign('M3 1.5v11L10 7zM10 2h2v10h-2z') };
 const icon = (label, shape, action) => html`<button class="icon" aria-label=${label} @click=${action}><svg width="14" height="14" aria-hidden="true">${shape}</svg></button>`;
-const choice = (values, chosen) => values.map(([value, text]) => html`<option value=${value} ?selected=${value === chosen}>${text}</option>`);
+const choice = (values, chosen) => values.map(([value, text]) => html`<option value=${value} .selected=${value === chosen}>${text}</option>`);
 
 function page() {
   const state = stateAt(recording, player.x);

@@ -55,7 +55,34 @@ async fn visit(browser: &Browser) -> Result<()> {
         .filter(one => !/recording\\?|stories$/.test(one.name)) \
         .reduce((sum, one) => sum + one.encodedBodySize, 0)";
     let bytes = browser.value(size).await?.as_u64().context("no size")?;
-    at_most("files of the page", bytes, 80_000, "bytes")
+    at_most("files of the page", bytes, 80_000, "bytes")?;
+    bugs_end_with_their_story(browser, &url).await
+}
+
+/// Plants a bug of the simulator and that of a script, and chooses another story after each.
+async fn bugs_end_with_their_story(browser: &Browser, url: &str) -> Result<()> {
+    const STORIES: &str = "document.querySelector('.choose select')";
+    const BUGS: &str = "document.querySelector('.rules + label select')";
+    let choose = |list: &str, value: &str| {
+        format!("Object.assign({list}, {{ value: '{value}' }}).dispatchEvent(new Event('change'))")
+    };
+
+    browser.open(&format!("{url}/?story=alpha")).await?;
+    for (bug, story) in [
+        ("early-answers", "replication-survives-a-dead-node"),
+        ("sabotage", "any-m-shards-may-be-lost"),
+    ] {
+        browser.value(&choose(BUGS, bug)).await?;
+        let is_loaded = "document.querySelector('aside [role=status]').textContent === ''";
+        browser.until(is_loaded).await?;
+        browser.value(&choose(STORIES, story)).await?;
+        browser.until(is_loaded).await?;
+
+        let address = browser.value("location.search").await?;
+        ensure!(address == format!("?story={story}"), "{bug}: {address}");
+        browser.until(&format!("{BUGS}.value === ''")).await?;
+    }
+    Ok(())
 }
 
 /// Opens all views and measures the speed. Pictures go to the directory in `PICTURES`, if it is

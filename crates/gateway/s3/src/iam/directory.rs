@@ -248,6 +248,12 @@ impl Directory {
         ))
     }
 
+    /// Returns whether a user has the policy [`DISABLED`](super::DISABLED).
+    pub fn is_disabled(&self, account: &str, name: &str) -> bool {
+        let user = self.account(account).named(Kind::User, name);
+        user.is_some_and(|user| user.entity.inline.contains_key(super::DISABLED))
+    }
+
     /// Returns the name of the user who has an access key in this account.
     pub fn user_of_key(&self, account: &str, id: &str) -> Option<&str> {
         let (key, _) = &**self

@@ -8,6 +8,7 @@ use super::parameters::{Parameters, shown};
 use super::rows::{self, Entity, Kind, Managed, Provider, Row};
 use super::{Directory, Identities};
 use crate::access::arn::{Arn, account_number, is_account};
+use crate::access::caller::Member;
 use crate::access::{
     AccessRequest, Budget, Caller, Case, MemberKind, Scope, Values, Verdict, authorize,
 };
@@ -132,7 +133,15 @@ impl<'a> Request<'a> {
 
     /// Fails unless the caller's own policies allow `action` on `resource`.
     pub(super) fn authorize(&self, action: &str, resource: &str) -> Result<()> {
+        let name = self.caller.name();
+        let is_user = |member: &Member| member.kind == MemberKind::User;
+        let is_disabled = self.caller.member().is_some_and(is_user)
+            && self.directory.is_disabled(self.account_name(), &name);
         match self.own_permission(action, resource) {
+            Verdict::DeniedBy(_) if is_disabled => {
+                let message = format!("{action} is denied, because the user {name} is disabled.");
+                Err(S3Error::new(Code::AccessDenied, message))
+            }
             Verdict::DeniedBy(source) => {
                 let statement = source.policy.describe(source.statement);
                 let message = format!("{action} is denied by {statement} of {}.", source.label);

@@ -173,6 +173,10 @@ def suspended_user(b):
     run("user list", "(disabled)")
     for line in [f"ls {b}", "disk list", "user enable ann", "user key ann"]:
         run(line, code=4, **ann)
+    for line in [f"ls {b}", f"rm {b}/a"]:
+        run(line, "The user ann is disabled", code=4, **ann)
+        assert "minio" not in run("why", "The user ann was disabled", "kvfs user enable ann")
+    run("user key ann", "the user ann is disabled", code=4, **ann)
     run("user enable ann", f"{leaked} stays disabled")
     run(f"ls {b}", **ann)
     for verb in ["info", "disable", "enable"]:

@@ -189,7 +189,7 @@ def closed_source():
     assert not is_public("closed")
 
 
-def unreadable_policies():
+def unreadable_policies() -> None:
     """Another account cannot read a policy, and must still not copy private objects into a public bucket."""
     key = json.loads(stores.operate("keys", "create", "partner", "--output", "json", directory="."))
     partner = stores.Store(here.url, key["id"], key["secret"])
@@ -210,7 +210,7 @@ def unreadable_policies():
         report = source.imported(f"s3://{bucket}", code=10, variables=source.variables() | partner.as_own())[bucket]
         assert report["copied"] == copied and reason in str(report["differences"]), report
 
-    def as_partner(*arguments):
+    def as_partner(*arguments: str) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
             [stores.KVFS, *arguments], env=os.environ | partner.as_own(), capture_output=True, text=True, check=False
         )

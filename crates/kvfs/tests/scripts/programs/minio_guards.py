@@ -72,6 +72,15 @@ def each_call_needs_its_right(root):
     ok(manager, "GET groups")
 
 
+def null_is_an_absent_field(root: stores.Store) -> None:
+    """MinIO's admin client for Java writes null for each field that is not set."""
+    ok(root, "PUT add-user?accessKey=java", dict(secretKey="secret-of-java", status="enabled", policy=None), True)
+    group = dict(group="of-java", groupStatus=None, members=None)
+    for is_remove, groups in (None, ["of-java"]), (True, []):
+        ok(root, "PUT update-group-members", group | dict(isRemove=is_remove))
+        assert [name for name in json.loads(ok(root, "GET groups")) or [] if name == "of-java"] == groups
+
+
 def keys_keep_their_limits(root):
     ann = add_user(root, "ann", "readonly")
     job = add_key(root, "job", targetUser="ann")
@@ -233,7 +242,8 @@ with InPlace("volume") as server:
     assert status(server.ready().s3.head_bucket, Bucket="later") == 404
     assert reads(with_key(server.store, "limited")) and not reads(with_key(server.store, "limited"), "b")
     assert " access: " not in server.output()
-with InPlace("volume", KVFS_LOG="info") as server:
+# An application's variables in a shared file do not stop the start.
+with InPlace("volume", KVFS_LOG="info", MINIO_AUDIT_BUCKET="audit", MINIO_POLICY_NAME="app") as server:
     s3 = server.ready().s3
     # A path that ends like /readyz is no health check.
     for key, size in ("photo", 54_321), ("dump.gz", 3 << 20):
@@ -252,6 +262,16 @@ with InPlace(
             send(f"{url}/inbox/{domain}")[0] == 403
             and status(server.store.s3.head_object, Bucket="inbox", Key=domain) == 200
         )
+# MinIO accepts symbols and spaces in the id of its root key. The second id replaces the first.
+for name in "Shop!", "my $hop: 'a\\b' <%41&\"c\">":
+    with InPlace("volume", MINIO_ROOT_USER=name, MINIO_BROWSER="on") as server:
+        server.store = stores.Store(server.store.url, name, server.store.secret)
+        root = server.ready()
+        assert send(root.s3.generate_presigned_url("get_object", dict(Bucket="docs", Key="photo")))[0] == 200
+        assert admin(root, "GET list-users")[0] == 200
+        login = json.dumps(dict(id=name, secret=root.secret)).encode()
+        assert send(f"{root.url}/v1/session", "POST", login, {"Content-Type": "application/json"})[0] == 200
+        assert ("Shop!" in server.kvfs("keys", "list")[1]) == (name == "Shop!")
 with InPlace("new", MINIO_STORAGE_CLASS_STANDARD="EC:x") as server:
     assert "EC:1 to EC:8" in server.refusal()
 with InPlace("refused", MINIO_AUDIT_WEBHOOK_ENABLE="on") as server:
@@ -260,6 +280,7 @@ with InPlace("refused", MINIO_AUDIT_WEBHOOK_ENABLE="on") as server:
 # `kvfs server` has the calls too, until it has a bucket `minio`. It has no root key here.
 here = stores.here()
 add_user(here, "ann", "readwrite").s3.create_bucket(Bucket="docs")
+null_is_an_absent_field(here)
 assert admin(here, "GET info")[0] == admin(with_key(here, "ann"), "PUT add-service-account")[0] == 403
 here.s3.create_bucket(Bucket="minio")
 here.s3.put_object(Bucket="minio", Key="admin/v3/groups", Body=b"an object")

@@ -52,12 +52,13 @@ enum Unsaved {
 }
 
 /// Writes each readable object as the file `to/BUCKET/KEY`, and each old version as
-/// `to/_versions/ID/BUCKET/KEY`. `to` must be empty or absent.
+/// `to/_versions/ID/BUCKET/KEY`. `to` must be empty or absent. `sync` makes a file durable.
 pub fn recover(
     records: &Records,
     nodes: &Nodes,
     keys: ParentKeys<'_>,
     to: &Path,
+    sync: fn(&File) -> io::Result<()>,
 ) -> Result<Recovered, FsckError> {
     let doing = || format!("writing to {}", to.display());
     fs::create_dir_all(to).map_err(FsckError::io(doing()))?;
@@ -93,8 +94,9 @@ pub fn recover(
                 (path, made.map_err(FsckError::io(doing()))?)
             }
         };
-        match copy(records, nodes, keys, bodies, file).map_err(FsckError::io(doing()))? {
+        match copy(records, nodes, keys, bodies, &file).map_err(FsckError::io(doing()))? {
             Ok(bytes) => {
+                sync(&file).map_err(FsckError::io(doing()))?;
                 recovered.objects += u64::from(version.old.is_none());
                 recovered.old_versions += u64::from(version.old.is_some());
                 recovered.bytes += bytes;
@@ -138,7 +140,7 @@ fn copy<'a>(
     nodes: &Nodes,
     keys: ParentKeys<'_>,
     bodies: impl Iterator<Item = &'a Body>,
-    mut file: File,
+    mut file: &File,
 ) -> io::Result<Result<u64, Unsaved>> {
     let mut size = 0;
     // Skip the list of parts of a multipart upload, which has no bytes of its own. Each part says
@@ -183,7 +185,6 @@ fn copy<'a>(
             return Ok(Err(Unsaved::Lost(damage.to_string())));
         }
     }
-    file.sync_all()?;
     Ok(Ok(size))
 }
 

@@ -90,7 +90,7 @@ impl ClientFile {
             .mode(0o600)
             .open(&temporary)?;
         file.write_all(text.as_bytes())?;
-        file.sync_all()?;
+        crate::os::sync_all(&file)?;
         fs::rename(&temporary, path).map_err(|error| with_path("writing", path, &error))
     }
 }

@@ -11,11 +11,13 @@
 mod linux;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 mod portable;
+mod syncs;
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 pub use linux::*;
 #[cfg(any(not(target_os = "linux"), feature = "portable"))]
 pub use portable::*;
+pub use syncs::{sync_all, sync_data};
 
 /// Whether this build uses the portable module. It then cannot sync a whole file system, change its
 /// user or create namespaces, and must expect file names that ignore case.

@@ -14,7 +14,7 @@
 //! that a new chunk is not cached, and its first reader waits for the disk.
 //!
 //! These are the calls on Linux. On macOS, all I/O is buffered, and no cached data is dropped (see
-//! [`os`]). The standard library syncs with `F_FULLFSYNC` there, which also flushes the drive.
+//! [`os`]). Syncs use `F_FULLFSYNC` there if the file system has it, which flushes the drive too.
 
 pub(crate) mod anchored;
 
@@ -226,7 +226,7 @@ impl DiskDir for RealDir {
             let found = rustix::fs::fstatvfs(&self.0);
             found.is_ok_and(|found| found.f_flag.contains(StatVfsMountFlags::RDONLY))
         };
-        match self.0.sync_all() {
+        match os::sync_all(&self.0) {
             // File systems that can never be written, such as squashfs, have no sync.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput && is_read_only() => Ok(()),
             synced => synced,
@@ -384,7 +384,7 @@ impl DiskFile for RealFile {
 
     fn sync_data(&self) -> io::Result<()> {
         assert_may_block();
-        self.file.sync_data()
+        os::sync_data(&self.file)
     }
 }
 

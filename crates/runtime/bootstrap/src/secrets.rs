@@ -10,7 +10,7 @@ use std::sync::Arc;
 use api::Entropy;
 use domain::peer_auth::MIN_SECRET_BYTES;
 
-use crate::SystemEntropy;
+use crate::{SystemEntropy, os};
 
 /// Secret bytes. `Debug` and `Display` do not show them.
 #[derive(Clone, PartialEq, Eq)]
@@ -105,7 +105,7 @@ pub fn read_or_generate(path: &Path, entropy: &dyn Entropy) -> io::Result<Secret
     let temporary = path.with_extension(format!("{:016x}.new", entropy.u64()));
     let mut file = create_private(&temporary)?;
     file.write_all(secret.expose())?;
-    file.sync_all()?;
+    os::sync_all(&file)?;
 
     drop(file);
     match rename_to_new(&temporary, path) {
@@ -113,7 +113,7 @@ pub fn read_or_generate(path: &Path, entropy: &dyn Entropy) -> io::Result<Secret
         named => named?,
     }
 
-    fs::File::open(directory_of(path))?.sync_all()?;
+    os::sync_all(&fs::File::open(directory_of(path))?)?;
     Ok(secret)
 }
 

@@ -147,7 +147,7 @@ impl Directory {
 
     /// Makes a file and its name survive a power failure.
     pub(super) fn make_durable(&self, name: &[u8]) -> Result<()> {
-        self.open(name)?.sync_all()?;
+        os::sync_all(&self.open(name)?)?;
         self.make_name_durable(name)
     }
 
@@ -156,7 +156,7 @@ impl Directory {
         let name = name.strip_suffix(b"/").unwrap_or(name);
         for below in [name].into_iter().chain(ancestors(name)) {
             let parent = self.parent(below, false)?.0;
-            File::from(parent).sync_all()?;
+            os::sync_all(&File::from(parent))?;
         }
         Ok(())
     }

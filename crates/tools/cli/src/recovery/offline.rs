@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use api::{AdminError, Clock, Disk};
-use bootstrap::{RealDisk, SystemClock, SystemEntropy};
+use bootstrap::{RealDisk, SystemClock, SystemEntropy, os};
 use consensus::Settings;
 use consensus::snapshot::{Block, Reader, SnapshotError, StateHash, Summary};
 use domain::id::hex;
@@ -97,7 +97,7 @@ async fn save(
         progress.end();
         let summary = reader.finish().context(early)?;
         out.finish()
-            .and_then(|file| file.sync_all())
+            .and_then(|file| os::sync_all(&file))
             .with_context(writing)?;
         anyhow::Ok((summary, hash.finish()))
     };
@@ -120,7 +120,7 @@ fn sync_parent(file: &Path) -> io::Result<()> {
         .parent()
         .filter(|parent| !parent.as_os_str().is_empty())
         .unwrap_or(Path::new("."));
-    File::open(parent)?.sync_all()
+    os::sync_all(&File::open(parent)?)
 }
 
 /// Verifies a backup. The error names the first damage.

@@ -231,8 +231,8 @@ impl Disks {
             }
             let record = || {
                 fs::create_dir_all(directory)?;
-                fs::File::create(directory.join(DEFAULTS))?.sync_all()?;
-                fs::File::open(directory)?.sync_all()
+                bootstrap::os::sync_all(&fs::File::create(directory.join(DEFAULTS))?)?;
+                bootstrap::os::sync_all(&fs::File::open(directory)?)
             };
             // A full or read-only drive must not stop a store that exists.
             if let Err(error) = record()

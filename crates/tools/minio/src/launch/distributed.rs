@@ -119,8 +119,8 @@ impl Cluster {
             let directory = drive.join(ON_DISK);
             let record = || {
                 fs::create_dir_all(&directory)?;
-                File::create(directory.join(MARK))?.sync_all()?;
-                File::open(&directory)?.sync_all()
+                bootstrap::os::sync_all(&File::create(directory.join(MARK))?)?;
+                bootstrap::os::sync_all(&File::open(&directory)?)
             };
             record().with_context(|| format!("writing to {}", directory.display()))?;
         }

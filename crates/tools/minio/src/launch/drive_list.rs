@@ -190,8 +190,8 @@ pub(super) fn mark(disks: &Disks) -> Result<()> {
     for drive in disks.named.iter().filter(|drive| !is_marked(drive)) {
         let directory = drive.join(ON_DISK);
         let record = || {
-            File::create(directory.join(MARK))?.sync_all()?;
-            File::open(&directory)?.sync_all()
+            bootstrap::os::sync_all(&File::create(directory.join(MARK))?)?;
+            bootstrap::os::sync_all(&File::open(&directory)?)
         };
         // A full or read-only drive must not stop a store that exists.
         if directory.is_dir()

@@ -134,7 +134,7 @@ impl<'a> Files<'a> {
             // time, and the content matters more.
             file.set_modified(UNIX_EPOCH + Duration::from_millis(object.created_ms))
                 .ok();
-            new.file.sync_all().await?;
+            spawn_blocking(move || os::sync_all(&file)).await??;
         }
         new.finish(self.may_replace).await.map_err(left_out)?;
         sync_name(directory, name)?;
@@ -208,7 +208,7 @@ fn sync_parents(path: &Path) -> std::io::Result<()> {
     let is_ours = |parent: &&Path| access(*parent, Access::READ_OK | Access::WRITE_OK).is_ok();
     let path = path.canonicalize()?;
     let mut parents = path.ancestors().skip(1).take_while(is_ours);
-    parents.try_for_each(|parent| File::open(parent)?.sync_all())
+    parents.try_for_each(|parent| os::sync_all(&File::open(parent)?))
 }
 
 /// Returns the SHA-256 of a whole file.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use api::Disk;
-use bootstrap::RealDisk;
+use bootstrap::{RealDisk, os};
 use consensus::legacy::migration::{self, Converted, Step};
 
 use super::files::{self, KEPT, SCRATCH, Scratch};
@@ -69,7 +69,7 @@ impl Prepared for Backup {
         let kept = self.file.with_added_extension(KEPT);
         for (name, to) in [(OLD, &kept), (NEW, &self.file)] {
             let from = self.scratch.path().join(name);
-            File::open(&from)?.sync_all()?;
+            os::sync_all(&File::open(&from)?)?;
             files::rename(&from, to)?;
         }
         Ok(Outcome {

@@ -1,7 +1,7 @@
 //! Sizes in flags, settings and files: `1048576`, `32MiB`, `1.5 GiB`, `500GB`.
 //!
 //! `kB`, `MB` and so on are powers of 1000. `KiB`, `Ki` and `K` are powers of 1024, as in the GNU
-//! tools. Case does not matter.
+//! tools. Case does not matter. A rate can also be given in bits, as in `100Mbit/s`.
 
 use std::fmt::{self, Display};
 use std::str::FromStr;
@@ -20,9 +20,18 @@ pub fn parse<T: TryFrom<u128>>(text: &str) -> Result<T, InvalidSize> {
     bytes.ok_or_else(|| InvalidSize(text.into()))
 }
 
-/// Parses bytes per second: a size, with or without `/s`.
+/// Parses a rate into bytes per second. It is a size, or a number of bits such as `100Mbit` or
+/// `1Gbps`, with or without `/s`.
 pub fn parse_rate(text: &str) -> Result<u64, InvalidSize> {
-    parse(trimmed(text).strip_suffix("/s").unwrap_or(text))
+    let amount = trimmed(text);
+    let amount = amount.strip_suffix("/s").unwrap_or(amount);
+    let Some(scaled) = without_bit_unit(amount) else {
+        return parse(amount);
+    };
+    // Refuse less than a byte, because a rate of zero can mean that there is no limit.
+    let bits = bytes(&format!("{scaled}b")).filter(|bits| !(1..8).contains(bits));
+    let rate = bits.and_then(|bits| (bits / 8).try_into().ok());
+    rate.ok_or_else(|| InvalidSize(text.into()))
 }
 
 /// Returns a warning if a rate is spelled as bits, such as `100Mb/s`. It is read as bytes.
@@ -90,6 +99,17 @@ impl Display for Rate {
     }
 }
 
+/// Returns the number and the prefix of an amount in bits, such as `100M` for `100Mbit`. `MBps` is
+/// not such an amount, because the capital letter stands for bytes.
+fn without_bit_unit(amount: &str) -> Option<&str> {
+    let lower = amount.to_ascii_lowercase();
+    let scaled = amount
+        .strip_suffix("bps")
+        .or(lower.strip_suffix("bit"))
+        .or(lower.strip_suffix("bits"))?;
+    Some(&amount[..scaled.len()])
+}
+
 fn bytes(text: &str) -> Option<u128> {
     let text = text.strip_prefix('+').unwrap_or(text);
     let unit =
@@ -151,6 +171,26 @@ mod tests {
             "99999999999TiB",
         ] {
             assert!(parse::<u64>(wrong).is_err(), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn rates_can_be_given_in_bits() {
+        for (text, rate) in [
+            ("100Mbit", 12_500_000),
+            ("100 MBit/s", 12_500_000),
+            ("1Gbps", 125_000_000),
+            ("2.5 gbits/s", 312_500_000),
+            ("512kbit", 64_000),
+            ("8Mibit", 1 << 20),
+            ("800bit", 100),
+            ("100MB/s", 100_000_000),
+        ] {
+            assert_eq!(parse_rate(text), Ok(rate), "{text}");
+            assert_eq!(bits_warning(text), None, "{text}");
+        }
+        for wrong in ["Mbit", "7bit", "100MBps", "1MBbit", "-1Mbit", "1µbit"] {
+            assert!(parse_rate(wrong).is_err(), "{wrong}");
         }
     }
 

@@ -72,3 +72,47 @@ pub const ACCESS_KEY_ID_FORM: &str = "1 to 64 letters, digits or characters of .
 pub fn is_access_key_id(id: &str) -> bool {
     is_key_name(&id.replace(['@', '+', '/', '='], "-"))
 }
+
+/// Describes the valid ids of the administrator's access keys, for error messages.
+pub const ROOT_KEY_ID_FORM: &str =
+    "1 to 256 printable ASCII characters without a comma, and without a space at either end";
+
+/// Returns whether `id` is a valid id of an access key of the administrator, such as the root key.
+///
+/// MinIO's root user can have symbols and spaces, and clients keep that id after a move to kvfs. A
+/// comma would end the field in the header `Authorization`. Other keys have the stricter form of
+/// [`is_access_key_id`], because their users choose ids that administrators paste into commands.
+pub fn is_root_key_id(id: &str) -> bool {
+    (1..=256).contains(&id.len())
+        && id.trim() == id
+        && id
+            .bytes()
+            .all(|byte| (b' '..=b'~').contains(&byte) && byte != b',')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_root_keys_have_symbols_in_their_ids() {
+        #[rustfmt::skip]
+        let cases = [
+            // id               any key  root key
+            ("ann@example.org", true,    true),
+            ("Shop!",           false,   true),
+            ("my $hop: 'a'",    false,   true),
+            (&"x".repeat(256),  false,   true),
+            (&"x".repeat(257),  false,   false),
+            ("",                false,   false),
+            ("a,b",             false,   false),
+            ("shop ",           false,   false),
+            ("a\nb",            false,   false),
+            ("\u{202e}shop",    false,   false),
+        ];
+        for (id, for_any, for_root) in cases {
+            assert_eq!(is_access_key_id(id), for_any, "{id:?}");
+            assert_eq!(is_root_key_id(id), for_root, "{id:?}");
+        }
+    }
+}

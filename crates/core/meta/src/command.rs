@@ -681,6 +681,9 @@ impl Command {
             Self::PutCredential { access_key, .. } if has_further_characters(access_key) => {
                 KEY_ID_LEVEL
             }
+            Self::PutCredential {
+                access_key, user, ..
+            } if is_root_id_with_symbols(access_key, user) => domain::level::ROOT_KEY_ID_LEVEL,
             _ => LOWEST_LEVEL,
         }
     }
@@ -690,6 +693,14 @@ impl Command {
 /// `-`. Such ids are only valid from [`KEY_ID_LEVEL`] on.
 pub(crate) fn has_further_characters(id: &str) -> bool {
     domain::secret::is_access_key_id(id) && !domain::secret::is_key_name(id)
+}
+
+/// Returns whether a key of the administrator has an id that no other key could have. Such ids are
+/// only valid from [`domain::level::ROOT_KEY_ID_LEVEL`] on.
+pub(crate) fn is_root_id_with_symbols(id: &str, user: &str) -> bool {
+    user == domain::usage::NATIVE_OWNER
+        && domain::secret::is_root_key_id(id)
+        && !domain::secret::is_access_key_id(id)
 }
 
 /// Returns the level that a change of these rows of the configuration needs.

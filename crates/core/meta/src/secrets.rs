@@ -10,7 +10,7 @@ use domain::secret::{
     UrlKeyRow, is_key_name,
 };
 
-use crate::command::{Reply, has_further_characters};
+use crate::command::{Reply, has_further_characters, is_root_id_with_symbols};
 use crate::machine::{CommandError, Machine};
 use crate::tables::Table;
 
@@ -134,7 +134,9 @@ impl Machine<'_> {
         user: &str,
         state: CredentialState,
     ) -> Result<Reply, CommandError> {
-        let problem = if has_further_characters(access_key) {
+        let has_wider_id =
+            has_further_characters(access_key) || is_root_id_with_symbols(access_key, user);
+        let problem = if has_wider_id {
             problem_with_secret(secret)
         } else {
             problem(access_key, secret)

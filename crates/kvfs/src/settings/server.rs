@@ -411,9 +411,9 @@ fn root_key(
         secret: text::trimmed(&secret).into(),
         user: ADMIN.into(),
     };
-    if !domain::secret::is_access_key_id(&key.id) {
-        reader.problem(user_name, &key.id, domain::secret::ACCESS_KEY_ID_FORM);
-    } else if let Some(problem) = key.problem() {
+    if !domain::secret::is_root_key_id(&key.id) {
+        reader.problem(user_name, &key.id, domain::secret::ROOT_KEY_ID_FORM);
+    } else if let Some(problem) = key.problem_for_account() {
         reader.problem(password_name, "(secret)", &format!("a password: {problem}"));
     }
     Some(key)

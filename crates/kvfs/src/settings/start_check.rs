@@ -21,7 +21,7 @@ use bootstrap::key_files::is_stream;
 use bootstrap::settings::Sources;
 use bootstrap::tls::{ClientFiles, ClientTls, ServerTls};
 use bootstrap::{Secret, SystemClock, text};
-use domain::secret::{ACCESS_KEY_ID_FORM, is_access_key_id};
+use domain::secret::{ROOT_KEY_ID_FORM, is_root_key_id};
 use domain::timestamp::rfc3339;
 use objects::encryption::MasterKeys;
 use server::config::{StartCheck, StartProblem};
@@ -201,7 +201,7 @@ fn check_keys(used: &MasterKeys, found: &MasterKeys) -> Result<()> {
 fn check_new_secret(setting: &str, value: &str) -> Outcome {
     match setting {
         "KVFS_ROOT_USER_FILE" | "MINIO_ROOT_USER_FILE" | "MINIO_ACCESS_KEY_FILE" => {
-            ensure!(is_access_key_id(value), "expected {ACCESS_KEY_ID_FORM}");
+            ensure!(is_root_key_id(value), "expected {ROOT_KEY_ID_FORM}");
         }
         "KVFS_ROOT_PASSWORD_FILE" | "MINIO_ROOT_PASSWORD_FILE" | "MINIO_SECRET_KEY_FILE" => {
             let key = NewAccessKey {

@@ -195,7 +195,7 @@ impl Coordinator {
         &self,
         key: &NewAccessKey,
     ) -> Result<Vec<AccessKeyInfo>, AdminError> {
-        if key.problem().is_none() {
+        if key.problem_for_account().is_none() {
             self.refuse_used_name(&key.user).await?;
         }
         self.inherit_account(key).await
@@ -207,7 +207,7 @@ impl Coordinator {
         &self,
         key: &NewAccessKey,
     ) -> Result<Vec<AccessKeyInfo>, AdminError> {
-        if let Some(problem) = key.problem() {
+        if let Some(problem) = key.problem_for_account() {
             return Err(AdminError::Invalid(problem));
         }
         // The name `public` is reserved, but an account that already has it can still rotate its

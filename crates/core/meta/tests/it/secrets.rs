@@ -148,6 +148,23 @@ fn credentials_come_and_go() {
     );
 }
 
+#[test]
+fn symbols_in_the_id_of_the_root_key_need_their_level() {
+    let put = |id: &str| Command::PutCredential {
+        access_key: id.into(),
+        secret: Sealed(id.into()),
+        user: domain::usage::NATIVE_OWNER.into(),
+        state: CredentialState::Active,
+    };
+    let mut cluster = Cluster::new();
+    for id in ["Shop!", "my shop"] {
+        assert_eq!(put(id).level(), domain::level::ROOT_KEY_ID_LEVEL);
+        assert_eq!(cluster.run(put(id)), Reply::Done);
+    }
+    assert_eq!(put("a@b").level(), domain::level::KEY_ID_LEVEL);
+    refused(cluster.run(put("a,b")), "cannot name a key");
+}
+
 proptest! {
     /// After any sequence of commands, exactly one key is primary if any key exists.
     #[test]

@@ -61,6 +61,11 @@ pub enum UnverifiedClients {
     },
 }
 
+/// In the extensions of a request: it has a forwarding header, but comes from this address, which
+/// is not a trusted proxy. It is absent if the operator has said that there are no proxies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UnlistedProxy(pub IpAddr);
+
 /// A request extension that says whether the client has reached the proxy over TLS.
 #[derive(Clone, Copy, Debug)]
 pub struct ForwardedTls(pub bool);
@@ -126,6 +131,16 @@ impl TrustedProxies {
         let is_alone = client.is_none();
         let is_explained = client == Some(named) || address.is_some_and(|ip| self.contains(ip));
         (is_alone || !is_explained).then_some(UnverifiedClients::RealIp { address, is_alone })
+    }
+
+    /// Returns whether the headers of a request that no trusted proxy has sent may come from a
+    /// proxy that the operator has forgotten.
+    fn may_lack_sender_of(&self, headers: &HeaderMap) -> bool {
+        let is_forwarding = |name: &str| {
+            name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip")
+        };
+        let has_no_proxies = matches!(self, Self::Listed(all) if all.is_empty());
+        !has_no_proxies && headers.keys().any(|name| is_forwarding(name.as_str()))
     }
 
     fn contains(&self, address: IpAddr) -> bool {
@@ -237,7 +252,13 @@ pub(crate) fn rewrite(
         request.extensions_mut().insert(clients);
     }
     let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
-    if !peer.is_some_and(|peer| proxies.contains(peer.0.ip())) {
+    let Some(peer) = peer.map(|peer| peer.0.ip()) else {
+        return Ok(());
+    };
+    if !proxies.contains(peer) {
+        if proxies.may_lack_sender_of(request.headers()) {
+            request.extensions_mut().insert(UnlistedProxy(peer));
+        }
         return Ok(());
     }
     let claims = proxies.claims(request.headers()).map_err(|what| {
@@ -381,6 +402,34 @@ mod tests {
             assert_eq!(seen(peer, headers), expected, "{peer} {headers}");
         }
         assert!(TrustedProxies::parse("10.0.0.1, proxy").is_none());
+    }
+
+    #[test]
+    fn headers_from_unlisted_addresses_are_noticed() {
+        #[rustfmt::skip]
+        let cases = [
+            // setting         header               is noticed
+            (None,             "x-forwarded-for",   true),
+            (Some("10.0.0.2"), "forwarded",         true),
+            (Some("10.0.0.2"), "x-real-ip",         true),
+            (Some("10.0.0.2"), "x-forwarded-proto", true),
+            (Some("10.0.0.2"), "user-agent",        false),
+            (Some("10.0.0.1"), "x-forwarded-for",   false),
+            (Some("none"),     "x-forwarded-for",   false),
+        ];
+        let peer = SocketAddr::from(([10, 0, 0, 1], 1));
+        for (setting, header, is_noticed) in cases {
+            let proxies = setting.and_then(TrustedProxies::parse).unwrap_or_default();
+            let mut request: Request = Request::builder()
+                .header(header, "192.0.2.7")
+                .extension(ConnectInfo(peer))
+                .body(().into())
+                .unwrap();
+            rewrite(&proxies, &mut request).unwrap();
+            let found = request.extensions().get::<UnlistedProxy>().copied();
+            let expected = is_noticed.then_some(UnlistedProxy(peer.ip()));
+            assert_eq!(found, expected, "{setting:?} {header}");
+        }
     }
 
     #[test]

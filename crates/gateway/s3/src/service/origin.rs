@@ -132,7 +132,7 @@ impl Origin {
                     | Some(UnverifiedClients::RealIp {
                         is_alone: false, ..
                     }) => {}
-                    Some(clients) => requests.note_unknown_proxy(peer, clients),
+                    Some(clients) => requests.proxies.note_tested(peer, clients),
                 }
                 peer.to_string()
             }

@@ -14,6 +14,7 @@ from stores import KVFS, Store, free_address, running, until
 # nginx connects from 127.0.0.1, which is inside the network.
 NETWORK, INSIDER, OUTSIDER = "127.0.0.0/24", "127.0.0.9", "127.0.1.9"
 WARNING = "set KVFS_TRUSTED_PROXIES"
+UNLISTED = "ignored forwarding headers from"
 FORGERIES = [
     {"X-Forwarded-For": INSIDER},
     {"X-Forwarded-For": ", ".join(f"127.0.0.{host}" for host in range(2, 30))},
@@ -94,7 +95,11 @@ with InPlace("drive", address=DIRECT) as server:
 # `kvfs server` still tests the proxy's address, and warns as soon as it has done so.
 with kvfs_server("unset") as store, nginx(STYLES[0]):
     fill(store)
-    assert WARNING not in until(lambda: status("unset"))
+    assert "KVFS_TRUSTED_PROXIES" not in until(lambda: status("unset"))
+    # A request whose address no policy tests gets a milder warning.
+    assert get(PROXY, OUTSIDER, path="/") == 403
+    until(lambda: f"{UNLISTED} 127.0.0.1," in " ".join(status("unset").split()))
+    assert WARNING not in status("unset")
     assert get(PROXY, OUTSIDER) == 200
     until(lambda: WARNING in status("unset"))
     until(lambda: WARNING in Path("unset.log").read_text())
@@ -104,7 +109,10 @@ with kvfs_server("unset") as store, nginx(STYLES[0]):
 with kvfs_server("trusted", KVFS_TRUSTED_PROXIES="127.0.0.1") as store, nginx(STYLES[0]):
     fill(store)
     refuses_outsider(PROXY)
+    assert UNLISTED not in until(lambda: status("trusted")) + Path("trusted.log").read_text()
+    # The sender of these headers could be a second proxy that the setting lacks.
     refuses_outsider(DIRECT)
+    until(lambda: f"{UNLISTED} {OUTSIDER}," in " ".join(status("trusted").split()))
     assert WARNING not in until(lambda: status("trusted")) + Path("trusted.log").read_text()
 
 # A dual-stack listener gets IPv4 clients as `::ffff:a.b.c.d`. Policies and messages see the IPv4 address.
@@ -133,4 +141,4 @@ with InPlace("no-proxy", address=DIRECT, KVFS_TRUSTED_PROXIES="none") as server:
     fill(server.ready())
     assert get(DIRECT, INSIDER, {"X-Forwarded-For": OUTSIDER}) == 200
     refuses_outsider(DIRECT)
-    assert WARNING not in server.kvfs("status")[1] + server.output()
+    assert "KVFS_TRUSTED_PROXIES" not in server.kvfs("status")[1] + server.output()

@@ -14,7 +14,7 @@ pub(crate) mod removal;
 pub(crate) mod rm;
 mod search;
 pub(crate) mod share;
-mod sides;
+pub(crate) mod sides;
 pub(crate) mod sign;
 pub(crate) mod stat;
 pub(crate) mod tag;

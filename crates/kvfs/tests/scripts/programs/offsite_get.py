@@ -142,6 +142,11 @@ def check_objects(old):
     assert b"delete marker" in backup("get docs/a/b/small", 3).stderr
     assert b"--recursive" in backup("get docs/a", 3).stderr
     backup("get docs -r", 2)
+    for remote in ("http://store.invalid/docs/a", "s3:/docs/a", "S3://docs/a"):
+        assert b"write s3://BUCKET/KEY" in backup(f"get docs/a {remote} -r", 2).stderr
+        export = subprocess.run([KVFS, "recover", "--node", ".", "--to", remote], capture_output=True, check=False)
+        assert export.returncode == 2 and b"takes a local directory" in export.stderr, export.stderr
+        assert not Path(remote.split("/")[0]).exists()
     backup("get docs saved -r --at p1")
     assert files("saved") == PLAIN | {"parts": b"".join(PARTS)} and Path("saved/folder").is_dir()
 
@@ -196,7 +201,12 @@ def check_dates():
     for command in ["ls --at", "ls --since", "get docs/note --at", "check --at"]:
         note = backup(f"{command} {day}", 3, TZ="UTC").stderr.decode()
         assert "the start of that day" in note and first["id"] in note, note
-    assert b"start of that day" not in backup(f"ls --at {first['time']}").stderr
+    assert b"start of that" not in backup(f"ls --at {first['time']}").stderr
+    # A time without its seconds or milliseconds is before the point too, unless they are zero.
+    for typed in (first["time"][:16], first["time"][:19]):
+        if first["time"].removeprefix(typed).strip(":.0Z"):
+            note = backup(f"ls --at {typed}", 3, TZ="UTC").stderr.decode()
+            assert "means the start of that" in note and first["id"] in note, note
 
 
 def check_damage():

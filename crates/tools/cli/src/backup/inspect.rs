@@ -183,12 +183,24 @@ pub(super) fn show_check(out: &mut dyn Write, checked: &Checked) -> io::Result<(
     let point = time(checked.time_ms);
     match &checked.failure {
         Some(why) => writeln!(out, "FAILED    {point}: {}", OneLine(why)),
-        None => writeln!(
-            out,
-            "checked   {point} can be restored; {} of {} were read",
-            human(checked.read_bytes),
-            human(checked.total_bytes)
-        ),
+        None => {
+            let depth = depth_of_check(checked.read_bytes, checked.total_bytes);
+            writeln!(out, "checked   {point} can be restored; {depth}")
+        }
+    }
+}
+
+/// Says how much of the target a check has read. A daily check reads whole packs, so in a small
+/// target, none is due on most days.
+fn depth_of_check(read_bytes: u64, total_bytes: u64) -> String {
+    let total = human(total_bytes);
+    if read_bytes == 0 && total_bytes > 0 {
+        format!(
+            "its data is present, but was not read this time. `kvfs backup check --content` reads \
+             all {total}"
+        )
+    } else {
+        format!("{} of {total} were read", human(read_bytes))
     }
 }
 
@@ -239,4 +251,19 @@ fn show_points(out: &mut dyn Write, rows: &[Row]) -> io::Result<()> {
         ]);
     }
     table.write(out)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn check_that_reads_no_data_says_how_to_read_it() {
+        for total_bytes in [4096, 400 << 20] {
+            let depth = depth_of_check(0, total_bytes);
+            assert!(depth.contains("not read this time"), "{depth}");
+            assert!(depth.ends_with(&human(total_bytes)), "{depth}");
+        }
+        assert_eq!(depth_of_check(10, 20), "10 B of 20 B were read");
+    }
 }

@@ -107,7 +107,7 @@ pub(crate) async fn open_target(
     if !prefix.is_empty() && !prefix.ends_with('/') {
         prefix.push('/');
     }
-    let remote = other.remote_with("target", endpoint, None, key).await?;
+    let remote = other.backup_target(endpoint, key).await?;
     Ok(Arc::new(Bucket {
         remote,
         name,
@@ -180,7 +180,8 @@ pub(crate) fn time(ms: u64) -> String {
 /// Returns the restore point that `--at` names by its id or by a time, or else the newest point.
 ///
 /// A date without a time selects the last point before that day, which surprises those who have
-/// copied the date from a list of points. So it causes a note on standard error.
+/// copied the date from a list of points. So it causes a note on standard error, and so does a time
+/// that may be a shortened copy of the time of a later point.
 pub(crate) fn select(repository: &Repository, at: Option<&str>) -> Result<Name> {
     let selector = match at.map(|text| (text, text.parse())) {
         None => Selector::Newest,
@@ -188,10 +189,14 @@ pub(crate) fn select(repository: &Repository, at: Option<&str>) -> Result<Name> 
         Some((text, Err(_))) => {
             let moment = Moment::parse(text, &time(SystemClock::new().wall_ms()));
             let moment = moment.context("--at takes a time, or an id such as p12-3fa9")?;
-            if let Some(next_day_ms) = moment.next_day_ms {
-                let points = repository.points.iter();
-                let points = points.map(|(name, point)| (point.time_ms, *name));
-                eprintln!("note: {}", day_note(text, moment.ms..next_day_ms, points));
+            let points = repository.points.iter();
+            let points = points.map(|(name, point)| (point.time_ms, *name));
+            let note = match moment.next_day_ms {
+                Some(next_day_ms) => Some(day_note(text, moment.ms..next_day_ms, points)),
+                None => shortened_time_note(text, moment.ms, points),
+            };
+            if let Some(note) = note {
+                eprintln!("note: {note}");
             }
             Selector::Until(moment.ms)
         }
@@ -204,7 +209,6 @@ pub(crate) fn select(repository: &Repository, at: Option<&str>) -> Result<Name> 
 fn day_note(text: &str, day_ms: Range<u64>, points: impl Iterator<Item = (u64, Name)>) -> String {
     let mut of_day = Vec::from_iter(points.filter(|(time_ms, _)| day_ms.contains(time_ms)));
     of_day.sort_unstable();
-    let describe = |(time_ms, name): (u64, Name)| format!("{} of {}", name.id(), time(time_ms));
     let advice = match of_day[..] {
         [] => "That day has no restore point".into(),
         [only] => format!("For the point of that day, {}, pass its id", describe(only)),
@@ -220,9 +224,53 @@ fn day_note(text: &str, day_ms: Range<u64>, points: impl Iterator<Item = (u64, N
     )
 }
 
+/// Names the first restore point within the minute or the second that begins at `start_ms`, if
+/// there is one. The time `text` does not select it.
+fn shortened_time_note(
+    text: &str,
+    start_ms: u64,
+    points: impl Iterator<Item = (u64, Name)>,
+) -> Option<String> {
+    let (unit, unit_ms) = [("minute", 60_000), ("second", 1000)]
+        .into_iter()
+        .find(|(_, unit_ms)| start_ms.is_multiple_of(*unit_ms))?;
+    let within = points.filter(|(time_ms, _)| (start_ms..start_ms + unit_ms).contains(time_ms));
+    let first = within.min().filter(|(time_ms, _)| *time_ms > start_ms)?;
+    Some(format!(
+        "{text:?} means the start of that {unit}, so it selects the last restore point before it. \
+         For the point {}, pass its id",
+        describe(first)
+    ))
+}
+
+fn describe((time_ms, name): (u64, Name)) -> String {
+    format!("{} of {}", name.id(), time(time_ms))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn note_about_a_shortened_time_names_the_point_that_it_misses() {
+        let points = [(60_166, 1), (95_400, 2), (180_000, 3), (190_000, 4)]
+            .map(|(time_ms, number)| (time_ms, Name { number, random: 0 }));
+        for (start_ms, expected) in [
+            (60_000, Some(("that minute", " p1-"))),
+            (95_000, Some(("that second", " p2-"))),
+            (0, None),
+            (94_000, None),
+            (95_399, None),
+            (120_000, None),
+            (180_000, None),
+        ] {
+            let note = shortened_time_note("then", start_ms, points.into_iter());
+            assert_eq!(note.is_some(), expected.is_some(), "{start_ms}: {note:?}");
+            if let Some((note, (unit, id))) = note.zip(expected) {
+                assert!(note.contains(unit) && note.contains(id), "{note}");
+            }
+        }
+    }
 
     #[test]
     fn note_about_a_date_names_the_points_of_that_day() {

@@ -11,7 +11,7 @@ use transfer::files::{Directory, Location, Plan, Rules, Side, Store};
 
 use super::api::explain;
 use super::files::last_part;
-use super::target::{RemotePath, without_scheme};
+use super::target::{RemotePath, looks_remote, without_scheme};
 use crate::errors::{NotFound, WrongUsage};
 use crate::output::terminal::OneLine;
 
@@ -279,21 +279,13 @@ impl fmt::Display for Place {
 }
 
 /// Fails for a local path that was probably meant to be in a store, such as `s3:/bucket/key`.
-pub(super) fn refuse_near_miss(text: &str) -> Result<()> {
+pub(crate) fn refuse_near_miss(text: &str) -> Result<()> {
     ensure!(
         text != STREAM,
         WrongUsage("`-` works only in a plain copy of one object; for a file, write ./-".into())
     );
-    let lower = text.trim_start().to_ascii_lowercase();
-    let is_url = lower
-        .split_once("://")
-        .is_some_and(|(scheme, _)| !scheme.contains('/'));
-    let is_near = is_url
-        || ["s3:", "s3//", "s3;/", "kvfs:"]
-            .iter()
-            .any(|start| lower.starts_with(start));
     ensure!(
-        is_marked(text) || !is_near,
+        is_marked(text) || !looks_remote(text),
         WrongUsage(format!(
             "{text:?} is not in the store: write s3://BUCKET/KEY, or begin a local path with ./"
         ))

@@ -91,6 +91,18 @@ pub(crate) fn without_scheme(text: &str) -> &str {
     rest.unwrap_or(text)
 }
 
+/// Returns whether an argument is a URL, or resembles a path in a store, as `s3:/bucket/key` does.
+pub(crate) fn looks_remote(text: &str) -> bool {
+    let lower = text.trim_start().to_ascii_lowercase();
+    let is_url = lower
+        .split_once("://")
+        .is_some_and(|(scheme, _)| !scheme.contains('/'));
+    is_url
+        || ["s3:", "s3//", "s3;/", "kvfs:"]
+            .iter()
+            .any(|start| lower.starts_with(start))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

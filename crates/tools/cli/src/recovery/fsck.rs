@@ -14,7 +14,8 @@ use domain::timestamp;
 use fsck::{Nodes, Records, RecordsReader, Report, Verdict};
 use recovery::{Backups, DataNode};
 
-use crate::errors::Incomplete;
+use crate::errors::{Incomplete, WrongUsage};
+use crate::objects::target::looks_remote;
 use crate::output::human;
 use crate::output::terminal::OneLine;
 use crate::recovery::node_backups;
@@ -207,6 +208,10 @@ fn show(out: &mut dyn Write, report: &Report) -> std::io::Result<()> {
 impl Recover {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        if looks_remote(&self.to.to_string_lossy()) {
+            let usage = "--to takes a local directory; if that is its name, begin it with ./";
+            return Err(WrongUsage(usage.into()).into());
+        }
         let given = self.keys.read(session).await?;
         let store = self.store.open(session).await?;
         let keys = RecoveryKeys::open(given, &store.records.config);
@@ -215,6 +220,7 @@ impl Recover {
             &store.nodes,
             &|envelope| keys.parent(envelope),
             &self.to,
+            bootstrap::os::sync_all,
         )?;
         session.show(&recovered, |out, recovered| {
             for object in &recovered.locked {

@@ -28,6 +28,7 @@ mod servers;
 pub(crate) mod status;
 mod token;
 pub(crate) mod ui;
+mod weight;
 
 use std::io::{self, Write};
 

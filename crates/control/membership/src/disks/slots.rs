@@ -90,9 +90,7 @@ pub enum SlotError {
         .fault.phrase()
     )]
     Unreadable { path: PathBuf, fault: DiskCondition },
-    #[error(
-        "the disk {path} must be an existing directory; mount the disk, or create the directory"
-    )]
+    #[error("the disk {path} must be an existing directory; {}", advice_for_absent(.path))]
     NoDirectory { path: PathBuf },
     #[error(
         "{other} and {path} are on the same file system, so their copies would be lost together: \
@@ -415,6 +413,25 @@ impl Expected {
         let is_bare = is_plain && found.disk_labels.is_none();
         // If disks may share a file system, a plain directory at a known path can be intended.
         is_bare && (self.mount_points || was_unmounted || (had_disk && !allows_shared_disk))
+    }
+}
+
+/// Returns what to do about a path that is not a directory. It may be a pattern that nothing has
+/// expanded, such as MinIO's `/mnt/d{1...4}`, or a shell's `/mnt/d*` in a settings file.
+fn advice_for_absent(path: &Path) -> &'static str {
+    let text = path.to_string_lossy();
+    let in_braces = text
+        .split_once('{')
+        .and_then(|(_, rest)| rest.rsplit_once('}'));
+    match in_braces {
+        Some((inner, _)) if inner.contains("...") => {
+            "`kvfs server` needs the path of each disk, because kvfs expands such a range only \
+             when it is started under the name `minio`"
+        }
+        _ if in_braces.is_some() || text.contains(['*', '?', '[']) => {
+            "name the path of each disk, because kvfs does not expand the patterns of a shell"
+        }
+        _ => "mount the disk, or create the directory",
     }
 }
 

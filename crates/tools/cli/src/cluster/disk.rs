@@ -61,7 +61,8 @@ Example: kvfs disk replace a:/mnt/d2")]
     #[command(after_help = "\
 Examples:
   kvfs disk relabel a:/mnt/d2 --domain rack-1
-  kvfs disk relabel a:/mnt/d2 --class ssd --weight 2
+  kvfs disk relabel a:/mnt/d2 --class ssd
+  kvfs disk relabel a:/mnt/d2 --weight 3000         as much data as a disk of 3000 GiB
   kvfs disk relabel a:/mnt/d2 --class ''            back to the default class")]
     Relabel {
         /// The disk, as `kvfs disk list` shows it.

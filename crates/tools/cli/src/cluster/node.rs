@@ -17,6 +17,7 @@ use domain::registry::{NodeLabels, NodeState};
 use serde_json::json;
 
 use crate::cluster::status::{node_table, or_dash};
+use crate::cluster::weight::WeightChange;
 use crate::output::progress::Progress;
 use crate::output::terminal::{OneLine, quoted};
 use crate::output::{human, span};
@@ -107,7 +108,8 @@ pub struct Labels {
     /// Failure domain: disks that can fail together, such as a rack. With '', the disk has its own.
     #[arg(long)]
     domain: Option<String>,
-    /// The disk's share of the data, relative to the weights of the other disks.
+    /// The disk's share of the data, relative to the weights of the other disks. The default for a
+    /// disk of a server is its size in GiB.
     #[arg(long)]
     weight: Option<u32>,
 }
@@ -235,9 +237,15 @@ pub(super) async fn node_label(
 ) -> Result<()> {
     let admin = session.admin()?;
     let addr = &super::disk_name::address_of(&admin, addr).await?;
+    // The other disks only serve to explain a new weight, so the change does not depend on them.
+    let before = match labels.weight {
+        Some(_) => admin.fetch(&STATUS).await.ok(),
+        None => None,
+    };
     let mut node = admin
         .call(&LABEL_NODE, &WhichNode::new(addr), labels)
         .await?;
+    let change = before.and_then(|status| WeightChange::of(&status.nodes, &node));
     node.disk = super::disk_name::all(&admin).await.name_of(&node.addr);
     let name = OneLine(super::servers::disk_name(&node));
     session.show(&node, |out, node| {
@@ -247,8 +255,15 @@ pub(super) async fn node_label(
             out,
             "{name}: class {class}, domain {domain}, weight {}",
             node.weight
-        )
-    })
+        )?;
+        change
+            .iter()
+            .try_for_each(|change| writeln!(out, "{change}"))
+    })?;
+    if let Some(warning) = change.and_then(|change| change.warning()) {
+        eprintln!("warning: {warning}");
+    }
+    Ok(())
 }
 
 /// Changes the address of a data node.

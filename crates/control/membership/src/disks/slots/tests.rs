@@ -130,6 +130,20 @@ fn wrong_disks_refuse_the_start() {
 }
 
 #[test]
+fn a_pattern_is_not_taken_for_a_directory_to_create() {
+    for (path, advice) in [
+        ("/mnt/d{1...6}", "the name `minio`"),
+        ("/mnt/sd{b...e}/data", "the name `minio`"),
+        ("/mnt/d{1..6}", "the patterns of a shell"),
+        ("/mnt/d*", "the patterns of a shell"),
+        ("/mnt/d1", "create the directory"),
+    ] {
+        let error = SlotError::NoDirectory { path: path.into() }.to_string();
+        assert!(error.contains(path) && error.ends_with(advice), "{error}");
+    }
+}
+
+#[test]
 fn an_unmounted_directory_stays_unused_until_its_disk_is_mounted() {
     let mut slots = recorded("");
     for (found, expected) in [

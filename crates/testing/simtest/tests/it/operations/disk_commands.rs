@@ -50,6 +50,13 @@ fn each_form_of_a_name_finds_the_disk() {
             assert_eq!(node["disk"], "server1:/mnt/d2", "{name}");
             assert_eq!(node["weight"], weight, "{name}");
         }
+        site.run(0, "kvfs disk relabel server1:1 --weight 9").await;
+        let changed = site.run(0, "kvfs disk relabel server1:2 --weight 27").await;
+        assert!(
+            changed.text.contains("was 50.0%, and is now 75.0%"),
+            "{}",
+            changed.text
+        );
         let list = site.run(0, "kvfs disk list").await.text;
         let labelled: Vec<_> = list.lines().filter(|line| line.contains("ssd")).collect();
         assert!(

@@ -4,6 +4,7 @@
 //! access key. So IAM checks the permissions, and the audit log has each request. The other calls
 //! need the root key. [`permissions`] has the exceptions.
 
+mod backlog;
 mod call;
 mod cipher;
 mod operator;
@@ -101,7 +102,7 @@ routes! {
     PUT "set-remote-target" Needs::RootKey, remote_targets::set;
     GET "list-remote-targets" Needs::RootKey, remote_targets::list;
     DELETE "remove-remote-target" Needs::RootKey, remote_targets::remove;
-    GET "replication/mrf" Needs::RootKey, remote_targets::backlog;
+    GET "replication/mrf" Needs::RootKey, backlog::list;
 
     PUT "set-bucket-quota" Needs::RootKey, operator::set_quota;
     GET "get-bucket-quota" Needs::RootKey, operator::quota;

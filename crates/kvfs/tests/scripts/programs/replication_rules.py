@@ -228,6 +228,23 @@ def mc_folders():
     )
     until(lambda: "offline" in run("mc", "replicate", "status", "a/folders"))
 
+    def backlog() -> set[str]:
+        lines = run("mc", "replicate", "backlog", "a/waiting", "--json").splitlines()
+        return {json.loads(line)["object"] for line in lines}
+
+    # The backlog has the objects that wait for a target, although none of them has failed.
+    create("waiting", target)
+    add_target("waiting", target)
+    rules("waiting", "--to", "waiting", "--prefix", "in/", "--wait", "2m")
+    add_target("waiting", target, key=f"{target.key}:a-mistyped-secret")
+    until(lambda: "offline" in run("mc", "replicate", "status", "a/waiting"))
+    for key in ("in/a", "in/b", "private/a"):
+        source.s3.put_object(Bucket="waiting", Key=key)
+    assert backlog() == {"in/a", "in/b"}, backlog()
+    # A resync waits for the target too, and also concerns the object that was already copied.
+    run(KVFS, "bucket", "replicate", "waiting", "--resync")
+    assert backlog() == {"in/a", "in/b", "in/old"}, backlog()
+
 
 def tofu():
     create("tofu", target)

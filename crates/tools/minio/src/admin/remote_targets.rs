@@ -76,6 +76,7 @@ pub(super) async fn set(call: &Call<'_>) -> Result<Response> {
             text("/credentials/accessKey"),
             text("/credentials/secretKey")
         )),
+        ca: None,
     };
     if !is_update {
         // The remote access key may be limited to a prefix, but `mc` does not say which prefix the
@@ -192,24 +193,7 @@ pub(super) async fn remove(call: &Call<'_>) -> Result<Response> {
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// Lists the first failed objects of each target, one in each line, for `mc replicate backlog`.
-pub(super) async fn backlog(call: &Call<'_>) -> Result<Response> {
-    let bucket = bucket_of(call)?;
-    let buckets = call.store.buckets();
-    buckets.bucket(&bucket).await?;
-    let states = buckets
-        .rule_states(Some(&bucket), WantedFailures::After(None))
-        .await?;
-    let mut lines = String::new();
-    for failure in states.iter().flat_map(|state| &state.failures) {
-        let object = failure.key.to_string();
-        let line = json!({ "nodeName": "kvfs", "bucket": bucket.as_str(), "object": object });
-        lines += &format!("{line}\n");
-    }
-    Ok(lines.into_response())
-}
-
-fn bucket_of(call: &Call<'_>) -> Result<BucketName> {
+pub(super) fn bucket_of(call: &Call<'_>) -> Result<BucketName> {
     BucketName::parse(&call.required("bucket")?)
         .map_err(|error| Refusal::invalid(error.to_string()))
 }

@@ -195,7 +195,7 @@ groups:
         annotations:
           summary: "The disk of coordinator {{ $labels.instance }} does not respond"
           description: Another coordinator leads, if there is one.
-          runbook_url: docs/operations/reference/rules-of-a-cluster.md#a-hanging-disk
+          runbook_url: docs/operations/reference/consistency.md#a-hanging-disk
 
       - alert: KvfsCoordinatorDown
         expr: max(kvfs_warnings{code="coordinator-down"}) > 0

@@ -2,6 +2,7 @@
 
 mod configurations;
 mod forms;
+mod key_files;
 mod sigv2;
 
 use std::collections::BTreeSet;

@@ -1,6 +1,7 @@
 //! Reads secrets and keys from files and environment variables. A command-line argument would be
 //! visible in the process list.
 
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -8,10 +9,13 @@ use api::keys::access_key_id;
 use bootstrap::{key_files, text};
 use clap::Args;
 use objects::encryption::MasterKeys;
+use s3::iam::key_file;
+
+use crate::errors::WrongUsage;
 
 /// Maximum size of a key file in bytes. Without a limit, reading a device such as /dev/urandom
 /// would never end.
-pub(crate) const MAX_KEY_FILE_BYTES: u64 = 64 << 10;
+const MAX_KEY_FILE_BYTES: u64 = 64 << 10;
 
 /// The flags that supply an existing access key, instead of generating a new one.
 #[derive(Args, Default)]
@@ -94,6 +98,59 @@ pub fn read_master_keys(path: &Path) -> Result<MasterKeys> {
         path.display()
     );
     Ok(keys)
+}
+
+/// Returns the access key in a file. `-` is standard input.
+pub(crate) fn read_access_key(path: &Path) -> Result<key_file::Key> {
+    let bytes = read_key_file_or_stdin(path)?;
+    // Tolerate bytes that are not UTF-8, because the comments can have any encoding.
+    let content = text::decode(bytes.clone());
+    let content = content.unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into());
+    let name = if path == Path::new("-") {
+        ensure!(
+            !content.is_empty(),
+            "standard input is empty. `docker exec` and `kubectl exec` pass it on only with -i"
+        );
+        "standard input".into()
+    } else {
+        path.to_string_lossy()
+    };
+    let found = parse_access_key(&content).map_err(|problem| anyhow!("{name}: {problem}"))?;
+    found.with_context(|| {
+        format!(
+            "{name} must contain ID:SECRET, the key that `kvfs user add` has printed, the \
+             variables of AWS, or its CSV file"
+        )
+    })
+}
+
+/// Returns the access key in the text of a file. Warns if the file also has others.
+pub(crate) fn parse_access_key(text: &str) -> Result<Option<key_file::Key>, key_file::Problem> {
+    let found = key_file::parse(text)?;
+    if let Some(key) = found.as_ref().filter(|key| key.has_alternatives) {
+        eprintln!(
+            "warning: the key file has several profiles; the first key is used, from line {}",
+            key.line
+        );
+    }
+    Ok(found)
+}
+
+/// Does the same as [`read_key_file`], but `-` is standard input.
+pub(crate) fn read_key_file_or_stdin(path: &Path) -> Result<Vec<u8>> {
+    if path != Path::new("-") {
+        return read_key_file(path);
+    }
+    // Do not open /dev/stdin, because the pipe of a container can belong to another user.
+    let mut bytes = Vec::new();
+    let mut stdin = io::stdin().take(MAX_KEY_FILE_BYTES + 1);
+    api::workers::blocking(|| stdin.read_to_end(&mut bytes))?;
+    let long = "standard input has more than 64 KiB, so it is not a file with keys";
+    ensure!(
+        bytes.len() as u64 <= MAX_KEY_FILE_BYTES,
+        WrongUsage(long.into())
+    );
+    Ok(bytes)
 }
 
 /// Reads a small file. Text is returned as UTF-8, and a raw key of 32 bytes as it is.

@@ -16,10 +16,9 @@ use serde::Deserialize;
 
 use super::policy::Policy;
 use crate::errors::is_unavailable;
-use crate::history::webhooks::read_access_key;
 use crate::identities::iam::{Iam, has_code, permissions};
 use crate::identities::user::set_key;
-use crate::secrets::read_given_secret;
+use crate::secrets::{read_access_key, read_given_secret};
 use crate::session::Session;
 
 /// An access key. The store keeps the properties that the file does not name.
@@ -59,10 +58,14 @@ impl Key {
             "a key needs either `id`, or a `file` with its id and secret"
         );
         if let Some(file) = &self.file {
-            let pair = read_access_key(&dir.join(file))?;
-            let (id, secret) = pair.split_once(':').unwrap_or_default();
-            self.id = id.into();
-            self.secret = secret.into();
+            let is_stdin = file == Path::new("-");
+            let key = read_access_key(&if is_stdin {
+                file.clone()
+            } else {
+                dir.join(file)
+            })?;
+            self.id = key.id;
+            self.secret = key.secret;
         } else {
             let secret = read_given_secret(self.secret_env.as_deref(), path.as_deref())?;
             self.secret = secret.unwrap_or_default();

@@ -5,18 +5,18 @@
 //! backup. The container image has no shell, and `kubectl exec` cannot set a variable. So the
 //! secrets can also come from a file of variables, which can be standard input.
 
-use std::io::{self, Read};
 use std::path::Path;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use bootstrap::{BackupKey, Secret, text};
 use membership::secret::forms;
+use s3::iam::key_file;
 use transfer::remote::Credentials;
 
 use crate::cluster::token;
 use crate::env_file;
 use crate::errors::WrongUsage;
-use crate::secrets::{MAX_KEY_FILE_BYTES, read_key_file};
+use crate::secrets::{parse_access_key, read_key_file_or_stdin};
 use crate::session::Session;
 
 const SECRET: &str = "KVFS_CLUSTER_SECRET";
@@ -75,36 +75,23 @@ impl Secrets {
 }
 
 fn read(path: &Path) -> Result<String> {
-    let mut bytes = Vec::new();
-    if path == Path::new("-") {
-        // Do not open /dev/stdin, because the pipe of a container can belong to another user.
-        let mut stdin = io::stdin().take(MAX_KEY_FILE_BYTES + 1);
-        api::workers::blocking(|| stdin.read_to_end(&mut bytes))?;
-        let long = "standard input has more than 64 KiB, so it is not a file of variables";
-        ensure!(
-            bytes.len() as u64 <= MAX_KEY_FILE_BYTES,
-            WrongUsage(long.into())
-        );
-    } else {
-        bytes = read_key_file(path)?;
-    }
+    let bytes = read_key_file_or_stdin(path)?;
     text::decode(bytes).with_context(|| format!("reading {}", path.display()))
 }
 
 /// Parses a file of variables. The errors never quote the text, because it contains secrets.
 fn parse(text: &str) -> Result<Given> {
-    let value = |name: &str| env_file::value_of(text, name);
     let secret = |name: &'static str| {
-        let secret = value(name).map(|value| Secret::new(&value));
+        // The file can be the settings of a server, whose secret must be read as systemd reads it.
+        let value = match env_file::value_of(text, name) {
+            Some(value) => Some(value),
+            None => key_file::exported(text, name)?,
+        };
+        let secret = value.map(|value| Secret::new(&value));
         secret.transpose().context(name)
     };
-    let target_key = match (value(KEY_ID), value(KEY_SECRET)) {
-        (Some(id), Some(secret)) => {
-            Some(Credentials::fixed(id, secret).with_session_token(value("AWS_SESSION_TOKEN")))
-        }
-        (None, None) => None,
-        _ => bail!("expected both {KEY_ID} and {KEY_SECRET}"),
-    };
+    let target_key = parse_access_key(text)?
+        .map(|key| Credentials::fixed(key.id, key.secret).with_session_token(key.session_token));
     let given = Given {
         cluster: secret(SECRET)?,
         old_cluster: secret(OLD_SECRET)?,
@@ -136,11 +123,36 @@ mod tests {
     }
 
     #[test]
+    fn file_for_a_shell_supplies_secrets() {
+        let text = "export AWS_ACCESS_KEY_ID=id\nexport AWS_SECRET_ACCESS_KEY=secret\n\
+            export KVFS_CLUSTER_SECRET='the new cluster secret'\n\
+            KVFS_OLD_CLUSTER_SECRET=the $old cluster secret # of systemd\n";
+        let given = parse(text).unwrap();
+        assert!(given.target_key.is_some());
+        let secrets = [given.cluster.unwrap(), given.old_cluster.unwrap()];
+        assert_eq!(
+            secrets.each_ref().map(Secret::expose_text),
+            [
+                "the new cluster secret",
+                "the $old cluster secret # of systemd"
+            ]
+        );
+    }
+
+    #[test]
     fn useless_file_is_refused_without_quoting_it() {
         for (text, expected) in [
             ("", "only with -i"),
             ("key = \"hidden\"", "NAME=VALUE"),
-            ("AWS_SECRET_ACCESS_KEY=hidden", "both AWS_ACCESS_KEY_ID"),
+            ("AWS_SECRET_ACCESS_KEY=hidden", "line 1 has only a part"),
+            (
+                "AWS_ACCESS_KEY_ID=a\nAWS_SECRET_ACCESS_KEY=hidden # new",
+                "line 2 has a comment",
+            ),
+            (
+                "\nexport KVFS_CLUSTER_SECRET=$hidden",
+                "line 2 refers to a variable",
+            ),
             ("KVFS_CLUSTER_SECRET=hidden", "KVFS_CLUSTER_SECRET"),
         ] {
             let error = format!("{:#}", parse(text).err().unwrap());

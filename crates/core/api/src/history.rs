@@ -184,6 +184,10 @@ pub struct NewTarget {
     /// The bearer token of a webhook, or the access key of a replication target as `ID:SECRET`.
     #[serde(default)]
     pub token: Option<String>,
+    /// The CAs that verify the target's certificate in place of the usual ones, in PEM. An empty
+    /// text removes the stored CAs. Without this field, they stay as long as the URL uses TLS.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
 }
 
 /// The result of comparing a [`NewTarget`] with the stored target of its name.
@@ -192,6 +196,21 @@ pub struct NewTarget {
 pub struct TargetCheck {
     /// Whether the target exists, and has the same access key or token.
     pub has_same_token: bool,
+    /// Whether the stored target has CAs of its own.
+    pub has_ca: bool,
+    /// Whether the new target would have the same CAs as the stored one.
+    pub has_same_ca: bool,
+    /// Why the new target does not work, if it was contacted.
+    pub problem: Option<String>,
+}
+
+/// The options of a [`TargetCheck`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct TargetCheckOptions {
+    /// Tests the address, and the access key of a replication target. A webhook gets no request.
+    pub contact: bool,
 }
 
 /// A rule that replicates all buckets with versioning to a whole site, including later ones.

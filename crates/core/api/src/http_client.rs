@@ -19,6 +19,10 @@ pub const MAX_RESPONSE_BYTES: usize = 1 << 20;
 #[derive(Clone, Copy)]
 pub struct IgnoreBody;
 
+/// A request extension with the CAs, in PEM, that verify the server in place of the client's own.
+#[derive(Clone)]
+pub struct TrustedCa(pub String);
+
 /// An HTTP client with a deadline. It follows redirects only within an origin.
 #[async_trait]
 pub trait HttpClient: Send + Sync + 'static {

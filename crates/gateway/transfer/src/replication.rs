@@ -14,6 +14,7 @@
 
 mod contact;
 mod current;
+mod new_target;
 mod recognition;
 mod versions;
 mod worker;
@@ -37,7 +38,7 @@ use futures_util::future::BoxFuture;
 use s3::cluster::rounds::{self, Follower, Pair, Pending};
 use s3::cluster::{Cluster, LocalVersion, TargetClient};
 use s3::iam::Identities;
-use s3::iam::targets::Site;
+use s3::iam::targets::{CA_OPTION, Site};
 use s3::replicas::Reply;
 use s3::replicas::comparison::Purpose;
 use s3::store::Bucket;
@@ -71,7 +72,7 @@ pub struct Replicator {
     pub to_source: Arc<ToSource>,
     /// Connects to other sites in a simulation. `None` stands for the real network.
     pub to_sites: Option<Arc<dyn Connector>>,
-    /// The certificate authorities of other sites, in place of those of the system.
+    /// The CAs of the targets that have none of their own, in place of those of the system.
     pub ca: Option<PathBuf>,
 }
 
@@ -241,19 +242,25 @@ impl Replicator {
         })
     }
 
+    /// Returns the connector for a target, which may have CAs of its own.
+    fn connector(&self, endpoint: &Endpoint, ca: Option<&str>) -> Result<Arc<dyn Connector>> {
+        if let Some(simulated) = &self.to_sites {
+            return Ok(simulated.clone());
+        }
+        // This reads the files of the certificate authorities, so it must run as blocking work.
+        let connector = api::workers::blocking(|| {
+            ExternalConnector::to_target(endpoint, ca, self.ca.as_deref())
+        })?;
+        Ok(Arc::new(connector.with_ca_option(CA_OPTION)))
+    }
+
     /// Creates the clients for a bucket and its target.
     fn job(&self, bucket: &BucketName, site: &Site) -> Result<Job> {
         let address = &site.address;
         let endpoint = Endpoint::parse(&address.endpoint).ok_or_else(|| {
             TransferError::Invalid(format!("{} is not a valid address", address.endpoint))
         })?;
-        let connector: Arc<dyn Connector> = match &self.to_sites {
-            Some(simulated) => simulated.clone(),
-            // This reads the files of the certificate authorities, so it must run as blocking work.
-            None => Arc::new(api::workers::blocking(|| {
-                ExternalConnector::to(&endpoint, self.ca.as_deref())
-            })?),
-        };
+        let connector = self.connector(&endpoint, site.ca.as_deref())?;
         let target = Settings {
             name: "the target".into(),
             endpoint,

@@ -14,6 +14,7 @@
 //! the machine, and the secret proves that it belongs to this cluster. Revocation lists are not
 //! supported. If a key leaks, create a new CA.
 
+mod authorities;
 mod pinned;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -28,6 +29,8 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
+
+pub use self::authorities::{Authorities, only_certificates, read_certificates};
 
 /// The size of the read buffer between the socket and TLS. Without one, rustls makes a system call
 /// for each 4 KiB.
@@ -207,9 +210,9 @@ impl Files<ServerConfig> for ServerFiles {
         let builder = match &self.client_ca {
             None => builder.with_no_client_auth(),
             Some(ca) => {
+                let roots = Arc::new(Authorities::read_file(ca)?.roots());
                 let verifier =
-                    WebPkiClientVerifier::builder_with_provider(Arc::new(roots(ca)?), provider())
-                        .build();
+                    WebPkiClientVerifier::builder_with_provider(roots, provider()).build();
                 builder.with_client_cert_verifier(verifier.map_err(|error| unusable(ca, &error))?)
             }
         };
@@ -229,22 +232,14 @@ impl Files<ClientConfig> for ClientFiles {
     }
 
     fn load(&self) -> Result<ClientConfig, TlsError> {
-        let builder = ClientConfig::builder_with_provider(provider());
-        let builder = builder
-            .with_safe_default_protocol_versions()
-            .map_err(|error| unusable(&self.ca, &error))?;
-        let verifier = if self.ca.is_dir() && self.pair.is_none() {
-            let trusted = with_system_cas(&self.ca)?;
-            let mut store = RootCertStore::empty();
-            store.add_parsable_certificates(trusted.clone());
-            pinned::Verifier::new(store, trusted)
+        let authorities = if self.pair.is_none() {
+            Authorities::read(&self.ca)?
         } else {
-            pinned::Verifier::new(roots(&self.ca)?, certificates(&self.ca)?)
+            Authorities::read_file(&self.ca)?
         };
-        let verifier = verifier.map_err(|error| unusable(&self.ca, &error))?;
-        let builder = builder
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
+        let builder = authorities
+            .builder()
+            .map_err(|error| unusable(&self.ca, &error))?;
         let mut config = match &self.pair {
             None => builder.with_no_client_auth(),
             Some(pair) => {
@@ -356,16 +351,6 @@ fn hash_of(paths: &[&PathBuf]) -> u64 {
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
-}
-
-fn roots(path: &Path) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
-    // The bundle of a system can contain old roots that cannot be parsed.
-    let (usable, _) = roots.add_parsable_certificates(certificates(path)?);
-    if usable == 0 {
-        return Err(unusable(path, &"each certificate in it is damaged"));
-    }
-    Ok(roots)
 }
 
 /// Returns the certificates in the files of a directory, together with those of the system. MinIO

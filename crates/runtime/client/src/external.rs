@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::http_client::{HttpClient, IgnoreBody, MAX_RESPONSE_BYTES};
+use api::http_client::{HttpClient, IgnoreBody, MAX_RESPONSE_BYTES, TrustedCa};
 use api::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -43,8 +43,16 @@ pub struct ExternalClient {
     ca: Option<PathBuf>,
     timeout: Duration,
     returns_redirects: bool,
-    /// The connection pools, by address and by whether they use TLS.
-    transports: Mutex<BTreeMap<(String, bool), Transport>>,
+    ca_option: Option<&'static str>,
+    transports: Mutex<BTreeMap<PoolKey, Transport>>,
+}
+
+/// The properties that requests must have in common to share connections.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct PoolKey {
+    url: String,
+    /// The [`TrustedCa`] of the request.
+    ca: Option<String>,
 }
 
 impl ExternalClient {
@@ -55,6 +63,7 @@ impl ExternalClient {
             ca,
             timeout,
             returns_redirects: false,
+            ca_option: None,
             transports: Mutex::default(),
         }
     }
@@ -66,26 +75,36 @@ impl ExternalClient {
         self
     }
 
+    /// See [`ExternalConnector::with_ca_option`].
+    pub fn with_ca_option(mut self, option: &'static str) -> Self {
+        self.ca_option = Some(option);
+        self
+    }
+
     /// Like [`Self::new`], but returns a trait object.
     pub fn shared(ca: Option<PathBuf>, timeout: Duration) -> Arc<dyn HttpClient> {
         Arc::new(Self::new(ca, timeout))
     }
 
-    fn transport(&self, endpoint: &Endpoint) -> io::Result<Transport> {
-        let key = (endpoint.address(), endpoint.is_tls);
+    fn transport(&self, endpoint: &Endpoint, ca: Option<String>) -> io::Result<Transport> {
+        let url = endpoint.url();
+        let key = PoolKey { url, ca };
         if let Some(known) = self.transports.lock().get(&key) {
             return Ok(known.clone());
         }
 
         // Creating the connector may block, because it reads the CA files.
-        let connector =
-            api::workers::blocking(|| ExternalConnector::to(endpoint, self.ca.as_deref()));
-        let connector = Arc::new(connector?);
+        let mut connector = api::workers::blocking(|| {
+            ExternalConnector::to_target(endpoint, key.ca.as_deref(), self.ca.as_deref())
+        })?;
+        if let Some(option) = self.ca_option {
+            connector = connector.with_ca_option(option);
+        }
         let pool = PoolSettings {
             idle_timeout: IDLE,
             ..PoolSettings::default()
         };
-        let transport = Transport::with_pool(connector, pool);
+        let transport = Transport::with_pool(Arc::new(connector), pool);
         let mut transports = self.transports.lock();
         if transports.len() >= MAX_ADDRESSES {
             transports.clear();
@@ -109,7 +128,8 @@ impl ExternalClient {
         let host = endpoint.authority().parse()?;
         head.headers.entry("host").or_insert(host);
 
-        let transport = self.transport(&endpoint)?;
+        let ca = head.extensions.remove().map(|TrustedCa(pem)| pem);
+        let transport = self.transport(&endpoint, ca)?;
         let address = endpoint.address();
         let mut path = path.to_string();
         for _ in 0..=MAX_REDIRECTS {

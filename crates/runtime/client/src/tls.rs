@@ -30,6 +30,8 @@ const CLIENT_CERTIFICATES: &str = "for Vault and other outside services, that is
 #[derive(Clone)]
 pub struct TlsConnector {
     config: Arc<dyn Fn() -> Arc<ClientConfig> + Send + Sync>,
+    /// The option or setting that names the CA of a service outside of the store.
+    pub(crate) ca_option: Option<&'static str>,
 }
 
 impl TlsConnector {
@@ -38,6 +40,7 @@ impl TlsConnector {
     pub fn new(config: impl Fn() -> Arc<ClientConfig> + Send + Sync + 'static) -> Self {
         Self {
             config: Arc::new(config),
+            ca_option: None,
         }
     }
 
@@ -52,7 +55,8 @@ impl TlsConnector {
         let handshake = connector.connect_with(server_name(address)?, stream, |connection| {
             connection.set_buffer_limit(Some(WRITE_BYTES));
         });
-        Ok(Box::new(handshake.await.map_err(explain)?))
+        let explained = |error| explain(error, self.ca_option);
+        Ok(Box::new(handshake.await.map_err(explained)?))
     }
 }
 
@@ -92,6 +96,8 @@ fn server_name(address: &str) -> io::Result<ServerName<'static>> {
 pub enum TlsProblem {
     /// No trusted certificate authority has signed the server's certificate.
     UnknownCa,
+    /// The same for a service outside of the store. The message already names the remedy.
+    UnknownOutsideCa,
     /// The server responds without TLS.
     NoTls,
 }
@@ -102,21 +108,34 @@ impl TlsProblem {
     /// A failed connection becomes an [`api::AdminError`]. Servers of all releases exchange those
     /// errors, so they can carry this cause only as text.
     pub fn parse_reported(message: &str) -> Option<Self> {
-        let mut all = [Self::UnknownCa, Self::NoTls].into_iter();
+        let mut all = [Self::UnknownCa, Self::UnknownOutsideCa, Self::NoTls].into_iter();
         all.find(|problem| message.contains(problem.phrase()))
     }
 
     fn phrase(self) -> &'static str {
         match self {
             Self::UnknownCa => "it is self-signed, or another CA has signed it",
+            Self::UnknownOutsideCa => "no trusted CA has signed it",
             Self::NoTls => "it does not speak TLS",
         }
     }
 }
 
 /// Replaces the message of a TLS error by one that says what was expected.
-fn explain(error: io::Error) -> io::Error {
-    let text = said(&error);
+fn explain(error: io::Error, ca_option: Option<&str>) -> io::Error {
+    let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
+    let text = match (cause, ca_option) {
+        (
+            Some(Error::InvalidCertificate(
+                CertificateError::UnknownIssuer | CertificateError::BadSignature,
+            )),
+            Some(option),
+        ) => format!(
+            "its certificate is refused: {}; name a private CA with {option}",
+            TlsProblem::UnknownOutsideCa.phrase()
+        ),
+        _ => said(&error),
+    };
     io::Error::new(error.kind(), text)
 }
 
@@ -203,5 +222,19 @@ mod tests {
         assert_eq!(problem(plain), Some(TlsProblem::NoTls));
         let expired = Error::InvalidCertificate(CertificateError::Expired);
         assert_eq!(problem(expired), None);
+    }
+
+    #[test]
+    fn unknown_ca_of_an_outside_service_names_its_option() {
+        for why in [
+            CertificateError::UnknownIssuer,
+            CertificateError::BadSignature,
+        ] {
+            let error = io::Error::other(Error::InvalidCertificate(why));
+            let text = explain(error, Some("--from-ca FILE")).to_string();
+            assert!(text.ends_with("with --from-ca FILE"), "{text}");
+            let problem = TlsProblem::parse_reported(&text);
+            assert_eq!(problem, Some(TlsProblem::UnknownOutsideCa));
+        }
     }
 }

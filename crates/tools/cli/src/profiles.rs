@@ -37,10 +37,19 @@ impl Profile {
 
     /// Returns whether this user has saved any profile.
     pub fn any_exists() -> bool {
+        Self::names().next().is_some()
+    }
+
+    /// Returns the profiles of this user, without those that cannot be read.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::names().filter_map(|name| Self::read(&name).ok()?)
+    }
+
+    fn names() -> impl Iterator<Item = String> {
         // A directory that is missing or cannot be read has no profile that a command could use.
         let entries = Self::path(DEFAULT).and_then(|path| path.parent()?.read_dir().ok());
-        let mut entries = entries.into_iter().flatten().flatten();
-        entries.any(|entry| entry.path().extension() == Some("toml".as_ref()))
+        let entries = entries.into_iter().flatten().flatten();
+        entries.filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(".toml")?.into()))
     }
 
     /// Reads a profile, if it exists.
@@ -67,7 +76,7 @@ impl Profile {
                 .create(directory)?;
             let mut file = tempfile::NamedTempFile::new_in(directory)?;
             file.write_all(toml::to_string(self)?.as_bytes())?;
-            file.as_file().sync_all()?;
+            bootstrap::os::sync_all(file.as_file())?;
             file.persist(&path)?;
             anyhow::Ok(())
         };

@@ -1,18 +1,20 @@
 //! Creates the S3 clients that the crate `transfer` copies between: one for this store, and one for
 //! the other store of an import or a mirror.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bootstrap::client_file::DEFAULT_REGION;
 use bootstrap::text::variable;
+use bootstrap::tls::Authorities;
 use clap::Args;
 use client::request::GATEWAY_TIMEOUT;
 use client::{Connector, Endpoint, ExternalConnector};
 use transfer::remote::{Credentials, Remote, Settings};
 
+use crate::profiles::Profile;
 use crate::session::Session;
 
 /// The options for the other store.
@@ -53,14 +55,27 @@ impl OtherStore {
         endpoint: Endpoint,
         bucket: Option<String>,
     ) -> Result<Remote> {
-        self.remote_with(role, endpoint, bucket, None).await
+        let connector = ExternalConnector::to(&endpoint, self.ca.as_deref())?;
+        self.remote_with(role, endpoint, connector, bucket, None)
+            .await
     }
 
-    /// Does the same as [`Self::remote`], but signs with `key` if one is given.
-    pub async fn remote_with(
+    /// Returns a client for the store that has a backup. It signs with `key` if one is given.
+    pub async fn backup_target(
+        &self,
+        endpoint: Endpoint,
+        key: Option<Credentials>,
+    ) -> Result<Remote> {
+        let connector = backup_connector(std::slice::from_ref(&endpoint), self.ca.as_deref())?;
+        self.remote_with("target", endpoint, connector, None, key)
+            .await
+    }
+
+    async fn remote_with(
         &self,
         role: &str,
         endpoint: Endpoint,
+        connector: ExternalConnector,
         bucket: Option<String>,
         key: Option<Credentials>,
     ) -> Result<Remote> {
@@ -72,7 +87,7 @@ impl OtherStore {
         let region = named.or(variable("AWS_DEFAULT_REGION")).or(region);
         Ok(Remote::new(Settings {
             name: format!("the {role} at {}", endpoint.address()),
-            connector: Arc::new(ExternalConnector::to(&endpoint, self.ca.as_deref())?),
+            connector: Arc::new(connector.with_ca_option("--ca FILE")),
             endpoint,
             credentials,
             region: region.unwrap_or_else(|| DEFAULT_REGION.into()),
@@ -81,6 +96,30 @@ impl OtherStore {
             timeout: self.timeout,
         }))
     }
+}
+
+/// Returns the connector for the servers of a store that a backup reads or writes. Besides `ca` or
+/// the usual CAs, it trusts `KVFS_TLS_CA`, and the CA of each login to one of these servers.
+pub(crate) fn backup_connector(
+    servers: &[Endpoint],
+    ca: Option<&Path>,
+) -> Result<ExternalConnector> {
+    let trusted = || {
+        let mut trusted = ExternalConnector::usual_cas(ca)?;
+        let is_named = |url: &str| Endpoint::parse(url).is_some_and(|url| servers.contains(&url));
+        let logins = Profile::all().filter(|login| login.url.split(',').any(is_named));
+        let of_logins = logins.filter_map(|login| login.ca);
+        for path in of_logins.chain(variable("KVFS_TLS_CA").map(PathBuf::from)) {
+            // Only warn, because the other CAs may be enough for the backup.
+            match Authorities::read(&path) {
+                Ok(further) => trusted.add(further),
+                Err(error) => eprintln!("warning: a CA is not used: {error}"),
+            }
+        }
+        Ok(trusted)
+    };
+    let first = servers.first().context("expected the address of a store")?;
+    Ok(ExternalConnector::trusting(first, trusted)?)
 }
 
 /// Returns the address of the store of a session.

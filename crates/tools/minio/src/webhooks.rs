@@ -125,6 +125,7 @@ impl Webhook {
                 &NewTarget {
                     target,
                     token: self.token.clone(),
+                    ca: None,
                 },
             )
             .await?;

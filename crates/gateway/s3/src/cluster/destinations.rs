@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use api::history::Target;
+use api::history::{NewTarget, Target};
 use domain::BucketName;
 use domain::feed::replication::{RuleState, RuleStep, WantedFailures};
 use domain::level::SITES_LEVEL;
@@ -28,6 +28,10 @@ const CONTACT_WITHIN: Duration = Duration::from_secs(3);
 /// Timeout for asking a target to confirm a rule's progress. It is longer, because a client that
 /// waits for the replication to finish cannot succeed without that confirmation.
 const CONFIRM_WITHIN: Duration = Duration::from_secs(10);
+
+/// Timeout for the test of a new target. A false warning would mislead the operator, so it allows
+/// for a slow DNS lookup and a slow handshake.
+const TEST_WITHIN: Duration = Duration::from_secs(10);
 
 const NO_CLIENT: &str = "this server cannot contact the target yet";
 
@@ -61,6 +65,14 @@ pub enum FoundObjects {
 
 /// The part of a gateway that can send requests to other sites.
 pub trait TargetClient: Send + Sync {
+    /// Connects to a webhook or a replication target with the CAs in `ca`, and tries the access key
+    /// of a replication target. It changes nothing. The error says why the target may not work.
+    fn test<'a>(
+        &'a self,
+        new: &'a NewTarget,
+        ca: Option<String>,
+    ) -> BoxFuture<'a, std::result::Result<(), String>>;
+
     /// Looks at the bucket to which a rule would copy the keys of `source` that begin with
     /// `prefix`. It changes nothing. The error says why such a rule could not work now.
     fn contact<'a>(
@@ -114,6 +126,17 @@ impl Cluster {
     /// Lets [`Self::contact_target`] use this client for as long as it exists.
     pub fn set_target_client(&self, client: &Arc<dyn TargetClient>) {
         *self.target_client.lock() = Some(Arc::downgrade(client));
+    }
+
+    /// Calls [`TargetClient::test`] with a timeout, and returns the problem, if any.
+    pub async fn test_target(&self, new: &NewTarget) -> Option<String> {
+        let client = self.target_client.lock().as_ref().and_then(Weak::upgrade);
+        let Some(client) = client else {
+            return Some(NO_CLIENT.into());
+        };
+        let ca = self.directory().ca_after(new);
+        let tested = tokio::time::timeout(TEST_WITHIN, client.test(new, ca)).await;
+        tested.unwrap_or_else(|_| Err(late(TEST_WITHIN))).err()
     }
 
     /// Calls [`TargetClient::contact`] with a timeout. A gateway without a client cannot send

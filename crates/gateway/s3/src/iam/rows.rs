@@ -208,6 +208,9 @@ pub(super) struct StoredTarget {
     /// The rule that replicates all buckets to the target, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site_rule: Option<StoredSiteRule>,
+    /// The CAs that verify the target's certificate, in PEM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
 }
 
 /// The options of a rule for all buckets.

@@ -2,9 +2,10 @@
 //! single buckets that they are replicated to. Only the operator changes this list, so no client
 //! can make a gateway call an address of its choice.
 
-use api::history::{NewTarget, SiteRule, Target};
+use api::history::{NewTarget, SiteRule, Target, TargetCheck};
+use bootstrap::tls::{Authorities, only_certificates};
 use domain::BucketName;
-use domain::level::{REPLICATION_LEVEL, SITES_LEVEL};
+use domain::level::{REPLICATION_LEVEL, SITES_LEVEL, TARGET_CA_LEVEL};
 use domain::secret::is_key_name;
 
 use super::parameters::{invalid, shown};
@@ -25,12 +26,20 @@ const MAX_TEXT: usize = 2048;
 /// request must stay above [`api::pace::SLOWEST`], or a kvfs target would close the connection.
 const MIN_BANDWIDTH: u64 = 16 << 10;
 
+/// Maximum size of the CAs of one target, in bytes of PEM. That is enough for about ten CAs.
+pub const MAX_CA_BYTES: usize = 16 << 10;
+
+/// The option that names the CA of a target, for messages.
+pub const CA_OPTION: &str = "`kvfs target add --ca FILE`";
+
 /// A webhook to which events are sent.
 pub struct Webhook {
     /// The address.
     pub url: String,
     /// The value of the header `Authorization`.
     pub authorization: Option<String>,
+    /// The CAs that verify its certificate in place of the usual ones, in PEM.
+    pub ca: Option<String>,
 }
 
 /// Another site or one of its buckets, with the access key for it.
@@ -42,6 +51,8 @@ pub struct Site {
     pub key_id: String,
     /// The secret of the access key.
     pub secret: String,
+    /// The CAs that verify its certificate in place of the usual ones, in PEM.
+    pub ca: Option<String>,
 }
 
 /// The parts of a URL such as `s3+https://b.example.org:9000/photos?region=eu`.
@@ -107,6 +118,7 @@ impl Site {
             address,
             key_id: key_id.into(),
             secret: secret.into(),
+            ca: None,
         })
     }
 }
@@ -167,6 +179,7 @@ impl Directory {
         Ok(Webhook {
             url: target.url.clone(),
             authorization: token.as_deref().map(authorization),
+            ca: self.ca_of(name).cloned(),
         })
     }
 
@@ -176,7 +189,21 @@ impl Directory {
         if !target.is_bucket() {
             return Err(format!("the target {name} is a webhook, not a bucket"));
         }
-        Site::parse(&target.url, token.as_deref()).map_err(String::from)
+        Ok(Site {
+            ca: self.ca_of(name).cloned(),
+            ..Site::parse(&target.url, token.as_deref())?
+        })
+    }
+
+    fn ca_of(&self, name: &str) -> Option<&String> {
+        self.targets.get(name)?.0.ca.as_ref()
+    }
+
+    /// Returns the CAs that a target has once `new` is stored.
+    pub(crate) fn ca_after(&self, new: &NewTarget) -> Option<String> {
+        let given = new.ca.as_deref().map(only_certificates);
+        let ca = given.or_else(|| self.ca_of(&new.target.name).cloned());
+        ca.filter(|ca| !ca.is_empty() && has_tls(&new.target))
     }
 
     /// Returns the bandwidth limit of a target, in bytes per second.
@@ -220,12 +247,19 @@ pub async fn list(store: &dyn Identities) -> Result<Vec<Target>> {
     Ok(all.map(|(stored, _)| stored.target.clone()).collect())
 }
 
-/// Returns whether a target exists, and has the access key or token of `new`.
-pub async fn has_same_token(store: &dyn Identities, new: &NewTarget) -> Result<bool> {
+/// Compares `new` with the stored target of its name. Fails if `new` is invalid.
+pub async fn compare(store: &dyn Identities, new: &NewTarget) -> Result<TargetCheck> {
+    check(new).map_err(invalid)?;
     let directory = store.fresh_directory().await?;
     let wanted = new.token.as_deref().map(str::as_bytes);
     let stored = directory.targets.get(&new.target.name);
-    Ok(stored.is_some_and(|(_, token)| token.as_deref() == wanted))
+    let ca = directory.ca_of(&new.target.name);
+    Ok(TargetCheck {
+        has_same_token: stored.is_some_and(|(_, token)| token.as_deref() == wanted),
+        has_ca: ca.is_some(),
+        has_same_ca: ca == directory.ca_after(new).as_ref(),
+        problem: None,
+    })
 }
 
 /// Adds or changes a target. Returns all targets.
@@ -249,6 +283,9 @@ pub async fn put(store: &dyn Identities, new: &NewTarget) -> Result<Vec<Target>>
         // Lock out the gateways of older releases, which could not read the target's row.
         require_level(store, SITES_LEVEL).await?;
     }
+    if new.ca.as_ref().is_some_and(|ca| !ca.is_empty()) {
+        require_level(store, TARGET_CA_LEVEL).await?;
+    }
     let name = &new.target.name;
     change(store, |directory| {
         let old = directory.targets.get(name);
@@ -261,6 +298,7 @@ pub async fn put(store: &dyn Identities, new: &NewTarget) -> Result<Vec<Target>>
             target: new.target.clone(),
             has_token: new.token.is_some(),
             site_rule: old.and_then(|old| old.0.site_rule),
+            ca: directory.ca_after(new),
         };
         if stored.site_rule.is_some() && !is_whole_site {
             return Err(invalid(format!(
@@ -347,7 +385,27 @@ fn authorization(token: &str) -> String {
     }
 }
 
-fn check(NewTarget { target, token }: &NewTarget) -> std::result::Result<(), String> {
+fn has_tls(target: &Target) -> bool {
+    let url = target.url.strip_prefix("s3+").unwrap_or(&target.url);
+    let uri = url.parse::<http::Uri>();
+    uri.is_ok_and(|uri| uri.scheme_str() == Some("https"))
+}
+
+fn check_ca(target: &Target, pem: &str) -> std::result::Result<(), String> {
+    let certificates = only_certificates(pem);
+    if !has_tls(target) {
+        Err("A CA needs a URL with https://.".into())
+    } else if certificates.len() > MAX_CA_BYTES {
+        let kib = MAX_CA_BYTES >> 10;
+        Err(format!("The CAs of a target can have at most {kib} KiB."))
+    } else if Authorities::parse(&certificates).is_err() {
+        Err("Expected the certificate of a CA in PEM.".into())
+    } else {
+        Ok(())
+    }
+}
+
+fn check(NewTarget { target, token, ca }: &NewTarget) -> std::result::Result<(), String> {
     let is_word = |text: &str| {
         (1..=MAX_TEXT).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
     };
@@ -379,6 +437,8 @@ fn check(NewTarget { target, token }: &NewTarget) -> std::result::Result<(), Str
     } else if target.bandwidth.is_some_and(|rate| rate < MIN_BANDWIDTH) {
         let kib = MIN_BANDWIDTH >> 10;
         Err(format!("A bandwidth limit must be at least {kib} KiB/s."))
+    } else if let Some(pem) = ca.as_deref().filter(|pem| !pem.is_empty()) {
+        check_ca(target, pem)
     } else {
         Ok(())
     }

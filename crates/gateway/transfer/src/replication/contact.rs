@@ -6,6 +6,7 @@
 //! confirm a rule's progress for a client that waits for the replication. The gateway that
 //! accepts a resync also tells a restored target to catch up.
 
+use api::history::NewTarget;
 use domain::BucketName;
 use domain::feed::replication::{Depth, Peer, RuleState, RuleStep};
 use domain::feed::sites::Suspension;
@@ -104,6 +105,14 @@ pub(super) fn holds_for(state: &RuleState, peer: &Peer, position: u64) -> bool {
 }
 
 impl TargetClient for Replicator {
+    fn test<'a>(
+        &'a self,
+        new: &'a NewTarget,
+        ca: Option<String>,
+    ) -> BoxFuture<'a, std::result::Result<(), String>> {
+        Box::pin(self.test_target(new, ca))
+    }
+
     fn contact<'a>(
         &'a self,
         site: &'a Site,
@@ -183,7 +192,12 @@ impl Replicator {
         Ok(())
     }
 
-    async fn look(&self, site: &Site, source: &BucketName, prefix: &str) -> Result<Contact> {
+    pub(super) async fn look(
+        &self,
+        site: &Site,
+        source: &BucketName,
+        prefix: &str,
+    ) -> Result<Contact> {
         let store = self.store.upgrade().ok_or_else(stopped)?;
         // A dry run can ask about a source bucket that does not exist yet.
         let settings = store.bucket_if_any(source).await?.unwrap_or_default();

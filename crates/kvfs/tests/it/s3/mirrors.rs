@@ -69,6 +69,11 @@ fn six_commands_pair_two_sites() {
 }
 
 #[test]
+fn sites_and_a_backup_use_private_cas_without_a_restart() {
+    scenario::run(&[BOTO3], scripts::python("private_ca.py"));
+}
+
+#[test]
 fn a_site_that_was_rolled_back_waits_for_its_operator() {
     scenario::run(&[BOTO3], scripts::python("rolled_back_site.py"));
 }

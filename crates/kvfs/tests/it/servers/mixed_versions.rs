@@ -15,11 +15,11 @@ use crate::releases::LAST_RELEASE;
 use crate::s3_load::retry::Gateways;
 
 /// A command that needs the level of the last release. An upgrade must not take a feature away, so
-/// every server of a mixed cluster must accept it. No rule uses the target that it adds, so no
-/// server connects to that target.
+/// every server of a mixed cluster must accept it. No rule uses the target that it adds, so that
+/// target need not exist.
 #[rustfmt::skip]
 const RELEASED_FEATURE: &[&str] = &[
-    "target", "add", "other", "s3+http://other.invalid/docs", "--key-file", KEY_FILE,
+    "target", "add", "other", "s3+http://127.0.0.1:1/docs", "--key-file", KEY_FILE,
     "--bandwidth", "10MiB",
 ];
 
@@ -117,6 +117,7 @@ impl Roll<'_> {
         let old = [(new + 1) % 3, (new + 2) % 3];
         self.servers[new].binary = harness::binary()?;
         self.force_snapshot(new).await.context("from old to new")?;
+        self.check_new_feature_is_refused(new).await?;
         self.check_released_feature().await?;
 
         self.make_leader(new, Exit::Stop).await?;
@@ -146,6 +147,17 @@ impl Roll<'_> {
                 .eventually("the feature is accepted", || machine.kvfs(RELEASED_FEATURE))
                 .await?;
         }
+        Ok(())
+    }
+
+    /// Checks that an upgraded server stores no CA of a target, which the others could not read.
+    async fn check_new_feature_is_refused(&self, upgraded: usize) -> Result<()> {
+        let machine = &self.servers[upgraded];
+        machine.kvfs(&["certs", "dev", "target-certs"]).await?;
+        let line = "target add private https://127.0.0.1:1/ --ca target-certs/ca.pem";
+        let added = machine.kvfs(&Vec::from_iter(line.split(' '))).await;
+        let refusal = format!("{:#}", added.err().context("the CA was accepted")?);
+        ensure!(refusal.contains("Upgrade all servers"), "{refusal}");
         Ok(())
     }
 

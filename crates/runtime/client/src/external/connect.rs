@@ -2,10 +2,11 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bootstrap::tls::{ClientFiles, ClientTls};
+use bootstrap::tls::Authorities;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::net::TcpStream;
 
@@ -97,26 +98,61 @@ impl ExternalConnector {
     /// Returns the connector for an endpoint. Without `ca`, TLS trusts `AWS_CA_BUNDLE`, or else
     /// what this system trusts.
     pub fn to(endpoint: &Endpoint, ca: Option<&Path>) -> io::Result<Self> {
+        Self::trusting(endpoint, || Self::usual_cas(ca))
+    }
+
+    /// Returns the connector for a target of the store. The CAs that are `stored` with the target,
+    /// in PEM, take precedence over those of [`Self::to`].
+    pub fn to_target(
+        endpoint: &Endpoint,
+        stored: Option<&str>,
+        ca: Option<&Path>,
+    ) -> io::Result<Self> {
+        let trusted = || stored.map_or_else(|| Self::usual_cas(ca), Authorities::parse);
+        Self::trusting(endpoint, trusted)
+    }
+
+    /// Returns the connector for an endpoint. It calls `trusted` only if the endpoint uses TLS.
+    pub fn trusting(
+        endpoint: &Endpoint,
+        trusted: impl FnOnce() -> io::Result<Authorities>,
+    ) -> io::Result<Self> {
         if !endpoint.is_tls {
             return Ok(Self {
                 tls: None,
                 proxy: None,
             });
         }
+        let trusted = trusted()?;
+        if trusted.is_empty() {
+            let missing = "found no certificates of public authorities; install the package \
+                ca-certificates, or pass --ca FILE";
+            return Err(io::Error::other(missing));
+        }
+        let config = Arc::new(trusted.client_config()?);
+        Ok(Self {
+            tls: Some(TlsConnector::new(move || config.clone())),
+            proxy: Proxy::to(&endpoint.host, endpoint.port)?,
+        })
+    }
+
+    /// Reads the CAs that [`Self::to`] trusts. A system without a bundle has none.
+    pub fn usual_cas(ca: Option<&Path>) -> io::Result<Authorities> {
         let named = bootstrap::text::variable("AWS_CA_BUNDLE").map(PathBuf::from);
         let ca = ca
             .map(Path::to_path_buf)
             .or(named)
             .or_else(bootstrap::tls::system_cas);
-        let missing = "found no certificates of public authorities; install the package \
-            ca-certificates, or pass --ca FILE";
-        let ca = ca.ok_or_else(|| io::Error::other(missing))?;
-        let tls = ClientTls::open(ClientFiles { ca, pair: None });
-        let tls = tls.map_err(io::Error::other)?;
-        Ok(Self {
-            tls: Some(TlsConnector::new(move || tls.current())),
-            proxy: Proxy::to(&endpoint.host, endpoint.port)?,
-        })
+        let found = ca.map(|ca| Authorities::read(&ca)).transpose();
+        Ok(found.map_err(io::Error::other)?.unwrap_or_default())
+    }
+
+    /// Makes the error about an unknown CA name the option or setting that takes a private CA.
+    pub fn with_ca_option(mut self, option: &'static str) -> Self {
+        if let Some(tls) = &mut self.tls {
+            tls.ca_option = Some(option);
+        }
+        self
     }
 }
 

@@ -30,6 +30,7 @@ use crate::bucket::replicate::WantedRule;
 use crate::bucket_settings::Settings;
 use crate::identities::iam::permissions;
 use crate::identities::user::check_key;
+use crate::objects::target::note_literal_prefix;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -265,7 +266,11 @@ impl Bucket {
                 !self.expire_days.is_named() && !self.old_versions_days.is_named(),
                 "lifecycle lists all rules, so move expire_days and old_versions_days into it"
             );
-            self.lifecycle_rules = Some(rules.resolve(dir).context("lifecycle")?);
+            let rules = rules.resolve(dir).context("lifecycle")?;
+            for rule in &rules {
+                note_literal_prefix(&rule.filter.prefix);
+            }
+            self.lifecycle_rules = Some(rules);
         }
         if let Some(rules) = &self.cors {
             self.cors_rules = Some(rules.resolve(dir).context("cors")?);
@@ -284,7 +289,9 @@ impl Bucket {
             Settings::check_tags(&Vec::from_iter(tags.clone())).context("tags")?;
         }
         if let Some(rules) = &self.notify {
-            Notify::rules(rules).context("notify")?;
+            for rule in Notify::rules(rules).context("notify")? {
+                note_literal_prefix(&rule.prefix);
+            }
         }
         if let Limit::Set(policy) = &mut self.policy {
             policy.read(dir)?;

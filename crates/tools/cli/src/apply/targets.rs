@@ -3,18 +3,17 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
+use api::AdminErrorKind;
 use api::endpoints::requests::{ExistingRules, Nothing};
-use api::endpoints::{
-    CHECK_TARGET, PUT_SITE_RULE, PUT_TARGET, REMOVE_SITE_RULE, SITE_RULES, TARGETS,
-};
+use api::endpoints::{PUT_SITE_RULE, PUT_TARGET, REMOVE_SITE_RULE, SITE_RULES, TARGETS};
 use api::history::{NewTarget, SiteRule, Target, WhichTarget};
-use api::{AdminError, AdminErrorKind};
 
 use super::file::File;
 use super::values::Limit;
 use crate::bucket_settings::Settings;
 use crate::confirmation::{Ask, Loss};
 use crate::errors::is_missing_bucket;
+use crate::history::webhooks::new_target;
 use crate::identities::iam::Iam;
 use crate::output::human;
 use crate::session::Session;
@@ -92,23 +91,27 @@ impl Targets {
             let admin = session.gateway_admin()?;
             let name = &target.name;
             let what = describe(target);
-            let new = NewTarget {
+            let mut new = NewTarget {
                 target: target.clone(),
                 token: wanted.token.clone(),
+                ca: wanted.certificates.clone(),
             };
-            let changes_token = self.stored(name).is_some()
-                && match admin.send(&CHECK_TARGET, &new).await {
-                    // An operator without the root key can still make a dry run.
-                    Err(AdminError::NotFound(_) | AdminError::Refused(_)) => false,
-                    checked => !checked.context(what.clone())?.has_same_token,
-                };
+            let checked = new_target::check(&admin, &mut new, false).await;
+            let checked = checked.context(what.clone())?;
             if !iam.is_dry_run {
                 admin.send(&PUT_TARGET, &new).await.context(what.clone())?;
             }
             if self.changes(name) {
                 iam.changes.push(what);
             }
-            if changes_token {
+            let Some(checked) = checked.filter(|_| self.stored(name).is_some()) else {
+                continue;
+            };
+            if !checked.has_same_ca {
+                iam.changes
+                    .push(format!("change the CA of the target {name}"));
+            }
+            if !checked.has_same_token {
                 let secret = if target.is_bucket() { "key" } else { "token" };
                 iam.changes
                     .push(format!("change the {secret} of the target {name}"));

@@ -19,7 +19,6 @@ use crate::bucket::replicate::WantedRule;
 use crate::bucket::website::Pages;
 use crate::bucket::{self, quota};
 use crate::bucket_settings::rule_id;
-use crate::objects::target::note_literal_prefix;
 
 /// A setting that the file sets, removes or does not name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -264,7 +263,6 @@ impl Rules<LifecycleRule> {
         };
         let mut rules = Vec::new();
         for wanted in listed {
-            note_literal_prefix(&wanted.prefix);
             rules.push(lifecycle::Rule {
                 id: rule_id(&wanted.prefix),
                 is_enabled: true,

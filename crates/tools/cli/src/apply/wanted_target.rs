@@ -9,6 +9,7 @@ use serde::Deserialize;
 
 use super::keys::Key;
 use super::values::{self, Limit, Short};
+use crate::history::webhooks::new_target::read_ca;
 use crate::secrets::read_given_secret;
 
 /// A target, with the options of `kvfs target add`.
@@ -26,6 +27,11 @@ pub(super) struct WantedTarget {
     bandwidth: Limit<u64>,
     #[serde(default, deserialize_with = "values::removable")]
     pub all_buckets: Limit<AllBuckets>,
+    #[serde(default, deserialize_with = "values::removable")]
+    ca: Limit<PathBuf>,
+    /// The certificates in the file `ca`, in the form of [`api::history::NewTarget::ca`].
+    #[serde(skip)]
+    pub certificates: Option<String>,
     /// The token of a webhook, or the access key as `ID:SECRET`.
     #[serde(skip)]
     pub token: Option<String>,
@@ -39,6 +45,8 @@ pub(super) struct AllBuckets {
     pub except: Vec<String>,
 }
 
+impl Short for PathBuf {}
+
 impl Short for AllBuckets {
     fn read(value: toml::Value) -> Result<Self, toml::de::Error> {
         values::or_true(value)
@@ -46,7 +54,7 @@ impl Short for AllBuckets {
 }
 
 impl WantedTarget {
-    /// Checks the target, and reads its secret.
+    /// Checks the target, and reads its secret and its CAs.
     pub fn complete(&mut self, dir: &Path) -> Result<()> {
         ensure!(
             self.url.starts_with("s3+") == self.key.is_some(),
@@ -63,6 +71,11 @@ impl WantedTarget {
             is_whole_site || !matches!(self.all_buckets, Limit::Set(_)),
             "`all_buckets` needs a URL without a bucket, such as s3+https://HOST:9000"
         );
+        self.certificates = match &self.ca {
+            Limit::Unnamed => None,
+            Limit::Removed => Some(String::new()),
+            Limit::Set(file) => Some(read_ca(&dir.join(file))?),
+        };
         let Some(key) = &mut self.key else {
             self.token = read_given_secret(self.token_env.as_deref(), path.as_deref())?;
             return Ok(());

@@ -10,7 +10,7 @@ use anyhow::{Result, bail, ensure};
 use api::AdminError;
 use bootstrap::{SystemClock, durations, shutdown, sizes};
 use clap::Args;
-use client::{ExternalConnector, Http, HttpAdmin};
+use client::{Http, HttpAdmin};
 use offsite::{Calendar, Options, Outcome, Pruned, Runner, Store, TargetFull};
 
 use super::inspect::{show_check, verdict};
@@ -21,7 +21,7 @@ use crate::errors::{BackupFault, WrongUsage, exit_code};
 use crate::output::human;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
-use crate::remotes::split_url;
+use crate::remotes::{backup_connector, split_url};
 use crate::session::Session;
 
 /// The exit code for a store that is unavailable.
@@ -41,7 +41,8 @@ pub struct Run {
     /// The URL of the store. Several servers are separated by commas.
     #[arg(long, env = "KVFS_BACKUP_FROM", value_name = "URL")]
     from: String,
-    /// CA of the store, as a PEM file. Default: the CAs that this system trusts.
+    /// CA of the store, as a PEM file. Default: the CAs that this system trusts. KVFS_TLS_CA and
+    /// the CA of a login to the same address are trusted as well.
     #[arg(long, env = "KVFS_BACKUP_FROM_CA", value_name = "FILE")]
     from_ca: Option<PathBuf>,
     #[command(flatten)]
@@ -179,7 +180,8 @@ impl Run {
                 .all(|server| server.is_tls == servers[0].is_tls),
             wrong()
         );
-        let connector = ExternalConnector::to(&servers[0], self.from_ca.as_deref())?;
+        let connector = backup_connector(&servers, self.from_ca.as_deref())?;
+        let connector = connector.with_ca_option("--from-ca FILE");
         let http = Http::new(Arc::new(connector), Arc::new(SystemClock::new()), None);
         let addresses = servers.iter().map(|server| server.address()).collect();
         Ok(Store(HttpAdmin::new(http, addresses, token)))

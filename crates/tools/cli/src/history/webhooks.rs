@@ -1,11 +1,13 @@
 //! `kvfs target`: the webhooks and the buckets at other sites to which buckets can send changes.
 
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+pub(crate) mod new_target;
 
-use anyhow::{Context, Result, ensure};
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use anyhow::{Result, ensure};
 use api::endpoints::requests::{Nothing, WhichBucket};
-use api::endpoints::{CHANGE_HISTORY, PUT_TARGET, REMOVE_TARGET, TARGETS};
+use api::endpoints::{CHANGE_HISTORY, REMOVE_TARGET, TARGETS};
 use api::history::{HistoryChange, NewTarget, Target, WhichTarget};
 use bootstrap::sizes::{self, InvalidSize};
 use clap::Subcommand;
@@ -14,7 +16,7 @@ use serde_json::json;
 
 use crate::history::describe;
 use crate::output::terminal::OneLine;
-use crate::secrets::{read_given_secret, read_key_file};
+use crate::secrets::{read_access_key, read_given_secret};
 use crate::session::Session;
 
 /// Webhooks and replication targets: add, list, remove, skip.
@@ -22,6 +24,9 @@ use crate::session::Session;
 pub enum Webhooks {
     /// Register a webhook, another site or one of its buckets, or change such a target.
     #[command(after_help = "\
+The command replaces the whole target, and warns about each option that this drops. It also warns \
+if a server cannot connect to the target, or if a replication target refuses the access key.
+
 A webhook:
   kvfs target add thumbs https://app.example.org/hook --token-file token
   kvfs bucket notify photos --target thumbs --events put
@@ -41,8 +46,8 @@ With the tools of AWS, its Destination is arn:aws:s3:::photos-b.")]
         /// URL of the webhook. For replication, `s3+https://HOST:PORT` names a whole site, and
         /// `s3+https://HOST:PORT/BUCKET` one bucket.
         url: String,
-        /// Read the access key of a replication target from this file. The file contains
-        /// `ID:SECRET`, or the output of `kvfs user add`.
+        /// Read the access key of a replication target from this file; `-` is standard input. The
+        /// file has `ID:SECRET`, the output of `kvfs user add`, or the variables or the CSV of AWS.
         #[arg(long, value_name = "FILE", conflicts_with_all = ["token_file", "token_env"])]
         key_file: Option<PathBuf>,
         /// Read the webhook's bearer token from this file. A value that already begins with an
@@ -59,6 +64,10 @@ With the tools of AWS, its Destination is arn:aws:s3:::photos-b.")]
         /// rules in a server share the limit. Without this option, the target has no limit.
         #[arg(long, value_name = "SIZE", value_parser = parse_bandwidth)]
         bandwidth: Option<u64>,
+        /// Verify the target's certificate with the CAs in this PEM file, in place of those of the
+        /// servers. The store keeps the certificates, so no server needs the file or a restart.
+        #[arg(long, value_name = "FILE")]
+        ca: Option<PathBuf>,
     },
     /// List the targets. `kvfs status -v` shows the changes that wait for them.
     List,
@@ -92,6 +101,7 @@ impl Webhooks {
                 token_env,
                 accounts,
                 bandwidth,
+                ca,
             } => {
                 let target = Target {
                     name,
@@ -105,11 +115,14 @@ impl Webhooks {
                      s3+https://HOST:9000 or s3+https://HOST:9000/BUCKET"
                 );
                 let token = match key_file {
-                    Some(path) => Some(read_access_key(&path)?),
+                    Some(path) => {
+                        let key = read_access_key(&path)?;
+                        Some(format!("{}:{}", key.id, key.secret))
+                    }
                     None => read_given_secret(token_env.as_deref(), token_file.as_deref())?,
                 };
-                let new = NewTarget { target, token };
-                gateway()?.call(&PUT_TARGET, &Nothing {}, &new).await?
+                let ca = ca.as_deref().map(new_target::read_ca).transpose()?;
+                new_target::replace(&gateway()?, NewTarget { target, token, ca }).await?
             }
             Self::List => gateway()?.fetch(&TARGETS).await?,
             Self::Remove { name } => {
@@ -128,44 +141,6 @@ fn parse_bandwidth(text: &str) -> Result<u64, InvalidSize> {
         eprintln!("warning: {warning}");
     }
     sizes::parse_rate(text)
-}
-
-/// Returns the access key in a file, as `ID:SECRET`.
-pub(crate) fn read_access_key(path: &Path) -> Result<String> {
-    let text = String::from_utf8_lossy(&read_key_file(path)?).into_owned();
-    let document: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
-    let field = |names: [&str; 4]| {
-        let in_json = names.iter().find_map(|name| document[*name].as_str());
-        let in_line = || text.lines().find_map(|line| value_in(line, &names[1..]));
-        in_json.or_else(in_line)
-    };
-    let printed =
-        field(["id", "access key id", "AWS_ACCESS_KEY_ID", "access_key_id"]).zip(field([
-            "secret",
-            "secret access key",
-            "AWS_SECRET_ACCESS_KEY",
-            "secret_access_key",
-        ]));
-    let line = text.trim();
-    let is_pair = document.is_null() && line.contains(':') && !line.contains('\n');
-    let key = printed.map(|(id, secret)| format!("{id}:{secret}"));
-    key.or(is_pair.then(|| line.to_string())).with_context(|| {
-        format!(
-            "{} must contain ID:SECRET, or the key that `kvfs user add` has printed",
-            path.display()
-        )
-    })
-}
-
-/// Returns the value in a line such as `NAME: VALUE` or `export NAME='VALUE'`, if it has one of
-/// these names.
-fn value_in<'a>(line: &'a str, names: &[&str]) -> Option<&'a str> {
-    let (name, value) = line.split_once([':', '='])?;
-    let name = name.trim().trim_start_matches("export ");
-    let value = value.trim();
-    let unquoted = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
-    let is_wanted = names.iter().any(|known| known.eq_ignore_ascii_case(name));
-    is_wanted.then(|| unquoted('\'').or(unquoted('"')).unwrap_or(value))
 }
 
 async fn skip(session: &mut Session<'_>, name: String, bucket: &str, all: bool) -> Result<()> {

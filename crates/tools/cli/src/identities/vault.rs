@@ -200,7 +200,9 @@ impl Vault {
     /// Sends a POST, or a GET if there is no body. Follows a standby's redirect to the active node.
     async fn send(&self, url: &str, body: Option<String>) -> Result<Response<Bytes>> {
         let token = token(&self.token_file)?;
-        let client = ExternalClient::new(self.ca.clone(), WITHIN).returning_redirects();
+        let client = ExternalClient::new(self.ca.clone(), WITHIN)
+            .returning_redirects()
+            .with_ca_option("KVFS_VAULT_CA_FILE");
         let mut url = url.to_string();
         for _ in 0..2 {
             let request = Request::builder()

@@ -184,7 +184,8 @@ impl Mirror {
             let keys = Keys::parse(&self.from).context(wrong)?;
             return Ok((own_store(session)?, own_endpoint(session)?, keys));
         };
-        let connector = Arc::new(ExternalConnector::to(&endpoint, self.from_ca.as_deref())?);
+        let connector = ExternalConnector::to(&endpoint, self.from_ca.as_deref())?;
+        let connector = Arc::new(connector.with_ca_option("--from-ca FILE"));
         let keys = Keys::parse(path).context(wrong)?;
         // The URL names a store, so the key of the package's server must not sign for it.
         let store = &ClientOptions {

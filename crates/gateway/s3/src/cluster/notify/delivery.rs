@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::http_client::{HttpClient, IgnoreBody};
+use api::http_client::{HttpClient, IgnoreBody, TrustedCa};
 use api::retry::retry_after_s;
 use api::sync::Mutex;
 use domain::BucketName;
@@ -167,6 +167,9 @@ impl Delivery<'_> {
             .extension(IgnoreBody);
         if let Some(value) = &self.webhook.authorization {
             request = request.header(AUTHORIZATION, value);
+        }
+        if let Some(ca) = &self.webhook.ca {
+            request = request.extension(TrustedCa(ca.clone()));
         }
         let request = request.body(event.document.to_string().into());
         let request = request.map_err(|error| error.to_string())?;

@@ -137,6 +137,7 @@ async fn subscribe(gateway: &Gateway) {
         &NewTarget {
             target,
             token: None,
+            ca: None,
         },
     )
     .await

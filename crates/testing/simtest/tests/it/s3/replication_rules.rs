@@ -54,6 +54,7 @@ async fn prepare(run: &mut Run) {
             bandwidth: None,
         },
         token: Some(format!("alice:{}", secret("alice"))),
+        ca: None,
     };
     s3::iam::targets::put(&*run.store, &new).await.unwrap();
     script(run, "alice PUT /docs -> 200\nalice PUT /copy -> 200").await;

@@ -178,7 +178,11 @@ impl Sites {
                     bandwidth: None,
                 };
                 let token = Some(format!("ann:{}", secret("ann")));
-                let new = NewTarget { target, token };
+                let new = NewTarget {
+                    target,
+                    token,
+                    ca: None,
+                };
                 s3::iam::targets::put(&*site.run.store, &new).await.unwrap();
                 rules.push(Rule {
                     id: name.clone(),

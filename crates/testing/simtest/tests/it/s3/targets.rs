@@ -149,6 +149,7 @@ async fn subscribe(gateway: &Gateway, name: &str, buckets: usize) {
     let new = NewTarget {
         target,
         token: None,
+        ca: None,
     };
     targets::put(&*gateway.store, &new).await.unwrap();
     let rules = format!(

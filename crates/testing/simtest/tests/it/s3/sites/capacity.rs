@@ -30,7 +30,11 @@ async fn set_bandwidth(site: &Site, rate: Option<u64>) {
     let mut target = s3::iam::targets::list(store).await.unwrap().remove(0);
     target.bandwidth = rate;
     let token = Some(format!("ann:{}", secret("ann")));
-    let new = NewTarget { target, token };
+    let new = NewTarget {
+        target,
+        token,
+        ca: None,
+    };
     s3::iam::targets::put(store, &new).await.unwrap();
 }
 

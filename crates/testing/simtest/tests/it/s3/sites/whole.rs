@@ -33,6 +33,7 @@ impl Site {
                 bandwidth: None,
             },
             token: Some(format!("ann:{}", secret("ann"))),
+            ca: None,
         };
         let store = &*self.run.store;
         let checked = store.check_target_change(&new.target).await;

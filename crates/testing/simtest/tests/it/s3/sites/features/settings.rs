@@ -272,7 +272,11 @@ impl Site {
             bandwidth: None,
         };
         let token = Some(format!("ann:{}", secret("ann")));
-        let new = NewTarget { target, token };
+        let new = NewTarget {
+            target,
+            token,
+            ca: None,
+        };
         s3::iam::targets::put(&*self.run.store, &new).await.unwrap();
     }
 }

@@ -2,7 +2,6 @@
 
 mod provider;
 mod role;
-pub(crate) mod trust;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -16,7 +15,7 @@ use s3::iam::discovery::{address_in, address_of};
 use s3::iam::rows::host_of;
 
 use self::role::{Outcome, Role};
-use self::trust::{Admitted, Members};
+use crate::identities::iam::trust::{Admitted, Members};
 use crate::identities::iam::{Iam, permissions};
 use crate::identities::user::show_changes;
 use crate::output::Column::Left;

@@ -17,10 +17,10 @@ use serde_json::json;
 
 use super::grants;
 use super::key_format::NewKey;
-use super::oidc::trust::warn_about_other_roles;
 use super::replicate::ReplicationPermissions;
 use crate::bucket_settings::Settings;
 use crate::identities::iam::permissions::{self, BucketPermissions, Holder};
+use crate::identities::iam::trust::warn_about_other_roles;
 use crate::identities::iam::{Iam, has_code};
 use crate::output::terminal::OneLine;
 use crate::secrets::Existing;

@@ -166,8 +166,8 @@ fn changes_of_console(before: &IssuerInfo, new: &NewIssuer, after: &IssuerInfo) 
         changes.push("set the console's client secret".into());
     } else if before.has_client_secret != Some(false) && after.has_client_secret != Some(true) {
         // An older server does not tell whether there was a secret.
-        let doubt = before.has_client_secret.map_or(", if it had one", |_| "");
-        changes.push(format!("remove the console's client secret{doubt}"));
+        let suffix = before.has_client_secret.map_or(", if it had one", |_| "");
+        changes.push(format!("remove the console's client secret{suffix}"));
     }
     let (old, scopes) = (&before.issuer.scopes, &after.issuer.scopes);
     if old != scopes {

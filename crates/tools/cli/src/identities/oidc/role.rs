@@ -4,9 +4,9 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
-use super::trust::{Members, Trust};
 use crate::identities::iam::Iam;
 use crate::identities::iam::permissions::{self, BucketPermissions, Holder};
+use crate::identities::iam::trust::{Members, Trust};
 use crate::output::terminal::OneLine;
 
 /// The longest session of a role for people: a working day, in seconds.

@@ -4,7 +4,7 @@ use anyhow::Result;
 use s3::wire::pattern;
 use serde_json::{Value, json};
 
-use crate::identities::iam::Iam;
+use super::Iam;
 use crate::output::terminal::OneLine;
 
 /// The operators of trust policies, for an exact value and for a pattern.
@@ -13,7 +13,7 @@ const LIKE: &str = "ForAnyValue:StringLike";
 
 /// The tokens of a provider in which a claim has a value, such as the members of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Members {
+pub(crate) struct Members {
     /// The ARN of the provider.
     pub provider: String,
     pub claim: String,
@@ -24,13 +24,13 @@ pub(super) struct Members {
 
 /// A trust policy in the form that `kvfs oidc add` writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Trust {
+pub(crate) struct Trust {
     pub client_id: String,
     pub members: Members,
 }
 
 /// The members that each role of an account admits.
-pub(super) struct Admitted(Vec<(String, Members)>);
+pub(crate) struct Admitted(Vec<(String, Members)>);
 
 /// Warns about the other roles that the groups or subjects of a revoked role can use.
 pub(crate) async fn warn_about_other_roles(iam: &Iam, revoked: &str) {

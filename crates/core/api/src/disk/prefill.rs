@@ -12,7 +12,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::DiskFile;
-use crate::pass::Share;
 
 /// Bytes in a step that is not paced.
 const LONG_STEP: u64 = 1 << 20;
@@ -20,8 +19,8 @@ const LONG_STEP: u64 = 1 << 20;
 /// Bytes in a paced step. An SSD writes them in less time than it needs for a sync.
 const SHORT_STEP: u64 = 64 << 10;
 
-/// The share of the disk's time that paced steps get.
-const SHARE: Share = Share::percent(10);
+/// A pause lasts this many times as long as its step, so paced steps get a tenth of the time.
+const PAUSE_FACTOR: u32 = 9;
 
 /// A short step that takes longer than this has probably moved the head of a hard disk.
 const SEEK: Duration = Duration::from_millis(2);
@@ -71,7 +70,7 @@ impl Prefill {
             at += step;
             fastest = fastest.min(took);
             if is_paced {
-                sleep(SHARE.rest_after(took.min(SEEK)));
+                sleep(took.min(SEEK) * PAUSE_FACTOR);
             }
         }
         Ok(())

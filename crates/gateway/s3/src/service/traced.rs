@@ -243,7 +243,7 @@ fn add_error(
             ..
         } = &lack.denial;
         let directory = s3_service.store.directory();
-        let is_user = principal.as_ref().is_some_and(|it| it.starts_with("user/"));
+        let is_user = principal.as_deref().unwrap_or("").starts_with("user/");
         if is_user && directory.is_disabled(&request.account, &request.user) {
             error.message = format!("{usual}. The user {} is disabled.", request.user).into();
             lack.reason = "the user is disabled".into();

@@ -16,7 +16,7 @@ use super::report::Change;
 use super::store::{Store, utf8};
 use super::{CopyReport, Side, SourceFile, Uploader, blocking, etag};
 use crate::error::{Result, TransferError};
-use crate::remote::Remote;
+use crate::remote::{Remote, text};
 use crate::unfinished;
 
 /// The options of a copy.
@@ -351,6 +351,8 @@ impl Worker {
     async fn download(&self, bucket: &str, directory: &Directory, item: &Item) -> Result<()> {
         let key = item.from.key();
         let mut found = self.plan.store.get(bucket, &key).await?;
+        let etag = text(&found.headers, "etag").unwrap_or_default().to_string();
+        self.check_version(item, &etag).await?;
         found.expect_listed(&item.entry.etag, item.entry.bytes);
         let mut new = with_file(directory, &item.to.name, Directory::create).await?;
         let failed = |error: HttpError| match error {
@@ -369,6 +371,28 @@ impl Worker {
         Ok(())
     }
 
+    /// Fails if a download with this ETag is not the listed object, as when a proxy serves an older
+    /// one from its cache. A copy accepts an object that has replaced the listed one. A move does
+    /// not, because it goes on to delete the listed one.
+    async fn check_version(&self, item: &Item, etag: &str) -> Result<()> {
+        let listed = bare_etag(&item.entry.etag);
+        if bare_etag(etag) == listed {
+            return Ok(());
+        }
+        if !self.plan.rules.moves {
+            let current = item.from.entry(&self.plan.store).await;
+            if !current.is_ok_and(|current| bare_etag(&current.etag) == listed) {
+                return Ok(());
+            }
+        }
+        Err(TransferError::Invalid(
+            "the download has another ETag than the object had. Unless a client has just replaced \
+             the object, a proxy has changed the download. Configure the proxy not to cache or \
+             rewrite responses"
+                .into(),
+        ))
+    }
+
     async fn delete(&self, item: &Item) -> Result<()> {
         match &*item.from.side {
             Side::Local(directory) => {
@@ -380,6 +404,11 @@ impl Worker {
             }
         }
     }
+}
+
+/// Returns an ETag without its quotes, and without the prefix of a weak one.
+fn bare_etag(etag: &str) -> &str {
+    etag.trim_start_matches("W/").trim_matches('"')
 }
 
 /// Returns the names that must be synced to make the copied files durable. On Linux, one name in

@@ -22,6 +22,10 @@ enum Proxy {
     DecompressesForOlderServer,
     /// Shortens the body, and announces its new length.
     Shortens,
+    /// Serves an older object of that name, as a cache does.
+    ServesOlderObject,
+    /// Removes the header `Range` from the request.
+    IgnoresRange,
 }
 
 /// Checks that each command saves the stored bytes, or fails and leaves no file.
@@ -67,6 +71,32 @@ pub(super) fn downloads_are_exact(site: &Site) {
             assert_eq!(shell.run("get proxied/packed"), STORED);
         }
     }
+    older_object_is_refused(site);
+    ignored_range_is_refused(site);
+}
+
+fn older_object_is_refused(site: &Site) {
+    let proxy = start(Proxy::ServesOlderObject, &site.servers[0].address);
+    for (shell, command) in [
+        (&site.local, "cp s3://proxied/packed fetched/packed"),
+        (&site.remote, "cp -r s3://proxied fetched"),
+        (&site.remote, "mv s3://proxied/packed fetched/packed"),
+    ] {
+        shell.says(&format!("{command} --endpoint {proxy}"), 1, CHANGED);
+        assert!(!shell.has("fetched/packed"), "{command}");
+    }
+    assert_eq!(site.remote.run("get proxied/packed"), STORED);
+}
+
+fn ignored_range_is_refused(site: &Site) {
+    let proxy = start(Proxy::IgnoresRange, &site.servers[0].address);
+    let get = format!("get proxied/packed --endpoint {proxy}");
+    for shell in [&site.remote, &site.local] {
+        for range in ["4-9", "-5"] {
+            shell.says(&format!("{get} --range={range}"), 1, CHANGED);
+        }
+        assert_eq!(shell.run(&format!("{get} --range=0-")), STORED);
+    }
 }
 
 /// Returns the address of a new proxy.
@@ -86,7 +116,10 @@ fn start(proxy: Proxy, server: &str) -> String {
 /// Passes on one request without a body.
 fn serve(proxy: Proxy, mut near: TcpStream, server: &str) -> io::Result<()> {
     let lines = BufReader::new(&near).lines().map_while(Result::ok);
-    let request: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+    let mut request: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+    if proxy == Proxy::IgnoresRange {
+        request.retain(|line| !line.starts_with("range:"));
+    }
     let request = request.join("\r\n");
     let mut far = TcpStream::connect(server)?;
     write!(far, "{request}\r\nconnection: close\r\n\r\n")?;
@@ -104,6 +137,8 @@ fn change(proxy: Proxy, request: &str, response: &str) -> String {
     let body = match proxy {
         Proxy::DecompressesByDefault if request.contains("accept-encoding") => body.into(),
         Proxy::DropsLength => body.into(),
+        Proxy::IgnoresRange => return response.into(),
+        Proxy::ServesOlderObject => body.to_uppercase(),
         Proxy::Shortens => body[1..].into(),
         _ => body.repeat(3),
     };
@@ -115,6 +150,7 @@ fn change(proxy: Proxy, request: &str, response: &str) -> String {
             ("content-length", _) => continue,
             ("x-kvfs-content-length", Proxy::DecompressesForOlderServer) => continue,
             ("etag", Proxy::DecompressesForOlderServer) => line.replacen('"', "W/\"", 1),
+            ("etag", Proxy::ServesOlderObject) => format!("{name}: \"0123\""),
             _ => line.into(),
         };
         changed += &format!("{line}\r\n");

@@ -3,8 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use api::conditions::ReadPart;
 use clap::Args;
-use http::{HeaderMap, HeaderValue};
+use http::{HeaderMap, HeaderValue, StatusCode};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use transfer::files::Side;
@@ -73,6 +74,7 @@ impl Get {
         let download = client(session)?
             .get(&target.bucket, &target.key, self.headers()?)
             .await?;
+        self.check_range(download.status, download.length())?;
 
         let Some(path) = path else {
             let mut out = tokio::io::stdout();
@@ -88,6 +90,21 @@ impl Get {
             let done = json!({ "object": self.object, "file": self.file, "bytes": bytes });
             writeln!(session.out, "{done}")?;
         }
+        Ok(())
+    }
+
+    /// Fails if the response has the whole object, although `--range` selects only a part of it.
+    fn check_range(&self, status: StatusCode, length: Option<u64>) -> Result<()> {
+        let range = self.range.as_ref().map(|range| format!("bytes={range}"));
+        let Some(part) = range.as_deref().and_then(ReadPart::parse) else {
+            return Ok(());
+        };
+        let is_whole = length.is_some_and(|size| part.fitted(size).of(size) == Some(0..size));
+        ensure!(
+            status == StatusCode::PARTIAL_CONTENT || is_whole,
+            "a proxy has changed the download: it is the whole object, and not the range. \
+             Configure the proxy to pass on the header Range"
+        );
         Ok(())
     }
 

@@ -7,6 +7,7 @@ mod policy_claim;
 mod replicas;
 mod replication_rules;
 mod sites;
+mod target_ca;
 
 use std::fs;
 use std::path::Path;
@@ -53,6 +54,7 @@ pub fn store(to: &Path) {
         requests.extend(bucket_rules::write(&store));
         requests.extend(replication_rules::write(&store));
         requests.extend(sites::write(&store));
+        requests.push(target_ca::write(&store));
         requests.extend(write_safeguards(&store));
         requests.extend(write_forks(&store));
         requests.extend(write_deleted_uploads(&store));

@@ -54,6 +54,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "helm.py",
     "identity_speed.py",
     "installed_wheel.py",
+    "internal_provider.py",
     "minio_actions.py",
     "minio_cluster.py",
     "minio_console.py",

@@ -160,7 +160,7 @@ def confirm(*labels):
 
 
 def shown_key():
-    browser.says("dialog", "Copy the secret now")
+    browser.says("dialog", "Copy or download the key now")
     key = browser.texts(".secret pre")
     confirm("Close")
     return key

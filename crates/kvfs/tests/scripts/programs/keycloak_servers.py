@@ -1,5 +1,6 @@
 """Starts OpenLDAP with a few people, and Keycloak with an empty realm. Both listen only on loopback."""
 
+import atexit
 import json
 import os
 import subprocess
@@ -63,6 +64,9 @@ class Keycloak:
         variables = dict(KC_BOOTSTRAP_ADMIN_USERNAME="admin", KC_BOOTSTRAP_ADMIN_PASSWORD="admin")
         command = [home / "bin/kc.sh", "start-dev", "--http-host=127.0.0.1", f"--http-port={address.split(':')[1]}"]
         process = start_server(command, log="keycloak.log", env=os.environ | variables)
+        # The launcher passes SIGTERM on to Java, which would survive its SIGKILL. Handlers run in reverse order.
+        atexit.register(process.wait)
+        atexit.register(process.terminate)
         # The first start builds Keycloak, which can take longer than `until` waits.
         while "Listening on" not in (log := Path("keycloak.log").read_text()):
             assert process.poll() is None, log

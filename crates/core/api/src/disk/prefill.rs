@@ -13,25 +13,33 @@ use tokio::time::Instant;
 
 use super::DiskFile;
 
-/// Bytes in a step that is not paced.
-const LONG_STEP: u64 = 1 << 20;
+/// Bytes in a step of background work that need not give way to clients.
+pub const LONG_STEP: u64 = 1 << 20;
 
-/// Bytes in a paced step. An SSD writes them in less time than it needs for a sync.
-const SHORT_STEP: u64 = 64 << 10;
+/// Bytes in a step beside the writes of clients. An SSD needs less time for them than for a sync.
+pub const SHORT_STEP: u64 = 64 << 10;
 
-/// A pause lasts this many times as long as its step, so paced steps get a tenth of the time.
-const PAUSE_FACTOR: u32 = 9;
+/// A short step that takes longer than this has probably moved the head of a hard disk. Short steps
+/// would then only multiply the seeks.
+pub const SEEK: Duration = Duration::from_millis(2);
 
-/// A short step that takes longer than this has probably moved the head of a hard disk.
-const SEEK: Duration = Duration::from_millis(2);
-
-/// If this many first steps all take that long, pacing ends, because it would multiply the seeks.
+/// The disk counts as a hard disk if this many first steps all take that long.
 const PROBES: u64 = 4;
 
-/// How much of the next file must be filled by now, according to the writer of the current file.
+/// A pause lasts this many times as long as its step, so paced steps get a fifth of the time.
+const PAUSE_FACTOR: u32 = 4;
+
+/// Pacing ends when the current file has had no write for this long.
+const IDLE: Duration = Duration::from_millis(200);
+
+/// The progress of the writer of the current file, which sets the pace for the next file.
 #[derive(Debug, Default)]
 pub struct Prefill {
+    /// How much of the next file must be filled by now. It only grows during a fill, so that a late
+    /// fill stays urgent after the writer has moved on to another file.
     due_percent: AtomicU64,
+    /// The number of the writer's writes.
+    writes: AtomicU64,
 }
 
 impl Prefill {
@@ -39,7 +47,8 @@ impl Prefill {
     /// that file is half full, and must be complete when seven eighths are used.
     pub fn note_position(&self, end: u64, size: u64) {
         let percent = end.saturating_sub(size / 2) * 100 / (size * 3 / 8).max(1);
-        self.due_percent.store(percent, Ordering::Relaxed);
+        self.due_percent.fetch_max(percent, Ordering::Relaxed);
+        self.writes.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Writes `bytes` zeros to an empty file, and pauses while it is ahead of the writer. Blocks,
@@ -58,19 +67,29 @@ impl Prefill {
         mut sleep: impl FnMut(Duration),
         mut write: impl FnMut(&[u8], u64) -> io::Result<Duration>,
     ) -> io::Result<()> {
+        self.due_percent.store(0, Ordering::Relaxed);
         let zeros = vec![0; LONG_STEP.min(bytes) as usize];
         let mut fastest = Duration::MAX;
+        let mut seen_writes = 0;
+        let mut quiet = Duration::ZERO;
         let mut at = 0;
         while at < bytes {
-            let is_behind = at * 100 < bytes * self.due_percent.load(Ordering::Relaxed);
+            let writes = self.writes.load(Ordering::Relaxed);
+            if std::mem::replace(&mut seen_writes, writes) != writes {
+                quiet = Duration::ZERO;
+            }
+            let due_percent = self.due_percent.load(Ordering::Relaxed);
             let is_hard_disk = at >= PROBES * SHORT_STEP && fastest > SEEK;
-            let is_paced = !is_behind && !is_hard_disk;
-            let step = if is_paced { SHORT_STEP } else { LONG_STEP }.min(bytes - at);
+            let gives_way = due_percent < 100 && quiet < IDLE && !is_hard_disk;
+
+            let step = if gives_way { SHORT_STEP } else { LONG_STEP }.min(bytes - at);
             let took = write(&zeros[..step as usize], at)?;
             at += step;
             fastest = fastest.min(took);
-            if is_paced {
-                sleep(took.min(SEEK) * PAUSE_FACTOR);
+            if gives_way && at * 100 > bytes * due_percent {
+                let pause = took.min(SEEK) * PAUSE_FACTOR;
+                sleep(pause);
+                quiet += took + pause;
             }
         }
         Ok(())
@@ -79,10 +98,11 @@ impl Prefill {
 
 /// Writes `bytes` zeros to an empty file at full speed.
 pub fn fill(file: &dyn DiskFile, bytes: u64) -> io::Result<()> {
-    let overdue = Prefill {
-        due_percent: AtomicU64::new(100),
-    };
-    overdue.fill_paced(file, bytes)
+    let zeros = vec![0; LONG_STEP.min(bytes) as usize];
+    for at in (0..bytes).step_by(LONG_STEP as usize) {
+        file.write_at(&zeros[..LONG_STEP.min(bytes - at) as usize], at)?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -90,24 +110,30 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zeros_are_paced_unless_they_are_overdue_or_the_disk_seeks() {
+    fn zeros_are_paced_only_while_that_helps_a_writer() {
         const BYTES: u64 = 8 << 20;
-        let (fast, slow) = (SEEK / 10, 4 * SEEK);
+        let (fast, slow) = (SEEK / 2, 4 * SEEK);
+        // The writer's file has 80 bytes. It reports these positions during the first steps, and
+        // then repeats the last one, if there is one.
         #[rustfmt::skip]
-        let cases = [
-            // case                 used of 80  time of a step  steps  pauses
-            ("an SSD",              40,         fast,           128,   128),
-            ("half is due",         55,         fast,           68,    64),
-            ("the file is full",    80,         fast,           8,     0),
-            ("a hard disk",         40,         slow,           12,    4),
+        let cases: [(_, &[u64], _, _, _); 6] = [
+            // case               positions  time of a step  steps  pauses
+            ("an SSD",            &[40],     fast,           128,   128),
+            ("half is due",       &[55],     fast,           128,   65),
+            ("the file is full",  &[80],     fast,           9,     1),
+            ("the next file",     &[80, 0],  fast,           9,     1),
+            ("an idle writer",    &[],       fast,           46,    40),
+            ("a hard disk",       &[40],     slow,           12,    4),
         ];
-        for (case, used, took, steps, pauses) in cases {
+        for (case, positions, took, steps, pauses) in cases {
             let prefill = Prefill::default();
-            prefill.note_position(used, 80);
-            let (mut end, mut counts) = (0, (0, 0));
+            let (mut end, mut counts) = (0, (0_usize, 0));
             let write = |zeros: &[u8], at| {
                 assert_eq!(at, end, "{case}");
                 end += zeros.len() as u64;
+                if let Some(position) = positions.get(counts.0).or(positions.last()) {
+                    prefill.note_position(*position, 80);
+                }
                 counts.0 += 1;
                 Ok(took)
             };

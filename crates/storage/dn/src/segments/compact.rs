@@ -15,13 +15,10 @@ use domain::{ChunkId, Crc32c};
 use super::format::{Batch, Change, Record};
 use super::index::Index;
 use super::injected_bug::InjectedBug;
+use super::pace::batch_bytes;
 use super::queue::MAX_CHANGES;
 use super::{Segments, index_path, path, read_batches, remove};
 use crate::error::DiskError;
-
-/// Maximum number of bytes that a compaction moves in one batch. Puts wait while that batch is
-/// written.
-const MOVED_BYTES: usize = 1 << 20;
 
 impl Segments {
     /// Compacts one segment after another, until the share of dead bytes is small enough. A paced
@@ -59,6 +56,8 @@ impl Segments {
         let file = self.disk.open(&path).map_err(DiskError::Io)?;
         let (mut moves, mut bytes) = (Vec::new(), 0);
         let mut begun = self.now_if_paced();
+        let mut fastest = None;
+        let mut limit = batch_bytes(self.now_if_used().is_some(), fastest);
         for (batch, record) in victim.records() {
             if !victim.needs(&*self.index().map_err(DiskError::Io)?, batch, record) {
                 continue;
@@ -74,8 +73,13 @@ impl Segments {
             };
             bytes += record.data.map_or(0, |data| data.length as usize);
             moves.push((batch, record, (record.id, data)));
-            if moves.len() == MAX_CHANGES || bytes > MOVED_BYTES {
+            if moves.len() == MAX_CHANGES || bytes > limit {
+                let before = self.now_if_used();
                 self.write_again(&victim, std::mem::take(&mut moves))?;
+                let after = self.now_if_used();
+                let took = before.zip(after).map(|(from, to)| to.saturating_sub(from));
+                fastest = fastest.into_iter().chain(took).min();
+                limit = batch_bytes(after.is_some(), fastest);
                 bytes = 0;
                 self.rest(begun)?;
                 begun = self.now_if_paced();

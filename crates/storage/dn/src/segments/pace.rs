@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use api::disk::prefill::{LONG_STEP, SEEK, SHORT_STEP};
 use api::pass::Share;
 
 use super::Segments;
@@ -33,9 +34,14 @@ impl Segments {
         self.activity.get_or_init(|| activity);
     }
 
+    /// Returns the monotonic time if clients have used the disk recently.
+    pub(super) fn now_if_used(&self) -> Option<Duration> {
+        self.activity.get()?.now_if_used()
+    }
+
     /// Returns the monotonic time if compaction is paced now, and `None` if it runs at full speed.
     pub(super) fn now_if_paced(&self) -> Option<Duration> {
-        let now = self.activity.get()?.now_if_used()?;
+        let now = self.now_if_used()?;
         let index = self.index().ok()?;
         let (written, needed) = (index.written(), index.needed());
         drop(index);
@@ -58,6 +64,14 @@ impl Segments {
     }
 }
 
+/// Returns how many bytes a compaction moves in its next batch. Puts wait while that batch is
+/// written, so it is short while clients use the disk. `fastest` is the time of the fastest batch
+/// that has run beside clients, which reveals a hard disk.
+pub(super) fn batch_bytes(has_clients: bool, fastest: Option<Duration>) -> usize {
+    let gives_way = has_clients && fastest.is_none_or(|fastest| fastest <= SEEK);
+    (if gives_way { 2 * SHORT_STEP } else { LONG_STEP }) as usize
+}
+
 /// Returns whether segments with these totals may be compacted slowly. Once a third of the bytes
 /// are unneeded, compaction has fallen too far behind.
 fn can_wait(written: u64, needed: u64) -> bool {
@@ -67,6 +81,19 @@ fn can_wait(written: u64, needed: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn batches_are_short_beside_clients_unless_the_disk_seeks() {
+        let cases = [
+            (true, None, 128),
+            (true, Some(SEEK / 4), 128),
+            (true, Some(4 * SEEK), 1024),
+            (false, None, 1024),
+        ];
+        for (has_clients, fastest, kib) in cases {
+            assert_eq!(batch_bytes(has_clients, fastest), kib << 10);
+        }
+    }
 
     #[test]
     fn compaction_hurries_if_it_is_brief_or_far_behind() {

@@ -85,6 +85,8 @@ pub(crate) struct Link {
     pub job: Job,
     /// The [id](Cluster::site_id) with which this store names itself to a kvfs target.
     pub site_id: Option<String>,
+    /// Whether the link only tests the target, for a rule that may never be added.
+    pub is_trial: bool,
     /// The id of the source bucket. If the target is a whole site and not one bucket, each request
     /// names this id, so that the site can check that the two buckets are paired.
     pub copy_of: Option<String>,
@@ -237,6 +239,7 @@ impl Replicator {
             rule,
             job: self.job(name, site)?,
             site_id: store.site_id().await?,
+            is_trial: false,
             copy_of: is_whole_site.then(|| store.source_id(settings)),
             arrivals: AtomicU64::new(0),
         })

@@ -110,6 +110,11 @@ impl LocalVersion {
         self.origin.is_replica.then_some(id)
     }
 
+    /// Returns whether an id comes from [`Self::author`], which has only the start of a site's id.
+    pub(crate) fn is_author_id(id: &str) -> bool {
+        id.len() <= SENDER_CHARS
+    }
+
     /// Returns whether this is a replica that the site with this id has written.
     pub fn is_from(&self, site: &str) -> bool {
         self.sender == Some(Self::mark_of(site))

@@ -27,6 +27,9 @@ pub const SUSPENSION: &str = "Suspension";
 /// has written, the header names that site instead. Senders of release 0.7 leave it out.
 pub const SITE_HEADER: &str = "x-kvfs-site";
 
+/// The header of a request that only tests a target, and so does not make its site a sender.
+pub const TRIAL_HEADER: &str = "x-kvfs-trial";
+
 /// Maximum number of a key's entries that a site searches after it was rolled back to a backup. The
 /// site looks for the newest entry that the rollback does not undo, to make that entry current
 /// again.

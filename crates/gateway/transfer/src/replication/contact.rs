@@ -205,7 +205,8 @@ impl Replicator {
             prefix: prefix.into(),
             ..Rule::default()
         };
-        let link = self.link(&store, source, &settings, rule, site).await?;
+        let mut link = self.link(&store, source, &settings, rule, site).await?;
+        link.is_trial = true;
         if link.copy_of.is_some() {
             return look_at_site(&link, &settings, site).await;
         }

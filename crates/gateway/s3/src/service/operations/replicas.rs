@@ -26,7 +26,8 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use self::checks::{REPLICATE, Receiver};
 use crate::access::acl::Permission;
-use crate::replicas::comparison::{FEATURES, SITE_HEADER, SUSPENSION};
+use crate::cluster::LocalVersion;
+use crate::replicas::comparison::{FEATURES, SITE_HEADER, SUSPENSION, TRIAL_HEADER};
 use crate::replicas::pairing::COPY_OF;
 use crate::replicas::stream::Sections;
 use crate::replicas::{
@@ -74,7 +75,8 @@ pub(in crate::service) async fn describe_target(call: &RequestContext<'_>) -> Re
             note_outdated_sender(call, &inbound).await?;
         }
         // The restore point may be older than the sender's rule, or than the record of senders.
-        if inbound.suspension == Some(Suspension::Undecided) {
+        if inbound.suspension == Some(Suspension::Undecided) && call.header(TRIAL_HEADER).is_none()
+        {
             note_sender(call, &bucket).await?;
         }
         state = Some((identity, inbound, is_upgraded));
@@ -211,7 +213,9 @@ fn check_accepts_replicas(inbound: &Inbound) -> Result<()> {
 }
 
 async fn note_sender(call: &RequestContext<'_>, bucket: &Bucket) -> Result<()> {
+    // A request that forwards replicas names their author, which may even be this site.
     let id = call.header(SITE_HEADER);
+    let id = id.filter(|id| !LocalVersion::is_author_id(id));
     match id.and_then(|id| u128::from_str_radix(id, 16).ok()) {
         Some(site) => {
             let name = call.bucket_name()?;

@@ -16,7 +16,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderValue, Method};
 use s3::cluster::LocalVersion;
-use s3::replicas::comparison::{FEATURES, SITE_HEADER, SUSPENSION};
+use s3::replicas::comparison::{FEATURES, SITE_HEADER, SUSPENSION, TRIAL_HEADER};
 use s3::replicas::pairing::COPY_OF;
 use s3::replicas::stream::{CHECKSUM_BYTES, with_checksum};
 use s3::replicas::{
@@ -297,6 +297,10 @@ fn request_below<'a>(link: &'a Link, method: Method, prefix: &'a str) -> Request
     // The id consists of hex digits, so it is a valid value.
     if let Some(Ok(id)) = link.site_id.as_ref().map(HeaderValue::try_from) {
         request.headers.insert(SITE_HEADER, id);
+    }
+    if link.is_trial {
+        let value = HeaderValue::from_static("true");
+        request.headers.insert(TRIAL_HEADER, value);
     }
     let request = request.with("prefix", prefix);
     match &link.copy_of {

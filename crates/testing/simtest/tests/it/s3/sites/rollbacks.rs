@@ -7,6 +7,7 @@ use std::sync::Arc;
 use api::Disk;
 use api::offsite::{Order, encode};
 use api::warning::WarningCode;
+use domain::BucketName;
 use domain::feed::sites::RollbackChoice;
 use sim::cluster::{META, on_one_thread};
 use sim::process_id::ProcessId;
@@ -14,7 +15,7 @@ use simio::sim_disk::SimDisk;
 
 use super::expiries::{EXPIRE, OLD_VERSIONS};
 use super::prefixes::set_rules;
-use super::{Site, Sites};
+use super::{Site, Sites, secret};
 use crate::support::{MS, SECOND, leader, pass, status, until};
 
 /// The metadata of a site at one moment.
@@ -40,6 +41,14 @@ impl Site {
     pub(super) async fn order(&self, order: Order) -> bool {
         let admin = leader(&self.cluster).await;
         admin.serve_offsite(encode(&order, &[])).await.is_ok()
+    }
+
+    /// Returns the buckets for which `--keep-rollback` would be refused.
+    async fn buckets_without_rules(&self) -> Vec<String> {
+        let admin = leader(&self.cluster).await;
+        let request = encode(&Order::ListReceivingOnly, &[]);
+        let response = admin.serve_offsite(request).await.unwrap();
+        api::offsite::decode(&response).unwrap().0
     }
 }
 
@@ -126,14 +135,54 @@ fn a_rule_for_a_third_site_cannot_keep_the_rollback_against_the_sender() {
             let point = sites.all[0].restore_point().await;
             sites.all[sender].replicator.abort();
             sites.restore_first(&point, true).await;
-
-            let admin = leader(&sites.all[0].cluster).await;
-            let request = encode(&Order::ListReceivingOnly, &[]);
-            let response = admin.serve_offsite(request).await.unwrap();
-            let buckets: Vec<String> = api::offsite::decode(&response).unwrap().0;
-            assert_eq!(buckets, expected);
+            assert_eq!(sites.all[0].buckets_without_rules().await, expected);
         });
     }
+}
+
+#[test]
+fn the_author_of_a_forwarded_version_is_no_sender() {
+    // The second site sends back a version of the first, and then forwards one of the third.
+    for author in [0, 2] {
+        on_one_thread(async {
+            let mut sites = Sites::start(1, 3, 1).await;
+            sites.connect(false).await;
+            let path = sites.all[author].put("k", "x").await;
+            sites.settle().await;
+            sites.all[0].ok(&format!("DELETE {path}"), "").await;
+            sites.settle().await;
+            sites.resync(1, 0).await;
+            sites.all[0].ok(&format!("GET {path}"), "").await;
+
+            let point = sites.all[0].restore_point().await;
+            sites.restore_first(&point, true).await;
+            assert_eq!(sites.all[0].buckets_without_rules().await, [""; 0]);
+        });
+    }
+}
+
+#[test]
+fn a_site_that_only_tests_a_restored_bucket_is_no_sender() {
+    on_one_thread(async {
+        let mut sites = Sites::start(1, 3, 1).await;
+        sites.connect(false).await;
+        set_rules(&sites.all[0], &[""]).await;
+        sites.all[2].ok("DELETE /docs?replication", "").await;
+        sites.all[1].put("k", "x").await;
+        sites.settle().await;
+        let point = sites.all[0].restore_point().await;
+        sites.restore_first(&point, true).await;
+
+        let key = format!("ann:{}", secret("ann"));
+        let target = s3::iam::targets::Site::parse("s3+http://site-0:9000/docs", Some(&key));
+        let (target, store) = (target.unwrap(), &sites.all[2].run.store);
+        // `kvfs target add` tests with a source bucket that does not exist.
+        for source in ["docs", "absent"] {
+            let source = BucketName::parse(source).unwrap();
+            store.contact_target(&target, &source, "").await.unwrap();
+            assert_eq!(sites.all[0].buckets_without_rules().await, [""; 0]);
+        }
+    });
 }
 
 #[test]

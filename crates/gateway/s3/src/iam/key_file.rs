@@ -233,6 +233,7 @@ fn in_assignments(lines: &[(usize, &str)]) -> Result<Option<Key>> {
     // The first entry is for the lines above all profiles.
     let mut profiles = vec![(None, Parts::default())];
     let mut current = 0;
+    let mut has_unreadable_profile = false;
     for &(number, line) in lines {
         if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             let known = profiles.iter().position(|(known, _)| *known == Some(name));
@@ -249,8 +250,15 @@ fn in_assignments(lines: &[(usize, &str)]) -> Result<Option<Key>> {
         if is_base64 {
             return Err(Problem::Line(number, Flaw::Base64));
         }
-        let value = read(number, value, syntax)?;
-        profiles[current].1.set(part, number, value)?;
+        let stored = read(number, value, syntax)
+            .and_then(|value| profiles[current].1.set(part, number, value));
+        // A flaw does not matter in a profile that follows the first key, because it is not used.
+        let mut earlier = profiles[..current].iter().skip(1);
+        if stored.is_err() && earlier.any(|(_, parts)| parts.has_key()) {
+            has_unreadable_profile = true;
+        } else {
+            stored?;
+        }
     }
 
     // Profiles after the first key may be incomplete, because they are not used.
@@ -264,7 +272,7 @@ fn in_assignments(lines: &[(usize, &str)]) -> Result<Option<Key>> {
         if let (Some(other), None) = (&other, name) {
             return Err(Problem::Conflict(key.line, other.line));
         }
-        key.has_alternatives = other.is_some();
+        key.has_alternatives = other.is_some() || has_unreadable_profile;
         return Ok(Some(key));
     }
     Ok(None)
@@ -356,6 +364,10 @@ impl Part {
 impl Parts {
     fn set(&mut self, part: Part, number: usize, value: String) -> Result<()> {
         assign(&mut self.0[part as usize], number, value)
+    }
+
+    fn has_key(&self) -> bool {
+        matches!(self.0, [Some(_), Some(_), _])
     }
 
     fn finish(self) -> Result<Option<Key>> {

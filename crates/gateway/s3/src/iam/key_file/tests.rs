@@ -39,7 +39,9 @@ fn values_are_read_as_their_author_means_them() {
     let cases = [
         (r"export AWS_SECRET_ACCESS_KEY='it'\''s $x #1'", Ok("it's $x #1")),
         (r#"AWS_SECRET_ACCESS_KEY="a\$b\n\\ #""#,         Ok(r"a$b\n\ #")),
-        (r"AWS_SECRET_ACCESS_KEY=a\ b",                   Ok("a b")),
+        (r"export AWS_SECRET_ACCESS_KEY=a\ b",            Ok("a b")),
+        ("AWS_SECRET_ACCESS_KEY: '$SECRET'",              Ok("$SECRET")),
+        ("AWS_SECRET_ACCESS_KEY: $ecret",                 Ok("$ecret")),
         ("AWS_SECRET_ACCESS_KEY=it's two#words$",         Ok("it's two#words$")),
         (r#"AWS_SECRET_ACCESS_KEY: "a\"b\\""#,            Ok(r#"a"b\"#)),
         (r"secret access key: a$b\c",                     Ok(r"a$b\c")),
@@ -54,6 +56,10 @@ fn values_are_read_as_their_author_means_them() {
         ("AWS_SECRET_ACCESS_KEY=\"a${B}\"",               Err(Expansion)),
         ("export AWS_SECRET_ACCESS_KEY=`cat secret`",     Err(Expansion)),
         ("AWS_SECRET_ACCESS_KEY: ${SECRET}",              Err(Expansion)),
+        ("AWS_SECRET_ACCESS_KEY: $SECRET",                Err(Expansion)),
+        ("AWS_SECRET_ACCESS_KEY: $S3_KEY",                Err(Expansion)),
+        (r"AWS_SECRET_ACCESS_KEY=a\/b",                   Err(Backslash)),
+        (r"AWS_SECRET_ACCESS_KEY=a\\b",                   Err(Backslash)),
         (r"AWS_SECRET_ACCESS_KEY=abc\",                   Err(Backslash)),
         (r"AWS_SECRET_ACCESS_KEY=a\bc",                   Err(Backslash)),
         ("AWS_SECRET_ACCESS_KEY='abc",                    Err(Quote)),
@@ -110,6 +116,11 @@ fn first_profile_counts_and_is_not_mixed_with_others() {
     assert_eq!((&*key.id, &*key.secret), ("A", r"a$b\c"));
     assert!(key.has_alternatives && key.session_token.is_none());
     assert!(!parse(first).unwrap().unwrap().has_alternatives);
+    for flawed in ["access_key_id = B # old", "secret_access_key = ${B}"] {
+        let key = parse(&format!("{first}[b]\n{flawed}")).unwrap().unwrap();
+        assert!(key.id == "A" && key.has_alternatives, "{flawed}");
+        assert!(parse(&format!("[b]\n{flawed}\n{first}")).is_err());
+    }
     let half = format!("[a]\naws_access_key_id = A\n{second}");
     assert_eq!(pair(&half), Err(Problem::Line(2, Incomplete)));
 }

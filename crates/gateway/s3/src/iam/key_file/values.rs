@@ -30,7 +30,11 @@ pub(super) fn read(text: &str, syntax: Syntax) -> Result<String, Flaw> {
     }
     let Some(quote) = text.chars().next().filter(|first| "'\"".contains(*first)) else {
         return match syntax {
+            // Systemd drops a backslash, and Docker keeps it.
+            Syntax::Variable if text.contains('\\') => Err(Flaw::Backslash),
             Syntax::Shell | Syntax::Variable => word(text, syntax),
+            // Compose replaces a variable without braces too.
+            Syntax::Yaml if is_variable(text) => Err(Flaw::Expansion),
             Syntax::Yaml | Syntax::Literal => plain(text),
         };
     };
@@ -124,6 +128,13 @@ fn word(text: &str, syntax: Syntax) -> Result<String, Flaw> {
         }
     }
     quote.map_or(Ok(value), |_| Err(Flaw::Quote))
+}
+
+/// Returns whether all of `text` has the form `$NAME`, with the capitals that are usual there.
+fn is_variable(text: &str) -> bool {
+    let is_in_name = |byte: u8| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_');
+    text.strip_prefix('$')
+        .is_some_and(|name| name.bytes().all(is_in_name))
 }
 
 fn begins_expansion(after_dollar: char) -> bool {

@@ -25,7 +25,7 @@ use super::place::{Place, add_scratch, cache_dir, select, time};
 use crate::confirmation::amount;
 use crate::errors::{BackupFault, NotFound, NotRestored, WrongUsage};
 use crate::objects::sides::refuse_near_miss;
-use crate::objects::target::{RemotePath, without_scheme};
+use crate::objects::target::RemotePath;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::recovery::recovery_keys::{KeyOptions, RecoveryKeys};
@@ -189,14 +189,13 @@ impl Get {
 }
 
 impl<'a> Destination<'a> {
-    /// Reads the argument. Only `s3://` or `kvfs:` makes it a bucket, because `BUCKET/KEY` is also
-    /// a path.
+    /// Reads the argument. Only `s3://` makes it a bucket, because `BUCKET/KEY` is also a path.
     fn new(session: &Session<'_>, file: Option<&'a Path>, may_replace: bool) -> Result<Self> {
         let Some(file) = file else {
             return Ok(Self::Stdout);
         };
         refuse_near_miss(&file.to_string_lossy())?;
-        let Some(url) = file.to_str().filter(|text| without_scheme(text) != *text) else {
+        let Some(url) = file.to_str().filter(|text| text.starts_with("s3://")) else {
             return Ok(Self::Local(file));
         };
         let objects = Objects::new(session, RemotePath::prefix(url)?, may_replace)?;

@@ -6,6 +6,7 @@
 
 pub mod admin;
 pub mod background;
+pub mod broker;
 pub mod bucket_policy;
 pub mod bulk;
 pub mod caller;

@@ -274,7 +274,7 @@ groups:
           severity: warning
         annotations:
           summary: A restore from another site is not finished
-          description: Webhooks and lifecycle rules are paused. `kvfs status` names the next step.
+          description: Notifications and lifecycle rules are paused. `kvfs status` names the next step.
           runbook_url: "docs/operations/recover/warnings.md#{{ $labels.code }}"
 
       - alert: KvfsBackupFails

@@ -67,7 +67,7 @@ pub struct GatewayConfig {
     pub is_audit_required: bool,
     /// File with the CA certificates for OIDC providers, in place of the system's certificates.
     pub oidc_ca: Option<PathBuf>,
-    /// File with the CA certificates for webhooks, in place of the system's certificates.
+    /// File with the CA certificates for targets, in place of the system's certificates.
     pub webhook_ca: Option<PathBuf>,
     /// File with this process's own token, with which it authenticates to the OIDC provider that
     /// issued the token.

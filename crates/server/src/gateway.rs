@@ -9,10 +9,12 @@ use std::time::Duration;
 use admin::traffic::{Api, ByteCounters, Traffic};
 use admin::{AccessCheck, Audited, KeyService, Local, OtherServers};
 use api::Metadata;
+use api::broker::Publisher;
 use api::workers::blocking;
 use axum::Router;
 use bootstrap::respond::{Respond, Service};
 use bootstrap::{Secret, audit};
+use brokers::Brokers;
 use client::{ExternalClient, Http, HttpAdmin};
 use edge::{Auth, Counts, Edge, UrlKeys};
 use objects::Objects;
@@ -55,6 +57,7 @@ pub struct Gateway<'a> {
     pub buckets: Arc<Cluster>,
     audit: Option<audit::Audit>,
     providers: Arc<Providers>,
+    publisher: Arc<dyn Publisher>,
     s3_service: S3Service,
     /// The diagnostics that only this gateway has, such as its recent requests and its traffic.
     pub local: Arc<Local>,
@@ -133,6 +136,8 @@ impl<'a> Gateway<'a> {
             ignored: process.config.ignored.clone(),
         });
 
+        let real_brokers = || Arc::new(Brokers::new(settings.webhook_ca.clone())) as _;
+        let publisher = platform.publisher.clone().unwrap_or_else(real_brokers);
         let loops = &process.loops;
         loops.spawn("KMS keys", objects.follow_named_keys());
         if let Some(primary) = &settings.writes_go_to {
@@ -144,6 +149,7 @@ impl<'a> Gateway<'a> {
                     ExternalClient::new(settings.webhook_ca.clone(), WEBHOOK_WITHIN)
                         .with_ca_option(s3::iam::targets::CA_OPTION),
                 ),
+                publisher: publisher.clone(),
                 region: settings.s3_service.own_region().into(),
             };
             loops.spawn("notifications", notifier.run());
@@ -160,6 +166,7 @@ impl<'a> Gateway<'a> {
             buckets,
             audit,
             providers,
+            publisher,
             s3_service,
             local,
             native,
@@ -248,6 +255,7 @@ impl<'a> Gateway<'a> {
         let settings = self.settings.clone();
         let context = admin::Context {
             providers: self.providers.clone(),
+            publisher: self.publisher.clone(),
             named_keys: named_keys.clone(),
             s3_service: self.s3_service.clone(),
             local: self.local.clone(),

@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use api::broker::Publisher;
 use api::disk::file_systems::FileSystems;
 use api::endpoints::responses::DiskSwap;
 use api::frames::Recipient;
@@ -46,6 +47,8 @@ pub struct Platform {
     pub to_coords: Arc<dyn Connector>,
     /// Connects to the targets of replication rules. `None` stands for the real network.
     pub to_sites: Option<Arc<dyn Connector>>,
+    /// Sends events to message brokers. `None` stands for the real clients and the real network.
+    pub publisher: Option<Arc<dyn Publisher>>,
     /// In a simulation, replaces the HTTP clients that would use the connectors above.
     pub direct: Option<DirectCalls>,
 }
@@ -85,6 +88,7 @@ impl Platform {
             to_nodes: Arc::new(TcpConnector),
             to_coords: Arc::new(TcpConnector),
             to_sites: None,
+            publisher: None,
             direct: None,
         }
     }

@@ -2,8 +2,9 @@
 //!
 //! A *feed* is the ordered list of a bucket's changes, and a *cursor* is a position in it. A
 //! *history* is a feed that also keeps the replaced and deleted objects. A *snapshot* is a cursor
-//! that never moves. A *target* is a webhook or another site that receives the changes. A *mirror*
-//! is a client that compares the bucket with a copy elsewhere, and then follows the feed.
+//! that never moves. A *target* is a webhook, a message broker or another site that receives the
+//! changes. A *mirror* is a client that compares the bucket with a copy elsewhere, and then follows
+//! the feed.
 
 use serde::{Deserialize, Serialize};
 
@@ -142,7 +143,8 @@ pub enum HistoryChange {
     },
 }
 
-/// A webhook that buckets can send events to, or a bucket that they can be replicated to.
+/// A webhook or a message broker that buckets can send events to, or a bucket that they can be
+/// replicated to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -150,7 +152,8 @@ pub struct Target {
     /// Its name, as in `arn:kvfs:sqs:::NAME`.
     pub name: String,
     /// Its address. A replication target has the form `s3+https://HOST:PORT/BUCKET`, or no bucket
-    /// if it is a whole site.
+    /// if it is a whole site. That of a broker begins with `kafka://`, `kafka+tls://`, `amqp://` or
+    /// `amqps://`.
     pub url: String,
     /// The accounts whose buckets may use it. `*` stands for all.
     pub accounts: Vec<String>,
@@ -160,10 +163,55 @@ pub struct Target {
     pub bandwidth: Option<u64>,
 }
 
+/// What receives the changes that are sent to a [`Target`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TargetKind {
+    /// An HTTP server that gets events.
+    Webhook,
+    /// Another site or one of its buckets, which gets copies of objects.
+    Bucket,
+    /// A topic of Apache Kafka that gets events.
+    Kafka,
+    /// An exchange of an AMQP 0-9-1 broker, such as RabbitMQ, that gets events.
+    Amqp,
+}
+
+impl TargetKind {
+    /// Returns the kind that the scheme of a URL stands for. The rest of the URL may be invalid.
+    pub fn of(url: &str) -> Self {
+        let scheme = url.split(':').next().unwrap_or_default();
+        match &*scheme.to_ascii_lowercase() {
+            "kafka" | "kafka+tls" => Self::Kafka,
+            "amqp" | "amqps" => Self::Amqp,
+            _ if url.starts_with("s3+") => Self::Bucket,
+            _ => Self::Webhook,
+        }
+    }
+
+    /// Returns whether such a target gets events, and not copies of objects.
+    pub fn gets_events(self) -> bool {
+        self != Self::Bucket
+    }
+
+    /// Returns whether such a target is a message broker.
+    pub fn is_broker(self) -> bool {
+        matches!(self, Self::Kafka | Self::Amqp)
+    }
+
+    /// Returns the word for such a target in a message.
+    pub fn noun(self) -> &'static str {
+        match self {
+            Self::Webhook => "webhook",
+            Self::Bucket => "bucket",
+            Self::Kafka | Self::Amqp => "broker",
+        }
+    }
+}
+
 impl Target {
-    /// Returns whether it is a bucket at another site, and not a webhook.
-    pub fn is_bucket(&self) -> bool {
-        self.url.starts_with("s3+")
+    /// Returns its kind, which follows from its URL.
+    pub fn kind(&self) -> TargetKind {
+        TargetKind::of(&self.url)
     }
 
     /// Returns whether the buckets of an account may use it.
@@ -181,7 +229,8 @@ impl Target {
 pub struct NewTarget {
     /// The target.
     pub target: Target,
-    /// The bearer token of a webhook, or the access key of a replication target as `ID:SECRET`.
+    /// The bearer token of a webhook, the login of a broker as `USER:PASSWORD`, or the access key
+    /// of a replication target as `ID:SECRET`.
     #[serde(default)]
     pub token: Option<String>,
     /// The CAs that verify the target's certificate in place of the usual ones, in PEM. An empty
@@ -209,7 +258,8 @@ pub struct TargetCheck {
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TargetCheckOptions {
-    /// Tests the address, and the access key of a replication target. A webhook gets no request.
+    /// Tests the address, and the login of a broker or the access key of a replication target. A
+    /// webhook gets no request, and a broker no message.
     pub contact: bool,
 }
 

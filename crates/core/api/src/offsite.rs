@@ -121,7 +121,7 @@ pub enum Order {
     /// Reports that the chunks have been copied back, so that a restored store can become ready.
     #[serde(rename = "Filled")]
     DataRestored,
-    /// Resumes the webhooks and lifecycle rules of a restored store.
+    /// Resumes the notifications and lifecycle rules of a restored store.
     Resume,
     /// A [`Pull`] that a server passes on to the leader, with the hash of its token.
     Forward(String, Pull),

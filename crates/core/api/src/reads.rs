@@ -87,7 +87,7 @@ pub enum Read {
     Changes(BucketName, PageQuery),
     /// The change just before each of these cursors, with the replaced version that it keeps.
     Kept(BucketName, Vec<Cursor>),
-    /// The webhooks and replication targets that have undelivered changes.
+    /// The webhooks, brokers and replication targets that have undelivered changes.
     Waiting,
     /// The effect of a restore. Coordinators before level 10 know none of the reads from here on.
     Forecast(BucketName, Vec<Reversal>),

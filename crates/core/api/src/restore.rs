@@ -245,7 +245,7 @@ pub struct Blocker {
     pub is_forceable: bool,
 }
 
-/// The request that ends the pause after a restore. It resumes webhooks, replication and lifecycle
+/// The request that ends the pause after a restore. It resumes events, replication and lifecycle
 /// rules, and releases the hold on deletes, which gives up the data that was written after the
 /// restore point. A hold needs a finished [comparison of the disks](crate::endpoints::AUDIT_HOLD).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

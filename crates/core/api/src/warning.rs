@@ -219,7 +219,7 @@ pub enum WarningCode {
     /// The metadata was restored from another site, and the chunks have not been copied back yet.
     #[serde(rename = "fill-needed")]
     DataRestoreNeeded,
-    /// Webhooks and lifecycle rules are paused since a restore from another site.
+    /// Notifications and lifecycle rules are paused since a restore from another site.
     RulesPaused,
     /// Another site runs release 0.7, which also replicates the deletes of its lifecycle rules, so
     /// they remove objects here too.

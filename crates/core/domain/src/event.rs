@@ -71,10 +71,10 @@ pub enum EventKind {
     KeyRemoved,
     /// The change history of a bucket has reached its size limit, and loses its oldest changes.
     HistoryShortened,
-    /// A webhook or replication target, an OIDC issuer, a KMS key or a limit of the store was
+    /// A target of events or replication, an OIDC issuer, a KMS key or a limit of the store was
     /// created or changed.
     SettingChanged,
-    /// A webhook or replication target, or an OIDC issuer, was removed.
+    /// A target of events or replication, or an OIDC issuer, was removed.
     SettingRemoved,
     /// A user, group, role, policy or provider of an account was created or changed.
     IdentityChanged,

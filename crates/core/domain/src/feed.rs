@@ -319,7 +319,7 @@ impl FromStr for Cursor {
 pub enum Reader {
     /// A cursor that never moves. It keeps all later changes with their versions.
     Snapshot,
-    /// A cursor that a gateway advances after it has sent the events to a webhook.
+    /// A cursor that a gateway advances after it has sent the events to a webhook or broker.
     Target,
     /// A cursor that `kvfs mirror` advances after it has copied the objects.
     Mirror,

@@ -203,6 +203,10 @@ pub const SENDERS_LEVEL: u32 = 20;
 /// Gateways need it as soon as one target does, because an older gateway could not read its row.
 pub const TARGET_CA_LEVEL: u32 = 20;
 
+/// From this level on, a target can be a Kafka or an AMQP broker. Gateways need it as soon as one
+/// is, because an older gateway would take it for a webhook, and send the password in plain HTTP.
+pub const BROKERS_LEVEL: u32 = 20;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

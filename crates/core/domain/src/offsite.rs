@@ -19,7 +19,7 @@ pub struct OffsiteRow {
     /// Whether the metadata was restored, and the data restore has not copied the chunks back yet.
     #[serde(rename = "needs_fill")]
     pub needs_data_restore: bool,
-    /// Whether webhooks and lifecycle rules are paused until the operator resumes them.
+    /// Whether notifications and lifecycle rules are paused until the operator resumes them.
     pub is_paused: bool,
 }
 

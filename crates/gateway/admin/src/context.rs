@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::broker::Publisher;
 use axum::http::request::Parts;
 use bootstrap::Secret;
 use bootstrap::admin_router::ErrorResponse;
@@ -29,6 +30,8 @@ type UrlOfBucket = Box<dyn Fn(&str) -> Option<String> + Send + Sync>;
 pub struct Context {
     pub s3_service: S3Service,
     pub providers: Arc<Providers>,
+    /// Tests the address and the login of a new broker.
+    pub publisher: Arc<dyn Publisher>,
     pub named_keys: KeyService,
     pub local: Arc<Local>,
     /// The other servers. `None` if the gateway runs as a separate process.

@@ -1,4 +1,4 @@
-//! The endpoints for accounts, OIDC issuers and webhook targets.
+//! The endpoints for accounts, OIDC issuers and targets.
 
 use api::caller::AdminPermission;
 use api::endpoints::requests::{Nothing, WhichUser};
@@ -79,7 +79,7 @@ pub async fn check_target(
     let store = &*call.s3_service.store;
     let mut check = targets::compare(store, &new).await.map_err(failed)?;
     if options.contact {
-        check.problem = store.test_target(&new).await;
+        check.problem = store.test_target(&new, &*call.publisher).await;
     }
     Ok(check)
 }

@@ -77,7 +77,7 @@ pub struct Bucket {
     /// The kind of encryption that the bucket refuses for new objects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub blocked_encryption: Option<encryption::Blocked>,
-    /// The notification rules. The state machine reads which webhooks they name.
+    /// The notification rules. The state machine reads which targets they name.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notifications: Vec<notification::Rule>,
     /// The rules that replicate the bucket to other stores, called *sites*. The state machine reads

@@ -174,7 +174,7 @@ const S3: &[Setting] = &[
         "File with a token of the server's service account. The server sends the token to its \
         issuer if the issuer requires authentication to fetch its public keys"),
     setting("WEBHOOK_CA_FILE", "", "",
-        "PEM file with the CAs for webhooks and replication targets. Default: the system's CAs"),
+        "PEM file with the CAs for webhooks, brokers and other sites. Default: the system's CAs"),
     setting("S3_DAY", "", "24h", "Length of a day in lifecycle rules. Shorter days are for tests"),
     setting("TRUSTED_PROXIES", "", "",
         "Addresses or networks of reverse proxies, separated by commas. Only their Forwarded and \

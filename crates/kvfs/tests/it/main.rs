@@ -9,6 +9,7 @@
 )]
 
 mod backups;
+mod broker_targets;
 mod command_line;
 mod compression;
 mod coordinators;

@@ -26,6 +26,7 @@ use simio::entropy::SeededEntropy;
 use simio::sim_disk::SimDisk;
 
 use crate::agreement::{self, Agreement, Expected};
+use crate::brokers::SimBrokers;
 use crate::configs;
 pub use crate::configs::{META, NODE_RESERVE_BYTES, home};
 use crate::coordinator_links::RaftLinks;
@@ -74,6 +75,7 @@ struct Parts {
     own_clocks: Mutex<BTreeMap<ProcessId, Arc<dyn Clock>>>,
     entropy: Arc<SeededEntropy>,
     agreement: Agreement,
+    brokers: Arc<SimBrokers>,
     ports: Arc<Ports>,
     /// The settings for the next start of each machine.
     configs: Mutex<BTreeMap<ProcessId, Config>>,
@@ -118,6 +120,7 @@ impl Cluster {
             own_clocks: Mutex::default(),
             entropy: seeded_entropy,
             agreement: Agreement::default(),
+            brokers: Arc::default(),
             ports,
             configs: Mutex::new(configs),
             exits: Mutex::default(),
@@ -129,6 +132,11 @@ impl Cluster {
         let cluster = Self::new(options);
         cluster.restart().await?;
         Ok(cluster)
+    }
+
+    /// Returns the message brokers that the gateways reach.
+    pub fn brokers(&self) -> &SimBrokers {
+        &self.0.brokers
     }
 
     /// Returns the settings.
@@ -460,6 +468,7 @@ impl Cluster {
             to_nodes: streams.clone(),
             to_sites: Some(streams.clone()),
             to_coords: streams,
+            publisher: Some(parts.brokers.clone()),
             direct: (!parts.options.streams).then_some(direct),
         }
     }

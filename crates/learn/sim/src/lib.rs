@@ -9,6 +9,7 @@
 //! |---|---|
 //! | [`cluster`], [`configs`] | Starts, stops and kills processes |
 //! | [`power`], [`mounts`], [`network`], [`directory`] | Faults of machines, disks and messages |
+//! | [`brokers`] | The stand-in for message brokers |
 //! | [`agreement`] | Checks of the Raft group at the end of every simulation |
 //! | [`recorder`] | Records events for people who want to watch |
 //! | [`injected_bug`] | Bugs that the tests in `simtest` must find |
@@ -18,6 +19,7 @@
 //! regardless, [`recorder`] sorts events that have the same time.
 
 pub mod agreement;
+pub mod brokers;
 pub mod cluster;
 pub mod configs;
 mod coordinator_links;

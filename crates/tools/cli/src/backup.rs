@@ -59,7 +59,8 @@ pub enum Backup {
     /// Send a running store the chunks that its disks lack. Needs the admin token.
     #[command(name = "fill")]
     DataRestore(restore::DataRestore),
-    /// Resume webhooks, replication and lifecycle rules after a restore, but leave deletes on hold.
+    /// Resume notifications, replication and lifecycle rules after a restore, but leave deletes on
+    /// hold.
     /// `kvfs cluster resume` also ends that hold.
     #[command(hide = true)]
     Resume(resume::Resume),

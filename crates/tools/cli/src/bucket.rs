@@ -62,7 +62,7 @@ pub enum Bucket {
     Lock(lock::Lock),
     /// Show which websites may use a bucket (CORS). With options, change it.
     Cors(cors::Cors),
-    /// Show which events a bucket sends to webhooks. With options, change it.
+    /// Show which events a bucket sends to webhooks and brokers. With options, change it.
     Notify(notify::Notify),
     /// Show how a bucket is replicated to other sites. With options, change it.
     Replicate(replicate::Replicate),

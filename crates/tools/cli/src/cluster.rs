@@ -76,8 +76,8 @@ pub enum Cluster {
     /// Bring the store back after the loss of its data directories or of most servers, or restore
     /// it from a backup.
     Recover(recover::Recover),
-    /// End the pause after a restore: resume replication, webhooks and lifecycle rules, and allow
-    /// deletes again.
+    /// End the pause after a restore: resume replication, notifications and lifecycle rules, and
+    /// allow deletes again.
     Resume(resume::Resume),
     /// Resolve a split brain between a recovered store and old servers that kept accepting changes.
     Choose(choose::Choose),

@@ -84,7 +84,7 @@ pub enum Command {
     Snapshot(history::snapshot::Snapshot),
     /// Show the changes of a bucket as they happen.
     Watch(history::watch::Watch),
-    /// Manage webhooks, and the targets of replication.
+    /// Manage webhooks, brokers, and the targets of replication.
     #[command(subcommand)]
     Target(history::webhooks::Webhooks),
     /// List buckets, or a bucket's objects.

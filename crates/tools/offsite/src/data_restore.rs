@@ -75,7 +75,7 @@ pub struct DataRestored {
     /// Why the store still blocks all deletes on its disks, if it does. A restore sets such a
     /// *hold*.
     pub hold: Option<String>,
-    /// Whether webhooks and lifecycle rules are paused since a restore.
+    /// Whether notifications and lifecycle rules are paused since a restore.
     pub is_paused: bool,
     /// Whether the store was waiting for its data after a restore of its metadata.
     pub completes_restore: bool,

@@ -1,6 +1,6 @@
 //! `kvfs cluster resume`: ends the pause after a restore.
 //!
-//! A restore pauses webhooks, replication and lifecycle rules, and puts all deletes on the disks on
+//! A restore pauses events, replication and lifecycle rules, and puts all deletes on the disks on
 //! *hold*. During that pause, the operator can test the store, and can still choose another restore
 //! point. Its end gives up the data that was written after the restore point.
 

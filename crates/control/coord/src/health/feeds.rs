@@ -1,8 +1,8 @@
 //! Reports the lag of the readers of feeds, and the histories that are at their limit.
 //!
-//! A *feed* is the ordered list of a bucket's changes. Its readers are webhooks, mirrors and
-//! replication rules, and a *cursor* is the position of one reader. A *history* is a feed that also
-//! keeps the replaced objects.
+//! A *feed* is the ordered list of a bucket's changes. Its readers are webhooks, brokers, mirrors
+//! and replication rules, and a *cursor* is the position of one reader. A *history* is a feed that
+//! also keeps the replaced objects.
 
 use api::history::CursorInfo;
 use api::warning::{Step, Warning, WarningCode};

@@ -55,7 +55,8 @@ pub(crate) fn report(
     } else if let Some(rollback) = rollback.as_ref().filter(|_| has_choice) {
         warnings.push(of_rollback(rollback, resume));
     } else if row.is_paused {
-        let mut text = String::from("webhooks and lifecycle rules are paused since the restore");
+        let mut text =
+            String::from("notifications and lifecycle rules are paused since the restore");
         // Another site may have begun to replicate to this store only after the restore point.
         if rollback.is_some() {
             text += ", and so is any replication to this store";
@@ -115,8 +116,8 @@ fn of_rollback(rollback: &RollbackRow, resume: &str) -> Warning {
     };
     if rollback.caught_up.is_empty() {
         let text = format!(
-            "{event}, so it accepts no changes from other sites, and its webhooks, replication and \
-             lifecycle rules are paused"
+            "{event}, so it accepts no changes from other sites, and its notifications, \
+             replication and lifecycle rules are paused"
         );
         return Warning::new(Code::RulesPaused, "", text).then(Step::by_hand(choice));
     }
@@ -128,8 +129,8 @@ fn of_rollback(rollback: &RollbackRow, resume: &str) -> Warning {
     }
     let text = format!(
         "{event}, but a resync at another site has chosen catching up for {} ({names}). All other \
-         buckets refuse the changes of other sites, and the store's webhooks, replication and \
-         lifecycle rules are paused",
+         buckets refuse the changes of other sites, and the store's notifications, replication \
+         and lifecycle rules are paused",
         counted(rollback.caught_up.len(), "bucket")
     );
     let step = Step::by_hand(format!(

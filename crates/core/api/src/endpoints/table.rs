@@ -341,7 +341,7 @@ endpoints! {
     /// Removes an OIDC issuer. Credentials that were obtained with its tokens stop working.
     REMOVE_ISSUER: DELETE "/v1/admin/oidc" (WhichIssuer, Nothing) -> Vec<IssuerInfo>,
         by: Gateway;
-    /// Lists the targets, which are webhooks and buckets at other sites.
+    /// Lists the targets, which are webhooks, brokers and buckets at other sites.
     TARGETS: GET "/v1/admin/targets" (Nothing, Nothing) -> Vec<Target>,
         by: Gateway, needs: Operate;
     /// Adds or changes a target.
@@ -352,7 +352,7 @@ endpoints! {
     CHECK_TARGET: POST "/v1/admin/targets/check" (TargetCheckOptions, NewTarget) -> TargetCheck,
         by: Gateway,
         example: r#"{"target": {"name": "thumbs", "url": "https://…", "accounts": ["admin"]}}"#;
-    /// Removes a target, unless a replication rule names it. A webhook's events stay queued.
+    /// Removes a target, unless a replication rule names it. Waiting events stay queued.
     REMOVE_TARGET: DELETE "/v1/admin/targets" (WhichTarget, Nothing) -> Vec<Target>,
         by: Gateway;
     /// Lists the rules that replicate all buckets to a whole site.

@@ -186,7 +186,7 @@ queries! {
     kept(bucket: BucketName, places: Vec<Cursor>) -> Vec<Option<KeptChange>>:
         Read::Kept(bucket, places), Kept(found) => found;
 
-    /// Reads the webhooks and replication targets that have undelivered changes.
+    /// Reads the webhooks, brokers and replication targets that have undelivered changes.
     waiting() -> Vec<Waiting>:
         Read::Waiting, Waiting(found) => found;
 

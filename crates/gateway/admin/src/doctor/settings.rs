@@ -149,7 +149,7 @@ fn of_expiries(name: &str, bucket: &Bucket) -> Option<Finding> {
     ))
 }
 
-/// Returns a note if a webhook hears of small uploads, but not of large ones.
+/// Returns a note if a target hears of small uploads, but not of large ones.
 fn of_notifications(name: &str, bucket: &Bucket) -> Option<Finding> {
     let sends = |rule: &notification::Rule, event: &str| {
         rule.events.iter().any(|pattern| matches(pattern, event))

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use api::broker::{Broker, Publisher};
 use api::history::{NewTarget, Target};
 use domain::BucketName;
 use domain::feed::replication::{RuleState, RuleStep, WantedFailures};
@@ -128,13 +129,20 @@ impl Cluster {
         *self.target_client.lock() = Some(Arc::downgrade(client));
     }
 
-    /// Calls [`TargetClient::test`] with a timeout, and returns the problem, if any.
-    pub async fn test_target(&self, new: &NewTarget) -> Option<String> {
+    /// Calls [`Publisher::test`] for a broker, and otherwise [`TargetClient::test`] with a timeout.
+    /// Returns the problem, if any.
+    pub async fn test_target(&self, new: &NewTarget, publisher: &dyn Publisher) -> Option<String> {
+        let ca = self.directory().ca_after(new);
+        if new.target.kind().is_broker() {
+            return match Broker::parse(&new.target.url, new.token.as_deref()) {
+                Ok(broker) => publisher.test(&Broker { ca, ..broker }).await.err(),
+                Err(why) => Some(why),
+            };
+        }
         let client = self.target_client.lock().as_ref().and_then(Weak::upgrade);
         let Some(client) = client else {
             return Some(NO_CLIENT.into());
         };
-        let ca = self.directory().ca_after(new);
         let tested = tokio::time::timeout(TEST_WITHIN, client.test(new, ca)).await;
         tested.unwrap_or_else(|_| Err(late(TEST_WITHIN))).err()
     }

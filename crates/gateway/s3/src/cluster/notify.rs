@@ -1,4 +1,4 @@
-//! Sends the events of buckets to their targets, which are webhooks.
+//! Sends the events of buckets to their targets, which are webhooks and message brokers.
 //!
 //! A bucket's *feed* is the ordered list of its changes. Each pair of bucket and target has a
 //! cursor in that feed. One gateway at a time claims the cursor, and the claim ends with that
@@ -16,6 +16,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::Query;
+use api::broker::Publisher;
 use api::http_client::HttpClient;
 use domain::feed::{Cursor, MAX_CHANGES, PageQuery, Reader, Start, Step, Waiting};
 use futures_util::future::BoxFuture;
@@ -33,6 +34,8 @@ pub struct Notifier {
     pub store: Weak<Cluster>,
     /// The client for the webhooks.
     pub outside: Arc<dyn HttpClient>,
+    /// The client for the brokers.
+    pub publisher: Arc<dyn Publisher>,
     /// The region in the events.
     pub region: String,
 }
@@ -159,16 +162,17 @@ impl Notifier {
         let mut keys: Vec<_> = keys.into_values().collect();
         keys.sort_by_key(|events| events[0].number());
 
-        let webhook = store.directory().webhook(target, source.owner);
-        let (first_left, problem) = match webhook {
-            Ok(webhook) => {
+        let receiver = store.directory().receiver(target, source.owner);
+        let (first_left, problem) = match receiver {
+            Ok(receiver) => {
                 let delivery = Delivery {
                     store,
                     client: &*self.outside,
+                    publisher: &*self.publisher,
                     pauses,
                     bucket,
                     target,
-                    webhook,
+                    receiver,
                 };
                 delivery
                     .send_all(keys, &mut progress.arrived, &mut progress.failed)
@@ -199,7 +203,7 @@ impl Notifier {
 /// Returns the pairs that have pending events and on which no other gateway works, each with
 /// whether this gateway has claimed it. Returns `None` if the query fails.
 async fn waiting(store: &Cluster) -> Option<Pending> {
-    if !store.directory().has_webhooks() {
+    if !store.directory().has_receivers() {
         return Some(BTreeMap::new());
     }
     let all = store.query(Query::waiting()).await.ok()?;

@@ -1,10 +1,10 @@
-//! Schedules the work of a gateway on the cursors of feeds, for webhooks and for replication.
+//! Schedules the work of a gateway on the cursors of feeds, for events and for replication.
 //!
-//! A *feed* is the ordered list of a bucket's changes, and a *target* is a webhook or another site
-//! that receives them. Each pair of a bucket and a target has a cursor in the feed, on which one
-//! gateway works at a time. A *round* is a bounded batch of that work. A pair has at most one
-//! running round, and backs off after each round that fails. A target that hangs delays no other
-//! target, because each target gets only a share of the concurrent rounds.
+//! A *feed* is the ordered list of a bucket's changes, and a *target* is a webhook, a broker or
+//! another site that receives them. Each pair of a bucket and a target has a cursor in the feed, on
+//! which one gateway works at a time. A *round* is a bounded batch of that work. A pair has at most
+//! one running round, and backs off after each round that fails. A target that hangs delays no
+//! other target, because each target gets only a share of the concurrent rounds.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -76,7 +76,7 @@ pub struct Directory {
     pub(super) key_policies: HashMap<Arc<str>, Policy>,
     /// The OIDC issuers by their hosts, each with the client secret that the console uses there.
     pub(super) issuers: BTreeMap<String, WithSecret<Issuer>>,
-    /// The webhooks and replication targets by their names, with their tokens.
+    /// The webhooks, brokers and replication targets by their names, with their tokens.
     pub(super) targets: BTreeMap<String, WithSecret<StoredTarget>>,
     /// The revoked tokens of the console, by the paths of their rows.
     pub(super) revoked: BTreeMap<Arc<str>, Arc<rows::RevokedToken>>,

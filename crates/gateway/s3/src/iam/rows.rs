@@ -10,7 +10,7 @@
 //! | `iam/ACCOUNT/pairing/ID/BUCKET` | [`Pairing`](super::pairings::Pairing) | |
 //! | `iam//key/ID` | [`UserKey`] | the secret access key |
 //! | `iam//issuer/HOST` | [`Issuer`](api::sign_on::Issuer) | that of the console's client |
-//! | `iam//target/NAME` | a [webhook](super::targets) | its bearer token |
+//! | `iam//target/NAME` | a [target](super::targets) | its token, login or access key |
 //! | `iam//token/key` | `{}` | the key of session tokens |
 //! | `iam//revoked/HASH` | [`RevokedToken`] | |
 //! | `iam//level/N` | `{}`: see [`require_level`](super::require_level) | |
@@ -198,7 +198,7 @@ pub struct RevokedToken {
     pub until_s: u64,
 }
 
-/// The document of a *target*, which is a webhook or a destination for replication.
+/// The document of a *target*, which is a webhook, a broker or a destination for replication.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct StoredTarget {

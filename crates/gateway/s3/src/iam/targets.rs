@@ -1,11 +1,12 @@
-//! The targets of a store: webhooks that buckets send events to, and the other stores (*sites*) or
-//! single buckets that they are replicated to. Only the operator changes this list, so no client
-//! can make a gateway call an address of its choice.
+//! The targets of a store: the webhooks and message brokers that buckets send events to, and the
+//! other stores (*sites*) or single buckets that they are replicated to. Only the operator changes
+//! this list, so no client can make a gateway call an address of its choice.
 
-use api::history::{NewTarget, SiteRule, Target, TargetCheck};
+use api::broker::{Broker, BrokerAddress};
+use api::history::{NewTarget, SiteRule, Target, TargetCheck, TargetKind};
 use bootstrap::tls::{Authorities, only_certificates};
 use domain::BucketName;
-use domain::level::{REPLICATION_LEVEL, SITES_LEVEL, TARGET_CA_LEVEL};
+use domain::level::{BROKERS_LEVEL, REPLICATION_LEVEL, SITES_LEVEL, TARGET_CA_LEVEL};
 use domain::secret::is_key_name;
 
 use super::parameters::{invalid, shown};
@@ -31,6 +32,14 @@ pub const MAX_CA_BYTES: usize = 16 << 10;
 
 /// The option that names the CA of a target, for messages.
 pub const CA_OPTION: &str = "`kvfs target add --ca FILE`";
+
+/// A target that gets events.
+pub enum Receiver {
+    /// It gets each event as an HTTP request.
+    Webhook(Webhook),
+    /// It gets each event as a message.
+    Broker(Box<Broker>),
+}
 
 /// A webhook to which events are sent.
 pub struct Webhook {
@@ -124,18 +133,18 @@ impl Site {
 }
 
 impl Directory {
-    /// Returns whether the store has any webhook.
-    pub fn has_webhooks(&self) -> bool {
+    /// Returns whether the store has any webhook or broker.
+    pub fn has_receivers(&self) -> bool {
         self.targets
             .values()
-            .any(|entry| !entry.0.target.is_bucket())
+            .any(|entry| entry.0.target.kind().gets_events())
     }
 
     /// Returns whether the store has any replication target.
     pub fn has_sites(&self) -> bool {
         self.targets
             .values()
-            .any(|entry| entry.0.target.is_bucket())
+            .any(|entry| entry.0.target.kind() == TargetKind::Bucket)
     }
 
     /// Returns the address of a replication target.
@@ -170,24 +179,32 @@ impl Directory {
             .collect()
     }
 
-    /// Returns a webhook, or why the buckets of this account cannot use it.
-    pub fn webhook(&self, name: &str, account: &str) -> std::result::Result<Webhook, String> {
+    /// Returns a webhook or a broker, or why the buckets of this account cannot use it.
+    pub fn receiver(&self, name: &str, account: &str) -> std::result::Result<Receiver, String> {
         let (target, token) = self.target_for(name, account)?;
-        if target.is_bucket() {
-            return Err(format!("the target {name} is a bucket, not a webhook"));
+        let ca = self.ca_of(name).cloned();
+        match target.kind() {
+            TargetKind::Bucket => Err(format!(
+                "the target {name} is a bucket, not a webhook or a broker"
+            )),
+            TargetKind::Webhook => Ok(Receiver::Webhook(Webhook {
+                url: target.url.clone(),
+                authorization: token.as_deref().map(authorization),
+                ca,
+            })),
+            TargetKind::Kafka | TargetKind::Amqp => {
+                let broker = Broker::parse(&target.url, token.as_deref())?;
+                Ok(Receiver::Broker(Box::new(Broker { ca, ..broker })))
+            }
         }
-        Ok(Webhook {
-            url: target.url.clone(),
-            authorization: token.as_deref().map(authorization),
-            ca: self.ca_of(name).cloned(),
-        })
     }
 
     /// Returns a replication target, or why the buckets of this account cannot use it.
     pub fn site(&self, name: &str, account: &str) -> std::result::Result<Site, String> {
         let (target, token) = self.target_for(name, account)?;
-        if !target.is_bucket() {
-            return Err(format!("the target {name} is a webhook, not a bucket"));
+        if target.kind().gets_events() {
+            let kind = target.kind().noun();
+            return Err(format!("the target {name} is a {kind}, not a bucket"));
         }
         Ok(Site {
             ca: self.ca_of(name).cloned(),
@@ -263,10 +280,17 @@ pub async fn compare(store: &dyn Identities, new: &NewTarget) -> Result<TargetCh
 }
 
 /// Adds or changes a target. Returns all targets.
+///
+/// A broker can replace a webhook, and the reverse. The rules that name the target stay, and the
+/// waiting events go to the new address.
 pub async fn put(store: &dyn Identities, new: &NewTarget) -> Result<Vec<Target>> {
     check(new).map_err(invalid)?;
     let mut is_whole_site = false;
-    if new.target.is_bucket() {
+    let kind = new.target.kind();
+    if kind.is_broker() {
+        require_level(store, BROKERS_LEVEL).await?;
+    }
+    if kind == TargetKind::Bucket {
         let site = Site::parse(&new.target.url, new.token.as_deref());
         let site = site.map_err(|why| invalid(why.to_string()))?;
         is_whole_site = site.address.bucket.is_none();
@@ -289,7 +313,7 @@ pub async fn put(store: &dyn Identities, new: &NewTarget) -> Result<Vec<Target>>
     let name = &new.target.name;
     change(store, |directory| {
         let old = directory.targets.get(name);
-        if old.is_some_and(|old| old.0.target.is_bucket() != new.target.is_bucket()) {
+        if old.is_some_and(|old| old.0.target.kind().gets_events() != kind.gets_events()) {
             return Err(invalid(format!(
                 "The name {name} belongs to a target of another kind. Choose another name."
             )));
@@ -386,6 +410,9 @@ fn authorization(token: &str) -> String {
 }
 
 fn has_tls(target: &Target) -> bool {
+    if target.kind().is_broker() {
+        return BrokerAddress::parse(&target.url).is_ok_and(|address| address.has_tls());
+    }
     let url = target.url.strip_prefix("s3+").unwrap_or(&target.url);
     let uri = url.parse::<http::Uri>();
     uri.is_ok_and(|uri| uri.scheme_str() == Some("https"))
@@ -394,7 +421,12 @@ fn has_tls(target: &Target) -> bool {
 fn check_ca(target: &Target, pem: &str) -> std::result::Result<(), String> {
     let certificates = only_certificates(pem);
     if !has_tls(target) {
-        Err("A CA needs a URL with https://.".into())
+        let scheme = match target.kind() {
+            TargetKind::Kafka => "kafka+tls",
+            TargetKind::Amqp => "amqps",
+            TargetKind::Webhook | TargetKind::Bucket => "https",
+        };
+        Err(format!("A CA needs a URL with {scheme}://."))
     } else if certificates.len() > MAX_CA_BYTES {
         let kib = MAX_CA_BYTES >> 10;
         Err(format!("The CAs of a target can have at most {kib} KiB."))
@@ -405,7 +437,14 @@ fn check_ca(target: &Target, pem: &str) -> std::result::Result<(), String> {
     }
 }
 
-fn check(NewTarget { target, token, ca }: &NewTarget) -> std::result::Result<(), String> {
+/// Checks the URL and the token of a target. An error repeats neither of them.
+fn check_address(target: &Target, token: Option<&str>) -> std::result::Result<(), String> {
+    if target.url.len() > MAX_TEXT {
+        return Err(format!("A URL has at most {MAX_TEXT} characters."));
+    }
+    if target.kind().is_broker() {
+        return Broker::parse(&target.url, token).map(drop);
+    }
     let is_word = |text: &str| {
         (1..=MAX_TEXT).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
     };
@@ -419,20 +458,29 @@ fn check(NewTarget { target, token, ca }: &NewTarget) -> std::result::Result<(),
         has_host && matches!(uri.scheme_str(), Some("http" | "https"))
     };
     let url = target.url.strip_prefix("s3+").unwrap_or(&target.url);
-    if !is_key_name(&target.name) {
-        Err("The name of a target has 1 to 64 letters, digits, '.', '_' or '-'.".into())
-    } else if !is_word(&target.url) || !url.parse().is_ok_and(is_url) {
+    if !is_word(&target.url) || !url.parse().is_ok_and(is_url) {
         Err(
-            "Expected a URL such as https://app.example.org/hook, without a user or password."
+            "Expected a URL such as https://app.example.org/hook, without a user or password. \
+             That of a broker begins with kafka://, kafka+tls://, amqp:// or amqps://."
                 .into(),
         )
-    } else if token.as_deref().is_some_and(|token| !is_token(token)) {
+    } else if token.is_some_and(|token| !is_token(token)) {
         Err(format!(
             "A token has 1 to {MAX_TEXT} characters of ASCII, such as abc or \"Basic YTpi\"."
         ))
-    } else if !(1..=MAX_ACCOUNTS).contains(&target.accounts.len()) {
+    } else {
+        Ok(())
+    }
+}
+
+fn check(NewTarget { target, token, ca }: &NewTarget) -> std::result::Result<(), String> {
+    if !is_key_name(&target.name) {
+        return Err("The name of a target has 1 to 64 letters, digits, '.', '_' or '-'.".into());
+    }
+    check_address(target, token.as_deref())?;
+    if !(1..=MAX_ACCOUNTS).contains(&target.accounts.len()) {
         Err(format!("Name 1 to {MAX_ACCOUNTS} accounts, or * for all."))
-    } else if target.bandwidth.is_some() && !target.is_bucket() {
+    } else if target.bandwidth.is_some() && target.kind().gets_events() {
         Err("Only a replication target can have a bandwidth limit.".into())
     } else if target.bandwidth.is_some_and(|rate| rate < MIN_BANDWIDTH) {
         let kib = MIN_BANDWIDTH >> 10;

@@ -1,5 +1,5 @@
-//! The rules about which events a bucket sends to which *target* (a webhook that the operator has
-//! registered), and the documents of these events.
+//! The rules about which events a bucket sends to which *target* (a webhook or a message broker
+//! that the operator has registered), and the documents of these events.
 //!
 //! Events are made from the bucket's *feed*, the ordered list of its changes.
 
@@ -290,7 +290,7 @@ pub fn parse(document: &[u8]) -> Result<Vec<Rule>> {
     {
         let name = &other.name;
         return Err(invalid(format!(
-            "This store has no {name}. Name a webhook in a QueueConfiguration."
+            "This store has no {name}. Name a target in a QueueConfiguration."
         )));
     }
     if root.children.len() > MAX_RULES {
@@ -308,30 +308,38 @@ pub fn parse(document: &[u8]) -> Result<Vec<Rule>> {
     Ok(rules)
 }
 
+/// Returns the name of the target that MinIO knows by this id and kind, such as `1` and `kafka`.
+/// The name includes the kind, because MinIO's ids are unique only within a kind. MinIO's default
+/// id `_` is an id like any other.
+pub fn minio_target(id: &str, kind: &str) -> String {
+    match kind {
+        "webhook" => id.into(),
+        _ => format!("{kind}-{id}"),
+    }
+}
+
+/// Returns the name of the target that an ARN stands for, or `None` unless it is that of a queue.
+/// The target need not have the kind in the ARN: `nats-1` can be a webhook that forwards to NATS.
+pub fn target_of(arn: &str) -> Option<String> {
+    match arn.split(':').collect::<Vec<_>>()[..] {
+        ["arn", "minio", "sqs", _, id, kind] if !kind.is_empty() => Some(minio_target(id, kind)),
+        ["arn", "kvfs" | "aws", "sqs", _, _, name] => Some(name.into()),
+        _ => None,
+    }
+}
+
 fn rule(element: &Element<'_>, number: usize) -> Result<Rule> {
     element.only(&["Id", "Queue", "Event", "Filter"])?;
     let arn = element.required("Queue")?.trim();
-    let target = match arn.split(':').collect::<Vec<_>>()[..] {
-        ["arn", "minio", "sqs", _, name, "webhook"]
-        | ["arn", "kvfs" | "aws", "sqs", _, _, name] => name,
-        ["arn", "minio", "sqs", _, _, broker] => {
-            return Err(invalid(format!(
-                "This store has no brokers such as {broker:.40}. It sends events only to webhooks."
-            )));
-        }
-        _ => {
-            return Err(invalid(format!(
-                "The Queue is {arn}; expected arn:kvfs:sqs:::NAME."
-            )));
-        }
-    };
+    let target = target_of(arn)
+        .ok_or_else(|| invalid(format!("The Queue is {arn}; expected arn:kvfs:sqs:::NAME.")))?;
     let id = element.text_of("Id")?.filter(|id| !id.is_empty());
     let events = element
         .all("Event")
         .map(|event| event.text.trim().to_string());
     let mut rule = Rule {
         id: id.map_or_else(|| format!("{target}-{number}"), str::to_string),
-        target: target.into(),
+        target,
         arn: arn.into(),
         events: events.collect(),
         ..Rule::default()
@@ -419,6 +427,31 @@ fn invalid(message: String) -> S3Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_arn_names_its_target_and_is_returned_as_it_was_put() {
+        for (arn, target) in [
+            ("arn:kvfs:sqs:::orders", "orders"),
+            ("arn:aws:sqs:eu-west-1:123456789012:kafka", "kafka"),
+            ("arn:minio:sqs::_:webhook", "_"),
+            ("arn:minio:sqs::kafka:webhook", "kafka"),
+            ("arn:minio:sqs::_:kafka", "kafka-_"),
+            ("arn:minio:sqs:us-east-1:PRIMARY:amqp", "amqp-PRIMARY"),
+            ("arn:minio:sqs::1:nats", "nats-1"),
+        ] {
+            let queue = format!("<Queue>{arn}</Queue>");
+            let put = format!(
+                "<NotificationConfiguration><QueueConfiguration>{queue}<Event>s3:ObjectCreated:*\
+                 </Event></QueueConfiguration></NotificationConfiguration>"
+            );
+            let rules = parse(put.as_bytes()).unwrap();
+            assert_eq!(rules[0].target, target);
+            assert!(document(&rules).contains(&queue), "{arn}");
+        }
+        for arn in ["arn:minio:sqs::1:", "arn:minio:sns::1:kafka", "orders"] {
+            assert_eq!(target_of(arn), None);
+        }
+    }
 
     #[test]
     fn a_star_in_a_filter_is_a_wildcard_only_for_minio() {

@@ -24,7 +24,7 @@ impl Replicator {
         let url = &new.target.url;
         self.try_connection(url, ca.as_deref()).await?;
         // Send no request to a webhook, because it may act on any request, whatever its method.
-        if !new.target.is_bucket() {
+        if new.target.kind().gets_events() {
             return Ok(());
         }
 

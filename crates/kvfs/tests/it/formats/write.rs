@@ -1,6 +1,7 @@
 //! Writes a golden store, which is saved so that all later releases must open it. A feature that
 //! stores something new adds its example here. A level is a numbered set of such features.
 
+mod brokers;
 mod bucket_rules;
 mod compression;
 mod policy_claim;
@@ -55,6 +56,7 @@ pub fn store(to: &Path) {
         requests.extend(replication_rules::write(&store));
         requests.extend(sites::write(&store));
         requests.push(target_ca::write(&store));
+        requests.extend(brokers::write(&store));
         requests.extend(write_safeguards(&store));
         requests.extend(write_forks(&store));
         requests.extend(write_deleted_uploads(&store));

@@ -51,6 +51,8 @@ function table(tab, store, b, servers) {
   const policy = 'arn:aws:iam::aws:policy/AmazonS3ReadOnlyAccess';
   const may = (verdict, action, place) => async () =>
     assert.match(await store.shell(`kvfs user check ${user} s3:${action} ${place} || true`), verdict);
+  // No event is sent, so the store itself can stand in for the broker.
+  const broker = `${store.url.replace('http', 'amqp')}?exchange=s3`;
   const object = `--bucket ${b} --key a.txt`;
   const setRules = prefixes =>
     store.ok(
@@ -497,14 +499,14 @@ function table(tab, store, b, servers) {
       task: 'send events to a webhook',
       command: `kvfs target add ${b} http://127.0.0.1:9/ --account admin\nkvfs bucket notify ${b} --target ${b} --events put --suffix .jpg`,
       browser: () =>
-        tab.dialog('Add a webhook', { target: b, url: 'http://127.0.0.1:9/', events: 'put', suffix: '.jpg' }),
+        tab.dialog('Add a webhook or broker', { target: b, url: 'http://127.0.0.1:9/', events: 'put', suffix: '.jpg' }),
       check: stored(`/${b}?notification`, /ObjectCreated.*\.jpg/),
     },
     {
       task: 'send further events',
       command: `kvfs bucket notify ${b} --target ${b} --events 's3:ObjectCreated:*,delete' --suffix .jpg`,
       at: settings,
-      browser: () => tab.dialog('Add a webhook', { target: b, events: 'delete', suffix: '.jpg' }),
+      browser: () => tab.dialog('Add a webhook or broker', { target: b, events: 'delete', suffix: '.jpg' }),
       check: stored(`/${b}?notification`, /ObjectCreated.*ObjectRemoved/),
     },
     {
@@ -512,7 +514,38 @@ function table(tab, store, b, servers) {
       command: `kvfs bucket notify ${b} --remove ${b}-1`,
       before: () => store.shell(`kvfs bucket notify ${b} --remove ${b} --target ${b}`),
       at: settings,
-      browser: () => tab.dialog(`Remove the webhook ${b}`),
+      browser: () => tab.dialog(`Remove the rule for ${b}`),
+      check: stored(`/${b}?notification`, /^(?!.*Queue)/s),
+    },
+    {
+      task: 'send events to a broker',
+      command: `kvfs target add amqp-${b} '${broker}' --account admin --token-file FILE\nkvfs bucket notify ${b} --target amqp-${b} --events put`,
+      before: () => writeFiles({ FILE: 'ann:pass word' }),
+      browser: () =>
+        tab.dialog('Add a webhook or broker', {
+          target: `amqp-${b}`,
+          url: broker,
+          token: 'ann:pass word',
+          events: 'put',
+        }),
+      check: async () => {
+        await stored(`/${b}?notification`, new RegExp(`:amqp-${b}<`))();
+        writeFiles({ 'broker.toml': `[targets.amqp-${b}]\nurl = '${broker}'\ntoken_file = 'FILE'` });
+        assert.deepEqual(JSON.parse(await store.shell('kvfs apply broker.toml --dry-run --json')).changes, []);
+      },
+    },
+    {
+      task: "stop the events of a rule in MinIO's form",
+      command: `kvfs bucket notify ${b} --remove jobs`,
+      before: () =>
+        store.ok(
+          'PUT',
+          `/${b}?notification`,
+          `<NotificationConfiguration><QueueConfiguration><Id>jobs</Id><Queue>arn:minio:sqs::${b}:amqp</Queue>
+          <Event>s3:ObjectCreated:*</Event></QueueConfiguration></NotificationConfiguration>`,
+        ),
+      at: settings,
+      browser: () => tab.dialog(`Remove the rule for amqp-${b}`),
       check: stored(`/${b}?notification`, /^(?!.*Queue)/s),
     },
     {

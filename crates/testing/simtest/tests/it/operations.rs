@@ -4,6 +4,7 @@ mod advice;
 mod aged_disks;
 mod backups;
 mod bad_disks;
+mod brokers;
 mod capacity;
 mod classes;
 mod compressing_rewrites;

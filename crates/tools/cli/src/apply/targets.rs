@@ -1,4 +1,4 @@
-//! The replication targets and webhooks of `kvfs apply`.
+//! The replication targets, webhooks and brokers of `kvfs apply`.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use api::AdminErrorKind;
 use api::endpoints::requests::{ExistingRules, Nothing};
 use api::endpoints::{PUT_SITE_RULE, PUT_TARGET, REMOVE_SITE_RULE, SITE_RULES, TARGETS};
-use api::history::{NewTarget, SiteRule, Target, WhichTarget};
+use api::history::{NewTarget, SiteRule, Target, TargetKind, WhichTarget};
 
 use super::file::File;
 use super::values::Limit;
@@ -77,9 +77,9 @@ impl Targets {
             )
         })?;
         ensure!(
-            target.is_bucket() == is_for_replication,
+            target.kind().gets_events() != is_for_replication,
             "the target {name} is of the wrong kind: `replicate` needs another store, and \
-             `notify` needs a webhook"
+             `notify` needs a webhook or a broker"
         );
         Ok(())
     }
@@ -112,7 +112,8 @@ impl Targets {
                     .push(format!("change the CA of the target {name}"));
             }
             if !checked.has_same_token {
-                let secret = if target.is_bucket() { "key" } else { "token" };
+                let gets_events = target.kind().gets_events();
+                let secret = if gets_events { "token" } else { "key" };
                 iam.changes
                     .push(format!("change the {secret} of the target {name}"));
             }
@@ -207,7 +208,7 @@ fn describe(target: &Target) -> String {
     let name = &target.name;
     let accounts = target.accounts.join(", ");
     // Do not print the URL of a webhook, because it often contains a secret.
-    if !target.is_bucket() {
+    if target.kind() == TargetKind::Webhook {
         return format!("set the webhook {name}, for the buckets of {accounts}");
     }
     let url = &target.url;

@@ -442,7 +442,7 @@ impl Grants {
     }
 }
 
-/// The events for one webhook.
+/// The events for one webhook or broker.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Notify {

@@ -1,15 +1,15 @@
-//! A replication target or a webhook in the file of `kvfs apply`.
+//! A replication target, a webhook or a broker in the file of `kvfs apply`.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use api::history::Target;
+use api::history::{Target, TargetKind};
 use s3::iam::targets::SiteAddress;
 use serde::Deserialize;
 
 use super::keys::Key;
 use super::values::{self, Limit, Short};
-use crate::history::webhooks::new_target::read_ca;
+use crate::history::webhooks::new_target::{check_broker, read_ca};
 use crate::secrets::read_given_secret;
 
 /// A target, with the options of `kvfs target add`.
@@ -32,7 +32,7 @@ pub(super) struct WantedTarget {
     /// The certificates in the file `ca`, in the form of [`api::history::NewTarget::ca`].
     #[serde(skip)]
     pub certificates: Option<String>,
-    /// The token of a webhook, or the access key as `ID:SECRET`.
+    /// The token of a webhook or a broker, or the access key as `ID:SECRET`.
     #[serde(skip)]
     pub token: Option<String>,
 }
@@ -56,8 +56,13 @@ impl Short for AllBuckets {
 impl WantedTarget {
     /// Checks the target, and reads its secret and its CAs.
     pub fn complete(&mut self, dir: &Path) -> Result<()> {
+        let kind = TargetKind::of(&self.url);
         ensure!(
-            self.url.starts_with("s3+") == self.key.is_some(),
+            !kind.is_broker() || self.key.is_none(),
+            "a broker takes its USER:PASSWORD from `token_file` or `token_env`, not from `key`"
+        );
+        ensure!(
+            (kind == TargetKind::Bucket) == self.key.is_some(),
             "a replication target needs both `key` and a URL such as s3+https://HOST:9000"
         );
         let path = self.token_file.as_ref().map(|file| dir.join(file));
@@ -78,7 +83,7 @@ impl WantedTarget {
         };
         let Some(key) = &mut self.key else {
             self.token = read_given_secret(self.token_env.as_deref(), path.as_deref())?;
-            return Ok(());
+            return check_broker(&self.url, self.token.as_deref());
         };
 
         ensure!(

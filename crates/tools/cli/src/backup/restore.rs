@@ -263,8 +263,8 @@ fn show_data_restore(out: &mut dyn Write, data_restore: &DataRestored) -> io::Re
     if data_restore.is_paused {
         writeln!(
             out,
-            "next      replication, webhooks and lifecycle rules wait for `kvfs cluster resume`, \
-             which also allows deletes again. {}",
+            "next      replication, notifications and lifecycle rules wait for `kvfs cluster \
+             resume`, which also allows deletes again. {}",
             super::resume::SITES_CHOICE
         )?;
     }

@@ -1,4 +1,4 @@
-//! `kvfs backup resume`: resumes webhooks, replication and lifecycle rules, which a restore pauses.
+//! `kvfs backup resume`: resumes events, replication and lifecycle rules, which a restore pauses.
 //! After a restore to an earlier state, the operator must also choose whether to take the later
 //! changes from the other sites. `kvfs cluster resume` shares that choice.
 
@@ -78,7 +78,7 @@ impl Resume {
             .or(needs_choice.then_some(RollbackChoice::CatchUp));
         let value = json!({ "resumed": true, "rollback": choice.map(name_of) });
         session.show(&value, |out, _| {
-            writeln!(out, "replication, webhooks and lifecycle rules run")?;
+            writeln!(out, "replication, notifications and lifecycle rules run")?;
             show_choice(out, choice)
         })
     }

@@ -1,4 +1,4 @@
-//! `kvfs bucket notify`: the events that a bucket sends to webhooks.
+//! `kvfs bucket notify`: the events that a bucket sends to webhooks and brokers.
 
 use anyhow::{Result, ensure};
 use clap::Args;
@@ -12,10 +12,10 @@ use crate::output::Column::Left;
 use crate::output::Table;
 use crate::session::Session;
 
-/// Show which events a bucket sends to webhooks. With options, change it.
+/// Show which events a bucket sends to webhooks and brokers. With options, change it.
 #[derive(Args)]
 #[command(after_help = "\
-Register the webhook first, with `kvfs target add`. A rule replaces one with the same target, \
+Register the target first, with `kvfs target add`. A rule replaces one with the same target, \
 prefix and suffix.
 Examples:
   kvfs bucket notify photos --target thumbs --events put --suffix .jpg
@@ -23,7 +23,7 @@ Examples:
 pub struct Notify {
     /// Name of the bucket.
     bucket: String,
-    /// Send events to this webhook.
+    /// Send events to this webhook or broker.
     #[arg(long, value_name = "NAME")]
     target: Option<String>,
     /// Send these events: put, delete, tag, or names such as s3:ObjectCreated:Copy.
@@ -36,7 +36,7 @@ pub struct Notify {
     /// Send events only for keys that end with this text.
     #[arg(long, requires = "target")]
     suffix: Option<String>,
-    /// Remove all rules of this webhook, or the rule with this id.
+    /// Remove all rules of this target, or the rule with this id.
     #[arg(long, value_name = "NAME")]
     remove: Option<String>,
 }
@@ -48,7 +48,7 @@ impl Notify {
             self.target
                 .as_ref()
                 .is_none_or(|name| !name.contains("://")),
-            "--target takes the name of a webhook, not its URL. First register the webhook with \
+            "--target takes the name of a target, not its URL. First register the target with \
              `kvfs target add NAME URL`, and then pass --target NAME"
         );
         let s3 = session.s3()?;

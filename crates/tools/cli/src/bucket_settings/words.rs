@@ -114,7 +114,7 @@ pub fn notifications(rules: &[notification::Rule]) -> Vec<String> {
     sorted(rules.iter().map(|rule| {
         let events = sorted(rule.events.iter().cloned()).join(", ");
         let keys = format!("{}*{}", rule.prefix, rule.suffix);
-        format!("{events} of {keys} for the webhook {}", rule.target)
+        format!("{events} of {keys} for the target {}", rule.target)
     }))
 }
 

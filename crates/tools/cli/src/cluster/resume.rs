@@ -1,4 +1,4 @@
-//! `kvfs cluster resume`: ends the pause after a restore. It resumes webhooks, replication and
+//! `kvfs cluster resume`: ends the pause after a restore. It resumes events, replication and
 //! lifecycle rules, and releases the *hold* that keeps the disks from deleting anything.
 
 use std::io::{self, Write};
@@ -91,7 +91,7 @@ fn show(out: &mut dyn Write, resumed: Resumed, gives_up: bool) -> io::Result<()>
     if resumed.rules_resumed {
         writeln!(
             out,
-            "resumed   replication, webhooks and lifecycle rules run again"
+            "resumed   replication, notifications and lifecycle rules run again"
         )?;
     }
     if gives_up {

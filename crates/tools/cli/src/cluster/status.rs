@@ -62,7 +62,7 @@ pub struct Status {
     /// Let --check exit with 0 in this state too.
     #[arg(long, requires = "check", value_name = "STATE", value_parser = ["unprotected"])]
     accept: Option<String>,
-    /// Also show each server and disk, the background work, and the mirrors and webhooks.
+    /// Also show each server and disk, the background work, and the mirrors and targets.
     #[arg(long, short)]
     verbose: bool,
 }

@@ -243,7 +243,7 @@ pub(super) fn notes(first: &Inventory, second: &Inventory) -> Vec<String> {
         );
     }
     notes.push(
-        "objects, root keys, KMS keys, the addresses of webhooks, and the redundancy are not \
+        "objects, root keys, KMS keys, the addresses of targets, and the redundancy are not \
          compared"
             .into(),
     );

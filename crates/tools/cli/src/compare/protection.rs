@@ -123,7 +123,7 @@ impl Links {
 }
 
 impl Destination {
-    /// Parses the URL of a replication target. Returns `None` for a webhook.
+    /// Parses the URL of a replication target. Returns `None` for any other target.
     fn parse(url: &str) -> Option<Self> {
         let without_query = url.strip_prefix("s3+")?.split('?').next()?;
         let (endpoint, path) = split_url(without_query)?;

@@ -48,7 +48,7 @@ pub const NAMED: &[(&str, Option<&str>, &str)] = &[
     ("oidc remove",           Some("url"),        "remove the provider {}"),
     ("snapshot remove",       Some("name"),       "remove the snapshot {}"),
     ("target remove",         Some("name"),       "remove the target {}"),
-    ("target skip",           Some("name"),       "give up events for the webhook {}"),
+    ("target skip",           Some("name"),       "give up events for the target {}"),
     ("urlkey remove",         None,               "remove a URL key"),
     ("user key",              Some("remove"),     "remove the key {}"),
     ("user remove",           Some("name"),       "remove the user {} with its keys"),

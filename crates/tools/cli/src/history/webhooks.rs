@@ -1,4 +1,4 @@
-//! `kvfs target`: the webhooks and the buckets at other sites to which buckets can send changes.
+//! `kvfs target`: the webhooks, message brokers and other sites to which buckets can send changes.
 
 pub(crate) mod new_target;
 
@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use anyhow::{Result, ensure};
 use api::endpoints::requests::{Nothing, WhichBucket};
 use api::endpoints::{CHANGE_HISTORY, REMOVE_TARGET, TARGETS};
-use api::history::{HistoryChange, NewTarget, Target, WhichTarget};
+use api::history::{HistoryChange, NewTarget, Target, TargetKind, WhichTarget};
 use bootstrap::sizes::{self, InvalidSize};
 use clap::Subcommand;
 use domain::BucketName;
@@ -19,18 +19,25 @@ use crate::output::terminal::OneLine;
 use crate::secrets::{read_access_key, read_given_secret};
 use crate::session::Session;
 
-/// Webhooks and replication targets: add, list, remove, skip.
+/// Webhooks, brokers and replication targets: add, list, remove, skip.
 #[derive(Subcommand)]
 pub enum Webhooks {
-    /// Register a webhook, another site or one of its buckets, or change such a target.
+    /// Register a webhook, a Kafka or AMQP broker, another site or one of its buckets, or change
+    /// such a target.
     #[command(after_help = "\
 The command replaces the whole target, and warns about each option that this drops. It also warns \
-if a server cannot connect to the target, or if a replication target refuses the access key.
+if a server cannot connect to the target, or if the target refuses the login or the access key.
 
 A webhook:
   kvfs target add thumbs https://app.example.org/hook --token-file token
   kvfs bucket notify photos --target thumbs --events put
 With the tools of AWS, its QueueArn is arn:kvfs:sqs:::thumbs.
+
+A topic of Kafka, or an exchange of RabbitMQ, where the file `login` has USER:PASSWORD:
+  kvfs target add orders kafka://k1:9092,k2:9092/uploads --token-file login
+  kvfs target add jobs 'amqp://mq:5672/VHOST?exchange=s3&routing-key=new' --token-file login
+For TLS, write kafka+tls:// or amqps://. For Kafka with SCRAM, add ?sasl=scram-sha-256 or \
+?sasl=scram-sha-512.
 
 Another kvfs store, at which each bucket goes to the bucket of the same name:
   kvfs target add site-b s3+https://b.example.org:9000 --key-file key
@@ -43,18 +50,18 @@ With the tools of AWS, its Destination is arn:aws:s3:::photos-b.")]
     Add {
         /// Name of the target.
         name: String,
-        /// URL of the webhook. For replication, `s3+https://HOST:PORT` names a whole site, and
-        /// `s3+https://HOST:PORT/BUCKET` one bucket.
+        /// URL of the webhook or broker. For replication, `s3+https://HOST:PORT` names a whole
+        /// site, and `s3+https://HOST:PORT/BUCKET` one bucket.
         url: String,
         /// Read the access key of a replication target from this file; `-` is standard input. The
         /// file has `ID:SECRET`, the output of `kvfs user add`, or the variables or the CSV of AWS.
         #[arg(long, value_name = "FILE", conflicts_with_all = ["token_file", "token_env"])]
         key_file: Option<PathBuf>,
-        /// Read the webhook's bearer token from this file. A value that already begins with an
-        /// authentication scheme is sent unchanged.
+        /// Read a webhook's bearer token or a broker's `USER:PASSWORD` from this file. A webhook's
+        /// token that already begins with an authentication scheme is sent unchanged.
         #[arg(long, value_name = "FILE", conflicts_with = "token_env")]
         token_file: Option<PathBuf>,
-        /// Read the bearer token from the environment variable with this name.
+        /// Read the token from the environment variable with this name.
         #[arg(long, value_name = "NAME")]
         token_env: Option<String>,
         /// An account whose buckets may use the target, or `*` for all. Can be repeated.
@@ -71,18 +78,18 @@ With the tools of AWS, its Destination is arn:aws:s3:::photos-b.")]
     },
     /// List the targets. `kvfs status -v` shows the changes that wait for them.
     List,
-    /// Remove a target. If a bucket's rules still name a removed webhook, its events stay queued.
+    /// Remove a target. If a bucket's rules still name it, its events stay queued.
     Remove {
         /// Name of the target.
         name: String,
     },
-    /// Discard the event that a webhook keeps refusing, so that later events can be delivered.
+    /// Discard the event that a webhook or broker keeps refusing, so that later ones are delivered.
     Skip {
-        /// Name of the webhook.
+        /// Name of the target.
         name: String,
         /// The bucket of the event.
         bucket: String,
-        /// Discard all events of the bucket that are queued for this webhook.
+        /// Discard all events of the bucket that are queued for this target.
         #[arg(long)]
         all: bool,
     },
@@ -110,7 +117,12 @@ impl Webhooks {
                     bandwidth,
                 };
                 ensure!(
-                    target.is_bucket() == key_file.is_some(),
+                    !target.kind().is_broker() || key_file.is_none(),
+                    "a broker takes its USER:PASSWORD from --token-file or --token-env, not from \
+                     --key-file"
+                );
+                ensure!(
+                    (target.kind() == TargetKind::Bucket) == key_file.is_some(),
                     "a replication target needs both --key-file and a URL such as \
                      s3+https://HOST:9000 or s3+https://HOST:9000/BUCKET"
                 );
@@ -176,7 +188,8 @@ fn show(out: &mut dyn Write, targets: &[Target]) -> io::Result<()> {
             bandwidth,
         } = target;
         let limit = bandwidth.map(|rate| format!("  at most {}/s", sizes::human(rate)));
-        let service = if target.is_bucket() { "s3" } else { "sqs" };
+        let gets_events = target.kind().gets_events();
+        let service = if gets_events { "sqs" } else { "s3" };
         writeln!(
             out,
             "arn:kvfs:{service}:::{name}  {}  for {}{}",

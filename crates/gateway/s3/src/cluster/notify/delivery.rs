@@ -1,12 +1,13 @@
-//! Sends the events of one round to a webhook, the *target*.
+//! Sends the events of one round to a webhook or a message broker, the *target*.
 //!
 //! Events come from the bucket's *feed*, the numbered list of its changes. A *round* delivers one
-//! page of them. Afterwards, the webhook's cursor in the feed can move up to the first undelivered
+//! page of them. Afterwards, the target's cursor in the feed can move up to the first undelivered
 //! event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api::broker::{Message, Publisher};
 use api::http_client::{HttpClient, IgnoreBody, TrustedCa};
 use api::retry::retry_after_s;
 use api::sync::Mutex;
@@ -21,7 +22,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::cluster::{Cluster, ObjectLookup};
-use crate::iam::targets::Webhook;
+use crate::iam::targets::{Receiver, Webhook};
 use crate::wire::error::S3Error;
 use crate::wire::notification::{Rule, Source};
 
@@ -29,7 +30,7 @@ use crate::wire::notification::{Rule, Source};
 /// short rounds keep a failover from repeating many events.
 const ROUND: Duration = Duration::from_secs(1);
 
-/// Maximum number of open requests of a round.
+/// Maximum number of open requests or unacknowledged messages of a round.
 const MAX_REQUESTS: usize = 16;
 
 /// A change that matches a notification rule.
@@ -51,6 +52,18 @@ impl<'a> Event<'a> {
 
     pub fn number(&self) -> u64 {
         self.change.number
+    }
+
+    fn message(&self, bucket: &BucketName) -> Message {
+        // The document has the prefix `s3:` only for a rule in MinIO's form.
+        let name = self.document["Records"][0]["eventName"].as_str();
+        let name = name.unwrap_or_default().trim_start_matches("s3:");
+        Message {
+            bucket: bucket.to_string(),
+            key: self.change.row.key.as_bytes().to_vec(),
+            event_name: format!("s3:{name}"),
+            body: self.document.to_string().into(),
+        }
     }
 }
 
@@ -76,14 +89,15 @@ impl Pauses {
     }
 }
 
-/// Delivers a bucket's events to a webhook.
+/// Delivers a bucket's events to a target.
 pub(super) struct Delivery<'a> {
     pub store: &'a Cluster,
     pub client: &'a dyn HttpClient,
+    pub publisher: &'a dyn Publisher,
     pub pauses: &'a Pauses,
     pub bucket: &'a BucketName,
     pub target: &'a str,
-    pub webhook: Webhook,
+    pub receiver: Receiver,
 }
 
 /// The result for one key: the numbers of the delivered events, and the first undelivered event
@@ -162,13 +176,23 @@ impl Delivery<'_> {
             let described = self.describe(&mut event).await;
             described.map_err(|error| format!("the lookup of its object failed: {error}"))?;
         }
-        let mut request = http::Request::post(&self.webhook.url)
+        match &self.receiver {
+            Receiver::Webhook(webhook) => self.post(webhook, &event).await,
+            Receiver::Broker(broker) => {
+                let message = event.message(self.bucket);
+                self.publisher.publish(self.target, broker, message).await
+            }
+        }
+    }
+
+    async fn post(&self, webhook: &Webhook, event: &Event<'_>) -> Result<(), String> {
+        let mut request = http::Request::post(&webhook.url)
             .header(CONTENT_TYPE, "application/json")
             .extension(IgnoreBody);
-        if let Some(value) = &self.webhook.authorization {
+        if let Some(value) = &webhook.authorization {
             request = request.header(AUTHORIZATION, value);
         }
-        if let Some(ca) = &self.webhook.ca {
+        if let Some(ca) = &webhook.ca {
             request = request.extension(TrustedCa(ca.clone()));
         }
         let request = request.body(event.document.to_string().into());
@@ -201,7 +225,8 @@ impl Delivery<'_> {
             key: row.key.clone(),
         };
         let version = row.version.unwrap_or(VersionId::Null);
-        let (_, ObjectLookup::Object(opened)) = self.store.find(&name, Some(version)).await? else {
+        let found = self.store.find_with(&name, Some(version), false).await?;
+        let (_, ObjectLookup::Object(opened)) = found else {
             return Ok(());
         };
         let object = &opened.object;

@@ -47,8 +47,8 @@ pub(in crate::service) async fn rules(call: &RequestContext<'_>) -> Result<Respo
     let rules = notification::parse(call.document(MAX_DOCUMENT).await?)?;
     let directory = call.store().fresh_directory().await?;
     for rule in &rules {
-        let webhook = directory.webhook(&rule.target, &bucket.acl.owner);
-        webhook.map_err(|why| invalid(format!("The Queue {} cannot be used: {why}.", rule.arn)))?;
+        let found = directory.receiver(&rule.target, &bucket.acl.owner);
+        found.map_err(|why| invalid(format!("The Queue {} cannot be used: {why}.", rule.arn)))?;
     }
     let setting = Setting::Notifications(rules);
     call.store()
@@ -135,7 +135,7 @@ impl Watcher {
                 feed: page.start,
             };
             let line = |change: &Listed| {
-                // As in MinIO, a stream has the key as it is. Only webhooks get it encoded.
+                // As in MinIO, a stream has the key as it is. Only targets get it encoded.
                 let mut document = self.rule.document(&source, change)?;
                 let key = String::from_utf8_lossy(change.row.key.as_bytes());
                 document["Records"][0]["s3"]["object"]["key"] = key.into();

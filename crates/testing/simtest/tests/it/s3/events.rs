@@ -150,6 +150,7 @@ fn notify(gateway: &Gateway, webhook: &Arc<Webhook>) -> JoinHandle<()> {
     let notifier = Notifier {
         store: Arc::downgrade(&gateway.store),
         outside: webhook.clone(),
+        publisher: Arc::new(sim::brokers::SimBrokers::default()),
         region: "us-east-1".into(),
     };
     tokio::spawn(notifier.run())

@@ -186,6 +186,7 @@ impl Hooks {
         let notifier = Notifier {
             store: Arc::downgrade(&gateway.store),
             outside: hooks.clone(),
+            publisher: Arc::new(sim::brokers::SimBrokers::default()),
             region: "us-east-1".into(),
         };
         tokio::spawn(notifier.run());

@@ -4,8 +4,9 @@ use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
 use api::AdminError;
+use api::broker::Broker;
 use api::endpoints::{CHECK_TARGET, PUT_TARGET, TARGETS};
-use api::history::{NewTarget, Target, TargetCheck, TargetCheckOptions};
+use api::history::{NewTarget, Target, TargetCheck, TargetCheckOptions, TargetKind};
 use bootstrap::{sizes, tls};
 use client::HttpAdmin;
 use s3::iam::targets::MAX_CA_BYTES;
@@ -24,6 +25,15 @@ pub(crate) fn read_ca(path: &Path) -> Result<String> {
     Ok(pem)
 }
 
+/// Fails if `url` is that of a broker, and it or the token is invalid. So a password in the URL is
+/// neither printed in a plan nor sent to a server.
+pub(crate) fn check_broker(url: &str, token: Option<&str>) -> Result<()> {
+    if TargetKind::of(url).is_broker() {
+        Broker::parse(url, token).map_err(AdminError::Invalid)?;
+    }
+    Ok(())
+}
+
 /// Compares `new` with the stored target, and tests it if `contact` is set. Returns `None` if the
 /// caller may not do that, or if the server predates release 0.9.
 ///
@@ -40,6 +50,10 @@ pub(crate) async fn check(
         new.ca.take_if(|ca| ca.is_empty());
     }
     match checked {
+        Err(AdminError::NotFound(_)) if new.target.kind().is_broker() => {
+            let why = "a broker as a target needs kvfs 0.9 or later: upgrade all servers";
+            bail!(AdminError::Conflict(why.into()))
+        }
         Err(AdminError::NotFound(_)) if new.ca.is_some() => {
             let why = "the CA of a target needs kvfs 0.9 or later: upgrade all servers";
             bail!(AdminError::Conflict(why.into()))
@@ -52,6 +66,7 @@ pub(crate) async fn check(
 /// Stores a target in place of the one with its name, and returns all targets. Warns if the target
 /// does not work, or has lost an option.
 pub(super) async fn replace(admin: &HttpAdmin, mut new: NewTarget) -> Result<Vec<Target>> {
+    check_broker(&new.target.url, new.token.as_deref())?;
     new.ca.get_or_insert_default();
     let checked = check(admin, &mut new, true).await?;
     // The list is only for the warnings. If the caller may not read it, the change fails too.

@@ -67,7 +67,7 @@ impl<'a> OtherKvfs<'a> {
             unknown(&mut report, "users, their policies and access keys");
         }
         if self.services(&mut report).await.is_err() {
-            unknown(&mut report, "KMS keys, webhooks and OIDC issuers");
+            unknown(&mut report, "KMS keys, targets and OIDC issuers");
         }
         report
     }
@@ -109,7 +109,7 @@ impl<'a> OtherKvfs<'a> {
         let keys = self.get(&NAMED_KEYS, &[]).await?.keys;
         list(report, "KMS keys", keys.into_iter().map(|key| key.name));
         let targets = self.get(&TARGETS, &[]).await?.into_iter();
-        list(report, "webhooks", targets.map(|target| target.name));
+        list(report, "targets", targets.map(|target| target.name));
         let issuers = self.get(&ISSUERS, &[]).await?.into_iter();
         list(report, "OIDC issuers", issuers.map(|info| info.issuer.url));
         Ok(())

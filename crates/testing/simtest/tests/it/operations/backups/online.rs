@@ -1,6 +1,7 @@
 //! `kvfs cluster recover --from`, which restores a backup into running servers. This file has the
 //! store and the command that its tests share.
 
+mod events;
 mod guards;
 mod kills;
 mod long_waits;

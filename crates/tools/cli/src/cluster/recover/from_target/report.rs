@@ -150,8 +150,8 @@ pub(super) fn show_result(
         writeln!(
             out,
             "next      check the store, and then run `kvfs cluster resume`, unless this is only a \
-             test. Until then, replication, webhooks, lifecycle rules and deletes on the disks are \
-             paused, and you can still choose another restore point. {SITES_CHOICE}"
+             test. Until then, replication, notifications, lifecycle rules and deletes on the \
+             disks are paused, and you can still choose another restore point. {SITES_CHOICE}"
         )?;
     }
     Ok(())

@@ -4,7 +4,7 @@ import { visible } from '../names.js';
 import { events, isUploadingTo } from '../queue.js';
 import { attempt } from '../state.js';
 import { ordering, virtualTable } from '../table.js';
-import { count, moment, number, size } from '../text.js';
+import { moment, number, size } from '../text.js';
 import { alert, focus, inputOf, named, quiet, when } from '../widgets.js';
 import * as deleted from './deleted.js';
 import { downloadZip } from './download.js';
@@ -13,16 +13,13 @@ import { askToCopy, askToMove } from './move.js';
 import * as object from './object.js';
 import { addressOf, canHere, folderOf } from './place.js';
 import { askToDelete } from './remove.js';
-import { MOST_ROWS, Rows } from './rows.js';
+import { describe, MOST_ROWS, Rows } from './rows.js';
 import { askForFolder, chosenFiles, droppedFiles, upload } from './upload.js';
 import { listsVersions, restoreButtons } from './version-dialogs.js';
 
 /** @typedef {import('./listing.js').Entry} Entry */
 /** @typedef {import('./place.js').Place} Place */
 /** @typedef {import('../console.js').Visit} Visit */
-
-/** @type {Record<string, (entry: Entry) => string | number>} The values by which the columns sort. */
-const COLUMNS = { Name: it => it.key, Size: it => it.size, Changed: it => it.changed ?? '' };
 
 /** The item of the session storage that keeps "Show deleted files" on from one folder to the next. */
 const SHOWS_DELETED = 'shows-deleted';
@@ -61,8 +58,6 @@ class Files {
   /** Whether the folder is empty, but has old versions or delete markers. */
   isEmptied = false;
   order = ordering(() => this.sort());
-  /** @type {WeakMap<Rows, Entry[]>} */
-  sorted = new WeakMap();
 
   /**
    * @param {Visit} visit
@@ -81,7 +76,7 @@ class Files {
       key: (/** @type {Entry} */ it) => `${it.isBinary} ${it.key}`,
       cells: it => this.cells(it),
       nearEnd: () => {
-        if (this.rows.next && !this.rows.filter.contains) this.rows.load(this.rows.entries.length + 1);
+        if (this.rows.next && !this.isScanning()) this.rows.load(this.rows.entries.length + 1);
       },
     });
   }
@@ -136,9 +131,10 @@ class Files {
   async reload() {
     const old = this.rows;
     const rows = new Rows(this.visit, this.place, old.filter);
+    if (this.reloaded !== old) this.reloaded?.cancel();
     this.reloaded = rows;
     await Promise.all([
-      rows.load(this.isSorted() ? Infinity : old.entries.length || 1).then(() => this.lookForDeleted(rows)),
+      rows.load(old.filter.order ? Infinity : old.entries.length || 1).then(() => this.lookForDeleted(rows)),
       this.choose(this.key),
       this.deleted.load(),
     ]);
@@ -153,40 +149,23 @@ class Files {
   /** @param {import('./rows.js').Filter} change */
   filter(change) {
     this.rows.cancel();
+    this.reloaded?.cancel();
     this.rows = new Rows(this.visit, this.place, { ...this.rows.filter, ...change });
     this.selected.clear();
-    this.rows.load(this.rows.filter.contains || this.isSorted() ? Infinity : 1);
+    this.rows.load(this.isScanning() ? Infinity : 1);
     this.visit.draw();
   }
 
-  /** Returns whether the order is another than that of S3, so that it needs the whole folder. */
-  isSorted() {
-    return this.order.by !== 'Name' || this.order.sign < 0;
+  /** Returns whether the list needs the whole folder, because it is searched or sorted. */
+  isScanning() {
+    const { contains, order } = this.rows.filter;
+    return Boolean(contains || order);
   }
 
   sort() {
-    this.sorted.delete(this.rows);
-    if (this.isSorted()) this.rows.load(Infinity);
+    const { by, sign } = this.order;
+    this.filter({ order: by === 'Name' && sign > 0 ? undefined : { by, sign } });
     document.querySelector('.objects')?.scrollTo(0, 0);
-    this.visit.draw();
-  }
-
-  /** Returns the entries in their order, with the folders first. */
-  shown() {
-    const { rows, order } = this;
-    if (!this.isSorted()) return rows.entries;
-    const known = this.sorted.get(rows) ?? [];
-    if (known.length === rows.entries.length) return known;
-    const value = COLUMNS[order.by];
-    const all = known
-      .concat(rows.entries.slice(known.length))
-      .sort(
-        (a, b) =>
-          Number(b.isFolder) - Number(a.isFolder) ||
-          order.sign * (Number(value(a) > value(b)) - Number(value(a) < value(b))),
-      );
-    this.sorted.set(rows, all);
-    return all;
   }
 
   selection() {
@@ -195,7 +174,7 @@ class Files {
 
   /** @type {(entry: Entry, event: MouseEvent) => void} */
   select(entry, event) {
-    const entries = this.shown();
+    const { entries } = this.rows;
     const isRange = event.shiftKey && this.anchor && entries.includes(this.anchor);
     const ends = [entry, (isRange && this.anchor) || entry].map(it => entries.indexOf(it));
     for (const { key } of entries.slice(Math.min(...ends), Math.max(...ends) + 1).filter(isSelectable)) {
@@ -208,7 +187,7 @@ class Files {
   /** @param {HTMLInputElement} box */
   async selectAll(box) {
     const { rows } = this;
-    if (box.checked && !rows.filter.contains) await rows.load(Infinity);
+    if (box.checked && !this.isScanning()) await rows.load(Infinity);
     if (rows === this.rows)
       this.selected = new Set(box.checked ? rows.entries.filter(isSelectable).map(it => it.key) : []);
     box.checked = this.selected.size > 0;
@@ -276,7 +255,7 @@ class Files {
       ${when(
         !this.rows.isRefused,
         () => html`<form role="search" @submit=${search}>
-        <input type="search" name="find" aria-label="Find a name" placeholder="Find a name" autocomplete="off"
+        <input type="search" name="find" aria-label="Find a name, or tag:NAME=VALUE" placeholder="Name or tag:name=value" autocomplete="off"
           @input=${(/** @type {Event} */ event) => this.filter({ begins: inputOf(event).value, contains: '' })}>
         <button>Search</button></form>`,
       )}
@@ -305,10 +284,10 @@ class Files {
     const canContinue = rows.next && rows.entries.length < MOST_ROWS;
     const hasVersions = listsVersions(place) && !rows.isRefused;
     return html`<span class="soft" role="status">${describe(rows)}</span>
-      ${when(canContinue && (rows.seen || rows.filter.contains), () =>
+      ${when(canContinue && (rows.seen || this.isScanning()), () =>
         rows.loading
           ? quiet('Stop', () => rows.cancel())
-          : quiet(rows.filter.contains ? 'Continue' : 'Load all', () => attempt(this, () => rows.load(Infinity))),
+          : quiet(this.isScanning() ? 'Continue' : 'Load all', () => attempt(this, () => rows.load(Infinity))),
       )}
       ${quiet('Refresh', () => attempt(this, () => this.reload()))}
       ${when(
@@ -321,7 +300,8 @@ class Files {
   /** Returns whether everything in the folder is selected. */
   isWhole() {
     const { next, entries, filter } = this.rows;
-    return !next && !filter.begins && !filter.contains && this.selected.size === entries.length;
+    const isComplete = !next && !filter.begins && !filter.contains && !this.rows.isCut();
+    return isComplete && this.selected.size === entries.length;
   }
 
   /** @param {DragEvent} event */
@@ -338,11 +318,15 @@ class Files {
   view() {
     const { rows, details } = this;
     const drag = this.drag.bind(this);
+    // While a folder is being sorted, later entries can displace selected ones.
+    if (rows.isCut()) this.selected = new Set(this.selection().map(it => it.key));
+    // The headings stay while a new order loads, because one of them has the focus.
+    const hasTable = rows.entries.length > 0 || rows.loading;
     const isEmpty = !rows.next && !rows.isRefused && !rows.filter.begins && !rows.filter.contains;
     return html`${alert(this.problem ?? rows.problem)}<div class=${details ? 'files has-details' : 'files'}>
       <section class=${this.isOver ? 'over' : ''} aria-label="Folder" @dragover=${drag} @dragleave=${drag} @drop=${drag}>
         ${this.tools()}<div class="strip small">${this.strip()}</div>
-        ${rows.entries.length ? this.table(this.shown()) : when(isEmpty, () => blank(this.place, this.isEmptied))}
+        ${hasTable ? this.table(rows.entries) : when(isEmpty, () => blank(this.place, this.isEmptied))}
         ${this.deleted.view()}
       </section>${details?.()}</div>`;
   }
@@ -360,14 +344,3 @@ function blank(place, isEmptied) {
 
 /** @param {Entry} entry */
 const isSelectable = entry => !entry.isDeleted && !entry.isBinary;
-
-/** @param {Rows} rows */
-function describe({ entries, next, seen, filter, isRefused, problem }) {
-  if (isRefused) return entries.length ? 'You have permissions for these folders.' : 'You may not list this folder.';
-  if (next && !seen) return problem ? '' : 'Loading…';
-  if (filter.contains) {
-    return `${count(entries.length, 'match', 'matches')} in ${next ? 'the first ' : ''}${count(seen, 'name')}, with subfolders`;
-  }
-  const amount = `${next ? 'The first ' : ''}${count(entries.length, 'item')}`;
-  return filter.begins ? `${amount} with this beginning. “Search” looks inside names and subfolders.` : amount;
-}

@@ -12,21 +12,23 @@ import { parseXml } from '../xml.js';
  * @property {string} [changed]
  * @property {string} [version]
  * @property {string} [etag] With its quotes.
+ * @property {string} [tags] As a query string. Absent if they were not requested, or the caller may not read them.
  * @property {boolean} [isOld]
  * @property {boolean} [isDeleted] It is a delete marker.
  * @property {boolean} [isBinary] Its key is not UTF-8, and is still percent-encoded.
  */
 
-/** @typedef {{ prefix: string, delimiter?: string, hasVersions?: boolean, signal: AbortSignal }} Query */
+/** @typedef {{ prefix: string, delimiter?: string, hasVersions?: boolean, hasTags?: boolean, signal: AbortSignal }} Query */
 /** @typedef {import('../api.js').Parameters} Parameters */
 
 /**
  * Returns up to 1,000 entries, with the folders first, and the parameters for the next page.
  * @type {(bucket: string, query: Query, after?: Parameters) => Promise<{ entries: Entry[], next?: Parameters }>}
  */
-export async function listPage(bucket, { prefix, delimiter, hasVersions, signal }, after) {
+export async function listPage(bucket, { prefix, delimiter, hasVersions, hasTags, signal }, after) {
   const kind = hasVersions ? { versions: '' } : { 'list-type': 2 };
-  const parameters = { ...kind, prefix, delimiter, 'encoding-type': 'url', ...after };
+  const details = hasTags ? { metadata: 'true' } : {};
+  const parameters = { ...kind, prefix, delimiter, 'encoding-type': 'url', ...details, ...after };
   const response = await send('GET', bucket, '', { parameters, signal });
   const page = response.responseXML?.documentElement ?? parseXml(response.responseText);
 
@@ -41,6 +43,7 @@ export async function listPage(bucket, { prefix, delimiter, hasVersions, signal 
     changed: text(it, 'LastModified'),
     version: text(it, 'VersionId') || undefined,
     etag: text(it, 'ETag'),
+    tags: hasTags ? (it.querySelector('UserTags')?.textContent ?? undefined) : undefined,
     isOld: text(it, 'IsLatest') === 'false',
     isDeleted: it.tagName === 'DeleteMarker',
   }));

@@ -48,6 +48,11 @@ fn uploads_sessions_and_restores_work_soak() {
 }
 
 #[test]
+fn folders_are_sorted_and_searched_by_tag() {
+    scenario::run(NEEDS, async { run("search", Scale::Test) });
+}
+
+#[test]
 fn servers_and_bucket_settings_are_managed() {
     scenario::run(NEEDS, async { run("servers", Scale::Test) });
 }

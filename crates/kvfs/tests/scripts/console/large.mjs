@@ -34,6 +34,13 @@ export async function large({ browser, tab, store, step, isLong }) {
     assert(most < 200);
   });
 
+  await step(`${total} objects are sorted`, async () => {
+    await tab.press('Sort by Name');
+    await tab.shows('.strip', new RegExp(`^${total.toLocaleString('en')} items. The list shows the first 1,000 `));
+    await tab.shows('.objects a', new RegExp(`^${nameOf(total - 1)}\n`));
+    await tab.press('Sort by Name');
+  });
+
   await step('a search can be stopped and continued', async () => {
     await tab.run(hold, 'continuation-token');
     await tab.fill({ find: nameOf(total - 1).slice(2) });

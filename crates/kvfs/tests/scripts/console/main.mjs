@@ -11,6 +11,7 @@ import { files } from './files.mjs';
 import { large } from './large.mjs';
 import { crowded, looks } from './looks.mjs';
 import { nginx } from './nginx.mjs';
+import { search } from './search.mjs';
 import { servers, verdicts } from './servers.mjs';
 import { HOST, Store } from './store.mjs';
 import { tasks } from './tasks.mjs';
@@ -19,6 +20,7 @@ const SCENARIOS = {
   tasks: it => tasks(it, 1),
   'tasks-three': it => tasks(it, 3),
   files,
+  search,
   servers,
   console: looks,
   crowded,

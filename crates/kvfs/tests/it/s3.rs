@@ -13,6 +13,7 @@ mod imports;
 mod lists;
 mod minio;
 mod mirrors;
+mod real_brokers;
 mod responses;
 mod sdks;
 mod upgrade;

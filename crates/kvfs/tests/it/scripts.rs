@@ -23,8 +23,11 @@ pub const BENCHMARK: Need = Need::Variable(needs::BINDING_GOALS, "1, as `cargo x
 /// Time limit of a script.
 const WITHIN: Duration = Duration::from_secs(1800);
 
-/// Variables that scripts inherit: the places of programs.
-const INHERITED: [&str; 8] = [
+/// Variables that scripts inherit: the places of programs, and the sizes of measurements.
+const INHERITED: &[&str] = &[
+    "BENCH_EVENTS",
+    "BENCH_RUNS",
+    "BENCH_SECONDS",
     "PATH",
     "GARAGE",
     "MINIO",
@@ -40,6 +43,10 @@ const PORTS: usize = 100;
 
 /// Scripts that start all the stores that they use.
 const WITHOUT_SERVER: &[&str] = &[
+    "broker_kills.py",
+    "broker_minio.py",
+    "broker_refusals.py",
+    "broker_speed.py",
     "chart.py",
     "compressed_objects.py",
     "container_restores.py",
@@ -62,6 +69,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "minio_lost_drive.py",
     "minio_many.py",
     "minio_mounts.py",
+    "minio_notify.py",
     "minio_parity.py",
     "minio_prepare.py",
     "minio_real_drives.py",
@@ -111,6 +119,7 @@ const WITH_ONE_SERVER: &[&str] = &[
     "providers.py",
     "restores.py",
     "restores_from_versions.py",
+    "search.py",
     "surprises.py",
     "everyday_tasks.py",
     "user_check.py",

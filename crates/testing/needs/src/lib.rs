@@ -77,11 +77,11 @@ pub const PACKAGES: &[(Need, &str)] = &[
     (Need::Python("ensurepip"), "python3-venv"),
 ];
 
-/// The Java Development Kit. Only soak tests may need it, or any of the three requirements below,
+/// The Java Development Kit. Only soak tests may need it, or any of the five requirements below,
 /// because only `cargo xtask nightly` installs them.
 pub const JAVA: Need = Need::Program("javac");
 
-/// Maven, which downloads Java libraries and Keycloak.
+/// Maven, which downloads Java libraries, Keycloak and Kafka.
 pub const MAVEN: Need = Need::Program("mvn");
 
 /// The Go toolchain.
@@ -89,6 +89,12 @@ pub const GO: Need = Need::Program("go");
 
 /// The server of OpenLDAP. Its directory is not in the `PATH` of an ordinary user.
 pub const SLAPD: Need = Need::File("/usr/sbin/slapd", "slapd");
+
+/// A client of Kafka for Python, with which tests read what kvfs has sent.
+pub const KAFKA_CLIENT: Need = Need::Python("confluent_kafka");
+
+/// A client of RabbitMQ for Python.
+pub const AMQP_CLIENT: Need = Need::Python("pika");
 
 /// The place of Compose below the target directory, if `cargo xtask test` has installed it.
 pub const COMPOSE: &str = "tools/compose";

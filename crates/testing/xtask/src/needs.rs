@@ -18,6 +18,8 @@ const SOAK_PACKAGES: &[(Need, &str)] = &[
     (needs::JAVA, "default-jdk-headless"),
     (needs::MAVEN, "maven"),
     (needs::SLAPD, "slapd"),
+    (needs::KAFKA_CLIENT, "python3-confluent-kafka"),
+    (needs::AMQP_CLIENT, "python3-pika"),
     (Need::Program("jq"), "jq"),
     (Need::Program("ldapmodify"), "ldap-utils"),
 ];

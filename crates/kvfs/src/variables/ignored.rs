@@ -190,6 +190,8 @@ mod tests {
             ("MINIO_KMS_AUTO_ENCRYPTION=on",     Some(("KVFS_ENCRYPT_NEW_BUCKETS", true))),
             ("MINIO_KMS_KES_ENDPOINT=x",         Some(("KVFS_MASTER_KEY_FILE", true))),
             ("MINIO_AUDIT_WEBHOOK_ENABLE_A=on",  Some(("KVFS_S3_AUDIT_LOG", false))),
+            ("MINIO_NOTIFY_KAFKA_ENABLE=on",     Some(("`kvfs target add`", false))),
+            ("MINIO_NOTIFY_NATS_ADDRESS_A=x",    Some(("forwards the events", false))),
             ("MINIO_AUDIT_BUCKET=x",             Some(("no such setting", false))),
             ("MINIO_POLICY_NAME=x",              Some(("no such setting", false))),
             ("MINIO_POLICY_PLUGIN_URL=x",        Some(("users and buckets", true))),

@@ -7,6 +7,7 @@
 mod backlog;
 mod call;
 mod cipher;
+mod notify;
 mod operator;
 mod permissions;
 mod policies;
@@ -108,6 +109,7 @@ routes! {
     GET "get-bucket-quota" Needs::RootKey, operator::quota;
     PUT "set-config-kv" Needs::RootKey, operator::set_config;
     GET "get-config-kv" Needs::RootKey, operator::config;
+    DELETE "del-config-kv" Needs::RootKey, operator::reset_config;
     GET "datausageinfo" Needs::Watching("admin:DataUsageInfo"), operator::usage;
     POST "service" Needs::RootKey, operator::service;
     GET "info" Needs::Watching("admin:ServerInfo"), operator::info;

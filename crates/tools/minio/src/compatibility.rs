@@ -3,7 +3,7 @@
 use std::sync::Once;
 use std::sync::atomic::Ordering;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use api::endpoints::{CHANGE_NAMED_KEYS, NAMED_KEYS};
 use api::kms::KeyChange;
 use async_trait::async_trait;
@@ -21,7 +21,7 @@ use server::extension::{Extension, Respond, Store};
 use crate::admin::{self, Cipher};
 use crate::first_start::{self, FirstStart, NoVolume};
 use crate::folders::Folders;
-use crate::webhooks::Webhook;
+use crate::notify::{BrokerVariables, Declared};
 use crate::{metrics, openid};
 
 /// The id and the secret of MinIO's default root key.
@@ -51,7 +51,8 @@ pub(crate) struct InPlace {
     pub no_volume: NoVolume,
     pub folders: Folders,
     pub named_key: Option<String>,
-    pub webhooks: Vec<Webhook>,
+    pub webhooks: Vec<Declared>,
+    pub brokers: BrokerVariables,
     pub logins: Vec<Login>,
     pub discoveries: openid::Discoveries,
     pub has_public_metrics: bool,
@@ -172,7 +173,7 @@ impl InPlace {
         Ok(())
     }
 
-    /// Creates the KMS key and the webhooks that MinIO's variables describe, so that buckets can
+    /// Creates the KMS key and the targets that MinIO's variables describe, so that buckets can
     /// refer to them.
     async fn apply_variables(&self, store: &Store) -> Result<()> {
         self.create_named_key(store).await?;
@@ -180,6 +181,7 @@ impl InPlace {
             let applied = webhook.apply(&store.admin()).await;
             applied.with_context(|| format!("MINIO_NOTIFY_WEBHOOK_ENDPOINT_{}", webhook.id))?;
         }
+        self.brokers.try_to_apply(store).await;
         Ok(())
     }
 }
@@ -208,6 +210,7 @@ impl Extension for Compatibility {
         for warning in &in_place.old_defaults {
             tracing::warn!("{warning}");
         }
+        in_place.brokers.log_unused();
         match &in_place.first_start {
             Some(first) if first.only_prepares => {
                 first.run(store, in_place.create_named_key(store)).await
@@ -218,6 +221,8 @@ impl Extension for Compatibility {
     }
 
     fn shared_settings(&self) -> Option<String> {
+        // The text must stay that of release 0.8, or servers would outvote each other during an
+        // upgrade. So each server applies its own brokers, as it does its webhooks.
         serde_json::to_string(&self.in_place.as_ref()?.logins).ok()
     }
 
@@ -225,7 +230,12 @@ impl Extension for Compatibility {
         let Some(in_place) = &self.in_place else {
             return Ok(());
         };
-        openid::apply(store, &in_place.logins, &in_place.discoveries).await
+        let brokers = in_place.brokers.finish(store).await;
+        let logins = openid::apply(store, &in_place.logins, &in_place.discoveries).await;
+        match (logins, brokers) {
+            (Err(logins), Err(brokers)) => bail!("{logins:#}; {brokers:#}"),
+            (logins, brokers) => logins.and(brokers),
+        }
     }
 
     async fn configure(&self, store: &Store) -> Result<()> {

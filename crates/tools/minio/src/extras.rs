@@ -1,4 +1,4 @@
-//! Copies what MinIO has besides buckets and objects: users, quotas, webhooks and their rules.
+//! Copies what MinIO has besides buckets and objects: users, quotas, targets and their rules.
 //!
 //! Whatever is missing in kvfs is added. Whatever differs is reported, and replaced only with
 //! `--overwrite`.
@@ -9,7 +9,6 @@ mod proxies;
 pub(crate) mod quota;
 mod users;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
@@ -18,6 +17,7 @@ use client::s3::S3Path;
 use client::{HttpAdmin, S3};
 use http::{HeaderMap, Method, StatusCode};
 use s3::access::policy::Policy;
+use s3::wire::notification;
 use transfer::remote::Remote;
 use transfer::{Options, Report, Skipped, TransferError};
 
@@ -26,8 +26,8 @@ use self::plan::Plan;
 pub use self::proxies::problem_with_proxies;
 use crate::blocker::{Blocker, Kind, Skips};
 use crate::identities::Identities;
+use crate::notify::Declared;
 use crate::volume::Volume;
-use crate::webhooks::Webhook;
 use crate::{lifecycle, policy};
 
 /// The name of the report about everything that belongs to no bucket.
@@ -49,7 +49,7 @@ pub enum Source {
     Running(Remote),
 }
 
-/// A MinIO installation, and the store that gets its users, quotas and webhooks.
+/// A MinIO installation, and the store that gets its users, quotas and targets.
 pub struct Extras {
     /// The MinIO.
     pub source: Source,
@@ -152,7 +152,7 @@ impl Source {
 }
 
 impl Extras {
-    /// Copies the users and the webhooks. Returns `None` if the report would be empty.
+    /// Copies the users and the targets of events. Returns `None` if the report would be empty.
     pub async fn of_server(&self) -> Option<Report> {
         let mut report = Report::new(USERS);
         // Log the notice only when a server imports MinIO's drives at its first start. `kvfs
@@ -244,7 +244,7 @@ impl Extras {
             }
         }
         if let Source::Volume(volume) = &self.source
-            && let Err(error) = self.carry_rules(volume, &bucket).await
+            && let Err(error) = self.carry_rules(volume, &bucket, report).await
         {
             report.leave_behind(format!("{bucket}: event notifications: {error:#}"));
         }
@@ -309,7 +309,7 @@ impl Extras {
     }
 
     /// Copies the notification rules, unless the bucket already has some in kvfs.
-    async fn carry_rules(&self, volume: &Volume, bucket: &str) -> Result<()> {
+    async fn carry_rules(&self, volume: &Volume, bucket: &str, report: &mut Report) -> Result<()> {
         let has_rules = |document: &[u8]| String::from_utf8_lossy(document).contains("<Event>");
         let theirs = volume.settings(bucket)?.remove("NotificationConfigXML");
         let Some(theirs) =
@@ -326,37 +326,54 @@ impl Extras {
             .s3
             .send_request(Method::GET, target, HeaderMap::new(), "")
             .await?;
-        if !has_rules(&ours) {
-            self.s3
-                .send_request(Method::PUT, target, HeaderMap::new(), theirs)
-                .await?;
+        if has_rules(&ours) {
+            return Ok(());
         }
+
+        // The store refuses all rules if one lacks its target, so leave out those. If the caller
+        // may not list the targets, let the store decide.
+        let mut rules = notification::parse(&theirs)?;
+        if let Ok(known) = self.admin.fetch(&TARGETS).await {
+            let is_lost = |rule: &mut notification::Rule| {
+                known.iter().all(|target| target.name != rule.target)
+            };
+            for rule in rules.extract_if(.., is_lost) {
+                report.leave_behind(format!(
+                    "{bucket}: event notifications to {}, because there is no target {}",
+                    rule.arn, rule.target
+                ));
+            }
+        }
+        let document = notification::document(&rules);
+        self.s3
+            .send_request(Method::PUT, target, HeaderMap::new(), document)
+            .await?;
         Ok(())
     }
 
-    /// Adds the webhooks that were set with `mc admin config set`, and reports the other settings
-    /// of that command as not copied.
+    /// Adds the webhooks and brokers that were set with `mc admin config set`, and reports the
+    /// other settings of that command as not copied.
     async fn carry_config(&self, volume: &Volume, report: &mut Report) -> Result<()> {
         let config = Config::read(volume)?;
         for line in config.left_behind {
             report.leave_behind(line);
         }
-        for (id, settings) in config.webhooks {
-            if let Err(error) = self.add_webhook(&id, settings).await {
-                report.leave_behind(format!("the webhook {id}: {error:#}"));
+        for target in config.targets {
+            if let Err(error) = self.add_target(&target).await {
+                report.leave_behind(format!("the target {}: {error:#}", target.name()));
             }
         }
         Ok(())
     }
 
-    async fn add_webhook(&self, id: &str, settings: BTreeMap<String, String>) -> Result<()> {
+    async fn add_target(&self, new: &Declared) -> Result<()> {
         let known = self
             .admin
             .fetch(&TARGETS)
             .await
             .context("listing the targets")?;
-        if known.iter().all(|target| target.name != id) {
-            Webhook::new(id, settings)?.apply(&self.admin).await?;
+        if known.iter().all(|target| target.name != new.name()) {
+            new.apply(&self.admin).await?;
         }
         Ok(())
     }

@@ -34,10 +34,10 @@ use crate::blocker::Skips;
 use crate::compatibility::{Compatibility, DEFAULT_KEY, InPlace};
 use crate::first_start::{DEFAULT_RATE, FirstStart, KEEP, NoVolume, RATE, SKIP, Target};
 use crate::folders::Folders;
+use crate::notify::{BrokerVariables, Declared, NO_ID, WEBHOOK};
 use crate::openid;
-use crate::variables::{self as table, ALIASES, is_on, surprise_in};
+use crate::variables::{self as table, ALIASES, is_on, surprise_in, unquoted};
 use crate::volume::{SYSTEM, Volume};
-use crate::webhooks::{self, Webhook};
 
 /// The names under which the binary is `minio`. The image has links with these names.
 pub const NAMES: [&str; 2] = ["minio", "docker-entrypoint.sh"];
@@ -195,6 +195,7 @@ fn translate_parsed(
         folders: Folders::new(disks.named.clone()),
         named_key,
         webhooks: variables.webhooks()?,
+        brokers: BrokerVariables::read(|prefix, keys| variables.take_by_id(prefix, keys)),
         logins,
         discoveries: openid::Discoveries::default(),
         has_public_metrics: variables.take("MINIO_PROMETHEUS_AUTH_TYPE").as_deref()
@@ -312,7 +313,7 @@ impl Variables {
                 .split_once('=')
                 .with_context(|| format!("{path}, line {number}: expected NAME=VALUE"))?;
             let name = name.strip_prefix("export").unwrap_or(name).trim();
-            // The id of a webhook or a login, which ends a name, can have dots and dashes.
+            // The id of a target or a login, which ends a name, can have dots and dashes.
             let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
             if name.is_empty() || !name.bytes().all(is_allowed) {
                 warnings.push(format!(
@@ -539,17 +540,18 @@ impl Variables {
     ) -> BTreeMap<String, BTreeMap<String, String>> {
         let mut by_id = BTreeMap::<String, BTreeMap<String, String>>::new();
         for name in Vec::from_iter(self.0.keys().cloned()) {
-            let found = keys.iter().copied().find_map(|key| {
+            let matches = keys.iter().copied().filter_map(|key| {
                 let rest = name
                     .strip_prefix(prefix)?
                     .strip_prefix(&key.to_uppercase())?;
                 Some((
                     key,
                     rest.strip_prefix('_')
-                        .or(rest.is_empty().then_some(webhooks::NO_ID))?,
+                        .or(rest.is_empty().then_some(NO_ID))?,
                 ))
             });
-            if let Some((key, id)) = found
+            // Take the longest key, so that `SASL_USERNAME` is not `SASL` with the id `USERNAME`.
+            if let Some((key, id)) = matches.max_by_key(|(key, _)| key.len())
                 && let Some(value) = self.take(&name)
             {
                 by_id
@@ -578,7 +580,7 @@ impl Variables {
                     ));
                 }
                 // The console uses the first login of a provider.
-                Ok(Some(login)) if id == webhooks::NO_ID => logins.insert(0, login),
+                Ok(Some(login)) if id == NO_ID => logins.insert(0, login),
                 Ok(login) => logins.extend(login),
                 Err(error) => blockers.push(error.to_string()),
             }
@@ -587,20 +589,15 @@ impl Variables {
     }
 
     /// Reads `MINIO_NOTIFY_WEBHOOK_SETTING_ID`. The server warns about other settings.
-    fn webhooks(&mut self) -> Result<Vec<Webhook>> {
-        let by_id = self.take_by_id("MINIO_NOTIFY_WEBHOOK_", &webhooks::KEYS);
+    fn webhooks(&mut self) -> Result<Vec<Declared>> {
+        let by_id = self.take_by_id("MINIO_NOTIFY_WEBHOOK_", &WEBHOOK.keys());
         let webhook = |(id, mut settings): (String, BTreeMap<_, _>)| {
             // A webhook that is defined by variables is off by default.
             settings
                 .entry("enable".to_string())
                 .or_insert("off".to_string());
-            Webhook::new(&id, settings).context("MINIO_NOTIFY_WEBHOOK_…")
+            Declared::new(&WEBHOOK, &id, settings).context("MINIO_NOTIFY_WEBHOOK_…")
         };
         by_id.into_iter().map(webhook).collect()
     }
-}
-
-fn unquoted(value: &str) -> &str {
-    let inside = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
-    inside('"').or(inside('\'')).unwrap_or(value)
 }

@@ -6,10 +6,11 @@
 //! | [`launch`] | the arguments and variables of `minio server` | the settings of `kvfs server` |
 //! | [`mc`] | the commands of its client that scripts use | our commands and requests |
 //! | `admin` | the calls of `mc admin` | actions of IAM, and the admin API |
+//! | `notify` | its settings for webhooks and brokers | targets |
 //! | `openid` | its variables for OpenID | a provider and a role |
 //! | `metrics` | the status of the store | the metrics that alerts for MinIO use |
 //! | [`volume`] | the files of its drives | a source for `transfer` |
-//! | [`extras`] | users, quotas and webhooks of a source | the same as `admin` |
+//! | [`extras`] | users, quotas and targets of a source | the same as `admin` |
 //!
 //! The crate stores nothing itself. [`Compatibility`] plugs it into a server, which does not depend
 //! on this crate.
@@ -34,13 +35,13 @@ pub mod launch;
 mod lifecycle;
 pub mod mc;
 mod metrics;
+mod notify;
 mod openid;
 mod parity;
 mod policy;
 pub mod variables;
 pub mod volume;
 pub mod wait_for_port;
-mod webhooks;
 
 pub use compatibility::Compatibility;
 use s3::iam::minio_names as names;

@@ -42,6 +42,8 @@ This is kvfs, with some commands of MinIO's client. It is not made by MinIO.
   mc admin accesskey|user svcacct add|info|rm ALIAS [USER|ID]
       [--access-key ID] [--secret-key KEY] [--policy FILE] [--name TEXT] [--description TEXT]
   mc admin config set ALIAS notify_webhook:ID endpoint=URL
+  mc admin config set ALIAS notify_kafka:ID brokers=HOST:PORT topic=NAME
+  mc admin config set ALIAS notify_amqp:ID url=URL exchange=NAME routing_key=KEY
   mc admin config set ALIAS compression enable=on|off [allow_encryption=on|off]
   mc admin info|service restart ALIAS
 

@@ -25,8 +25,8 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::names;
+use crate::notify::NO_ID;
 use crate::variables::is_on;
-use crate::webhooks::NO_ID;
 
 /// The beginning of the variables.
 pub(crate) const PREFIX: &str = "MINIO_IDENTITY_OPENID_";

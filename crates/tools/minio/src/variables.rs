@@ -75,6 +75,9 @@ const MINIO: &[(&str, Support)] = &[
     ("IDENTITY_OPENID_REDIRECT_URI", Unsupported("the redirect URI https://HOST/ui/ at the provider")),
     ("IDENTITY_OPENID_",            Unsupported("`kvfs oidc`")),
     ("NOTIFY_WEBHOOK_",             Unsupported("`kvfs target add`")),
+    ("NOTIFY_KAFKA_",               Unsupported("`kvfs target add`")),
+    ("NOTIFY_AMQP_",                Unsupported("`kvfs target add`")),
+    ("NOTIFY_",                     Unsupported("a webhook that forwards the events")),
     ("PROMETHEUS_",                 Unsupported("/metrics with KVFS_METRICS_TOKEN")),
 ];
 
@@ -179,6 +182,12 @@ pub fn support(name: &str, is_off: bool) -> Support {
 /// Returns whether the value of a switch means on.
 pub(crate) fn is_on(value: &str) -> bool {
     ["on", "true", "yes", "1", "enabled"].contains(&value.to_ascii_lowercase().as_str())
+}
+
+/// Returns a value without the pair of quotes around it.
+pub(crate) fn unquoted(value: &str) -> &str {
+    let inside = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
+    inside('"').or(inside('\'')).unwrap_or(value)
 }
 
 /// Explains how MinIO reads a line of its file, if people expect something else. The explanation

@@ -49,6 +49,13 @@ fn admin_calls_require_their_permissions() {
 }
 
 #[test]
+fn settings_for_brokers_become_targets_or_warnings() {
+    let ciphers = [Need::Python("cryptography"), Need::Python("argon2")];
+    let needs = [&WRITER[..], &ciphers].concat();
+    scenario::run(&needs, scripts::python("minio_notify.py"));
+}
+
+#[test]
 fn minio_habits_work_or_are_explained() {
     scenario::run(
         &[BOTO3, Need::Namespaces],

@@ -61,7 +61,10 @@ def by_mc(store):
     mc(with_key(store, "reader"), "admin accesskey create s --access-key own --secret-key secret-of-own")
     mc(with_key(store, "reader"), "admin accesskey remove s own")
     mc(with_key(store, "manager"), "admin info s")
-    assert "enable=off" in mc(store, "admin config get s notify_webhook")
+    for kind in "webhook", "kafka", "amqp":
+        assert "enable=off" in mc(store, f"admin config get s notify_{kind}")
+        mc(store, f"admin config set s notify_{kind} enable=off")
+        mc(store, f"admin config reset s notify_{kind}")
     for switch in "on", "off":
         mc(store, f"admin config set s compression enable={switch} allow_encryption={switch}")
         assert f"allow_encryption={switch}" in mc(store, "admin config get s compression")

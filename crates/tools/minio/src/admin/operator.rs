@@ -1,4 +1,4 @@
-//! The calls of operators: quotas, webhooks, compression, and the state of the store.
+//! The calls of operators: quotas, targets of events, compression, and the state of the store.
 
 use api::endpoints::{SERVERS, TARGETS};
 use api::usage::BucketUsage;
@@ -9,10 +9,11 @@ use s3::iam::Identities;
 use serde_json::{Value, json};
 
 use super::call::Call;
+use super::notify;
 use crate::compression;
 use crate::error::{Refusal, Result};
 use crate::extras::quota;
-use crate::webhooks::{NO_ID, SUBSYSTEM, Webhook};
+use crate::notify::{Line, arn_of};
 
 pub(super) async fn set_quota(call: &Call<'_>) -> Result<Response> {
     let bytes = quota::in_document(&call.json()?)?;
@@ -35,69 +36,62 @@ pub(super) async fn set_config(call: &Call<'_>) -> Result<Response> {
     let text = String::from_utf8_lossy(&text);
     // Parse all lines first, so that a line that cannot be understood changes nothing.
     let mut changes = Vec::new();
-    let mut webhooks = Vec::new();
+    let mut targets = Vec::new();
     for line in text.lines().map(str::trim) {
         match line.split_once(' ').unwrap_or((line, "")) {
             _ if line.is_empty() || line.starts_with('#') => {}
             (compression::SUBSYSTEM, words) => changes.push(compression::Change::parse(words)?),
-            _ => webhooks.push(Webhook::in_line(line)?),
+            _ => {
+                if let Some(line) = Line::parse(line)? {
+                    targets.push(notify::declared(call, line).await?);
+                }
+            }
         }
     }
     for change in changes {
         change.apply(&call.store.admin()).await?;
     }
-    for webhook in webhooks {
-        webhook.apply(&call.store.admin()).await?;
+    for target in targets {
+        target.apply(&call.store.admin()).await?;
     }
-    // Without this header, `mc` asks for a restart.
-    Ok([("x-minio-config-applied", "true")].into_response())
+    Ok(applied())
 }
 
-/// Shows the region, the compression, or the webhooks without their tokens.
+/// Removes a webhook or a broker, or resets some settings of a broker.
+pub(super) async fn reset_config(call: &Call<'_>) -> Result<Response> {
+    let text = call.decrypted().await?;
+    let text = String::from_utf8_lossy(&text);
+    if text.split_whitespace().next() == Some(compression::SUBSYSTEM) {
+        return Err(Refusal::unsupported(
+            "Compression cannot be reset here. Set it with enable=on or enable=off.",
+        ));
+    }
+    let target = notify::after_reset(call, &text).await?;
+    target.apply(&call.store.admin()).await?;
+    Ok(applied())
+}
+
+/// Returns the response to a change of settings. Without its header, `mc` asks for a restart.
+fn applied() -> Response {
+    [("x-minio-config-applied", "true")].into_response()
+}
+
+/// Shows the region, the compression, or the targets of one kind without their secrets.
 pub(super) async fn config(call: &Call<'_>) -> Result<Response> {
     let key = call.required("key")?;
-    let (subsystem, id) = key.split_once(':').unwrap_or((key.as_str(), ""));
-    let region = call
-        .store
-        .settings()
-        .s3_service
-        .region
-        .as_deref()
-        .unwrap_or_default();
-    let text = match subsystem {
+    let region = region(call);
+    let text = match key.split(':').next().unwrap_or_default() {
         "region" => format!("region name={region}"),
         "site" => format!("site name= region={region}"),
         compression::SUBSYSTEM => compression::line(&call.store.admin()).await?,
-        SUBSYSTEM => webhook_lines(call, id).await?,
-        _ => {
-            return Err(Refusal::unsupported(format!(
-                "This store is kvfs, which has no setting {subsystem:.80}. See `kvfs config show`."
-            )));
-        }
+        _ => notify::lines(call, &key).await?,
     };
     call.encrypted_text(&text).await
 }
 
-/// Returns the settings of a webhook as lines. An empty `id` selects all webhooks.
-async fn webhook_lines(call: &Call<'_>, id: &str) -> Result<String> {
-    let mut lines = Vec::new();
-    for target in call.store.admin().fetch(&TARGETS).await? {
-        if !target.is_bucket() && (id.is_empty() || target.name == id) {
-            let suffix = if target.name == NO_ID {
-                String::new()
-            } else {
-                format!(":{}", target.name)
-            };
-            lines.push(format!("{SUBSYSTEM}{suffix} endpoint={}", target.url));
-        }
-    }
-    if !lines.is_empty() {
-        Ok(lines.join("\n"))
-    } else if id.is_empty() {
-        Ok(format!("{SUBSYSTEM} enable=off endpoint="))
-    } else {
-        Err(Refusal::invalid(format!("There is no webhook {id:.80}.")))
-    }
+fn region<'a>(call: &Call<'a>) -> &'a str {
+    let region = &call.store.settings().s3_service.region;
+    region.as_deref().unwrap_or_default()
 }
 
 /// Handles a restart request without restarting. Scripts restart MinIO so that its settings apply,
@@ -170,8 +164,13 @@ pub(super) async fn info(call: &Call<'_>) -> Result<Response> {
             "drives": drives.collect::<Vec<_>>(),
         })
     });
+    let targets = admin.fetch(&TARGETS).await?;
+    let arns = targets
+        .iter()
+        .filter_map(|target| arn_of(target, region(call)));
     let info = json!({
         "mode": "online",
+        "sqsARN": arns.collect::<Vec<_>>(),
         "buckets": {"count": buckets.len()},
         "objects": {"count": sum(|usage| usage.objects)},
         "usage": {"size": sum(|usage| usage.bytes)},

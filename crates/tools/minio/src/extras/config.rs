@@ -1,26 +1,24 @@
 //! Reads the settings that `mc admin config set` has stored on MinIO's drives.
 
-use std::collections::BTreeMap;
-
 use anyhow::Result;
 use serde_json::Value;
 
+use crate::notify::{BRIDGED, Declared, Kind, Settings, bridge_advice};
 use crate::volume::Volume;
-use crate::webhooks;
 
 /// The names of MinIO's settings that hold the address of another service. A subsystem is in use if
 /// one of them has a value.
 #[rustfmt::skip]
-const ADDRESSES: [&str; 9] = [
+const ADDRESSES: [&str; 10] = [
     "endpoint", "url", "config_url", "server_addr", "brokers", "broker", "address",
-    "connection_string", "dsn_string",
+    "connection_string", "dsn_string", "nsqd_address",
 ];
 
 /// The settings that are in use.
 #[derive(Default)]
 pub(super) struct Config {
-    /// The settings of each webhook, by its id.
-    pub webhooks: BTreeMap<String, BTreeMap<String, String>>,
+    /// The webhooks and brokers that kvfs can use.
+    pub targets: Vec<Declared>,
     pub left_behind: Vec<String>,
 }
 
@@ -39,7 +37,7 @@ impl Config {
         Ok(config)
     }
 
-    fn add(&mut self, subsystem: &str, id: &str, settings: BTreeMap<String, String>) {
+    fn add(&mut self, subsystem: &str, id: &str, settings: Settings) {
         let value = |name: &str| settings.get(name).map_or("", String::as_str);
         let mut leave = |text: &str| self.left_behind.push(format!("the setting {text}"));
         if value("root_access") == "off" {
@@ -51,8 +49,14 @@ impl Config {
         if value("enable") == "off" || ADDRESSES.iter().all(|key| value(key).is_empty()) {
             return;
         }
-        if subsystem == webhooks::SUBSYSTEM {
-            self.webhooks.insert(id.into(), settings);
+        let bridged = subsystem.strip_prefix("notify_");
+        if let Some(kind) = Kind::of_subsystem(subsystem) {
+            match Declared::new(kind, id, settings) {
+                Ok(target) => self.targets.push(target),
+                Err(refusal) => leave(&format!("{subsystem}:{id}: {refusal}")),
+            }
+        } else if let Some(kind) = bridged.filter(|kind| BRIDGED.contains(kind)) {
+            leave(&format!("{subsystem}:{id}: {}", bridge_advice(kind, id)));
         } else {
             leave(&format!("{subsystem}:{id}"));
         }

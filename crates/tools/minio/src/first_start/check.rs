@@ -15,6 +15,7 @@ use super::estimate::{self, COMPARED_PER_S, EMPTY_BYTES, MIB_PER_S, VERSIONS_PER
 use super::marks::NOTE;
 use super::{FirstStart, SKIP};
 use crate::extras;
+use crate::notify::BRIDGED;
 use crate::volume::Scan;
 
 impl FirstStart {
@@ -139,7 +140,9 @@ impl FirstStart {
             let text =
                 |name| String::from_utf8_lossy(settings.get(name).map_or(&[], Vec::as_slice));
             let rules = text("NotificationConfigXML");
-            let has_brokers = rules.matches("arn:").count() > rules.matches(":webhook<").count();
+            let needs_bridge = BRIDGED
+                .iter()
+                .any(|kind| rules.contains(&format!(":{kind}<")));
             for (what, has_it) in [
                 (
                     "replication",
@@ -149,7 +152,7 @@ impl FirstStart {
                     "exceptions from versioning",
                     text("VersioningConfigXML").contains("<Exclude"),
                 ),
-                ("event notifications", has_brokers),
+                ("event notifications that need a bridge", needs_bridge),
             ] {
                 lines.extend(has_it.then(|| format!("{bucket}: {what}")));
             }

@@ -389,7 +389,7 @@ scripts! {
     Run::simulated() =>
     access buckets changes checksums copies effects encryption errors expiry key_policies lists
     objects other_sites responses rights source_marks spellings temporary uploads users versions
-    website blocked_encryption deleted_objects
+    website blocked_encryption deleted_objects listed_metadata
 }
 
 scripts! { Run::dated(None) => former_names lifecycle lock_conditions locks source_times }

@@ -11,7 +11,7 @@ use domain::LogPosition;
 use domain::timestamp::rfc3339;
 use percent_encoding::percent_encode;
 
-use super::list_metadata;
+use super::list_metadata::{self, Hidden};
 use crate::access::acl::{Permission, write_user};
 use crate::service::context::RequestContext;
 use crate::service::headers::checksum_type;
@@ -91,10 +91,11 @@ pub(in crate::service) async fn list(call: &RequestContext<'_>) -> Result<Respon
     {
         *is_latest = true;
     }
+    let hidden = list_metadata::find_hidden(call, &bucket, &page).await?;
     Ok(document(match call.operation {
-        Operation::ListObjectVersions => versions(call, &bucket, encoding, &query, &page)?,
+        Operation::ListObjectVersions => versions(call, &bucket, encoding, &query, &page, &hidden)?,
         Operation::ListMultipartUploads => uploads(call, encoding, &query, &page)?,
-        _ => objects(call, &bucket, encoding, &query, &page)?,
+        _ => objects(call, &bucket, encoding, &query, &page, &hidden)?,
     }))
 }
 
@@ -230,6 +231,7 @@ fn objects(
     encoding: Encoding,
     query: &ListRequest,
     page: &Page,
+    hidden: &Hidden,
 ) -> Result<String> {
     let name = call.bucket_name()?;
     let is_v2 = call.operation == Operation::ListObjectsV2;
@@ -255,11 +257,12 @@ fn objects(
                 xml.text("NextMarker", encoding.name(last));
             }
         }
-        for entry in &page.entries {
+        for (position, entry) in page.entries.iter().enumerate() {
             if let Entry::Object { key, object, .. } = entry {
                 xml.element("Contents", |xml| {
                     write_object(encoding, key, object, xml);
-                    list_metadata::write(call, bucket, key, object, xml);
+                    let is_hidden = hidden.contains(&position);
+                    list_metadata::write(call, bucket, key, object, is_hidden, xml);
                     if with_owner {
                         write_user(xml, "Owner", &object.attributes.acl.owner);
                     }
@@ -305,6 +308,7 @@ fn versions(
     encoding: Encoding,
     query: &ListRequest,
     page: &Page,
+    hidden: &Hidden,
 ) -> Result<String> {
     let name = call.bucket_name()?;
     Ok(XmlWriter::document(
@@ -314,7 +318,7 @@ fn versions(
             xml.text("Name", name);
             write_head(call, encoding, query, page, xml);
             write_markers(call, encoding, query, page, xml);
-            for entry in &page.entries {
+            for (position, entry) in page.entries.iter().enumerate() {
                 match entry {
                     Entry::Object {
                         key,
@@ -322,7 +326,8 @@ fn versions(
                         is_latest,
                     } => xml.element("Version", |xml| {
                         write_object(encoding, key, object, xml);
-                        list_metadata::write(call, bucket, key, object, xml);
+                        let is_hidden = hidden.contains(&position);
+                        list_metadata::write(call, bucket, key, object, is_hidden, xml);
                         xml.text("VersionId", object.version);
                         xml.text("IsLatest", is_latest);
                         write_user(xml, "Owner", &object.attributes.acl.owner);

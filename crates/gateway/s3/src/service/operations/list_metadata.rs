@@ -4,44 +4,92 @@
 //! This is an extension of MinIO, which `mc find` and `mc mirror` use. The permission to list does
 //! not cover these details, so each object shows only what the caller could get with a separate
 //! request.
+//!
+//! With SSE-C, such a request needs the client's key, so a list hides the user metadata. The entry
+//! of a list does not say how its object is encrypted, and therefore each object that has user
+//! metadata costs one lookup.
+
+use std::collections::BTreeSet;
 
 use domain::ObjectKey;
+use domain::encryption::Parent;
+use domain::record::ObjectName;
 use domain::timestamp::rfc3339;
+use futures_util::{StreamExt, stream};
 
 use crate::access::acl::Permission;
+use crate::cluster::ObjectLookup;
 use crate::service::context::{RequestContext, Resource};
 use crate::service::{headers, source_marks};
-use crate::store::{Bucket, Object};
+use crate::store::{Bucket, Entry, Object, Page};
+use crate::wire::error::Result;
 use crate::wire::operation::Operation;
 use crate::wire::query::encode;
 use crate::wire::xml::XmlWriter;
 
-/// Writes `UserMetadata` and `UserTags`, if the request asks for them.
+/// Maximum number of concurrent lookups for one page. The value is a guess.
+const LOOKUPS: usize = 32;
+
+/// The positions in a page of the objects whose user metadata is hidden.
+pub(in crate::service) type Hidden = BTreeSet<usize>;
+
+/// Finds the objects of a page whose user metadata must be hidden from a caller who may read them.
+pub(in crate::service) async fn find_hidden(
+    call: &RequestContext<'_>,
+    bucket: &Bucket,
+    page: &Page,
+) -> Result<Hidden> {
+    let mut hidden = Hidden::new();
+    if !call.asks_for("metadata") {
+        return Ok(hidden);
+    }
+
+    let mut lookups = Vec::new();
+    for (position, entry) in page.entries.iter().enumerate() {
+        if let Entry::Object { key, object, .. } = entry
+            && (object.attributes.headers.iter()).any(|(name, _)| is_user_metadata(name))
+            && let Ok(key) = ObjectKey::parse(key)
+            && may_read(call, bucket, object, resource(call, &key, object)?)
+        {
+            lookups.push(async move { (position, may_have_client_key(call, key, object).await) });
+        }
+    }
+    let mut lookups = stream::iter(lookups).buffer_unordered(LOOKUPS);
+    while let Some((position, is_hidden)) = lookups.next().await {
+        if is_hidden? {
+            hidden.insert(position);
+        }
+    }
+    Ok(hidden)
+}
+
+/// Writes `UserMetadata` and `UserTags`, if the request asks for them. If `is_hidden` is set,
+/// `KvfsMetadataHidden` replaces the user metadata, so that a search can report the gap.
 pub(in crate::service) fn write(
     call: &RequestContext<'_>,
     bucket: &Bucket,
     key: &[u8],
     object: &Object,
+    is_hidden: bool,
     xml: &mut XmlWriter,
 ) {
     if !call.asks_for("metadata") {
         return;
     }
-    let (Ok(name), Ok(key)) = (call.bucket_name(), ObjectKey::parse(key)) else {
+    let Ok(key) = ObjectKey::parse(key) else {
+        return;
+    };
+    let Ok(target) = resource(call, &key, object) else {
         return;
     };
     let attributes = &object.attributes;
-    let target = Resource {
-        bucket: name,
-        key: Some(&key),
-        version: (call.operation == Operation::ListObjectVersions).then_some(object.version),
-        tags: &attributes.tags,
-    };
 
-    let read = Some((&attributes.acl, Permission::Read));
-    if call.is_authorized(bucket, "s3:GetObject", read, target) {
+    if may_read(call, bucket, object, target) {
         xml.element("UserMetadata", |xml| {
             for (name, value) in &attributes.headers {
+                if is_hidden && is_user_metadata(name) {
+                    continue;
+                }
                 if let Some(name) = element_name(name) {
                     xml.text(&name, String::from_utf8_lossy(&headers::bytes(value)));
                 }
@@ -60,6 +108,9 @@ pub(in crate::service) fn write(
                 xml.text("x-amz-object-lock-legal-hold", "ON");
             }
         });
+        if is_hidden {
+            xml.text("KvfsMetadataHidden", true);
+        }
         source_marks::write(attributes.source.as_ref(), xml);
     }
     if call.is_authorized(bucket, "s3:GetObjectTagging", None, target) {
@@ -69,6 +120,51 @@ pub(in crate::service) fn write(
         let pairs: Vec<String> = attributes.tags.iter().map(pair).collect();
         xml.text("UserTags", pairs.join("&"));
     }
+}
+
+fn is_user_metadata(header: &str) -> bool {
+    header.starts_with("x-amz-meta-")
+}
+
+fn resource<'a>(
+    call: &'a RequestContext<'_>,
+    key: &'a ObjectKey,
+    object: &'a Object,
+) -> Result<Resource<'a>> {
+    Ok(Resource {
+        bucket: call.bucket_name()?,
+        key: Some(key),
+        version: (call.operation == Operation::ListObjectVersions).then_some(object.version),
+        tags: &object.attributes.tags,
+    })
+}
+
+fn may_read(
+    call: &RequestContext<'_>,
+    bucket: &Bucket,
+    object: &Object,
+    target: Resource<'_>,
+) -> bool {
+    let read = Some((&object.attributes.acl, Permission::Read));
+    call.is_authorized(bucket, "s3:GetObject", read, target)
+}
+
+/// Returns `false` only if the listed version still exists, and does not have SSE-C.
+async fn may_have_client_key(
+    call: &RequestContext<'_>,
+    key: ObjectKey,
+    listed: &Object,
+) -> Result<bool> {
+    let bucket = call.bucket_name()?.clone();
+    let name = ObjectName { bucket, key };
+    let lookup = call.store().find_with(&name, Some(listed.version), false);
+    let (_, ObjectLookup::Object(found)) = lookup.await? else {
+        return Ok(true);
+    };
+    // An overwrite reuses the version id `null`, so compare the positions in the log.
+    let is_replaced = found.object.origin.written_at != listed.origin.written_at;
+    let parent = found.content.envelope().map(|envelope| &envelope.parent);
+    Ok(is_replaced || matches!(parent, Some(Parent::Client { .. })))
 }
 
 /// Returns the name that clients expect for a header: `X-Amz-Meta-My-Name` or `content-type`.

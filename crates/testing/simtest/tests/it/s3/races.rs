@@ -15,6 +15,7 @@ use sim::process_id::ProcessId;
 use tokio::time::timeout;
 
 use super::failover::{Gateway, start_cluster};
+use super::forks::CLIENT_KEY;
 use super::{Run, add_users, element_text, leader_of, secret};
 use crate::support::{MS, pass, with_calls};
 
@@ -49,6 +50,25 @@ fn copy_has_the_content_and_the_tags_of_one_version() {
         race.other(&format!("GET /docs/b?tagging -> 200 <Value>{content}<"))
             .await;
     });
+}
+
+#[test]
+fn list_hides_the_metadata_of_sse_c_beside_an_overwrite_or_a_delete() {
+    for list in ["list-type=2", "versions"] {
+        for change in [
+            "PUT /docs/a x-amz-meta-name:open | new -> 200",
+            "DELETE /docs/a -> 204",
+        ] {
+            in_each_gap(async |race| {
+                let put = format!("PUT /docs/a x-amz-meta-name:secret {CLIENT_KEY} | old -> 200");
+                race.other(&put).await;
+                let head = format!("GET /docs?{list}&metadata=true");
+                let (status, text) = race.send(&head, "", &[change]).await;
+                assert_eq!(status, 200, "{text}");
+                assert!(!text.contains("secret"), "{text}");
+            });
+        }
+    }
 }
 
 #[test]

@@ -30,6 +30,7 @@ mod upload;
 mod walk;
 mod warnings;
 
+pub use crate::labels::Labels;
 pub use crate::unfinished::{Unfinished, clean_up};
 pub use description::{Description, Likeness};
 pub use directory::Directory;

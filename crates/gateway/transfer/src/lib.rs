@@ -27,6 +27,7 @@ mod headers;
 mod interrupted;
 mod job;
 mod key;
+mod labels;
 mod listing;
 mod mirror;
 mod parts;

@@ -15,6 +15,7 @@ use s3::wire::xml::{Element, malformed};
 use tokio::time::Instant;
 
 use crate::error::{Result, TransferError};
+use crate::labels::Labels;
 use crate::plan::{NULL, Version};
 use crate::properties::Properties;
 use crate::remote::{Remote, Request, text};
@@ -57,6 +58,8 @@ pub(crate) struct Listing {
     /// Whether the list is asked for tags, locks, and the source marks that name the originals of
     /// imported copies.
     pub wants_metadata: bool,
+    /// Whether each version keeps its tags and user metadata. This needs `wants_metadata`.
+    pub wants_labels: bool,
     /// Whether the list includes the objects in which `kvfs mirror` keeps its own records.
     pub shows_own_keys: bool,
     /// Whether each folder is listed as one entry, with an empty version. This is used only with
@@ -80,6 +83,7 @@ impl Listing {
             unnamed: BTreeSet::new(),
             has_versions,
             wants_metadata: true,
+            wants_labels: false,
             shows_own_keys: false,
             groups_folders: false,
             read: VecDeque::new(),
@@ -199,8 +203,9 @@ impl Listing {
             request = request.with("delimiter", "/");
         }
         request.query.extend(position.clone());
+        let wants_labels = self.wants_labels;
         let read = |root: &Element<'_>, headers: &HeaderMap| {
-            let mut page = page(root)?;
+            let mut page = page(root, wants_labels)?;
             if groups_folders {
                 add_folders(root, &mut page)?;
             }
@@ -238,7 +243,7 @@ impl Listing {
 }
 
 /// Returns the entries of a page in order, and the position of the next page.
-fn page(root: &Element<'_>) -> Parsed<Page> {
+fn page(root: &Element<'_>, wants_labels: bool) -> Parsed<Page> {
     let is_encoded = root.text_of("EncodingType")? == Some("url");
     let name = |text: &str| {
         let bytes = if is_encoded {
@@ -253,7 +258,7 @@ fn page(root: &Element<'_>) -> Parsed<Page> {
         if ["Contents", "Version", "DeleteMarker"].contains(&element.name.as_str()) {
             let text = element.required("Key")?;
             match name(text) {
-                Ok(key) => page.entries.push((key, version(element)?)),
+                Ok(key) => page.entries.push((key, version(element, wants_labels)?)),
                 Err(_) => page.unnamed.push(encode(&decode(text))),
             }
         }
@@ -324,7 +329,7 @@ fn order(entries: &mut [(String, Version)]) {
     }
 }
 
-fn version(element: &Element<'_>) -> Parsed<Version> {
+fn version(element: &Element<'_>, wants_labels: bool) -> Parsed<Version> {
     let is_marker = element.name == "DeleteMarker";
     let modified = element.required("LastModified")?;
     let etag = element.text_of("ETag")?.filter(|_| !is_marker);
@@ -341,6 +346,7 @@ fn version(element: &Element<'_>) -> Parsed<Version> {
         .all("UserMetadata")
         .flat_map(|metadata| &metadata.children);
     let content_type = metadata.find(|field| field.name.eq_ignore_ascii_case("content-type"));
+    let labels = wants_labels.then(|| Labels::in_list(element).map(Box::new));
     Ok(Version {
         id: id.unwrap_or(NULL).into(),
         etag: etag.unwrap_or_default().trim_matches('"').into(),
@@ -358,6 +364,7 @@ fn version(element: &Element<'_>) -> Parsed<Version> {
         }),
         listed: Properties::in_list(element)?,
         content_type: content_type.map(|field| field.text.to_string()),
+        labels: labels.transpose()?,
         ambiguous_until: None,
     })
 }

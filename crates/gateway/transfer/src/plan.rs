@@ -18,6 +18,7 @@ use s3::store::SourceMark;
 use s3::wire::query::encode;
 use tokio::time::Instant;
 
+use crate::labels::Labels;
 use crate::properties::{Kind, Properties};
 
 /// The id of a version that was written without versioning.
@@ -46,6 +47,8 @@ pub(crate) struct Version {
     pub listed: Option<Properties>,
     /// Its media type, if the list has it.
     pub content_type: Option<String>,
+    /// Its tags and user metadata, if the list was read for a search.
+    pub labels: Option<Box<Labels>>,
     /// Until this time, a later write could get the same [identity](Self::identity).
     pub ambiguous_until: Option<Instant>,
 }

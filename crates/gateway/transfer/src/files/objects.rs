@@ -13,6 +13,7 @@ use s3::wire::website::REDIRECT_LOCATION;
 use crate::encryption::Encryption;
 use crate::error::Result;
 use crate::headers::other_header;
+use crate::labels::Labels;
 use crate::listing::{Listing, UNNAMED};
 use crate::properties::Kind;
 use crate::remote::{Remote, Request};
@@ -36,6 +37,8 @@ pub struct Listed {
     pub is_latest: bool,
     /// Only known after [`Objects::with_types`], and with the permission to read the object.
     pub content_type: Option<String>,
+    /// Only known after [`Objects::with_labels`].
+    pub labels: Option<Box<Labels>>,
 }
 
 /// An iterator over all objects with a prefix, in the order of their keys. It keeps one page of the
@@ -82,6 +85,12 @@ impl Objects {
         self
     }
 
+    /// Also asks for the media types, the tags and the user metadata.
+    pub fn with_labels(mut self) -> Self {
+        self.listing.wants_labels = true;
+        self.with_types()
+    }
+
     /// Returns the next object, or `None` at the end.
     pub fn read(&mut self) -> BoxFuture<'_, Result<Option<Listed>>> {
         Box::pin(async move {
@@ -97,6 +106,7 @@ impl Objects {
                 is_marker: version.is_marker,
                 is_latest: version.is_latest,
                 content_type: version.content_type,
+                labels: version.labels,
             }))
         })
     }

@@ -17,6 +17,11 @@ fn everyday_tasks_need_no_guesses() {
 }
 
 #[test]
+fn a_search_finds_what_a_full_listing_has() {
+    scenario::run(&[BOTO3], scripts::python("search.py"));
+}
+
+#[test]
 fn a_folder_is_restored_from_its_versions() {
     scenario::run(&[BOTO3], scripts::python("restores_from_versions.py"));
 }

@@ -11,7 +11,7 @@ use serde_json::json;
 use transfer::files::Listed;
 
 use super::place::{Place, add_scratch, cache_dir, select, time};
-use crate::objects::ls::Rows;
+use crate::objects::rows::Rows;
 use crate::objects::target::RemotePath;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
@@ -123,6 +123,7 @@ impl Ls {
             bytes: row.object.size,
             etag: row.object.etag,
             content_type: Some(row.object.content_type),
+            labels: None,
             modified_ms: row.object.created_ms,
             version_id: self.versions.then(|| version.id.to_string()),
             is_latest: version.is_latest,

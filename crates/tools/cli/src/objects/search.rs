@@ -1,12 +1,18 @@
-//! The flags with which `kvfs ls` selects objects by name, size and age.
+//! The flags with which `kvfs ls` selects objects by name, size, age, tags and metadata, and sorts
+//! them.
 //!
 //! Commands that delete do not have these flags on purpose, because a mistaken filter would then
 //! destroy data.
 
+use anyhow::{Result, ensure};
 use bootstrap::sizes;
 use jiff::Timestamp;
 use s3::wire::pattern::matches;
+use transfer::files::Labels;
 
+use super::attributes::split_tag;
+use super::ranking::{MAX_SORTED, Order};
+use crate::errors::WrongUsage;
 use crate::moment::{Moment, duration_unless_time};
 
 #[derive(clap::Args)]
@@ -28,11 +34,101 @@ pub(super) struct Search {
     /// Show only objects that are newer than this age or time.
     #[arg(long, value_name = "AGE", value_parser = time_ms)]
     newer_than: Option<u64>,
+    /// Show only objects that have exactly this tag. Can be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = tag, conflicts_with = "versions")]
+    tag: Vec<Label>,
+    /// Show only objects whose header x-amz-meta-NAME has exactly this value. Can be repeated.
+    #[arg(long, value_name = "NAME=VALUE", value_parser = metadata, conflicts_with = "versions")]
+    meta: Vec<Label>,
+    /// Show the first 1000 objects in this order, and no folders. Equal values are ordered by key.
+    #[arg(long, value_name = "ORDER", conflicts_with = "versions")]
+    pub sort: Option<Order>,
+    /// Show at most this many entries. With --sort, the maximum is 1000.
+    #[arg(long, value_name = "COUNT", value_parser = limit)]
+    pub limit: Option<u64>,
+}
+
+/// The name and the value of a tag, or of an item of user metadata.
+type Label = (String, String);
+
+/// Whether an object has the wanted tags and metadata.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Match,
+    Mismatch,
+    /// The result depends on values that the caller may not read.
+    Hidden,
 }
 
 impl Search {
-    /// Returns whether an entry meets all conditions. A folder has neither a size nor a time, and
-    /// a delete marker has no size, so they fail the conditions on those values.
+    /// Fails if the flags contradict each other.
+    pub fn check(&self) -> Result<()> {
+        ensure!(
+            self.sort.is_none() || self.limit.is_none_or(|limit| limit <= MAX_SORTED),
+            WrongUsage(format!(
+                "--sort shows at most {MAX_SORTED} objects. Choose a lower --limit"
+            ))
+        );
+        for (flag, labels) in [("--tag", &self.tag), ("--meta", &self.meta)] {
+            for (name, value) in labels {
+                ensure!(
+                    !labels
+                        .iter()
+                        .any(|other| other.0 == *name && other.1 != *value),
+                    WrongUsage(format!(
+                        "{flag} gives two values for {name:?}, but an object has only one, and all \
+                         conditions must match. Run the command once for each value"
+                    ))
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the listing must include tags and user metadata, which only S3 offers.
+    pub fn needs_labels(&self) -> bool {
+        !self.tag.is_empty() || !self.meta.is_empty()
+    }
+
+    /// Returns whether there is a condition on the name, the size or the age.
+    pub fn has_simple_filter(&self) -> bool {
+        let bounds = [self.larger, self.smaller, self.older_than, self.newer_than];
+        self.name.is_some() || bounds.iter().any(Option::is_some)
+    }
+
+    /// Compares the tags and the metadata of an object with `--tag` and `--meta`.
+    pub fn compare(&self, labels: &Labels) -> Verdict {
+        let mut verdict = Verdict::Match;
+        for (wanted, found) in [(&self.tag, &labels.tags), (&self.meta, &labels.metadata)] {
+            match found {
+                Some(found) if !wanted.iter().all(|label| found.contains(label)) => {
+                    return Verdict::Mismatch;
+                }
+                None if !wanted.is_empty() => verdict = Verdict::Hidden,
+                _ => {}
+            }
+        }
+        verdict
+    }
+
+    /// Returns a clause that explains [`Verdict::Hidden`].
+    pub fn why_hidden(&self) -> String {
+        let mut reasons = Vec::new();
+        if !self.tag.is_empty() {
+            reasons.push("tags are hidden without the permission s3:GetObjectTagging");
+        }
+        if !self.meta.is_empty() {
+            reasons.push(
+                "metadata is hidden without the permission s3:GetObject, and for an object that \
+                 has SSE-C or is being replaced",
+            );
+        }
+        reasons.join("; ")
+    }
+
+    /// Returns whether an entry meets the conditions on its name, size and age. A folder has
+    /// neither a size nor a time, and a delete marker has no size, so they fail the conditions on
+    /// those values.
     pub fn selects(&self, key: &str, bytes: Option<u64>, modified_ms: Option<u64>) -> bool {
         let has_name = |pattern: &str| {
             let last_part = key
@@ -77,6 +173,31 @@ impl Search {
              is `*` in --name. To search for several patterns, run the command once for each"
         ))
     }
+}
+
+fn tag(text: &str) -> Result<Label, &'static str> {
+    let (name, value) = split_tag(text)?;
+    if name.is_empty() {
+        return Err("the name before `=` is missing");
+    }
+    Ok((name, value))
+}
+
+/// Parses `NAME=VALUE`. The name is that of a header, so its case does not matter.
+fn metadata(text: &str) -> Result<Label, &'static str> {
+    let (header, value) = tag(text)?;
+    let header = header.to_ascii_lowercase();
+    let name = header.strip_prefix("x-amz-meta-").unwrap_or(&header);
+    let is_listed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if !name.bytes().all(is_listed) {
+        return Err("a listing shows only names that consist of a-z, 0-9, `-`, `_` and `.`");
+    }
+    Ok((name.into(), value))
+}
+
+fn limit(text: &str) -> Result<u64, &'static str> {
+    let count = text.parse().ok().filter(|count| *count > 0);
+    count.ok_or("expected a whole number of at least 1")
 }
 
 /// Converts an age or a time to Unix milliseconds.

@@ -1,0 +1,42 @@
+//! The tags and the user metadata of an object, as a list with `metadata=true` shows them.
+
+use s3::wire::error::Result as Parsed;
+use s3::wire::query::pairs;
+use s3::wire::xml::Element;
+
+/// The beginning of the name of each header with user metadata.
+const USER_METADATA: &str = "x-amz-meta-";
+
+/// The names and values by which a search selects an object. `None` means that the store has hidden
+/// them from the caller, which is not the same as having none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[expect(missing_docs)]
+pub struct Labels {
+    pub tags: Option<Vec<(String, String)>>,
+    /// The names are in lowercase, and without `x-amz-meta-`.
+    pub metadata: Option<Vec<(String, String)>>,
+}
+
+impl Labels {
+    /// Returns the labels in an entry of a list.
+    pub(crate) fn in_list(entry: &Element<'_>) -> Parsed<Self> {
+        let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
+        let tags = entry.text_of("UserTags")?.map(|query| {
+            pairs(query)
+                .map(|(name, value)| (text(name), text(value)))
+                .collect()
+        });
+
+        let is_hidden = entry.flag("KvfsMetadataHidden")?;
+        let headers = entry.child("UserMetadata")?.filter(|_| !is_hidden);
+        let metadata = headers.map(|headers| {
+            let user_metadata = headers.children.iter().filter_map(|header| {
+                let name = header.name.to_ascii_lowercase();
+                let name = name.strip_prefix(USER_METADATA)?;
+                Some((name.to_string(), header.text.to_string()))
+            });
+            user_metadata.collect()
+        });
+        Ok(Self { tags, metadata })
+    }
+}

@@ -108,6 +108,9 @@ fn others() -> Vec<Benchmark> {
         Benchmark::new("speed::stripes", "a scale model of a large store", || {
             block_on(peers::stripes::run())
         }),
+        Benchmark::new("speed::search", "searches with `kvfs ls`", || {
+            block_on(peers::search::run())
+        }),
         Benchmark::new("speed::fork", "a fork of a million objects", || {
             block_on(millions::fork())
         }),

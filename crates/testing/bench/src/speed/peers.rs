@@ -24,6 +24,7 @@ mod long_link;
 pub mod millions;
 mod options;
 mod rows;
+pub mod search;
 pub mod six_disks;
 pub mod sizes;
 mod stores;
@@ -73,7 +74,7 @@ pub fn with_own_network(name: &str, inside: impl FnOnce() -> Result<()>) -> Resu
 
 /// Measures all stores in a set-up, and prints a table and the goals.
 pub async fn compare(setup: Setup) -> Result<()> {
-    let others = [&Program::PEERS[..], &[Program::Bare]].concat();
+    let others = [&Program::PEERS[..], &[Program::Bare, Program::LastRelease]].concat();
     compare_rows(setup, &Row::requests(setup), &others).await
 }
 

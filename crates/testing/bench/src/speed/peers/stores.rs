@@ -39,6 +39,8 @@ pub struct Shape {
     pub has_slow_disks: bool,
     /// Runs the servers under callgrind: see [`Store::tell_callgrind`].
     pub has_callgrind: bool,
+    /// Runs the binary of the last release in place of this build.
+    pub is_last_release: bool,
     /// Variables beyond the defaults.
     pub settings: &'static [(&'static str, &'static str)],
     /// Puts a proxy with this delay between the servers.
@@ -67,6 +69,7 @@ pub enum Setup {
 pub enum Program {
     Kvfs,
     KvfsUncompressed,
+    LastRelease,
     Minio,
     MinioCompressed,
     Seaweed,
@@ -94,6 +97,7 @@ impl Program {
         match self {
             Self::Kvfs => "kvfs",
             Self::KvfsUncompressed => "kvfs without compression",
+            Self::LastRelease => "last release",
             Self::Minio => "MinIO",
             Self::MinioCompressed => "MinIO with compression",
             Self::Seaweed => "SeaweedFS",
@@ -110,6 +114,7 @@ impl Program {
                 Some("puts have no erasure coding".into())
             }
             Self::Kvfs | Self::KvfsUncompressed | Self::Bare => None,
+            Self::LastRelease => last_release().err().map(|error| error.to_string()),
             Self::Minio | Self::MinioCompressed => Need::Program("minio").missing(),
             Self::Seaweed => Need::Program("weed").missing(),
             Self::Garage => Need::Program("garage").missing(),
@@ -204,8 +209,9 @@ impl Store {
             store.make_certificate().await?;
         }
         match program {
-            Program::Kvfs | Program::KvfsUncompressed => {
+            Program::Kvfs | Program::KvfsUncompressed | Program::LastRelease => {
                 let shape = Shape {
+                    is_last_release: program == Program::LastRelease,
                     servers: setup.servers(),
                     disks: if setup.is_coded() { 2 } else { 0 },
                     settings: match setup {
@@ -456,7 +462,12 @@ impl Store {
             variables.push(("LD_PRELOAD", &library));
         }
 
-        let program = std::path::absolute(binary()?)?.display().to_string();
+        let program = if shape.is_last_release {
+            last_release()?
+        } else {
+            binary()?
+        };
+        let program = std::path::absolute(program)?.display().to_string();
         for (nth, (own, reached)) in own.iter().zip(&reached).enumerate() {
             let (port, tls) = (self.s3_port()?, self.with_tls("--tls-dir tls"));
             let mut arguments = format!(
@@ -630,4 +641,9 @@ impl Store {
 pub fn kib_of(text: &str, label: &str) -> Option<f64> {
     let line = text.lines().find_map(|line| line.strip_prefix(label))?;
     line.split_whitespace().next()?.parse().ok()
+}
+
+fn last_release() -> Result<PathBuf> {
+    let path = std::env::var_os("KVFS_LAST_RELEASE_BIN");
+    Ok(path.context("needs KVFS_LAST_RELEASE_BIN")?.into())
 }

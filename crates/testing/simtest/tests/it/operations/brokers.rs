@@ -198,7 +198,7 @@ fn only_the_administrator_chooses_an_address() {
         };
         let created = alice
             .s3()
-            .send_request(Method::PUT, bucket, HeaderMap::new(), "".into());
+            .send_request(Method::PUT, bucket, HeaderMap::new(), "");
         created.await.unwrap();
 
         let (admin, new) = (alice.signed_admin(), new_target("kafka://other.test/t"));
@@ -366,7 +366,7 @@ async fn set_rule(client: &ServerClient, bucket: &str, arn: &str) -> Result<(), 
     };
     let sent = client
         .s3()
-        .send_request(Method::PUT, path, HeaderMap::new(), rules.into());
+        .send_request(Method::PUT, path, HeaderMap::new(), rules);
     sent.await.map(drop).map_err(|error| error.to_string())
 }
 

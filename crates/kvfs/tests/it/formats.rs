@@ -53,7 +53,8 @@ fn opens_what_each_format_has_written() {
     }
 
     let newest = format!("5-level-{}", domain::level::LEVEL);
-    for name in [FIRST, "5-dfe7f11", "5-compressing-rewrite", &newest] {
+    let special = ["5-dfe7f11", "5-compressing-rewrite", "5-brokers"];
+    for name in [FIRST, &newest].into_iter().chain(special) {
         assert!(
             Path::new(STORES).join(name).join(responses::FILE).exists(),
             "the store {name} is missing: see \"Stored formats\" in CONTRIBUTING.md"

@@ -106,7 +106,11 @@ pub(crate) fn arn_of(target: &Target, region: &str) -> Option<String> {
 
 /// Returns the step that sends the events of MinIO's target through a bridge.
 pub(crate) fn bridge_advice(kind: &str, id: &str) -> String {
-    let id = id.escape_debug();
+    if !domain::secret::is_key_name(&format!("{kind}-{id}")) {
+        return "give it an id of letters and digits, add a webhook that forwards the events with \
+                `kvfs target add KIND-ID URL`"
+            .into();
+    }
     format!(
         "add a webhook that forwards the events with `kvfs target add {kind}-{id} URL`, which the \
          ARN arn:minio:sqs::{id}:{kind} then names"

@@ -42,7 +42,8 @@ def variables(kind, name, **settings):
 
 
 def targets(server):
-    return {it["name"]: it["url"] for it in json.loads(server.kvfs("target", "ls", "--output", "json")[1])}
+    listed = json.loads(server.kvfs("target", "list", "--output", "json")[1])
+    return {it["name"]: it["url"] for it in listed["targets"]}
 
 
 def subscribe(store, name):

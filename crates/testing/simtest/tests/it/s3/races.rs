@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::failover::{Gateway, start_cluster};
 use super::forks::CLIENT_KEY;
-use super::{Run, add_users, element_text, leader_of, secret};
+use super::{Run, add_users, element_text, key_settings, leader_of, secret};
 use crate::support::{MS, pass, with_calls};
 
 const TAGS: &str = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";
@@ -283,10 +283,11 @@ struct Race {
 /// `docs` exists at the start of each attempt.
 fn in_each_gap(attempt: impl AsyncFn(&Race)) {
     on_one_thread(async {
-        let options = Options {
+        let mut options = Options {
             gateways: 2,
             ..with_calls()
         };
+        options.objects.keys = Some(key_settings(7));
         let cluster = crate::support::start(options).await;
         add_users(&cluster).await;
         let mut race = Race {

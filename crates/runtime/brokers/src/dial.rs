@@ -39,12 +39,20 @@ impl Dialer {
         let address = host.to_string();
         let connected = self.connect(&address).await;
         connected.map_err(|error| {
+            // On a port without TLS, Kafka closes the connection and sends nothing.
+            let is_closed = matches!(
+                error.kind(),
+                io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset
+            );
             let error = error.to_string();
             let reason = match TlsProblem::parse_reported(&error) {
                 Some(TlsProblem::NoTls) => "it does not speak TLS on this port",
                 Some(TlsProblem::UnknownCa | TlsProblem::UnknownOutsideCa) => {
                     "its certificate is refused: no trusted CA has signed it; give the target its \
                      own CA, or set KVFS_WEBHOOK_CA_FILE"
+                }
+                None if is_closed && self.broker.address.has_tls() => {
+                    "it ends the TLS handshake without a reason; check whether the port expects TLS"
                 }
                 None => &error,
             };

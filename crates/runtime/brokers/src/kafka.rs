@@ -21,7 +21,7 @@ use api::broker::{HostPort, KafkaAddress};
 use bootstrap::SystemClock;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::link::{Link, not_kafka};
 use self::messages::{Code, METADATA, Metadata, PRODUCE};
@@ -43,6 +43,11 @@ const MAX_ATTEMPTS: u32 = 16;
 /// A batch takes no further message above this size. Kafka accepts 1 MiB by default.
 const BATCH_BYTES: usize = 256 << 10;
 
+/// A test connects to at most this many of the brokers that Kafka names. Each gets less time than
+/// the whole test, so that the error can name a broker that hangs.
+const MAX_TESTED: usize = 32;
+const REACH_WITHIN: Duration = Duration::from_secs(5);
+
 /// Publishes jobs until the queue has been idle for a while.
 pub(crate) async fn run(dialer: Dialer, address: KafkaAddress, mut jobs: Jobs) {
     let mut producer = Producer {
@@ -63,14 +68,22 @@ pub(crate) async fn run(dialer: Dialer, address: KafkaAddress, mut jobs: Jobs) {
 }
 
 /// Logs in and asks for the topic. A missing topic is no error, because a publish may create it.
+/// Then logs in to the other brokers that Kafka names, because each of them can become a leader.
 pub(crate) async fn test(dialer: &Dialer, address: &KafkaAddress) -> Result<(), String> {
     let cluster = Cluster { dialer, address };
-    let metadata = cluster.metadata(&mut BTreeMap::new(), false).await?;
-    if metadata.code == Code::NONE || metadata.code.needs_metadata() {
-        Ok(())
-    } else {
-        Err(metadata.code.describe())
+    let mut links = BTreeMap::new();
+    let metadata = cluster.metadata(&mut links, false).await?;
+    if metadata.code != Code::NONE && !metadata.code.needs_metadata() {
+        return Err(metadata.code.describe());
     }
+
+    let mut attempts = Vec::new();
+    for host in metadata.brokers.values().take(MAX_TESTED) {
+        if !links.contains_key(host) {
+            attempts.push(cluster.reach(host));
+        }
+    }
+    join_all(attempts).await.into_iter().collect()
 }
 
 /// A job, and how often it has failed.
@@ -283,6 +296,20 @@ impl Cluster<'_> {
             }
         }
         Err(first_error.unwrap_or_else(|| "the target names no broker".to_owned()))
+    }
+
+    /// Logs in to a broker that Kafka has named, and closes the connection.
+    async fn reach(self, host: &HostPort) -> Result<(), String> {
+        let open = Link::open(self.dialer, host, self.address.sasl);
+        let why = match timeout(REACH_WITHIN, open).await {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(why)) => why,
+            Err(_) => "that broker does not respond".to_owned(),
+        };
+        let host = self.dialer.quote(host.to_string().as_bytes());
+        Err(format!(
+            "Kafka names {host} in its advertised.listeners, but {why}"
+        ))
     }
 
     async fn ask(self, link: &mut Link, may_create: bool) -> Result<Metadata, String> {

@@ -100,6 +100,19 @@ async fn tls_never_falls_back_to_plain_text() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_port_that_closes_during_the_handshake_may_not_expect_tls() {
+    for url in SECURE {
+        let mut rig = Rig::new(url);
+        rig.broker.ca = Some(authority("b").0);
+        let call = rig.publish("a");
+        let mut stream = rig.accept("b:1").await;
+        stream.read_u8().await.unwrap();
+        drop(stream);
+        assert_fails(call, "whether the port expects TLS").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_certificate_is_checked_and_a_targets_own_ca_replaces_the_usual_one() {
     let (good, server) = authority("b");
     let (other, misnamed) = authority("elsewhere");

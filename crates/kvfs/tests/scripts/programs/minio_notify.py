@@ -91,6 +91,7 @@ def from_variables():
         arns = json.loads(admin(store, "GET info")[1])["sqsARN"]
         assert arns == ["arn:minio:sqs::1:amqp", "arn:minio:sqs::_:kafka"], arns
         expected = ["…_LAX. kvfs always verifies", "…_A+B. The name", "…_BAD. The setting url", "target add nats-1 URL"]
+        expected += ["percent-encoded. Correct the variables", "Kafka and AMQP. To use a bridge"]
         until(lambda: all(it in server.kvfs("status")[1] for it in expected))
         assert "REDIS" not in server.output() and "without MINIO_NOTIFY_KAFKA_ENABLE_IDLE=on" in server.output()
         assert [subscribe(store, it) for it in ("1:nats", "LAX:kafka", "_:kafka", "1:amqp")] == [400, 400, 200, 200]

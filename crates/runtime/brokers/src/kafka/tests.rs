@@ -291,8 +291,26 @@ async fn a_test_logs_in_and_creates_no_topic() {
     peer.respond(&authenticated(0, "", "")).await;
     assert_eq!(peer.expect(METADATA).await, b"\0\0\0\x01\0\x01t\0");
     peer.respond(&metadata(3, &[])).await;
+    let mut named = Peer::accept(&mut rig, "k1:1").await;
+    named.handshake("PLAIN").await;
+    named.expect(SASL_AUTHENTICATE).await;
+    named.respond(&authenticated(0, "", "")).await;
     assert_succeeds(call).await;
     peer.assert_closed().await;
+    named.assert_closed().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_test_names_an_advertised_broker_that_does_not_respond() {
+    let mut rig = Rig::with_login(URL);
+    let call = rig.test();
+    let mut peer = Peer::accept(&mut rig, "k0:1").await;
+    peer.handshake("PLAIN").await;
+    peer.expect(SASL_AUTHENTICATE).await;
+    peer.respond(&authenticated(0, "", "")).await;
+    peer.describe(0, &[1]).await;
+    let _frozen = rig.accept("k1:1").await;
+    assert_fails(call, "k1:1 in its advertised.listeners").await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -175,6 +175,11 @@ impl Entry {
                  {reason} Correct or remove the variables, and restart this server",
                 target.name
             ),
+            None if !BRIDGED.contains(&self.kind) => format!(
+                "no events are sent to the broker in {variables}. {reason} Correct the variables, \
+                 or {}. Then restart this server",
+                bridge_advice(self.kind, &self.id)
+            ),
             None => format!(
                 "no events are sent to the broker in {variables}. {reason} To use a bridge, {}, \
                  and restart this server to end this warning",

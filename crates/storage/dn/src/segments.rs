@@ -72,6 +72,9 @@ const LAST_BATCHES: usize = 256;
 /// Name of the *spare* file, which is filled with zeros in advance and becomes the next segment.
 const SPARE: &str = "spare";
 
+/// Name of the spare file while it is being filled.
+const NEW_SPARE: &str = "spare.new";
+
 /// Sizes of segments in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct SegmentSizes {
@@ -216,8 +219,10 @@ impl Segments {
         let names = self.list_names().map_err(DiskError::Io)?;
         let numbers = numbers_in(&names);
         let names = BTreeSet::from_iter(names);
-        if names.contains(NEW_SUMMARY) {
-            remove(disk, &dir.join(NEW_SUMMARY)).map_err(DiskError::Io)?;
+        for unfinished in [NEW_SPARE, NEW_SUMMARY] {
+            if names.contains(unfinished) {
+                remove(disk, &dir.join(unfinished)).map_err(DiskError::Io)?;
+            }
         }
         let is_open = |number: &&u32| !names.contains(&index_name(**number));
         let open: Vec<u32> = numbers.iter().filter(is_open).copied().collect();
@@ -611,7 +616,7 @@ impl Segments {
         if !self.has_space_for_spare(size).map_err(DiskError::Io)? {
             return Ok(());
         }
-        let (spare, new) = (self.dir.join(SPARE), self.dir.join("spare.new"));
+        let (spare, new) = (self.dir.join(SPARE), self.dir.join(NEW_SPARE));
         remove(&*self.disk, &new).map_err(DiskError::Io)?;
         let created = self.disk.create(&new).map(drop);
         let opened = created.and_then(|()| self.disk.open_for_blocks(&new));

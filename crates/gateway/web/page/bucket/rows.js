@@ -108,8 +108,11 @@ export class Rows {
    */
   #matches(entry, name) {
     if (!this.tag) return name.includes(this.filter.contains?.toLowerCase() ?? '');
+    // A folder's marker can have the tag. But deleting or moving that row would also affect files without the tag.
+    if (name.endsWith('/')) return false;
     if (entry.tags === undefined && !entry.isDeleted) this.hidden += 1;
-    return new URLSearchParams(entry.tags).get(this.tag.name) === this.tag.value;
+    // The name of a tag can contain `=` too, so compare the whole text.
+    return [...new URLSearchParams(entry.tags)].some(it => it.join('=') === this.tag);
   }
 
   /** Keeps the first folders and the first files in the order. The sort is stable, so equal values stay ordered by key. */
@@ -174,6 +177,5 @@ export function describe(rows) {
 
 /** Returns the tag in a search such as `tag:state=draft`. Without `tag:`, it is a name, which can also contain `=`. */
 function tagIn(search = '') {
-  const parts = /^tag: *([^=]+)=(.*)$/.exec(search);
-  return parts ? { name: parts[1], value: parts[2] } : undefined;
+  return /^tag: *([^=]+=.*)$/.exec(search)?.[1];
 }

@@ -52,6 +52,18 @@ export async function search({ tab, store, step }) {
     await tab.shows('.strip', /^0 matches in 1,204 names.*write tag:NAME=VALUE/);
   });
 
+  await step('deleting the matches of a tag spares the other files in a tagged folder', async () => {
+    await store.bucket('marked', { 'logs/kept': 'kept' });
+    const headers = { 'x-amz-tagging': 'a%3Db=c' };
+    for (const key of ['logs/', 'logs/old']) await store.ok('PUT', `/marked/${key}`, '', headers);
+    await tab.open('/buckets/marked/');
+    await find('tag:a=b=c');
+    await tab.shows('.strip', /^1 match in 3 names/);
+    await tab.dialog(['Select all', 'Delete the selection']);
+    await tab.ended(/Deleted 1 file/);
+    assert.equal(await store.ok('GET', '/marked/logs/kept'), 'kept');
+  });
+
   await step('the search says that tags are hidden from a user', async () => {
     const Statement = [
       { Effect: 'Allow', Action: 's3:*', Resource: ['arn:aws:s3:::found', 'arn:aws:s3:::found/*'] },

@@ -9,6 +9,7 @@ import subprocess
 import threading
 import time
 import urllib.parse
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -206,6 +207,22 @@ def flags_are_checked_and_only_list(b):
         for flag in ["--tag state=new", "--meta state=new", "--sort newest", "--limit 1"]:
             run(f"{command} {flag}", flag.split()[0], code=2)
     assert keys(b) == ["a", "d/b", "untagged"]
+
+
+@check
+def unusual_names_and_encodings_are_found(b):
+    S3.put_object(Bucket=b, Key="tagged", Tagging="a%3Db=c")
+    assert run(f"ls {b} --tag a=b=c").split() == ["tagged"]
+
+    # boto3 refuses metadata that is not ASCII, so these uploads are anonymous.
+    statement = dict(Effect="Allow", Principal="*", Action="s3:PutObject", Resource=f"arn:aws:s3:::{b}/*")
+    S3.put_bucket_policy(Bucket=b, Policy=json.dumps(dict(Version="2012-10-17", Statement=[statement])))
+    encodings = ["latin-1", "utf-8"]
+    for encoding in encodings:
+        headers = {"x-amz-meta-city": "Köln".encode(encoding)}
+        request = urllib.request.Request(f"{STORE.url}/{b}/{encoding}", b"", headers, method="PUT")
+        urllib.request.urlopen(request).close()
+    assert run(f"ls {b} --meta city=Köln").split() == encodings
 
 
 @contextlib.contextmanager

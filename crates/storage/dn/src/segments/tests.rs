@@ -304,6 +304,17 @@ fn index_is_the_same_after_a_restart() {
 }
 
 #[test]
+fn restart_removes_an_unfinished_spare() {
+    let disk = SimDisk::new(1);
+    drop(start(&disk, 1).unwrap());
+    let unfinished = Path::new("/segments/spare.new");
+    drop(disk.create(unfinished).unwrap());
+
+    start(&disk, 2).unwrap();
+    assert!(!disk.exists(unfinished));
+}
+
+#[test]
 fn restart_prepares_little_space() {
     let disk = SimDisk::new(1);
     let segments = start(&disk, 1).unwrap();

@@ -101,7 +101,7 @@ impl Search {
         let mut verdict = Verdict::Match;
         for (wanted, found) in [(&self.tag, &labels.tags), (&self.meta, &labels.metadata)] {
             match found {
-                Some(found) if !wanted.iter().all(|label| found.contains(label)) => {
+                Some(found) if !wanted.iter().all(|label| has_label(found, label)) => {
                     return Verdict::Mismatch;
                 }
                 None if !wanted.is_empty() => verdict = Verdict::Hidden,
@@ -173,6 +173,14 @@ impl Search {
              is `*` in --name. To search for several patterns, run the command once for each"
         ))
     }
+}
+
+/// Returns whether one of `labels` reads like `wanted` in the form `NAME=VALUE`. The name of a tag
+/// can contain `=` too, so an argument does not show where the name ends.
+fn has_label(labels: &[Label], wanted: &Label) -> bool {
+    let text = |(name, value): &Label| format!("{name}={value}");
+    let wanted = text(wanted);
+    labels.iter().any(|label| text(label) == wanted)
 }
 
 fn tag(text: &str) -> Result<Label, &'static str> {

@@ -91,7 +91,9 @@ pub(in crate::service) fn write(
                     continue;
                 }
                 if let Some(name) = element_name(name) {
-                    xml.text(&name, String::from_utf8_lossy(&headers::bytes(value)));
+                    // Bytes that are not UTF-8 are probably Latin-1, as the stored text has them.
+                    let bytes = headers::bytes(value);
+                    xml.text(&name, str::from_utf8(&bytes).unwrap_or(value));
                 }
             }
             let is_authorized = |action| call.is_authorized(bucket, action, None, target);

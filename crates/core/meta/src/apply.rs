@@ -88,7 +88,10 @@ pub fn apply_placed(
         replies.push(machine.execute(command)?);
     }
 
-    if known.unwrap_or_default() != machine.totals {
+    // Without the row, each entry counts all objects. So it is written even if they are all empty,
+    // and the totals are still zero.
+    let lacks_row = known.is_none() && totals::has_versions(&*machine.tables)?;
+    if lacks_row || known.unwrap_or_default() != machine.totals {
         let totals = machine.totals.clone();
         let written = machine.put(Table::Cluster, keys::TOTALS, &totals);
         written.map_err(CommandError::fatal)?;

@@ -64,6 +64,16 @@ pub fn totals(tables: &dyn Tables) -> Result<TotalsRow, StorageError> {
     }
 }
 
+/// Returns whether [`count`] would have to read any version of an object.
+pub(crate) fn has_versions(tables: &dyn Tables) -> Result<bool, StorageError> {
+    for table in [Table::Objects, Table::History] {
+        if !tables.scan(table, &[], &[], 1)?.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Computes the totals from a scan of all rows.
 pub fn count(tables: &dyn Tables) -> Result<TotalsRow, StorageError> {
     let mut totals = TotalsRow::default();

@@ -341,6 +341,14 @@ pub(crate) fn put(key: &str, body: NewBody, size: usize) -> Change {
 }
 
 #[test]
+fn totals_are_stored_even_if_all_objects_are_empty() {
+    let mut cluster = Cluster::new();
+    cluster.put("k", b"").unwrap();
+    let row = cluster.tables.get(Table::Cluster, meta::keys::TOTALS);
+    assert!(row.unwrap().is_some(), "each entry would scan all objects");
+}
+
+#[test]
 fn duplicate_request_is_applied_once() {
     let mut cluster = Cluster::new();
     let first = cluster.put("k", b"ab");

@@ -16,11 +16,13 @@
 //!
 //! [`replication`] runs inside a gateway, and copies buckets to other sites as they change.
 //! [`files`] uses the same lists, retries and multipart uploads for local directories.
+//! [`equality`] decides when two settings of a bucket are equal.
 
 mod bucket;
 mod content;
 mod encryption;
 mod encryption_choice;
+pub mod equality;
 mod error;
 pub mod files;
 mod headers;

@@ -7,14 +7,18 @@
 
 mod protections;
 
+use std::fmt::Debug;
+
 use bytes::Bytes;
 use client::ErrorCode;
 use http::Method;
 use s3::access::lock::BucketLock;
+use s3::wire::website::Website;
 use s3::wire::xml::Element;
 use s3::wire::{cors, documents, lifecycle};
 use serde_json::Value;
 
+use crate::equality::{NormalForm, PolicyDocument};
 use crate::error::{Result, TransferError};
 use crate::job::{Job, Scope, Skipped, Transfer};
 use crate::listing::Listing;
@@ -34,7 +38,7 @@ struct Setting {
     name: &'static str,
     subresource: &'static str,
     skipped: (Skipped, &'static str),
-    /// Returns a canonical form of a document, for comparisons. Empty if the document sets nothing.
+    /// Returns the [`NormalForm`] of a document as a text. Empty if the document sets nothing.
     meaning: fn(&[u8]) -> s3::wire::error::Result<String>,
 }
 
@@ -42,7 +46,12 @@ const LOCK: Setting = Setting {
     name: "object lock",
     subresource: "object-lock",
     skipped: (Skipped::Locks, "locks"),
-    meaning: |text| Ok(format!("{:?}", BucketLock::parse(text)?.default)),
+    meaning: |text| {
+        Ok(format!(
+            "{:?}",
+            BucketLock::parse(text)?.normal_form().default
+        ))
+    },
 };
 
 const POLICY: Setting = Setting {
@@ -56,7 +65,7 @@ const WEBSITE: Setting = Setting {
     name: "website",
     subresource: "website",
     skipped: (Skipped::Website, "website"),
-    meaning: |text| Ok(s3::wire::website::Website::parse(text)?.document()),
+    meaning: |text| Website::parse(text).map(normal_text),
 };
 
 /// The settings that are copied after the objects, because a policy or a lifecycle rule could
@@ -65,10 +74,10 @@ const WEBSITE: Setting = Setting {
 const LATER: [Setting; 4] = [
     Setting { name: "tags", subresource: "tagging", skipped: (Skipped::Tags, "tags"), meaning: tags },
     Setting { name: "CORS rules", subresource: "cors", skipped: (Skipped::Cors, "cors"),
-        meaning: |text| Ok(format!("{:?}", cors::parse(text)?)) },
+        meaning: |text| cors::parse(text).map(normal_text) },
     Setting { name: "lifecycle rules", subresource: "lifecycle",
         skipped: (Skipped::Lifecycle, "lifecycle"),
-        meaning: |text| Ok(format!("{:?}", lifecycle::parse(text)?)) },
+        meaning: |text| lifecycle::parse(text).map(normal_text) },
     POLICY,
 ];
 
@@ -521,26 +530,17 @@ fn document(response: Result<Bytes>) -> Result<Option<Bytes>> {
     }
 }
 
+fn normal_text(setting: impl NormalForm + Debug) -> String {
+    format!("{:?}", setting.normal_form())
+}
+
 fn tags(text: &[u8]) -> s3::wire::error::Result<String> {
-    let mut tags = documents::tags(text, usize::MAX)?;
-    tags.sort();
+    let tags = documents::tags(text, usize::MAX)?.normal_form();
     Ok(tags.iter().map(|tag| format!("{tag:?}")).collect())
 }
 
 fn policy(text: &[u8]) -> s3::wire::error::Result<String> {
-    // Sort the lists, because MinIO returns them in a different order each time.
-    fn sort(value: &mut Value) {
-        match value {
-            Value::Array(items) => {
-                items.iter_mut().for_each(sort);
-                items.sort_by_key(Value::to_string);
-            }
-            Value::Object(fields) => fields.values_mut().for_each(sort),
-            _ => {}
-        }
-    }
-    let value = serde_json::from_slice(text);
-    let mut value = value.map_err(|_| s3::wire::error::Code::MalformedPolicy)?;
-    sort(&mut value);
-    Ok(value.to_string())
+    let policy = serde_json::from_slice(text);
+    let policy = policy.map_err(|_| s3::wire::error::Code::MalformedPolicy)?;
+    Ok(normal_text(PolicyDocument(policy)))
 }

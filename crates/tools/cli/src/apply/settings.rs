@@ -1,5 +1,5 @@
 //! Plans the changes to a bucket's S3 settings for `kvfs apply`, in an order that the store
-//! accepts.
+//! accepts. [`transfer::equality`] decides whether a setting is already as the file wants it.
 
 use anyhow::{Result, bail};
 use domain::encryption::BucketEncryption;
@@ -7,7 +7,9 @@ use s3::access::lock::Mode;
 use s3::access::{Ownership, PublicAccess};
 use s3::wire::encryption::{Blocked, Configuration};
 use s3::wire::lifecycle::{Expire, Rule};
+use s3::wire::notification;
 use s3::wire::xml::{NAMESPACE, XmlWriter};
+use transfer::equality::{NormalForm, are_equal, blocks_client_keys, has_minio_form, is_versioned};
 
 use super::file::Bucket;
 use super::values::{Limit, Notify, Site};
@@ -67,7 +69,7 @@ impl Planner<'_> {
         let Some(is_enabled) = self.wanted.versions else {
             return Ok(None);
         };
-        let differs = is_enabled != (self.settings.versioning().await? == "Enabled");
+        let differs = is_enabled != is_versioned(&self.settings.versioning().await?);
         let change = Change::Versioning { is_enabled };
         Ok(differs.then(|| self.step("versioning", &switch(is_enabled), change)))
     }
@@ -85,12 +87,12 @@ impl Planner<'_> {
             ),
             _ => return Ok(None),
         };
-        let value = words::lock(new);
-        if old.map(words::lock).as_ref() == Some(&value) {
+        if are_equal(&old, &Some(new)) {
             return Ok(None);
         }
 
         let name = self.name;
+        let value = words::lock(new);
         let loss = if new.default.is_some_and(|new| new.mode == Mode::Compliance) {
             Some(format!(
                 "lock new versions in {name} for {value}, so that not even root can delete them"
@@ -121,7 +123,7 @@ impl Planner<'_> {
             }
             _ => (None, switch(false)),
         };
-        let differs = old.as_ref().map(words::encryption) != new.as_ref().map(words::encryption);
+        let differs = !are_equal(&old, &new);
         Ok(differs.then(|| self.step("encryption", &value, Change::Encryption(new))))
     }
 
@@ -129,7 +131,7 @@ impl Planner<'_> {
         let Some(blocks) = self.wanted.block_sse_c else {
             return Ok(None);
         };
-        let old = self.settings.encryption_settings().await?.blocked;
+        let old = self.settings.encryption_settings().await?;
         let blocked = if blocks {
             Blocked::ClientKeys
         } else {
@@ -142,7 +144,7 @@ impl Planner<'_> {
             blocked: Some(blocked),
         };
         let change = Change::Document("encryption", new.document());
-        let differs = blocked != old.unwrap_or(Blocked::Nothing);
+        let differs = blocks != blocks_client_keys(&old);
         Ok(differs.then(|| self.step("block of SSE-C", &switch(blocks), change)))
     }
 
@@ -191,6 +193,8 @@ impl Planner<'_> {
             Limit::Removed => None,
             Limit::Set(policy) => Some(policy.text.clone()),
         };
+        // Compare the texts, not their normal forms. The store returns a policy as it was written,
+        // and only the store checks that the new text is valid.
         if new == self.settings.policy().await? && !self.renews_policy {
             return Ok(None);
         }
@@ -211,7 +215,7 @@ impl Planner<'_> {
         let document = XmlWriter::document("AccessControlPolicy", NAMESPACE, |xml| new.write(xml));
         let change = Change::Document("acl", Some(document));
         let grants = words::acl(&new);
-        Ok((grants != words::acl(&old)).then(|| self.step("ACL grants", &grants, change)))
+        Ok((!are_equal(&old, &new)).then(|| self.step("ACL grants", &grants, change)))
     }
 
     async fn website(&self) -> Result<Option<Step>> {
@@ -224,7 +228,8 @@ impl Planner<'_> {
             _ => self.wanted.website_in_file.clone(),
         };
         let parts = new.as_ref().map(words::website).unwrap_or_default();
-        Ok((new != old).then(|| self.step("website", &parts, Change::Website(new))))
+        let differs = !are_equal(&old, &new);
+        Ok(differs.then(|| self.step("website", &parts, Change::Website(new))))
     }
 
     async fn cors(&self) -> Result<Option<Step>> {
@@ -232,7 +237,7 @@ impl Planner<'_> {
             return Ok(None);
         };
         let rules = words::cors(new);
-        let differs = rules != words::cors(&self.settings.cors().await?);
+        let differs = !are_equal(&self.settings.cors().await?, new);
         Ok(differs.then(|| self.step("CORS rules", &rules, Change::Cors(new.clone()))))
     }
 
@@ -243,7 +248,7 @@ impl Planner<'_> {
         let new = Vec::from_iter(wanted.clone());
         let document = (!new.is_empty()).then(|| Settings::tags_document(&new));
         let tags = words::tags(&new);
-        let differs = tags != words::tags(&self.settings.tags().await?);
+        let differs = !are_equal(&self.settings.tags().await?, &new);
         Ok(differs.then(|| self.step("tags", &tags, Change::Document("tagging", document))))
     }
 
@@ -253,7 +258,9 @@ impl Planner<'_> {
         };
         let new = Notify::rules(wanted)?;
         let rules = words::notifications(&new);
-        let differs = rules != words::notifications(&self.settings.notifications().await?);
+        let mut old = self.settings.notifications().await?;
+        old.iter_mut().for_each(ignore_minio_form);
+        let differs = !are_equal(&old, &new);
         Ok(differs.then(|| self.step("notifications", &rules, Change::Notifications(new))))
     }
 
@@ -265,14 +272,16 @@ impl Planner<'_> {
         }
         let old = self.settings.lifecycle().await?;
         let new = match &wanted.lifecycle_rules {
-            Some(all) => Some(all.clone()).filter(|all| *all != old),
+            Some(all) => all.clone(),
             None => with_rule(old.clone(), wanted),
         };
-        let Some(new) = new else {
+        if are_equal(&old, &new) {
             return Ok(None);
-        };
+        }
 
-        let added = new.iter().filter(|rule| !old.contains(rule));
+        let old = old.normal_form();
+        let is_added = |rule: &&Rule| !old.contains(&(*rule).clone().normal_form());
+        let added = new.iter().filter(is_added);
         let deleting = added.filter(|rule| rule.deletes_versions());
         let deleting: Vec<_> = deleting.map(|rule| describe(self.name, rule)).collect();
         let loss = (!deleting.is_empty())
@@ -294,15 +303,24 @@ fn switch(is_on: bool) -> [String; 1] {
     [if is_on { "on" } else { "off" }.into()]
 }
 
-/// Changes the lifecycle rule for the whole bucket. Returns `None` if that rule is already as
-/// wanted.
-fn with_rule(mut rules: Vec<Rule>, wanted: &Bucket) -> Option<Vec<Rule>> {
+/// Lets a stored rule in MinIO's form count as a rule of the file. The file cannot name that form,
+/// and replacing the rule would change the events that its receiver gets. A rule with a wildcard
+/// keeps its form, because the same filter in the file selects other keys.
+fn ignore_minio_form(rule: &mut notification::Rule) {
+    let has_wildcard = rule.prefix.contains(['*', '?']) || rule.suffix.contains(['*', '?']);
+    if has_minio_form(rule) && !has_wildcard {
+        rule.arn.clear();
+    }
+}
+
+/// Changes the lifecycle rule for the whole bucket, and keeps all other rules.
+fn with_rule(mut rules: Vec<Rule>, wanted: &Bucket) -> Vec<Rule> {
     let id = rule_id("");
     let old = rules
         .iter()
         .position(|rule| rule.id == id)
         .map(|at| rules.remove(at));
-    let mut rule = old.clone().unwrap_or_default();
+    let mut rule = old.unwrap_or_default();
     rule.id = id;
     // Only setting a number of days enables the rule. Removing one action from a disabled rule must
     // not activate its other action.
@@ -319,9 +337,6 @@ fn with_rule(mut rules: Vec<Rule>, wanted: &Bucket) -> Option<Vec<Rule>> {
         rule.keep_versions = 0;
     }
     let new = Some(rule).filter(|rule| rule.deletes_versions() || rule.uploads.is_some());
-    if old == new {
-        return None;
-    }
     rules.extend(new);
-    Some(rules)
+    rules
 }

@@ -1,7 +1,8 @@
 //! Describes the settings of a bucket, for the plan of `kvfs apply` and for `kvfs compare`.
 //!
-//! Two settings get the same description exactly if they have the same effect. So the descriptions
-//! leave out ids and spellings, and are sorted wherever the order has no meaning.
+//! The descriptions leave out ids and spellings, and are sorted wherever the order has no meaning.
+//! Different S3 settings can get the same description, so compare them with
+//! [`transfer::equality`].
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use s3::access::acl::{Acl, Grantee};
 use s3::access::lock::BucketLock;
 use s3::wire::website::{Redirect, Website};
 use s3::wire::{cors, notification};
+use transfer::equality::has_minio_form;
 
 /// Returns a size with its unit, or in bytes if the unit would round it.
 pub fn exact_size(bytes: u64) -> String {
@@ -50,14 +52,14 @@ pub fn public_access(block: PublicAccess) -> Vec<String> {
     set.map(|(_, name)| name.into()).collect()
 }
 
-/// Returns the rules in their order, because the first rule that matches applies.
+/// Returns the rules and their origins in their order, because the first match applies.
 pub fn cors(rules: &[cors::Rule]) -> Vec<String> {
     let describe = |rule: &cors::Rule| {
-        let list = |texts: &[String]| sorted(texts.iter().cloned()).join(", ");
+        let methods = sorted(rule.methods.iter().cloned()).join(", ");
         let headers = |names: &[String]| {
             sorted(names.iter().map(|name| name.to_ascii_lowercase())).join(", ")
         };
-        let mut text = format!("{} from {}", list(&rule.methods), list(&rule.origins));
+        let mut text = format!("{methods} from {}", rule.origins.join(", "));
         if !rule.headers.is_empty() {
             text += &format!(" with the headers {}", headers(&rule.headers));
         }
@@ -114,7 +116,12 @@ pub fn notifications(rules: &[notification::Rule]) -> Vec<String> {
     sorted(rules.iter().map(|rule| {
         let events = sorted(rule.events.iter().cloned()).join(", ");
         let keys = format!("{}*{}", rule.prefix, rule.suffix);
-        format!("{events} of {keys} for the target {}", rule.target)
+        let form = if has_minio_form(rule) {
+            ", in MinIO's form"
+        } else {
+            ""
+        };
+        format!("{events} of {keys} for the target {}{form}", rule.target)
     }))
 }
 

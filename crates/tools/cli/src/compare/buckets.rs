@@ -1,5 +1,7 @@
 //! Reads the buckets of one store and their settings into an *inventory*, which `kvfs compare`
-//! compares with that of another store.
+//! compares with that of another store. [`transfer::equality`] decides which settings are equal.
+
+use std::fmt::Debug;
 
 use anyhow::Result;
 use api::compression::WhichCompression;
@@ -10,11 +12,11 @@ use api::usage::{BucketUsage, QuotaJson, UsageQuery};
 use client::{HttpAdmin, S3};
 use domain::BucketName;
 use futures_util::{StreamExt, stream};
-use s3::wire::encryption::Blocked;
-use s3::wire::lifecycle;
+use transfer::equality::{NormalForm, blocks_client_keys, is_versioned, rules_in_force};
 
-use super::inventory::{CONCURRENCY, Fields, Inventory, Item, Kind, Value, unordered, value_of};
+use super::inventory::{CONCURRENCY, Fields, Inventory, Item, Kind, Value, value_of};
 use super::policy::Statements;
+use crate::bucket::lifecycle::describe;
 use crate::bucket_settings::{Settings, words};
 use crate::session::Session;
 
@@ -104,58 +106,69 @@ async fn visible_buckets(admin: &HttpAdmin, account: &str) -> Result<Vec<String>
 async fn settings(s3: &S3, admin: &HttpAdmin, name: &str) -> Vec<Read> {
     let bucket = Settings::of(s3, name);
     let versions = bucket.versioning().await;
-    let versions = versions.map(|state| [if state == "Enabled" { "on" } else { "off" }]);
+    let versions = versions.map(|state| [if is_versioned(&state) { "on" } else { "off" }]);
     let policy = bucket.policy().await;
     let policy = policy.map(|text| Statements::of(&text.unwrap_or_default()).into_value());
-    let acl = bucket.acl().await.map(|acl| words::acl(&acl));
+    let acl = bucket.acl().await.map(|acl| compared(acl, words::acl));
     let block = bucket.public_access().await.map(words::public_access);
     let ownership = bucket.ownership().await;
     let ownership = ownership.map(|ownership| ownership.map(|ownership| ownership.name()));
-    let lifecycle = bucket.lifecycle().await;
-    let cors = bucket.cors().await.map(|rules| words::cors(&rules));
+    let lifecycle = bucket.lifecycle().await.map(rules_in_force);
+    let lifecycle = lifecycle.map(|rules| {
+        compared(rules, |rules| {
+            rules.iter().map(|rule| describe(name, rule)).collect()
+        })
+    });
+    let cors = bucket.cors().await;
+    let cors = cors.map(|rules| compared(rules, |rules| words::cors(rules)));
     let encryption = bucket.encryption().await;
-    let encryption = encryption.map(|default| default.as_ref().map(words::encryption));
+    let encryption = encryption.map(|default| {
+        compared(default, |default| {
+            default.iter().map(words::encryption).collect()
+        })
+    });
     let blocked = bucket.encryption_settings().await;
-    let blocked = blocked.map(|settings| [settings.blocked == Some(Blocked::ClientKeys)]);
-    let lock = bucket.lock().await.map(|lock| lock.map(words::lock));
-    let tags = bucket.tags().await.map(|tags| words::tags(&tags));
+    let blocked = blocked.map(|settings| [blocks_client_keys(&settings)]);
+    let lock = bucket.lock().await;
+    let lock = lock.map(|lock| compared(lock, |lock| Vec::from_iter(lock.map(words::lock))));
+    let tags = bucket.tags().await;
+    let tags = tags.map(|tags| compared(tags, |tags| words::tags(tags)));
     let website = bucket.website().await;
-    let website = website.map(|site| site.as_ref().map(words::website).unwrap_or_default());
+    let website =
+        website.map(|site| compared(site, |site| site.iter().flat_map(words::website).collect()));
     let events = bucket.notifications().await;
-    let events = events.map(|rules| words::notifications(&rules));
+    let events = events.map(|rules| compared(rules, |rules| words::notifications(rules)));
 
     vec![
         ("versions", versions.map(value_of)),
         ("policy", policy),
-        ("acl", acl.map(value_of)),
+        ("acl", acl),
         ("block_public", block.map(value_of)),
         ("ownership", ownership.map(value_of)),
-        ("lifecycle", lifecycle.map(|all| rules_in_force(name, all))),
-        ("cors", cors.map(value_of)),
-        ("encrypt", encryption.map(value_of)),
+        ("lifecycle", lifecycle),
+        ("cors", cors),
+        ("encrypt", encryption),
         ("block_sse_c", blocked.map(value_of)),
-        ("lock", lock.map(value_of)),
-        ("tags", tags.map(value_of)),
-        ("website", website.map(value_of)),
-        ("notify", events.map(value_of)),
+        ("lock", lock),
+        ("tags", tags),
+        ("website", website),
+        ("notify", events),
         ("history", history(admin, name).await),
         ("compression", compression(admin, name).await),
     ]
 }
 
-/// Returns the enabled lifecycle rules, without their ids and the form of their documents.
-fn rules_in_force(bucket: &str, rules: Vec<lifecycle::Rule>) -> Value {
-    let mut items = Vec::new();
-    for mut rule in rules.into_iter().filter(|rule| rule.is_enabled) {
-        rule.id.clear();
-        rule.is_old_form = false;
-        rule.filter.tags.sort();
-        items.push(Item {
-            exact: format!("{rule:?}"),
-            shown: crate::bucket::lifecycle::describe(bucket, &rule),
-        });
-    }
-    unordered(items)
+/// Returns a value that is compared by the setting's normal form, and shown as the lines of
+/// `describe`. Only a setting that is not set may have no lines.
+fn compared<T: NormalForm + Debug>(setting: T, describe: impl Fn(&T) -> Vec<String>) -> Value {
+    let setting = setting.normal_form();
+    // The first item carries the whole normal form, so the other items need none.
+    let mut exact = format!("{setting:?}");
+    let item = |shown| Item {
+        exact: std::mem::take(&mut exact),
+        shown,
+    };
+    describe(&setting).into_iter().map(item).collect()
 }
 
 async fn history(admin: &HttpAdmin, bucket: &str) -> Result<Value> {

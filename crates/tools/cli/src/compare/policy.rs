@@ -1,12 +1,8 @@
-//! Converts the statements of policies to a normal form, so that equivalent policies compare as
-//! equal even if they are written differently.
-//!
-//! The normal form ignores white space, ids, the order of statements and values, the case of
-//! actions, and whether a single value stands in a list.
+//! Selects and describes the statements of policies that `kvfs compare` compares.
+//! [`transfer::equality`] decides which statements are equal.
 
-use std::collections::BTreeMap;
-
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
+use transfer::equality::statement_in_force;
 
 use super::inventory::{Item, Value, unordered};
 use crate::identities::iam::permissions::statements_in;
@@ -43,7 +39,7 @@ impl Statements {
                 self.allows_replication = true;
             } else {
                 self.items.push(Item {
-                    exact: normal_form(&statement).to_string(),
+                    exact: statement_in_force(&statement).to_string(),
                     shown: describe(&statement),
                 });
             }
@@ -71,32 +67,6 @@ fn is_for_replication(statement: &Json) -> bool {
         && !actions.is_empty()
         && actions.iter().all(is_known)
         && (actions.iter().any(is_replicating) || is_for_paired_buckets)
-}
-
-fn normal_form(statement: &Json) -> Json {
-    let mut fields = BTreeMap::new();
-    for (name, value) in statement.as_object().into_iter().flatten() {
-        let value = match name.as_str() {
-            "Sid" => continue,
-            "Action" | "NotAction" => sorted(&json!(lowercase(value))),
-            "Principal" if *value == "*" => json!({ "AWS": ["*"] }),
-            _ => sorted(value),
-        };
-        fields.insert(name, value);
-    }
-    json!(fields)
-}
-
-/// Sorts the fields of objects, and turns all other values into sorted lists.
-fn sorted(value: &Json) -> Json {
-    if let Json::Object(fields) = value {
-        let fields = fields.iter().map(|(name, value)| (name, sorted(value)));
-        return json!(BTreeMap::from_iter(fields));
-    }
-    let mut texts = texts(value);
-    texts.sort();
-    texts.dedup();
-    json!(texts)
 }
 
 /// Describes a statement. The values of its conditions are left out, because some of them serve as

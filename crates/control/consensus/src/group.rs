@@ -53,7 +53,7 @@ use crate::log::{Commits, Log};
 use crate::raft::leadership::{Leadership, quorum_timeout};
 use crate::raft::machine::Raft;
 use crate::raft::metrics;
-use crate::raft::rollback::{Followers, RollbackCause, RolledBack};
+use crate::raft::regression::{Followers, RegressionCause, RegressionMarker};
 use crate::raft::stall::{HANGS, successor};
 use crate::raft::transfer::Receiver;
 use crate::raft::transport::{Alone, Transport};
@@ -110,7 +110,7 @@ pub(crate) struct Inner {
     /// Held while a member is added.
     pub(crate) taking_in: tokio::sync::Mutex<()>,
     pub(crate) followers: Arc<Followers>,
-    pub(crate) rolled_back: RolledBack,
+    pub(crate) regression: RegressionMarker,
     pub(crate) receiver: Receiver,
     comparison: Arc<Comparison>,
     spools: Arc<Spools>,
@@ -262,7 +262,7 @@ impl Group {
             let lost = || ProposeError::OutcomeUnknown("the group is shutting down".into());
             match self.unless_it_hangs(reply).await {
                 // This member may already have saved its tables, without the change.
-                Some(Ok(Ok(_))) if self.inner.rolled_back.is_withdrawing() => Err(
+                Some(Ok(Ok(_))) if self.inner.regression.is_withdrawing() => Err(
                     ProposeError::OutcomeUnknown("this coordinator was rolled back".into()),
                 ),
                 Some(reply) => reply.unwrap_or_else(|_| {
@@ -507,25 +507,25 @@ impl Group {
     }
 
     /// Returns the reason if this member does not take part: its disk hangs, or its log no longer
-    /// matches the group's because a disk was rolled back to an older copy.
+    /// matches the group's because a disk was set back to an older copy.
     pub fn problem(&self) -> Option<String> {
         self.inner
-            .rolled_back
+            .regression
             .why()
             .or_else(|| self.hangs().then(|| HANGS.into()))
     }
 
-    /// Returns `true` if a rollback has permanently excluded this member from the group. If the
+    /// Returns `true` if a regression has permanently excluded this member from the group. If the
     /// member has changes that the group has lost, they have already been saved in
     /// [`LOST_CHANGES`](crate::LOST_CHANGES).
     pub fn must_be_replaced(&self) -> bool {
-        self.inner.rolled_back.is_recorded()
+        self.inner.regression.is_recorded()
     }
 
     /// Returns whether this member must be replaced because it has changes that the group has lost.
     pub fn has_saved_lost_changes(&self) -> bool {
         self.must_be_replaced()
-            && self.inner.rolled_back.cause() == Some(RollbackCause::LostChanges)
+            && self.inner.regression.cause() == Some(RegressionCause::LostChanges)
     }
 
     /// As the leader: returns whether the member `node` has withdrawn because it was set back to a

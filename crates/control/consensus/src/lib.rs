@@ -89,10 +89,10 @@ pub use growth::grow;
 pub use identity::Identity;
 pub use log::Commits;
 pub use log::holds::LogHold;
-pub use raft::{Alone, LOST_CHANGES, Leadership, RollbackCause, Transport, Unreachable};
+pub use raft::{Alone, LOST_CHANGES, Leadership, RegressionCause, Transport, Unreachable};
 pub use recovery::{
-    Merge, Replayed, Restore, RestoreError, Restored, recover, replay, restore, restore_rows,
-    restore_with, restored_at_ms, temporary_backup,
+    Merge, Replayed, RestoreError, RestoreParams, RestoreReport, recover, replay, restore,
+    restore_rows, restore_with, restored_at_ms, temporary_backup,
 };
 pub use runtime::seed_elections;
 pub use settings::{Settings, Timers};

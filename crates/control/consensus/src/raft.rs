@@ -9,7 +9,7 @@ pub(crate) mod metrics;
 pub(crate) mod network;
 pub(crate) mod peer;
 pub(crate) mod read_ahead;
-pub(crate) mod rollback;
+pub(crate) mod regression;
 pub(crate) mod running;
 pub(crate) mod shared_history;
 pub(crate) mod slow_syncs;
@@ -19,5 +19,5 @@ pub(crate) mod transfer;
 pub(crate) mod transport;
 
 pub use leadership::Leadership;
-pub use rollback::{LOST_CHANGES, RollbackCause};
+pub use regression::{LOST_CHANGES, RegressionCause};
 pub use transport::{Alone, Transport, Unreachable};

@@ -10,6 +10,6 @@ pub use merge::Merge;
 pub use recover::recover;
 pub use replay::{Replayed, replay};
 pub use restore::{
-    Restore, RestoreError, Restored, restore, restore_rows, restore_with, restored_at_ms,
-    temporary_backup,
+    RestoreError, RestoreParams, RestoreReport, restore, restore_rows, restore_with,
+    restored_at_ms, temporary_backup,
 };

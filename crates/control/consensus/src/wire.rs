@@ -58,7 +58,7 @@ pub(crate) enum MemberRequest {
         last: Option<EntryId>,
     },
     /// From the leader: the receiver once acknowledged this entry, but its log now ends before it.
-    RolledBack(EntryId),
+    Regressed(EntryId),
     /// To the leader: returns the index that the tables must have reached for reads that began
     /// before this request.
     ReadIndex,
@@ -226,7 +226,7 @@ pub(crate) enum PeerResponse {
     Transferred,
     /// To all requests: this member has lost entries that it acknowledged, and does not take part
     /// any more.
-    RolledBack(String),
+    Regressed(String),
     /// The request was refused, with the reason.
     Refused(String),
     /// To [`MemberRequest::Report`].
@@ -251,9 +251,9 @@ pub(crate) enum PeerResponse {
         /// An index up to which this member is known to have the leader's history.
         shared: Option<u64>,
     },
-    /// Like [`PeerResponse::RolledBack`], from a member that was set back to a time when it was the
+    /// Like [`PeerResponse::Regressed`], from a member that was set back to a time when it was the
     /// only voter. Only senders of checked requests get this response.
-    OnlyVoterRolledBack(String),
+    OnlyVoterRegressed(String),
 }
 
 /// The state of a coordinator.
@@ -444,7 +444,7 @@ pub fn name_of(request: &[u8]) -> &'static str {
             MemberRequest::Vote(_) => "vote for me",
             MemberRequest::PreVote(_) => "would you vote?",
             MemberRequest::TransferLeader { .. } => "lead",
-            MemberRequest::RolledBack(_) => "you lost entries",
+            MemberRequest::Regressed(_) => "you lost entries",
             MemberRequest::ReadIndex
             | MemberRequest::ReadIndexWith(_)
             | MemberRequest::CheckedReadIndex(_) => "read",

@@ -102,11 +102,11 @@ pub(crate) struct Core {
     pub log_replicas: log_replica_gate::LogReplicaGate,
     /// Whether the coordinator's disk is nearly full. Then changes that add rows are refused.
     pub full: AtomicBool,
-    /// Whether a server has a backup with changes that a rollback has lost.
+    /// Whether a server has a backup with changes that a regression has lost.
     pub has_lost_changes: AtomicBool,
-    /// Monotonic time of the last proposal that a rollback of the metadata must not lose unnoticed.
-    /// Counters in the metadata and on each disk detect rollbacks. They advance slowly in an idle
-    /// store, and at their full rate after such a proposal.
+    /// Monotonic time of the last proposal that a regression of the metadata must not lose
+    /// unnoticed. Counters in the metadata and on each disk detect regressions. They advance slowly
+    /// in an idle store, and at their full rate after such a proposal.
     pub changed_at: Mutex<Duration>,
     /// The log index of the last change by a user that this coordinator has proposed.
     pub last_user_change: AtomicU64,

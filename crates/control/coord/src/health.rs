@@ -10,11 +10,11 @@
 //! | the repair queue reflects the current list of nodes | the placement scan |
 //! | every node with files responds | a complete round of probes |
 //! | every node was compared with the records since its last start | the inventory checks |
-//! | the metadata is the newest, and no reference count is wrong | rollback counters; the hold |
+//! | the metadata is the newest, and no reference count is wrong | regression counters; the hold |
 //! | no registered node belongs to another cluster | the probes |
 //!
-//! Rollback counters reveal metadata that is older than the disks, and a wrong reference count puts
-//! all deletes on *hold*.
+//! Regression counters reveal metadata that is older than the disks, and a wrong reference count
+//! puts all deletes on *hold*.
 //!
 //! A put is acknowledged before its last copy is durable. For a few seconds, such a chunk counts as
 //! `arriving` and not as `reduced`, provided that all nodes have been up since the put.

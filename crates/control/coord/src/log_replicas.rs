@@ -32,7 +32,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::log_replica::{
-    LogReplicaReport, LogReplicaState, OWN_REPLICA_SET_FILE, ReplicaSetId, ReplicaSetRecord,
+    CURRENT_REPLICA_SET_FILE, LogReplicaReport, LogReplicaState, ReplicaSetId, ReplicaSetRecord,
 };
 use api::{MetaError, disk};
 use consensus::LogHold;
@@ -435,7 +435,7 @@ impl LogReplicas {
         );
         ReplicaSetRecord {
             id: self.last_id,
-            acknowledged: self.last_acknowledged(),
+            unreplicated_until: self.last_acknowledged(),
             replica_disks,
             recipients,
         }
@@ -449,7 +449,7 @@ impl LogReplicas {
         let files = group.disk().clone();
         let dir = group.dir().to_owned();
         let write = move || {
-            let path = dir.join(OWN_REPLICA_SET_FILE);
+            let path = dir.join(CURRENT_REPLICA_SET_FILE);
             if id.is_some_and(|id| disk::replace(&*files, &path, &codec::encode(&id)).is_ok()) {
                 return Ok(());
             }

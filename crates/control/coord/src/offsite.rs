@@ -47,7 +47,7 @@ impl Coordinator {
                 Order::Resume => (String::new(), Step::Resume),
                 Order::Choose(choice) => (String::new(), Step::Choose(choice)),
                 Order::DescribeRollback => {
-                    let open = meta::sites::open_rollback(&core.read().await?);
+                    let open = meta::sites::pending_rollback(&core.read().await?);
                     return Ok(offsite::encode(&open.map_err(api::MetaError::from)?, &[]));
                 }
                 Order::ListReceivingOnly => {

@@ -15,7 +15,7 @@ pub fn is_clone(own: &Gossip, responses: &Responses) -> bool {
         gossip
             .report
             .as_ref()
-            .map(|report| (report.rollback_counter, report.has_started))
+            .map(|report| (report.regression_counter, report.has_started))
     };
     responses
         .values()
@@ -110,11 +110,11 @@ mod tests {
 
     #[test]
     fn the_older_copy_is_the_clone() {
-        let copy = |run, (rollback_counter, has_started)| {
+        let copy = |run, (regression_counter, has_started)| {
             let mut copy = server("a1");
             copy.profile.run = run;
             copy.report = Some(Report {
-                rollback_counter,
+                regression_counter,
                 has_started,
                 ..Report::default()
             });

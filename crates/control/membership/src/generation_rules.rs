@@ -81,7 +81,7 @@ pub fn recovering_server(reports: BTreeMap<String, Report>) -> Option<String> {
         (
             report.log.map(|log| log.generation),
             report.leads,
-            // Rank a server last if its log has changes that a rollback has lost. That log may be
+            // Rank a server last if its log has changes that a regression has lost. That log may be
             // longer, but the server has saved it in a file that any other server can read. The
             // current history can only be read on a server that has it.
             !report.has_given_up_changes && !report.has_diverged,

@@ -105,7 +105,7 @@ pub fn first_on_new_machines(
 impl Lineage {
     /// Returns whether this store comes from a restore on new machines, and `other` belongs to a
     /// generation from before that restore.
-    pub fn was_restored_apart_from(&self, other: &Self) -> bool {
+    pub fn was_restored_on_new_machines_after(&self, other: &Self) -> bool {
         self.first_on_new_machines
             .is_some_and(|first| other.generation < first)
     }
@@ -113,7 +113,7 @@ impl Lineage {
     /// Returns whether both generations keep serving, because one of them ignores the other.
     pub fn runs_beside(&self, other: &Self) -> bool {
         let ignores = |one: &Self, other: &Self| {
-            one.refused.contains(&other.generation) || other.was_restored_apart_from(one)
+            one.refused.contains(&other.generation) || other.was_restored_on_new_machines_after(one)
         };
         ignores(self, other) || ignores(other, self)
     }
@@ -130,13 +130,13 @@ impl Lineage {
 
     /// Returns whether two servers must exchange nothing but gossip.
     pub fn is_apart_from(&self, other: &Self) -> bool {
-        let shuns = |one: &Self, other: &Self| {
+        let avoids = |one: &Self, other: &Self| {
             one.is_after(other)
                 || one.refused.contains(&other.generation)
                 || (one.awaits_restore && ![0, one.generation].contains(&other.generation))
                 || (one.is_waiting() && !other.is_waiting())
         };
-        shuns(self, other) || shuns(other, self)
+        avoids(self, other) || avoids(other, self)
     }
 
     /// Returns whether this server's disks serve a caller of this generation. The generation is 0
@@ -145,9 +145,9 @@ impl Lineage {
         // A server without metadata also admits callers of an earlier generation. They learn from
         // its disks that their metadata is outdated.
         let is_outdated = caller < self.generation && !self.refused_by.contains(&caller);
-        let is_open =
+        let admits_any =
             !self.has_metadata && !self.awaits_restore && (self.generation == 0 || is_outdated);
-        !self.refused.contains(&caller) && (caller == 0 || caller == self.generation || is_open)
+        !self.refused.contains(&caller) && (caller == 0 || caller == self.generation || admits_any)
     }
 
     /// Returns whether a later generation, to which these `recoveries` have led, does not descend
@@ -155,9 +155,11 @@ impl Lineage {
     /// generation that it replaces. On another branch there is no such time, so it is unknown which
     /// of this generation's changes are missing.
     pub fn is_on_another_branch(&self, recoveries: &BTreeMap<u64, Succession>) -> bool {
-        let is_shared = |(replaced, theirs): (&u64, &Succession)| {
+        let is_shared = |(replaced, succession): (&u64, &Succession)| {
             let own = self.successions.as_ref().and_then(|all| all.get(replaced));
-            own.is_some_and(|own| own.cutoff_ms == theirs.cutoff_ms && own.disks == theirs.disks)
+            own.is_some_and(|own| {
+                own.cutoff_ms == succession.cutoff_ms && own.disks == succession.disks
+            })
         };
         !recoveries.contains_key(&self.generation) && !recoveries.iter().all(is_shared)
     }

@@ -33,11 +33,12 @@ pub struct Report {
     /// on the server's disks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unsaved: Option<u64>,
-    /// Whether its metadata has changes that a rollback has lost, and the operator has accepted
+    /// Whether its metadata has changes that a regression has lost, and the operator has accepted
     /// that loss. A recovery must then not bring these changes back.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_given_up_changes: bool,
-    /// Whether its coordinator has left the group, because it has changes that a rollback has lost.
+    /// Whether its coordinator has left the group, because it has changes that a regression has
+    /// lost.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_diverged: bool,
     /// The last entry of each file in which the server has saved such changes.
@@ -77,10 +78,10 @@ pub struct Report {
     /// The slots whose disks were formatted for this cluster, and were not removed.
     #[serde(rename = "stamped")]
     pub formatted: Vec<u32>,
-    /// The highest rollback counter on the server's disks. The leader keeps advancing these
+    /// The highest regression counter on the server's disks. The leader keeps advancing these
     /// counters, so a clone has a lower one than its original.
     #[serde(rename = "witness")]
-    pub rollback_counter: u64,
+    pub regression_counter: u64,
     /// Whether the starting server has found its cluster, or has decided to create one.
     pub has_started: bool,
     /// Whether this server is a clone that must not serve. It has met another server with the same

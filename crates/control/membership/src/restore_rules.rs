@@ -6,7 +6,7 @@
 //! stopped, the restoring server commits by renaming a directory, and restarts.
 //!
 //! The restoring server keeps no record of an attempt that has not committed (presumed abort). So a
-//! stopped server learns the [`Outcome`] from gossip alone.
+//! stopped server learns the [`PromiseOutcome`] from gossip alone.
 //!
 //! **Guarantee:** no server of the plan serves the old state after any server has served the new
 //! one. **Limit:** while the restoring server is down, the others stay stopped until an operator
@@ -24,7 +24,7 @@ use crate::gossip::Gossip;
 
 /// What has become of the restore for which a server has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum PromiseOutcome {
     /// The restored metadata is in use, so the server joins it.
     Committed,
     /// The restore will never commit, so the server continues as before.
@@ -36,7 +36,7 @@ pub enum Outcome {
 impl Promise {
     /// Returns the outcome that the messages of `others` prove. The process that has received them
     /// must have started after the promise, so that none of them is older than the job.
-    pub fn outcome(&self, others: &[Gossip]) -> Outcome {
+    pub fn outcome(&self, others: &[Gossip]) -> PromiseOutcome {
         let has_committed = |other: &Gossip| {
             let lineage = Lineage::of(other);
             lineage.has_metadata && lineage.generation == self.generation
@@ -50,18 +50,18 @@ impl Promise {
                 && report.is_some_and(|report| report.switching.as_ref() != Some(&self.job))
         };
         if others.iter().any(has_committed) {
-            Outcome::Committed
+            PromiseOutcome::Committed
         } else if others.iter().any(has_aborted) {
-            Outcome::Aborted
+            PromiseOutcome::Aborted
         } else {
-            Outcome::Unknown
+            PromiseOutcome::Unknown
         }
     }
 }
 
 /// What the server that a command has reached knows about its store.
 #[derive(Clone, Debug, Default)]
-pub struct Store {
+pub struct StoreFacts {
     /// The id of the cluster, if this server or any of its peers belongs to one.
     pub cluster_id: Option<String>,
     /// Whether this server is empty, and waits for a restore.
@@ -77,7 +77,7 @@ pub struct Store {
     pub has_later_generation: bool,
     /// A server that has newer metadata than this server can read. It may be this server, while it
     /// opens its tables.
-    pub better_server: Option<String>,
+    pub server_with_newer_metadata: Option<String>,
     /// The record of the last restore, in the metadata that this server can read.
     pub record: Option<RestoreRecord>,
     /// Whether that metadata still lacks its data.
@@ -86,14 +86,14 @@ pub struct Store {
 
 /// Decides whether a command begins a restore. It never does so while the record of an earlier
 /// restore may exist where this server cannot see it.
-pub fn situation(store: Store, options: &RestoreOptions) -> Situation {
+pub fn situation(store: StoreFacts, options: &RestoreOptions) -> Situation {
     let wait = |reason: String| Situation::Wait { reason };
     if let Some(server) = store.switching_server {
         return Situation::Switching { server };
     }
     let joined = store
         .joined_server
-        .filter(|_| store.better_server.is_none());
+        .filter(|_| store.server_with_newer_metadata.is_none());
     let awaited = store.awaited_server.or(joined);
     if let Some(server) = awaited.filter(|server| !options.lost.contains(server)) {
         return wait(format!(
@@ -113,7 +113,7 @@ pub fn situation(store: Store, options: &RestoreOptions) -> Situation {
         Some(record) => return Situation::Complete(record),
         None => {}
     }
-    if let Some(server) = store.better_server {
+    if let Some(server) = store.server_with_newer_metadata {
         return wait(format!(
             "this server cannot read the newest metadata yet. If this lasts, run the command on \
              {server}"
@@ -133,13 +133,13 @@ pub fn situation(store: Store, options: &RestoreOptions) -> Situation {
 
 /// The servers of a plan.
 #[derive(Clone, Debug, Default)]
-pub struct Servers {
+pub struct PlannedServers {
     /// Whether they belong to a store, which the restore would replace.
     pub has_store: bool,
     /// Whether that store is not the one of the backup.
     pub is_other_store: bool,
     /// The responding servers that run a release which cannot make a [`Promise`].
-    pub older: BTreeSet<String>,
+    pub outdated_releases: BTreeSet<String>,
     /// The servers of the store that do not respond.
     pub absent: BTreeSet<String>,
     /// The addresses in `KVFS_JOIN` with neither a server of the plan nor one of another store.
@@ -147,13 +147,13 @@ pub struct Servers {
 }
 
 /// Returns the reasons why these servers must not switch.
-pub fn blockers(servers: &Servers, options: &RestoreOptions) -> Vec<Blocker> {
-    let firm = |text: String| Blocker {
+pub fn blockers(servers: &PlannedServers, options: &RestoreOptions) -> Vec<Blocker> {
+    let unforceable = |text: String| Blocker {
         text,
         is_forceable: false,
     };
     if servers.is_other_store {
-        return vec![firm(
+        return vec![unforceable(
             "these servers belong to another store than the backup. To restore the backup, start \
              servers that have empty data directories and empty disks, with \
              KVFS_AWAIT_RESTORE=true"
@@ -163,14 +163,14 @@ pub fn blockers(servers: &Servers, options: &RestoreOptions) -> Vec<Blocker> {
 
     let mut blockers = Vec::new();
     if servers.has_store && !options.rollback {
-        blockers.push(firm(
+        blockers.push(unforceable(
             "these servers already have a store. To set it back to the restore point, and to give \
              up all later changes, add --rollback"
                 .into(),
         ));
     }
-    for name in &servers.older {
-        blockers.push(firm(format!(
+    for name in &servers.outdated_releases {
+        blockers.push(unforceable(format!(
             "{name} runs a release before 0.8, and cannot stop for a restore. Upgrade it, or stop \
              all servers and use `kvfs backup restore`"
         )));
@@ -178,7 +178,7 @@ pub fn blockers(servers: &Servers, options: &RestoreOptions) -> Vec<Blocker> {
     let is_lost = |name: &str| options.lost.iter().any(|lost| lost == name);
     if !servers.absent.iter().all(|name| is_lost(name)) {
         let names = Vec::from_iter(servers.absent.iter().map(String::as_str)).join(",");
-        blockers.push(firm(format!(
+        blockers.push(unforceable(format!(
             "a server that does not respond could go on serving the current state: start {names}. \
              If that is impossible for good, add `--lost {names}`"
         )));
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn stopped_server_serves_again_only_if_the_restore_cannot_commit() {
-        use Outcome::{Aborted, Committed, Unknown};
+        use PromiseOutcome::{Aborted, Committed, Unknown};
         #[rustfmt::skip]
         let cases = [
             // case                                 replaced others     outcome
@@ -303,14 +303,14 @@ mod tests {
                 at: Some("2h ago".into()),
                 ..RestoreRecord::default()
             };
-            let store = Store {
+            let store = StoreFacts {
                 cluster_id: server_if("store"),
                 awaits_restore: has("waiting"),
                 switching_server: server_if("switching"),
                 awaited_server: server_if("awaited"),
                 joined_server: server_if("joined"),
                 has_later_generation: has("later"),
-                better_server: server_if("better"),
+                server_with_newer_metadata: server_if("better"),
                 record: has("record").then_some(record),
                 lacks_data: has("lacking"),
             };
@@ -321,12 +321,14 @@ mod tests {
 
     #[test]
     fn server_without_metadata_advises_lost_only_if_no_other_server_has_it() {
-        for (better_server, advice) in [(Some("b"), "run the command on b"), (None, "--lost a")] {
-            let store = Store {
+        for (server_with_newer_metadata, advice) in
+            [(Some("b"), "run the command on b"), (None, "--lost a")]
+        {
+            let store = StoreFacts {
                 awaits_restore: true,
                 joined_server: Some("a".into()),
-                better_server: better_server.map(String::from),
-                ..Store::default()
+                server_with_newer_metadata: server_with_newer_metadata.map(String::from),
+                ..StoreFacts::default()
             };
             let found = format!("{:?}", situation(store, &options("2h ago", "", "")));
             assert!(found.contains(advice), "{found}");
@@ -356,10 +358,10 @@ mod tests {
             let set_if = |word: &str, name: &str| {
                 BTreeSet::from_iter(words.contains(word).then(|| name.to_string()))
             };
-            let servers = Servers {
+            let servers = PlannedServers {
                 has_store: words.contains("store"),
                 is_other_store: words.contains("other"),
-                older: set_if("older", "c"),
+                outdated_releases: set_if("older", "c"),
                 absent: set_if("absent", "c"),
                 silent_addresses: set_if("silent", "c.example.com:9002"),
             };

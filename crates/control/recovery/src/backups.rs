@@ -16,7 +16,7 @@ mod log;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use api::log_replica::{LogReplicaContents, LogReplicaEnd, LogReplicaRequest, ReplicaSetId};
+use api::log_replica::{LogEntryFingerprint, LogReplicaContents, LogReplicaRequest, ReplicaSetId};
 use api::{AdminError, ChunkError, ChunkStore, NodeDirectory};
 use bootstrap::BackupKey;
 use bootstrap::backup_key::BackupSegmentId;
@@ -29,9 +29,9 @@ use meta::Tables;
 
 use crate::candidate::{Candidate, Workspace};
 use crate::divergence::Divergence;
-use crate::log_replicas::{LogReplicas, Replica};
-use crate::proof::{self, PossibleLoss, Recovered};
-use crate::{RecoveryError, Result, about};
+use crate::log_replicas::{LogReplica, LogReplicas};
+use crate::proof::{self, PossibleLoss, RecoveredMetadata};
+use crate::{RecoveryError, Result, error_context};
 
 /// A data node that may have backups.
 pub enum DataNode<'a> {
@@ -66,19 +66,19 @@ impl DataNode<'_> {
             Self::Running(store, _) => store
                 .backups()
                 .await
-                .map_err(about("its list of backups"))?,
+                .map_err(error_context("its list of backups"))?,
             Self::Directory(directory, _) => directory.backups()?.map(Bytes::from),
             Self::Archive(_, backup) => return Ok(vec![backup.clone()]),
         };
         match list {
-            Some(list) => decode_list(&list).map_err(about("its list of backups")),
+            Some(list) => decode_list(&list).map_err(error_context("its list of backups")),
             None => Ok(Vec::new()),
         }
     }
 
     /// Returns the node's log replica. `None` if that cannot be read, and then the disk cannot help
     /// to prove that nothing is missing.
-    async fn replica(&self) -> Option<Replica> {
+    async fn replica(&self) -> Option<LogReplica> {
         let mut has_damaged_end = false;
         let (header, contents) = match self {
             Self::Running(store, _) => {
@@ -111,7 +111,7 @@ impl DataNode<'_> {
             }
             Self::Archive(..) => return None,
         };
-        Some(Replica {
+        Some(LogReplica {
             header,
             replica_set: contents.replica_set,
             records: contents.records,
@@ -162,7 +162,8 @@ pub struct LoadedBackup {
     pub proof: Result<ReplicaSetId, PossibleLoss>,
     /// The metadata.
     pub candidate: Candidate,
-    /// Names the disks whose log contradicts the one that was read, as can happen after a rollback.
+    /// Names the disks whose log contradicts the one that was read, as can happen after a
+    /// regression.
     pub(crate) divergence: Divergence,
 }
 
@@ -171,9 +172,9 @@ pub struct Backups<'a> {
     /// The nodes that have responded.
     nodes: Vec<DataNode<'a>>,
     /// The nodes whose lists cannot be read. Their chunks may be intact.
-    unlisted: Vec<DataNode<'a>>,
+    unreadable_nodes: Vec<DataNode<'a>>,
     /// The backups, newest first, and the number of nodes that know each.
-    found: Vec<(BackupRef, usize)>,
+    backups: Vec<(BackupRef, usize)>,
     /// The errors of the nodes that could not be asked for their lists.
     problems: Vec<String>,
     /// The list of each node, by its name.
@@ -181,7 +182,7 @@ pub struct Backups<'a> {
     pub(crate) log_replicas: LogReplicas,
     /// The last change in the log of the server that runs the recovery. [`Self::read`] checks
     /// whether the backup has a different entry at that index.
-    pub(crate) survivor_change: Option<LogReplicaEnd>,
+    pub(crate) survivor_change: Option<LogEntryFingerprint>,
 }
 
 impl<'a> Backups<'a> {
@@ -189,7 +190,7 @@ impl<'a> Backups<'a> {
     pub async fn find(nodes: Vec<DataNode<'a>>) -> Result<Self> {
         let mut known = Vec::new();
         let mut problems = Vec::new();
-        let mut unlisted = Vec::new();
+        let mut unreadable_nodes = Vec::new();
         let mut by_node = BTreeMap::new();
         // Read the log replicas before the lists of backups. A running node removes entries from
         // its replica only once its list names a backup that contains them. So in this order, no
@@ -214,15 +215,15 @@ impl<'a> Backups<'a> {
                 }
                 Err(error) => {
                     problems.push(format!("{}: {error:#}", node.name()));
-                    unlisted.push(node);
+                    unreadable_nodes.push(node);
                 }
             }
         }
 
         Ok(Self {
             nodes: known,
-            unlisted,
-            found: merge(&by_node)?,
+            unreadable_nodes,
+            backups: merge(&by_node)?,
             lists: by_node,
             survivor_change: None,
             problems,
@@ -232,16 +233,16 @@ impl<'a> Backups<'a> {
 
     /// Returns all backups, newest first.
     pub fn list(&self) -> impl Iterator<Item = &BackupRef> {
-        self.found.iter().map(|(backup, _)| backup)
+        self.backups.iter().map(|(backup, _)| backup)
     }
 
     /// Returns the files of all backups, as far as they can be found with these keys.
     pub async fn files(&self, keys: &[BackupKey]) -> BTreeSet<ChunkId> {
         let mut files = BTreeSet::new();
-        for (backup, _) in &self.found {
+        for (backup, _) in &self.backups {
             let segments = self.segments(backup).await.unwrap_or_default();
             files.extend(backup.chunks.iter().chain(&segments).map(|chunk| chunk.id));
-            let chain = self.chain(backup, keys).await;
+            let chain = self.log_segments(backup, keys).await;
             files.extend(
                 backup
                     .log
@@ -257,7 +258,7 @@ impl<'a> Backups<'a> {
     /// starts a new *generation* of the metadata, and the result has the newest such backup of each
     /// other generation. It is empty once the operator has accepted the restore by letting deletes
     /// continue.
-    pub fn left_out(&self, tables: &dyn Tables) -> Result<Vec<BackupRef>> {
+    pub fn with_omitted_changes(&self, tables: &dyn Tables) -> Result<Vec<BackupRef>> {
         let on_hold =
             meta::query::cluster(tables)?.filter(|cluster| cluster.hold_deletes.is_some());
         let Some(cluster) = on_hold else {
@@ -279,22 +280,22 @@ impl<'a> Backups<'a> {
     pub fn choose(&mut self, entry: u64) -> Result<()> {
         let all: Vec<_> = self.list().map(describe).collect();
         if let Some(generation) = self.log_replicas.generation_ending_at(entry) {
-            self.found.retain(|(backup, _)| {
+            self.backups.retain(|(backup, _)| {
                 backup.info.generation == generation && backup.newest().index <= entry
             });
-            if !self.found.is_empty() {
+            if !self.backups.is_empty() {
                 return Ok(());
             }
         }
         self.log_replicas = LogReplicas::default();
-        for (backup, _) in &mut self.found {
+        for (backup, _) in &mut self.backups {
             if backup.info.index == entry {
                 backup.log.clear();
             }
         }
-        self.found
+        self.backups
             .retain(|(backup, _)| backup.newest().index == entry);
-        if self.found.is_empty() && !all.is_empty() {
+        if self.backups.is_empty() && !all.is_empty() {
             let all = all.join(", ");
             let text = format!(
                 "no backup of entry {entry} is on these nodes; choose one of these with --entry: \
@@ -313,8 +314,8 @@ impl<'a> Backups<'a> {
         workspace: &'b Workspace<'b>,
     ) -> BoxFuture<'b, Result<LoadedBackup>> {
         Box::pin(async move {
-            if self.found.is_empty() {
-                return Err(self.nothing().into());
+            if self.backups.is_empty() {
+                return Err(self.no_backup_error().into());
             }
             if keys.is_empty() && self.list().all(|backup| backup.info.encrypted) {
                 let remedy = "set KVFS_CLUSTER_SECRET to the secret of the cluster";
@@ -323,8 +324,8 @@ impl<'a> Backups<'a> {
             }
 
             let mut skipped = Vec::new();
-            for (backup, nodes) in &self.found {
-                let mut divergence = self.sample(backup.newest().age(), keys).await;
+            for (backup, nodes) in &self.backups {
+                let mut divergence = self.sample_histories(backup.newest().age(), keys).await;
                 let read =
                     self.read_with_log(backup, keys, workspace, &mut skipped, &mut divergence);
                 match read.await {
@@ -350,7 +351,7 @@ impl<'a> Backups<'a> {
             }
 
             skipped.extend(self.problems.iter().cloned());
-            Err(about("no backup on these nodes is complete")(
+            Err(error_context("no backup on these nodes is complete")(
                 skipped.join("; "),
             ))
         })
@@ -375,12 +376,12 @@ impl<'a> Backups<'a> {
         // Judge by the last entry that was reached, and not by which backup was used. An older
         // backup with its log can replace a damaged newer backup without any loss.
         let end = loaded.info.age();
-        let left = replicas.left_after(loaded.info.index);
+        let unapplied = replicas.describe_unapplied(loaded.info.index);
         loaded.lacks_changes =
-            left.is_some() || self.list().any(|backup| backup.newest().age() > end);
-        loaded.skipped.extend(left);
+            unapplied.is_some() || self.list().any(|backup| backup.newest().age() > end);
+        loaded.skipped.extend(unapplied);
         let nodes = meta::query::nodes(&loaded.candidate.tables()?)?;
-        let recovered = Recovered {
+        let recovered = RecoveredMetadata {
             end,
             has_gap: loaded.lacks_changes,
             nodes: &nodes,
@@ -400,27 +401,29 @@ impl<'a> Backups<'a> {
         let count = segments.len();
         let keys = backup.info.encrypted.then_some(keys);
         let begun = Candidate::begin(workspace).await;
-        let mut candidate =
-            begun.map_err(about(format!("writing to {}", workspace.dir.display())))?;
+        let mut candidate = begun.map_err(error_context(format!(
+            "writing to {}",
+            workspace.dir.display()
+        )))?;
         // Each segment is read and decrypted while the previous one is written to the tables.
         let mut previous = Bytes::new();
         for (number, chunk) in (0..).zip(&segments) {
             let is_last = number as usize + 1 == count;
-            let place = BackupSegmentId::new(backup.cluster_id, &backup.info, number, is_last);
+            let segment_id = BackupSegmentId::new(backup.cluster_id, &backup.info, number, is_last);
             let opened = async {
                 let bytes = self.get(chunk).await?;
                 let keys = keys.map(<[BackupKey]>::to_vec);
                 // Run this as a separate job, because it takes some milliseconds in which this
                 // thread could not serve requests.
-                let job = move || Ok(decrypt(bytes, keys.as_deref(), place));
+                let job = move || Ok(decrypt(bytes, keys.as_deref(), segment_id));
                 api::disk::run(&*workspace.disk, job)
                     .await
-                    .map_err(about("decrypting it"))?
+                    .map_err(error_context("decrypting it"))?
             };
             let (pushed, bytes) = join(candidate.push(previous), opened).await;
             let bytes: Result<Bytes> = bytes;
             candidate = pushed?;
-            previous = bytes.map_err(about(format!("piece {} of {count}", number + 1)))?;
+            previous = bytes.map_err(error_context(format!("piece {} of {count}", number + 1)))?;
             workspace.progress.advance(chunk.length.into()).await;
         }
         let candidate = candidate.push(previous).await?;
@@ -432,8 +435,8 @@ impl<'a> Backups<'a> {
         let Some(index) = backup.index() else {
             return Ok(backup.chunks.clone());
         };
-        let index = self.get(&index).await.map_err(about("its index"))?;
-        codec::decode(&index).map_err(about("its index"))
+        let index = self.get(&index).await.map_err(error_context("its index"))?;
+        codec::decode(&index).map_err(error_context("its index"))
     }
 
     /// Reads a backup segment, and decrypts it if there are `keys`.
@@ -441,15 +444,15 @@ impl<'a> Backups<'a> {
         &self,
         chunk: &ChunkRef,
         keys: Option<&[BackupKey]>,
-        place: BackupSegmentId,
+        segment_id: BackupSegmentId,
     ) -> Result<Bytes> {
-        decrypt(self.get(chunk).await?, keys, place)
+        decrypt(self.get(chunk).await?, keys, segment_id)
     }
 
     /// Reads a chunk from the first node that has it intact.
     async fn get(&self, chunk: &ChunkRef) -> Result<Bytes> {
         let mut problem = "no node has responded".to_string();
-        for node in self.nodes.iter().chain(&self.unlisted) {
+        for node in self.nodes.iter().chain(&self.unreadable_nodes) {
             match node.get(chunk).await {
                 Ok(bytes) => return Ok(bytes),
                 Err(error) => problem = format!("{}: {error}", node.name()),
@@ -461,7 +464,7 @@ impl<'a> Backups<'a> {
     }
 
     /// Returns the error for nodes without any backup.
-    fn nothing(&self) -> AdminError {
+    fn no_backup_error(&self) -> AdminError {
         let problems = self.problems.join("; ");
         if self.nodes.is_empty() {
             return AdminError::Unavailable(format!("no data node has responded: {problems}"));
@@ -487,14 +490,14 @@ pub fn describe(backup: &BackupRef) -> String {
 }
 
 /// Decrypts a backup segment, if there are `keys`.
-fn decrypt(bytes: Bytes, keys: Option<&[BackupKey]>, place: BackupSegmentId) -> Result<Bytes> {
+fn decrypt(bytes: Bytes, keys: Option<&[BackupKey]>, segment_id: BackupSegmentId) -> Result<Bytes> {
     let Some(keys) = keys else { return Ok(bytes) };
-    let plain = keys.iter().find_map(|key| key.open(place, &bytes));
+    let plain = keys.iter().find_map(|key| key.open(segment_id, &bytes));
     let cause = "KVFS_CLUSTER_SECRET is not the secret of this cluster; if that was changed, \
             set KVFS_OLD_CLUSTER_SECRET too";
     Ok(plain
         .ok_or(cause)
-        .map_err(about("it cannot be decrypted"))?
+        .map_err(error_context("it cannot be decrypted"))?
         .into())
 }
 
@@ -516,10 +519,10 @@ fn add(found: &mut Vec<(BackupRef, usize)>, backup: BackupRef, node: &str) -> Re
     if let Some((other, _)) = found.first()
         && other.cluster_id != backup.cluster_id
     {
-        let (ours, theirs) = (other.cluster_id, backup.cluster_id);
+        let (first_cluster, other_cluster) = (other.cluster_id, backup.cluster_id);
         let text = format!(
-            "these nodes belong to several clusters: {node} has a backup of {theirs:032x}, the \
-            others of {ours:032x}"
+            "these nodes belong to several clusters: {node} has a backup of {other_cluster:032x}, \
+            the others of {first_cluster:032x}"
         );
         return Err(AdminError::Invalid(text).into());
     }

@@ -14,7 +14,7 @@ use consensus::snapshot::{Stream, Writer};
 use consensus::{Group, Merge, Snapshot};
 use domain::backup::LoggedEntry;
 
-use crate::log_replicas::Entries;
+use crate::log_replicas::ReplicaEntries;
 
 /// Number of bytes that are read from a backup file at once.
 const READ_BYTES: u64 = 1 << 20;
@@ -78,7 +78,7 @@ impl Candidate {
     /// data disks. They take over where the member's log ends or first differs from them.
     pub(crate) async fn of_survivor(
         group: &Group,
-        log_replica: &mut Entries,
+        log_replica: &mut ReplicaEntries,
         workspace: &Workspace<'_>,
     ) -> io::Result<Self> {
         workspace.progress.reach("copying the metadata", 0, 0);
@@ -95,7 +95,7 @@ impl Candidate {
             let entries = group.entries(next..=group.status().last_log).await?;
             let entries = entries
                 .into_iter()
-                .take_while(|own| !log_replica.contradict(own));
+                .take_while(|own| !log_replica.conflict_with(own));
             let entries = Vec::from_iter(entries);
             if entries.is_empty() {
                 return candidate.apply(log_replica.take_after(next - 1).0).await;

@@ -7,11 +7,11 @@ use consensus::Group;
 use meta::{Batch, Command};
 
 /// Entries that are read at once.
-const PAGE: u64 = 256;
+const PAGE_ENTRIES: u64 = 256;
 
 /// The index and the time of a log entry.
 #[derive(Clone, Copy, Debug)]
-pub struct Moment {
+pub struct EntryTime {
     /// Its index.
     pub index: u64,
     /// The wall clock of its leader, in milliseconds.
@@ -19,7 +19,10 @@ pub struct Moment {
 }
 
 /// Returns the last entry in `range` with a change that a user would miss, if the log still has it.
-pub async fn last_change(group: &Group, range: RangeInclusive<u64>) -> io::Result<Option<Moment>> {
+pub async fn last_change(
+    group: &Group,
+    range: RangeInclusive<u64>,
+) -> io::Result<Option<EntryTime>> {
     last_where(group, range, has_change).await
 }
 
@@ -29,14 +32,14 @@ pub async fn last_change(group: &Group, range: RangeInclusive<u64>) -> io::Resul
 pub(crate) async fn last_accepted_change(
     group: &Group,
     is_outdated: bool,
-) -> io::Result<Option<Moment>> {
+) -> io::Result<Option<EntryTime>> {
     let mut end = group.status().applied;
     if is_outdated {
-        let marks = |batch: &Batch| {
+        let marks_outdated = |batch: &Batch| {
             let mut commands = batch.commands.iter();
             commands.any(|command| matches!(command, Command::MarkOutdated { .. }))
         };
-        end = last_where(group, 0..=end, marks)
+        end = last_where(group, 0..=end, marks_outdated)
             .await?
             .map_or(0, |mark| mark.index);
     }
@@ -44,14 +47,14 @@ pub(crate) async fn last_accepted_change(
 }
 
 /// Returns the last entry with any command.
-pub async fn last_entry(group: &Group) -> io::Result<Option<Moment>> {
+pub async fn last_entry(group: &Group) -> io::Result<Option<EntryTime>> {
     last_where(group, 0..=group.end_of_log().1, |_| true).await
 }
 
 /// Returns `false` if the log proves that no user has changed anything after `cutoff_ms`.
 pub async fn has_changed_after(group: &Group, cutoff_ms: u64) -> io::Result<bool> {
-    let decides = |batch: &Batch| batch.now_ms <= cutoff_ms || has_change(batch);
-    let found = last_where(group, 0..=group.end_of_log().1, decides).await?;
+    let ends_search = |batch: &Batch| batch.now_ms <= cutoff_ms || has_change(batch);
+    let found = last_where(group, 0..=group.end_of_log().1, ends_search).await?;
     Ok(found.is_none_or(|entry| entry.wall_ms > cutoff_ms))
 }
 
@@ -62,13 +65,13 @@ fn has_change(batch: &Batch) -> bool {
 async fn last_where(
     group: &Group,
     range: RangeInclusive<u64>,
-    holds: impl Fn(&Batch) -> bool,
-) -> io::Result<Option<Moment>> {
+    predicate: impl Fn(&Batch) -> bool,
+) -> io::Result<Option<EntryTime>> {
     let first = group.first_entry().max(*range.start()).max(1);
     let mut end = *range.end();
     let mut found = None;
     while found.is_none() && end >= first {
-        let start = end.saturating_sub(PAGE).max(first);
+        let start = end.saturating_sub(PAGE_ENTRIES).max(first);
         let mut next = start;
         // A page may need several reads, because each read is limited in bytes.
         while next <= end {
@@ -78,8 +81,8 @@ async fn last_where(
                     continue;
                 }
                 let batch = Batch::decode(&entry.commands).map_err(io::Error::other)?;
-                if holds(&batch) {
-                    found = Some(Moment {
+                if predicate(&batch) {
+                    found = Some(EntryTime {
                         index: entry.index,
                         wall_ms: batch.now_ms,
                     });

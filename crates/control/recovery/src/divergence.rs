@@ -11,11 +11,11 @@
 //! The same is true if its term is out of order, because terms never fall along one log.
 //!
 //! **Limit:** a sample from before the full backup can only be judged by its term. Counters on the
-//! disks, which reveal a rollback, cover the remaining cases (see [`proof`](crate::proof)).
+//! disks, which reveal a regression, cover the remaining cases (see [`proof`](crate::proof)).
 
 use std::collections::BTreeSet;
 
-use api::log_replica::LogReplicaEnd;
+use api::log_replica::LogEntryFingerprint;
 use consensus::Group;
 use domain::backup::LoggedEntry;
 
@@ -31,15 +31,15 @@ pub(crate) enum Origin {
 #[derive(Default)]
 pub(crate) struct Divergence {
     /// The samples. Each disk contributes at most three.
-    samples: Vec<(Origin, LogReplicaEnd)>,
+    samples: Vec<(Origin, LogEntryFingerprint)>,
     /// The disks that have contradicted this history so far.
     pub disks: BTreeSet<String>,
     /// Whether the log of the server that runs the recovery has contradicted this history.
-    pub has_survivor: bool,
+    pub includes_survivor: bool,
 }
 
 impl Divergence {
-    pub fn add_sample(&mut self, origin: Origin, sample: LogReplicaEnd) {
+    pub fn add_sample(&mut self, origin: Origin, sample: LogEntryFingerprint) {
         self.samples.push((origin, sample));
     }
 
@@ -50,15 +50,15 @@ impl Divergence {
         };
         self.compare_terms(generation, (first.term, first.index));
         self.compare_terms(generation, (last.term, last.index));
-        self.reject(generation, |sample| {
+        self.mark_diverged(generation, |sample| {
             let found = entries.binary_search_by_key(&sample.index, |entry| entry.index);
-            found.is_ok_and(|at| LogReplicaEnd::of(generation, &entries[at]) != *sample)
+            found.is_ok_and(|at| LogEntryFingerprint::of(generation, &entries[at]) != *sample)
         });
     }
 
     /// Compares the samples with an entry of which only the term and the index are known.
     pub fn compare_terms(&mut self, generation: u64, (term, index): (u64, u64)) {
-        self.reject(generation, |sample| {
+        self.mark_diverged(generation, |sample| {
             sample.term != term && sample.term.cmp(&term) != sample.index.cmp(&index)
         });
     }
@@ -85,16 +85,20 @@ impl Divergence {
 
     /// Treats all samples of this generation that come after `index` as belonging to another
     /// history.
-    pub fn reject_after(&mut self, (generation, index): (u64, u64)) {
-        self.reject(generation, |sample| sample.index > index);
+    pub fn mark_diverged_after(&mut self, (generation, index): (u64, u64)) {
+        self.mark_diverged(generation, |sample| sample.index > index);
     }
 
-    fn reject(&mut self, generation: u64, contradicts: impl Fn(&LogReplicaEnd) -> bool) {
+    fn mark_diverged(
+        &mut self,
+        generation: u64,
+        contradicts: impl Fn(&LogEntryFingerprint) -> bool,
+    ) {
         for (origin, sample) in &self.samples {
             if sample.generation == generation && contradicts(sample) {
                 match origin {
                     Origin::Disk(name) => drop(self.disks.insert(name.clone())),
-                    Origin::Survivor => self.has_survivor = true,
+                    Origin::Survivor => self.includes_survivor = true,
                 }
             }
         }
@@ -128,7 +132,7 @@ mod tests {
             let mut divergence = Divergence::default();
             divergence.add_sample(
                 Origin::Disk("d1".into()),
-                LogReplicaEnd::of(generation, &sample),
+                LogEntryFingerprint::of(generation, &sample),
             );
             divergence.compare_entries(1, &history);
             assert_eq!(divergence.disks.contains("d1"), diverges, "{case}");

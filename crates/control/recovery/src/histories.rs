@@ -1,4 +1,4 @@
-//! Names the two *histories* that a rollback leaves behind, and keeps the one that is chosen.
+//! Names the two *histories* that a regression leaves behind, and keeps the one that is chosen.
 //!
 //! Example: the server `a` is set back to Sunday's snapshot, and accepts puts on Tuesday while `b`
 //! is off. Tuesday's history is called `current`, because the store has continued with it. Monday's
@@ -18,11 +18,13 @@ use api::warning::{Warning, WarningCode};
 use async_trait::async_trait;
 use membership::LogEnd;
 
-use crate::plan::{self, Rival, Unused};
-use crate::source::{History, Source, Survivor, Wanted};
-use crate::{Candidate, PossibleLoss, Result, Survey, Workspace, about, losses, settled_changes};
+use crate::plan::{self, RejectedHistory, UnusedMetadata};
+use crate::source::{DivergedHistory, MetadataSource, Survivor, WantedMetadata};
+use crate::{
+    Candidate, PossibleLoss, Result, Survey, Workspace, error_context, losses, settled_changes,
+};
 
-/// The file in which a server has saved the changes that a rollback has lost.
+/// The file in which a server has saved the changes that a regression has lost.
 #[derive(Clone, Debug)]
 pub struct SavedChanges {
     /// The name of that server.
@@ -53,11 +55,11 @@ pub struct Histories<'a> {
 }
 
 /// The metadata that a plan keeps, and the metadata that it gives up.
-pub struct Choice {
+pub struct HistoryChoice {
     /// The metadata to continue with.
-    pub source: Source,
+    pub source: MetadataSource,
     /// Other metadata, whose loss the plan must show.
-    pub unused: Option<Unused>,
+    pub unused: Option<UnusedMetadata>,
     /// The server from whose saved changes `source` was read.
     pub saved_by: Option<String>,
     /// The saved changes that the plan brings back, or that the operator gives up by name.
@@ -66,16 +68,19 @@ pub struct Choice {
     pub blockers: Vec<String>,
 }
 
-/// The histories that were found.
-enum Found {
-    /// There is nothing to choose. The name is `None` if there is no sign of a rollback.
-    One(Option<HistoryName>, Box<Source>, Option<Box<Source>>),
-    Two(Box<Fork>),
+enum FoundHistories {
+    /// There is nothing to choose. The name is `None` if there is no sign of a regression.
+    One(
+        Option<HistoryName>,
+        Box<MetadataSource>,
+        Option<Box<MetadataSource>>,
+    ),
+    Two(Box<TwoHistories>),
 }
 
-struct Fork {
-    current: Source,
-    earlier: Source,
+struct TwoHistories {
+    current: MetadataSource,
+    earlier: MetadataSource,
     /// The history that `--force` keeps if the operator names none.
     default: HistoryName,
 }
@@ -84,20 +89,20 @@ impl Histories<'_> {
     /// Decides between the metadata that the recovery has read so far and the saved changes.
     pub async fn choose(
         &self,
-        newest: Source,
-        unused: Option<Unused>,
+        newest: MetadataSource,
+        unused: Option<UnusedMetadata>,
         options: &RecoveryOptions,
-    ) -> Result<Choice> {
-        let mut saved = self.unsettled(&newest)?;
-        let mut blockers = self.of_unavailable_files();
+    ) -> Result<HistoryChoice> {
+        let mut saved = self.unresolved_saved_changes(&newest)?;
+        let mut blockers = self.unavailable_file_blockers();
         if options.entry.is_some() {
             if options.history.is_some() {
                 let why = "give either --entry or --history, but not both";
                 return Err(AdminError::Conflict(why.into()).into());
             }
             let advice = "To compare the histories, leave out --entry";
-            blockers.extend(saved.iter().map(|file| given_up(file, advice)));
-            return Ok(Choice {
+            blockers.extend(saved.iter().map(|file| saved_changes_blocker(file, advice)));
+            return Ok(HistoryChoice {
                 source: newest,
                 unused,
                 saved_by: None,
@@ -108,46 +113,52 @@ impl Histories<'_> {
 
         let other_entry = newest.other_history.as_ref().map(|other| other.entry);
         let other = match unused {
-            Some(Unused::OtherHistory(other)) => Some(other),
+            Some(UnusedMetadata::OtherHistory(other)) => Some(other),
             _ => None,
         };
         let last_saved = saved.iter().max_by_key(|file| file.end).cloned();
-        let mut compared = None;
+        let mut compared_term = None;
         let (found, mut saved_by) = match last_saved {
-            None => (self.without_file(newest, other), None),
+            None => (self.classify_without_file(newest, other), None),
             Some(file) => match self.read_file(&file).await {
                 Ok(content) => {
-                    compared = Some((file.end.generation, file.end.term));
+                    compared_term = Some((file.end.generation, file.end.term));
                     if options.history != Some(HistoryName::Current) {
-                        blockers.extend(of_further_files(&saved, file.end));
+                        blockers.extend(other_file_blockers(&saved, file.end));
                     }
-                    self.beside_file(newest, other, (file, content), options)
+                    self.classify_with_file(newest, other, (file, content), options)
                         .await?
                 }
                 Err(error) => {
-                    blockers.push(given_up(&file, &format!("They cannot be read: {error}")));
-                    (self.without_file(newest, other), None)
+                    blockers.push(saved_changes_blocker(
+                        &file,
+                        &format!("They cannot be read: {error}"),
+                    ));
+                    (self.classify_without_file(newest, other), None)
                 }
             },
         };
 
         if options.history.is_none() {
-            let brought_back =
-                compared.filter(|_| found.kept_by_default() == Some(HistoryName::Earlier));
-            saved.retain(|file| Some((file.end.generation, file.end.term)) == brought_back);
+            let recovered_term =
+                compared_term.filter(|_| found.kept_by_default() == Some(HistoryName::Earlier));
+            saved.retain(|file| Some((file.end.generation, file.end.term)) == recovered_term);
         }
         let (source, unused) = match found {
-            Found::One(name, source, other) => {
+            FoundHistories::One(name, source, other) => {
                 check_only_history(name, &source, options)?;
-                (*source, other.map(|other| Unused::OtherHistory(*other)))
+                (
+                    *source,
+                    other.map(|other| UnusedMetadata::OtherHistory(*other)),
+                )
             }
-            Found::Two(fork) => {
-                let (source, rival) = (*fork).keep(options.history, other_entry);
-                saved_by = saved_by.filter(|_| rival.name == HistoryName::Current);
-                (source, Some(Unused::Rival(rival)))
+            FoundHistories::Two(fork) => {
+                let (source, rejected) = (*fork).keep(options.history, other_entry);
+                saved_by = saved_by.filter(|_| rejected.name == HistoryName::Current);
+                (source, Some(UnusedMetadata::RejectedHistory(rejected)))
             }
         };
-        Ok(Choice {
+        Ok(HistoryChoice {
             source,
             unused,
             saved_by,
@@ -158,7 +169,7 @@ impl Histories<'_> {
 
     /// Returns the saved changes that no recovery has dealt with. A server that is just joining the
     /// recovered store still reports the others.
-    fn unsettled(&self, newest: &Source) -> Result<Vec<SavedChanges>> {
+    fn unresolved_saved_changes(&self, newest: &MetadataSource) -> Result<Vec<SavedChanges>> {
         let mut files = Vec::new();
         for (name, (_, report)) in &self.survey.servers {
             for end in report.iter().flat_map(|report| &report.saved_changes) {
@@ -174,7 +185,7 @@ impl Histories<'_> {
     }
 
     /// Returns a blocker for each server that warns of lost changes, but does not offer them.
-    fn of_unavailable_files(&self) -> Vec<String> {
+    fn unavailable_file_blockers(&self) -> Vec<String> {
         let is_about_changes = |warning: &Warning| warning.code == WarningCode::ChangesLost;
         let mut blockers = Vec::new();
         for (name, (_, report)) in &self.survey.servers {
@@ -192,14 +203,14 @@ impl Histories<'_> {
         blockers
     }
 
-    async fn read_file(&self, file: &SavedChanges) -> Result<Source> {
+    async fn read_file(&self, file: &SavedChanges) -> Result<MetadataSource> {
         let workspace = &self.saved_workspace;
         workspace.progress.reach("reading the saved changes", 0, 0);
         let mut candidate = Candidate::begin(workspace).await?;
         let mut offset = 0;
         loop {
             let bytes = self.files.read_saved(file, offset).await;
-            let bytes = bytes.map_err(about(&file.server))?;
+            let bytes = bytes.map_err(error_context(&file.server))?;
             if bytes.is_empty() {
                 break;
             }
@@ -207,11 +218,15 @@ impl Histories<'_> {
             workspace.progress.advance(bytes.len() as u64).await;
             candidate = candidate.push(bytes.into()).await?;
         }
-        Source::of_saved(candidate.apply(Vec::new()).await?, &file.server)
+        MetadataSource::of_saved_changes(candidate.apply(Vec::new()).await?, &file.server)
     }
 
     /// Names the histories that the disks and the log of the recovering server have.
-    fn without_file(&self, newest: Source, other: Option<Source>) -> Found {
+    fn classify_without_file(
+        &self,
+        newest: MetadataSource,
+        other: Option<MetadataSource>,
+    ) -> FoundHistories {
         match (newest.other_history.clone(), other) {
             (Some(history), Some(other)) if !history.is_given_up => {
                 let is_current = if history.disks.is_none() {
@@ -227,7 +242,7 @@ impl Histories<'_> {
                 } else {
                     (other, newest, HistoryName::Earlier)
                 };
-                Found::Two(Box::new(Fork {
+                FoundHistories::Two(Box::new(TwoHistories {
                     current,
                     earlier,
                     default,
@@ -237,24 +252,24 @@ impl Histories<'_> {
                 let is_current = newest.kind == RecoverySource::Restored
                     || history.is_some_and(|history| history.is_given_up);
                 let name = is_current.then_some(HistoryName::Current);
-                Found::One(name, Box::new(newest), other.map(Box::new))
+                FoundHistories::One(name, Box::new(newest), other.map(Box::new))
             }
         }
     }
 
     /// Names the histories by comparing them with the `content` of a file. Also returns the server
     /// of that file, if the file has more of the earlier history than the disks.
-    async fn beside_file(
+    async fn classify_with_file(
         &self,
-        newest: Source,
-        other: Option<Source>,
-        (file, content): (SavedChanges, Source),
+        newest: MetadataSource,
+        other: Option<MetadataSource>,
+        (file, content): (SavedChanges, MetadataSource),
         options: &RecoveryOptions,
-    ) -> Result<(Found, Option<String>)> {
+    ) -> Result<(FoundHistories, Option<String>)> {
         let other_history = newest.other_history.clone();
         let mut earlier = content;
         let mut saved_by = Some(file.server);
-        let mut current: Option<Source> = None;
+        let mut current: Option<MetadataSource> = None;
         let mut default = HistoryName::Current;
         let mut sources = vec![(true, newest)];
         sources.extend(other.map(|other| (false, other)));
@@ -277,42 +292,52 @@ impl Histories<'_> {
         }
 
         // If the newest metadata is the earlier history, and nothing contradicts it, then nobody
-        // has changed anything since the rollback.
+        // has changed anything since the regression.
         let is_wanted = default == HistoryName::Current
             || other_history.is_some()
             || options.history == Some(HistoryName::Current);
-        let own = self.survivor.filter(|own| !own.group.must_be_replaced());
-        let needs_own_log = match (&current, own) {
+        let survivor = self
+            .survivor
+            .filter(|survivor| !survivor.group.must_be_replaced());
+        let needs_own_log = match (&current, survivor) {
             (_, None) => false,
             (None, Some(_)) => is_wanted,
             // The disks of an outdated server may lack its last changes.
-            (Some(source), Some(own)) => own.is_outdated && source.kind == RecoverySource::Backup,
+            (Some(source), Some(survivor)) => {
+                survivor.is_outdated && source.kind == RecoverySource::Backup
+            }
         };
         if needs_own_log {
-            let wanted = Wanted::History(History {
+            let wanted = WantedMetadata::History(DivergedHistory {
                 disks: None,
                 entry: 0,
                 is_given_up: false,
             });
-            let reading = Source::choose(own, self.survey, &self.own_workspace, wanted);
+            let reading =
+                MetadataSource::choose(survivor, self.survey, &self.own_workspace, wanted);
             current = Some(Box::pin(reading).await?);
         }
 
         let found = if let Some(current) = current {
-            Found::Two(Box::new(Fork {
+            FoundHistories::Two(Box::new(TwoHistories {
                 current,
                 earlier,
                 default,
             }))
         } else {
             earlier.other_history = other_history;
-            Found::One(Some(HistoryName::Earlier), Box::new(earlier), None)
+            FoundHistories::One(Some(HistoryName::Earlier), Box::new(earlier), None)
         };
         Ok((found, saved_by))
     }
 
     /// Returns whether `source` belongs to the same history as `earlier`, whose log includes `end`.
-    async fn is_earlier(&self, source: &mut Source, earlier: &Source, end: LogEnd) -> Result<bool> {
+    async fn is_earlier(
+        &self,
+        source: &mut MetadataSource,
+        earlier: &MetadataSource,
+        end: LogEnd,
+    ) -> Result<bool> {
         match source.kind {
             RecoverySource::None | RecoverySource::Restored => return Ok(false),
             RecoverySource::Survivor => return Ok(self.is_own_log_earlier()),
@@ -324,7 +349,7 @@ impl Histories<'_> {
         }
 
         // Of two logs that end in the same term, one is normally a prefix of the other. But a
-        // server that was rolled back can lead the same term twice, so compare the objects too.
+        // server that has regressed can lead the same term twice, so compare the objects too.
         let (longer, shorter) = if source.tables.index() >= earlier.tables.index() {
             (&source.tables, &earlier.tables)
         } else {
@@ -336,11 +361,11 @@ impl Histories<'_> {
 
     fn is_own_log_earlier(&self) -> bool {
         self.survivor
-            .is_some_and(|own| own.group.has_saved_lost_changes())
+            .is_some_and(|survivor| survivor.group.has_saved_lost_changes())
     }
 }
 
-impl Found {
+impl FoundHistories {
     /// Returns the history that a plan keeps if the operator names none.
     fn kept_by_default(&self) -> Option<HistoryName> {
         match self {
@@ -350,16 +375,20 @@ impl Found {
     }
 }
 
-impl Fork {
+impl TwoHistories {
     /// Returns the history to keep, and the other one. `other_entry` is the number by which
     /// `--entry` chooses the history that is not the default.
-    fn keep(self, chosen: Option<HistoryName>, other_entry: Option<u64>) -> (Source, Rival) {
+    fn keep(
+        self,
+        chosen: Option<HistoryName>,
+        other_entry: Option<u64>,
+    ) -> (MetadataSource, RejectedHistory) {
         let kept = chosen.unwrap_or(self.default);
         let (mut source, other) = match kept {
             HistoryName::Current => (self.current, self.earlier),
             HistoryName::Earlier => (self.earlier, self.current),
         };
-        source.other_history = Some(History {
+        source.other_history = Some(DivergedHistory {
             disks: None,
             entry: other.tables.index().max(other_entry.unwrap_or(0)),
             is_given_up: chosen.is_some(),
@@ -367,12 +396,12 @@ impl Fork {
         if source.kind != RecoverySource::Restored {
             source.proof = Some(Err(PossibleLoss::OtherHistory));
         }
-        let rival = Rival {
+        let rejected = RejectedHistory {
             name: kept.other(),
             source: other,
             entry: other_entry.filter(|_| kept == self.default),
         };
-        (source, rival)
+        (source, rejected)
     }
 }
 
@@ -380,13 +409,13 @@ impl Fork {
 /// because it only completes the recovery that has made the choice.
 fn check_only_history(
     name: Option<HistoryName>,
-    source: &Source,
+    source: &MetadataSource,
     options: &RecoveryOptions,
 ) -> Result<()> {
     let Some(wanted) = options.history.filter(|wanted| Some(*wanted) != name) else {
         return Ok(());
     };
-    if source.kind == RecoverySource::Restored && plan::is_own_hold(&source.tables)? {
+    if source.kind == RecoverySource::Restored && plan::is_recovery_hold(&source.tables)? {
         return Ok(());
     }
     Err(AdminError::NotFound(format!(
@@ -396,16 +425,16 @@ fn check_only_history(
 }
 
 /// Returns the blockers for saved changes that need not be part of the file that ends at `end`.
-fn of_further_files(saved: &[SavedChanges], end: LogEnd) -> Vec<String> {
+fn other_file_blockers(saved: &[SavedChanges], end: LogEnd) -> Vec<String> {
     let advice = "They may differ from those of the earlier history";
     saved
         .iter()
         .filter(|file| (file.end.generation, file.end.term) != (end.generation, end.term))
-        .map(|file| given_up(file, advice))
+        .map(|file| saved_changes_blocker(file, advice))
         .collect()
 }
 
-fn given_up(file: &SavedChanges, advice: &str) -> String {
+fn saved_changes_blocker(file: &SavedChanges, advice: &str) -> String {
     format!(
         "{} has saved changes that a rollback has lost, and this plan may give them up. {advice}",
         file.server

@@ -5,8 +5,8 @@
 //! use this code, so a restore test that passes shows that a restore would work. [`losses`]
 //! compares a candidate with the disks before anything is changed.
 //!
-//! A recovery of servers takes a [`Survey`] of what is left, chooses a [`Source`], and makes a
-//! [`plan`].
+//! A recovery of servers takes a [`Survey`] of what is left, chooses a [`MetadataSource`], and
+//! makes a [`plan`].
 
 mod backups;
 mod candidate;
@@ -29,7 +29,7 @@ pub use backups::{Archive, Backups, DataNode, LoadedBackup, describe};
 pub use candidate::{Candidate, Progress, Workspace};
 pub use proof::PossibleLoss;
 pub use restore_client::RestoreClient;
-pub use source::{History, Source, Survivor, Wanted};
+pub use source::{DivergedHistory, MetadataSource, Survivor, WantedMetadata};
 pub use survey::Survey;
 
 /// Why the metadata cannot be read.
@@ -52,6 +52,8 @@ pub enum RecoveryError {
 type Result<T, E = RecoveryError> = std::result::Result<T, E>;
 
 /// Returns a function that puts `what` in front of an error.
-fn about<E: std::fmt::Display>(what: impl std::fmt::Display) -> impl FnOnce(E) -> RecoveryError {
+fn error_context<E: std::fmt::Display>(
+    what: impl std::fmt::Display,
+) -> impl FnOnce(E) -> RecoveryError {
     move |error| RecoveryError::Unreadable(format!("{what}: {error}"))
 }

@@ -13,7 +13,7 @@ use domain::ChunkId;
 use domain::record::UnitRow;
 use futures_util::future::try_join_all;
 
-use crate::{Result, about};
+use crate::{Result, error_context};
 
 /// Maximum number of ids that `ChunkStore::tokens` takes.
 const STAT_IDS: usize = 4096;
@@ -43,7 +43,7 @@ impl<'a> Locator<'a> {
     pub async fn list(&mut self, first: u8) -> Result<Vec<ChunkId>> {
         let mut lists = Vec::new();
         for disk in self.disks {
-            lists.push(list_of(&**disk, first));
+            lists.push(list_disk(&**disk, first));
         }
         let lists = try_join_all(lists).await?;
         let mut files = Vec::with_capacity(lists.iter().map(Vec::len).sum());
@@ -66,40 +66,41 @@ impl<'a> Locator<'a> {
     /// Returns for each chunk or stripe how many of its files the disks have. It may stop counting
     /// at the number that is needed to read the data.
     pub async fn count_files(&self, rows: &[&UnitRow]) -> Result<Vec<usize>> {
-        let mut questions = vec![Vec::new(); self.disks.len()];
+        let mut ids_by_disk = vec![Vec::new(); self.disks.len()];
         let mut counts = Vec::with_capacity(rows.len());
         for row in rows {
             let listed = row.files.iter();
             let listed = listed.filter_map(|file| Some((self.disk_of(&file.id)?, file.id)));
             let mut count = 0;
             for (disk, id) in listed.take(row.data()) {
-                questions[disk].push(id);
+                ids_by_disk[disk].push(id);
                 count += 1;
             }
             counts.push(count);
         }
 
-        let mut asked = Vec::new();
-        for (disk, ids) in self.disks.iter().zip(&questions) {
-            asked.push(absent_from(&**disk, ids));
+        let mut requests = Vec::new();
+        for (disk, ids) in self.disks.iter().zip(&ids_by_disk) {
+            requests.push(absent_from(&**disk, ids));
         }
-        let denied = BTreeSet::from_iter(try_join_all(asked).await?.into_iter().flatten());
-        if denied.is_empty() {
+        let unconfirmed = BTreeSet::from_iter(try_join_all(requests).await?.into_iter().flatten());
+        if unconfirmed.is_empty() {
             return Ok(counts);
         }
 
         // A denial is rare: the file has vanished or moved since the listing, or another id has the
         // same fingerprint. Ask all disks about the files of such a chunk or stripe.
-        let has_denial = |row: &UnitRow| row.files.iter().any(|file| denied.contains(&file.id));
+        let has_unconfirmed_file =
+            |row: &UnitRow| row.files.iter().any(|file| unconfirmed.contains(&file.id));
         let mut to_search = BTreeSet::new();
         for row in rows {
-            if has_denial(row) {
+            if has_unconfirmed_file(row) {
                 to_search.extend(row.files.iter().map(|file| file.id));
             }
         }
         let absent = self.absent_from_all(to_search).await?;
         for (row, count) in rows.iter().zip(&mut counts) {
-            if has_denial(row) {
+            if has_unconfirmed_file(row) {
                 let present = row.files.iter().filter(|file| !absent.contains(&file.id));
                 *count = present.count();
             }
@@ -110,11 +111,11 @@ impl<'a> Locator<'a> {
     /// Returns those of `ids` that no disk has.
     async fn absent_from_all(&self, mut ids: BTreeSet<ChunkId>) -> Result<BTreeSet<ChunkId>> {
         let all = Vec::from_iter(ids.iter().copied());
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         for disk in self.disks {
-            asked.push(absent_from(&**disk, &all));
+            requests.push(absent_from(&**disk, &all));
         }
-        for absent in try_join_all(asked).await? {
+        for absent in try_join_all(requests).await? {
             ids.retain(|id| absent.contains(id));
         }
         Ok(ids)
@@ -143,37 +144,41 @@ fn group_of(id: &ChunkId) -> usize {
 ///
 /// After its start, a large disk uses these requests to read the lengths of its segments. So the
 /// request is repeated without a pause, as long as the disk makes progress.
-async fn list_of(disk: &dyn ChunkStore, first: u8) -> Result<Vec<ChunkId>> {
-    let mut reached = None;
+async fn list_disk(disk: &dyn ChunkStore, first: u8) -> Result<Vec<ChunkId>> {
+    let mut last_progress = None;
     loop {
         let listed = disk.merkle_bucket(first).await;
-        if !has_advanced(listed.as_ref().err(), &mut reached) {
-            return listed.map_err(about("listing the chunks"));
+        if !has_advanced(listed.as_ref().err(), &mut last_progress) {
+            return listed.map_err(error_context("listing the chunks"));
         }
     }
 }
 
-/// Returns whether `error` says that a starting disk has moved on from `reached`, and updates that.
-pub(crate) fn has_advanced(error: Option<&ChunkError>, reached: &mut Option<(u64, u64)>) -> bool {
+/// Returns whether `error` says that a starting disk has moved on from `last_progress`, and updates
+/// that.
+pub(crate) fn has_advanced(
+    error: Option<&ChunkError>,
+    last_progress: &mut Option<(u64, u64)>,
+) -> bool {
     let Some(ChunkError::Starting { progress }) = error else {
         return false;
     };
     let now = (progress.done, progress.total);
-    reached.replace(now) != Some(now)
+    last_progress.replace(now) != Some(now)
 }
 
 /// Returns those of `ids` that this disk does not have.
 async fn absent_from(disk: &dyn ChunkStore, ids: &[ChunkId]) -> Result<BTreeSet<ChunkId>> {
     let mut absent = BTreeSet::new();
     for ids in ids.chunks(STAT_IDS) {
-        let held = disk
+        let present = disk
             .tokens(ids)
             .await
-            .map_err(about("looking for the chunks"))?;
-        let held = Vec::from_iter(held.into_iter().map(|(id, _)| id));
-        if held != ids {
-            let held = BTreeSet::from_iter(held);
-            absent.extend(ids.iter().filter(|id| !held.contains(*id)).copied());
+            .map_err(error_context("looking for the chunks"))?;
+        let present = Vec::from_iter(present.into_iter().map(|(id, _)| id));
+        if present != ids {
+            let present = BTreeSet::from_iter(present);
+            absent.extend(ids.iter().filter(|id| !present.contains(*id)).copied());
         }
     }
     Ok(absent)

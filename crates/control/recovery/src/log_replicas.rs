@@ -8,7 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use api::chunk_store::NodeIdentity;
-use api::log_replica::{LogReplicaEnd, LogReplicaRecord, ReplicaSetRecord};
+use api::log_replica::{LogEntryFingerprint, LogReplicaRecord, ReplicaSetRecord};
 use bootstrap::BackupKey;
 use bootstrap::backup_key::BackupSegmentId;
 use domain::backup::{LogContent, LoggedEntry};
@@ -20,11 +20,11 @@ use crate::divergence::Divergence;
 /// `MAX_LOG_REPLICA_BYTES`, and usually only two disks have any records.
 #[derive(Default)]
 pub(crate) struct LogReplicas {
-    pub disks: BTreeMap<String, Replica>,
+    pub disks: BTreeMap<String, LogReplica>,
 }
 
 /// What one disk knows about the newest part of the log.
-pub(crate) struct Replica {
+pub(crate) struct LogReplica {
     pub header: NodeIdentity,
     /// This disk's copy of the record that names the disks which store the log replicas.
     pub replica_set: Option<ReplicaSetRecord>,
@@ -35,7 +35,7 @@ pub(crate) struct Replica {
 
 /// The entries of one generation that the replicas have, each with the time of its record.
 #[derive(Default)]
-pub(crate) struct Entries {
+pub(crate) struct ReplicaEntries {
     by_index: BTreeMap<u64, (LoggedEntry, u64)>,
     /// The last entry of any record, even if that record cannot be used.
     last: u64,
@@ -53,7 +53,7 @@ impl LogReplicas {
 
     /// Decodes the records that go beyond entry `after`.
     ///
-    /// After a rollback, the disks can have two logs that contradict each other, and mixing their
+    /// After a regression, the disks can have two logs that contradict each other, and mixing their
     /// entries would give a log that never existed. So this leaves out the disks that `divergence`
     /// names, and adds each disk that contradicts a longer replica to `divergence`.
     pub fn entries(
@@ -61,36 +61,36 @@ impl LogReplicas {
         after: (u64, u64),
         keys: &[BackupKey],
         divergence: &mut Divergence,
-    ) -> Entries {
+    ) -> ReplicaEntries {
         let mut disks = Vec::from_iter(&self.disks);
         disks.retain(|(name, _)| !divergence.disks.contains(*name));
         disks.sort_by_key(|(_, disk)| Reverse(disk.end().map(|end| end.age())));
 
-        let mut all = Entries::default();
+        let mut all = ReplicaEntries::default();
         for (name, disk) in disks {
-            let own = disk.entries(after, keys);
-            if own
+            let of_disk = disk.entries(after, keys);
+            if of_disk
                 .by_index
                 .values()
-                .any(|(entry, _)| all.contradict(entry))
+                .any(|(entry, _)| all.conflict_with(entry))
             {
                 divergence.disks.insert(name.clone());
             } else {
-                all.last = all.last.max(own.last);
-                all.by_index.extend(own.by_index);
+                all.last = all.last.max(of_disk.last);
+                all.by_index.extend(of_disk.by_index);
             }
         }
         all
     }
 }
 
-impl Replica {
+impl LogReplica {
     /// Returns its newest entry.
-    pub fn end(&self) -> Option<LogReplicaEnd> {
+    pub fn end(&self) -> Option<LogEntryFingerprint> {
         self.records
             .iter()
             .map(|record| record.end)
-            .max_by_key(LogReplicaEnd::age)
+            .max_by_key(LogEntryFingerprint::age)
     }
 
     /// Returns its entry at this generation and index, if it has that entry.
@@ -98,30 +98,30 @@ impl Replica {
         &self,
         (generation, index): (u64, u64),
         keys: &[BackupKey],
-    ) -> Option<LogReplicaEnd> {
-        let reaches = |record: &&LogReplicaRecord| {
+    ) -> Option<LogEntryFingerprint> {
+        let covers_index = |record: &&LogReplicaRecord| {
             record.end.generation == generation && record.end.index >= index
         };
         let record = self
             .records
             .iter()
-            .filter(reaches)
+            .filter(covers_index)
             .min_by_key(|record| record.end.index)?;
-        let entries = self.open(record, keys)?;
+        let entries = self.decode_record(record, keys)?;
         let entry = entries.iter().find(|entry| entry.index == index)?;
-        Some(LogReplicaEnd::of(generation, entry))
+        Some(LogEntryFingerprint::of(generation, entry))
     }
 
-    fn entries(&self, (generation, after): (u64, u64), keys: &[BackupKey]) -> Entries {
-        let mut entries = Entries::default();
+    fn entries(&self, (generation, after): (u64, u64), keys: &[BackupKey]) -> ReplicaEntries {
+        let mut entries = ReplicaEntries::default();
         let mut first_conflict = u64::MAX;
         for record in &self.records {
             if record.end.generation != generation || record.end.index <= after {
                 continue;
             }
             entries.last = entries.last.max(record.end.index);
-            for entry in self.open(record, keys).unwrap_or_default() {
-                if entries.contradict(&entry) {
+            for entry in self.decode_record(record, keys).unwrap_or_default() {
+                if entries.conflict_with(&entry) {
                     first_conflict = first_conflict.min(entry.index);
                 }
                 entries
@@ -135,15 +135,19 @@ impl Replica {
         entries
     }
 
-    fn open(&self, record: &LogReplicaRecord, keys: &[BackupKey]) -> Option<Vec<LoggedEntry>> {
-        let LogReplicaEnd {
+    fn decode_record(
+        &self,
+        record: &LogReplicaRecord,
+        keys: &[BackupKey],
+    ) -> Option<Vec<LoggedEntry>> {
+        let LogEntryFingerprint {
             generation, index, ..
         } = record.end;
         let content: LogContent = if record.is_encrypted {
-            let place = BackupSegmentId::of_log(self.header.cluster_id, generation, index);
+            let segment_id = BackupSegmentId::of_log(self.header.cluster_id, generation, index);
             let plain = keys
                 .iter()
-                .find_map(|key| key.open(place, &record.content))?;
+                .find_map(|key| key.open(segment_id, &record.content))?;
             codec::decode(&plain).ok()?
         } else {
             codec::decode(&record.content).ok()?
@@ -152,9 +156,9 @@ impl Replica {
     }
 }
 
-impl Entries {
+impl ReplicaEntries {
     /// Returns whether these entries include a different entry at the index of `entry`.
-    pub fn contradict(&self, entry: &LoggedEntry) -> bool {
+    pub fn conflict_with(&self, entry: &LoggedEntry) -> bool {
         let known = self.by_index.get(&entry.index);
         known.is_some_and(|(known, _)| known != entry)
     }
@@ -168,7 +172,7 @@ impl Entries {
 
     /// Describes the entries after `index` that could not be applied. Returns `None` if the
     /// replicas have no later entries.
-    pub fn left_after(&self, index: u64) -> Option<String> {
+    pub fn describe_unapplied(&self, index: u64) -> Option<String> {
         (self.last > index).then(|| {
             format!(
                 "the log replicas reach entry {}, but entry {} is damaged, is missing, or needs \

@@ -73,8 +73,8 @@ pub async fn compare(
     }
 
     let mut lost = BTreeSet::new();
-    let add = |at: ClassUnit, _: &UnitRow, _: usize| {
-        lost.insert(at);
+    let add = |unit_id: ClassUnit, _: &UnitRow, _: usize| {
+        lost.insert(unit_id);
         lost.len() < MAX_UNITS
     };
     visit_unreadable(tables, &locator, progress, add).await?;
@@ -97,15 +97,15 @@ async fn remove_recorded(
 ) -> Result<()> {
     let id_at = prefix.len() - 1;
     let (mut from, to) = (prefix.to_vec(), keys::after_prefix(prefix));
-    let mut left = std::mem::take(ids).into_iter().peekable();
-    while left.peek().is_some() {
+    let mut remaining_ids = std::mem::take(ids).into_iter().peekable();
+    while remaining_ids.peek().is_some() {
         let rows = tables.scan(table, &from, &to, PAGE)?;
         for (key, _) in &rows {
-            let named = key.get(id_at..).and_then(<[u8]>::first_chunk::<32>);
+            let recorded_id = key.get(id_at..).and_then(<[u8]>::first_chunk::<32>);
             let damaged = || StorageError(format!("table {}: a key is damaged", table.name()));
-            let named = ChunkId::from_bytes(*named.ok_or_else(damaged)?);
-            while let Some(id) = left.next_if(|id| *id <= named) {
-                ids.extend((id != named).then_some(id));
+            let recorded_id = ChunkId::from_bytes(*recorded_id.ok_or_else(damaged)?);
+            while let Some(id) = remaining_ids.next_if(|id| *id <= recorded_id) {
+                ids.extend((id != recorded_id).then_some(id));
             }
         }
         tokio::task::yield_now().await;
@@ -114,7 +114,7 @@ async fn remove_recorded(
             _ => break,
         }
     }
-    ids.extend(left);
+    ids.extend(remaining_ids);
     Ok(())
 }
 
@@ -162,8 +162,8 @@ async fn visit_unreadable(
         page.rows.retain(|(_, row)| row.count > 0);
         let rows = Vec::from_iter(page.rows.iter().map(|(_, row)| row));
         let counts = locator.count_files(&rows).await?;
-        for ((at, row), found) in page.rows.iter().zip(counts) {
-            if found < row.data() && !visit(*at, row, found) {
+        for ((unit_id, row), found) in page.rows.iter().zip(counts) {
+            if found < row.data() && !visit(*unit_id, row, found) {
                 return Ok(());
             }
         }
@@ -203,10 +203,10 @@ pub async fn later_objects(
     // the id shows whether the log of `chosen` ever included that creation, even if the body was
     // deleted later.
     find_objects(replaced, |body| {
-        let is_in = |(generation, last): (&u64, &u64)| {
+        let is_in_generation = |(generation, last): (&u64, &u64)| {
             (first_index_of(*generation)..=*last).contains(&body.index())
         };
-        Ok(!history.iter().any(is_in) && query::body(chosen, body)?.is_none())
+        Ok(!history.iter().any(is_in_generation) && query::body(chosen, body)?.is_none())
     })
     .await
 }

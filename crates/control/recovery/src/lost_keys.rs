@@ -11,7 +11,7 @@ use domain::secret::Sealed;
 use meta::lost_secrets::{self, SecretKind};
 use meta::{Table, TablesMut, query};
 
-use crate::{Result, about};
+use crate::{Result, error_context};
 
 /// Removes the access keys and URL signing keys that `sealer` cannot decrypt.
 ///
@@ -43,7 +43,7 @@ pub fn give_up(tables: &mut dyn TablesMut, sealer: &Sealer, entropy: &dyn Entrop
                 tables.put(Table::Config, path.as_bytes(), &codec::encode(&row))?;
             }
             keys.entry(name.into()).or_default().insert(
-                version.parse().map_err(about(&path))?,
+                version.parse().map_err(error_context(&path))?,
                 is_lost.then_some(row),
             );
         } else if is_lost && path.starts_with(USER_KEYS) {
@@ -66,7 +66,7 @@ pub fn give_up(tables: &mut dyn TablesMut, sealer: &Sealer, entropy: &dyn Entrop
         let secret = Some(
             sealer
                 .seal(entropy, Purpose::Config, &path, &key)
-                .map_err(about(&path))?,
+                .map_err(error_context(&path))?,
         );
         let row = ConfigRow {
             value: SealedValue {

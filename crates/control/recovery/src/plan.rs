@@ -14,15 +14,15 @@ use bootstrap::seal::Sealer;
 use consensus::Group;
 use domain::hold::HoldCause;
 use domain::plural::{counted, counted_as};
-use domain::registry::{NodeRow, RollbackCounter};
+use domain::registry::{NodeRow, RegressionCounter};
 use membership::advice::replacement;
 use membership::disk_names::DiskNames;
 use membership::{lost_disks, names};
 use meta::{Table, Tables, query};
 
-use crate::source::{Source, Survivor};
+use crate::source::{MetadataSource, Survivor};
 use crate::survey::Survey;
-use crate::{Progress, Result, about, losses, restore_record};
+use crate::{Progress, Result, error_context, losses, restore_record};
 
 /// Facts about the server that runs the recovery.
 pub struct Planner<'a> {
@@ -45,30 +45,30 @@ pub struct Planner<'a> {
     pub write_quorum: usize,
     /// The interval between full backups on the disks.
     pub backup_every: Duration,
-    /// The interval at which the leader increments the rollback counter on each disk. The metadata
-    /// records the same counters, so the difference between the two values shows how much older the
-    /// metadata is than the disks.
-    pub rollback_counter_every: Duration,
+    /// The interval at which the leader increments the regression counter on each disk. The
+    /// metadata records the same counters, so the difference between the two values shows how much
+    /// older the metadata is than the disks.
+    pub regression_counter_every: Duration,
 }
 
 /// Metadata that a recovery has read, and does not use.
-pub enum Unused {
+pub enum UnusedMetadata {
     /// The newest metadata, to which the operator prefers an older backup.
-    Newer(Source),
-    /// The other one of two *histories*: logs that have diverged after a rollback, so that each has
-    /// changes which the other lacks. The operator has given it up with `--entry`, or by moving its
-    /// file away.
-    OtherHistory(Source),
+    Newer(MetadataSource),
+    /// The other one of two *histories*: logs that have diverged after a regression, so that each
+    /// has changes which the other lacks. The operator has given it up with `--entry`, or by moving
+    /// its file away.
+    OtherHistory(MetadataSource),
     /// The other one of two histories between which `--history` chooses.
-    Rival(Rival),
+    RejectedHistory(RejectedHistory),
 }
 
 /// The history that a plan does not keep.
-pub struct Rival {
+pub struct RejectedHistory {
     /// The value of `--history` that would keep it.
     pub name: HistoryName,
     /// Its metadata.
-    pub source: Source,
+    pub source: MetadataSource,
     /// The value of `--entry` that would keep it, if there is one.
     pub entry: Option<u64>,
 }
@@ -92,8 +92,8 @@ fn check_lost_servers(survey: &Survey, nodes: &[NodeRow], options: &RecoveryOpti
 pub async fn make(
     planner: &Planner<'_>,
     survey: &Survey,
-    source: &Source,
-    unused: Option<Unused>,
+    source: &MetadataSource,
+    unused: Option<UnusedMetadata>,
     options: &RecoveryOptions,
 ) -> Result<RecoveryPlan> {
     let tables = &source.tables;
@@ -119,7 +119,8 @@ pub async fn make(
         .iter()
         .map(|node| node.addr.clone())
         .filter(|address| !survey.disks.contains_key(address));
-    let (new_disks, missing_disks) = absent.partition(|address| is_empty(survey, address));
+    let (new_disks, missing_disks) =
+        absent.partition(|address| is_empty_replacement(survey, address));
     let mut plan = RecoveryPlan {
         source: source.kind,
         time: source.written_ms.map(domain::timestamp::rfc3339),
@@ -134,7 +135,7 @@ pub async fn make(
         objects: tables.count(Table::Objects)?,
         disks: survey.disks.keys().cloned().collect(),
         faulty_disks: faulty_disks(survey),
-        blockers: of_servers(planner, survey, source, &nodes, options),
+        blockers: server_blockers(planner, survey, source, &nodes, options),
         new_disks,
         missing_disks,
         unreadable_objects,
@@ -152,21 +153,21 @@ pub async fn make(
         ));
     }
     if !plan.is_complete || unreadable_objects > 0 {
-        blockers.extend(of_disks(survey));
+        blockers.extend(disk_blockers(survey));
     }
     if is_newest_wanted(source, options) {
-        blockers.extend(of_later_changes(planner, survey, source).await?);
+        blockers.extend(later_change_blockers(planner, survey, source).await?);
     }
     blockers.extend(
         source
-            .dropped
+            .read_failure
             .iter()
             .map(|why| format!("the newest changes cannot be read: {why}")),
     );
     // A recovery gives up no left-out change while it keeps the hold on deletes.
     let ends_hold = has_hold_to_end(tables)?;
     for other in backups
-        .left_out(tables)?
+        .with_omitted_changes(tables)?
         .iter()
         .filter(|_| options.entry.is_none() && ends_hold)
     {
@@ -177,15 +178,15 @@ pub async fn make(
             other.newest().index
         ));
     }
-    if let Some(Unused::Newer(replaced)) = &unused {
-        blockers.extend(of_older_backup(source, replaced).await?);
-    } else if let Some(Unused::Rival(rival)) = &unused {
-        add_histories(source, rival, options, &mut plan).await?;
+    if let Some(UnusedMetadata::Newer(replaced)) = &unused {
+        blockers.extend(older_backup_blockers(source, replaced).await?);
+    } else if let Some(UnusedMetadata::RejectedHistory(rejected)) = &unused {
+        add_histories(source, rejected, options, &mut plan).await?;
     } else if unused.is_some() || source.other_history.is_some() {
         add_other_history(planner, source, unused, &mut plan).await?;
     } else if unknown_chunks > 0
         && !plan.is_complete
-        && (is_unchecked(source, options)? || is_far_behind(planner, survey, &nodes))
+        && (has_unreviewed_losses(source, options)? || is_far_behind(planner, survey, &nodes))
     {
         blockers.push(format!(
             "the store accepted writes after this metadata was saved, and {unknown_chunks} chunks \
@@ -207,7 +208,7 @@ fn with_disk_names(mut plan: RecoveryPlan, survey: &Survey) -> RecoveryPlan {
 }
 
 /// Returns whether the plan is meant to have all changes with which the store has continued.
-fn is_newest_wanted(source: &Source, options: &RecoveryOptions) -> bool {
+fn is_newest_wanted(source: &MetadataSource, options: &RecoveryOptions) -> bool {
     options.entry.is_none()
         && options.history != Some(HistoryName::Earlier)
         && source.kind != RecoverySource::Restored
@@ -215,7 +216,7 @@ fn is_newest_wanted(source: &Source, options: &RecoveryOptions) -> bool {
 
 /// Returns whether the operator has put this metadata in place without a plan that shows its
 /// losses, and has not accepted them since.
-fn is_unchecked(source: &Source, options: &RecoveryOptions) -> Result<bool> {
+fn has_unreviewed_losses(source: &MetadataSource, options: &RecoveryOptions) -> Result<bool> {
     if source.kind != RecoverySource::Restored || options.entry.is_some() {
         return Ok(options.entry.is_some());
     }
@@ -228,8 +229,8 @@ fn is_unchecked(source: &Source, options: &RecoveryOptions) -> Result<bool> {
 
 /// Lists both histories with the objects that only each has, and asks the operator to choose.
 async fn add_histories(
-    source: &Source,
-    rival: &Rival,
+    source: &MetadataSource,
+    rejected: &RejectedHistory,
     options: &RecoveryOptions,
     plan: &mut RecoveryPlan,
 ) -> Result<()> {
@@ -237,7 +238,7 @@ async fn add_histories(
         !plan.is_complete,
         "one of two histories never has all changes"
     );
-    let dropped = &rival.source.tables;
+    let dropped = &rejected.source.tables;
     (plan.dropped_objects, plan.dropped_names) =
         losses::objects_of_other_history(&source.tables, dropped).await?;
     let (own_objects, own_names) =
@@ -246,18 +247,18 @@ async fn add_histories(
     let is_forced = options.force && source.kind != RecoverySource::Restored;
     plan.histories = vec![
         PlannedHistory {
-            name: rival.name.other(),
+            name: rejected.name.other(),
             is_kept: options.history.is_some() || is_forced,
             own_objects,
             own_names,
             entry: None,
         },
         PlannedHistory {
-            name: rival.name,
+            name: rejected.name,
             is_kept: false,
             own_objects: plan.dropped_objects,
             own_names: plan.dropped_names.clone(),
-            entry: rival.entry,
+            entry: rejected.entry,
         },
     ];
     plan.histories
@@ -282,15 +283,15 @@ async fn add_histories(
 /// already given it up, or it cannot be read.
 async fn add_other_history(
     planner: &Planner<'_>,
-    source: &Source,
-    unused: Option<Unused>,
+    source: &MetadataSource,
+    unused: Option<UnusedMetadata>,
     plan: &mut RecoveryPlan,
 ) -> Result<()> {
     debug_assert!(
         !plan.is_complete,
         "one of two histories never has all changes"
     );
-    if let Some(Unused::OtherHistory(other)) = &unused {
+    if let Some(UnusedMetadata::OtherHistory(other)) = &unused {
         (plan.dropped_objects, plan.dropped_names) =
             losses::objects_of_other_history(&source.tables, &other.tables).await?;
     }
@@ -315,7 +316,11 @@ async fn add_other_history(
 }
 
 /// Adds the keys that neither the cluster secret nor a master key can decrypt.
-fn add_lost_keys(planner: &Planner<'_>, source: &Source, plan: &mut RecoveryPlan) -> Result<()> {
+fn add_lost_keys(
+    planner: &Planner<'_>,
+    source: &MetadataSource,
+    plan: &mut RecoveryPlan,
+) -> Result<()> {
     let mut locked = losses::locked_secrets(&source.tables, &planner.sealer)?;
     locked.retain(|name| {
         !name.starts_with(planner.replaceable_rows) && source.kind != RecoverySource::Restored
@@ -329,8 +334,8 @@ fn add_lost_keys(planner: &Planner<'_>, source: &Source, plan: &mut RecoveryPlan
         );
     }
 
-    let wrapped = &planner.locked_keys;
-    plan.lacks_master_key = !wrapped.is_empty();
+    let locked_kms_keys = &planner.locked_keys;
+    plan.lacks_master_key = !locked_kms_keys.is_empty();
     if plan.lacks_master_key {
         plan.blockers.push(format!(
             "{} lacks a master key, so encrypted objects would be unreadable. If you have it, \
@@ -339,8 +344,11 @@ fn add_lost_keys(planner: &Planner<'_>, source: &Source, plan: &mut RecoveryPlan
         ));
     }
     plan.lost_keys.extend(locked);
-    plan.lost_keys
-        .extend(wrapped.iter().map(|name| format!("encryption key {name}")));
+    plan.lost_keys.extend(
+        locked_kms_keys
+            .iter()
+            .map(|name| format!("encryption key {name}")),
+    );
     Ok(())
 }
 
@@ -354,7 +362,7 @@ fn faulty_disks(survey: &Survey) -> Vec<String> {
 }
 
 /// Returns the blockers for disks that may only be slow to open, or unmounted.
-fn of_disks(survey: &Survey) -> impl Iterator<Item = String> {
+fn disk_blockers(survey: &Survey) -> impl Iterator<Item = String> {
     let is_unexplained = |address: &&String| {
         !survey
             .condition(address)
@@ -373,19 +381,22 @@ fn of_disks(survey: &Survey) -> impl Iterator<Item = String> {
 }
 
 /// Returns the blockers for changes that the newest metadata is known to lack.
-async fn of_later_changes(
+async fn later_change_blockers(
     planner: &Planner<'_>,
     survey: &Survey,
-    source: &Source,
+    source: &MetadataSource,
 ) -> Result<Vec<String>> {
     let mut blockers = Vec::new();
-    let marks = survey
+    let unsaved_indexes = survey
         .servers
         .values()
         .filter_map(|(_, report)| report.as_ref())
         .filter(|report| !report.has_given_up_changes && !report.has_diverged)
         .filter_map(|report| report.unsaved);
-    if let Some(entry) = marks.max().filter(|entry| *entry > source.tables.index()) {
+    if let Some(entry) = unsaved_indexes
+        .max()
+        .filter(|entry| *entry > source.tables.index())
+    {
         blockers.push(format!(
             "changes up to entry {entry} could not be backed up, and would be undone, including \
             deletes and the removal of keys: look for the newest data directory"
@@ -401,7 +412,7 @@ async fn of_later_changes(
     {
         let own = group
             .stale_read()
-            .map_err(about("reading the local metadata"))?;
+            .map_err(error_context("reading the local metadata"))?;
         let (count, names) = losses::later_objects(&source.tables, &own).await?;
         blockers.extend(names.first().map(|first| {
             format!(
@@ -416,7 +427,10 @@ async fn of_later_changes(
 }
 
 /// Returns the blockers to a backup that the operator prefers to the newest metadata.
-async fn of_older_backup(source: &Source, replaced: &Source) -> Result<Vec<String>> {
+async fn older_backup_blockers(
+    source: &MetadataSource,
+    replaced: &MetadataSource,
+) -> Result<Vec<String>> {
     let tables = &source.tables;
     let mut blockers = Vec::new();
 
@@ -441,14 +455,14 @@ async fn of_older_backup(source: &Source, replaced: &Source) -> Result<Vec<Strin
 }
 
 /// Returns the blockers that come from servers which may have newer metadata.
-fn of_servers(
+fn server_blockers(
     planner: &Planner<'_>,
     survey: &Survey,
-    source: &Source,
+    source: &MetadataSource,
     nodes: &[NodeRow],
     options: &RecoveryOptions,
 ) -> Vec<String> {
-    let mut blockers = Vec::from_iter(of_absent_disks(planner, survey, source, nodes, options));
+    let mut blockers = Vec::from_iter(absent_disk_blocker(planner, survey, source, nodes, options));
 
     let own_log = survey.servers[planner.name]
         .1
@@ -504,10 +518,10 @@ fn of_servers(
 /// Returns a blocker that asks for `--lost` if the store may have continued on the absent disks
 /// alone. The responding disks would show no sign of that, and an unmounted disk looks the same as
 /// a new disk.
-fn of_absent_disks(
+fn absent_disk_blocker(
     planner: &Planner<'_>,
     survey: &Survey,
-    source: &Source,
+    source: &MetadataSource,
     nodes: &[NodeRow],
     options: &RecoveryOptions,
 ) -> Option<String> {
@@ -519,7 +533,7 @@ fn of_absent_disks(
     let quorum = planner.write_quorum.min(2);
     let may_have_writes = matches!(source.proof, Some(Err(_))) && absent.clone().count() >= quorum;
     let mut servers = BTreeSet::new();
-    let mut values = BTreeSet::new();
+    let mut lost_arguments = BTreeSet::new();
     let mut is_confirmed = true;
     for NodeRow { addr, .. } in absent {
         let Some(server) = names::server(addr) else {
@@ -529,7 +543,7 @@ fn of_absent_disks(
         if may_have_writes || mounts.is_none() {
             is_confirmed &= lost_disks::confirms(&options.lost, addr, mounts.unwrap_or_default());
             servers.insert(server);
-            values.extend(lost_disks::value_of_disk(addr, mounts));
+            lost_arguments.extend(lost_disks::value_of_disk(addr, mounts));
         }
     }
     if is_confirmed {
@@ -553,7 +567,7 @@ fn of_absent_disks(
         "disks of {} are absent, and may have newer data: {remedy}. If they are gone for good, run \
          `kvfs cluster recover --lost {}{choice}`",
         Vec::from_iter(servers).join(","),
-        Vec::from_iter(values).join(",")
+        Vec::from_iter(lost_arguments).join(",")
     ))
 }
 
@@ -565,7 +579,7 @@ fn mounts_of<'a>(survey: &'a Survey, server: &str) -> Option<&'a [Mount]> {
 }
 
 /// Returns whether a server runs with an empty directory in the place of this disk.
-fn is_empty(survey: &Survey, address: &str) -> bool {
+fn is_empty_replacement(survey: &Survey, address: &str) -> bool {
     let report = names::server(address).and_then(|server| survey.servers.get(server)?.1.as_ref());
     // Treat `Good` like an empty directory too, because older versions report every disk as good.
     let is_usable = matches!(
@@ -589,7 +603,7 @@ pub fn has_hold_to_end(tables: &dyn Tables) -> Result<bool> {
 
 /// Returns whether an interrupted recovery has put deletes on hold. In that case, the operator has
 /// already accepted the plan for this metadata.
-pub fn is_own_hold(tables: &dyn Tables) -> Result<bool> {
+pub fn is_recovery_hold(tables: &dyn Tables) -> Result<bool> {
     Ok(hold_cause(tables)? == Some(HoldCause::ClusterRecovery))
 }
 
@@ -605,17 +619,19 @@ fn hold_cause(tables: &dyn Tables) -> Result<Option<HoldCause>> {
 }
 
 /// Returns whether the disks are further ahead of this metadata than the normal delay of backups
-/// explains. The rollback counters on the disks measure that lead, because the leader increments
+/// explains. The regression counters on the disks measure that lead, because the leader increments
 /// them at a fixed interval.
 fn is_far_behind(planner: &Planner<'_>, survey: &Survey, nodes: &[NodeRow]) -> bool {
     // An idle store backs up its log only once in each interval of full backups, so that much lag
     // is normal.
-    let usual = planner.backup_every.as_secs() + 60;
+    let normal_lag_seconds = planner.backup_every.as_secs() + 60;
     nodes.iter().any(|row| {
         survey.disks.get(&row.addr).is_some_and(|(_, disk_header)| {
-            RollbackCounter::rounds_between(row.rollback_counter.last, disk_header.rollback_counter)
-                * planner.rollback_counter_every.as_secs()
-                > usual
+            RegressionCounter::rounds_between(
+                row.regression_counter.last,
+                disk_header.regression_counter,
+            ) * planner.regression_counter_every.as_secs()
+                > normal_lag_seconds
         })
     })
 }

@@ -7,24 +7,25 @@
 //! respond, no later record exists, and its replica disks together have every acknowledged change.
 //!
 //! That argument assumes that no disk has forgotten anything. So the record only counts if the
-//! replicas are undamaged, and if the rollback counters (`domain::registry::RollbackCounter`) show
-//! that no disk was set back to a snapshot. The leader advances such a counter on each disk and in
-//! the metadata, once in each *round*. Whenever the proof fails, the result is a [`PossibleLoss`].
+//! replicas are undamaged, and if the regression counters (`domain::registry::RegressionCounter`)
+//! show that no disk was set back to a snapshot. The leader advances such a counter on each disk
+//! and in the metadata, once in each *round*. Whenever the proof fails, the result is a
+//! [`PossibleLoss`].
 //!
-//! **Limit:** the counters advance every ten seconds. A rollback by less than about 30 s can go
-//! unnoticed, and so does a rollback of all disks together.
+//! **Limit:** the counters advance every ten seconds. A regression by less than about 30 s can go
+//! unnoticed, and so does a regression of all disks together.
 
 use api::chunk_store::NodeIdentity;
 use api::log_replica::{ReplicaSetId, ReplicaSetRecord};
 use domain::NodeId;
-use domain::registry::{NodeRow, RollbackCounter};
+use domain::registry::{NodeRow, RegressionCounter};
 
-use crate::log_replicas::{LogReplicas, Replica};
+use crate::log_replicas::{LogReplica, LogReplicas};
 
-/// Maximum normal lag between the rollback counters of two disks. The leader advances all counters
-/// at the same pace, but not at the same moment, so one disk can be a round behind. A larger lag
-/// shows that the disk was down or was set back.
-const MAX_LAG_ROUNDS: u64 = 1;
+/// Maximum normal lag between the regression counters of two disks. The leader advances all
+/// counters at the same pace, but not at the same moment, so one disk can be a round behind. A
+/// larger lag shows that the disk was down or was set back.
+const MAX_COUNTER_LAG: u64 = 1;
 
 /// The changes that recovered metadata may lack. Each message is written to follow the words "may
 /// lack".
@@ -47,7 +48,7 @@ pub enum PossibleLoss {
     #[error("only changes that {0} accepted while the disks that are left were down")]
     AbsentServer(String),
     #[error("the last changes, because the disk {0} may have been set back to an earlier state")]
-    RolledBack(String),
+    Regressed(String),
     #[error("the changes of other metadata, with which the disk {0} was used")]
     OtherMetadata(String),
     #[error("the changes that the outdated data directory has accepted")]
@@ -55,7 +56,7 @@ pub enum PossibleLoss {
     #[error("the changes of the other history, because a rollback has split the log in two")]
     OtherHistory,
     #[error("the changes whose loss you accepted by moving lost-changes.kvfs away")]
-    GivenUp,
+    LossAccepted,
     #[error("the last changes before the rollback, if they had not reached {0}")]
     NotSaved(String),
     #[error("all changes after entry {0}")]
@@ -63,35 +64,35 @@ pub enum PossibleLoss {
 }
 
 /// The metadata to prove complete.
-pub(crate) struct Recovered<'a> {
+pub(crate) struct RecoveredMetadata<'a> {
     /// The generation, which changes with each restore, and the index of its last entry.
     pub end: (u64, u64),
     /// Whether the disks have later entries that could not be applied.
     pub has_gap: bool,
-    /// The data nodes in this metadata, with the rollback counter that each had at that entry.
+    /// The data nodes in this metadata, with the regression counter that each had at that entry.
     pub nodes: &'a [(NodeId, NodeRow)],
 }
 
 /// Returns the replica set record which proves that no acknowledged change is missing.
 pub(crate) fn prove(
     log_replicas: &LogReplicas,
-    recovered: &Recovered<'_>,
+    recovered: &RecoveredMetadata<'_>,
 ) -> Result<ReplicaSetId, PossibleLoss> {
     let (generation, index) = recovered.end;
     let record = newest_record(log_replicas)
         .filter(|record| record.id.generation == generation && !record.replica_disks.is_empty())
         .ok_or(PossibleLoss::NoReplica)?;
-    if recovered.has_gap || index < record.acknowledged {
+    if recovered.has_gap || index < record.unreplicated_until {
         return Err(PossibleLoss::Gap);
     }
 
     let rounds = log_replicas
         .disks
         .values()
-        .filter_map(|disk| recovered.later_rounds(&disk.header));
-    let most_rounds = rounds.max().unwrap_or(0);
+        .filter_map(|disk| recovered.counter_advances(&disk.header));
+    let max_advances = rounds.max().unwrap_or(0);
     for (name, disk) in &log_replicas.disks {
-        check_disk(name, disk, record, recovered, most_rounds)?;
+        check_disk(name, disk, record, recovered, max_advances)?;
     }
 
     let mut absent = Vec::from_iter(&record.recipients);
@@ -128,14 +129,14 @@ fn newest_record(log_replicas: &LogReplicas) -> Option<&ReplicaSetRecord> {
     records.max_by_key(|record| record.id)
 }
 
-/// Fails if one disk gives a reason to distrust `record`. `most_rounds` says how far the rollback
-/// counter of any disk has advanced since the recovered metadata.
+/// Fails if one disk gives a reason to distrust `record`. `max_advances` says how far the
+/// regression counter of any disk has advanced since the recovered metadata.
 fn check_disk(
     name: &str,
-    disk: &Replica,
+    disk: &LogReplica,
     record: &ReplicaSetRecord,
-    recovered: &Recovered<'_>,
-    most_rounds: u64,
+    recovered: &RecoveredMetadata<'_>,
+    max_advances: u64,
 ) -> Result<(), PossibleLoss> {
     let header = &disk.header;
     if header.generation > record.id.generation {
@@ -151,7 +152,7 @@ fn check_disk(
         let is_of_other_leader = disk.replica_set.as_ref().is_some_and(|own| {
             own.id.term != record.id.term || (own.id == record.id && own != record)
         });
-        if is_of_other_leader && recovered.later_rounds(header) > Some(0) {
+        if is_of_other_leader && recovered.counter_advances(header) > Some(0) {
             return Err(PossibleLoss::OtherMetadata(name.into()));
         }
         return Ok(());
@@ -168,29 +169,31 @@ fn check_disk(
     let Some(row) = recovered.row(header) else {
         return Ok(());
     };
-    let is_older = header.boot < row.boot || header.rollback_counter < row.rollback_counter.before;
-    // An idle store backs up its counters only every few minutes, so `is_older` misses a rollback
-    // to a moment after that backup. Detect such a rollback by comparing with the other disks,
+    let is_older =
+        header.boot < row.boot || header.regression_counter < row.regression_counter.before;
+    // An idle store backs up its counters only every few minutes, so `is_older` misses a regression
+    // to a moment after that backup. Detect such a regression by comparing with the other disks,
     // whose counters have advanced further.
-    let own_rounds =
-        RollbackCounter::rounds_between(row.rollback_counter.before, header.rollback_counter);
-    if is_older || (is_replica && most_rounds > own_rounds + MAX_LAG_ROUNDS) {
-        return Err(PossibleLoss::RolledBack(name.into()));
+    let disk_advances =
+        RegressionCounter::rounds_between(row.regression_counter.before, header.regression_counter);
+    if is_older || (is_replica && max_advances > disk_advances + MAX_COUNTER_LAG) {
+        return Err(PossibleLoss::Regressed(name.into()));
     }
     Ok(())
 }
 
-impl Recovered<'_> {
+impl RecoveredMetadata<'_> {
     fn row(&self, header: &NodeIdentity) -> Option<&NodeRow> {
         let (_, row) = self.nodes.iter().find(|(id, _)| *id == header.node)?;
         let incarnation = row.incarnation.or(row.lost.map(|loss| loss.was));
         (incarnation == Some(header.incarnation)).then_some(row)
     }
 
-    /// Returns how often the rollback counter of a disk has advanced since this metadata. `None` if
-    /// the metadata does not know that counter yet, as after a restore.
-    fn later_rounds(&self, header: &NodeIdentity) -> Option<u64> {
-        let known = self.row(header)?.rollback_counter;
-        (!known.adopt).then(|| RollbackCounter::rounds_between(known.last, header.rollback_counter))
+    /// Returns how often the regression counter of a disk has advanced since this metadata. `None`
+    /// if the metadata does not know that counter yet, as after a restore.
+    fn counter_advances(&self, header: &NodeIdentity) -> Option<u64> {
+        let known = self.row(header)?.regression_counter;
+        (!known.adopt)
+            .then(|| RegressionCounter::rounds_between(known.last, header.regression_counter))
     }
 }

@@ -14,9 +14,9 @@ use consensus::snapshot::{Stream, Writer};
 use membership::secret_proof::Prover;
 
 /// Interval between requests for the state of a job.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-type Outcome<T> = Result<T, AdminError>;
+type AdminResult<T> = Result<T, AdminError>;
 
 /// Sends the requests of a restore to one server. After [`AdminError::Unavailable`], it is always
 /// safe to begin again with [`Self::describe`].
@@ -29,12 +29,16 @@ pub struct RestoreClient<'a> {
 
 impl RestoreClient<'_> {
     /// Returns whether a command with these options begins a restore, or continues one.
-    pub async fn describe(&self, options: &RestoreOptions) -> Outcome<Situation> {
+    pub async fn describe(&self, options: &RestoreOptions) -> AdminResult<Situation> {
         self.prover.call(self.admin, &DESCRIBE, options).await
     }
 
     /// Begins a job, and returns its id.
-    pub async fn begin(&self, options: &RestoreOptions, point: &RestorePoint) -> Outcome<String> {
+    pub async fn begin(
+        &self,
+        options: &RestoreOptions,
+        point: &RestorePoint,
+    ) -> AdminResult<String> {
         let request = RestoreRequest::Begin {
             options: options.clone(),
             point: point.clone(),
@@ -73,41 +77,41 @@ impl RestoreClient<'_> {
         Ok(())
     }
 
-    /// Lets the server make the plan, and waits for it. `say` gets the server's current step.
-    pub async fn plan(&self, job: &str, say: impl Fn(&str)) -> Outcome<RestorePlan> {
+    /// Lets the server make the plan, and waits for it. `show_step` gets the server's current step.
+    pub async fn plan(&self, job: &str, show_step: impl Fn(&str)) -> AdminResult<RestorePlan> {
         let mut state = self.step(&RestoreRequest::Plan { job: job.into() }).await?;
         loop {
             if let Some(plan) = state.plan {
                 return Ok(plan);
             }
-            say(&state.step);
-            tokio::time::sleep(LOOK_EVERY).await;
+            show_step(&state.step);
+            tokio::time::sleep(POLL_INTERVAL).await;
             state = self.step(&RestoreRequest::Show { job: job.into() }).await?;
         }
     }
 
     /// Applies the plan, and waits until the server is unavailable. That does not prove that the
     /// servers have switched, because the server may have crashed. Only [`Self::describe`] does.
-    pub async fn apply(&self, job: &str, say: impl Fn(&str)) -> Outcome<()> {
+    pub async fn apply(&self, job: &str, show_step: impl Fn(&str)) -> AdminResult<()> {
         let mut request = RestoreRequest::Apply { job: job.into() };
         loop {
             let state = match self.prover.call(self.admin, &RESTORE, &request).await {
                 Err(error) if error.kind() == AdminErrorKind::Unavailable => return Ok(()),
-                state => unless_failed(state?)?,
+                state => check_failure(state?)?,
             };
-            say(&state.step);
-            tokio::time::sleep(LOOK_EVERY).await;
+            show_step(&state.step);
+            tokio::time::sleep(POLL_INTERVAL).await;
             request = RestoreRequest::Show { job: job.into() };
         }
     }
 
-    async fn step(&self, request: &RestoreRequest) -> Outcome<RestoreState> {
-        unless_failed(self.prover.call(self.admin, &RESTORE, request).await?)
+    async fn step(&self, request: &RestoreRequest) -> AdminResult<RestoreState> {
+        check_failure(self.prover.call(self.admin, &RESTORE, request).await?)
     }
 }
 
 /// Turns the failure of a job into an error.
-fn unless_failed(state: RestoreState) -> Outcome<RestoreState> {
+fn check_failure(state: RestoreState) -> AdminResult<RestoreState> {
     match &state.failure {
         None => Ok(state),
         Some(why) if state.may_repeat => Err(AdminError::Unavailable(format!(

@@ -1,26 +1,26 @@
 //! Chooses the metadata with which a store continues.
 //!
-//! That is usually the newest metadata that exists. But a rollback can split the log into two
+//! That is usually the newest metadata that exists. But a regression can split the log into two
 //! histories, of which neither contains the other (see [`divergence`](crate::divergence)). The
-//! source then names the other [`History`], so that the operator can choose (ADR 180).
+//! source then names the other [`DivergedHistory`], so that the operator can choose (ADR 180).
 
 mod newest;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::log_replica::{OWN_REPLICA_SET_FILE, ReplicaSetId};
+use api::log_replica::{CURRENT_REPLICA_SET_FILE, ReplicaSetId};
 use api::recovery::RecoverySource;
 use api::workers::blocking;
 use consensus::{Group, Snapshot};
 use membership::names;
 
-use self::newest::Reader;
+use self::newest::SourceReader;
 use crate::survey::Survey;
 use crate::{Candidate, LoadedBackup, PossibleLoss, Result, Workspace};
 
 /// Time in which a majority must confirm a read. It includes several elections.
-const READ_WITHIN: Duration = Duration::from_secs(3);
+const QUORUM_READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The coordinator of the recovering server, if that server still has its metadata.
 #[derive(Clone, Copy)]
@@ -33,11 +33,11 @@ pub struct Survivor<'a> {
 
 impl Survivor<'_> {
     /// Returns its tables, if a majority confirms them and the disks know no newer ones.
-    pub async fn working_tables(self) -> Option<Snapshot> {
+    pub async fn confirmed_tables(self) -> Option<Snapshot> {
         if self.is_outdated {
             return None;
         }
-        tokio::time::timeout(READ_WITHIN, self.group.read())
+        tokio::time::timeout(QUORUM_READ_TIMEOUT, self.group.read())
             .await
             .ok()?
             .ok()
@@ -45,7 +45,7 @@ impl Survivor<'_> {
 }
 
 /// The chosen metadata.
-pub struct Source {
+pub struct MetadataSource {
     /// Where it comes from.
     pub kind: RecoverySource,
     /// The tables. This field is declared first, so that it is dropped before the temporary file
@@ -54,18 +54,18 @@ pub struct Source {
     /// The time at which the metadata was written, if it comes from a backup.
     pub written_ms: Option<u64>,
     /// Why later changes on the disks could not be read.
-    pub dropped: Option<String>,
+    pub read_failure: Option<String>,
     /// The id of the record on the disks which proves that no acknowledged change is missing, or
     /// else the changes that may be missing. `None` if the current metadata stays.
     pub proof: Option<Result<ReplicaSetId, PossibleLoss>>,
     /// A history with changes that this metadata lacks.
-    pub other_history: Option<History>,
+    pub other_history: Option<DivergedHistory>,
     candidate: Option<Candidate>,
 }
 
-/// One of two logs that have diverged after a rollback.
+/// One of two logs that have diverged after a regression.
 #[derive(Clone, Debug)]
-pub struct History {
+pub struct DivergedHistory {
     /// The disks that have it. `None` if it is in the log of the recovering server.
     pub disks: Option<BTreeSet<String>>,
     /// The log index by which `--entry` chooses it.
@@ -75,7 +75,7 @@ pub struct History {
 }
 
 /// The metadata to read.
-pub enum Wanted {
+pub enum WantedMetadata {
     /// The current tables, if the store already works and only has to finish an interrupted
     /// recovery.
     Current(Snapshot),
@@ -84,40 +84,40 @@ pub enum Wanted {
     /// The backup that ends at this log entry.
     Entry(u64),
     /// The history that the newest metadata has left out.
-    History(History),
+    History(DivergedHistory),
 }
 
-impl Source {
+impl MetadataSource {
     /// Reads the wanted metadata, and decides whether it has every acknowledged change.
     pub async fn choose(
         survivor: Option<Survivor<'_>>,
         survey: &Survey,
         workspace: &Workspace<'_>,
-        wanted: Wanted,
+        wanted: WantedMetadata,
     ) -> Result<Self> {
-        let mut reader = Reader {
+        let mut reader = SourceReader {
             backups: survey.backups().await?,
             survey,
             workspace,
         };
         let (mut source, possible_loss) = match wanted {
-            Wanted::Current(tables) => return Ok(Self::of_current(tables)),
-            Wanted::Newest => (reader.newest(survivor).await?, None),
-            Wanted::Entry(entry) => {
+            WantedMetadata::Current(tables) => return Ok(Self::of_current(tables)),
+            WantedMetadata::Newest => (reader.newest(survivor).await?, None),
+            WantedMetadata::Entry(entry) => {
                 reader.backups.choose(entry)?;
                 (
                     Self::of_backup(reader.load().await?)?,
                     Some(PossibleLoss::ChosenEntry(entry)),
                 )
             }
-            Wanted::History(history) => (
+            WantedMetadata::History(history) => (
                 reader.history(&history, survivor).await?,
                 Some(PossibleLoss::OtherHistory),
             ),
         };
 
         let possible_loss = match &source.other_history {
-            Some(other) if other.is_given_up => Some(PossibleLoss::GivenUp),
+            Some(other) if other.is_given_up => Some(PossibleLoss::LossAccepted),
             Some(_) => Some(PossibleLoss::OtherHistory),
             None if possible_loss.is_none() && matches!(source.proof, Some(Ok(_))) => {
                 source.unrecorded_changes(survivor, survey)?
@@ -139,7 +139,11 @@ impl Source {
     ) -> Result<Option<PossibleLoss>> {
         if let Some(Survivor { group, is_outdated }) = survivor
             && is_outdated
-            && !blocking(|| group.disk().exists(&group.dir().join(OWN_REPLICA_SET_FILE)))
+            && !blocking(|| {
+                group
+                    .disk()
+                    .exists(&group.dir().join(CURRENT_REPLICA_SET_FILE))
+            })
         {
             return Ok(Some(PossibleLoss::OutdatedDataDir));
         }
@@ -167,13 +171,13 @@ impl Source {
         Ok(self.candidate.as_mut().map(Candidate::term).transpose()?)
     }
 
-    /// Returns the metadata that `server` has saved after a rollback.
-    pub(crate) fn of_saved(mut candidate: Candidate, server: &str) -> Result<Self> {
+    /// Returns the metadata that `server` has saved after a regression.
+    pub(crate) fn of_saved_changes(mut candidate: Candidate, server: &str) -> Result<Self> {
         Ok(Self {
             kind: RecoverySource::Backup,
             tables: candidate.tables()?,
             written_ms: None,
-            dropped: None,
+            read_failure: None,
             proof: Some(Err(PossibleLoss::NotSaved(server.into()))),
             other_history: None,
             candidate: Some(candidate),
@@ -185,7 +189,7 @@ impl Source {
             kind: RecoverySource::Restored,
             tables,
             written_ms: None,
-            dropped: None,
+            read_failure: None,
             proof: None,
             other_history: None,
             candidate: None,
@@ -197,7 +201,7 @@ impl Source {
             kind: RecoverySource::Backup,
             tables: loaded.candidate.tables()?,
             written_ms: Some(loaded.info.written_ms),
-            dropped: loaded.lacks_changes.then(|| loaded.skipped.join("; ")),
+            read_failure: loaded.lacks_changes.then(|| loaded.skipped.join("; ")),
             proof: Some(loaded.proof),
             other_history: None,
             candidate: Some(loaded.candidate),

@@ -39,12 +39,12 @@ pub struct Survey {
 
 impl Survey {
     /// Queries the disks of all `servers`, and reaches each through `connect`. Waits for disks that
-    /// list their files, and passes their progress to `say`.
+    /// list their files, and passes their progress to `show_progress`.
     pub async fn take(
         servers: impl Fn() -> Vec<gossip::Gossip>,
         connect: impl Fn(&str) -> Arc<dyn ChunkStore>,
         keys: Vec<BackupKey>,
-        say: impl Fn(&str),
+        show_progress: impl Fn(&str),
     ) -> Self {
         let mut survey = Self {
             servers: BTreeMap::new(),
@@ -64,11 +64,11 @@ impl Survey {
             if addresses.is_empty() {
                 break;
             }
-            let asked: Vec<_> = addresses
+            let requests: Vec<_> = addresses
                 .iter()
-                .map(|address| until_listed(address.clone(), connect(address), &say))
+                .map(|address| wait_until_ready(address.clone(), connect(address), &show_progress))
                 .collect();
-            for (address, response) in addresses.into_iter().zip(join_all(asked).await) {
+            for (address, response) in addresses.into_iter().zip(join_all(requests).await) {
                 match response {
                     Some(disk) => drop(survey.disks.insert(address, disk)),
                     None => survey.silent_disks.push(address),
@@ -119,7 +119,7 @@ impl Survey {
     /// because a server without its data directory and without other disks cannot know what is
     /// normal for the store.
     pub fn find_unmounted(&mut self) {
-        let is_usual = self
+        let uses_system_disk = self
             .mounts()
             .any(|(_, mount)| mount.is_on_system_disk && mount.condition == DiskCondition::Good);
         let reports = self
@@ -127,7 +127,7 @@ impl Survey {
             .values_mut()
             .filter_map(|(_, report)| report.as_mut());
         for mount in reports.flat_map(|report| &mut report.mounts) {
-            if !is_usual
+            if !uses_system_disk
                 && mount.is_on_system_disk
                 && mount.condition == DiskCondition::Empty
                 && !mount.is_replaced
@@ -150,12 +150,12 @@ impl Survey {
 
 /// Waits until a disk responds without a problem twice in a row. One response is not enough,
 /// because the first request only starts a check of the device.
-async fn until_listed(
+async fn wait_until_ready(
     address: String,
     store: Arc<dyn ChunkStore>,
-    say: &impl Fn(&str),
+    show_progress: &impl Fn(&str),
 ) -> Option<(Arc<dyn ChunkStore>, NodeIdentity)> {
-    let (mut last, mut best) = (None, None);
+    let (mut last, mut furthest_progress) = (None, None);
     let mut deadline = Instant::now() + RESPONSE_TIMEOUT;
     while Instant::now() < deadline {
         let status = timeout_at(deadline, store.status()).await.ok()?;
@@ -164,19 +164,21 @@ async fn until_listed(
             Err(ChunkError::Starting { progress }) => (0, Some(*progress)),
             Err(_) => (0, None),
         };
-        if let Some(progress) = listing.filter(|progress| Some((chunks, progress.done)) > best) {
-            best = Some((chunks, progress.done));
+        if let Some(progress) =
+            listing.filter(|progress| Some((chunks, progress.done)) > furthest_progress)
+        {
+            furthest_progress = Some((chunks, progress.done));
             deadline = Instant::now() + RESPONSE_TIMEOUT;
-            say(&format!(
+            show_progress(&format!(
                 "{address} is listing its files ({} %)",
                 progress.percent()
             ));
         }
 
-        let good = status
+        let healthy_status = status
             .ok()
             .filter(|status| listing.is_none() && status.disk_wait_ms < SLOW_DISK_MS);
-        let disk_header = good.and_then(|status| status.identity);
+        let disk_header = healthy_status.and_then(|status| status.identity);
         if let Some(disk_header) = last.and(disk_header) {
             return Some((store, disk_header));
         }

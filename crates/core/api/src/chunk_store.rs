@@ -126,7 +126,7 @@ pub struct NodeIdentity {
     /// A counter that the leader raises regularly, both here and in the metadata, to detect that
     /// one of them was set back to an older copy. It is 0 until the leader first sets it.
     #[serde(rename = "witness")]
-    pub rollback_counter: u64,
+    pub regression_counter: u64,
 }
 
 impl NodeIdentity {
@@ -137,7 +137,7 @@ impl NodeIdentity {
             node,
             incarnation,
             boot,
-            rollback_counter,
+            regression_counter,
             ..
         } = *self;
         DiskHeader {
@@ -145,7 +145,7 @@ impl NodeIdentity {
             node,
             incarnation,
             boot,
-            rollback_counter,
+            regression_counter,
         }
     }
 }
@@ -475,10 +475,12 @@ pub trait ChunkStore: Send + Sync + 'static {
         generation: u64,
         node: NodeId,
     ) -> Result<NodeIdentity, ChunkError>;
-    /// Stores a rollback counter in the disk header if it is larger than the current counter. The
+    /// Stores a regression counter in the disk header if it is larger than the current counter. The
     /// counter is durable when this returns `Ok`. See `domain::registry`.
-    async fn set_rollback_counter(&self, rollback_counter: u64)
-    -> Result<NodeIdentity, ChunkError>;
+    async fn set_regression_counter(
+        &self,
+        regression_counter: u64,
+    ) -> Result<NodeIdentity, ChunkError>;
     /// Gives a directory of this cluster a new incarnation if its current incarnation is `was`. Its
     /// chunks stay, but the metadata no longer counts them as copies. With `was: None`, formats a
     /// directory that has no disk header, even if it contains chunk files. The new boot counter is

@@ -55,7 +55,7 @@ pub fn cause_of_outdated_metadata(reason: &str) -> &str {
     reason.split(". ").next().unwrap_or(reason)
 }
 
-/// Returns the stored reason why a coordinator counts as rolled back, without the sentences that
+/// Returns the stored reason why a coordinator counts as regressed, without the sentences that
 /// advise `kvfs coord` commands, which do not apply to `kvfs server`.
 pub fn cause_of_rollback(reason: &str) -> String {
     let sentences = reason.split(". ");

@@ -8,8 +8,8 @@
 //!
 //! ```text
 //! log index   100           900         1400     1437
-//! backup      full ---------- pieces ----->|              on the disks after ten seconds
-//! tail                             |-------------->|      on two disks before the response
+//! backup      full --------- segments ---->|              on the disks after ten seconds
+//! log replica                      |-------------->|      on two disks before the response
 //! ```
 //!
 //! `coord::log_replicas` writes the log replicas, `dn::log_replica` stores them, and
@@ -26,7 +26,7 @@ pub const MAX_LOG_REPLICA_BYTES: u64 = 128 << 20;
 
 /// Name of the file, next to the log, that holds the current [`ReplicaSetId`]. It is absent in
 /// degraded mode.
-pub const OWN_REPLICA_SET_FILE: &str = "tail-marker";
+pub const CURRENT_REPLICA_SET_FILE: &str = "tail-marker";
 
 /// Name of a file that a recovery writes next to the recovered log. It holds the [`ReplicaSetId`]
 /// of the record whose log replicas proved that no acknowledged change is missing.
@@ -36,7 +36,7 @@ pub const PROVEN_REPLICA_SET_FILE: &str = "recovered-marker";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogReplicaRecord {
     /// The last entry in this record.
-    pub end: LogReplicaEnd,
+    pub end: LogEntryFingerprint,
     /// Wall clock of the leader, in milliseconds.
     pub written_ms: u64,
     /// Whether `content` is encrypted, in the same way as the log in a metadata backup.
@@ -45,11 +45,11 @@ pub struct LogReplicaRecord {
     pub content: Bytes,
 }
 
-/// Identifies a log entry. It includes a checksum, because two copies of a data directory can reach
-/// the same term and index with different entries.
+/// The checksum is needed because two copies of a data directory can reach the same term and index
+/// with different entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs)]
-pub struct LogReplicaEnd {
+pub struct LogEntryFingerprint {
     pub generation: u64,
     pub term: u64,
     pub index: u64,
@@ -57,7 +57,7 @@ pub struct LogReplicaEnd {
     pub crc: Crc32c,
 }
 
-impl LogReplicaEnd {
+impl LogEntryFingerprint {
     /// Identifies `entry` in this `generation` of the metadata. Each restore begins a new
     /// generation.
     pub fn of(generation: u64, entry: &LoggedEntry) -> Self {
@@ -82,7 +82,8 @@ pub struct ReplicaSetRecord {
     pub id: ReplicaSetId,
     /// The entries up to this log index may have been acknowledged before this record took effect,
     /// so they need not be on `replica_disks`.
-    pub acknowledged: u64,
+    #[serde(rename = "acknowledged")]
+    pub unreplicated_until: u64,
     /// The replica disks. Each later acknowledged entry is on at least one of them. Empty in
     /// degraded mode.
     #[serde(rename = "holders")]
@@ -124,7 +125,7 @@ pub struct LogReplicaContents {
     #[serde(rename = "marker")]
     pub replica_set: Option<ReplicaSetRecord>,
     /// The newest entry.
-    pub end: Option<LogReplicaEnd>,
+    pub end: Option<LogEntryFingerprint>,
     /// For `Describe`: the numbers of all files. For `Read`: the number of the requested file if it
     /// is damaged after its last intact record, and otherwise empty. One field serves both
     /// purposes, because release 0.6 could not decode a response with an additional field.

@@ -43,15 +43,15 @@ impl<F: Future> Future for Scoped<F> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         let outside = CURRENT.replace(self.id.clone());
-        let _restore = Restore(outside);
+        let _guard = PreviousIdGuard(outside);
         self.work.as_mut().poll(context)
     }
 }
 
-/// Restores the previous id, also after a panic.
-struct Restore(Option<Arc<str>>);
+/// Puts the previous id back when it is dropped, also after a panic.
+struct PreviousIdGuard(Option<Arc<str>>);
 
-impl Drop for Restore {
+impl Drop for PreviousIdGuard {
     fn drop(&mut self) {
         CURRENT.set(self.0.take());
     }

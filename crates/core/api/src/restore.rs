@@ -1,9 +1,9 @@
 //! The messages with which `kvfs cluster recover --from` restores a backup into running servers,
 //! and with which `kvfs cluster resume` ends the pause afterwards (ADR 194).
 //!
-//! The command opens the *target*, the place that stores the backup, and uploads the metadata of a
-//! *restore point* to one server. A background *job* on that server makes a *plan*. When the
-//! command applies the plan, all servers stop serving, and switch to the uploaded metadata.
+//! The command opens the backup target, and uploads the metadata of a *restore point* to one
+//! server. A background *job* on that server makes a *plan*. When the command applies the plan, all
+//! servers stop serving, and switch to the uploaded metadata.
 //!
 //! These routes are not in the table of endpoints, because a gateway adds the admin token to the
 //! routes of that table on behalf of an access key. All of them need the admin token itself.

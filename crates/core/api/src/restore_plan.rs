@@ -3,9 +3,9 @@
 //! A restore sets a bucket back to an earlier moment. It uses the bucket's *history*, the list of
 //! its changes that keeps the replaced objects. A *cursor* is a position in that list.
 //!
-//! A client adds the changes since that moment to [`ChangedKeys`], which becomes a [`RestorePlan`].
-//! It sends all keys as a dry run, calls [`RestorePlan::decide`], and only then sends them for
-//! real.
+//! A client adds the changes since that moment to [`ChangedKeys`], which becomes a
+//! [`BucketRestorePlan`]. It sends all keys as a dry run, calls [`BucketRestorePlan::decide`], and
+//! only then sends them for real.
 //!
 //! | The dry run finds | Result |
 //! |---|---|
@@ -33,10 +33,10 @@ pub struct ChangedKeys(BTreeMap<(String, Option<String>), ChangedKey>);
 struct ChangedKey {
     undone: Undone,
     /// The state of the key's object at the moment to restore.
-    then: Option<String>,
+    past_state: Option<String>,
     is_kept: bool,
     exists: bool,
-    is_as_then: bool,
+    is_unchanged: bool,
 }
 
 /// The action of a restore on one key.
@@ -70,7 +70,7 @@ pub struct PlannedKey {
 }
 
 /// The work of a restore.
-pub struct RestorePlan {
+pub struct BucketRestorePlan {
     /// The keys to change. After [`Self::decide`], those with an error come last.
     pub keys: Vec<PlannedKey>,
     /// The new objects that stay.
@@ -95,23 +95,23 @@ impl ChangedKeys {
                 first: change.cursor.clone(),
                 last: String::new(),
             },
-            then: before,
+            past_state: before,
             is_kept: change.is_kept,
             exists: false,
-            is_as_then: false,
+            is_unchanged: false,
         });
         key.undone.last = change.cursor;
         key.exists = after.is_some();
 
         // The key is already restored if its last change was a restore of the same state, as after
         // an interrupted restore.
-        let is_restored = key.then.is_some() && key.then == change.restored;
-        key.is_as_then = is_restored || key.then == after;
+        let is_restored = key.past_state.is_some() && key.past_state == change.restored;
+        key.is_unchanged = is_restored || key.past_state == after;
     }
 
     /// Returns the plan that leads back to that moment, whose cursor is `start`.
-    pub fn plan(self, start: String, deletes_new: bool) -> RestorePlan {
-        let mut plan = RestorePlan {
+    pub fn plan(self, start: String, deletes_new: bool) -> BucketRestorePlan {
+        let mut plan = BucketRestorePlan {
             keys: Vec::new(),
             kept: Vec::new(),
             start,
@@ -120,9 +120,9 @@ impl ChangedKeys {
         for ((key, _), changed) in self
             .0
             .into_iter()
-            .filter(|(_, changed)| !changed.is_as_then)
+            .filter(|(_, changed)| !changed.is_unchanged)
         {
-            let action = match (&changed.then, changed.exists) {
+            let action = match (&changed.past_state, changed.exists) {
                 (Some(_), _) if !changed.is_kept => Action::Forgotten,
                 (Some(_), false) => Action::Undelete,
                 (Some(_), true) => Action::Revert,
@@ -148,7 +148,7 @@ impl ChangedKeys {
     }
 }
 
-impl RestorePlan {
+impl BucketRestorePlan {
     /// Returns the plan of a restore from S3 versions, whose keys the client has checked and
     /// changes itself. The keys are in the order of execution: deletes and then errors come last.
     pub fn of_versions(keys: Vec<PlannedKey>, kept: Vec<String>) -> Self {
@@ -166,7 +166,7 @@ impl RestorePlan {
 
     /// Cancels all deletes if an object cannot be restored. Call it before the first delete.
     pub fn cancel_unsafe_deletes(&mut self) {
-        if let Some(refusal) = self.against_deletes() {
+        if let Some(refusal) = self.delete_refusal() {
             let keys = self.keys.iter_mut();
             for key in keys.filter(|key| key.action == Action::Delete) {
                 key.error.get_or_insert_with(|| refusal.clone());
@@ -196,11 +196,11 @@ impl RestorePlan {
     /// keep the needed changes meanwhile. A store that is too old for dry runs does not support
     /// holds either, so it gets none.
     pub fn request(&self, batch: Range<usize>, dry_run: bool) -> RevertRequest {
-        let holds = dry_run || self.is_checked();
+        let requests_hold = dry_run || self.is_checked();
         RevertRequest {
             dry_run,
-            hold: holds.then(|| self.start.clone()),
-            is_last: holds
+            hold: requests_hold.then(|| self.start.clone()),
+            is_last: requests_hold
                 && !dry_run
                 && self.batch(batch.end).is_none()
                 && self.keys.iter().all(|key| key.error.is_none()),
@@ -212,7 +212,7 @@ impl RestorePlan {
     }
 
     /// Notes the response to a dry run.
-    pub fn checked(&mut self, batch: Range<usize>, response: RevertResponse) {
+    pub fn record_dry_run(&mut self, batch: Range<usize>, response: RevertResponse) {
         self.headroom = response.headroom.or(self.headroom);
         let mut costs = response.costs.into_iter();
         for (key, error) in self.keys[batch].iter_mut().zip(response.errors) {
@@ -238,12 +238,12 @@ impl RestorePlan {
                 key.cost.growth,
             )
         });
-        if !self.is_checked() || self.lack_of_headroom().is_some() {
+        if !self.is_checked() || self.capacity_refusal().is_some() {
             self.keys
                 .sort_by_key(|key| (key.error.is_some(), key.action != Action::Delete));
         }
 
-        let refusal = self.lack_of_headroom().or_else(|| self.against_deletes())?;
+        let refusal = self.capacity_refusal().or_else(|| self.delete_refusal())?;
         for key in &mut self.keys {
             key.error.get_or_insert_with(|| refusal.clone());
         }
@@ -252,14 +252,14 @@ impl RestorePlan {
 
     /// Records the response to a real request. If an object could not be restored, the remaining
     /// deletes are cancelled.
-    pub fn done(&mut self, batch: Range<usize>, response: RevertResponse) {
+    pub fn record_response(&mut self, batch: Range<usize>, response: RevertResponse) {
         let mut has_failed = false;
         for (key, error) in self.keys[batch.clone()].iter_mut().zip(response.errors) {
             key.error = error;
-            has_failed |= key.stops_deletes();
+            has_failed |= key.blocks_deletes();
         }
 
-        if let Some(refusal) = has_failed.then(|| self.against_deletes()).flatten() {
+        if let Some(refusal) = has_failed.then(|| self.delete_refusal()).flatten() {
             let later = self.keys[batch.end..].iter_mut();
             for key in later.filter(|key| key.action == Action::Delete) {
                 key.error.get_or_insert_with(|| refusal.clone());
@@ -272,11 +272,11 @@ impl RestorePlan {
         self.keys.iter().filter(|key| key.error.is_none())
     }
 
-    fn lack_of_headroom(&self) -> Option<RevertError> {
+    fn capacity_refusal(&self) -> Option<RevertError> {
         let headroom = self.headroom?;
         let growth = self.allowed().map(|key| key.cost.growth);
         let changes = (self.allowed().count() as u64).saturating_sub(headroom.changes);
-        let (lack, place, command) = if changes > 0 {
+        let (shortfall, limit_name, command) = if changes > 0 {
             (
                 format!("{changes} more changes"),
                 "history",
@@ -297,19 +297,19 @@ impl RestorePlan {
         Some(RevertError {
             code: "QuotaExceeded".into(),
             message: format!(
-                "the restore needs room for {lack} in the {place}: raise the limit with `kvfs \
-                bucket {command}`"
+                "the restore needs room for {shortfall} in the {limit_name}: raise the limit with \
+                `kvfs bucket {command}`"
             ),
         })
     }
 
     /// Refuses the deletes if any object cannot be restored. One of the new objects that would be
     /// deleted may be the last copy of that object's content, for example after a rename.
-    fn against_deletes(&self) -> Option<RevertError> {
+    fn delete_refusal(&self) -> Option<RevertError> {
         let deletes = self.allowed().any(|key| key.action == Action::Delete);
         let message = "some objects cannot be restored, so no new objects are deleted: solve the \
             problem of those objects, or leave out --delete-new";
-        (deletes && self.keys.iter().any(PlannedKey::stops_deletes)).then(|| RevertError {
+        (deletes && self.keys.iter().any(PlannedKey::blocks_deletes)).then(|| RevertError {
             code: "OperationAborted".into(),
             message: message.into(),
         })
@@ -317,7 +317,8 @@ impl RestorePlan {
 }
 
 impl PlannedKey {
-    /// Returns a key for [`RestorePlan::of_versions`], which refers to no change of a history.
+    /// Returns a key for [`BucketRestorePlan::of_versions`], which refers to no change of a
+    /// history.
     pub fn new(key: String, action: Action) -> Self {
         Self {
             key,
@@ -333,7 +334,7 @@ impl PlannedKey {
 
     /// Returns whether the key's object cannot be restored, for any reason other than a concurrent
     /// write by a client.
-    fn stops_deletes(&self) -> bool {
+    fn blocks_deletes(&self) -> bool {
         matches!(self.action, Action::Undelete | Action::Revert)
             && self
                 .error
@@ -346,14 +347,14 @@ impl PlannedKey {
 /// a step that increases the usage can exceed it.
 fn excess(headroom: Option<i64>, steps: impl Iterator<Item = i64>) -> Option<u64> {
     let mut left = headroom?;
-    let mut most = None;
+    let mut max_excess = None;
     for step in steps {
         left = left.saturating_sub(step);
         if step > 0 && left < 0 {
-            most = most.max(Some(left.unsigned_abs()));
+            max_excess = max_excess.max(Some(left.unsigned_abs()));
         }
     }
-    most
+    max_excess
 }
 
 #[cfg(test)]
@@ -364,7 +365,7 @@ mod tests {
 
     /// Builds a plan from text. Each key is written as its growth in bytes, with the prefix `d` for
     /// a delete, and optionally `:` and an error.
-    fn plan(keys: &str, bytes: Option<i64>, changes: u64) -> RestorePlan {
+    fn plan(keys: &str, bytes: Option<i64>, changes: u64) -> BucketRestorePlan {
         let key = |word: &str| {
             let (key, code) = word.split_once(':').unwrap_or((word, ""));
             let growth = Growth {
@@ -389,7 +390,7 @@ mod tests {
                 },
             }
         };
-        RestorePlan {
+        BucketRestorePlan {
             keys: keys.split(' ').map(key).collect(),
             kept: Vec::new(),
             start: String::new(),
@@ -437,7 +438,7 @@ mod tests {
             let mut plan = plan("d-5 3", None, 2);
             plan.decide();
             assert_eq!(plan.batch(0), Some(0..1));
-            plan.done(
+            plan.record_response(
                 0..1,
                 RevertResponse {
                     errors: vec![failure.map(error)],

@@ -201,7 +201,7 @@ pub enum WarningCode {
     ClockSkew,
     /// An erasure coding scheme needs more disks or failure domains than the store has.
     SchemeMisfit,
-    /// A server has a backup with acknowledged changes that the cluster has lost in a rollback.
+    /// A server has a backup with acknowledged changes that the cluster has lost in a regression.
     ChangesLost,
     /// A server could not start again, now or soon: a key, a secret or a certificate would fail.
     StartWouldFail,

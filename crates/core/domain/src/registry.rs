@@ -3,7 +3,7 @@
 //!
 //! A node's directory has a **disk header** with the cluster id, the node id, the *incarnation*
 //! (generated when the directory was formatted), the *boot counter* (incremented at every start)
-//! and the *rollback counter*. The leader advances the rollback counter every ten seconds, and
+//! and the *regression counter*. The leader advances the regression counter every ten seconds, and
 //! stores it both in the metadata and on the disk. So it reveals when either of them was restored
 //! from an old copy:
 //!
@@ -12,7 +12,7 @@
 //! 3. Once the node has stored it, the row drops the previous value. Only then is the next value
 //!    generated.
 //!
-//! So a node always shows a value that is in its row. Otherwise something was rolled back:
+//! So a node always shows a value that is in its row. Otherwise something has regressed:
 //!
 //! | The node shows | Then |
 //! |---|---|
@@ -20,7 +20,7 @@
 //! | another value | the value comes from newer metadata, or from a second copy of this metadata |
 //!
 //! The low bits of each value are random, so two copies of a coordinator never generate the same
-//! value. [`compare`] makes the decision. It does not notice a rollback within one step of the
+//! value. [`compare`] makes the decision. It does not notice a regression within one step of the
 //! counter, which is ten seconds at most.
 //!
 //! If another node, another cluster or an empty directory responds at a node's address, the node's
@@ -87,14 +87,14 @@ pub struct DiskHeader {
     pub incarnation: Incarnation,
     /// Number of times the directory was opened.
     pub boot: u64,
-    /// The last value of the rollback counter that the directory has stored.
+    /// The last value of the regression counter that the directory has stored.
     #[serde(rename = "witness")]
-    pub rollback_counter: u64,
+    pub regression_counter: u64,
 }
 
-/// The values of the rollback counter that a node may show; see the module documentation.
+/// The values of the regression counter that a node may show; see the module documentation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RollbackCounter {
+pub struct RegressionCounter {
     /// The last number that the directory is known to have stored.
     pub before: u64,
     /// The number that the directory was given last, or is about to get. Equal to `before` once it
@@ -105,28 +105,28 @@ pub struct RollbackCounter {
     pub adopt: bool,
 }
 
-/// Number of low bits of the rollback counter that are random.
-const ROLLBACK_COUNTER_RANDOM_BITS: u32 = 24;
+/// Number of low bits of the regression counter that are random.
+const REGRESSION_COUNTER_RANDOM_BITS: u32 = 24;
 
-impl RollbackCounter {
+impl RegressionCounter {
     /// Returns whether the directory has stored the last value, so that the next one may be
     /// generated.
     pub fn is_stored(&self, shown: u64) -> bool {
         shown == self.last || (self.adopt && shown >= self.before)
     }
 
-    /// Returns how many times the rollback counter was advanced from `earlier` to `later`.
+    /// Returns how many times the regression counter was advanced from `earlier` to `later`.
     pub fn rounds_between(earlier: u64, later: u64) -> u64 {
-        (later >> ROLLBACK_COUNTER_RANDOM_BITS)
-            .saturating_sub(earlier >> ROLLBACK_COUNTER_RANDOM_BITS)
+        (later >> REGRESSION_COUNTER_RANDOM_BITS)
+            .saturating_sub(earlier >> REGRESSION_COUNTER_RANDOM_BITS)
     }
 
-    /// Returns the next value for a directory whose rollback counter is `shown`. It is larger than
-    /// all previous values.
+    /// Returns the next value for a directory whose regression counter is `shown`. It is larger
+    /// than all previous values.
     pub fn next(shown: u64, random: u64) -> u64 {
-        let round = (shown >> ROLLBACK_COUNTER_RANDOM_BITS) + 1;
-        (round << ROLLBACK_COUNTER_RANDOM_BITS)
-            | (random >> (u64::BITS - ROLLBACK_COUNTER_RANDOM_BITS))
+        let round = (shown >> REGRESSION_COUNTER_RANDOM_BITS) + 1;
+        (round << REGRESSION_COUNTER_RANDOM_BITS)
+            | (random >> (u64::BITS - REGRESSION_COUNTER_RANDOM_BITS))
     }
 }
 
@@ -165,15 +165,15 @@ pub enum LossCause {
         /// The boot counter in the row.
         known: u64,
     },
-    /// The directory's rollback counter is lower than the values in the node's row.
+    /// The directory's regression counter is lower than the values in the node's row.
     #[error(
         "its directory was rolled back: it shows witness {found}, and {known} was stored in it"
     )]
     #[serde(rename = "OlderWitness")]
-    OlderRollbackCounter {
-        /// The rollback counter on the disk.
+    OlderRegressionCounter {
+        /// The regression counter on the disk.
         found: u64,
-        /// The rollback counter in the row.
+        /// The regression counter in the row.
         known: u64,
     },
     /// An operator has declared the directory lost, although it responds.
@@ -212,8 +212,8 @@ pub enum Recognition {
     Lost(LossCause),
     /// A directory that does not belong to this node.
     Stranger(LossCause),
-    /// The right directory, but with a rollback counter from newer metadata, or from a second copy
-    /// of this metadata.
+    /// The right directory, but with a regression counter from newer metadata, or from a second
+    /// copy of this metadata.
     AheadOfMetadata(u64),
 }
 
@@ -230,27 +230,27 @@ pub fn compare(
         Some(disk_header) => foreign(cluster_id, id, disk_header),
     };
 
-    // A directory that was rolled back proves nothing, whatever has been stored in it since.
+    // A directory that has regressed proves nothing, whatever has been stored in it since.
     if let (None, Some(disk_header), Some(loss)) = (stranger, &found, &row.lost)
         && disk_header.incarnation == loss.was
-        && !row.rollback_counter.adopt
-        && let LossCause::OlderBoot { .. } | LossCause::OlderRollbackCounter { .. } = loss.cause
+        && !row.regression_counter.adopt
+        && let LossCause::OlderBoot { .. } | LossCause::OlderRegressionCounter { .. } = loss.cause
     {
         return Recognition::Lost(loss.cause);
     }
 
     // Check for outdated metadata next, because all other fields of an outdated row may be wrong.
     if let (None, Some(disk_header)) = (stranger, &found)
-        && disk_header.rollback_counter > row.rollback_counter.last
-        && !row.rollback_counter.adopt
+        && disk_header.regression_counter > row.regression_counter.last
+        && !row.regression_counter.adopt
     {
-        return Recognition::AheadOfMetadata(disk_header.rollback_counter);
+        return Recognition::AheadOfMetadata(disk_header.regression_counter);
     }
 
     // Restored metadata does not know which directories were replaced since the backup.
     let known = row.lost.map_or(row.incarnation, |loss| Some(loss.was));
     if let (None, Some(disk_header), Some(known)) = (stranger, &found, known)
-        && row.rollback_counter.adopt
+        && row.regression_counter.adopt
         && disk_header.incarnation != known
     {
         return Recognition::Replaced;
@@ -276,10 +276,12 @@ pub fn compare(
         return Recognition::Lost(cause);
     }
 
-    let expected = disk_header.rollback_counter == row.rollback_counter.before
-        || row.rollback_counter.is_stored(disk_header.rollback_counter);
+    let expected = disk_header.regression_counter == row.regression_counter.before
+        || row
+            .regression_counter
+            .is_stored(disk_header.regression_counter);
     match row.incarnation {
-        _ if !expected => Recognition::AheadOfMetadata(disk_header.rollback_counter),
+        _ if !expected => Recognition::AheadOfMetadata(disk_header.regression_counter),
         Some(_) => Recognition::Itself,
         None => Recognition::Formatted(disk_header.incarnation),
     }
@@ -328,9 +330,9 @@ fn older(known: Incarnation, row: &NodeRow, disk_header: &DiskHeader) -> Option<
         });
     }
 
-    let known = row.rollback_counter.before;
-    (disk_header.rollback_counter < known).then_some(LossCause::OlderRollbackCounter {
-        found: disk_header.rollback_counter,
+    let known = row.regression_counter.before;
+    (disk_header.regression_counter < known).then_some(LossCause::OlderRegressionCounter {
+        found: disk_header.regression_counter,
         known,
     })
 }
@@ -357,9 +359,9 @@ pub struct NodeRow {
     pub incarnation: Option<Incarnation>,
     /// The smallest boot counter that its directory can have.
     pub boot: u64,
-    /// The values of the rollback counter that the directory may show.
+    /// The values of the regression counter that the directory may show.
     #[serde(rename = "witness")]
-    pub rollback_counter: RollbackCounter,
+    pub regression_counter: RegressionCounter,
     /// The loss of its directory, until the node is replaced.
     pub lost: Option<Loss>,
     /// `In` if it accepts chunks.
@@ -406,7 +408,7 @@ mod tests {
             addr: "a:1".into(),
             incarnation: incarnation.map(Incarnation),
             boot: 5,
-            rollback_counter: RollbackCounter {
+            regression_counter: RegressionCounter {
                 before: 50,
                 last: 60,
                 adopt: false,
@@ -422,13 +424,13 @@ mod tests {
 
     #[test]
     fn directory_is_compared_with_its_row() {
-        let header = |cluster_id, node, incarnation, boot, rollback_counter| {
+        let header = |cluster_id, node, incarnation, boot, regression_counter| {
             Some(DiskHeader {
                 cluster_id,
                 node: NodeId(node),
                 incarnation: Incarnation(incarnation),
                 boot,
-                rollback_counter,
+                regression_counter,
             })
         };
 
@@ -478,7 +480,7 @@ mod tests {
             (
                 "rolled back",
                 header(7, 3, 9, 6, 49),
-                lost(LossCause::OlderRollbackCounter {
+                lost(LossCause::OlderRegressionCounter {
                     found: 49,
                     known: 50,
                 }),
@@ -512,7 +514,7 @@ mod tests {
         ];
         for (case, found, expected) in table {
             let row = NodeRow {
-                rollback_counter: RollbackCounter::default(),
+                regression_counter: RegressionCounter::default(),
                 ..row(None)
             };
             assert_eq!(
@@ -542,7 +544,7 @@ mod tests {
             node: NodeId(3),
             incarnation: Incarnation(10),
             boot: 1,
-            rollback_counter: 0,
+            regression_counter: 0,
         };
 
         assert_eq!(
@@ -553,13 +555,13 @@ mod tests {
 
     #[test]
     fn outdated_metadata_are_noticed_before_all_else() {
-        let disk_header = |incarnation, rollback_counter| {
+        let disk_header = |incarnation, regression_counter| {
             Some(DiskHeader {
                 cluster_id: 7,
                 node: NodeId(3),
                 incarnation: Incarnation(incarnation),
                 boot: 1,
-                rollback_counter,
+                regression_counter,
             })
         };
         let replaced_since = compare(7, NodeId(3), &row(Some(9)), disk_header(10, 70));
@@ -571,7 +573,7 @@ mod tests {
     #[test]
     fn rolled_back_directory_does_not_outdate_the_metadata() {
         let ahead = Recognition::AheadOfMetadata(70);
-        let older = LossCause::OlderRollbackCounter {
+        let older = LossCause::OlderRegressionCounter {
             found: 40,
             known: 50,
         };
@@ -594,7 +596,7 @@ mod tests {
                 node: NodeId(3),
                 incarnation: Incarnation(incarnation),
                 boot: 5,
-                rollback_counter: 70,
+                regression_counter: 70,
             };
             let found = compare(7, NodeId(3), &row, Some(disk_header));
             assert_eq!(found, expected, "{case}");
@@ -602,24 +604,24 @@ mod tests {
     }
 
     #[test]
-    fn new_generation_adopts_rollback_counter() {
-        let disk_header = |rollback_counter| {
+    fn new_generation_adopts_regression_counter() {
+        let disk_header = |regression_counter| {
             Some(DiskHeader {
                 cluster_id: 7,
                 node: NodeId(3),
                 incarnation: Incarnation(9),
                 boot: 5,
-                rollback_counter,
+                regression_counter,
             })
         };
 
         let mut row = row(Some(9));
-        row.rollback_counter.adopt = true;
+        row.regression_counter.adopt = true;
         assert_eq!(
             compare(7, NodeId(3), &row, disk_header(70)),
             Recognition::Itself
         );
-        let rolled_back = Recognition::Lost(LossCause::OlderRollbackCounter {
+        let rolled_back = Recognition::Lost(LossCause::OlderRegressionCounter {
             found: 49,
             known: 50,
         });
@@ -628,12 +630,12 @@ mod tests {
     }
 
     #[test]
-    fn rollback_counters_grow_and_differ() {
-        let first = RollbackCounter::next(0, u64::MAX);
-        let second = RollbackCounter::next(first, 0);
+    fn regression_counters_grow_and_differ() {
+        let first = RegressionCounter::next(0, u64::MAX);
+        let second = RegressionCounter::next(first, 0);
         assert!(first > 0 && second > first);
         assert_ne!(
-            RollbackCounter::next(first, 1 << 63),
+            RegressionCounter::next(first, 1 << 63),
             second,
             "another coordinator draws another number"
         );

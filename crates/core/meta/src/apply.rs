@@ -223,13 +223,13 @@ impl Machine<'_> {
             Command::RecordIncarnation { node, incarnation } => {
                 self.record_incarnation(*node, *incarnation)
             }
-            Command::RecordRollbackCounter {
+            Command::RecordRegressionCounter {
                 node,
                 incarnation,
                 boot,
                 shown,
                 next,
-            } => self.record_rollback_counter(*node, *incarnation, *boot, (*shown, *next)),
+            } => self.record_regression_counter(*node, *incarnation, *boot, (*shown, *next)),
             Command::MarkOutdated { reason } => self.mark_outdated(reason),
             Command::LoseNode {
                 node,

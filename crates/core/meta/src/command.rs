@@ -138,18 +138,18 @@ pub enum Command {
         /// The incarnation of its directory.
         incarnation: Incarnation,
     },
-    /// Records the next value of a node's rollback counter before the node receives it, or records
-    /// that the node has stored the value. The counter is kept both here and on the disk, so a
-    /// mismatch reveals that either was set back to an older copy (see `domain::registry`).
+    /// Records the next value of a node's regression counter before the node receives it, or
+    /// records that the node has stored the value. The counter is kept both here and on the disk,
+    /// so a mismatch reveals that either was set back to an older copy (see `domain::registry`).
     #[serde(rename = "WitnessNode")]
-    RecordRollbackCounter {
+    RecordRegressionCounter {
         /// The node.
         node: NodeId,
         /// The incarnation of its directory.
         incarnation: Incarnation,
         /// The number of times that the directory has been opened.
         boot: u64,
-        /// The current value of the rollback counter on the disk.
+        /// The current value of the regression counter on the disk.
         shown: u64,
         /// The value that the disk gets next. It equals `shown` if this command only confirms that
         /// the disk has stored that value.
@@ -161,7 +161,7 @@ pub enum Command {
         /// The reason, and what the operator can do.
         reason: String,
     },
-    /// Records that a node's directory was rolled back or formatted again. From now on, its
+    /// Records that a node's directory has regressed or formatted again. From now on, its
     /// confirmations of writes are ignored, and its replicas are treated as missing.
     LoseNode {
         /// Number of the node.
@@ -525,7 +525,7 @@ impl Command {
             | Self::CloseLease { .. }
             | Self::ExpireLease { .. }
             | Self::Barrier
-            | Self::RecordRollbackCounter { .. }
+            | Self::RecordRegressionCounter { .. }
             | Self::SaveScrub { .. }
             | Self::SaveHashCursor { .. }
             | Self::SaveRestoreTest { .. }

@@ -10,10 +10,10 @@
 //! Afterwards the coordinator goes through all records and recomputes which repairs they need
 //! ([`Machine::review`]).
 //!
-//! The *rollback counter* is a number that the leader regularly advances both in the node's row and
-//! on its disk. A mismatch reveals that either was set back to an older copy.
+//! The *regression counter* is a number that the leader regularly advances both in the node's row
+//! and on its disk. A mismatch reveals that either was set back to an older copy.
 
-use domain::registry::{Loss, LossCause, NodeRow, RollbackCounter};
+use domain::registry::{Loss, LossCause, NodeRow, RegressionCounter};
 use domain::{Incarnation, NodeId};
 
 use crate::command::Reply;
@@ -22,10 +22,10 @@ use crate::machine::{CommandError, Machine};
 use crate::tables::Table;
 
 impl Machine<'_> {
-    /// Records the `next` value of a node's rollback counter, before the node receives it. `shown`
-    /// is the value on the disk. If both are equal, the command only confirms that the disk has
-    /// stored that value.
-    pub fn record_rollback_counter(
+    /// Records the `next` value of a node's regression counter, before the node receives it.
+    /// `shown` is the value on the disk. If both are equal, the command only confirms that the disk
+    /// has stored that value.
+    pub fn record_regression_counter(
         &mut self,
         id: NodeId,
         incarnation: Incarnation,
@@ -41,13 +41,13 @@ impl Machine<'_> {
             )));
         };
 
-        if !row.rollback_counter.is_stored(shown) || next < shown {
+        if !row.regression_counter.is_stored(shown) || next < shown {
             return Ok(Reply::Refused(format!(
                 "witness {shown} of node {id} is not the last one any more"
             )));
         }
 
-        let rollback_counter = RollbackCounter {
+        let regression_counter = RegressionCounter {
             before: shown,
             last: next,
             adopt: false,
@@ -55,7 +55,7 @@ impl Machine<'_> {
 
         let row = NodeRow {
             boot: row.boot.max(boot),
-            rollback_counter,
+            regression_counter,
             ..row
         };
 
@@ -66,7 +66,7 @@ impl Machine<'_> {
         Ok(Reply::Done)
     }
 
-    /// Records that this metadata is outdated, because a node has a rollback counter from newer
+    /// Records that this metadata is outdated, because a node has a regression counter from newer
     /// metadata. No change is accepted and nothing is deleted until the metadata is restored.
     pub fn mark_outdated(&mut self, reason: &str) -> Result<Reply, CommandError> {
         if self.cluster.outdated.is_none() {
@@ -129,12 +129,12 @@ impl Machine<'_> {
         let row = NodeRow {
             incarnation: Some(incarnation),
             boot: 0,
-            // The rollback counter continues from its last value. If it restarted at 0, an old copy
-            // of the metadata would have a higher value than the new disk, and would not be
+            // The regression counter continues from its last value. If it restarted at 0, an old
+            // copy of the metadata would have a higher value than the new disk, and would not be
             // recognized as outdated.
-            rollback_counter: RollbackCounter {
+            regression_counter: RegressionCounter {
                 before: 0,
-                last: row.rollback_counter.last,
+                last: row.regression_counter.last,
                 adopt: true,
             },
             lost: None,

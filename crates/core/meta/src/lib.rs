@@ -85,6 +85,6 @@ pub use domain::level::{LEVEL, LOWEST_LEVEL};
 pub use domain::stripe::ClassUnit;
 pub use levels::check_level;
 pub use replicas::MAX_UNITS;
-pub use restore::{Restored, add_ancestor, add_succession, ancestors, restore, successions};
+pub use restore::{NewGeneration, add_ancestor, add_succession, ancestors, restore, successions};
 pub use tables::{Row, StorageError, Table, Tables, TablesMut};
 pub use units::add_units;

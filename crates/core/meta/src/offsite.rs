@@ -27,8 +27,8 @@ pub const MAX_SITES: usize = 16;
 pub const RUN_IS_OVER: &str =
     "another `kvfs backup run` with this key, or a recovery, has ended the round";
 
-const NO_ROLLBACK: &str = "there is no rollback to keep, because the store was not restored, \
-    or has already been told to catch up";
+const NO_ROLLBACK_MESSAGE: &str = "there is no rollback to keep, because the store was not \
+    restored, or has already been told to catch up";
 
 /// Returns the state of all backups at other sites.
 pub fn row(tables: &dyn Tables) -> Result<OffsiteRow, StorageError> {
@@ -105,7 +105,7 @@ impl Machine<'_> {
             (Step::Resume, _) => all.is_paused = false,
             (Step::Choose(choice), _) => {
                 if !self.choose_after_rollback(*choice)? {
-                    return Ok(Reply::Refused(NO_ROLLBACK.into()));
+                    return Ok(Reply::Refused(NO_ROLLBACK_MESSAGE.into()));
                 }
                 all.is_paused = false;
             }

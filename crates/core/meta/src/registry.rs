@@ -8,7 +8,7 @@
 //! A node's *incarnation* is the random id that its disk gets when it is formatted.
 
 use domain::level::NAMED_LEVEL;
-use domain::registry::{NodeLabels, NodeRow, NodeState, RollbackCounter};
+use domain::registry::{NodeLabels, NodeRow, NodeState, RegressionCounter};
 use domain::{ClassId, Incarnation, NodeId};
 
 use crate::command::Reply;
@@ -44,13 +44,13 @@ impl Machine<'_> {
             addr: addr.to_string(),
             incarnation: None,
             boot: 0,
-            // The rollback counter is a growing number that is kept both here and on the disk. A
+            // The regression counter is a growing number that is kept both here and on the disk. A
             // higher value on the disk normally means that the metadata is outdated. But after a
             // restore, the disk may have a value from a registration that the backup lacks. So
             // adopt the disk's value.
-            rollback_counter: RollbackCounter {
+            regression_counter: RegressionCounter {
                 adopt: self.cluster.generation > 1,
-                ..RollbackCounter::default()
+                ..RegressionCounter::default()
             },
             lost: None,
             state: NodeState::In,

@@ -28,7 +28,7 @@ const MAX_ANCESTORS: usize = 16;
 
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Restored {
+pub struct NewGeneration {
     /// The cluster row after the restore.
     pub cluster: ClusterRow,
     /// Number of leases that have ended.
@@ -46,7 +46,7 @@ pub fn restore(
     tables: &mut dyn TablesMut,
     index: u64,
     reason: String,
-) -> Result<Restored, StorageError> {
+) -> Result<NewGeneration, StorageError> {
     begin_generation(tables, index, reason).map_err(CommandError::fatal)
 }
 
@@ -66,7 +66,7 @@ pub fn add_ancestor(
     // After a split brain, a recovery records the last log index of both diverged histories under
     // the same generation. Keep the higher index.
     let known = ancestors(&*tables)?.get(&generation).copied().unwrap_or(0);
-    remember(tables, keys::ANCESTORS, generation, index.max(known))
+    insert_by_generation(tables, keys::ANCESTORS, generation, index.max(known))
 }
 
 /// Returns the recoveries that have led to these tables, by the generation that each has replaced.
@@ -81,10 +81,10 @@ pub fn add_succession(
     generation: u64,
     succession: Succession,
 ) -> Result<(), StorageError> {
-    remember(tables, keys::SUCCESSIONS, generation, succession)
+    insert_by_generation(tables, keys::SUCCESSIONS, generation, succession)
 }
 
-fn remember<T: Serialize + DeserializeOwned>(
+fn insert_by_generation<T: Serialize + DeserializeOwned>(
     tables: &mut dyn TablesMut,
     key: &[u8],
     generation: u64,
@@ -105,7 +105,7 @@ fn begin_generation(
     tables: &mut dyn TablesMut,
     index: u64,
     reason: String,
-) -> Result<Restored, CommandError> {
+) -> Result<NewGeneration, CommandError> {
     let cluster: Option<ClusterRow> = machine::get(&*tables, Table::Cluster, keys::CLUSTER)?;
     let uninitialized = || {
         StorageError(
@@ -134,16 +134,16 @@ fn begin_generation(
     machine.cluster.outdated = None;
     machine.put_cluster()?;
     machine.drop_pins()?;
-    // Each node's row and its disk hold the same growing number, the rollback counter. A higher
+    // Each node's row and its disk hold the same growing number, the regression counter. A higher
     // value on the disk normally means that the metadata is outdated. After a restore that is
     // expected, so adopt the disks' values.
     for (id, mut row) in machine.nodes()?.to_vec() {
-        row.rollback_counter.adopt = true;
+        row.regression_counter.adopt = true;
         machine.put(Table::Nodes, &keys::node(id), &row)?;
     }
 
     let bodies = machine.tables.count(Table::Trash)? - before;
-    Ok(Restored {
+    Ok(NewGeneration {
         cluster: machine.cluster,
         leases: leases.len() as u64,
         bodies,

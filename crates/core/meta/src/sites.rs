@@ -57,7 +57,7 @@ pub fn outdated_sender(tables: &dyn Tables) -> Result<Option<(BucketName, u64)>,
 
 /// Returns the restore that still awaits the operator's choice between catching up and keeping it,
 /// if there is one.
-pub fn open_rollback(tables: &dyn Tables) -> Result<Option<RollbackRow>, StorageError> {
+pub fn pending_rollback(tables: &dyn Tables) -> Result<Option<RollbackRow>, StorageError> {
     match machine::get(tables, Table::Cluster, keys::ROLLBACK)? {
         Some(row) if offsite::row(tables)?.is_paused => Ok(Some(row)),
         _ => Ok(None),
@@ -68,7 +68,7 @@ pub fn open_rollback(tables: &dyn Tables) -> Result<Option<RollbackRow>, Storage
 /// rollback that was kept.
 pub fn is_sending_rollback(tables: &dyn Tables) -> Result<bool, StorageError> {
     for rule in rule_states(tables, None, &WantedFailures::Nothing)? {
-        if is_keeping(tables, &rule.bucket)? {
+        if is_keeping_rollback(tables, &rule.bucket)? {
             return Ok(true);
         }
     }
@@ -82,10 +82,10 @@ pub fn has_other_sites(tables: &dyn Tables) -> Result<bool, StorageError> {
         let clock: Option<BucketClock> =
             machine::get(tables, Table::Settings, &keys::bucket_clock(&bucket))?;
         let rules = rule_states(tables, Some(&bucket), &WantedFailures::Nothing)?;
-        let is_plain =
+        let sends_plain_copies =
             |rule: &RuleState| rule.progress.peer.is_some() && !rule.progress.has_versions();
-        let only_sends = !rules.is_empty() && rules.iter().all(is_plain);
-        if clock.is_some() && !only_sends || arrivals(tables, &bucket)? > 0 {
+        let only_sends_copies = !rules.is_empty() && rules.iter().all(sends_plain_copies);
+        if clock.is_some() && !only_sends_copies || arrivals(tables, &bucket)? > 0 {
             return Ok(true);
         }
     }
@@ -95,7 +95,7 @@ pub fn has_other_sites(tables: &dyn Tables) -> Result<bool, StorageError> {
 /// Returns the buckets that cannot keep the open rollback, because they receive changes from a site
 /// for which they have no rule.
 pub fn receiving_only(tables: &dyn Tables) -> Result<Vec<BucketName>, StorageError> {
-    let Some(open) = open_rollback(tables)? else {
+    let Some(pending) = pending_rollback(tables)? else {
         return Ok(Vec::new());
     };
     let mut found = Vec::new();
@@ -109,11 +109,11 @@ pub fn receiving_only(tables: &dyn Tables) -> Result<Vec<BucketName>, StorageErr
         let lacks_rule = senders(tables, &bucket)?
             .into_iter()
             .any(|(site, sent_ms)| {
-                open.point_ms.saturating_sub(sent_ms) < SENDER_RETIRES_MS && !has_rule_for(site)
+                pending.point_ms.saturating_sub(sent_ms) < SENDER_RETIRES_MS && !has_rule_for(site)
             });
         // Releases before 0.9 have only counted the changes, without their senders.
         let has_no_rule = rules.is_empty() && arrivals(tables, &bucket)? > 0;
-        if (lacks_rule || has_no_rule) && !open.caught_up.contains(&bucket) {
+        if (lacks_rule || has_no_rule) && !pending.caught_up.contains(&bucket) {
             found.push(bucket);
         }
     }
@@ -126,7 +126,7 @@ fn senders(tables: &dyn Tables, bucket: &BucketName) -> Result<Vec<(u128, u64)>,
     Ok(machine::get(tables, Table::Settings, &keys::senders(bucket))?.unwrap_or_default())
 }
 
-fn is_keeping(tables: &dyn Tables, bucket: &BucketName) -> Result<bool, StorageError> {
+fn is_keeping_rollback(tables: &dyn Tables, bucket: &BucketName) -> Result<bool, StorageError> {
     let rules = rule_details(tables, bucket)?;
     Ok(rules.iter().any(|(_, details)| details.rollback.is_some()))
 }
@@ -135,10 +135,10 @@ fn suspension(
     tables: &dyn Tables,
     bucket: &BucketName,
 ) -> Result<Option<Suspension>, StorageError> {
-    if open_rollback(tables)?.is_some_and(|row| !row.caught_up.contains(bucket)) {
+    if pending_rollback(tables)?.is_some_and(|row| !row.caught_up.contains(bucket)) {
         return Ok(Some(Suspension::Undecided));
     }
-    Ok(is_keeping(tables, bucket)?.then_some(Suspension::Keeping))
+    Ok(is_keeping_rollback(tables, bucket)?.then_some(Suspension::Keeping))
 }
 
 impl Machine<'_> {
@@ -198,7 +198,7 @@ impl Machine<'_> {
                 written?;
             }
             SiteStep::CatchUp => {
-                if let Some(mut row) = open_rollback(&*self.tables)? {
+                if let Some(mut row) = pending_rollback(&*self.tables)? {
                     row.caught_up.insert(bucket.clone());
                     self.put(Table::Cluster, keys::ROLLBACK, &row)?;
                 }
@@ -230,7 +230,7 @@ impl Machine<'_> {
     pub(crate) fn note_restore(&mut self, facts: RestoreFacts) -> Result<(), CommandError> {
         // If the backup was taken while an earlier restore awaited the operator's choice, that
         // choice is still open.
-        let earlier = open_rollback(&*self.tables)?;
+        let earlier = pending_rollback(&*self.tables)?;
         let is_rollback = facts.is_rollback() || earlier.as_ref().is_some_and(|row| row.has_sites);
         let row = RollbackRow {
             point_ms: earlier.map_or(facts.point_ms, |row| row.point_ms),
@@ -246,12 +246,12 @@ impl Machine<'_> {
         &mut self,
         choice: RollbackChoice,
     ) -> Result<bool, CommandError> {
-        let open = open_rollback(&*self.tables)?;
-        let mut is_keeping = false;
+        let pending = pending_rollback(&*self.tables)?;
+        let mut is_keeping_rollback = false;
         for rule in rule_states(&*self.tables, None, &WantedFailures::Nothing)? {
             let target = &rule.progress.scope.target;
             let mut details = self.details_of(&rule.bucket, target)?;
-            match (choice, &open) {
+            match (choice, &pending) {
                 (RollbackChoice::CatchUp, _) => details.rollback = None,
                 (RollbackChoice::Keep, Some(row)) if !row.caught_up.contains(&rule.bucket) => {
                     details.rollback_result = Differences::default();
@@ -262,11 +262,11 @@ impl Machine<'_> {
                 }
                 (RollbackChoice::Keep, _) => {}
             }
-            is_keeping |= details.rollback.is_some();
+            is_keeping_rollback |= details.rollback.is_some();
             self.put_details(&rule.bucket, target, &details)?;
         }
         self.delete(Table::Cluster, keys::ROLLBACK)?;
-        Ok(choice == RollbackChoice::CatchUp || open.is_some() || is_keeping)
+        Ok(choice == RollbackChoice::CatchUp || pending.is_some() || is_keeping_rollback)
     }
 
     /// Refuses to write a new version of an object unless `seen` is still its greatest version

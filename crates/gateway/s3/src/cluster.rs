@@ -52,7 +52,7 @@ pub use self::destinations::{Contact, FoundObjects, Route, Sample, TargetClient}
 pub use self::expiry::RulesApplied;
 pub use self::notify::Notifier;
 pub use self::replicas::LocalVersion;
-pub use self::restores::{Restore, Restored};
+pub use self::restores::{BucketRestore, KeyToRestore};
 use crate::store::DecidedAt;
 use crate::wire::error::{Code, Result, S3Error};
 

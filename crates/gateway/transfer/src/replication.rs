@@ -55,10 +55,10 @@ use crate::stamp;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The interval at which a long round checks that it is still wanted.
-const CHECK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns a connector to the S3 service of this process, which may read the given bucket.
-pub type ToSource = dyn Fn(&BucketName) -> Arc<dyn Connector> + Send + Sync;
+pub type SourceConnector = dyn Fn(&BucketName) -> Arc<dyn Connector> + Send + Sync;
 
 /// The part of a gateway that copies buckets to other sites.
 pub struct Replicator {
@@ -69,7 +69,7 @@ pub struct Replicator {
     /// The source of the jitter in retry pauses.
     pub entropy: Arc<dyn Entropy>,
     /// Connects to the buckets of this store.
-    pub to_source: Arc<ToSource>,
+    pub to_source: Arc<SourceConnector>,
     /// Connects to other sites in a simulation. `None` stands for the real network.
     pub to_sites: Option<Arc<dyn Connector>>,
     /// The CAs of the targets that have none of their own, in place of those of the system.
@@ -77,7 +77,7 @@ pub struct Replicator {
 }
 
 /// A rule with the clients for both of its buckets.
-pub(crate) struct Link {
+pub(crate) struct RuleLink {
     pub store: Arc<Cluster>,
     pub bucket: BucketName,
     /// All of the bucket's rules for this target, [merged](Rule::merged) into one.
@@ -86,16 +86,16 @@ pub(crate) struct Link {
     /// The [id](Cluster::site_id) with which this store names itself to a kvfs target.
     pub site_id: Option<String>,
     /// Whether the link only tests the target, for a rule that may never be added.
-    pub is_trial: bool,
+    pub is_test_only: bool,
     /// The id of the source bucket. If the target is a whole site and not one bucket, each request
     /// names this id, so that the site can check that the two buckets are paired.
-    pub copy_of: Option<String>,
+    pub source_bucket_id: Option<String>,
     /// The greatest number of received changes that the target has reported since it was last
     /// checked. A target that has fewer has lost some, and refuses the rule's requests.
     pub arrivals: AtomicU64,
 }
 
-impl Link {
+impl RuleLink {
     /// Returns the client for the target.
     pub fn target(&self) -> &Remote {
         &self.job.transfer.target
@@ -134,15 +134,15 @@ pub(crate) struct KeyTask {
     pub compares: bool,
     /// Whether versions that came from another site are sent too.
     pub with_replicas: bool,
-    pub review: Review,
+    pub comparison: ComparisonWork,
 }
 
 /// The fields of a `KeyTask` that are used only when the bucket is compared with a kvfs target.
-pub(crate) struct Review {
+pub(crate) struct ComparisonWork {
     pub purpose: Purpose,
     /// The versions and delete markers that the target has removed, and must be told to accept
     /// again before they are copied.
-    pub readmits: Vec<VersionNumber>,
+    pub numbers_to_readmit: Vec<VersionNumber>,
     /// The differences that the target's replies have shown. They are counted only when the task
     /// runs, because a page of the comparison can end before this key.
     pub differences: Vec<Difference>,
@@ -152,11 +152,11 @@ pub(crate) struct Review {
     pub unreadable: Vec<(VersionId, Reply)>,
 }
 
-impl Default for Review {
+impl Default for ComparisonWork {
     fn default() -> Self {
         Self {
             purpose: Purpose::Automatic,
-            readmits: Vec::new(),
+            numbers_to_readmit: Vec::new(),
             differences: Vec::new(),
             verifies: false,
             unreadable: Vec::new(),
@@ -165,20 +165,20 @@ impl Default for Review {
 }
 
 /// Why a round has ended early.
-enum Stop {
+enum RoundError {
     /// The rule has changed, or another gateway has claimed it. The next round finds the new state.
     Outdated,
     /// One of the two stores has failed. The rule's status shows this reason.
     Failed(String),
 }
 
-impl From<TransferError> for Stop {
+impl From<TransferError> for RoundError {
     fn from(error: TransferError) -> Self {
         Self::Failed(error.to_string())
     }
 }
 
-impl From<S3Error> for Stop {
+impl From<S3Error> for RoundError {
     fn from(error: S3Error) -> Self {
         match error.code {
             Code::OperationAborted | Code::NoSuchFeed | Code::ChangesGone => Self::Outdated,
@@ -187,13 +187,13 @@ impl From<S3Error> for Stop {
     }
 }
 
-type Outcome<T> = std::result::Result<T, Stop>;
+type RoundResult<T> = std::result::Result<T, RoundError>;
 
 impl Replicator {
     /// Runs the rules until the future is dropped.
     pub fn run(self) -> BoxFuture<'static, ()> {
         let store = self.store.clone();
-        let rules = Rules {
+        let rules = RuleRunner {
             replicator: self.register(),
             idle: Mutex::default(),
             bandwidths: Bandwidths::default(),
@@ -231,16 +231,16 @@ impl Replicator {
         settings: &Bucket,
         rule: Rule,
         site: &Site,
-    ) -> Result<Link> {
+    ) -> Result<RuleLink> {
         let is_whole_site = site.address.bucket.is_none();
-        Ok(Link {
+        Ok(RuleLink {
             store: store.clone(),
             bucket: name.clone(),
             rule,
             job: self.job(name, site)?,
             site_id: store.site_id().await?,
-            is_trial: false,
-            copy_of: is_whole_site.then(|| store.source_id(settings)),
+            is_test_only: false,
+            source_bucket_id: is_whole_site.then(|| store.source_id(settings)),
             arrivals: AtomicU64::new(0),
         })
     }
@@ -301,7 +301,7 @@ impl Replicator {
 }
 
 /// The rules on which this gateway works.
-struct Rules {
+struct RuleRunner {
     replicator: Arc<Replicator>,
     /// The state of each rule that is between two rounds. It is kept so that the rule's connections
     /// and timers survive.
@@ -309,7 +309,7 @@ struct Rules {
     bandwidths: Bandwidths,
 }
 
-impl Follower for Rules {
+impl Follower for RuleRunner {
     /// The error that the last round has reported.
     type Progress = Option<String>;
     const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -327,11 +327,11 @@ impl Follower for Rules {
             states.retain(|state| may_run(store, state));
 
             // The workers of all other rules are dropped, which closes their connections.
-            let mut old = std::mem::take(&mut *self.idle.lock());
+            let mut previous_workers = std::mem::take(&mut *self.idle.lock());
             let mut pending = Pending::new();
             for state in states {
                 let pair = (state.bucket.clone(), state.progress.scope.target.clone());
-                let worker = old.remove(&pair);
+                let worker = previous_workers.remove(&pair);
                 if worker.as_ref().is_none_or(|worker| worker.has_work(&state)) {
                     pending.insert(pair.clone(), state.worker.is_some() && !state.is_lost);
                 }
@@ -352,15 +352,15 @@ impl Follower for Rules {
             let outcome = tokio::select! {
                 biased;
                 outcome = self.try_round(store, pair, is_claimed) => outcome,
-                () = until_unwanted(store, pair) => Err(Stop::Outdated),
+                () = until_rule_is_outdated(store, pair) => Err(RoundError::Outdated),
             };
             let problem = match outcome {
                 Ok(has_more) => {
                     *logged = None;
                     return Some(has_more);
                 }
-                Err(Stop::Outdated) => return Some(false),
-                Err(Stop::Failed(problem)) => problem,
+                Err(RoundError::Outdated) => return Some(false),
+                Err(RoundError::Failed(problem)) => problem,
             };
             if logged.as_ref() != Some(&problem) {
                 let (bucket, to) = pair;
@@ -378,39 +378,40 @@ impl Follower for Rules {
     }
 }
 
-impl Rules {
+impl RuleRunner {
     /// Runs one round of a rule. Returns whether more work waits.
     async fn try_round(
         &self,
         store: &Arc<Cluster>,
         pair: &Pair,
         is_claimed: bool,
-    ) -> Outcome<bool> {
+    ) -> RoundResult<bool> {
         let (bucket, target) = pair;
         if !is_claimed {
             store.step_rule(bucket, target, RuleStep::Claim).await?;
         }
         let state = read_state(store, bucket, target, WantedFailures::Nothing).await?;
         let settings = store.bucket(bucket).await?;
-        let rule = Rule::merged(&settings.replication, target).ok_or(Stop::Outdated)?;
+        let rule = Rule::merged(&settings.replication, target).ok_or(RoundError::Outdated)?;
         let owner = settings.acl.owner.clone();
         let site = store
             .directory()
             .site(target, &owner)
-            .map_err(Stop::Failed)?;
+            .map_err(RoundError::Failed)?;
         let created_ms = settings.created_ms.cast_signed();
         let timeline = stamp::timeline(&state.cursor.to_string(), Some(created_ms));
 
         let site_id = store.site_id().await?;
-        let known = self.idle.lock().remove(pair);
-        let known = known.filter(|worker| {
+        let cached_worker = self.idle.lock().remove(pair);
+        let cached_worker = cached_worker.filter(|worker| {
             worker.is_for(&rule, &site, &timeline) && worker.site_id() == &site_id
         });
         // Ask the target site again to pair its bucket with ours after any problem, because the
         // cause may be that it refuses an unpaired bucket.
         let is_uncertain = state.problem.is_some() || state.progress.peer.is_none();
-        let asks_to_pair = site.address.bucket.is_none() && (known.is_none() || is_uncertain);
-        let mut worker = match known {
+        let asks_to_pair =
+            site.address.bucket.is_none() && (cached_worker.is_none() || is_uncertain);
+        let mut worker = match cached_worker {
             Some(worker) => worker,
             None => {
                 let link = self.replicator.link(store, bucket, &settings, rule, &site);
@@ -422,7 +423,7 @@ impl Rules {
         let mut outcome = Ok(false);
         if asks_to_pair {
             let paired = contact::pair(worker.link(), &site, Some(&state)).await;
-            outcome = paired.map(|()| false).map_err(Stop::from);
+            outcome = paired.map(|()| false).map_err(RoundError::from);
         }
         if outcome.is_ok() {
             outcome = worker.round(state).await;
@@ -442,21 +443,21 @@ async fn read_state(
     bucket: &BucketName,
     target: &str,
     failures: WantedFailures,
-) -> Outcome<RuleState> {
+) -> RoundResult<RuleState> {
     let states = store.rule_states(Some(bucket), failures).await?;
     states
         .into_iter()
         .find(|state| state.progress.scope.target == target && may_run(store, state))
-        .ok_or(Stop::Outdated)
+        .ok_or(RoundError::Outdated)
 }
 
 /// Resolves when the rule is removed, disabled or taken over by another gateway. The copy of a
 /// large object can take hours, and must be cancelled then.
-async fn until_unwanted(store: &Cluster, (bucket, target): &Pair) {
+async fn until_rule_is_outdated(store: &Cluster, (bucket, target): &Pair) {
     loop {
-        tokio::time::sleep(CHECK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         let state = read_state(store, bucket, target, WantedFailures::Nothing).await;
-        if matches!(state, Err(Stop::Outdated)) {
+        if matches!(state, Err(RoundError::Outdated)) {
             return;
         }
     }

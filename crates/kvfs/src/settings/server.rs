@@ -103,7 +103,7 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
             .filter(|interval| (1..=86_400).contains(&interval.as_secs()))
     });
     let check_every = check_every.unwrap_or_default();
-    coordinator.loops.idle_rollback_counter_every = check_every;
+    coordinator.loops.idle_regression_counter_every = check_every;
 
     let addr = parts::listener(reader, "ADDR");
     let hosts = hosts_of(&addr);

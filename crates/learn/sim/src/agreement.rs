@@ -2,7 +2,7 @@
 //!
 //! 1. The members have applied equal entries. Their contents are compared, because a leader that
 //!    was set back to a snapshot can give one id to two entries.
-//! 2. No member has *withdrawn*, that is, left the group because it has detected a rollback.
+//! 2. No member has *withdrawn*, that is, left the group because it has detected a regression.
 //!
 //! A test that sets a machine back must say so with [`Agreement::expect`], which relaxes the
 //! checks. A violation makes [`on_one_thread`](crate::cluster::on_one_thread) panic at its end.

@@ -279,14 +279,14 @@ impl ChunkStore for NodeLink {
         carry!(self, Letter::routine("probe"), store => store.format(cluster_id, generation, node))
     }
 
-    async fn set_rollback_counter(
+    async fn set_regression_counter(
         &self,
-        rollback_counter: u64,
+        regression_counter: u64,
     ) -> Result<NodeIdentity, ChunkError> {
         let identity = carry!(
             self,
             Letter::routine("probe"),
-            store => store.set_rollback_counter(rollback_counter)
+            store => store.set_regression_counter(regression_counter)
         )?;
         Ok(self.as_known(identity))
     }

@@ -43,7 +43,8 @@ const MOVED: [(&str, &str); 11] = [
 ];
 
 /// Former and current paths of modules that have a new name, but the same parent and submodules.
-const RENAMED: [(&str, &str); 8] = [
+const RENAMED: [(&str, &str); 10] = [
+    ("consensus::raft::rollback", "consensus::raft::regression"),
     (
         "consensus::tables::audit_log",
         "consensus::tables::change_log",
@@ -55,6 +56,7 @@ const RENAMED: [(&str, &str); 8] = [
     ("dn::tail", "dn::log_replica"),
     ("objects::put::room", "objects::put::reservation"),
     ("s3::front", "s3::service"),
+    ("server::cluster::rollback", "server::cluster::regression"),
 ];
 
 /// Each role once had a module of its own, such as `kvfs::dn_role`, and these shared modules have

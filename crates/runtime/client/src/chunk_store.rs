@@ -538,12 +538,12 @@ impl ChunkStore for HttpChunkStore {
         self.record(request).await
     }
 
-    async fn set_rollback_counter(
+    async fn set_regression_counter(
         &self,
-        rollback_counter: u64,
+        regression_counter: u64,
     ) -> Result<NodeIdentity, ChunkError> {
-        let request =
-            HttpRequest::new(Method::POST, "/node/witness").body(codec::encode(&rollback_counter));
+        let request = HttpRequest::new(Method::POST, "/node/witness")
+            .body(codec::encode(&regression_counter));
         self.record(request.timeout(SYNCS_WITHIN)).await
     }
 

@@ -247,7 +247,7 @@ async fn respond_to(recovery: &Arc<Recovery>, call: Call) -> Result<Value> {
             Err(_) => json!(false),
         },
         calls::Request::TryStart => {
-            let (warnings, ()) = join(next_start::try_here(state), state.slots.look_again()).await;
+            let (warnings, ()) = join(next_start::check_now(state), state.slots.look_again()).await;
             report::refresh(state);
             json!(warnings)
         }
@@ -255,10 +255,10 @@ async fn respond_to(recovery: &Arc<Recovery>, call: Call) -> Result<Value> {
             json!(saved_changes::read_part(state, end, offset)?)
         }
         calls::Request::GiveUpSavedChanges(end) => {
-            saved_changes::retire(state, |saved| saved == end)?;
+            saved_changes::rename_settled(state, |saved| saved == end)?;
             Value::Null
         }
-        calls::Request::Promise(made) => json!(promise::make(state, made)?),
+        calls::Request::Promise(made) => json!(promise::store_and_restart(state, made)?),
         calls::Request::FreeSpace => json!(restore_plan::free_space(state).await),
         calls::Request::Recover(request) => json!(recovery.step(request).await?),
     })

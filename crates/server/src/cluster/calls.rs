@@ -93,8 +93,8 @@ pub enum Request {
     Promise(Promise),
     /// The server returns the free bytes of each file system that has one of its disks.
     FreeSpace,
-    /// The server returns a part of the changes that it has saved after a rollback, in hexadecimal.
-    /// The arguments are the last entry of the file, and the offset of the part.
+    /// The server returns a part of the changes that it has saved after a regression, in
+    /// hexadecimal. The arguments are the last entry of the file, and the offset of the part.
     ReadSavedChanges(LogEnd, u64),
     /// The server stops offering the saved changes that end at this entry, and stops warning of
     /// them.

@@ -27,42 +27,44 @@ use crate::process::Exit;
 
 /// Minimum uptime of a leader before its generation counts as serving clients. Old servers that
 /// return after a recovery can briefly form a majority before they meet the recovered server.
-const RETURN_SECONDS: u64 = 20;
+const MIN_LEADER_UPTIME_SECONDS: u64 = 20;
 
 /// Updates the lineage that this server reports in gossip.
-pub fn refresh(state: &State) {
-    let decided = state.layout.lock().generations.clone();
+pub fn refresh_lineage(state: &State) {
+    let decisions = state.layout.lock().generations.clone();
     let slots = state.at_start.mounts.iter().map(|mount| mount.slot);
     let disk_headers: Vec<_> = slots
         .filter_map(|slot| mounts::disk_header(state, slot))
         .collect();
     let group = state.process.group();
     let known = state.network.gossiper.lineage();
-    let origin = match known.successions {
+    let ancestry = match known.successions {
         Some(_) => known,
-        None => read_origin(state).unwrap_or_default(),
+        None => read_ancestry(state).unwrap_or_default(),
     };
 
-    let relatives = relatives(state);
+    let non_peer_servers = non_peer_servers(state);
     // A server of a restore registers its disks before it gets the metadata.
-    let is_new = !state.network.address_book.own().has_cluster || decided.chosen.is_some();
+    let is_new = !state.network.address_book.own().has_cluster || decisions.chosen.is_some();
     let mut report = state.network.gossiper.report.lock();
     let before = report.lineage.take().unwrap_or_default();
-    let of_metadata = group
+    let metadata_generation = group
         .map(|group| group.key().generation)
         .or(report.generation);
-    let of_disks = disk_headers
+    let disk_generation = disk_headers
         .iter()
         .map(|disk_header| disk_header.generation)
         .max();
-    let generation = of_metadata.or(of_disks.max(decided.chosen)).unwrap_or(0);
+    let generation = metadata_generation
+        .or(disk_generation.max(decisions.chosen))
+        .unwrap_or(0);
     let disks = disk_headers
         .iter()
         .filter(|disk_header| disk_header.generation <= generation);
-    let rival = decided
+    let rival = decisions
         .rival
-        .filter(|rival| of_metadata.is_some_and(|own| own < *rival));
-    let others = relatives.iter().map(|(_, other)| Lineage::of(other));
+        .filter(|rival| metadata_generation.is_some_and(|own| own < *rival));
+    let others = non_peer_servers.iter().map(|(_, other)| Lineage::of(other));
     let refusing = others.filter(|other| other.refused.contains(&generation));
     report.lineage = Some(Lineage {
         refused_by: refusing
@@ -70,20 +72,20 @@ pub fn refresh(state: &State) {
             .chain(before.refused_by)
             .collect(),
         generation,
-        has_metadata: of_metadata.is_some(),
+        has_metadata: metadata_generation.is_some(),
         disks: disks.map(|disk_header| disk_header.incarnation).collect(),
-        successions: origin.successions,
-        first_on_new_machines: origin.first_on_new_machines,
-        refused: decided.refused,
+        successions: ancestry.successions,
+        first_on_new_machines: ancestry.first_on_new_machines,
+        refused: decisions.refused,
         rival,
-        needs_choice: rival.is_some() && (decided.was_serving || before.needs_choice),
-        awaits_restore: state.settings.awaits_restore && is_new && of_metadata.is_none(),
+        needs_choice: rival.is_some() && (decisions.was_serving || before.needs_choice),
+        awaits_restore: state.settings.awaits_restore && is_new && metadata_generation.is_none(),
     });
 }
 
 /// Returns a lineage with only the recoveries and restores that have led to this metadata.
 /// Returns `None` while the tables cannot be read, and the next round of gossip tries again.
-fn read_origin(state: &State) -> Option<Lineage> {
+fn read_ancestry(state: &State) -> Option<Lineage> {
     let tables = state.process.group()?.stale_read().ok()?;
     // The tables of a new member are empty until it has a snapshot.
     let cluster = meta::query::cluster(&tables)
@@ -100,8 +102,8 @@ fn read_origin(state: &State) -> Option<Lineage> {
 
 /// Decides whether to ignore, join or stop for the later generations that this server has met.
 /// Returns whether the server must restart.
-pub async fn judge(state: &State, responses: &Responses) -> Result<bool> {
-    refresh(state);
+pub async fn react_to_later_generations(state: &State, responses: &Responses) -> Result<bool> {
+    refresh_lineage(state);
     let own = state.network.gossiper.lineage();
     let known = peers(state, responses)
         .into_iter()
@@ -111,20 +113,20 @@ pub async fn judge(state: &State, responses: &Responses) -> Result<bool> {
     // A restore on new machines may be only a test, and in any case lacks the changes after its
     // restore point. So this server neither stops for it nor joins it, unless the operator chooses
     // that.
-    let mut later: Vec<_> = relatives(state)
+    let mut later: Vec<_> = non_peer_servers(state)
         .iter()
         .map(|(_, other)| Lineage::of(other))
         .filter(|other| other.is_after(&own))
         .collect();
     let restored = later
         .iter()
-        .filter(|other| other.was_restored_apart_from(&own));
+        .filter(|other| other.was_restored_on_new_machines_after(&own));
     refuse(state, restored.map(|other| other.generation))?;
 
     let own = state.network.gossiper.lineage();
-    let decided = state.layout.lock().generations.clone();
+    let decisions = state.layout.lock().generations.clone();
     later.retain(|other| !own.refused.contains(&other.generation));
-    let is_chosen = |other: &&Lineage| decided.chosen == Some(other.generation);
+    let is_chosen = |other: &&Lineage| decisions.chosen == Some(other.generation);
     if let Some(chosen) = later.iter().find(is_chosen) {
         return join(state, chosen.generation);
     }
@@ -141,30 +143,31 @@ pub async fn judge(state: &State, responses: &Responses) -> Result<bool> {
         return Ok(false);
     };
     later.retain(|other| other.generation == rival);
-    let sources = later.iter().flat_map(|other| other.sources(own.generation));
-    let mut sources: BTreeSet<_> = sources.map(|disk| disk.to_string()).collect();
+    let source_disks = later.iter().flat_map(|other| other.sources(own.generation));
+    let mut source_disks: BTreeSet<_> = source_disks.map(|disk| disk.to_string()).collect();
     if own.rival == Some(rival) {
-        sources.extend(decided.rival_disks);
+        source_disks.extend(decisions.rival_disks);
     }
 
     // A disk that is in both generations proves that the later generation runs on a copy of the
     // store. Gossip again before checking that. An older response could come from the recovered
     // server before its recovery, and would make its disks appear in both generations.
     let peers = peers(state, &state.network.gossiper.round().await);
-    match generation_rules::react(&own, &peers, &sources) {
+    match generation_rules::react(&own, &peers, &source_disks) {
         Reaction::Refuse => return refuse(state, [rival]).map(|()| false),
         Reaction::Join => return join(state, rival),
         Reaction::Wait => return Ok(false),
         Reaction::Stop => {}
     }
 
-    let was_serving = is_serving(state, responses) || (own.rival.is_some() && decided.was_serving);
-    decide(state, |decided| {
+    let was_serving =
+        is_serving(state, responses) || (own.rival.is_some() && decisions.was_serving);
+    update_decisions(state, |decisions| {
         // The operator may have refused this generation during the round of gossip.
-        if !decided.refused.contains(&rival) {
-            decided.rival = Some(rival);
-            decided.rival_disks = sources;
-            decided.was_serving = was_serving;
+        if !decisions.refused.contains(&rival) {
+            decisions.rival = Some(rival);
+            decisions.rival_disks = source_disks;
+            decisions.was_serving = was_serving;
         }
     })?;
     if state.network.gossiper.report.lock().has_started {
@@ -177,8 +180,8 @@ pub async fn judge(state: &State, responses: &Responses) -> Result<bool> {
     join_or_ask(state, &later, &peers).await
 }
 
-/// Keeps a server stopped because of a later generation. Opens only the metadata, so that [`judge`]
-/// can search the log. Returns only if the metadata fails.
+/// Keeps a server stopped because of a later generation. Opens only the metadata, so that
+/// [`react_to_later_generations`] can search the log. Returns only if the metadata fails.
 pub async fn stay_stopped(state: &State, reason: &str) -> Result<Exit> {
     state.waiting.set(reason);
     let member = Member {
@@ -198,11 +201,11 @@ pub async fn stay_stopped(state: &State, reason: &str) -> Result<Exit> {
 ///
 /// A store that only ignores a drill waits for nothing. To join that drill, the operator must give
 /// its number, so that a command from an earlier incident cannot roll the store back.
-pub fn of_side(state: &State, side: Side) -> Result<u64, &'static str> {
+pub fn generation_of_side(state: &State, side: Side) -> Result<u64, &'static str> {
     let pair = |lineage: Lineage| Some((lineage.generation, lineage.rival?));
     let pairs: BTreeSet<_> = match pair(state.network.gossiper.lineage()) {
         Some(own) => BTreeSet::from([own]),
-        None => relatives(state)
+        None => non_peer_servers(state)
             .iter()
             .filter_map(|(_, other)| pair(Lineage::of(other)))
             .collect(),
@@ -219,8 +222,8 @@ pub fn of_side(state: &State, side: Side) -> Result<u64, &'static str> {
 /// wait for a choice. Returns the names of the servers that have acted on it, or `None` if the
 /// generation is unknown.
 pub async fn choose_everywhere(state: &State, generation: u64) -> Option<BTreeSet<String>> {
-    let mut servers = relatives(state);
-    let is_met = servers
+    let mut servers = non_peer_servers(state);
+    let is_known = servers
         .iter()
         .any(|(_, other)| Lineage::of(other).generation == generation);
     // Among the servers of other generations, tell only those that have stopped to wait for a
@@ -228,20 +231,20 @@ pub async fn choose_everywhere(state: &State, generation: u64) -> Option<BTreeSe
     // still serving.
     servers.retain(|(_, other)| Lineage::of(other).rival.is_some());
     let own = state.network.gossiper.lineage();
-    if !is_met && own.generation != generation && own.rival != Some(generation) {
+    if !is_known && own.generation != generation && own.rival != Some(generation) {
         return None;
     }
     servers.push((
         names::of_server(&state.name),
         state.network.gossiper.message(),
     ));
-    Some(tell(state, servers, generation).await)
+    Some(send_choice(state, servers, generation).await)
 }
 
 /// Tells the peers and the additional `servers` to join `generation` or to stay in it. Returns the
 /// names of the servers that have acted on the call. A server that misses the call later asks the
 /// operator, if joining would lose changes.
-pub async fn tell(
+pub async fn send_choice(
     state: &State,
     mut servers: Vec<(String, Gossip)>,
     generation: u64,
@@ -250,7 +253,7 @@ pub async fn tell(
         let peer = response.ok().filter(|peer| peer.profile.name != state.name);
         servers.extend(peer.map(|peer| (address, peer)));
     }
-    let told = servers.into_iter().map(|(address, server)| async move {
+    let calls_to_servers = servers.into_iter().map(|(address, server)| async move {
         let call = calls::send_to(
             state,
             &address,
@@ -260,7 +263,11 @@ pub async fn tell(
         let response = tokio::time::timeout(calls::SHORT_TIMEOUT, call).await;
         matches!(response, Ok(Ok(true))).then_some(server.profile.name)
     });
-    join_all(told).await.into_iter().flatten().collect()
+    join_all(calls_to_servers)
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
 }
 
 /// Records the generation that an operator has chosen. Returns whether the choice applies to this
@@ -268,9 +275,9 @@ pub async fn tell(
 pub fn choose(state: &State, generation: u64) -> Result<bool> {
     let own = state.network.gossiper.lineage();
     if generation > own.generation {
-        decide(state, |decided| {
-            decided.refused.remove(&generation);
-            decided.chosen = Some(generation);
+        update_decisions(state, |decisions| {
+            decisions.refused.remove(&generation);
+            decisions.chosen = Some(generation);
         })?;
         return Ok(true);
     }
@@ -280,17 +287,17 @@ pub fn choose(state: &State, generation: u64) -> Result<bool> {
         if state.reports().contains_key(&promise.server) {
             return Ok(false);
         }
-        decide(state, |decided| {
-            decided.promise = None;
-            decided.chosen.take_if(|chosen| *chosen > generation);
-            decided.refuse([promise.generation]);
+        update_decisions(state, |decisions| {
+            decisions.promise = None;
+            decisions.chosen.take_if(|chosen| *chosen > generation);
+            decisions.refuse([promise.generation]);
         })?;
         return Ok(true);
     }
     let Some(rival) = own.rival.filter(|_| generation == own.generation) else {
         return Ok(false);
     };
-    decide(state, |decided| decided.chosen = None)?;
+    update_decisions(state, |decisions| decisions.chosen = None)?;
     refuse(state, [rival])?;
     Ok(true)
 }
@@ -309,7 +316,7 @@ pub fn warning(state: &State, own: &Lineage, address: &str, other: &Gossip) -> O
                  that it joins this store",
             ),
         )
-    } else if is_ignored && other.was_restored_apart_from(own) {
+    } else if is_ignored && other.was_restored_on_new_machines_after(own) {
         (
             format!("{server} was restored from a backup of this store, and is ignored"),
             Step::by_hand(format!(
@@ -351,7 +358,7 @@ pub fn choice(state: &State, stopped: &Lineage) -> Option<Step> {
     let rival = stopped.rival?;
     let mut servers = vec![state.network.gossiper.message()];
     servers.extend(state.network.responses.get().into_values().flatten());
-    servers.extend(relatives(state).into_iter().map(|(_, other)| other));
+    servers.extend(non_peer_servers(state).into_iter().map(|(_, other)| other));
     let names_in = |generation| {
         let members = servers
             .iter()
@@ -362,9 +369,10 @@ pub fn choice(state: &State, stopped: &Lineage) -> Option<Step> {
     stopped.choice(&names_in(stopped.generation), &names_in(rival))
 }
 
-/// Continues [`judge`] on a server that has stopped for the generation of the `later` servers.
+/// Continues [`react_to_later_generations`] on a server that has stopped for the generation of the
+/// `later` servers.
 async fn join_or_ask(state: &State, later: &[Lineage], peers: &[Lineage]) -> Result<bool> {
-    refresh(state);
+    refresh_lineage(state);
     let own = state.network.gossiper.lineage();
     let (Some(group), Some(rival)) = (state.process.group(), own.rival) else {
         return Ok(false);
@@ -401,7 +409,7 @@ pub fn join(state: &State, generation: u64) -> Result<bool> {
         generation,
         "the store was recovered on another server; joining it again"
     );
-    decide(state, |decided| decided.chosen = Some(generation))?;
+    update_decisions(state, |decisions| decisions.chosen = Some(generation))?;
     let has_metadata = state.network.gossiper.lineage().has_metadata;
     if has_metadata {
         next_metadata::prepare(&state.data_dir, None)?;
@@ -411,7 +419,7 @@ pub fn join(state: &State, generation: u64) -> Result<bool> {
 
 fn refuse(state: &State, generations: impl IntoIterator<Item = u64>) -> Result<()> {
     let was_stopped = state.network.gossiper.lineage().rival.is_some();
-    decide(state, |decided| decided.refuse(generations))?;
+    update_decisions(state, |decisions| decisions.refuse(generations))?;
     if was_stopped && state.network.gossiper.lineage().rival.is_none() {
         state.restart.cancel();
     }
@@ -420,14 +428,14 @@ fn refuse(state: &State, generations: impl IntoIterator<Item = u64>) -> Result<(
 
 /// Changes the decisions about generations durably. A new server has no `server.toml` yet, and
 /// saves them once it has found its cluster.
-fn decide(state: &State, change: impl FnOnce(&mut Decisions)) -> Result<()> {
+fn update_decisions(state: &State, change: impl FnOnce(&mut Decisions)) -> Result<()> {
     let mut has_changed = false;
     state.with_layout(|layout| {
         let before = layout.generations.clone();
         change(&mut layout.generations);
         has_changed = layout.generations != before;
         debug_assert!(
-            waits_for_refused(&before) || !waits_for_refused(&layout.generations),
+            is_stopped_for_refused(&before) || !is_stopped_for_refused(&layout.generations),
             "a server never stops for a generation that it ignores"
         );
         if layout.generations.refused != before.refused {
@@ -441,16 +449,16 @@ fn decide(state: &State, change: impl FnOnce(&mut Decisions)) -> Result<()> {
         Ok(())
     })?;
     if has_changed {
-        refresh(state);
+        refresh_lineage(state);
     }
     Ok(())
 }
 
 /// Returns whether the generation for which the server has stopped is one that it ignores.
-fn waits_for_refused(decided: &Decisions) -> bool {
-    decided
+fn is_stopped_for_refused(decisions: &Decisions) -> bool {
+    decisions
         .rival
-        .is_some_and(|rival| decided.refused.contains(&rival))
+        .is_some_and(|rival| decisions.refused.contains(&rival))
 }
 
 /// Returns whether this generation has a ready leader, and so may be serving clients. A store that
@@ -462,13 +470,15 @@ fn is_serving(state: &State, responses: &Responses) -> bool {
     all.filter(|server| Lineage::of(server).generation == generation)
         .filter_map(|server| server.report.as_ref())
         .any(|report| {
-            report.leads && report.unready.is_none() && report.uptime_seconds >= RETURN_SECONDS
+            report.leads
+                && report.unready.is_none()
+                && report.uptime_seconds >= MIN_LEADER_UPTIME_SECONDS
         })
 }
 
 /// Returns the addresses and messages of the servers that belong to this cluster, but that gossip
 /// does not treat as peers, such as those of another generation.
-pub fn relatives(state: &State) -> Vec<(String, Gossip)> {
+pub fn non_peer_servers(state: &State) -> Vec<(String, Gossip)> {
     let own = state.network.address_book.own();
     let mut strangers = state.network.gossiper.strangers();
     strangers.retain(|(_, other)| !other.profile.is_foreign_to(&own));

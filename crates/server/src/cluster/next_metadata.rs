@@ -33,7 +33,7 @@ pub fn install(data_dir: &DataDir, clock: &dyn Clock) -> Result<()> {
         return Ok(());
     }
     let meta = data_dir.meta();
-    let exchange = || {
+    let swap_directories = || {
         if data_dir
             .disk
             .list(&meta)
@@ -41,16 +41,16 @@ pub fn install(data_dir: &DataDir, clock: &dyn Clock) -> Result<()> {
         {
             let _lock = data_dir.disk.lock(&meta)?;
             let time = domain::timestamp::stamp(clock.wall_ms());
-            let kept = meta.with_extension(format!("before-{time}"));
-            data_dir.disk.rename(&meta, &kept)?;
-            tracing::warn!(path = %kept.display(),
+            let old_directory = meta.with_extension(format!("before-{time}"));
+            data_dir.disk.rename(&meta, &old_directory)?;
+            tracing::warn!(path = %old_directory.display(),
                 "the metadata of this server was replaced, and the former metadata was kept in \
                  another directory");
         }
         data_dir.disk.rename(&next, &meta)?;
         data_dir.disk.sync_dir(&data_dir.path)
     };
-    exchange().with_context(|| {
+    swap_directories().with_context(|| {
         format!(
             "putting {} in the place of {}",
             next.display(),

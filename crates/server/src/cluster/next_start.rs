@@ -9,18 +9,18 @@ use super::state::State;
 
 /// Interval between checks. Each check sends a few requests to the key service (such as Vault), if
 /// there is one.
-const TRY_EVERY: Duration = Duration::from_secs(60);
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Repeats the check and updates this server's warnings, until the future is dropped.
 pub async fn watch(state: Arc<State>) {
     loop {
-        try_here(&state).await;
-        tokio::time::sleep(TRY_EVERY).await;
+        check_now(&state).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
 /// Runs the check now, and returns its warnings.
-pub async fn try_here(state: &State) -> Vec<Warning> {
+pub async fn check_now(state: &State) -> Vec<Warning> {
     let Some(check) = &state.process.config.secrets.start_check else {
         return Vec::new();
     };

@@ -22,8 +22,8 @@ use futures_util::TryStreamExt;
 
 use super::state::State;
 
-type Shared = extract::State<Arc<State>>;
-type Outcome = Result<Bytes, ErrorResponse>;
+type SharedState = extract::State<Arc<State>>;
+type HttpResult = Result<Bytes, ErrorResponse>;
 
 /// Returns the router for [`PULL`] and [`ORDER`].
 pub fn router(state: &Arc<State>) -> Router {
@@ -44,7 +44,7 @@ pub async fn is_data_restored(state: &State) -> Result<()> {
         |tables: &consensus::Snapshot| matches!(meta::query::cluster(tables), Ok(Some(_)));
     // Only a restore sets `needs_data_restore`. Check locally first, so that a normal start does
     // not have to ask the leader.
-    let may_lack = match own.filter(is_known) {
+    let may_lack_data = match own.filter(is_known) {
         Some(tables) => meta::offsite::row(&tables)?.needs_data_restore,
         None => state
             .process
@@ -53,7 +53,7 @@ pub async fn is_data_restored(state: &State) -> Result<()> {
             // The generation is 0 until the first view of the cluster has arrived.
             .is_some_and(|objects| objects.view().generation != 1),
     };
-    if may_lack {
+    if may_lack_data {
         let mut warnings = state
             .leader
             .admin()
@@ -85,7 +85,7 @@ pub async fn may_serve(state: &State) -> Result<()> {
     Ok(())
 }
 
-async fn pull(state: Shared, headers: HeaderMap, body: Body) -> Outcome {
+async fn pull(state: SharedState, headers: HeaderMap, body: Body) -> HttpResult {
     let missing = || {
         AdminError::Refused(
             "this request needs the token in the key file that `kvfs backup add` prints".into(),
@@ -105,7 +105,7 @@ async fn pull(state: Shared, headers: HeaderMap, body: Body) -> Outcome {
     }))
 }
 
-async fn order(state: Shared, headers: HeaderMap, body: Body) -> Outcome {
+async fn order(state: SharedState, headers: HeaderMap, body: Body) -> HttpResult {
     if !bearer::has_token(&headers, &state.keys.admin) {
         let why = "only the admin token may do this, so an access key is not enough: run the \
             command on a server, or set KVFS_ADMIN_TOKEN";
@@ -143,21 +143,21 @@ impl AsRef<[u8]> for ReservedResponse {
     }
 }
 
-async fn read(body: Body, limit: usize) -> Outcome {
+async fn read(body: Body, limit: usize) -> HttpResult {
     let invalid = || AdminError::Invalid(format!("expected a whole body of up to {limit} bytes"));
     let length = body.size_hint().lower().min(limit as u64);
     let mut message = Gathered::new(length as usize);
-    let mut pieces = body.into_data_stream();
-    while let Some(piece) = pieces.try_next().await.map_err(|_| invalid())? {
-        if message.len() + piece.len() > limit {
+    let mut frames = body.into_data_stream();
+    while let Some(frame) = frames.try_next().await.map_err(|_| invalid())? {
+        if message.len() + frame.len() > limit {
             return Err(invalid().into());
         }
-        message.push(&piece);
+        message.push(&frame);
     }
     Ok(message.finish())
 }
 
-async fn to_leader(state: &State, message: Bytes) -> Outcome {
+async fn to_leader(state: &State, message: Bytes) -> HttpResult {
     Ok(match state.leader.own_leader() {
         Some(own) => own.serve_offsite(message).await?,
         None => state.leader.admin().forward(&ORDER, "", message).await?,

@@ -9,13 +9,13 @@ use anyhow::{Result, ensure};
 use api::warning::Step;
 use membership::generations::Promise;
 use membership::gossip::Responses;
-use membership::restore_rules::Outcome;
+use membership::restore_rules::PromiseOutcome;
 
 use super::generation;
 use super::state::State;
 
 /// Stores a promise, and restarts the server. Can be repeated.
-pub fn make(state: &State, promise: Promise) -> Result<()> {
+pub fn store_and_restart(state: &State, promise: Promise) -> Result<()> {
     // Of two servers that restore at the same time, each needs the other's promise. So this
     // refusal keeps them from beginning two generations.
     ensure!(
@@ -28,7 +28,7 @@ pub fn make(state: &State, promise: Promise) -> Result<()> {
         "{} has a later generation of the metadata",
         state.name
     );
-    if stopped_for(state).as_ref() == Some(&promise) {
+    if promise_at_start(state).as_ref() == Some(&promise) {
         return Ok(());
     }
 
@@ -36,53 +36,54 @@ pub fn make(state: &State, promise: Promise) -> Result<()> {
         server = promise.server,
         "this server stops serving, because another server restores a backup"
     );
-    settle(state)?;
+    save_cluster_addresses(state)?;
     state.change_layout(|layout| layout.generations.promise = Some(promise))?;
     state.restart.cancel();
     Ok(())
 }
 
 /// Saves what a new server needs to find the other servers of a restore after a restart.
-pub fn settle(state: &State) -> Result<()> {
+pub fn save_cluster_addresses(state: &State) -> Result<()> {
     state.settle()?;
     let addresses = state.network.address_book.addresses();
     state.change_layout(|layout| layout.servers = addresses)
 }
 
 /// Returns the promise in `server.toml`, if it still binds this server.
-pub fn binding(state: &State) -> Option<Promise> {
+pub fn binding_promise(state: &State) -> Option<Promise> {
     let generation = state.network.gossiper.lineage().generation;
     let stored = state.layout.lock().generations.promise.clone();
     stored.filter(|promise| promise.binds(generation))
 }
 
 /// Returns the promise because of which this process has never served clients.
-pub fn stopped_for(state: &State) -> Option<Promise> {
+pub fn promise_at_start(state: &State) -> Option<Promise> {
     state.network.gossiper.report.lock().stopped_for.clone()
 }
 
 /// Acts on the outcome of the restore after a round of gossip. Returns whether the server must
 /// restart.
-pub fn follow(state: &State, responses: &Responses) -> Result<bool> {
-    let Some(promise) = stopped_for(state) else {
+pub fn apply_outcome(state: &State, responses: &Responses) -> Result<bool> {
+    let Some(promise) = promise_at_start(state) else {
         return Ok(false);
     };
-    if binding(state).as_ref() != Some(&promise) {
+    if binding_promise(state).as_ref() != Some(&promise) {
         return Ok(true);
     }
 
-    // A stranger can prove only a commit. Its message may come from a check that the restoring
-    // server makes early in its start, which says nothing about its metadata.
-    let strangers = generation::relatives(state).into_iter();
-    let mut others = Vec::from_iter(strangers.map(|(_, other)| other));
-    others.retain(|other| promise.outcome(std::slice::from_ref(other)) == Outcome::Committed);
-    others.extend(responses.values().flatten().cloned());
-    match promise.outcome(&others) {
-        Outcome::Unknown => return Ok(false),
-        Outcome::Committed => {
+    // A server that is not a peer can prove only a commit. Its message may come from a check that
+    // the restoring server makes early in its start, which says nothing about its metadata.
+    let non_peers = generation::non_peer_servers(state).into_iter();
+    let mut messages = Vec::from_iter(non_peers.map(|(_, other)| other));
+    messages
+        .retain(|other| promise.outcome(std::slice::from_ref(other)) == PromiseOutcome::Committed);
+    messages.extend(responses.values().flatten().cloned());
+    match promise.outcome(&messages) {
+        PromiseOutcome::Unknown => return Ok(false),
+        PromiseOutcome::Committed => {
             generation::join(state, promise.generation)?;
         }
-        Outcome::Aborted => {
+        PromiseOutcome::Aborted => {
             tracing::warn!("the restore was given up, so this server continues as before");
             state.change_layout(|layout| {
                 // Another restore may have replaced the promise meanwhile.
@@ -95,10 +96,10 @@ pub fn follow(state: &State, responses: &Responses) -> Result<bool> {
 }
 
 /// Returns the operator's next step, if this server waits for a restore or is stopped for one.
-pub fn remedy(state: &State) -> Option<Step> {
-    let own = state.network.gossiper.lineage();
-    let Some(Promise { server, .. }) = stopped_for(state) else {
-        return own.is_waiting().then(|| {
+pub fn next_step(state: &State) -> Option<Step> {
+    let lineage = state.network.gossiper.lineage();
+    let Some(Promise { server, .. }) = promise_at_start(state) else {
+        return lineage.is_waiting().then(|| {
             Step::by_hand(
                 "start all new servers, and run `kvfs cluster recover --from TARGET` on one of \
                  them. To create a new store or to join a running one instead, start this server \
@@ -113,7 +114,7 @@ pub fn remedy(state: &State) -> Option<Step> {
         "start {server}, because only that server knows whether the restore has taken effect. If \
          it is gone for good, repeat `kvfs cluster recover --from TARGET` with `--lost {server}`, \
          or give the restore up with `kvfs cluster choose {}`",
-        own.generation
+        lineage.generation
     )))
 }
 
@@ -125,7 +126,7 @@ pub fn ensure_no_restore(state: &State) -> Result<()> {
     );
     let is_switching = state.network.gossiper.report.lock().switching.is_some();
     ensure!(
-        !is_switching && binding(state).is_none(),
+        !is_switching && binding_promise(state).is_none(),
         "the servers are switching to a restored backup; `kvfs status` has the next step"
     );
     Ok(())

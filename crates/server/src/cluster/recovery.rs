@@ -3,8 +3,9 @@
 //!
 //! 1. The request goes to the server with the newest log, so that two operators cannot begin two
 //!    generations.
-//! 2. That server queries all disks ([`Survey`]), reads the newest metadata ([`Source`]), and finds
-//!    what this metadata lacks ([`plan`]). It restores the metadata into a second directory.
+//! 2. That server queries all disks ([`Survey`]), reads the newest metadata ([`MetadataSource`]),
+//!    and finds what this metadata lacks ([`plan`]). It restores the metadata into a second
+//!    directory.
 //! 3. When the operator applies the plan, the server restarts with the restored metadata, as the
 //!    only voter of a new generation. It has told the other servers the new generation, so they
 //!    move their metadata aside and join.
@@ -25,9 +26,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::recovery::histories::{Choice, Histories};
-use ::recovery::plan::{self, Planner, Unused};
-use ::recovery::{Candidate, Progress, Source, Survey, Survivor, Wanted, Workspace, lost_keys};
+use ::recovery::histories::{Histories, HistoryChoice};
+use ::recovery::plan::{self, Planner, UnusedMetadata};
+use ::recovery::{
+    Candidate, MetadataSource, Progress, Survey, Survivor, WantedMetadata, Workspace, lost_keys,
+};
 use ::recovery::{restore_record, settled_changes};
 use anyhow::{Context, Result, ensure};
 use api::recovery::{
@@ -52,14 +55,14 @@ use super::{generation, master_keys, next_metadata, promise, saved_changes};
 
 /// Time for which a plan can be applied. An older plan may be wrong, because servers and disks may
 /// have returned.
-const VALID_FOR: Duration = Duration::from_secs(60);
+const PLAN_LIFETIME: Duration = Duration::from_secs(60);
 
 /// Maximum time that a change takes to reach the metadata backup. A recovery accepts the loss of
 /// changes that were made up to this long after the newest metadata that it finds.
-const LAST_CHANGES_MS: u64 = 30_000;
+const MAX_BACKUP_LAG_MS: u64 = 30_000;
 
 /// Maximum number of gossip rounds that a recovery spends on discovering servers.
-const MAX_ROUNDS: usize = 10;
+const MAX_GOSSIP_ROUNDS: usize = 10;
 
 const FIRST_PHASE: &str = "asking the disks";
 
@@ -71,7 +74,7 @@ pub struct Recovery {
 
 #[derive(Default)]
 struct Job {
-    shown: RecoveryState,
+    status: RecoveryState,
     phases: Arc<Phases>,
     options: RecoveryOptions,
     is_running: bool,
@@ -82,14 +85,14 @@ struct Job {
 }
 
 /// The information about the old generation that is written into the recovered metadata.
-struct Replaced {
+struct ReplacedGeneration {
     generation: u64,
     /// The record from which absent servers later learn whether the recovery lacks their changes.
     succession: Succession,
     /// The last log entry of a diverging history of the metadata, which the operator has chosen to
     /// discard. Such a history arises when the metadata is set back to an older copy and then
     /// changed.
-    dropped_until: Option<u64>,
+    discarded_history_end: Option<u64>,
     /// The last log entry of each file with saved changes that the recovery settles.
     settled: Vec<LogEnd>,
 }
@@ -125,13 +128,13 @@ impl Recovery {
             RecoveryRequest::Choose { generation } => return Ok(self.choose(generation).await),
             RecoveryRequest::Keep { side } => return Ok(self.keep(side).await),
         }
-        let mut shown = self.job.lock().shown.clone();
-        self.phases().show_in(&mut shown);
-        Ok(shown)
+        let mut status = self.job.lock().status.clone();
+        self.phases().show_in(&mut status);
+        Ok(status)
     }
 
     async fn keep(&self, side: Side) -> RecoveryState {
-        match generation::of_side(&self.state, side) {
+        match generation::generation_of_side(&self.state, side) {
             Ok(chosen) => RecoveryState {
                 generation: Some(chosen),
                 ..self.choose(chosen).await
@@ -179,7 +182,7 @@ impl Recovery {
             id: format!("{:016x}", self.state.platform.entropy.u64()),
         };
         *job = Job {
-            shown: RecoveryState {
+            status: RecoveryState {
                 job: id,
                 step: FIRST_PHASE.into(),
                 ..RecoveryState::default()
@@ -194,15 +197,15 @@ impl Recovery {
             let planned = recovery.plan(&options).await;
             let is_staged = planned.as_ref().is_ok_and(|plan| plan.first_index > 0);
             if !is_staged {
-                recovery.clear();
+                recovery.remove_scratch();
             }
             let mut job = recovery.job.lock();
             job.phases.end();
             job.is_running = false;
             job.staged_at = is_staged.then(Instant::now);
             match planned {
-                Ok(plan) => job.shown.plan = Some(plan),
-                Err(error) => job.shown.failure = Some(format!("{error:#}")),
+                Ok(plan) => job.status.plan = Some(plan),
+                Err(error) => job.status.failure = Some(format!("{error:#}")),
             }
         });
         Ok(())
@@ -215,11 +218,11 @@ impl Recovery {
             state.network.gossiper.lineage().rival.is_none(),
             "the store was already recovered on another server; `kvfs status` has the next step"
         );
-        let working = working_tables(state).await;
-        if let Some(tables) = &working
+        let confirmed = confirmed_tables(state).await;
+        if let Some(tables) = &confirmed
             && options.entry.is_none()
             && !plan::has_hold_to_end(tables)?
-            && !plan::is_own_hold(tables)?
+            && !plan::is_recovery_hold(tables)?
         {
             return Ok(RecoveryPlan::default());
         }
@@ -227,9 +230,9 @@ impl Recovery {
         phases.reach(FIRST_PHASE, 0, 0);
         let survey = survey(state, |detail| phases.explain(detail)).await;
 
-        self.clear();
-        let (source, unused) = self.read_sources(&survey, working, options.entry).await?;
-        let Choice {
+        self.remove_scratch();
+        let (source, unused) = self.read_sources(&survey, confirmed, options.entry).await?;
+        let HistoryChoice {
             source,
             unused,
             saved_by,
@@ -239,13 +242,13 @@ impl Recovery {
             .choose_history(&survey, source, unused, options)
             .await?;
         let newest = match &unused {
-            Some(Unused::Newer(newer)) => newer,
+            Some(UnusedMetadata::Newer(newer)) => newer,
             _ => &source,
         };
-        let mut replaced = self.replaced(newest).await?;
+        let mut replaced = self.describe_replaced(newest).await?;
         replaced.settled.extend(settled.iter().map(|file| file.end));
-        replaced.dropped_until = match &unused {
-            Some(Unused::OtherHistory(other)) => Some(other.tables.index()),
+        replaced.discarded_history_end = match &unused {
+            Some(UnusedMetadata::OtherHistory(other)) => Some(other.tables.index()),
             _ => None,
         }
         .max(source.other_history.as_ref().map(|other| other.entry))
@@ -285,14 +288,14 @@ impl Recovery {
     async fn read_sources(
         &self,
         survey: &Survey,
-        working: Option<consensus::Snapshot>,
+        confirmed: Option<consensus::Snapshot>,
         entry: Option<u64>,
-    ) -> Result<(Source, Option<Unused>)> {
+    ) -> Result<(MetadataSource, Option<UnusedMetadata>)> {
         // With `--entry`, the chosen backup and the newest one are open at the same time, so they
         // share the memory.
         let candidates = if entry.is_some() { 2 } else { 1 };
-        let buffer_bytes = buffer_bytes(&self.state, working.is_some())? / candidates;
-        let wanted = working.map_or(Wanted::Newest, Wanted::Current);
+        let buffer_bytes = buffer_bytes(&self.state, confirmed.is_some())? / candidates;
+        let wanted = confirmed.map_or(WantedMetadata::Newest, WantedMetadata::Current);
         let newest = self.read(survey, wanted, buffer_bytes).await;
         let other = newest
             .as_ref()
@@ -302,17 +305,17 @@ impl Recovery {
         match (entry, other) {
             (Some(entry), Some(other)) if entry == other.entry => {
                 let chosen = self
-                    .read(survey, Wanted::History(other), buffer_bytes)
+                    .read(survey, WantedMetadata::History(other), buffer_bytes)
                     .await?;
-                Ok((chosen, newest.ok().map(Unused::OtherHistory)))
+                Ok((chosen, newest.ok().map(UnusedMetadata::OtherHistory)))
             }
             // Ignore an error in reading the newest metadata, because that error may be the reason
             // why the operator has chosen an older backup.
             (Some(entry), _) => {
                 let chosen = self
-                    .read(survey, Wanted::Entry(entry), buffer_bytes)
+                    .read(survey, WantedMetadata::Entry(entry), buffer_bytes)
                     .await?;
-                Ok((chosen, newest.ok().map(Unused::Newer)))
+                Ok((chosen, newest.ok().map(UnusedMetadata::Newer)))
             }
             // The disks also hold a diverging history of the metadata. If it cannot be read, the
             // plan still names it, but not its objects.
@@ -320,24 +323,24 @@ impl Recovery {
                 let other = self
                     .read(
                         survey,
-                        Wanted::History(other),
+                        WantedMetadata::History(other),
                         Workspace::USUAL_BUFFER_BYTES,
                     )
                     .await;
-                Ok((newest?, other.ok().map(Unused::OtherHistory)))
+                Ok((newest?, other.ok().map(UnusedMetadata::OtherHistory)))
             }
             (None, None) => Ok((newest?, None)),
         }
     }
 
-    /// Chooses between the histories that a rollback has left, if there are two.
+    /// Chooses between the histories that a regression has left, if there are two.
     async fn choose_history(
         &self,
         survey: &Survey,
-        newest: Source,
-        unused: Option<Unused>,
+        newest: MetadataSource,
+        unused: Option<UnusedMetadata>,
         options: &RecoveryOptions,
-    ) -> Result<Choice> {
+    ) -> Result<HistoryChoice> {
         let phases = self.phases();
         let saved_dir = self.scratch_dir("saved")?;
         let own_dir = self.scratch_dir("own")?;
@@ -369,10 +372,15 @@ impl Recovery {
     }
 
     /// Reads the wanted metadata into a directory of its own.
-    async fn read(&self, survey: &Survey, wanted: Wanted, buffer_bytes: usize) -> Result<Source> {
+    async fn read(
+        &self,
+        survey: &Survey,
+        wanted: WantedMetadata,
+        buffer_bytes: usize,
+    ) -> Result<MetadataSource> {
         let dir = self.scratch_dir(match wanted {
-            Wanted::Current(_) | Wanted::Newest => "newest",
-            Wanted::Entry(_) | Wanted::History(_) => "chosen",
+            WantedMetadata::Current(_) | WantedMetadata::Newest => "newest",
+            WantedMetadata::Entry(_) | WantedMetadata::History(_) => "chosen",
         })?;
         let workspace = Workspace {
             disk: self.state.platform.disk.clone(),
@@ -380,7 +388,7 @@ impl Recovery {
             progress: &*self.phases(),
             buffer_bytes,
         };
-        Ok(Box::pin(Source::choose(
+        Ok(Box::pin(MetadataSource::choose(
             survivor(&self.state),
             survey,
             &workspace,
@@ -390,7 +398,7 @@ impl Recovery {
     }
 
     /// Describes the generation of the `newest` metadata.
-    async fn replaced(&self, newest: &Source) -> Result<Replaced> {
+    async fn describe_replaced(&self, newest: &MetadataSource) -> Result<ReplacedGeneration> {
         let state = &self.state;
         let end_ms = match (newest.written_ms, state.process.group()) {
             (None, Some(group)) => ::recovery::changes::last_entry(&group)
@@ -399,27 +407,28 @@ impl Recovery {
             (written_ms, _) => written_ms,
         };
         let succession = Succession {
-            cutoff_ms: (end_ms.unwrap_or(0) + LAST_CHANGES_MS).min(state.platform.clock.wall_ms()),
+            cutoff_ms: (end_ms.unwrap_or(0) + MAX_BACKUP_LAG_MS)
+                .min(state.platform.clock.wall_ms()),
             disks: state.network.gossiper.lineage().disks,
         };
         let cluster = meta::query::cluster(&newest.tables)?;
-        Ok(Replaced {
+        Ok(ReplacedGeneration {
             generation: cluster.map_or(0, |row| row.generation),
             succession,
-            dropped_until: None,
+            discarded_history_end: None,
             settled: Vec::new(),
         })
     }
 
     /// Restores into the scratch directory. Returns the first log index of the new generation.
-    async fn stage(&self, mut candidate: Candidate, replaced: Replaced) -> Result<u64> {
+    async fn stage(&self, mut candidate: Candidate, replaced: ReplacedGeneration) -> Result<u64> {
         let state = self.state.clone();
         let now_ms = state.platform.clock.wall_ms();
-        let how = consensus::Restore {
+        let params = consensus::RestoreParams {
             from: self.scratch(),
             force: false,
             now_ms,
-            own: Some(names::of_server(&state.name)),
+            own_address: Some(names::of_server(&state.name)),
         };
         let settings = consensus::Settings {
             dir: self.scratch().join("meta"),
@@ -430,7 +439,7 @@ impl Recovery {
         // Copy the rows instead of moving the candidate's database file, because the file lacks the
         // rows that are still in the write buffer, and can have many free pages.
         let phases = self.phases();
-        let restore = move || -> Result<consensus::Restored> {
+        let restore = move || -> Result<consensus::RestoreReport> {
             let rows = meta::passes::row_count(&candidate.tables()?)?;
             let progress = |done| phases.reach("writing the metadata", done, rows);
             progress(0);
@@ -438,7 +447,7 @@ impl Recovery {
                 phases.reach("verifying the metadata", 0, 0);
                 lost_keys::give_up(tables, &state.keys.sealer(), &*state.platform.entropy)
                     .map_err(std::io::Error::other)?;
-                if let Some(index) = replaced.dropped_until {
+                if let Some(index) = replaced.discarded_history_end {
                     // Record the discarded history as an ancestor of the new generation, so that
                     // its entries count as dealt with. Otherwise `kvfs status` would offer to
                     // restore that history, although the operator has decided against it.
@@ -450,18 +459,19 @@ impl Recovery {
                 meta::add_succession(tables, replaced.generation, replaced.succession)
                     .map_err(std::io::Error::other)?;
                 let cluster = meta::query::cluster(&*tables).map_err(std::io::Error::other)?;
-                let of_restore = cluster
+                let restore_hold = cluster
                     .and_then(|row| row.hold_deletes)
                     .filter(|hold| HoldCause::parse(hold) == HoldCause::ClusterRestore);
-                if of_restore.is_some() {
+                if restore_hold.is_some() {
                     restore_record::mark_recovered(tables).map_err(std::io::Error::other)?;
                 }
                 let time = domain::timestamp::rfc3339(now_ms);
-                Ok(of_restore.unwrap_or_else(|| domain::hold::cluster_recovery_reason(&time)))
+                Ok(restore_hold.unwrap_or_else(|| domain::hold::cluster_recovery_reason(&time)))
             };
             let disk = &state.platform.disk;
             let backup = candidate.backup(now_ms)?;
-            let restored = consensus::restore_rows(&settings, disk, &how, backup, progress, change);
+            let restored =
+                consensus::restore_rows(&settings, disk, &params, backup, progress, change);
             drop(candidate);
             Ok(restored?)
         };
@@ -472,19 +482,19 @@ impl Recovery {
 
     async fn apply(&self, id: &RecoveryJob) -> Result<()> {
         let state = &self.state;
-        let works = working_tables(state).await.is_some();
+        let has_leader = confirmed_tables(state).await.is_some();
         promise::ensure_no_restore(state)?;
-        let generation = self.job.lock().take(id, works)?;
+        let generation = self.job.lock().take(id, has_leader)?;
         // Save a generated cluster secret now. It has encrypted keys in this metadata, so the next
         // start needs it.
         state.settle()?;
         next_metadata::prepare(&state.data_dir, Some(&self.scratch().join("meta")))?;
-        self.clear();
+        self.remove_scratch();
 
         // Restart when this guard is dropped, so that the restart also happens if the caller
         // disconnects during the next call.
         let _restart = state.restart.clone().drop_guard();
-        generation::tell(state, Vec::new(), generation).await;
+        generation::send_choice(state, Vec::new(), generation).await;
 
         Ok(())
     }
@@ -497,7 +507,7 @@ impl Recovery {
         self.state.data_dir.path.join("meta.planned")
     }
 
-    fn clear(&self) {
+    fn remove_scratch(&self) {
         // The directory usually does not exist. If the removal fails, the next plan fails with an
         // error that names the path.
         blocking(|| self.state.data_dir.disk.remove_all(&self.scratch())).ok();
@@ -505,19 +515,20 @@ impl Recovery {
 }
 
 impl Job {
-    /// Consumes the plan, and returns its generation. `works` says whether the store has a leader.
-    fn take(&mut self, id: &RecoveryJob, works: bool) -> Result<u64> {
+    /// Consumes the plan, and returns its generation. `has_leader` says whether the store has a
+    /// leader.
+    fn take(&mut self, id: &RecoveryJob, has_leader: bool) -> Result<u64> {
         self.check(id)?;
         let is_fresh = self
             .staged_at
             .take()
-            .is_some_and(|at| at.elapsed() < VALID_FOR);
+            .is_some_and(|at| at.elapsed() < PLAN_LIFETIME);
         ensure!(
             is_fresh,
             "this recovery plan is invalid or has expired; run `kvfs cluster recover` again"
         );
         ensure!(
-            !works
+            !has_leader
                 || self.options.entry.is_some()
                 || self.options.history == Some(HistoryName::Earlier),
             "the store works again, so nothing was changed"
@@ -529,7 +540,7 @@ impl Job {
 
     fn check(&self, id: &RecoveryJob) -> Result<()> {
         ensure!(
-            self.shown.job == *id,
+            self.status.job == *id,
             "another recovery or a restart has interrupted this recovery; `kvfs status` shows \
              whether the store still needs one"
         );
@@ -544,15 +555,15 @@ fn survivor(state: &State) -> Option<Survivor<'_>> {
     })
 }
 
-async fn working_tables(state: &State) -> Option<consensus::Snapshot> {
-    survivor(state)?.working_tables().await
+async fn confirmed_tables(state: &State) -> Option<consensus::Snapshot> {
+    survivor(state)?.confirmed_tables().await
 }
 
 /// Returns the size of the write buffer for replaying the log. Half of `KVFS_MEMORY` is meant for
 /// requests, and a server that serves no clients can use that half for the buffer. It equals twice
 /// the size of the table cache.
-fn buffer_bytes(state: &State, serves: bool) -> Result<usize> {
-    if serves {
+fn buffer_bytes(state: &State, is_serving: bool) -> Result<usize> {
+    if is_serving {
         return Ok(Workspace::USUAL_BUFFER_BYTES);
     }
     let cache = state.process.coordinator_config()?.group.table_cache_bytes;
@@ -562,7 +573,11 @@ fn buffer_bytes(state: &State, serves: bool) -> Result<usize> {
     Ok((cache as u64).saturating_mul(2).min(limit) as usize)
 }
 
-async fn planner<'a>(state: &'a State, source: &Source, phases: &'a Phases) -> Result<Planner<'a>> {
+async fn planner<'a>(
+    state: &'a State,
+    source: &MetadataSource,
+    phases: &'a Phases,
+) -> Result<Planner<'a>> {
     let loops = &state.process.coordinator_config()?.loops;
     let objects = state.process.config.objects.as_ref();
     Ok(Planner {
@@ -575,18 +590,18 @@ async fn planner<'a>(state: &'a State, source: &Source, phases: &'a Phases) -> R
         replaceable_rows: membership::rows::PREFIX,
         write_quorum: objects.map_or(2, |settings| settings.write_quorum.into()),
         backup_every: loops.node_backups,
-        rollback_counter_every: loops.rollback_counter_every,
+        regression_counter_every: loops.regression_counter_every,
     })
 }
 
-async fn survey(state: &State, say: impl Fn(&str)) -> Survey {
+async fn survey(state: &State, show_progress: impl Fn(&str)) -> Survey {
     until_all_are_known(state).await;
     let keys = state.keys.all().map(BackupKey::derive).collect();
     let mut survey = Survey::take(
-        || messages(state),
+        || gossip_messages(state),
         |address| state.disks.unregistered(address),
         keys,
-        say,
+        show_progress,
     )
     .await;
     if !state.settings.allows_shared_disk {
@@ -600,7 +615,7 @@ async fn survey(state: &State, say: impl Fn(&str)) -> Survey {
 async fn until_all_are_known(state: &State) {
     let mut rounds = state.network.responses.subscribe();
     let mut known = None;
-    for _ in 0..MAX_ROUNDS {
+    for _ in 0..MAX_GOSSIP_ROUNDS {
         // This cannot fail, because `state` owns the sender.
         rounds.changed().await.ok();
         let names: Vec<_> = state.reports().into_keys().collect();
@@ -614,7 +629,7 @@ async fn until_all_are_known(state: &State) {
     }
 }
 
-fn messages(state: &State) -> Vec<gossip::Gossip> {
+fn gossip_messages(state: &State) -> Vec<gossip::Gossip> {
     let mut all: Vec<_> = state
         .network
         .responses

@@ -21,7 +21,7 @@ pub async fn run_gossip(state: Arc<State>) -> Result<()> {
     loop {
         let begun = Instant::now();
         let is_settled = |end| saved_changes::is_settled(&state, end);
-        if let Err(error) = saved_changes::retire(&state, is_settled) {
+        if let Err(error) = saved_changes::rename_settled(&state, is_settled) {
             tracing::warn!("failed to end the warning about lost changes, will retry: {error:#}");
         }
         refresh(&state);
@@ -38,7 +38,9 @@ pub async fn run_gossip(state: Arc<State>) -> Result<()> {
             }
             bail!(problem);
         }
-        if promise::follow(&state, &responses)? || generation::judge(&state, &responses).await? {
+        if promise::apply_outcome(&state, &responses)?
+            || generation::react_to_later_generations(&state, &responses).await?
+        {
             return Ok(());
         }
         if has_other_form(&state, &responses).await? {
@@ -104,9 +106,9 @@ pub fn refresh(state: &State) {
     };
     let nodes = node_addresses(state);
     let timed_out = state.network.address_book.timed_out();
-    generation::refresh(state);
+    generation::refresh_lineage(state);
     let remedy = generation::choice(state, &state.network.gossiper.lineage())
-        .or_else(|| promise::remedy(state))
+        .or_else(|| promise::next_step(state))
         .or_else(|| master_keys::remedy(state));
 
     // Collect these warnings before taking the lock, because they may wait for the disk.
@@ -117,7 +119,7 @@ pub fn refresh(state: &State) {
         .collect();
     let has_given_up_changes = saved_changes::has_given_up(state);
     let has_diverged = saved_changes::has_diverged(state);
-    let saved_ends = saved_changes::ends(state);
+    let saved_ends = saved_changes::last_entries(state);
     let restore_test = state.leader.own().and_then(|own| own.restore_test());
     let mounts = mounts::current(state);
     // A disk that has left its path still proves what it has seen.
@@ -150,11 +152,11 @@ pub fn refresh(state: &State) {
         .copied()
         .filter(|slot| disk_header(slot).is_some())
         .collect();
-    report.rollback_counter = slots
+    report.regression_counter = slots
         .iter()
         .filter_map(disk_header)
         .chain(of_former_disks)
-        .map(|disk_header| disk_header.rollback_counter)
+        .map(|disk_header| disk_header.regression_counter)
         .max()
         .unwrap_or(0);
     report.slots = slots;

@@ -1,4 +1,4 @@
-//! The files in which a server saves the changes that the cluster has lost in a *rollback*, when
+//! The files in which a server saves the changes that the cluster has lost in a *regression*, when
 //! another server was set back to an old copy of itself.
 //!
 //! While such a file exists, the status warns, deletes are on hold, and `kvfs cluster recover`
@@ -35,7 +35,7 @@ const PART_BYTES: u64 = 512 << 10;
 const MAX_ROUNDS: usize = 30;
 
 /// Returns the backup files in which excluded coordinators of this server have saved the changes
-/// that the rollback has lost.
+/// that the regression has lost.
 pub fn of_former_coordinators(data_dir: &DataDir) -> Vec<PathBuf> {
     // A new server has no data directory yet.
     let names = data_dir
@@ -51,7 +51,7 @@ pub fn of_former_coordinators(data_dir: &DataDir) -> Vec<PathBuf> {
 }
 
 /// Returns the last log entry of each file whose header can be read.
-pub fn ends(state: &State) -> Vec<LogEnd> {
+pub fn last_entries(state: &State) -> Vec<LogEnd> {
     let paths = paths(state);
     let ends = paths.iter().filter_map(|path| end_of(state, path));
     ends.collect()
@@ -61,10 +61,10 @@ pub fn ends(state: &State) -> Vec<LogEnd> {
 pub fn warnings(state: &State) -> Vec<Warning> {
     let warning = |path: PathBuf| {
         let header = header_of(state, &path);
-        let has_led_alone = header
+        let was_only_voter = header
             .as_ref()
-            .is_some_and(|header| has_led_alone(state, header));
-        let problem = if has_led_alone {
+            .is_some_and(|header| was_only_voter(state, header));
+        let problem = if was_only_voter {
             format!(
                 "{} was rolled back to a copy in which it was the only voter, and may have \
                  accepted changes alone, which the cluster lacks",
@@ -85,7 +85,7 @@ pub fn warnings(state: &State) -> Vec<Warning> {
                 "{saved}, but cannot read that file. Check its disk and its permissions. To give \
                  the changes up for good, move the file away"
             ))
-        } else if has_led_alone {
+        } else if was_only_voter {
             Step::run(
                 format!(
                     "{saved}. Do not choose that history, because it sets the whole store back. \
@@ -109,7 +109,7 @@ pub fn warnings(state: &State) -> Vec<Warning> {
 }
 
 /// Returns whether this server was the only voter in the saved metadata with this header.
-fn has_led_alone(state: &State, header: &Header) -> bool {
+fn was_only_voter(state: &State, header: &Header) -> bool {
     let mut voters = header.members().into_iter().filter(|(.., votes)| *votes);
     let is_own = |address: &str| names::server(address) == Some(&state.name);
     matches!((voters.next(), voters.next()), (Some((_, address, _)), None) if is_own(&address))
@@ -142,7 +142,7 @@ pub fn is_settled(state: &State, end: LogEnd) -> bool {
 }
 
 /// Renames the files whose last entry `is_done` accepts, which ends their warnings.
-pub fn retire(state: &State, is_done: impl Fn(LogEnd) -> bool) -> Result<()> {
+pub fn rename_settled(state: &State, is_done: impl Fn(LogEnd) -> bool) -> Result<()> {
     let disk = &state.data_dir.disk;
     for path in paths(state) {
         if !end_of(state, &path).is_some_and(&is_done) {

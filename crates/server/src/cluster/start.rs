@@ -32,8 +32,8 @@ use super::serving::Serving;
 use super::slot_states::SlotStates;
 use super::state::{Network, StartFacts, State, Warnings};
 use super::{
-    admin, calls, check, generation, keys, next_metadata, preflight, promise, refill, report,
-    rollback, saved_changes, status, unsaved,
+    admin, calls, check, generation, keys, next_metadata, preflight, promise, refill, regression,
+    report, saved_changes, status, unsaved,
 };
 use crate::config::{ClusterConfig, Config, Member};
 use crate::coordinator_mode::{self, CoordinatorMode};
@@ -184,7 +184,7 @@ impl Listening {
         // Fill in this server's gossip report now, so that even the first response to another
         // server contains it.
         report::refresh(&state);
-        let stopped_for = promise::binding(&state);
+        let stopped_for = promise::binding_promise(&state);
         state.network.gossiper.report.lock().stopped_for = stopped_for;
 
         let routers = Routers::new(&state.waiting);
@@ -205,7 +205,7 @@ impl Listening {
     /// Starts all other parts, and runs until the metadata storage fails.
     async fn start(&self) -> Result<Exit> {
         let state = &self.state;
-        if let Some(promise) = promise::stopped_for(state) {
+        if let Some(promise) = promise::promise_at_start(state) {
             let reason = format!(
                 "it has stopped, because {} restores a backup",
                 promise.server
@@ -387,7 +387,7 @@ impl Listening {
         );
         let copy = proof::copy_from_leader(state.clone(), coordinator.group().key().generation);
         process.loops.spawn("proof of the recovery", copy);
-        let rejoin = rollback::rejoin(state.clone(), coordinator.group().clone());
+        let rejoin = regression::rejoin(state.clone(), coordinator.group().clone());
         process.loops.spawn("rollback", rejoin);
         process
             .loops

@@ -106,7 +106,7 @@ pub struct StartFacts {
     /// The disks that were whole file systems of their own. Empty unless they are MinIO's drives.
     pub dedicated_disks: Vec<PathBuf>,
     /// The backup files in which former coordinators of this server have saved changes that the
-    /// cluster lost in a rollback.
+    /// cluster lost in a regression.
     pub lost_changes: Vec<PathBuf>,
     /// Facts for the status that need no action.
     pub notes: Vec<String>,

@@ -17,14 +17,14 @@ use crate::process::STEP_TIMEOUT;
 
 /// Interval between checks. A change without a backup is marked after one to two intervals. Its
 /// backup usually follows within ten seconds.
-const LOOK_EVERY: Duration = Duration::from_secs(20);
+const CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Marks the disks whenever a change stays without a backup, until the future is dropped.
 pub async fn watch(state: Arc<State>) {
     let mut first = 0;
     loop {
         let last = applied(&state);
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         match mark(&state, first, last).await {
             Ok(()) => first = last + 1,
             Err(error) => tracing::debug!(%error, "the log was not searched, will retry"),

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result};
-use api::log_replica::{OWN_REPLICA_SET_FILE, PROVEN_REPLICA_SET_FILE, ReplicaSetId};
+use api::log_replica::{CURRENT_REPLICA_SET_FILE, PROVEN_REPLICA_SET_FILE, ReplicaSetId};
 use consensus::Identity;
 use domain::codec;
 
@@ -24,7 +24,7 @@ impl DataDir {
         let proven = read(other.meta(), PROVEN_REPLICA_SET_FILE)
             .or_else(|| read(other.meta().with_extension("next"), PROVEN_REPLICA_SET_FILE));
         let Some(((key, own), (other_key, proven))) =
-            read(self.meta(), OWN_REPLICA_SET_FILE).zip(proven)
+            read(self.meta(), CURRENT_REPLICA_SET_FILE).zip(proven)
         else {
             return false;
         };

@@ -88,9 +88,9 @@ impl DiskHeaderFile {
         // Advance the counter only after success. After an error, the next write must go to the
         // same slot again, because only the other slot is known to be durable.
         *counter = next;
-        // Update the other slot too. The header has a rollback counter, which the leader raises
+        // Update the other slot too. The header has a regression counter, which the leader raises
         // regularly to detect a disk that was set back to an older copy. If the other slot kept an
-        // older value, damage to the first slot would look like such a rollback.
+        // older value, damage to the first slot would look like such a regression.
         match layout.overwrite(&path, offset(next + 1), &slot) {
             Err(DiskError::Io(error)) => {
                 tracing::warn!(%error,
@@ -214,7 +214,7 @@ mod tests {
             node,
             incarnation,
             boot,
-            rollback_counter: 0,
+            regression_counter: 0,
         }
     }
 

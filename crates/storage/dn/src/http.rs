@@ -73,7 +73,7 @@ pub const ENDPOINTS: [Endpoint; 21] = [
     Endpoint { method: "GET", path: api::frames::PATH, serve: || get(frames::open) },
     Endpoint { method: "GET", path: "/node", serve: || get(status) },
     Endpoint { method: "POST", path: "/node/format", serve: || post(format) },
-    Endpoint { method: "POST", path: "/node/witness", serve: || post(set_rollback_counter) },
+    Endpoint { method: "POST", path: "/node/witness", serve: || post(set_regression_counter) },
     Endpoint { method: "POST", path: "/node/restamp", serve: || post(update_disk_header) },
     Endpoint { method: "POST", path: "/node/backups", serve: || post(set_backups) },
     Endpoint { method: "GET", path: "/node/backups", serve: || get(backups) },
@@ -404,7 +404,7 @@ async fn status(
                 "generation": who.generation,
                 "incarnation": who.incarnation.to_string(),
                 "boot": who.boot,
-                "witness": who.rollback_counter,
+                "witness": who.regression_counter,
             })
         });
         json!({
@@ -443,23 +443,23 @@ async fn format(
     ))
 }
 
-/// `POST /node/witness`: raises the rollback counter in the disk header, by which the leader
+/// `POST /node/witness`: raises the regression counter in the disk header, by which the leader
 /// detects a disk that was set back to an older copy. The body is a record with the new value.
-async fn set_rollback_counter(
+async fn set_regression_counter(
     NodeForCaller(node): NodeForCaller,
     reply_format: Format,
     request: Request,
 ) -> Result<Response, Failure> {
     let (body, _share) = wire::body(&node, request, MAX_REQUEST_BYTES).await?;
-    let rollback_counter: u64 = codec::decode(&body).map_err(|error| {
+    let regression_counter: u64 = codec::decode(&body).map_err(|error| {
         Failure::bad(format!(
             "witness takes a record, which coordinators send: {error}"
         ))
     })?;
-    let identity = node.set_rollback_counter(rollback_counter).await?;
+    let identity = node.set_regression_counter(regression_counter).await?;
     Ok(reply_format.reply(
         &identity,
-        || json!({"dn": name(&node), "witness": identity.rollback_counter}),
+        || json!({"dn": name(&node), "witness": identity.regression_counter}),
     ))
 }
 

@@ -23,7 +23,8 @@ use std::sync::Arc;
 
 use api::disk::durable;
 use api::log_replica::{
-    LogReplicaContents, LogReplicaEnd, LogReplicaRecord, MAX_LOG_REPLICA_BYTES, ReplicaSetRecord,
+    LogEntryFingerprint, LogReplicaContents, LogReplicaRecord, MAX_LOG_REPLICA_BYTES,
+    ReplicaSetRecord,
 };
 use api::{Disk, DiskFile};
 use domain::Incarnation;
@@ -54,7 +55,7 @@ pub(crate) struct LogReplica {
 
 struct FileInfo {
     bytes: u64,
-    end: Option<LogReplicaEnd>,
+    end: Option<LogEntryFingerprint>,
     has_damaged_end: bool,
 }
 
@@ -65,7 +66,7 @@ struct OpenFile {
     /// already contains.
     offset: u64,
     block: Vec<u8>,
-    last: (LogReplicaEnd, bool),
+    last: (LogEntryFingerprint, bool),
 }
 
 impl LogReplica {
@@ -181,7 +182,7 @@ impl LogReplica {
     /// knows that it was started from an old copy of its data.
     pub fn cut(&mut self, backups: &[BackupRef], own: Incarnation) -> io::Result<()> {
         let saved: Vec<_> = backups.iter().map(|backup| backup.newest().age()).collect();
-        let is_saved = |end: &LogReplicaEnd| {
+        let is_saved = |end: &LogEntryFingerprint| {
             let same = saved.iter().filter(|age| age.0 == end.generation).max();
             same.or(saved.iter().min()) >= Some(&end.age())
         };
@@ -249,9 +250,9 @@ impl LogReplica {
         })
     }
 
-    fn end(&self) -> Option<LogReplicaEnd> {
+    fn end(&self) -> Option<LogEntryFingerprint> {
         let ends = self.files.values().filter_map(|file| file.end);
-        ends.max_by_key(LogReplicaEnd::age)
+        ends.max_by_key(LogEntryFingerprint::age)
     }
 
     /// Reads as much of a file as the device returns. A file that does not exist is empty.
@@ -325,7 +326,7 @@ mod tests {
 
     fn record(index: u64, bytes: usize) -> LogReplicaRecord {
         LogReplicaRecord {
-            end: LogReplicaEnd {
+            end: LogEntryFingerprint {
                 generation: 5,
                 term: 1,
                 index,

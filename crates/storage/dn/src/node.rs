@@ -702,9 +702,9 @@ impl ChunkStore for Node {
         let known = self.shared.last_status.lock().clone();
         let status = match known {
             // Reuse the last status, because each query to a hanging disk would block another
-            // thread. But refresh the identity, which contains the rollback counter that the leader
-            // keeps raising. An outdated counter would make the leader conclude that the disk was
-            // replaced by an older copy.
+            // thread. But refresh the identity, which contains the regression counter that the
+            // leader keeps raising. An outdated counter would make the leader conclude that the
+            // disk was replaced by an older copy.
             Some(known) if disk_wait > SLOW_DISK => NodeStatus {
                 identity: self.identity(),
                 pass: self.shared.store.pass(),
@@ -740,15 +740,15 @@ impl ChunkStore for Node {
         Ok(identity)
     }
 
-    async fn set_rollback_counter(
+    async fn set_regression_counter(
         &self,
-        rollback_counter: u64,
+        regression_counter: u64,
     ) -> Result<NodeIdentity, ChunkError> {
         self.check_directory()?;
         let generation = self.generation;
         self.job(move |store| {
             store.obey(generation)?;
-            store.set_rollback_counter(rollback_counter)
+            store.set_regression_counter(regression_counter)
         })
         .await
     }

@@ -1,6 +1,6 @@
 //! Random accidents that destroy no device, and an operator who runs commands that nobody advised.
 //!
-//! A seed chooses the hardware and a few accidents: disks stall, devices are rolled back to a
+//! A seed chooses the hardware and a few accidents: disks stall, devices are set back to a
 //! snapshot, bytes of the log replicas are damaged, or the data directory moves. The data directory
 //! holds a server's metadata. Log replicas are copies of the recent Raft log that a store with one
 //! voter keeps on its data disks. In such a store, the data directory is often lost right after the

@@ -118,7 +118,7 @@ impl Run {
         self.given_up.push(nth);
         let mut within = NOTICED_WITHIN;
         if device == Device::ReadOnly {
-            within += self.cluster.options().coord.rollback_counter_every;
+            within += self.cluster.options().coord.regression_counter_every;
             self.maybe_restart(ProcessId::Node(nth)).await?;
         }
 

@@ -36,11 +36,11 @@ async fn restore(cluster: &Cluster) -> Result<(), Box<dyn std::error::Error>> {
     let new = simio::sim_disk::SimDisk::new(0);
     let disk: Arc<dyn Disk> = Arc::new(new.clone());
     api::disk::replace(&*disk, Path::new("/backup"), &bytes)?;
-    let how = consensus::Restore {
+    let how = consensus::RestoreParams {
         from: "/backup".into(),
         force: false,
         now_ms: cluster.clock().wall_ms(),
-        own: None,
+        own_address: None,
     };
     let settings = consensus::Settings::simulated(sim::configs::META);
     consensus::restore(&settings, &disk, &how, |_| "restored".into())?;

@@ -30,7 +30,7 @@ pub use self::plan::{Accident, Plan, Snapshot};
 use crate::notes::Notes;
 use crate::site::Site;
 
-/// A property that the store must have after a rollback.
+/// A property that the store must have after a regression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Promise {
     /// No server denies an acknowledged object, or serves a deleted one. A sole voter is exempt

@@ -166,15 +166,15 @@ async fn disk_headers_only_move_on<S: Subject>(mut subject: S) {
         .expect("status")
         .identity
         .expect("formatted");
-    assert_eq!(first.rollback_counter, 0);
+    assert_eq!(first.regression_counter, 0);
     let advanced = NodeIdentity {
-        rollback_counter: 9,
+        regression_counter: 9,
         ..first
     };
 
-    assert_eq!(store.set_rollback_counter(9).await, Ok(advanced));
+    assert_eq!(store.set_regression_counter(9).await, Ok(advanced));
     assert_eq!(
-        store.set_rollback_counter(8).await,
+        store.set_regression_counter(8).await,
         Ok(advanced),
         "an older stamp must have no effect"
     );
@@ -211,7 +211,7 @@ async fn disk_headers_only_move_on<S: Subject>(mut subject: S) {
         .await
         .expect("restamp");
     assert_eq!(
-        (anew.node, anew.boot, anew.rollback_counter),
+        (anew.node, anew.boot, anew.regression_counter),
         (NodeId(3), 21, 0)
     );
     assert_ne!(anew.incarnation, first.incarnation);
@@ -246,11 +246,11 @@ async fn disk_headers_only_move_on<S: Subject>(mut subject: S) {
         store.touch(id).await.expect("touch").incarnation,
         anew.incarnation
     );
-    store.set_rollback_counter(30).await.expect("witness");
+    store.set_regression_counter(30).await.expect("witness");
     if subject.reopen().await {
         let kept = NodeIdentity {
             boot: anew.boot + 1,
-            rollback_counter: 30,
+            regression_counter: 30,
             ..anew
         };
         assert_eq!(

@@ -145,7 +145,7 @@ impl MemChunkStore {
             node,
             incarnation,
             boot: 1,
-            rollback_counter: 0,
+            regression_counter: 0,
         };
         *self.state.lock().identity.insert(identity)
     }
@@ -465,14 +465,14 @@ impl ChunkStore for MemChunkStore {
         }
     }
 
-    async fn set_rollback_counter(
+    async fn set_regression_counter(
         &self,
-        rollback_counter: u64,
+        regression_counter: u64,
     ) -> Result<NodeIdentity, ChunkError> {
         self.pass_write().await?;
         self.with(|state, known| {
             let identity = NodeIdentity {
-                rollback_counter: known.rollback_counter.max(rollback_counter),
+                regression_counter: known.regression_counter.max(regression_counter),
                 ..known
             };
             Ok(*state.identity.insert(identity))
@@ -518,7 +518,7 @@ impl ChunkStore for MemChunkStore {
                         node,
                         incarnation,
                         boot,
-                        rollback_counter: 0,
+                        regression_counter: 0,
                     }))
                 }
             }

@@ -14,7 +14,7 @@ mod run;
 use anyhow::Result;
 use api::offsite::{KeyFile, Order};
 use clap::Subcommand;
-use offsite::Store;
+use offsite::StoreClient;
 use serde_json::json;
 
 pub use self::restore::Destination;
@@ -51,7 +51,7 @@ pub enum Backup {
     /// Write the metadata of a point into the data directory of a stopped server. For running
     /// servers, use `kvfs cluster recover --from`.
     #[command(hide = true)]
-    Restore(restore::Restore),
+    Restore(restore::BackupRestore),
     /// List the buckets or objects of a restore point, or the changes between two points.
     Ls(ls::Ls),
     /// Copy an object, a version or a folder out of a restore point, to files or into a bucket.
@@ -72,7 +72,7 @@ impl Backup {
         match self {
             Self::Add { name } => add(session, name).await,
             Self::Remove { name } => {
-                Store(session.admin()?)
+                StoreClient(session.admin()?)
                     .order::<()>(&Order::Remove(name.clone()))
                     .await?;
                 session.show(&json!({ "removed": name }), |out, _| {
@@ -97,7 +97,9 @@ impl Backup {
 }
 
 async fn add(session: &mut Session<'_>, name: String) -> Result<()> {
-    let file: KeyFile = Store(session.admin()?).order(&Order::Add(name)).await?;
+    let file: KeyFile = StoreClient(session.admin()?)
+        .order(&Order::Add(name))
+        .await?;
     let text = toml::to_string(&file)?;
     session.show(&file, |out, _| {
         eprintln!(

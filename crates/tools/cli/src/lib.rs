@@ -78,7 +78,7 @@ pub enum Command {
     #[command(subcommand)]
     Backup(backup::Backup),
     /// Restore objects to an earlier point in time.
-    Restore(history::restore::Restore),
+    Restore(history::restore::BucketRestore),
     /// Create, list and remove snapshots, which are named states of a bucket.
     #[command(subcommand)]
     Snapshot(history::snapshot::Snapshot),

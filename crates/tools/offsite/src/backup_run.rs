@@ -1,5 +1,5 @@
-//! A backup run, which adds one restore point to the *target*, the place that stores the backup.
-//! Stored files call a run a *round*.
+//! A backup run, which adds one restore point to the backup target. Stored files call a run a
+//! *round*.
 //!
 //! 1. The store *pins* its current state, which keeps it from deleting that state's chunks, and
 //!    names a backup of its metadata.
@@ -35,18 +35,18 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use self::listing::Listing;
-use crate::format::{CheckRecord, MAX_NAMED_PACKS, Name, Point};
-use crate::packs::{BATCH, PACK, Packs, groups, verified};
+use crate::format::{CheckRecord, FileName, MAX_NAMED_PACKS, Point};
+use crate::packs::{BATCH_LIMITS, PACK_LIMITS, Packs, groups, verified};
 use crate::repository::Repository;
 use crate::schedule;
-use crate::source::Store;
+use crate::source::StoreClient;
 use crate::target::TargetFull;
 
 /// Number of packs in progress at once. One is written while the chunks of the other are fetched.
 const PACKS_AT_ONCE: usize = 2;
 
 /// Number of concurrent requests to the store for each pack.
-const READS: usize = 4;
+const CONCURRENT_READS: usize = 4;
 
 /// Number of ids in one chunk list, and number of chunk lists in one pack. Each list is itself
 /// stored as a chunk.
@@ -72,9 +72,9 @@ pub struct NeedsIndex;
 
 /// The result of a backup run.
 #[derive(Clone, Debug, Serialize)]
-pub struct Pulled {
+pub struct BackupRunReport {
     /// The new point.
-    pub point: Name,
+    pub point: FileName,
     /// The time of the new point.
     pub time_ms: u64,
     /// Number of objects in the new point.
@@ -94,9 +94,8 @@ pub struct Pulled {
     pub scanned_for: Duration,
 }
 
-/// The settings of a backup run.
 #[derive(Clone, Copy)]
-pub struct Settings {
+pub struct RunSettings {
     /// Limit for the download from the store, in bytes per second.
     pub rate: Option<u64>,
     pub keep_ms: Option<u64>,
@@ -111,13 +110,13 @@ pub struct Settings {
 
 /// A backup run in progress.
 pub struct BackupRun<'a> {
-    store: &'a Store,
+    store: &'a StoreClient,
     pub id: u64,
-    settings: Settings,
-    begun: Instant,
+    settings: RunSettings,
+    started_at: Instant,
     limiter: RefCell<RateLimiter>,
     renewed_at: Cell<Instant>,
-    has_deleted: Cell<bool>,
+    has_deleted_chunks: Cell<bool>,
     /// The bytes that were fetched, that are to be fetched in all, and that are in new packs.
     fetched_bytes: Cell<u64>,
     total_bytes: Cell<u64>,
@@ -125,15 +124,15 @@ pub struct BackupRun<'a> {
 }
 
 impl<'a> BackupRun<'a> {
-    pub fn new(store: &'a Store, id: u64, settings: Settings) -> Self {
+    pub fn new(store: &'a StoreClient, id: u64, settings: RunSettings) -> Self {
         Self {
             store,
             id,
             settings,
-            begun: Instant::now(),
+            started_at: Instant::now(),
             limiter: RefCell::default(),
             renewed_at: Cell::new(Instant::now()),
-            has_deleted: Cell::new(false),
+            has_deleted_chunks: Cell::new(false),
             fetched_bytes: Cell::new(0),
             total_bytes: Cell::new(0),
             written_bytes: Cell::new(0),
@@ -146,10 +145,10 @@ impl<'a> BackupRun<'a> {
         &self,
         repository: &mut Repository,
         packs: &mut Packs,
-        base: Option<Name>,
-    ) -> Result<Pulled> {
+        base: Option<FileName>,
+    ) -> Result<BackupRunReport> {
         let context = repository.context.clone();
-        context.say("waiting while the store backs up its metadata");
+        context.show_progress("waiting while the store backs up its metadata");
         let moment: Moment = self.store.pull(&Pull::Begin(self.id)).await?;
         let time_ms = context.clock.wall_ms();
         let CheckRecord {
@@ -165,13 +164,15 @@ impl<'a> BackupRun<'a> {
             packs.index.clear_marks();
         }
 
-        let begun = Instant::now();
-        let known = base
+        let started_at = Instant::now();
+        let complete_base = base
             .map(|base| &repository.points[&base])
             .filter(|base| base.missing == 0);
-        ensure!(packs.is_indexed || known.is_some(), NeedsIndex);
-        let listing = self.list(packs, known.map(|base| base.backup_run)).await?;
-        let scanned_for = begun.elapsed();
+        ensure!(packs.is_indexed || complete_base.is_some(), NeedsIndex);
+        let listing = self
+            .list(packs, complete_base.map(|base| base.backup_run))
+            .await?;
+        let scanned_for = started_at.elapsed();
 
         let number = repository.next_point_number();
         let old_packs = packs.all.len();
@@ -180,7 +181,7 @@ impl<'a> BackupRun<'a> {
         // The lock keeps `prune --now` from deleting packs between the following check and the
         // write of the new point.
         let _lock = repository.lock().await?;
-        if !repository.is_current().await? || !packs.seem_present().await? {
+        if !repository.is_current().await? || !packs.sample_exists().await? {
             let why = "the target was changed by another process, or unmounted, during the backup \
                 run; check that it is mounted, and run the backup again";
             bail!(AdminError::Unavailable(why.into()));
@@ -219,7 +220,7 @@ impl<'a> BackupRun<'a> {
             packs_checksum: Some(packs.checksum()),
         };
         let before = repository.points.values().next_back();
-        Ok(Pulled {
+        Ok(BackupRunReport {
             is_behind: before.is_some_and(|before| before.generation > point.generation),
             point: repository.add_point(point).await?,
             time_ms,
@@ -241,7 +242,7 @@ impl<'a> BackupRun<'a> {
         let mut listing = Listing::new(context.clone());
         let mut next = Some(Vec::new());
         while let Some(after) = next {
-            context.say(format!("listing: {} chunks", listing.count));
+            context.show_progress(format!("listing: {} chunks", listing.count));
             let request = Pull::List {
                 backup_run: self.id,
                 since,
@@ -257,7 +258,7 @@ impl<'a> BackupRun<'a> {
             ensure!(is_valid, "the store has sent an invalid list");
             for chunk in page.items {
                 if !packs.index.is_marked(&chunk.id)? {
-                    listing.push(chunk, !packs.has_sound(&chunk.id)?);
+                    listing.push(chunk, !packs.has_usable_copy(&chunk.id)?);
                 }
             }
             ensure!(
@@ -283,7 +284,7 @@ impl<'a> BackupRun<'a> {
         let mut lists = Vec::new();
         while let Some(chunks) = listing.pop()? {
             missing += self.fetch(packs, number, &chunks).await?;
-            if self.has_deleted.get() {
+            if self.has_deleted_chunks.get() {
                 let why = "the store has deleted chunks that this backup run needs, because it is \
                     nearly full or somebody ran `kvfs gc`; run the backup again";
                 bail!(AdminError::Unavailable(why.into()));
@@ -301,7 +302,7 @@ impl<'a> BackupRun<'a> {
         let length = |nth: &u32| u64::from(chunk(nth).length);
         let mut wanted = Vec::new();
         for nth in 0..chunks.len() as u32 {
-            if !packs.has_sound(&chunk(&nth).id)? {
+            if !packs.has_usable_copy(&chunk(&nth).id)? {
                 wanted.push(nth);
             }
         }
@@ -323,14 +324,20 @@ impl<'a> BackupRun<'a> {
                     .map(|(_, bytes)| bytes.len() as u64)
                     .sum::<u64>()
             });
-            files.context.say_bytes("copying", done.get(), total);
+            files
+                .context
+                .show_byte_progress("copying", done.get(), total);
         };
-        let writes = stream::iter(groups(&wanted, PACK, length)).map(async |group| {
+        let writes = stream::iter(groups(&wanted, PACK_LIMITS, length)).map(async |group| {
             let planned: Vec<_> = group.iter().map(chunk).collect();
-            let batches = groups(&planned, BATCH, |chunk| chunk.length.into());
+            let batches = groups(&planned, BATCH_LIMITS, |chunk| chunk.length.into());
             let batches = stream::iter(batches).map(|batch| self.read(batch));
             files
-                .write(number, &planned, batches.buffered(READS).inspect_ok(count))
+                .write(
+                    number,
+                    &planned,
+                    batches.buffered(CONCURRENT_READS).inspect_ok(count),
+                )
                 .await
         });
         let mut writes = writes.buffer_unordered(PACKS_AT_ONCE);
@@ -355,16 +362,16 @@ impl<'a> BackupRun<'a> {
     async fn read(&self, batch: &[Chunk]) -> Result<Vec<(ChunkId, Bytes)>> {
         if let Some(rate) = self.settings.rate {
             let bytes = batch.iter().map(|chunk| u64::from(chunk.length)).sum();
-            let turn = self
-                .limiter
-                .borrow_mut()
-                .reserve(self.begun.elapsed(), bytes, rate);
-            tokio::time::sleep_until(self.begun + turn).await;
+            let start_after =
+                self.limiter
+                    .borrow_mut()
+                    .reserve(self.started_at.elapsed(), bytes, rate);
+            tokio::time::sleep_until(self.started_at + start_after).await;
         }
         let request = encode(&Pull::Read(batch.to_vec()), &[]);
         let (found, mut data): (Vec<Found>, _) =
             self.store.send_with_retries(&PULL, request).await?;
-        self.has_deleted
+        self.has_deleted_chunks
             .update(|before| before || found.contains(&Found::Deleted));
         let sent = batch
             .iter()
@@ -397,16 +404,16 @@ impl<'a> BackupRun<'a> {
 async fn write_lists(packs: &mut Packs, number: u64, listed: Vec<Chunk>) -> Result<Vec<String>> {
     let mut chunks = Vec::new();
     for chunk in listed {
-        if packs.has_sound(&chunk.id)? && packs.index.mark(&chunk.id)? {
+        if packs.has_usable_copy(&chunk.id)? && packs.index.mark(&chunk.id)? {
             chunks.push(chunk);
         }
     }
     let mut ids = Vec::new();
-    for of_pack in chunks.chunks(LIST_IDS * LISTS_IN_PACK) {
+    for pack_chunks in chunks.chunks(LIST_IDS * LISTS_IN_PACK) {
         let mut planned = Vec::new();
         let mut lists = Vec::new();
-        for of_list in of_pack.chunks(LIST_IDS) {
-            let list: Bytes = of_list
+        for list_chunks in pack_chunks.chunks(LIST_IDS) {
+            let list: Bytes = list_chunks
                 .iter()
                 .flat_map(|chunk| *chunk.id.as_bytes())
                 .collect();

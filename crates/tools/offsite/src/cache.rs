@@ -1,6 +1,6 @@
 //! A local cache for the small reads of `kvfs backup ls` and `get`: restore points, the indexes of
 //! small *packs* (the files with the chunks), and short chunks of metadata. Each restore point adds
-//! a few of these, and each would cost a request to the *target*, the place that stores the backup.
+//! a few of these, and each would cost a request to the backup target.
 //!
 //! **Guarantee:** the cache cannot change a result. An entry is an encrypted record exactly as the
 //! target has it, under the path of its file. Such files have random names and never change. The

@@ -25,10 +25,10 @@ use recovery::Candidate;
 
 pub use self::compare::{Change, Difference};
 pub use self::content::UnreadableObject;
-use crate::format::Name;
+use crate::format::FileName;
 use crate::packs::Packs;
 use crate::repository::Repository;
-use crate::restore::{ensure_present, read_metadata, with_alternative};
+use crate::restore::{ensure_present, read_metadata, suggest_other_point};
 
 /// Number of entries that one query of a listing returns. It equals the page size of S3.
 const PAGE: usize = 1000;
@@ -76,7 +76,7 @@ pub struct Version {
 
 impl Catalog {
     /// Reads the metadata of a restore point into the scratch directory of the repository.
-    pub async fn open(repository: &Repository, point: Name) -> Result<Self> {
+    pub async fn open(repository: &Repository, point: FileName) -> Result<Self> {
         let mut packs = repository.packs().await?;
         // Replaying the metadata is the peak of the command's memory, and looks up few chunks.
         packs.index.release_memory();
@@ -84,7 +84,7 @@ impl Catalog {
     }
 
     /// Opens another restore point of the same backup, without reading the indexes again.
-    pub async fn open_another(&self, repository: &Repository, point: Name) -> Result<Self> {
+    pub async fn open_another(&self, repository: &Repository, point: FileName) -> Result<Self> {
         Self::with_packs(repository, point, self.packs.clone()).await
     }
 
@@ -203,7 +203,11 @@ impl Catalog {
         ensure_present(&self.packs).await
     }
 
-    async fn with_packs(repository: &Repository, point: Name, packs: Arc<Packs>) -> Result<Self> {
+    async fn with_packs(
+        repository: &Repository,
+        point: FileName,
+        packs: Arc<Packs>,
+    ) -> Result<Self> {
         // Each catalog needs a directory of its own, even if two have the same restore point.
         let context = &repository.context;
         let scratch = context
@@ -215,7 +219,7 @@ impl Catalog {
                 _candidate: candidate,
                 packs,
             }),
-            Err(error) => Err(with_alternative(repository, &packs, point, error).await),
+            Err(error) => Err(suggest_other_point(repository, &packs, point, error).await),
         }
     }
 }

@@ -5,16 +5,16 @@
 use anyhow::Result;
 use domain::ChunkId;
 
-use crate::format::Name;
-use crate::packs::{Packs, Update};
-use crate::repository::{Listed, Repository};
+use crate::format::FileName;
+use crate::packs::{IndexUpdate, Packs};
+use crate::repository::{ChunkListState, Repository};
 
 /// What the next restore point can build on.
 pub struct Chain {
     pub packs: Packs,
     /// The newest point, if the next point can continue its chunk lists. The chunks in those lists
     /// are marked in the index.
-    pub base: Option<Name>,
+    pub base: Option<FileName>,
     /// Whether a check or a pruning may have changed the target, so that [`Self::update`] is due.
     pub is_stale: bool,
     /// Whether chunks or lists of the newest point were found to be lost. The reader resets this.
@@ -32,27 +32,27 @@ impl Chain {
     }
 
     /// Does the same as [`Self::read`], but reads only the indexes of new packs. The chunk lists
-    /// are read again only if something that they need is no longer in a sound pack.
+    /// are read again only if something that they need is no longer in a usable pack.
     pub async fn update(self, repository: &Repository) -> Result<Self> {
         let Self {
             mut packs, base, ..
         } = self;
-        let is_sound = match packs.update(&repository.marked_for_deletion()).await? {
-            Update::MarkedAreSound => match base {
-                Some(base) => is_newest_with_sound_lists(repository, &packs, base)?,
+        let is_intact = match packs.update(&repository.marked_for_deletion()).await? {
+            IndexUpdate::NeededChunksIntact => match base {
+                Some(base) => is_newest_with_intact_lists(repository, &packs, base)?,
                 None => false,
             },
-            Update::MarkedAreHurt => false,
-            Update::Failed => {
+            IndexUpdate::NeededChunksAtRisk => false,
+            IndexUpdate::Failed => {
                 drop(packs);
                 return Self::read(repository, false).await;
             }
         };
-        Self::with_packs(repository, packs, is_sound).await
+        Self::with_packs(repository, packs, is_intact).await
     }
 
-    /// `is_sound` says that the chunks of the newest point need neither marks nor a search.
-    async fn with_packs(repository: &Repository, packs: Packs, is_sound: bool) -> Result<Self> {
+    /// `is_intact` says that the chunks of the newest point need neither marks nor a search.
+    async fn with_packs(repository: &Repository, packs: Packs, is_intact: bool) -> Result<Self> {
         let mut chain = Self {
             packs,
             base: None,
@@ -60,12 +60,12 @@ impl Chain {
             has_found_loss: false,
         };
         if let Some(&newest) = repository.points.keys().next_back() {
-            let listed = if is_sound {
-                Listed::Sound
+            let listed = if is_intact {
+                ChunkListState::Intact
             } else {
                 repository.mark(&chain.packs, &[newest]).await?[&newest]
             };
-            chain.has_found_loss = listed >= Listed::Lost;
+            chain.has_found_loss = listed >= ChunkListState::Lost;
             chain.base = is_usable(repository, newest, listed).then_some(newest);
         }
         Ok(chain)
@@ -73,8 +73,12 @@ impl Chain {
 }
 
 /// Returns whether `base` is the newest point, all its bases exist, and all their chunk lists are
-/// in sound packs.
-fn is_newest_with_sound_lists(repository: &Repository, packs: &Packs, base: Name) -> Result<bool> {
+/// in usable packs.
+fn is_newest_with_intact_lists(
+    repository: &Repository,
+    packs: &Packs,
+    base: FileName,
+) -> Result<bool> {
     if repository.points.keys().next_back() != Some(&base) {
         return Ok(false);
     }
@@ -84,7 +88,7 @@ fn is_newest_with_sound_lists(repository: &Repository, packs: &Packs, base: Name
             return Ok(false);
         }
         for list in &point.lists {
-            if !packs.has_sound(&list.parse::<ChunkId>()?)? {
+            if !packs.has_usable_copy(&list.parse::<ChunkId>()?)? {
                 return Ok(false);
             }
         }
@@ -93,7 +97,7 @@ fn is_newest_with_sound_lists(repository: &Repository, packs: &Packs, base: Name
 }
 
 /// Returns whether the next point may continue the lists of the `newest` one.
-fn is_usable(repository: &Repository, newest: Name, listed: Listed) -> bool {
+fn is_usable(repository: &Repository, newest: FileName, listed: ChunkListState) -> bool {
     // After a failed check, begin a new chain, because the store may have left chunks out of a
     // list. But do so only once. Otherwise a check that fails for another reason would add a
     // complete list each minute.
@@ -110,5 +114,5 @@ fn is_usable(repository: &Repository, newest: Name, listed: Listed) -> bool {
         .chain(newest)
         .iter()
         .any(|name| repository.forgotten.contains_key(name));
-    listed == Listed::Sound && !has_just_failed && !has_forgotten
+    listed == ChunkListState::Intact && !has_just_failed && !has_forgotten
 }

@@ -1,5 +1,4 @@
-//! Checks a *target*, the place that stores a backup, and stores the result there as a *check
-//! record*.
+//! Checks a backup target, and stores the result there as a *check record*.
 //!
 //! The target keeps chunks in encrypted files called *packs*. Each restore point has *chunk lists*,
 //! which name the chunks that it needs. A *restore test* restores a point's metadata into a
@@ -19,20 +18,20 @@ use domain::plural::counted_as;
 use domain::timestamp::rfc3339;
 use serde::Serialize;
 
-use crate::format::{CheckRecord, MAX_NAMED_PACKS, Name, PACKS};
-use crate::numbers::Numbers;
+use crate::format::{CheckRecord, FileName, MAX_NAMED_PACKS, PACKS};
+use crate::numbers::NumberSet;
 use crate::packs::Packs;
-use crate::repository::{Listed, Repository, forget_advice};
-use crate::restore_test::{self, MAX_TESTS, Verdict};
-use crate::schedule::Slice;
-use crate::turns::Turns;
+use crate::repository::{ChunkListState, Repository, forget_advice};
+use crate::restore_test::{self, MAX_RESTORE_TESTS, TestResult};
+use crate::schedule::PackSlice;
+use crate::turns::WriteTurns;
 
 /// The pause before a pack that seems damaged is read a second time.
-const CONFIRM_AFTER: Duration = Duration::from_secs(3);
+const REREAD_DELAY: Duration = Duration::from_secs(3);
 
 /// The packs whose contents a check reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Depth {
+pub enum CheckDepth {
     /// No contents, only the indexes of the packs.
     Index,
     /// One day's share of the packs. The daily checks together read all packs within this many
@@ -44,9 +43,9 @@ pub enum Depth {
 
 /// The result of a check.
 #[derive(Clone, Debug, Serialize)]
-pub struct Checked {
+pub struct CheckReport {
     /// The point whose metadata was restored.
-    pub point: Name,
+    pub point: FileName,
     /// The time of that point.
     pub time_ms: u64,
     /// Why that point cannot be restored, if it has failed.
@@ -63,28 +62,28 @@ pub struct Checked {
 }
 
 /// A check that is not recorded yet. The pruning that follows reuses the packs that it has loaded.
-pub(crate) struct Examined {
-    pub checked: Checked,
+pub(crate) struct UnrecordedCheck {
+    pub checked: CheckReport,
     pub record: CheckRecord,
     pub packs: Packs,
 }
 
 /// What the chunk lists and the restore tests say about all restore points.
 #[derive(Default)]
-struct Survey {
+struct PointFindings {
     /// Why the point that was chosen for the check cannot be restored.
     failure: Option<String>,
     /// The points that list a lost chunk, have lost a chunk list, or have failed an earlier test.
-    suspects: Vec<Name>,
+    suspects: Vec<FileName>,
     /// The suspects that have failed a restore test, apart from the point that was chosen for the
     /// check.
-    failed: Vec<Name>,
+    failed: Vec<FileName>,
     /// The suspects that were not tested.
-    doubtful: Vec<(Name, Listed)>,
+    doubtful: Vec<(FileName, ChunkListState)>,
 }
 
 /// Checks the target with its newest complete restore point, and stores the result there.
-pub async fn check(repository: &mut Repository, depth: Depth) -> Result<Checked> {
+pub async fn check(repository: &mut Repository, depth: CheckDepth) -> Result<CheckReport> {
     let point = newest_complete(repository)?;
     check_point(repository, point, depth).await
 }
@@ -92,14 +91,14 @@ pub async fn check(repository: &mut Repository, depth: Depth) -> Result<Checked>
 /// Like [`check`], with a restore point of the caller's choice.
 pub async fn check_point(
     repository: &mut Repository,
-    point: Name,
-    depth: Depth,
-) -> Result<Checked> {
-    let Examined {
+    point: FileName,
+    depth: CheckDepth,
+) -> Result<CheckReport> {
+    let UnrecordedCheck {
         mut checked,
         record,
         ..
-    } = examine(repository, point, depth).await?;
+    } = run_check(repository, point, depth).await?;
     let recorded = repository.add_check_record(record).await;
     checked.unrecorded = recorded.err().map(|error| format!("{error:#}"));
     Ok(checked)
@@ -107,7 +106,7 @@ pub async fn check_point(
 
 /// Returns the point that a check tests by default. That is the newest *complete* point, for which
 /// the store could read all chunks, or the newest point if none is complete.
-pub fn newest_complete(repository: &Repository) -> Result<Name> {
+pub fn newest_complete(repository: &Repository) -> Result<FileName> {
     let newest = repository
         .points
         .iter()
@@ -124,23 +123,24 @@ pub fn newest_complete(repository: &Repository) -> Result<Name> {
 }
 
 /// Does the work of a check, and changes nothing.
-pub(crate) async fn examine(
+pub(crate) async fn run_check(
     repository: &Repository,
-    point: Name,
-    depth: Depth,
-) -> Result<Examined> {
+    point: FileName,
+    depth: CheckDepth,
+) -> Result<UnrecordedCheck> {
     let slice = slice_to_read(repository, depth);
     let mut packs = repository.packs().await?;
     let read_bytes = read_packs(&packs, slice, &repository.turns).await?;
 
-    // The survey reads chunk lists and metadata, and can thereby discover more damaged packs. It
-    // has counted the other chunks of those packs as present, so it must then be repeated.
+    // The search for suspects reads chunk lists and metadata, and can thereby discover more damaged
+    // packs. It has counted the other chunks of those packs as present, so it must then be
+    // repeated.
     let mut confirmed = BTreeSet::new();
     confirm_damage(&mut packs, &mut confirmed).await?;
-    let survey = loop {
-        let survey = survey(repository, &packs, point).await?;
+    let point_findings = loop {
+        let point_findings = point_findings(repository, &packs, point).await?;
         if !confirm_damage(&mut packs, &mut confirmed).await? {
-            break survey;
+            break point_findings;
         }
     };
 
@@ -149,35 +149,37 @@ pub(crate) async fn examine(
         .iter()
         .filter(|pack| pack.is_damaged && pack.marked_ms.is_none());
     let damaged = damaged.map(|pack| (pack.name, "damaged"));
-    let missing = missing_packs(repository, &packs, &survey.suspects);
+    let missing = missing_packs(repository, &packs, &point_findings.suspects);
     let missing = missing.into_iter().map(|name| (name, "missing"));
-    let bad = Vec::from_iter(damaged.chain(missing).take(MAX_NAMED_PACKS));
+    let bad_packs = Vec::from_iter(damaged.chain(missing).take(MAX_NAMED_PACKS));
 
     // The status shows only the last problem, so the problems on which the operator must act come
     // last.
     let mut problems = Vec::from_iter(
-        bad.iter()
+        bad_packs
+            .iter()
             .map(|(name, how)| format!("{} is {how}", name.path(PACKS))),
     );
     problems.extend(repository.problems());
     // The next backup run fetches lost chunks again, which can repair old points too. Until that
     // run has happened, do not advise the operator to forget a point.
     let newest = newest_complete(repository)?;
-    let awaits_repair =
-        !bad.is_empty() || survey.failure.is_some() || survey.failed.contains(&newest);
-    problems.extend(survey.problems(repository, awaits_repair));
+    let awaits_repair = !bad_packs.is_empty()
+        || point_findings.failure.is_some()
+        || point_findings.failed.contains(&newest);
+    problems.extend(point_findings.problems(repository, awaits_repair));
 
-    let is_daily = matches!(depth, Depth::Daily(_));
+    let is_daily = matches!(depth, CheckDepth::Daily(_));
     let record = CheckRecord {
         checked: Some(point),
-        failure: survey.failure.clone(),
+        failure: point_findings.failure.clone(),
         problem: problems.last().cloned(),
-        is_daily: is_daily && survey.failure.is_none(),
-        marked_for_deletion: bad.iter().map(|(name, _)| *name).collect(),
-        doubtful: Some(Numbers::of(
-            survey.doubtful.iter().map(|(name, _)| name.number),
+        is_daily: is_daily && point_findings.failure.is_none(),
+        marked_for_deletion: bad_packs.iter().map(|(name, _)| *name).collect(),
+        doubtful: Some(NumberSet::of(
+            point_findings.doubtful.iter().map(|(name, _)| name.number),
         )),
-        failed: survey.failed,
+        failed: point_findings.failed,
         lost_check_records: repository.lost_check_records(),
         read_until: is_daily.then(|| slice.end()),
         ..repository.next_check_record()
@@ -189,37 +191,38 @@ pub(crate) async fn examine(
             counted_as(later, "later restore point is", "later restore points are")
         ));
     }
-    let checked = Checked {
+    let checked = CheckReport {
         point,
         time_ms: repository.points[&point].time_ms,
-        failure: survey.failure,
+        failure: point_findings.failure,
         problems,
         read_bytes,
         total_bytes: packs.total_bytes(),
         unrecorded: None,
     };
-    Ok(Examined {
+    Ok(UnrecordedCheck {
         checked,
         record,
         packs,
     })
 }
 
-fn slice_to_read(repository: &Repository, depth: Depth) -> Slice {
+fn slice_to_read(repository: &Repository, depth: CheckDepth) -> PackSlice {
     match depth {
-        Depth::Index => Slice::NONE,
-        Depth::Content => Slice::ALL,
-        Depth::Daily(cycle_days) => {
+        CheckDepth::Index => PackSlice::NONE,
+        CheckDepth::Content => PackSlice::ALL,
+        CheckDepth::Daily(cycle_days) => {
             let now_ms = repository.context.clock.wall_ms();
             let positions = repository.records.iter().rev();
             let mut positions = positions
                 .filter_map(|(name, record)| Some((name.number, record, record.read_until?)));
             let newest = positions.clone().next();
             let ended = positions.find(|(_, record, _)| record.checked.is_some());
-            let (number, then_ms, start) = ended.map_or((0, now_ms, 0), |(number, record, end)| {
-                (number, record.time_ms, end)
-            });
-            let slice = Slice::next(start, now_ms.saturating_sub(then_ms), cycle_days);
+            let (number, last_check_ms, start) = ended
+                .map_or((0, now_ms, 0), |(number, record, end)| {
+                    (number, record.time_ms, end)
+                });
+            let slice = PackSlice::next(start, now_ms.saturating_sub(last_check_ms), cycle_days);
             // A position after that of the last check is the progress of an interrupted one.
             match newest {
                 Some((later, _, position)) if later > number => slice.rest_from(position),
@@ -230,9 +233,9 @@ fn slice_to_read(repository: &Repository, depth: Depth) -> Slice {
 }
 
 /// Reads the contents of the packs that `slice` selects, and returns their total size.
-async fn read_packs(packs: &Packs, slice: Slice, turns: &Turns) -> Result<u64> {
+async fn read_packs(packs: &Packs, slice: PackSlice, turns: &WriteTurns) -> Result<u64> {
     let mut chosen = Vec::from_iter(packs.all.iter().enumerate());
-    chosen.retain(|(_, pack)| pack.is_sound() && slice.contains(pack.name.random as u32));
+    chosen.retain(|(_, pack)| pack.is_usable() && slice.contains(pack.name.random as u32));
     chosen.sort_by_key(|(_, pack)| slice.offset(pack.name.random as u32));
     let total = chosen.iter().map(|(_, pack)| pack.size).sum();
     let mut done = 0;
@@ -248,7 +251,10 @@ async fn read_packs(packs: &Packs, slice: Slice, turns: &Turns) -> Result<u64> {
             has_damage = true;
         }
         done += pack.size;
-        packs.files.context.say_bytes("reading packs", done, total);
+        packs
+            .files
+            .context
+            .show_byte_progress("reading packs", done, total);
     }
     Ok(total)
 }
@@ -264,7 +270,7 @@ async fn confirm_damage(packs: &mut Packs, confirmed: &mut BTreeSet<usize>) -> R
     if suspects.is_empty() {
         return Ok(false);
     }
-    tokio::time::sleep(CONFIRM_AFTER).await;
+    tokio::time::sleep(REREAD_DELAY).await;
     for nth in suspects {
         let is_intact = packs.is_intact(nth).await?;
         let pack = &mut packs.all[nth];
@@ -279,10 +285,14 @@ async fn confirm_damage(packs: &mut Packs, confirmed: &mut BTreeSet<usize>) -> R
     Ok(true)
 }
 
-async fn survey(repository: &Repository, packs: &Packs, point: Name) -> Result<Survey> {
-    let mut survey = Survey {
+async fn point_findings(
+    repository: &Repository,
+    packs: &Packs,
+    point: FileName,
+) -> Result<PointFindings> {
+    let mut point_findings = PointFindings {
         failure: test_with_lists(repository, packs, point).await?,
-        ..Survey::default()
+        ..PointFindings::default()
     };
 
     let all = Vec::from_iter(repository.points.keys().copied());
@@ -292,70 +302,74 @@ async fn survey(repository: &Repository, packs: &Packs, point: Name) -> Result<S
         .values()
         .filter(|record| record.failure.is_some());
     let failed_before = BTreeSet::from_iter(failures.filter_map(|record| record.checked));
-    survey.suspects = all;
-    survey
+    point_findings.suspects = all;
+    point_findings
         .suspects
-        .retain(|name| states[name] >= Listed::Lost || failed_before.contains(name));
+        .retain(|name| states[name] >= ChunkListState::Lost || failed_before.contains(name));
 
     // A point can continue the lists of earlier points, and these also name chunks that only the
     // earlier points need. So a suspect may still be restorable. Test the oldest suspects first,
     // because the long-lived monthly points are among them.
-    let others = survey.suspects.iter().filter(|name| **name != point);
+    let others = point_findings
+        .suspects
+        .iter()
+        .filter(|name| **name != point);
     for (nth, &name) in others.enumerate() {
-        let verdict = if nth < MAX_TESTS {
+        let test_result = if nth < MAX_RESTORE_TESTS {
             restore_test::test_if_possible(repository, packs, name).await?
         } else {
             None
         };
-        match verdict {
-            Some(Verdict::Passed { .. }) => {}
-            Some(Verdict::Failed(_)) => survey.failed.push(name),
-            None => survey.doubtful.push((name, states[&name])),
+        match test_result {
+            Some(TestResult::Passed { .. }) => {}
+            Some(TestResult::Failed(_)) => point_findings.failed.push(name),
+            None => point_findings.doubtful.push((name, states[&name])),
         }
     }
-    Ok(survey)
+    Ok(point_findings)
 }
 
 /// Tests a point, and compares its lists with its metadata. Returns why it has failed.
 async fn test_with_lists(
     repository: &Repository,
     packs: &Packs,
-    point: Name,
+    point: FileName,
 ) -> Result<Option<String>> {
     let listed = repository.mark(packs, &[point]).await?[&point];
     Ok(match restore_test::test(repository, packs, point).await? {
-        Verdict::Failed(why) => Some(why),
+        TestResult::Failed(why) => Some(why),
         // Incomplete lists are a failure too. Pruning trusts the lists, and would delete the chunks
         // that they omit.
-        Verdict::Passed {
+        TestResult::Passed {
             unmarked: unmarked @ 1..,
         } if listed.is_known() => Some(format!(
             "the chunk lists of the restore point lack {unmarked} of its chunks"
         )),
-        Verdict::Passed { .. } => None,
+        TestResult::Passed { .. } => None,
     })
 }
 
-impl Survey {
+impl PointFindings {
     fn problems(&self, repository: &Repository, awaits_repair: bool) -> Vec<String> {
-        let advice = |name: &Name| {
+        let advice = |name: &FileName| {
             if awaits_repair {
                 "The next `kvfs backup run` fetches them again if the store still has them".into()
             } else {
                 forget_advice(&name.id())
             }
         };
-        let time = |name: &Name| rfc3339(repository.points[name].time_ms);
+        let time = |name: &FileName| rfc3339(repository.points[name].time_ms);
         let mut problems = Vec::new();
-        let hurt = Vec::from_iter(
+        let damaged_points = Vec::from_iter(
             self.doubtful
                 .iter()
                 .filter(|(_, listed)| listed.has_losses()),
         );
-        if let (Some((first, _)), Some((last, _))) = (hurt.first(), hurt.last()) {
+        if let (Some((first, _)), Some((last, _))) = (damaged_points.first(), damaged_points.last())
+        {
             problems.push(format!(
                 "{} of the restore points from {} to {} may lack chunks, such as {}. {}",
-                hurt.len(),
+                damaged_points.len(),
                 time(first),
                 time(last),
                 first.id(),
@@ -375,7 +389,11 @@ impl Survey {
 
 /// Returns the packs that the `suspects` may need, and that have vanished although no check record
 /// has marked them for deletion.
-fn missing_packs(repository: &Repository, packs: &Packs, suspects: &[Name]) -> BTreeSet<Name> {
+fn missing_packs(
+    repository: &Repository,
+    packs: &Packs,
+    suspects: &[FileName],
+) -> BTreeSet<FileName> {
     if suspects.is_empty() {
         return BTreeSet::new();
     }

@@ -17,17 +17,17 @@ const MIN_GARBAGE_BYTES: u64 = 4096;
 
 /// How much of a pack the restore points need.
 #[derive(Clone, Copy, Debug)]
-pub struct Usage {
+pub struct PackUsage {
     pub size: u64,
     /// The bytes of the needed chunks whose best copy is in this pack. A chunk can be in several
-    /// packs, and its best copy is the newest one in a sound pack.
+    /// packs, and its best copy is the newest one in a usable pack.
     pub needed: u64,
-    pub condition: Condition,
+    pub condition: PackCondition,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Condition {
-    Sound,
+pub enum PackCondition {
+    Usable,
     /// No restore point was added after this pack, so an unfinished backup run may still need it.
     Pending,
     Damaged,
@@ -36,7 +36,7 @@ pub enum Condition {
 
 /// The chosen packs, as positions in the list of packs.
 #[derive(Debug, Default)]
-pub struct Choice {
+pub struct CompactionPlan {
     /// The packs that can be marked for deletion without copying anything.
     pub unneeded: Vec<usize>,
     /// The packs whose needed chunks must be copied before they can be deleted. The pack with the
@@ -47,35 +47,38 @@ pub struct Choice {
 /// Chooses the packs to delete or rewrite. Usually, a pack is rewritten when half of it is garbage,
 /// so each copied byte frees at least one other byte. If `is_urgent` is set, a tenth is enough, and
 /// the packs of unfinished backup runs are included.
-pub fn choose(packs: &[Usage], is_urgent: bool) -> Choice {
-    let is_small = |pack: &Usage| pack.condition == Condition::Sound && pack.size < SMALL_BYTES;
-    let joins = packs.iter().filter(|pack| is_small(pack)).count() >= SMALL_PACKS;
-    let is_leaving = |pack: &Usage| {
+pub fn choose(packs: &[PackUsage], is_urgent: bool) -> CompactionPlan {
+    let is_small =
+        |pack: &PackUsage| pack.condition == PackCondition::Usable && pack.size < SMALL_BYTES;
+    let merges_small_packs = packs.iter().filter(|pack| is_small(pack)).count() >= SMALL_PACKS;
+    let is_obsolete = |pack: &PackUsage| {
         let garbage = pack.size.saturating_sub(pack.needed);
         match pack.condition {
-            Condition::Damaged => true,
-            Condition::MarkedForDeletion => pack.needed > 0,
-            Condition::Pending if !is_urgent => false,
+            PackCondition::Damaged => true,
+            PackCondition::MarkedForDeletion => pack.needed > 0,
+            PackCondition::Pending if !is_urgent => false,
             _ if garbage > pack.needed => true,
             _ if is_urgent => garbage >= MIN_GARBAGE_BYTES.max(pack.size / 10),
-            _ => joins && is_small(pack),
+            _ => merges_small_packs && is_small(pack),
         }
     };
 
-    let mut leaving = Vec::from_iter((0..packs.len()).filter(|nth| is_leaving(&packs[*nth])));
-    leaving.sort_by_key(|nth| packs[*nth].needed);
-    leaving.truncate(MAX_NAMED_PACKS);
-    let (unneeded, rewrites) = leaving.into_iter().partition(|nth| packs[*nth].needed == 0);
-    Choice { unneeded, rewrites }
+    let mut obsolete = Vec::from_iter((0..packs.len()).filter(|nth| is_obsolete(&packs[*nth])));
+    obsolete.sort_by_key(|nth| packs[*nth].needed);
+    obsolete.truncate(MAX_NAMED_PACKS);
+    let (unneeded, rewrites) = obsolete
+        .into_iter()
+        .partition(|nth| packs[*nth].needed == 0);
+    CompactionPlan { unneeded, rewrites }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Condition::{Damaged, MarkedForDeletion, Pending, Sound};
+    use super::PackCondition::{Damaged, MarkedForDeletion, Pending, Usable};
     use super::*;
 
-    fn pack(size_mib: u64, needed_mib: u64, condition: Condition) -> Usage {
-        Usage {
+    fn pack(size_mib: u64, needed_mib: u64, condition: PackCondition) -> PackUsage {
+        PackUsage {
             size: size_mib << 20,
             needed: needed_mib << 20,
             condition,
@@ -87,11 +90,11 @@ mod tests {
         #[rustfmt::skip]
         let cases = [
             // MiB of 30  condition          usually    if urgent
-            (30,          Sound,             "stays",   "stays"),
-            (28,          Sound,             "stays",   "stays"),
-            (15,          Sound,             "stays",   "rewrite"),
-            (14,          Sound,             "rewrite", "rewrite"),
-            (0,           Sound,             "goes",    "goes"),
+            (30,          Usable,             "stays",   "stays"),
+            (28,          Usable,             "stays",   "stays"),
+            (15,          Usable,             "stays",   "rewrite"),
+            (14,          Usable,             "rewrite", "rewrite"),
+            (0,           Usable,             "goes",    "goes"),
             (0,           Pending,           "stays",   "goes"),
             (30,          Pending,           "stays",   "stays"),
             (30,          Damaged,           "rewrite", "rewrite"),
@@ -111,7 +114,7 @@ mod tests {
     #[test]
     fn cheap_rewrites_come_first() {
         let choice = choose(
-            &[12, 0, 1, 30, 5].map(|needed| pack(30, needed, Sound)),
+            &[12, 0, 1, 30, 5].map(|needed| pack(30, needed, Usable)),
             false,
         );
         assert_eq!((choice.unneeded, choice.rewrites), (vec![1], vec![2, 4, 0]));
@@ -120,7 +123,7 @@ mod tests {
     #[test]
     fn many_small_packs_are_joined_unless_space_is_short() {
         for (count, is_urgent, joined) in [(63, false, 0), (64, false, 64), (64, true, 0)] {
-            let packs = vec![pack(1, 1, Sound); count];
+            let packs = vec![pack(1, 1, Usable); count];
             assert_eq!(choose(&packs, is_urgent).rewrites.len(), joined);
         }
     }

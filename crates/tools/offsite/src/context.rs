@@ -10,13 +10,13 @@ use api::{Clock, Disk, Entropy};
 use bootstrap::BackupKey;
 use bootstrap::sizes::human;
 
-use crate::target::Target;
+use crate::target::BackupTarget;
 
 /// The environment of a command.
 #[derive(Clone)]
 pub struct Context {
     /// The place that stores the backup, such as a directory or a bucket.
-    pub target: Arc<dyn Target>,
+    pub target: Arc<dyn BackupTarget>,
     /// The keys that may open the target. The current key comes first.
     pub keys: Vec<BackupKey>,
     /// The clock for the times of restore points. The store's clock is never used for them.
@@ -53,11 +53,11 @@ impl Context {
         Ok(file)
     }
 
-    pub(crate) fn say(&self, text: impl Into<String>) {
+    pub(crate) fn show_progress(&self, text: impl Into<String>) {
         (self.progress)(text.into());
     }
 
-    pub(crate) fn say_bytes(&self, phase: &str, done: u64, total: u64) {
-        self.say(format!("{phase}: {} of {}", human(done), human(total)));
+    pub(crate) fn show_byte_progress(&self, phase: &str, done: u64, total: u64) {
+        self.show_progress(format!("{phase}: {} of {}", human(done), human(total)));
     }
 }

@@ -30,19 +30,19 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::context::Context;
-use crate::index::Place;
-use crate::packs::{BATCH, Packs, groups};
+use crate::index::ChunkLocation;
+use crate::packs::{BATCH_LIMITS, Packs, groups};
 use crate::repository::Repository;
 use crate::restore::ensure_present;
-use crate::source::{Store, with_retries};
+use crate::source::{StoreClient, with_retries};
 
 /// Number of concurrent requests to the store.
-const REQUESTS: usize = 6;
+const CONCURRENT_REQUESTS: usize = 6;
 
 /// Maximum number of *orphans* (files that no metadata refers to) that can be explained by a
 /// metadata backup in progress, whose files are written before they are recorded. Only servers of
 /// release 0.7 and earlier count such files. The number includes a margin.
-const FEW_COPIES: u64 = 64;
+const MAX_TRANSIENT_ORPHANS: u64 = 64;
 
 /// Maximum number of times that an interrupted comparison of the disks is started again.
 const MAX_INTERRUPTIONS: u32 = 5;
@@ -52,14 +52,14 @@ const MAX_INTERRUPTIONS: u32 = 5;
 /// enough.
 const MAX_PASSES: u32 = 10;
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time for which a store may be unavailable, or have no disk, while it starts.
-const START_WITHIN: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of a data restore.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct DataRestored {
+pub struct DataRestoreReport {
     /// Number of chunks and stripes that were sent.
     pub sent: u64,
     /// Their bytes.
@@ -85,9 +85,9 @@ pub struct DataRestored {
 
 /// The chunks and stripes that a store lacks.
 #[derive(Default)]
-struct Missing {
+struct MissingUnits {
     /// The chunks and stripes that the target has, each with the location of its first chunk.
-    available: Vec<(Place, Lacking)>,
+    available: Vec<(ChunkLocation, Lacking)>,
     /// Where the store's list continues, if not all of it fits into memory.
     next: Option<Vec<u8>>,
     /// The bytes of `available`.
@@ -99,34 +99,37 @@ struct Missing {
 }
 
 /// Restores the data of a store, and lets the store become ready. Can be interrupted and repeated.
-pub async fn restore_data(repository: &Repository, store: &Store) -> Result<DataRestored> {
+pub async fn restore_data(
+    repository: &Repository,
+    store: &StoreClient,
+) -> Result<DataRestoreReport> {
     let context = &repository.context;
-    let status = until_checked(context, store).await?;
+    let status = wait_for_inventory_checks(context, store).await?;
     if status.cluster_id != repository.key.cluster_id {
         let why = "this store was not restored from this target: start the servers with empty \
             directories and KVFS_AWAIT_RESTORE=true, and run `kvfs cluster recover --from TARGET`";
         bail!(AdminError::Conflict(why.into()));
     }
-    let warns = |code| status.warnings.iter().any(|warning| warning.code == code);
-    let completes_restore = warns(WarningCode::DataRestoreNeeded);
+    let has_warning = |code| status.warnings.iter().any(|warning| warning.code == code);
+    let completes_restore = has_warning(WarningCode::DataRestoreNeeded);
     // End a hold on deletes only if `kvfs backup restore` has set it. The hold of a restore into
     // running servers lasts until `kvfs cluster resume`, and any other hold has an unknown reason.
-    let own_hold = status
+    let offline_restore_hold = status
         .hold_deletes
         .as_deref()
         .filter(|hold| HoldCause::parse(hold) == HoldCause::BackupRestore);
-    let without_advice = own_hold.map(domain::hold::without_advice);
-    let mut data_restore = DataRestored {
+    let without_advice = offline_restore_hold.map(domain::hold::without_advice);
+    let mut data_restore = DataRestoreReport {
         completes_restore,
         restore: without_advice
             .filter(|_| completes_restore)
             .map(String::from),
-        is_paused: completes_restore || warns(WarningCode::RulesPaused),
-        ..DataRestored::default()
+        is_paused: completes_restore || has_warning(WarningCode::RulesPaused),
+        ..DataRestoreReport::default()
     };
 
     send_all(repository, store, &mut data_restore).await?;
-    if completes_restore || own_hold.is_some() {
+    if completes_restore || offline_restore_hold.is_some() {
         verify_disks(repository, store, &mut data_restore).await?;
     }
     if completes_restore {
@@ -134,7 +137,7 @@ pub async fn restore_data(repository: &Repository, store: &Store) -> Result<Data
             .send_with_retries::<()>(&ORDER, encode(&Order::DataRestored, &[]))
             .await?;
     }
-    if own_hold.is_some() {
+    if offline_restore_hold.is_some() {
         // The store refuses to end the hold if objects are lost, or if its disks have chunks that
         // were written after the restore point.
         let unforced = &Force::from(false);
@@ -159,8 +162,8 @@ pub async fn restore_data(repository: &Repository, store: &Store) -> Result<Data
 /// more in a reachable target.
 async fn send_all(
     repository: &Repository,
-    store: &Store,
-    data_restore: &mut DataRestored,
+    store: &StoreClient,
+    data_restore: &mut DataRestoreReport,
 ) -> Result<()> {
     for pass in 0..MAX_PASSES {
         let packs = repository.packs().await?;
@@ -179,7 +182,11 @@ async fn send_all(
 }
 
 /// Makes one pass, which sends everything that the store lacks and these packs have.
-async fn send_lacking(packs: &Packs, store: &Store, data_restore: &mut DataRestored) -> Result<()> {
+async fn send_lacking(
+    packs: &Packs,
+    store: &StoreClient,
+    data_restore: &mut DataRestoreReport,
+) -> Result<()> {
     let context = &packs.files.context;
     let mut missing = list_missing(packs, store, Vec::new()).await?;
     let mut total = missing.bytes;
@@ -192,7 +199,7 @@ async fn send_lacking(packs: &Packs, store: &Store, data_restore: &mut DataResto
         space += later.space;
         count += later.count;
         next = later.next;
-        context.say(format!(
+        context.show_progress(format!(
             "listing: the store lacks {count} chunks and stripes"
         ));
     }
@@ -204,28 +211,28 @@ async fn send_lacking(packs: &Packs, store: &Store, data_restore: &mut DataResto
     }
 
     let before = data_restore.bytes;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     data_restore.lacking = 0;
     loop {
-        let Missing {
+        let MissingUnits {
             mut available,
             next,
             count,
             ..
         } = missing;
-        available.sort_unstable_by_key(|(place, _)| *place);
+        available.sort_unstable_by_key(|(location, _)| *location);
         data_restore.lacking += count;
-        let batches = stream::iter(groups(&available, BATCH, data_bytes));
+        let batches = stream::iter(groups(&available, BATCH_LIMITS, data_bytes));
         let mut sends = batches
             .map(|batch| send(packs, store, batch))
-            .buffer_unordered(REQUESTS);
+            .buffer_unordered(CONCURRENT_REQUESTS);
         while let Some((units, bytes)) = sends.try_next().await? {
             data_restore.sent += units;
             data_restore.lacking -= units;
             data_restore.bytes += bytes;
             let done = total.min(data_restore.bytes - before);
-            let bar = progress::bar(done, total, begun.elapsed());
-            context.say(format!("filling: {bar}"));
+            let bar = progress::bar(done, total, started_at.elapsed());
+            context.show_progress(format!("filling: {bar}"));
         }
         let Some(after) = next else { break };
         missing = list_missing(packs, store, after).await?;
@@ -234,7 +241,7 @@ async fn send_lacking(packs: &Packs, store: &Store, data_restore: &mut DataResto
     Ok(())
 }
 
-async fn disks_down(store: &Store) -> Result<Vec<String>> {
+async fn disks_down(store: &StoreClient) -> Result<Vec<String>> {
     let mut nodes = store.fetch_with_retries(&STATUS).await?.nodes;
     nodes.retain(|node| node.health == Health::Down || node.lost);
     Ok(nodes
@@ -245,15 +252,18 @@ async fn disks_down(store: &Store) -> Result<Vec<String>> {
 
 /// Waits until the store has compared each disk with its metadata, so that the metadata reflects
 /// what the disks really have.
-async fn until_checked(context: &Context, store: &Store) -> Result<ClusterStatus> {
-    let begun = Instant::now();
+async fn wait_for_inventory_checks(
+    context: &Context,
+    store: &StoreClient,
+) -> Result<ClusterStatus> {
+    let started_at = Instant::now();
     // The comparison can take hours, so an outage counts from the last response.
-    let mut responded = begun;
+    let mut responded = started_at;
     loop {
-        let is_early = begun.elapsed() < START_WITHIN;
+        let is_early = started_at.elapsed() < START_TIMEOUT;
         match store.0.fetch(&STATUS).await {
-            Err(AdminError::Unavailable(why)) if responded.elapsed() < START_WITHIN => {
-                context.say(format!("waiting for the store: {why}"))
+            Err(AdminError::Unavailable(why)) if responded.elapsed() < START_TIMEOUT => {
+                context.show_progress(format!("waiting for the store: {why}"))
             }
             Err(error) => return Err(error.into()),
             Ok(status) => {
@@ -263,25 +273,25 @@ async fn until_checked(context: &Context, store: &Store) -> Result<ClusterStatus
                 let is_starting =
                     !has(Health::Up) || has(Health::Suspect) || status.nodes.iter().any(is_new);
                 let reasons = &status.data.reason_codes;
-                let is_auditing = reasons.contains(&Reason::InventoryUnchecked)
+                let is_checking_inventory = reasons.contains(&Reason::InventoryUnchecked)
                     && !reasons.contains(&Reason::InventoryCheckFailed);
-                if !(is_auditing || (is_starting && is_early)) {
+                if !(is_checking_inventory || (is_starting && is_early)) {
                     return Ok(status);
                 }
-                context.say("waiting until the store has looked at its disks");
+                context.show_progress("waiting until the store has looked at its disks");
             }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Lists what the store lacks after the position `after`, as far as it fits into memory.
-async fn list_missing(packs: &Packs, store: &Store, after: Vec<u8>) -> Result<Missing> {
+async fn list_missing(packs: &Packs, store: &StoreClient, after: Vec<u8>) -> Result<MissingUnits> {
     // A stripe takes about four times the memory of an entry in the index.
     let limit = packs.files.context.chunks_in_memory() / 4;
-    let mut missing = Missing {
+    let mut missing = MissingUnits {
         next: Some(after),
-        ..Missing::default()
+        ..MissingUnits::default()
     };
     while missing.available.len() < limit
         && let Some(after) = missing.next.take()
@@ -296,15 +306,15 @@ async fn list_missing(packs: &Packs, store: &Store, after: Vec<u8>) -> Result<Mi
         missing.count += page.items.len() as u64;
         for (nth, unit) in page.items.into_iter().enumerate() {
             if let Some(first) = files(&unit).first()
-                && let Some(place) = packs.find(first)?
+                && let Some(location) = packs.find(first)?
             {
-                let found = (place, unit);
+                let found = (location, unit);
                 missing.bytes += data_bytes(&found);
                 missing.available.push(found);
                 missing.space += spaces.get(nth).copied().unwrap_or_default();
             }
         }
-        packs.files.context.say(format!(
+        packs.files.context.show_progress(format!(
             "listing: the store lacks {} chunks and stripes",
             missing.count
         ));
@@ -315,19 +325,23 @@ async fn list_missing(packs: &Packs, store: &Store, after: Vec<u8>) -> Result<Mi
 
 /// Sends the chunks and stripes of `batch` that can be read from the target. Returns their number
 /// and bytes.
-async fn send(packs: &Packs, store: &Store, batch: &[(Place, Lacking)]) -> Result<(u64, u64)> {
+async fn send(
+    packs: &Packs,
+    store: &StoreClient,
+    batch: &[(ChunkLocation, Lacking)],
+) -> Result<(u64, u64)> {
     let ids = Vec::from_iter(batch.iter().flat_map(|(_, unit)| files(unit)).copied());
     let mut read = packs.read(&ids).await?.into_iter().peekable();
     let mut units = Vec::new();
     let mut data = Vec::new();
     for wanted @ (_, unit) in batch {
-        let own = files(unit)
+        let unit_files = files(unit)
             .iter()
             .filter_map(|id| read.next_if(|chunk| chunk.0 == *id));
-        let own = Vec::from_iter(own.map(|(_, bytes)| bytes));
-        if own.len() == files(unit).len() {
+        let unit_files = Vec::from_iter(unit_files.map(|(_, bytes)| bytes));
+        if unit_files.len() == files(unit).len() {
             units.push((unit.at, data_bytes(wanted).try_into()?));
-            data.extend(own);
+            data.extend(unit_files);
         }
     }
     let sent = (
@@ -341,12 +355,12 @@ async fn send(packs: &Packs, store: &Store, batch: &[(Place, Lacking)]) -> Resul
 }
 
 /// Lets the store compare its disks with its records, and returns the result.
-async fn compare_disks(context: &Context, store: &Store) -> Result<InventoryReport> {
+async fn compare_disks(context: &Context, store: &StoreClient) -> Result<InventoryReport> {
     // The store would not start a comparison while an earlier one runs, whose result may be from
     // before the last chunks were sent.
-    until_compared(context, store).await?;
+    wait_for_comparison(context, store).await?;
     let started = store.fetch_with_retries(&AUDIT_HOLD).await?;
-    let inventory = until_compared(context, store).await?;
+    let inventory = wait_for_comparison(context, store).await?;
     // After an election, the new leader may return a result from its earlier time as leader.
     if inventory.index < started.index {
         return Ok(InventoryReport {
@@ -357,14 +371,14 @@ async fn compare_disks(context: &Context, store: &Store) -> Result<InventoryRepo
     Ok(inventory)
 }
 
-async fn until_compared(context: &Context, store: &Store) -> Result<InventoryReport> {
+async fn wait_for_comparison(context: &Context, store: &StoreClient) -> Result<InventoryReport> {
     let mut inventory = store.fetch_with_retries(&HOLD).await?;
     while inventory.state == InventoryCheckState::Running {
-        context.say(format!(
+        context.show_progress(format!(
             "comparing the disks: {} of {} chunks",
             inventory.chunks_done, inventory.chunks
         ));
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         inventory = store.fetch_with_retries(&HOLD).await?;
     }
     Ok(inventory)
@@ -373,12 +387,12 @@ async fn until_compared(context: &Context, store: &Store) -> Result<InventoryRep
 /// Lets the store compare its disks with its records, and sends whatever that finds missing.
 async fn verify_disks(
     repository: &Repository,
-    store: &Store,
-    data_restore: &mut DataRestored,
+    store: &StoreClient,
+    data_restore: &mut DataRestoreReport,
 ) -> Result<()> {
     let context = &repository.context;
     let mut first_result: Option<Instant> = None;
-    let mut has_seen_unknown = false;
+    let mut has_seen_orphans = false;
     let mut interruptions = 0;
     let inventory = loop {
         let inventory = compare_disks(context, store).await?;
@@ -388,8 +402,8 @@ async fn verify_disks(
         let is_starting = inventory.silent_nodes.len() > disks_down(store).await?.len();
         // A few orphans can belong to a metadata backup that is being written. They would keep the
         // store from ending the hold on deletes, so compare once more.
-        let has_few_unknown =
-            !has_seen_unknown && (1..=FEW_COPIES).contains(&inventory.copies_unknown);
+        let has_few_orphans =
+            !has_seen_orphans && (1..=MAX_TRANSIENT_ORPHANS).contains(&inventory.copies_unknown);
         let before = data_restore.sent;
         if inventory.chunks_lost + inventory.chunks_unseen > 0 {
             // This may have been the first comparison of some disk with the metadata, and may have
@@ -398,13 +412,13 @@ async fn verify_disks(
         }
         // Count from the first result, because one comparison can take longer than the timeout.
         let waited = first_result.get_or_insert_with(Instant::now).elapsed();
-        let may_change = (is_starting || has_few_unknown) && waited < START_WITHIN;
+        let may_change = (is_starting || has_few_orphans) && waited < START_TIMEOUT;
         let needs_result = is_interrupted && interruptions <= MAX_INTERRUPTIONS;
         if data_restore.sent == before && !may_change && !needs_result {
             break inventory;
         }
-        has_seen_unknown |= has_few_unknown;
-        tokio::time::sleep(10 * LOOK_EVERY).await;
+        has_seen_orphans |= has_few_orphans;
+        tokio::time::sleep(10 * POLL_INTERVAL).await;
     };
     if inventory.state == InventoryCheckState::Done {
         data_restore.has_lost_objects = inventory.objects_hurt + inventory.chunks_unseen > 0;
@@ -419,6 +433,6 @@ fn files(unit: &Lacking) -> &[ChunkId] {
     }
 }
 
-fn data_bytes((first, unit): &(Place, Lacking)) -> u64 {
+fn data_bytes((first, unit): &(ChunkLocation, Lacking)) -> u64 {
     u64::from(first.length) * files(unit).len() as u64
 }

@@ -1,4 +1,4 @@
-//! Applies a retention policy to the restore points in a *target*, the place that stores a backup.
+//! Applies a retention policy to the restore points in a backup target.
 //!
 //! Each decision is stored in the target as a *record*, like the result of a check. The *retention
 //! boundary* is a point that has passed a check, and only points older than it can expire. Of those
@@ -10,12 +10,12 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::calendar::Calendar;
-use crate::format::{CheckRecord, Name};
-use crate::numbers::Numbers;
+use crate::format::{CheckRecord, FileName};
+use crate::numbers::NumberSet;
 use crate::packs::Packs;
 use crate::repository::Repository;
-use crate::restore_test::{MAX_TESTS, mark_from_metadata};
-use crate::retention::{self, Facts, Kept, Reason, Rules};
+use crate::restore_test::{MAX_RESTORE_TESTS, mark_from_metadata};
+use crate::retention::{self, KeptPoints, PointFacts, Reason, RetentionRules};
 use crate::selection::State;
 
 /// The retention that a command asks for.
@@ -30,9 +30,9 @@ pub struct Policy {
 
 /// The decision about all restore points of a target.
 pub(crate) struct Expiry {
-    pub rules: Rules,
-    pub points: Vec<Facts>,
-    pub kept: Kept,
+    pub rules: RetentionRules,
+    pub points: Vec<PointFacts>,
+    pub kept: KeptPoints,
     boundary: u64,
 }
 
@@ -75,7 +75,7 @@ impl Expiry {
         let daily = BTreeSet::from_iter(daily.filter_map(|record| record.checked));
         let all = repository.points.iter().chain(&repository.forgotten);
         let mut points = Vec::from_iter(all.map(|(&name, point)| {
-            Facts {
+            PointFacts {
                 name,
                 time_ms: point.time_ms,
                 base: point.base,
@@ -92,7 +92,7 @@ impl Expiry {
         if !is_manual {
             calendar = retention::next_calendar(&points, current.calendar, calendar);
         }
-        let rules = Rules {
+        let rules = RetentionRules {
             now_ms: current.time_ms,
             keep_ms: policy.keep_ms(),
             calendar,
@@ -125,38 +125,41 @@ impl Expiry {
         // the cluster secret would make their metadata unreadable for the backup service. Only the
         // lists of their bases could then tell pruning which chunks they need.
         let calendar = BTreeSet::from([Reason::Daily, Reason::Weekly, Reason::Monthly]);
-        let mut lasting = chosen.clone();
-        lasting.retain(|_, reasons| !reasons.is_disjoint(&calendar));
-        let lasting = retention::with_dependencies(&self.points, lasting, &self.rules, true);
-        let chosen = Kept::from_iter(lasting.into_iter().chain(chosen));
+        let mut calendar_kept = chosen.clone();
+        calendar_kept.retain(|_, reasons| !reasons.is_disjoint(&calendar));
+        let calendar_kept =
+            retention::with_dependencies(&self.points, calendar_kept, &self.rules, true);
+        let chosen = KeptPoints::from_iter(calendar_kept.into_iter().chain(chosen));
 
-        let fewer = retention::with_dependencies(&self.points, chosen, &self.rules, false);
-        if fewer.len() == self.kept.len() {
+        let kept_without_bases =
+            retention::with_dependencies(&self.points, chosen, &self.rules, false);
+        if kept_without_bases.len() == self.kept.len() {
             return Ok(());
         }
-        let mut unlisted = BTreeSet::new();
+        let mut missing_bases = BTreeSet::new();
         for point in self
             .points
             .iter()
-            .filter(|point| fewer.contains_key(&point.name))
+            .filter(|point| kept_without_bases.contains_key(&point.name))
         {
-            if point
-                .base
-                .is_some_and(|base| !fewer.contains_key(&base) || unlisted.contains(&base))
-            {
-                unlisted.insert(point.name);
+            if point.base.is_some_and(|base| {
+                !kept_without_bases.contains_key(&base) || missing_bases.contains(&base)
+            }) {
+                missing_bases.insert(point.name);
             }
         }
-        let unlisted = Vec::from_iter(unlisted);
-        if unlisted.len() <= MAX_TESTS && mark_from_metadata(repository, packs, &unlisted).await? {
-            self.kept = fewer;
+        let missing_bases = Vec::from_iter(missing_bases);
+        if missing_bases.len() <= MAX_RESTORE_TESTS
+            && mark_from_metadata(repository, packs, &missing_bases).await?
+        {
+            self.kept = kept_without_bases;
         }
         Ok(())
     }
 
     /// Returns the points whose files can be deleted. They include the points that an operator has
     /// given up with `kvfs backup forget`.
-    pub fn leaving(&self) -> impl Iterator<Item = &Facts> {
+    pub fn expiring_points(&self) -> impl Iterator<Item = &PointFacts> {
         self.points
             .iter()
             .filter(|point| !self.kept.contains_key(&point.name))
@@ -165,7 +168,7 @@ impl Expiry {
     /// Returns the number of checked points that are old enough to expire, but stay because the
     /// boundary may advance by only a few points a day.
     pub fn backlog(&self) -> usize {
-        let manual = Rules {
+        let manual = RetentionRules {
             is_manual: true,
             ..self.rules
         };
@@ -191,7 +194,7 @@ impl Expiry {
             ));
         }
 
-        let stays = |name: &Name| self.kept.contains_key(name);
+        let stays = |name: &FileName| self.kept.contains_key(name);
         assert!(
             self.kept
                 .keys()
@@ -202,7 +205,7 @@ impl Expiry {
             self.points
                 .iter()
                 .any(|point| point.state == Some(State::Checked) && stays(&point.name))
-                || self.leaving().all(|point| point.state.is_none()),
+                || self.expiring_points().all(|point| point.state.is_none()),
             "restore points only expire while a checked one stays"
         );
         if record != before {
@@ -212,9 +215,9 @@ impl Expiry {
     }
 
     fn expire_numbers(&self, before: &CheckRecord, record: &mut CheckRecord) {
-        let staying = Numbers::of(self.kept.keys().map(|name| name.number));
+        let kept_numbers = NumberSet::of(self.kept.keys().map(|name| name.number));
         if self.rules.calendar.is_empty() {
-            let lowest = staying.ranges().next().map_or(0, |range| range.start);
+            let lowest = kept_numbers.ranges().next().map_or(0, |range| range.start);
             record.first_point = before.first_point.max(lowest.min(self.boundary));
             return;
         }
@@ -222,17 +225,17 @@ impl Expiry {
         // A point whose file is unreadable is not in `self.points`, so expire all numbers that the
         // boundary passes now and that do not stay. An unreadable point behind the previous
         // boundary may be a monthly point, so only the operator can give it up.
-        let passed = staying.gaps(before.retention_boundary..self.boundary);
-        let leaving = self
-            .leaving()
+        let newly_expired = kept_numbers.gaps(before.retention_boundary..self.boundary);
+        let expiring = self
+            .expiring_points()
             .map(|point| &point.name)
             .chain(&before.forgotten);
-        let leaving = Numbers::of(
-            leaving
+        let expiring = NumberSet::of(
+            expiring
                 .map(|name| name.number)
-                .filter(|number| !staying.contains(*number)),
+                .filter(|number| !kept_numbers.contains(*number)),
         );
-        record.expired = before.expired.with(passed).with(leaving.ranges());
+        record.expired = before.expired.with(newly_expired).with(expiring.ranges());
     }
 }
 

@@ -1,5 +1,5 @@
-//! The files of a *target*, the place that stores a backup, as `docs/internals/backup-format.md`
-//! defines them. They are stable.
+//! The files of a backup target, as `docs/internals/backup-format.md` defines them. They are
+//! stable.
 //!
 //! Chunks are stored in *packs*. Each restore point is a file of its own, and so is each *check
 //! record*, which holds the result of a check or a decision to delete something.
@@ -32,7 +32,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::calendar::Calendar;
-use crate::numbers::Numbers;
+use crate::numbers::NumberSet;
 
 /// The format with which a target begins. Release 0.6 knows only this format.
 pub const FIRST_VERSION: u32 = 1;
@@ -45,10 +45,10 @@ pub const VERSION: u32 = 2;
 pub const PACK_BYTES: u64 = 32 << 20;
 
 /// The bytes that an encrypted record adds to its content: the length and the authentication tag.
-pub const OVERHEAD: u32 = 20;
+pub const RECORD_OVERHEAD: u32 = 20;
 
 /// Maximum length of a record, and of each file but a pack.
-pub const MAX_RECORD_BYTES: u64 = (MAX_CHUNK_BYTES + OVERHEAD) as u64;
+pub const MAX_RECORD_BYTES: u64 = (MAX_CHUNK_BYTES + RECORD_OVERHEAD) as u64;
 
 /// Maximum length of a pack.
 pub const MAX_PACK_BYTES: u64 = 64 << 20;
@@ -77,7 +77,7 @@ pub const CHECK_RECORDS: &str = "notes";
 /// The name of a file in its folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
-pub struct Name {
+pub struct FileName {
     /// A sequence number for restore points and check records, starting at 1. A pack has the number
     /// that the next restore point was to get when the pack was written.
     pub number: u64,
@@ -109,12 +109,12 @@ pub struct Point {
     pub backup_run: u64,
     /// The earlier point whose chunk lists this point continues. `None` if its own lists are
     /// complete.
-    pub base: Option<Name>,
+    pub base: Option<FileName>,
     /// The ids of the *chunk lists*: chunks that contain the ids of the chunks which this point
     /// needs in addition to those of its base.
     pub lists: Vec<String>,
     /// The packs that its backup run has written, so that a check can name those that are missing.
-    pub packs: Vec<Name>,
+    pub packs: Vec<FileName>,
     /// The number of the newest check record when this point was added, so that a later check
     /// notices if records are missing.
     #[serde(rename = "last_note")]
@@ -146,7 +146,7 @@ pub struct Point {
 pub struct CheckRecord {
     pub time_ms: u64,
     /// The point that was checked. `None` for pruning.
-    pub checked: Option<Name>,
+    pub checked: Option<FileName>,
     /// Why that point cannot be restored.
     pub failure: Option<String>,
     /// Describes the damage to other points, if the check has found any.
@@ -165,17 +165,17 @@ pub struct CheckRecord {
     pub first_check_record: u64,
     /// The packs that are marked for deletion. No later point may rely on them.
     #[serde(rename = "retired")]
-    pub marked_for_deletion: Vec<Name>,
+    pub marked_for_deletion: Vec<FileName>,
     /// The new packs that replace the marked packs, so that a check can name those that are
     /// missing.
-    pub written: Vec<Name>,
+    pub written: Vec<FileName>,
     /// The other points that have failed a restore test in this check.
-    pub failed: Vec<Name>,
+    pub failed: Vec<FileName>,
     /// The points that may lack chunks, and were not tested. Release 0.6 did not record them.
-    pub doubtful: Option<Numbers>,
+    pub doubtful: Option<NumberSet>,
     /// The numbers of the check records that were damaged or missing at this check.
     #[serde(rename = "lost_notes")]
-    pub lost_check_records: Numbers,
+    pub lost_check_records: NumberSet,
     /// Where the next daily check continues to read packs. Each daily check reads the packs whose
     /// random name, cut to 32 bits, lies in the next range. In a record without `checked`, this is
     /// the progress of a daily check that has not ended yet.
@@ -183,10 +183,10 @@ pub struct CheckRecord {
     /// The highest number that any point has had, so that no number is used twice.
     pub last_point: u64,
     /// The numbers of expired points that `first_point` does not cover.
-    pub expired: Numbers,
+    pub expired: NumberSet,
     /// The points that the operator has given up with `kvfs backup forget`. Their files can remain
     /// as bases of other points.
-    pub forgotten: BTreeSet<Name>,
+    pub forgotten: BTreeSet<FileName>,
     /// The daily, weekly and monthly points that this target keeps.
     pub calendar: Calendar,
     /// Counts the changes of the calendar. The record with the highest count applies.
@@ -216,7 +216,7 @@ impl CheckRecord {
     }
 }
 
-impl Name {
+impl FileName {
     /// Returns the id under which commands show and accept a restore point, such as `p12-3fa9`.
     pub fn id(self) -> String {
         format!("p{}-{:04x}", self.number, self.random >> 112)
@@ -239,19 +239,19 @@ impl Name {
     }
 }
 
-impl fmt::Display for Name {
+impl fmt::Display for FileName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:010}-{:032x}", self.number, self.random)
     }
 }
 
-impl From<Name> for String {
-    fn from(name: Name) -> Self {
+impl From<FileName> for String {
+    fn from(name: FileName) -> Self {
         name.to_string()
     }
 }
 
-impl TryFrom<String> for Name {
+impl TryFrom<String> for FileName {
     type Error = &'static str;
 
     fn try_from(text: String) -> Result<Self, Self::Error> {
@@ -303,7 +303,7 @@ impl Cipher {
 
     pub fn seal_document(&self, value: &impl Serialize) -> Bytes {
         let json = serde_json::to_vec(value).expect("documents are JSON");
-        let mut file = Gathered::new(json.len() + OVERHEAD as usize);
+        let mut file = Gathered::new(json.len() + RECORD_OVERHEAD as usize);
         self.append(DOCUMENT, &json, &mut file);
         file.finish()
     }
@@ -327,8 +327,12 @@ impl Cipher {
         let next = || {
             let rest = &pack[offset as usize..];
             let length = u32::from_le_bytes(*rest.first_chunk()?).min(MAX_CHUNK_BYTES);
-            let content = self.open(CHUNK, offset, rest.get(..(length + OVERHEAD) as usize)?)?;
-            offset += length + OVERHEAD;
+            let content = self.open(
+                CHUNK,
+                offset,
+                rest.get(..(length + RECORD_OVERHEAD) as usize)?,
+            )?;
+            offset += length + RECORD_OVERHEAD;
             let id = ChunkId::of(&content);
             Some(Chunk { id, length })
         };
@@ -339,7 +343,7 @@ impl Cipher {
 impl PackWriter {
     /// Begins a pack with room for the `planned` chunks.
     pub fn new(cipher: Cipher, planned: &[Chunk]) -> Self {
-        let index = planned.len() * ENTRY_BYTES + OVERHEAD as usize + 4;
+        let index = planned.len() * ENTRY_BYTES + RECORD_OVERHEAD as usize + 4;
         // Round the capacity up, so that the allocator can reuse the buffers of earlier packs.
         let bytes = (stored_bytes(planned) as usize + index).next_multiple_of(4 << 20);
         Self {
@@ -389,14 +393,14 @@ pub fn decode_chunks(index: &[u8]) -> Option<Vec<Chunk>> {
 /// Returns the offset of the index in a pack of this `size` that ends with `tail`.
 pub fn index_offset(size: u64, tail: &[u8]) -> Option<u32> {
     let offset = u32::from_le_bytes(*tail.last_chunk()?);
-    let index = size.checked_sub(u64::from(offset) + u64::from(OVERHEAD) + 4)?;
+    let index = size.checked_sub(u64::from(offset) + u64::from(RECORD_OVERHEAD) + 4)?;
     let fits = size <= MAX_PACK_BYTES && index <= (MAX_PACK_CHUNKS * ENTRY_BYTES) as u64;
     fits.then_some(offset)
 }
 
 /// Returns [`Point::packs_checksum`] for packs with these names and sizes, in any order. A sum is
 /// enough, because the names are random.
-pub fn packs_checksum(packs: impl Iterator<Item = (Name, u64)>) -> String {
+pub fn packs_checksum(packs: impl Iterator<Item = (FileName, u64)>) -> String {
     let terms = packs.map(|(name, size)| name.random.wrapping_mul(2 * u128::from(size) + 1));
     format!("{:032x}", terms.fold(0, u128::wrapping_add))
 }
@@ -420,7 +424,7 @@ pub fn unhex(text: &str) -> Option<Vec<u8>> {
 fn stored_bytes(chunks: &[Chunk]) -> u64 {
     chunks
         .iter()
-        .map(|chunk| u64::from(chunk.length + OVERHEAD))
+        .map(|chunk| u64::from(chunk.length + RECORD_OVERHEAD))
         .sum()
 }
 
@@ -446,7 +450,7 @@ mod tests {
                 32 << 20,
             ),
         ];
-        let packs = packs.map(|(path, size)| (Name::of_path(path).unwrap(), size));
+        let packs = packs.map(|(path, size)| (FileName::of_path(path).unwrap(), size));
         let checksum = "fb2c23f30189b3862c0ef73221cfe8d1";
         assert_eq!(packs_checksum(packs.into_iter()), checksum);
 

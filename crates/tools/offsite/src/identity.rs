@@ -1,5 +1,4 @@
-//! Makes sure that the store, the key file and the *target* (the place that stores the backup) of a
-//! backup run belong together.
+//! Makes sure that the store, the key file and the backup target of a backup run belong together.
 
 use anyhow::{Result, bail, ensure};
 use api::AdminError;

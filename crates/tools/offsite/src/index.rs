@@ -26,7 +26,7 @@ const READ_FAILED: &str = "the temporary index of the chunks cannot be read; che
 
 /// The location of a chunk's record in a pack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct ChunkLocation {
     /// The index of the pack in the list of loaded packs.
     pub pack: u32,
     pub offset: u32,
@@ -40,7 +40,7 @@ pub struct Entry {
     pub id: ChunkId,
     /// A number that is unique in the index, and higher for a newer copy of the same chunk.
     serial: u32,
-    pub place: Place,
+    pub location: ChunkLocation,
 }
 
 pub struct Index {
@@ -72,7 +72,7 @@ impl Index {
         }
     }
 
-    pub fn insert(&mut self, id: ChunkId, place: Place) {
+    pub fn insert(&mut self, id: ChunkId, location: ChunkLocation) {
         let serial = self.count;
         self.count = serial
             .checked_add(1)
@@ -85,7 +85,14 @@ impl Index {
             list.reserve_exact(list.len() / 8 + 2);
         }
         let at = list.partition_point(|entry| entry.id <= id);
-        list.insert(at, Entry { id, serial, place });
+        list.insert(
+            at,
+            Entry {
+                id,
+                serial,
+                location,
+            },
+        );
         self.recent_count += 1;
 
         if self.recent_count >= self.recent_limit {
@@ -135,10 +142,10 @@ impl Index {
             if previous.replace(entry.id) != Some(entry.id) {
                 is_marked = self.has_mark(&[entry]);
             }
-            let Some(pack) = positions[entry.place.pack as usize] else {
+            let Some(pack) = positions[entry.location.pack as usize] else {
                 return Ok(());
             };
-            entry.place.pack = pack;
+            entry.location.pack = pack;
             entry.serial = new.count;
             new.count += 1;
             if std::mem::take(&mut is_marked) {
@@ -249,7 +256,7 @@ impl Index {
             Err(error) => {
                 // A lack of temporary space must not stop a backup or a restore.
                 self.context
-                    .say(format!("keeping the index in memory: {error}"));
+                    .show_progress(format!("keeping the index in memory: {error}"));
                 self.recent_limit = self.recent_limit.saturating_mul(2);
             }
         }
@@ -330,17 +337,17 @@ mod tests {
             let mut index = index_on(Arc::new(SimDisk::new(0)));
             let id = |nth: u32| ChunkId::of(&nth.to_le_bytes());
             for pack in 0..count {
-                let place = Place {
+                let location = ChunkLocation {
                     pack,
                     offset: 0,
                     length: 1,
                 };
-                index.insert(id(pack), place);
+                index.insert(id(pack), location);
             }
             index.release_memory();
             assert_eq!((index.runs.len(), index.recent_count), expected);
             for pack in 0..count {
-                assert_eq!(index.copies(&id(pack)).unwrap()[0].place.pack, pack);
+                assert_eq!(index.copies(&id(pack)).unwrap()[0].location.pack, pack);
             }
         }
     }
@@ -354,17 +361,21 @@ mod tests {
             }
             let mut index = index_on(disk);
             let id = |nth: u32| ChunkId::of(&(nth % 2500).to_le_bytes());
-            let places = |copies: &[Entry]| Vec::from_iter(copies.iter().map(|copy| copy.place));
-            let mut expected = BTreeMap::<ChunkId, Vec<Place>>::new();
+            let locations =
+                |copies: &[Entry]| Vec::from_iter(copies.iter().map(|copy| copy.location));
+            let mut expected = BTreeMap::<ChunkId, Vec<ChunkLocation>>::new();
             for nth in 0..6000 {
-                let place = Place {
+                let location = ChunkLocation {
                     pack: nth,
                     offset: nth + 1,
                     length: nth + 2,
                 };
-                index.insert(id(nth), place);
-                expected.entry(id(nth)).or_default().push(place);
-                assert_eq!(places(&index.copies(&id(nth)).unwrap()), expected[&id(nth)]);
+                index.insert(id(nth), location);
+                expected.entry(id(nth)).or_default().push(location);
+                assert_eq!(
+                    locations(&index.copies(&id(nth)).unwrap()),
+                    expected[&id(nth)]
+                );
                 if nth % 10 == 0 {
                     assert_eq!(index.mark(&id(nth)).unwrap(), nth < 2500);
                 }
@@ -379,7 +390,7 @@ mod tests {
             let marked = Vec::from_iter(BTreeMap::from_iter(marked));
             for _ in 0..2 {
                 let mut found = Vec::new();
-                let visit = |copies: &[Entry]| found.push((copies[0].id, places(copies)));
+                let visit = |copies: &[Entry]| found.push((copies[0].id, locations(copies)));
                 index.for_each_marked(visit).unwrap();
                 assert_eq!(found, marked);
                 index.compact();
@@ -392,11 +403,11 @@ mod tests {
                 .renumber_packs(&Vec::from_iter((0..6000).map(moved)))
                 .unwrap();
             for nth in 0..2500 {
-                let kept = expected[&id(nth)]
-                    .iter()
-                    .filter_map(|place| moved(place.pack).map(|pack| Place { pack, ..*place }));
+                let kept = expected[&id(nth)].iter().filter_map(|location| {
+                    moved(location.pack).map(|pack| ChunkLocation { pack, ..*location })
+                });
                 assert_eq!(
-                    places(&index.copies(&id(nth)).unwrap()),
+                    locations(&index.copies(&id(nth)).unwrap()),
                     Vec::from_iter(kept)
                 );
                 assert_eq!(

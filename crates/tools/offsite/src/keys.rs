@@ -1,4 +1,4 @@
-//! The key that encrypts the files of a *target*, the place that stores a backup.
+//! The key that encrypts the files of a backup target.
 //!
 //! A *backup key* is derived from the store's cluster secret, and so changes with that secret. The
 //! *target key* never changes. It is derived from the backup key with which the target was created,
@@ -41,7 +41,7 @@ struct KeyFile {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Sealed {
+struct KeyFileContent {
     key: String,
     cluster_id: String,
 }
@@ -65,11 +65,11 @@ impl TargetKey {
             files = list(context).await?;
         }
         let mut found = None;
-        for given in &context.keys {
-            if let Some(file) = files.iter().find(|file| file.0 == path(&given.id()))
-                && let Some(key) = read(context, given, file).await?
+        for backup_key in &context.keys {
+            if let Some(file) = files.iter().find(|file| file.0 == path(&backup_key.id()))
+                && let Some(key) = read(context, backup_key, file).await?
             {
-                found.get_or_insert(key).stored.push(given.id());
+                found.get_or_insert(key).stored.push(backup_key.id());
             }
         }
         if found.is_some() {
@@ -77,16 +77,16 @@ impl TargetKey {
         }
 
         let mut points = context.target.list(POINTS).await?;
-        points.retain(|(path, _)| format::Name::of_path(path).is_some());
+        points.retain(|(path, _)| format::FileName::of_path(path).is_some());
         let readable = points
             .iter()
             .filter(|(_, size)| (1..=MAX_RECORD_BYTES).contains(size));
         for (path, size) in readable.take(TRIED_POINTS) {
             let file = context.read(path, 0..*size).await?.unwrap_or_default();
-            for given in &context.keys {
-                let cipher = Self::derive(given, String::new()).cipher(path);
+            for backup_key in &context.keys {
+                let cipher = Self::derive(backup_key, String::new()).cipher(path);
                 if let Some(point) = cipher.open_document::<Point>(&file) {
-                    return Ok(Some(Self::derive(given, point.cluster_id)));
+                    return Ok(Some(Self::derive(backup_key, point.cluster_id)));
                 }
             }
         }
@@ -101,24 +101,24 @@ impl TargetKey {
         )))
     }
 
-    /// Stores the target key encrypted with the backup key `given`, unless that copy exists.
-    pub async fn store(&mut self, context: &Context, given: &BackupKey) -> Result<()> {
-        if self.stored.contains(&given.id()) {
+    /// Stores the target key encrypted with the backup key `backup_key`, unless that copy exists.
+    pub async fn store(&mut self, context: &Context, backup_key: &BackupKey) -> Result<()> {
+        if self.stored.contains(&backup_key.id()) {
             return Ok(());
         }
         let salt = format!("{:032x}", context.entropy.u128());
-        let content = Sealed {
+        let content = KeyFileContent {
             key: hex(&self.key),
             cluster_id: self.cluster_id.clone(),
         };
-        let sealed = hex(&Cipher::new(given.expose(), &path(&salt)).seal_document(&content));
+        let sealed = hex(&Cipher::new(backup_key.expose(), &path(&salt)).seal_document(&content));
         let file = serde_json::to_vec(&KeyFile {
             format: FIRST_VERSION,
             salt,
             sealed,
         })?;
-        reserve::put_record(context, &path(&given.id()), file.into()).await?;
-        self.stored.push(given.id());
+        reserve::put_record(context, &path(&backup_key.id()), file.into()).await?;
+        self.stored.push(backup_key.id());
         Ok(())
     }
 
@@ -162,7 +162,7 @@ async fn list(context: &Context) -> Result<Vec<(String, u64)>> {
 
 async fn read(
     context: &Context,
-    given: &BackupKey,
+    backup_key: &BackupKey,
     (name, size): &(String, u64),
 ) -> Result<Option<TargetKey>> {
     let json = read_json(context, name, *size).await?;
@@ -174,8 +174,8 @@ async fn read(
     );
     let open = || {
         let file: KeyFile = serde_json::from_value(json).ok()?;
-        let cipher = Cipher::new(given.expose(), &path(&file.salt));
-        let Sealed { key, cluster_id } = cipher.open_document(&unhex(&file.sealed)?)?;
+        let cipher = Cipher::new(backup_key.expose(), &path(&file.salt));
+        let KeyFileContent { key, cluster_id } = cipher.open_document(&unhex(&file.sealed)?)?;
         let key = unhex(&key)?.try_into().ok()?;
         Some(TargetKey {
             key,

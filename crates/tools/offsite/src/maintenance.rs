@@ -13,64 +13,63 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, LocalBoxFuture, MaybeDone, maybe_done, select};
 use tokio::time::Instant;
 
-use crate::check::{Checked, Depth, Examined, examine, newest_complete};
+use crate::check::{CheckDepth, CheckReport, UnrecordedCheck, newest_complete, run_check};
 use crate::expiry::{Expiry, Policy};
 use crate::format::CheckRecord;
 use crate::packs::Packs;
-use crate::prune::{Pruned, Urgency, prune};
+use crate::prune::{PruneReport, Urgency, prune};
 use crate::repository::Repository;
 use crate::selection::State;
-use crate::turns::Turns;
+use crate::turns::WriteTurns;
 
 /// The work of one maintenance.
 #[derive(Clone, Copy)]
 pub struct Maintenance {
-    pub depth: Depth,
+    pub depth: CheckDepth,
     pub policy: Policy,
     /// Whether the target is full.
     pub is_full: bool,
 }
 
-/// The result of a maintenance.
-pub struct Maintained {
-    pub checked: Result<Checked>,
+pub struct MaintenanceReport {
+    pub checked: Result<CheckReport>,
     /// The duration of the check.
     pub took: Duration,
     /// `None` if no pruning was due.
-    pub pruned: Option<Result<Pruned>>,
+    pub pruned: Option<Result<PruneReport>>,
 }
 
 /// The result of a maintenance, and its view of the target unless that could not be opened.
-pub type Finished = (Maintained, Option<Repository>);
+pub type FinishedMaintenance = (MaintenanceReport, Option<Repository>);
 
-/// A maintenance that runs beside the backup runs. It only advances inside [`beside`] and
+/// A maintenance that runs beside the backup runs. It only advances inside [`run_alongside`] and
 /// [`Self::work_for`], and dropping it is as harmless as killing the process.
-pub struct Running(MaybeDone<LocalBoxFuture<'static, Finished>>);
+pub struct RunningMaintenance(MaybeDone<LocalBoxFuture<'static, FinishedMaintenance>>);
 
 impl Maintenance {
     /// Checks the target, and prunes it after a daily check that has passed.
-    pub async fn run(self, repository: &mut Repository) -> Maintained {
-        let begun = Instant::now();
-        let examined = check(repository, self.depth).await;
-        let took = begun.elapsed();
-        let Examined {
+    pub async fn run(self, repository: &mut Repository) -> MaintenanceReport {
+        let started_at = Instant::now();
+        let pending_check = check(repository, self.depth).await;
+        let took = started_at.elapsed();
+        let UnrecordedCheck {
             checked,
             record,
             packs,
-        } = match examined {
-            Ok(examined) => examined,
-            Err(error) => return Maintained::impossible(error, took),
+        } = match pending_check {
+            Ok(pending_check) => pending_check,
+            Err(error) => return MaintenanceReport::failed(error, took),
         };
 
         let has_passed = repository.points.contains_key(&checked.point)
             && repository.state(checked.point) == State::Checked;
-        let is_daily = matches!(self.depth, Depth::Daily(_));
+        let is_daily = matches!(self.depth, CheckDepth::Daily(_));
         let mut pruned = None;
         if has_passed && is_daily && self.policy.keep.is_some() {
             let result = self.prune(repository, &record, packs).await;
             pruned = Some(result.context("pruning failed"));
         }
-        Maintained {
+        MaintenanceReport {
             checked: Ok(checked),
             took,
             pruned,
@@ -78,22 +77,22 @@ impl Maintenance {
     }
 
     /// Begins the maintenance beside the backup runs, which use `repository` and `turns`.
-    pub fn begin(self, repository: &Repository, turns: Arc<Turns>) -> Running {
+    pub fn begin(self, repository: &Repository, turns: Arc<WriteTurns>) -> RunningMaintenance {
         // Read the points and records again. The cached ones would hide files that were damaged or
         // deleted since.
         let opening = repository.open_again();
         let work = async move {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             match opening.await {
-                Ok(mut own) => {
-                    own.turns = turns;
-                    let maintained = self.run(&mut own).await;
-                    (maintained, Some(own))
+                Ok(mut own_view) => {
+                    own_view.turns = turns;
+                    let report = self.run(&mut own_view).await;
+                    (report, Some(own_view))
                 }
-                Err(error) => (Maintained::impossible(error, begun.elapsed()), None),
+                Err(error) => (MaintenanceReport::failed(error, started_at.elapsed()), None),
             }
         };
-        Running(maybe_done(work.boxed_local()))
+        RunningMaintenance(maybe_done(work.boxed_local()))
     }
 
     async fn prune(
@@ -101,7 +100,7 @@ impl Maintenance {
         repository: &mut Repository,
         check: &CheckRecord,
         packs: Packs,
-    ) -> Result<Pruned> {
+    ) -> Result<PruneReport> {
         let mut expiry = Expiry::plan(repository, check, self.policy, false);
         repository.set_calendar(expiry.rules.calendar).await?;
         let mut urgency = Urgency::Routine;
@@ -113,8 +112,8 @@ impl Maintenance {
     }
 }
 
-impl Maintained {
-    fn impossible(error: anyhow::Error, took: Duration) -> Self {
+impl MaintenanceReport {
+    fn failed(error: anyhow::Error, took: Duration) -> Self {
         Self {
             checked: Err(error),
             took,
@@ -123,9 +122,9 @@ impl Maintained {
     }
 }
 
-impl Running {
+impl RunningMaintenance {
     /// Works for at most `time`. Returns the result if the maintenance has ended.
-    pub async fn work_for(&mut self, time: Duration) -> Option<Finished> {
+    pub async fn work_for(&mut self, time: Duration) -> Option<FinishedMaintenance> {
         tokio::time::timeout(time, &mut self.0).await.ok()?;
         Pin::new(&mut self.0).take_output()
     }
@@ -133,7 +132,10 @@ impl Running {
 
 /// Does `work` while the maintenance continues, if one is running. If the maintenance were
 /// suspended instead, its open requests would time out, and long backup runs would starve it.
-pub async fn beside<T>(running: Option<&mut Running>, work: impl Future<Output = T>) -> T {
+pub async fn run_alongside<T>(
+    running: Option<&mut RunningMaintenance>,
+    work: impl Future<Output = T>,
+) -> T {
     let Some(running) = running else {
         return work.await;
     };
@@ -144,16 +146,18 @@ pub async fn beside<T>(running: Option<&mut Running>, work: impl Future<Output =
     }
 }
 
-async fn check(repository: &mut Repository, depth: Depth) -> Result<Examined> {
-    let mut examined = examine(repository, newest_complete(repository)?, depth).await?;
+async fn check(repository: &mut Repository, depth: CheckDepth) -> Result<UnrecordedCheck> {
+    let mut pending_check = run_check(repository, newest_complete(repository)?, depth).await?;
     // The check's own record replaces its progress, which must not be stored after that record.
     repository.turns.take_progress();
     // A check can take hours. Meanwhile, points were added, and an operator may have forgotten a
     // point or changed the calendar. Pruning must not act on the earlier state.
     if repository.refresh().await? {
-        drop(examined.packs);
-        examined.packs = repository.packs().await?;
+        drop(pending_check.packs);
+        pending_check.packs = repository.packs().await?;
     }
-    repository.add_check_record(examined.record.clone()).await?;
-    Ok(examined)
+    repository
+        .add_check_record(pending_check.record.clone())
+        .await?;
+    Ok(pending_check)
 }

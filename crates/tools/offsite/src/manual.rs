@@ -1,7 +1,7 @@
 //! The deletions that an operator asks for: `kvfs backup prune` and `kvfs backup forget`.
 //!
-//! `prune` deletes expired restore points from the *target*, the place that stores the backup, and
-//! the *packs* of chunks that no point needs. `forget` gives up a single point.
+//! `prune` deletes expired restore points from the backup target, and the *packs* of chunks that no
+//! point needs. `forget` gives up a single point.
 //!
 //! Each command has two steps. The first makes a plan and changes nothing, so the command can show
 //! the plan and ask for confirmation. The second step applies exactly that plan, and fails if
@@ -14,11 +14,11 @@ use anyhow::{Result, bail, ensure};
 use api::AdminError;
 
 use crate::calendar::Calendar;
-use crate::check::{Depth, Examined, examine, newest_complete};
+use crate::check::{CheckDepth, UnrecordedCheck, newest_complete, run_check};
 use crate::expiry::{Expiry, Policy};
-use crate::format::Name;
+use crate::format::FileName;
 use crate::keys;
-use crate::prune::{Pruned, Urgency, prune};
+use crate::prune::{PruneReport, Urgency, prune};
 use crate::repository::{Repository, forget_advice};
 use crate::retention::{Reason, calendar_points};
 use crate::selection::{PointId, State};
@@ -27,7 +27,7 @@ use crate::target::Lock;
 /// What a pruning will do.
 pub struct PrunePlan {
     repository: Repository,
-    examined: Examined,
+    pending_check: UnrecordedCheck,
     expiry: Expiry,
     is_immediate: bool,
 }
@@ -36,7 +36,7 @@ pub struct PrunePlan {
 #[derive(Clone, Debug)]
 #[expect(missing_docs)]
 pub struct Decision {
-    pub point: Name,
+    pub point: FileName,
     pub time_ms: u64,
     /// Why the point stays. It expires if there is no reason.
     pub reasons: BTreeSet<Reason>,
@@ -46,22 +46,22 @@ pub struct Decision {
 
 /// A forgotten restore point whose data stays, because later points continue its chunk lists.
 #[derive(Clone, Copy, Debug)]
-pub struct HeldPoint {
+pub struct RetainedPoint {
     /// The forgotten point.
-    pub point: Name,
+    pub point: FileName,
     /// The number of later points that build on it.
     pub dependents: usize,
     /// The last of those points.
-    pub last: Name,
+    pub last: FileName,
     /// The time of `last`.
     pub last_time_ms: u64,
 }
 
 /// What `kvfs backup forget` gives up.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Forgettable {
+pub enum PointToForget {
     /// A restore point whose file exists, intact or not.
-    Point(Name),
+    Point(FileName),
     /// Consecutive numbers of restore points whose files are all missing.
     Missing(Range<u64>),
 }
@@ -76,9 +76,9 @@ impl PrunePlan {
             drop(require_lock(&repository).await?);
         }
         let point = newest_complete(&repository)?;
-        let examined = examine(&repository, point, Depth::Index).await?;
-        if repository.state_after(Some(&examined.record), point) != State::Checked {
-            let why = examined
+        let pending_check = run_check(&repository, point, CheckDepth::Index).await?;
+        if repository.state_after(Some(&pending_check.record), point) != State::Checked {
+            let why = pending_check
                 .checked
                 .failure
                 .as_deref()
@@ -89,13 +89,15 @@ impl PrunePlan {
                 forget_advice(&point.id())
             )));
         }
-        let mut expiry = Expiry::plan(&repository, &examined.record, policy, true);
+        let mut expiry = Expiry::plan(&repository, &pending_check.record, policy, true);
         if is_immediate {
-            expiry.release_bases(&repository, &examined.packs).await?;
+            expiry
+                .release_bases(&repository, &pending_check.packs)
+                .await?;
         }
         Ok(Self {
             repository,
-            examined,
+            pending_check,
             expiry,
             is_immediate,
         })
@@ -121,17 +123,17 @@ impl PrunePlan {
     }
 
     /// Returns the forgotten points whose data this pruning cannot delete.
-    pub fn held_points(&self) -> Vec<HeldPoint> {
-        let stays = |name: &Name| self.expiry.kept.contains_key(name);
+    pub fn retained_points(&self) -> Vec<RetainedPoint> {
+        let stays = |name: &FileName| self.expiry.kept.contains_key(name);
         let forgotten = self.repository.forgotten.keys().copied().filter(stays);
-        Vec::from_iter(forgotten.filter_map(|name| held_point(&self.repository, name, stays)))
+        Vec::from_iter(forgotten.filter_map(|name| retained_point(&self.repository, name, stays)))
     }
 
     /// Prunes the target.
-    pub async fn apply(self) -> Result<Pruned> {
+    pub async fn apply(self) -> Result<PruneReport> {
         let Self {
             mut repository,
-            examined,
+            pending_check,
             expiry,
             is_immediate,
         } = self;
@@ -148,13 +150,13 @@ impl PrunePlan {
             // deleted. Raising the format makes that release refuse the target.
             keys::raise_format(&repository.context).await?;
         }
-        repository.add_check_record(examined.record).await?;
+        repository.add_check_record(pending_check.record).await?;
         repository.set_calendar(expiry.rules.calendar).await?;
-        prune(&mut repository, examined.packs, &expiry, urgency).await
+        prune(&mut repository, pending_check.packs, &expiry, urgency).await
     }
 }
 
-impl Forgettable {
+impl PointToForget {
     /// Finds what `id` names. Refuses the last restore point that has passed a check.
     pub fn find(repository: &Repository, id: &PointId) -> Result<Self> {
         let Some(name) = id.find(repository.expected_point_files().iter())? else {
@@ -179,9 +181,9 @@ impl Forgettable {
     }
 
     /// Returns the later points that will keep the data of this point in the target, if any.
-    pub fn held(&self, repository: &Repository) -> Option<HeldPoint> {
+    pub fn held(&self, repository: &Repository) -> Option<RetainedPoint> {
         match self {
-            Self::Point(name) => held_point(repository, *name, |_| true),
+            Self::Point(name) => retained_point(repository, *name, |_| true),
             Self::Missing(_) => None,
         }
     }
@@ -203,14 +205,14 @@ impl Forgettable {
 }
 
 /// Finds the points that stay and that build on `point`, directly or through other points.
-fn held_point(
+fn retained_point(
     repository: &Repository,
-    point: Name,
-    stays: impl Fn(&Name) -> bool,
-) -> Option<HeldPoint> {
+    point: FileName,
+    stays: impl Fn(&FileName) -> bool,
+) -> Option<RetainedPoint> {
     // A base has a lower number than the points that build on it, so one pass finds whole chains.
     let all = BTreeMap::from_iter(repository.points.iter().chain(&repository.forgotten));
-    let mut later = BTreeSet::<Name>::new();
+    let mut later = BTreeSet::<FileName>::new();
     for (name, other) in all {
         if other
             .base
@@ -221,7 +223,7 @@ fn held_point(
     }
     later.retain(|name| repository.points.contains_key(name) && stays(name));
     let last = *later.last()?;
-    Some(HeldPoint {
+    Some(RetainedPoint {
         point,
         dependents: later.len(),
         last,

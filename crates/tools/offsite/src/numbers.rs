@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 /// Sorted ranges that do not touch, each as its first number and the number after its last.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Numbers(Vec<(u64, u64)>);
+pub struct NumberSet(Vec<(u64, u64)>);
 
-impl Numbers {
+impl NumberSet {
     /// Returns the set of these single numbers.
     pub fn of(numbers: impl IntoIterator<Item = u64>) -> Self {
         numbers
@@ -53,7 +53,7 @@ impl Numbers {
     }
 }
 
-impl FromIterator<Range<u64>> for Numbers {
+impl FromIterator<Range<u64>> for NumberSet {
     fn from_iter<T: IntoIterator<Item = Range<u64>>>(ranges: T) -> Self {
         let mut sorted = Vec::from_iter(ranges.into_iter().filter(|range| !range.is_empty()));
         sorted.sort_unstable_by_key(|range| range.start);
@@ -77,7 +77,7 @@ mod tests {
         for bits in 0..1_u64 << 10 {
             let has = |number: &u64| (bits >> number) & 1 == 1 || (3..6).contains(number);
             let singles = (0..10).rev().filter(|number| (bits >> number) & 1 == 1);
-            let set = Numbers::of(singles).with([3..6, 4..5]);
+            let set = NumberSet::of(singles).with([3..6, 4..5]);
             assert!((0..12).all(|number| set.contains(number) == has(&number)));
             let absent = (1..8).filter(|number| !has(number));
             assert!(set.gaps(1..8).into_iter().flatten().eq(absent), "{set:?}");

@@ -1,7 +1,7 @@
 //! `kvfs cluster recover --from`: restores a backup into running servers (ADR 194).
 //!
-//! 1. The command reads the metadata of a restore point from the *target*, the place that stores
-//!    the backup, and uploads it to one server.
+//! 1. The command reads the metadata of a restore point from the backup target, and uploads it to
+//!    one server.
 //! 2. That server makes a plan. When the command applies it, all servers switch to that metadata.
 //! 3. The command waits for the servers and their disks, and copies the missing data.
 //!
@@ -27,28 +27,28 @@ use recovery::RestoreClient;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::data_restore::{DataRestored, restore_data};
-use crate::format::Name;
+use crate::data_restore::{DataRestoreReport, restore_data};
+use crate::format::FileName;
 use crate::identity::target_id;
 use crate::repository::Repository;
 use crate::restore::{is_newest, load_restorable};
 use crate::resume::is_hold_of_restore;
-use crate::source::{Store, with_retries};
+use crate::source::{StoreClient, with_retries};
 
 /// Interval between requests while the servers start.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Timeout for the servers to start, and to restart with the restored metadata.
-const START_WITHIN: Duration = Duration::from_secs(300);
+const START_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Timeout for the first response. It is shorter, because the server may not be running at all.
-const RESPOND_WITHIN: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time to wait for the servers to become ready once the data is back. They need a few seconds,
 /// unless they have a problem that the restore cannot solve, such as too few disks for writes.
-const READY_WITHIN: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
-const UNFINISHED: &str =
+const UNFINISHED_MESSAGE: &str =
     "the metadata is restored, but not yet all data; run the same command again to continue";
 
 /// A restore into running servers. It can be interrupted at any time, and repeated.
@@ -64,7 +64,7 @@ pub struct OnlineRestore<'a> {
     pub options: RestoreOptions,
     /// Returns the restore point that `options.at` names. It is not called for a restore that has
     /// already begun, because a text such as `2h ago` may name another point by now.
-    pub select: &'a dyn Fn() -> Result<Name>,
+    pub select: &'a dyn Fn() -> Result<FileName>,
 }
 
 /// How far an [`OnlineRestore`] has come.
@@ -86,7 +86,7 @@ pub enum RestoreOutcome {
 /// The result of an [`OnlineRestore`].
 #[derive(Clone, Debug, Serialize)]
 #[expect(missing_docs)]
-pub struct OnlineRestored {
+pub struct OnlineRestoreReport {
     pub outcome: RestoreOutcome,
     pub point: RestorePoint,
     /// `None` if an earlier command has applied the plan.
@@ -96,7 +96,7 @@ pub struct OnlineRestored {
     /// The first of their names.
     pub lost_names: Vec<String>,
     /// What this command has copied, if it has come that far.
-    pub data: Option<DataRestored>,
+    pub data: Option<DataRestoreReport>,
     /// Whether the restored store has objects that cannot be read.
     pub has_lost_objects: bool,
     /// The servers that were still not ready some time after this command had copied the data.
@@ -105,7 +105,7 @@ pub struct OnlineRestored {
     pub is_paused: bool,
 }
 
-impl OnlineRestored {
+impl OnlineRestoreReport {
     fn new(outcome: RestoreOutcome, point: RestorePoint) -> Self {
         Self {
             outcome,
@@ -126,8 +126,8 @@ impl OnlineRestore<'_> {
     /// can stop the restore with an error.
     pub async fn run(
         mut self,
-        review: impl FnOnce(&OnlineRestored) -> Result<()>,
-    ) -> Result<OnlineRestored> {
+        review: impl FnOnce(&OnlineRestoreReport) -> Result<()>,
+    ) -> Result<OnlineRestoreReport> {
         self.options.target = format!(
             "{}-{:016x}",
             self.repository.key.cluster_id,
@@ -135,8 +135,8 @@ impl OnlineRestore<'_> {
         );
         let prover = &Prover::new(self.secret);
 
-        match self.settled(prover, RESPOND_WITHIN).await? {
-            Settled::New { cluster_id } => {
+        match self.wait_until_stable(prover, RESPONSE_TIMEOUT).await? {
+            StableSituation::New { cluster_id } => {
                 let is_other = cluster_id.is_some_and(|id| id != self.repository.key.cluster_id);
                 let why = "the target is the backup of another store than the one on these \
                     servers, so nothing was changed. For a restore on new machines, start the \
@@ -144,16 +144,16 @@ impl OnlineRestore<'_> {
                 ensure!(!is_other, AdminError::Conflict(why.into()));
                 Box::pin(self.begin(prover, review)).await
             }
-            Settled::Incomplete(record) => {
+            StableSituation::Incomplete(record) => {
                 let restored =
-                    OnlineRestored::new(RestoreOutcome::Unfinished, record.point.clone());
+                    OnlineRestoreReport::new(RestoreOutcome::Unfinished, record.point.clone());
                 if self.options.dry_run {
                     return Ok(restored);
                 }
                 let completed = Box::pin(self.complete(prover, &record, restored)).await;
-                completed.context(UNFINISHED)
+                completed.context(UNFINISHED_MESSAGE)
             }
-            Settled::Complete(record) => self.already_restored(record).await,
+            StableSituation::Complete(record) => self.already_restored(record).await,
         }
     }
 
@@ -161,8 +161,8 @@ impl OnlineRestore<'_> {
     async fn begin(
         &self,
         prover: &Prover,
-        review: impl FnOnce(&OnlineRestored) -> Result<()>,
-    ) -> Result<OnlineRestored> {
+        review: impl FnOnce(&OnlineRestoreReport) -> Result<()>,
+    ) -> Result<OnlineRestoreReport> {
         let (job, restored) = self.plan(prover).await?;
         review(&restored)?;
         if self.options.dry_run || restored.outcome == RestoreOutcome::Refused {
@@ -170,27 +170,27 @@ impl OnlineRestore<'_> {
         }
 
         let admin = &(self.connect)()?;
-        let say = |step: &str| self.repository.context.say(step);
+        let show_progress = |step: &str| self.repository.context.show_progress(step);
         let client = RestoreClient { admin, prover };
-        client.apply(&job, say).await?;
+        client.apply(&job, show_progress).await?;
         // Only the record tells whether the servers have switched.
-        match self.settled(prover, START_WITHIN).await? {
-            Settled::New { .. } => bail!(AdminError::Unavailable(
+        match self.wait_until_stable(prover, START_TIMEOUT).await? {
+            StableSituation::New { .. } => bail!(AdminError::Unavailable(
                 "the servers were interrupted before they switched to the restored metadata, so \
                  nothing was changed; run the same command again"
                     .into()
             )),
-            Settled::Incomplete(record) => {
+            StableSituation::Incomplete(record) => {
                 let completed = self.complete(prover, &record, restored).await;
-                completed.context(UNFINISHED)
+                completed.context(UNFINISHED_MESSAGE)
             }
             // Another operator has run the same command at the same time.
-            Settled::Complete(record) => self.already_restored(record).await,
+            StableSituation::Complete(record) => self.already_restored(record).await,
         }
     }
 
     /// Sends the metadata to the server. Returns the id of the server's job, and its plan.
-    async fn plan(&self, prover: &Prover) -> Result<(String, OnlineRestored)> {
+    async fn plan(&self, prover: &Prover) -> Result<(String, OnlineRestoreReport)> {
         let context = &self.repository.context;
         let name = (self.select)()?;
         let point = RestorePoint {
@@ -204,7 +204,8 @@ impl OnlineRestore<'_> {
         let client = RestoreClient { admin, prover };
         let job = client.begin(&self.options, &point).await?;
         let backup = loaded.candidate.backup(point.time_ms)?;
-        let progress = |bytes| context.say(format!("sending the metadata: {}", human(bytes)));
+        let progress =
+            |bytes| context.show_progress(format!("sending the metadata: {}", human(bytes)));
         let sent = client.upload(&job, backup, context.disk.clone(), progress);
         sent.await.map_err(|error| match error {
             recovery::RecoveryError::Request(refusal) => anyhow::Error::from(refusal),
@@ -213,17 +214,19 @@ impl OnlineRestore<'_> {
         // Remove the temporary tables now, because the server may need their space.
         drop(loaded.candidate);
 
-        let plan = client.plan(&job, |step| context.say(step)).await?;
+        let plan = client
+            .plan(&job, |step| context.show_progress(step))
+            .await?;
         let outcome = if plan.is_allowed(self.options.force) {
             RestoreOutcome::Planned
         } else {
             RestoreOutcome::Refused
         };
-        let planned = OnlineRestored {
+        let planned = OnlineRestoreReport {
             plan: Some(plan),
             lost_objects: loaded.lost.0,
             lost_names: loaded.lost.1,
-            ..OnlineRestored::new(outcome, point)
+            ..OnlineRestoreReport::new(outcome, point)
         };
         Ok((job, planned))
     }
@@ -233,15 +236,15 @@ impl OnlineRestore<'_> {
         &self,
         prover: &Prover,
         record: &RestoreRecord,
-        restored: OnlineRestored,
-    ) -> Result<OnlineRestored> {
+        restored: OnlineRestoreReport,
+    ) -> Result<OnlineRestoreReport> {
         // Wait for all servers first, so that the data is spread over their disks, and so that
         // nothing is copied that one of them still has.
         let mut servers = record.servers.clone();
         servers.retain(|name| !self.options.lost.contains(name));
         disks::accept(&self.repository.context, self.connect, &servers).await?;
 
-        let store = Store((self.connect)()?);
+        let store = StoreClient((self.connect)()?);
         // This request can be repeated, and leaves a key alone that the servers have got since.
         if record.lacks_master_key {
             let give_up = KeyChange::GiveUp {};
@@ -249,12 +252,12 @@ impl OnlineRestore<'_> {
         }
         let data = restore_data(self.repository, &store).await?;
 
-        let situation = self.settled(prover, START_WITHIN).await?;
+        let situation = self.wait_until_stable(prover, START_TIMEOUT).await?;
         ensure!(
-            matches!(situation, Settled::Complete(_)),
+            matches!(situation, StableSituation::Complete(_)),
             AdminError::Unavailable("the store has not recorded the end of this restore".into())
         );
-        Ok(OnlineRestored {
+        Ok(OnlineRestoreReport {
             outcome: RestoreOutcome::Restored,
             point: record.point.clone(),
             has_lost_objects: data.has_lost_objects,
@@ -268,7 +271,7 @@ impl OnlineRestore<'_> {
     /// Waits until the `servers` are ready, so that the operator's next request does not get status
     /// 503. Returns those that are not ready in time.
     async fn until_ready(&self, servers: &[String]) -> Vec<String> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         loop {
             let status = async { anyhow::Ok((self.connect)()?.fetch(&LOCAL_STATUS).await?) };
             // The request fails while the server restarts, and then no server counts as ready.
@@ -276,36 +279,40 @@ impl OnlineRestore<'_> {
             ready.retain(|server| server.is_up && server.waits_for.is_none());
             let mut unready = servers.to_vec();
             unready.retain(|name| ready.iter().all(|server| server.name != *name));
-            if unready.is_empty() || begun.elapsed() >= READY_WITHIN {
+            if unready.is_empty() || started_at.elapsed() >= READY_TIMEOUT {
                 return unready;
             }
             let context = &self.repository.context;
-            context.say(format!("waiting for {} to be ready", unready.join(", ")));
-            tokio::time::sleep(LOOK_EVERY).await;
+            context.show_progress(format!("waiting for {} to be ready", unready.join(", ")));
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Reports the state of a complete restore. The command that has completed it may have been
     /// interrupted before it could report a loss or name the next step.
-    async fn already_restored(&self, record: RestoreRecord) -> Result<OnlineRestored> {
+    async fn already_restored(&self, record: RestoreRecord) -> Result<OnlineRestoreReport> {
         let status = (self.connect)()?.fetch(&STATUS).await?;
         let mut codes = status.warnings.iter().map(|warning| warning.code);
         let is_held = status
             .hold_deletes
             .as_deref()
             .is_some_and(is_hold_of_restore);
-        Ok(OnlineRestored {
+        Ok(OnlineRestoreReport {
             has_lost_objects: status.data.state == DataState::Unreadable,
             is_paused: is_held || codes.any(|code| code == WarningCode::RulesPaused),
-            ..OnlineRestored::new(RestoreOutcome::AlreadyRestored, record.point)
+            ..OnlineRestoreReport::new(RestoreOutcome::AlreadyRestored, record.point)
         })
     }
 
     /// Waits until the servers are neither starting nor switching. Gives up if the server has not
-    /// responded at all after `respond_within`.
-    async fn settled(&self, prover: &Prover, respond_within: Duration) -> Result<Settled> {
-        let mut begun = Instant::now();
-        let mut timeout = respond_within;
+    /// responded at all after `response_timeout`.
+    async fn wait_until_stable(
+        &self,
+        prover: &Prover,
+        response_timeout: Duration,
+    ) -> Result<StableSituation> {
+        let mut started_at = Instant::now();
+        let mut timeout = response_timeout;
         loop {
             // The server writes its client file anew when it restarts.
             let situation = match &(self.connect)() {
@@ -316,38 +323,44 @@ impl OnlineRestore<'_> {
                 Err(error) => Err(AdminError::Unavailable(format!("{error:#}"))),
             };
             let reason = match situation {
-                Ok(Situation::New { cluster_id }) => return Ok(Settled::New { cluster_id }),
-                Ok(Situation::Incomplete(record)) => return Ok(Settled::Incomplete(record)),
-                Ok(Situation::Complete(record)) => return Ok(Settled::Complete(record)),
+                Ok(Situation::New { cluster_id }) => {
+                    return Ok(StableSituation::New { cluster_id });
+                }
+                Ok(Situation::Incomplete(record)) => {
+                    return Ok(StableSituation::Incomplete(record));
+                }
+                Ok(Situation::Complete(record)) => return Ok(StableSituation::Complete(record)),
                 Ok(Situation::Switching { server }) => {
                     // The timeout is for the restart, which follows the switch.
-                    (begun, timeout) = (Instant::now(), START_WITHIN);
+                    (started_at, timeout) = (Instant::now(), START_TIMEOUT);
                     format!("{server} is switching to restored metadata")
                 }
                 Ok(Situation::Wait { reason }) => {
-                    timeout = START_WITHIN;
+                    timeout = START_TIMEOUT;
                     reason
                 }
                 Err(error) if error.kind() == AdminErrorKind::Unavailable => error.to_string(),
                 // The long timeout means that the server has accepted this command before.
-                Err(error) if timeout == START_WITHIN && is_restarting(&error) => error.to_string(),
+                Err(error) if timeout == START_TIMEOUT && is_restarting(&error) => {
+                    error.to_string()
+                }
                 Err(error) => return Err(error.into()),
             };
             ensure!(
-                begun.elapsed() < timeout,
+                started_at.elapsed() < timeout,
                 AdminError::Unavailable(format!(
                     "{reason}. When the servers are running, run the same command again"
                 ))
             );
             let context = &self.repository.context;
-            context.say(format!("waiting for the servers: {reason}"));
-            tokio::time::sleep(LOOK_EVERY).await;
+            context.show_progress(format!("waiting for the servers: {reason}"));
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
 /// A [`Situation`] that needs no further waiting.
-enum Settled {
+enum StableSituation {
     New { cluster_id: Option<String> },
     Incomplete(RestoreRecord),
     Complete(RestoreRecord),

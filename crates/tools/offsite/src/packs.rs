@@ -1,4 +1,4 @@
-//! Reads and writes the chunks in a *target*, the place that stores a backup.
+//! Reads and writes the chunks in a backup target.
 //!
 //! The chunks are in files called *packs*. A pack has one encrypted *record* for each chunk, and
 //! ends with an index of them. A *chunk list* is a chunk with the ids of the chunks that a restore
@@ -21,9 +21,10 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use crate::cache::{Cache, MAX_ENTRY_BYTES};
 use crate::context::Context;
 use crate::format::{
-    self, CHUNK, MAX_PACK_BYTES, MAX_PACK_CHUNKS, Name, OVERHEAD, PACK_BYTES, PACKS, PackWriter,
+    self, CHUNK, FileName, MAX_PACK_BYTES, MAX_PACK_CHUNKS, PACK_BYTES, PACKS, PackWriter,
+    RECORD_OVERHEAD,
 };
-use crate::index::{Entry, Index, Place};
+use crate::index::{ChunkLocation, Entry, Index};
 use crate::keys::TargetKey;
 
 /// Size of the cache for chunk lists, which are read by a check and again by the pruning after it.
@@ -33,21 +34,21 @@ const CACHED_LIST_BYTES: usize = 16 << 20;
 const SECTOR_BYTES: u64 = 512;
 
 /// Number of concurrent small requests to the target.
-pub const SMALL_READS: usize = 8;
+pub const CONCURRENT_SMALL_READS: usize = 8;
 
 /// Number of bytes that are read from the end of a pack, in the hope that they contain its whole
 /// index.
 const TAIL_BYTES: u64 = 16 << 10;
 
 /// Maximum length of a read that fetches several records of a pack at once.
-const SPAN_BYTES: u32 = 9 << 20;
+const MAX_READ_BYTES: u32 = 9 << 20;
 
 /// Maximum gap between two records in one read. Reading a longer gap would cost more than another
 /// request.
-const GAP_BYTES: u32 = 256 << 10;
+const MAX_GAP_BYTES: u32 = 256 << 10;
 
 pub struct Pack {
-    pub name: Name,
+    pub name: FileName,
     pub size: u64,
     /// Number of its chunks that are in the index.
     pub chunks: usize,
@@ -59,8 +60,8 @@ pub struct Pack {
 }
 
 /// A pack in the target that is not in the index yet.
-pub struct Written {
-    pub name: Name,
+pub struct WrittenPack {
+    pub name: FileName,
     pub size: u64,
     pub chunks: Vec<Chunk>,
 }
@@ -73,11 +74,11 @@ pub struct PackFiles {
     cache: Option<Arc<Cache>>,
     /// The paths of the packs that have failed a read. A failed read is normally retried after a
     /// pause, and later reads of these packs skip that pause.
-    failing: Arc<Mutex<BTreeMap<String, Failing>>>,
+    failing: Arc<Mutex<BTreeMap<String, PackFault>>>,
 }
 
 #[derive(Clone, Copy)]
-enum Failing {
+enum PackFault {
     Damaged,
     Deleted,
 }
@@ -91,17 +92,17 @@ pub enum ReadFailure {
 }
 
 /// The result of [`Packs::update`].
-pub enum Update {
-    /// Each marked chunk that was in a sound pack still is in one.
-    MarkedAreSound,
-    MarkedAreHurt,
+pub enum IndexUpdate {
+    /// Each marked chunk that was in a usable pack still is in one.
+    NeededChunksIntact,
+    NeededChunksAtRisk,
     /// The temporary index could not be rewritten, so the packs must be loaded again.
     Failed,
 }
 
 /// What the reads so far have found.
 #[derive(Default)]
-struct Findings {
+struct ReadFindings {
     /// The positions of the packs in which a record could not be read.
     suspects: BTreeSet<usize>,
     failure: Option<ReadFailure>,
@@ -116,13 +117,13 @@ pub struct Packs {
     pub index: Index,
     /// Whether `index` covers all packs, and not only those that this process has written.
     pub is_indexed: bool,
-    findings: Mutex<Findings>,
+    findings: Mutex<ReadFindings>,
     is_marking: AtomicBool,
 }
 
 impl Pack {
     /// Returns whether a new restore point may rely on this pack.
-    pub fn is_sound(&self) -> bool {
+    pub fn is_usable(&self) -> bool {
         self.marked_ms.is_none() && !self.is_damaged
     }
 }
@@ -143,8 +144,8 @@ impl PackFiles {
         number: u64,
         planned: &[Chunk],
         batches: impl Stream<Item = Result<Vec<(ChunkId, Bytes)>>>,
-    ) -> Result<Option<Written>> {
-        let name = Name {
+    ) -> Result<Option<WrittenPack>> {
+        let name = FileName {
             number,
             random: self.context.entropy.u128(),
         };
@@ -159,10 +160,10 @@ impl PackFiles {
         }
         let size = file.len() as u64;
         self.context.target.put(&name.path(PACKS), file).await?;
-        Ok(Some(Written { name, size, chunks }))
+        Ok(Some(WrittenPack { name, size, chunks }))
     }
 
-    async fn index(&self, name: Name, size: u64) -> Result<Option<Vec<Chunk>>> {
+    async fn index(&self, name: FileName, size: u64) -> Result<Option<Vec<Chunk>>> {
         let path = name.path(PACKS);
         let cipher = self.key.cipher(&path);
         let open = |end: Vec<u8>| cipher.open_index(format::index_offset(size, &end)?, &end);
@@ -195,7 +196,7 @@ impl PackFiles {
 
     /// Recovers the chunks of a pack whose index is lost, by reading its records up to the first
     /// damage.
-    async fn salvage(&self, name: Name, size: u64) -> Result<Vec<Chunk>> {
+    async fn salvage(&self, name: FileName, size: u64) -> Result<Vec<Chunk>> {
         let path = name.path(PACKS);
         let size = size.min(MAX_PACK_BYTES);
         // One bad sector fails a whole read. So halve the length after each failure, to get
@@ -216,8 +217,8 @@ impl PackFiles {
         let failing = self.failing.lock().get(path).copied();
         let bytes = match failing {
             _ if start == end => return Ok(Bytes::new()),
-            Some(Failing::Deleted) => None,
-            Some(Failing::Damaged) => self.context.read_without_pause(path, start..end).await?,
+            Some(PackFault::Deleted) => None,
+            Some(PackFault::Damaged) => self.context.read_without_pause(path, start..end).await?,
             None => self.context.read(path, start..end).await?,
         };
         if bytes.is_none() && failing.is_none() {
@@ -228,9 +229,9 @@ impl PackFiles {
                 .iter()
                 .any(|file| file.0 == path);
             let failing = if exists {
-                Failing::Damaged
+                PackFault::Damaged
             } else {
-                Failing::Deleted
+                PackFault::Deleted
             };
             self.failing.lock().insert(path.into(), failing);
         }
@@ -251,7 +252,10 @@ impl Packs {
     }
 
     /// Reads the index of each pack.
-    pub async fn load(files: PackFiles, marked_for_deletion: &BTreeMap<Name, u64>) -> Result<Self> {
+    pub async fn load(
+        files: PackFiles,
+        marked_for_deletion: &BTreeMap<FileName, u64>,
+    ) -> Result<Self> {
         let names = list(&files.context, PACKS).await?;
         let mut packs = Self::empty(files);
         packs.read_indexes(&names).await?;
@@ -260,22 +264,24 @@ impl Packs {
         Ok(packs)
     }
 
-    async fn read_indexes(&mut self, names: &BTreeMap<Name, u64>) -> Result<()> {
+    async fn read_indexes(&mut self, names: &BTreeMap<FileName, u64>) -> Result<()> {
         let (files, known) = (self.files.clone(), self.all.len());
         let indexes = stream::iter(names).map(|(name, size)| files.index(*name, *size));
-        let mut indexes = indexes.buffered(SMALL_READS).zip(stream::iter(names));
+        let mut indexes = indexes
+            .buffered(CONCURRENT_SMALL_READS)
+            .zip(stream::iter(names));
         while let Some((index, (&name, &size))) = indexes.next().await {
             let (chunks, has_index) = match index? {
                 Some(chunks) => (chunks, true),
                 None => (files.salvage(name, size).await?, false),
             };
-            let pack = self.add(Written { name, size, chunks });
+            let pack = self.add(WrittenPack { name, size, chunks });
             pack.has_index = has_index;
             pack.is_damaged = !has_index;
             if !has_index {
                 self.suspect(self.all.len() - 1);
             }
-            files.context.say(format!(
+            files.context.show_progress(format!(
                 "reading the index: {} of {} packs",
                 self.all.len() - known,
                 names.len()
@@ -286,16 +292,19 @@ impl Packs {
 
     /// Adds the new packs of the target, and removes those that are gone. Of the known packs, only
     /// the damaged ones are read again. The chunks keep their marks in the index.
-    pub async fn update(&mut self, marked_for_deletion: &BTreeMap<Name, u64>) -> Result<Update> {
+    pub async fn update(
+        &mut self,
+        marked_for_deletion: &BTreeMap<FileName, u64>,
+    ) -> Result<IndexUpdate> {
         assert!(self.is_indexed, "only a complete index can be updated");
         let mut new = list(&self.files.context, PACKS).await?;
         self.findings = Mutex::default();
         self.files.failing = Arc::default();
 
         let mut gone = BTreeSet::new();
-        let mut has_fewer_sound = false;
+        let mut has_fewer_usable = false;
         for (nth, pack) in self.all.iter_mut().enumerate() {
-            let was_sound = pack.is_sound();
+            let was_usable = pack.is_usable();
             pack.marked_ms = marked_for_deletion.get(&pack.name).copied();
             if !pack.is_damaged && new.get(&pack.name) == Some(&pack.size) {
                 new.remove(&pack.name);
@@ -303,17 +312,20 @@ impl Packs {
                 pack.is_damaged = true;
                 gone.insert(nth);
             }
-            has_fewer_sound |= was_sound && !pack.is_sound();
+            has_fewer_usable |= was_usable && !pack.is_usable();
         }
         self.read_indexes(&new).await?;
         self.set_marked_for_deletion(marked_for_deletion);
 
         // Search before the removal, which also removes the mark of a chunk that has no copy left.
-        let mut update = Update::MarkedAreSound;
-        if has_fewer_sound {
+        let mut update = IndexUpdate::NeededChunksIntact;
+        if has_fewer_usable {
             self.index.for_each_marked(|copies| {
-                if !copies.iter().any(|copy| self.pack(copy.place).is_sound()) {
-                    update = Update::MarkedAreHurt;
+                if !copies
+                    .iter()
+                    .any(|copy| self.pack(copy.location).is_usable())
+                {
+                    update = IndexUpdate::NeededChunksAtRisk;
                 }
             })?;
         }
@@ -330,7 +342,7 @@ impl Packs {
             // The suspects are positions, which have just changed.
             self.findings = Mutex::default();
             if self.index.renumber_packs(&positions).is_err() {
-                return Ok(Update::Failed);
+                return Ok(IndexUpdate::Failed);
             }
         }
         Ok(update)
@@ -339,14 +351,14 @@ impl Packs {
     /// Lists the packs without reading their indexes, so that they seem to have no chunks.
     pub async fn unindexed(
         files: PackFiles,
-        marked_for_deletion: &BTreeMap<Name, u64>,
+        marked_for_deletion: &BTreeMap<FileName, u64>,
     ) -> Result<Self> {
         let names = list(&files.context, PACKS).await?;
         let mut packs = Self::empty(files);
         packs.is_indexed = false;
         for (name, size) in names {
             let chunks = Vec::new();
-            packs.add(Written { name, size, chunks });
+            packs.add(WrittenPack { name, size, chunks });
         }
         packs.set_marked_for_deletion(marked_for_deletion);
         Ok(packs)
@@ -355,12 +367,12 @@ impl Packs {
     /// Returns a checksum of the names and sizes of the packs on which a new restore point may
     /// rely.
     pub fn checksum(&self) -> String {
-        let sound = self.all.iter().filter(|pack| pack.is_sound());
-        format::packs_checksum(sound.map(|pack| (pack.name, pack.size)))
+        let usable = self.all.iter().filter(|pack| pack.is_usable());
+        format::packs_checksum(usable.map(|pack| (pack.name, pack.size)))
     }
 
     /// Updates the times at which packs were marked for deletion.
-    pub fn set_marked_for_deletion(&mut self, marked_for_deletion: &BTreeMap<Name, u64>) {
+    pub fn set_marked_for_deletion(&mut self, marked_for_deletion: &BTreeMap<FileName, u64>) {
         for pack in &mut self.all {
             pack.marked_ms = marked_for_deletion.get(&pack.name).copied();
         }
@@ -373,11 +385,14 @@ impl Packs {
     /// Checks that the oldest pack, the newest pack and a random pack still exist. This notices if
     /// the folder was deleted, or if a lifecycle rule of the bucket removes old packs. Listing all
     /// packs in each backup run would cost too much.
-    pub async fn seem_present(&self) -> Result<bool> {
+    pub async fn sample_exists(&self) -> Result<bool> {
         let context = &self.files.context;
-        let sound = Vec::from_iter(self.all.iter().filter(|pack| pack.is_sound()));
-        let random = sound.get(context.entropy.u64() as usize % sound.len().max(1));
-        for pack in [sound.first(), sound.last(), random].into_iter().flatten() {
+        let usable = Vec::from_iter(self.all.iter().filter(|pack| pack.is_usable()));
+        let random = usable.get(context.entropy.u64() as usize % usable.len().max(1));
+        for pack in [usable.first(), usable.last(), random]
+            .into_iter()
+            .flatten()
+        {
             if context
                 .target
                 .find(PACKS, &pack.name.to_string())
@@ -433,9 +448,9 @@ impl Packs {
         Ok(list)
     }
 
-    pub fn add(&mut self, Written { name, size, chunks }: Written) -> &mut Pack {
-        for (id, place) in places(self.all.len(), &chunks) {
-            self.index.insert(id, place);
+    pub fn add(&mut self, WrittenPack { name, size, chunks }: WrittenPack) -> &mut Pack {
+        for (id, location) in locations(self.all.len(), &chunks) {
+            self.index.insert(id, location);
         }
         self.all.push_mut(Pack {
             name,
@@ -447,32 +462,32 @@ impl Packs {
         })
     }
 
-    pub fn pack(&self, place: Place) -> &Pack {
-        &self.all[place.pack as usize]
+    pub fn pack(&self, location: ChunkLocation) -> &Pack {
+        &self.all[location.pack as usize]
     }
 
     /// Returns the newest copy of a chunk in a pack that is neither damaged nor marked for
     /// deletion, or else any copy.
-    pub fn find(&self, id: &ChunkId) -> Result<Option<Place>> {
+    pub fn find(&self, id: &ChunkId) -> Result<Option<ChunkLocation>> {
         Ok(self.best(&self.index.copies(id)?))
     }
 
     /// Returns the one of a chunk's copies that [`Self::find`] chooses.
-    pub fn best(&self, copies: &[Entry]) -> Option<Place> {
-        let places = copies.iter().map(|entry| entry.place);
-        places.max_by_key(|place| self.pack(*place).is_sound())
+    pub fn best(&self, copies: &[Entry]) -> Option<ChunkLocation> {
+        let locations = copies.iter().map(|entry| entry.location);
+        locations.max_by_key(|location| self.pack(*location).is_usable())
     }
 
-    pub fn has_sound(&self, id: &ChunkId) -> Result<bool> {
+    pub fn has_usable_copy(&self, id: &ChunkId) -> Result<bool> {
         let best = self.find(id)?;
-        Ok(best.is_some_and(|place| self.pack(place).is_sound()))
+        Ok(best.is_some_and(|location| self.pack(location).is_usable()))
     }
 
     /// Returns whether a restore would find a chunk. Reads the chunk only if all its packs are
     /// damaged or marked for deletion.
     pub async fn has(&self, id: &ChunkId) -> Result<bool> {
         self.note_use(id)?;
-        Ok(self.has_sound(id)? || self.read_any(id).await?.is_some())
+        Ok(self.has_usable_copy(id)? || self.read_any(id).await?.is_some())
     }
 
     /// Returns the chunks that can be read, in order. Chunks that lie close together in a pack
@@ -480,7 +495,7 @@ impl Packs {
     pub async fn read(&self, ids: &[ChunkId]) -> Result<Vec<(ChunkId, Bytes)>> {
         let mut known = Vec::new();
         for id in ids {
-            known.extend(self.find(id)?.map(|place| (*id, place)));
+            known.extend(self.find(id)?.map(|location| (*id, location)));
         }
         let mut chunks = Vec::new();
         for ((id, _), read) in known.iter().zip(self.read_at(&known).await?) {
@@ -497,10 +512,15 @@ impl Packs {
     /// Reads a chunk, trying each of its copies in turn.
     pub async fn read_any(&self, id: &ChunkId) -> Result<Option<Bytes>> {
         for entry in self.index.copies(id)?.into_iter().rev() {
-            if let Some(bytes) = self.read_at(&[(*id, entry.place)]).await?.pop().flatten() {
+            if let Some(bytes) = self
+                .read_at(&[(*id, entry.location)])
+                .await?
+                .pop()
+                .flatten()
+            {
                 return Ok(Some(bytes));
             }
-            self.suspect(entry.place.pack as usize);
+            self.suspect(entry.location.pack as usize);
         }
         Ok(None)
     }
@@ -509,19 +529,19 @@ impl Packs {
     async fn read_metadata(&self, id: &ChunkId) -> Result<Option<Bytes>> {
         self.note_use(id)?;
         if let Some(cache) = &self.files.cache
-            && let Some(place) = self.find(id)?
-            && u64::from(place.length + OVERHEAD) <= MAX_ENTRY_BYTES
+            && let Some(location) = self.find(id)?
+            && u64::from(location.length + RECORD_OVERHEAD) <= MAX_ENTRY_BYTES
         {
-            let path = self.pack(place).name.path(PACKS);
+            let path = self.pack(location).name.path(PACKS);
             let cipher = self.files.key.cipher(&path);
-            let start = u64::from(place.offset);
+            let start = u64::from(location.offset);
             let cached = cache.get(&path, start).unwrap_or_default();
-            if let Some(bytes) = cipher.open(CHUNK, place.offset, &cached) {
+            if let Some(bytes) = cipher.open(CHUNK, location.offset, &cached) {
                 return Ok(Some(bytes));
             }
-            let end = start + u64::from(place.length + OVERHEAD);
+            let end = start + u64::from(location.length + RECORD_OVERHEAD);
             let record = self.files.read(&path, start, end).await?;
-            if let Some(bytes) = cipher.open(CHUNK, place.offset, &record) {
+            if let Some(bytes) = cipher.open(CHUNK, location.offset, &record) {
                 cache.put(&path, start, &record);
                 return Ok(Some(bytes));
             }
@@ -535,29 +555,29 @@ impl Packs {
         let Some(chunks) = self.files.index(pack.name, pack.size).await? else {
             return Ok(false);
         };
-        let all: Vec<_> = places(nth, &chunks).collect();
-        for some in groups(&all, (PACK_BYTES, BATCH_CHUNKS), |(_, place)| {
-            place.length.into()
+        let all: Vec<_> = locations(nth, &chunks).collect();
+        for batch in groups(&all, (PACK_BYTES, BATCH_CHUNKS), |(_, location)| {
+            location.length.into()
         }) {
-            let read = some.iter().zip(self.read_at(some).await?);
+            let read = batch.iter().zip(self.read_at(batch).await?);
             let read = read.filter_map(|((id, _), bytes)| Some((*id, bytes?)));
-            if verified(read.collect()).await.len() < some.len() {
+            if verified(read.collect()).await.len() < batch.len() {
                 return Ok(false);
             }
         }
         Ok(true)
     }
 
-    async fn read_at(&self, mut rest: &[(ChunkId, Place)]) -> Result<Vec<Option<Bytes>>> {
-        let end = |place: Place| place.offset + place.length + OVERHEAD;
+    async fn read_at(&self, mut rest: &[(ChunkId, ChunkLocation)]) -> Result<Vec<Option<Bytes>>> {
+        let end = |location: ChunkLocation| location.offset + location.length + RECORD_OVERHEAD;
         let mut chunks = Vec::new();
         while let Some(&(_, first)) = rest.first() {
-            let follows = |pair: &&[(ChunkId, Place)]| {
+            let follows = |pair: &&[(ChunkId, ChunkLocation)]| {
                 let next = pair[1].1;
                 let gap = next.offset.checked_sub(end(pair[0].1));
                 next.pack == first.pack
-                    && gap.is_some_and(|gap| gap <= GAP_BYTES)
-                    && end(next) <= first.offset + SPAN_BYTES
+                    && gap.is_some_and(|gap| gap <= MAX_GAP_BYTES)
+                    && end(next) <= first.offset + MAX_READ_BYTES
             };
             let last = rest.windows(2).take_while(follows).count();
             let path = self.pack(first).name.path(PACKS);
@@ -566,10 +586,10 @@ impl Packs {
                 .read(&path, first.offset.into(), end(rest[last].1).into())
                 .await?;
             let cipher = self.files.key.cipher(&path);
-            chunks.extend(rest[..=last].iter().map(|(_, place)| {
-                let from = (place.offset - first.offset) as usize;
-                let record = span.get(from..(end(*place) - first.offset) as usize)?;
-                cipher.open(CHUNK, place.offset, record)
+            chunks.extend(rest[..=last].iter().map(|(_, location)| {
+                let from = (location.offset - first.offset) as usize;
+                let record = span.get(from..(end(*location) - first.offset) as usize)?;
+                cipher.open(CHUNK, location.offset, record)
             }));
             rest = &rest[last + 1..];
         }
@@ -596,15 +616,15 @@ impl recovery::Archive for Packs {
 }
 
 /// Returns the files of a folder, with their sizes.
-pub async fn list(context: &Context, folder: &str) -> Result<BTreeMap<Name, u64>> {
+pub async fn list(context: &Context, folder: &str) -> Result<BTreeMap<FileName, u64>> {
     let files = context.list(folder).await?.into_iter();
-    let own = |(path, size): (String, u64)| {
+    let parse_name = |(path, size): (String, u64)| {
         Some((
-            Name::of_path(&path).filter(|name| name.path(folder) == path)?,
+            FileName::of_path(&path).filter(|name| name.path(folder) == path)?,
             size,
         ))
     };
-    Ok(files.filter_map(own).collect())
+    Ok(files.filter_map(parse_name).collect())
 }
 
 /// Returns the chunks that match their ids.
@@ -618,8 +638,8 @@ pub async fn verified(mut chunks: Vec<(ChunkId, Bytes)>) -> Vec<(ChunkId, Bytes)
 }
 
 /// The limits of [`groups`] for a pack, and for a request.
-pub const PACK: (u64, usize) = (PACK_BYTES, MAX_PACK_CHUNKS);
-pub const BATCH: (u64, usize) = (BATCH_BYTES, BATCH_CHUNKS);
+pub const PACK_LIMITS: (u64, usize) = (PACK_BYTES, MAX_PACK_CHUNKS);
+pub const BATCH_LIMITS: (u64, usize) = (BATCH_BYTES, BATCH_CHUNKS);
 
 /// Splits items into groups within a limit of bytes and of items. A longer item is its own group.
 pub fn groups<T>(
@@ -638,13 +658,13 @@ pub fn groups<T>(
     })
 }
 
-fn places(pack: usize, chunks: &[Chunk]) -> impl Iterator<Item = (ChunkId, Place)> {
+fn locations(pack: usize, chunks: &[Chunk]) -> impl Iterator<Item = (ChunkId, ChunkLocation)> {
     chunks.iter().scan(0, move |next, &Chunk { id, length }| {
         let offset = *next;
-        *next += length + OVERHEAD;
+        *next += length + RECORD_OVERHEAD;
         Some((
             id,
-            Place {
+            ChunkLocation {
                 pack: pack as u32,
                 offset,
                 length,

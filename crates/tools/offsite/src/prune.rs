@@ -1,8 +1,7 @@
 //! Deletes expired restore points, and the packs that no remaining point needs.
 //!
-//! The *target*, the place that stores the backup, keeps its chunks in files called *packs*. Each
-//! point has *lists* of the chunks that it needs. Each decision is stored in the target as a
-//! *record*.
+//! The backup target keeps its chunks in files called *packs*. Each point has *lists* of the chunks
+//! that it needs. Each decision is stored in the target as a *record*.
 //!
 //! Each rule prevents a way in which backups get lost (ADR 175 and 178):
 //!
@@ -23,17 +22,18 @@ use domain::ChunkId;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 
-use crate::compaction::{self, Condition, Usage};
+use crate::compaction::{self, PackCondition, PackUsage};
 use crate::expiry::Expiry;
 use crate::format::{
-    CHECK_RECORDS, CheckRecord, MAX_NAMED_PACKS, Name, OVERHEAD, PACK_BYTES, PACKS, POINTS,
+    CHECK_RECORDS, CheckRecord, FileName, MAX_NAMED_PACKS, PACK_BYTES, PACKS, POINTS,
+    RECORD_OVERHEAD,
 };
-use crate::index::Place;
-use crate::packs::{BATCH, PACK, Packs, groups};
+use crate::index::ChunkLocation;
+use crate::packs::{BATCH_LIMITS, PACK_LIMITS, Packs, groups};
 use crate::repository::Repository;
 use crate::reserve;
-use crate::restore_test::{MAX_TESTS, mark_from_metadata};
-use crate::retention::Rules;
+use crate::restore_test::{MAX_RESTORE_TESTS, mark_from_metadata};
+use crate::retention::RetentionRules;
 use crate::schedule::MIN_DAILY_INTERVAL_MS;
 use crate::target::{Deletion, Lock, TargetFull};
 
@@ -44,7 +44,7 @@ const MAX_PASSES: usize = 100;
 
 /// The result of pruning.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Pruned {
+pub struct PruneReport {
     /// Number of points that have expired.
     pub points: usize,
     /// Bytes of the packs that were deleted.
@@ -86,12 +86,12 @@ struct Pruning<'a> {
     repository: &'a mut Repository,
     packs: Packs,
     urgency: Urgency,
-    rules: Rules,
-    pruned: Pruned,
+    rules: RetentionRules,
+    pruned: PruneReport,
 }
 
-/// Needed chunks, each with the place from which it is copied.
-type Moving = Vec<(Place, ChunkId)>;
+/// Each chunk comes with the location from which it is copied.
+type ChunksToCopy = Vec<(ChunkLocation, ChunkId)>;
 
 /// Prunes a target. `packs` is the index that the preceding, successful check has loaded.
 pub(crate) async fn prune(
@@ -99,7 +99,7 @@ pub(crate) async fn prune(
     packs: Packs,
     expiry: &Expiry,
     urgency: Urgency,
-) -> Result<Pruned> {
+) -> Result<PruneReport> {
     // Record the expiry before deleting anything. Otherwise a crash would leave deleted points that
     // look as if they had been lost.
     expiry.record(repository, &packs).await?;
@@ -108,13 +108,13 @@ pub(crate) async fn prune(
         packs,
         urgency,
         rules: expiry.rules,
-        pruned: Pruned {
+        pruned: PruneReport {
             points: expiry
-                .leaving()
+                .expiring_points()
                 .filter(|point| point.state.is_some())
                 .count(),
             backlog_days: expiry.backlog(),
-            ..Pruned::default()
+            ..PruneReport::default()
         },
     };
     pruning.delete_expired(expiry).await?;
@@ -155,7 +155,7 @@ impl Pruning<'_> {
         // deleting it is harmless: that write fails and is repeated.
         let next_point = repository.next_point_number();
         for (path, _) in repository.context.target.list(PACKS).await? {
-            let name = path.strip_suffix(".new").and_then(Name::of_path);
+            let name = path.strip_suffix(".new").and_then(FileName::of_path);
             if name.is_some_and(|name| name.number < next_point || self.is_urgent()) {
                 paths.push(path);
             }
@@ -163,7 +163,7 @@ impl Pruning<'_> {
         for (nth, path) in paths.iter().enumerate() {
             self.repository
                 .context
-                .say(format!("deleting expired files: {nth} of {}", paths.len()));
+                .show_progress(format!("deleting expired files: {nth} of {}", paths.len()));
             self.delete(path).await?;
         }
         Ok(())
@@ -218,7 +218,7 @@ impl Pruning<'_> {
         // The remaining points have lost a list, so their chunks must be read from their metadata.
         // The daily pruning does this only for a few points, because it must end within its day. A
         // manual pruning has no limit, since the operator has chosen to wait.
-        let is_affordable = self.rules.is_manual || points.len() <= MAX_TESTS;
+        let is_affordable = self.rules.is_manual || points.len() <= MAX_RESTORE_TESTS;
         if uncertainty.is_none()
             && !(is_affordable && mark_from_metadata(repository, &self.packs, &points).await?)
         {
@@ -246,35 +246,39 @@ impl Pruning<'_> {
             Urgency::Routine | Urgency::Full => MIN_DAILY_INTERVAL_MS,
         };
 
-        // Find each pack whose wait is over, and its *heirs*: the packs from which a restore would
+        // Find each pack whose wait is over, and the replacement packs from which a restore would
         // read its needed chunks.
         let packs = &mut self.packs;
         let mut due = BTreeMap::<usize, BTreeSet<usize>>::new();
         for (nth, pack) in packs.all.iter().enumerate() {
-            let is_over = pack
+            let has_waited = pack
                 .marked_ms
                 .is_some_and(|since| since.abs_diff(now_ms) >= wait_ms);
             // While chunks are lost, keep the packs without an index. They may hold those chunks,
             // and may become readable again.
-            if is_over && (pack.has_index || !has_losses) {
+            if has_waited && (pack.has_index || !has_losses) {
                 due.insert(nth, BTreeSet::new());
             }
         }
         packs.index.for_each_marked(|copies| {
             for copy in copies {
-                if let Some(heirs) = due.get_mut(&(copy.place.pack as usize)) {
-                    heirs.extend(packs.best(copies).map(|best| best.pack as usize));
+                if let Some(replacement_packs) = due.get_mut(&(copy.location.pack as usize)) {
+                    replacement_packs.extend(packs.best(copies).map(|best| best.pack as usize));
                 }
             }
         })?;
 
-        for &heir in BTreeSet::from_iter(due.values().flatten()) {
-            context.say("verifying rewritten packs");
-            if packs.all[heir].is_sound() {
-                packs.all[heir].is_damaged = !packs.is_intact(heir).await?;
+        for &replacement in BTreeSet::from_iter(due.values().flatten()) {
+            context.show_progress("verifying rewritten packs");
+            if packs.all[replacement].is_usable() {
+                packs.all[replacement].is_damaged = !packs.is_intact(replacement).await?;
             }
         }
-        due.retain(|_, heirs| heirs.iter().all(|heir| packs.all[*heir].is_sound()));
+        due.retain(|_, replacement_packs| {
+            replacement_packs
+                .iter()
+                .all(|replacement| packs.all[*replacement].is_usable())
+        });
 
         let usage = self.usage()?;
         for nth in due.into_keys() {
@@ -282,7 +286,7 @@ impl Pruning<'_> {
                 usage[nth].needed, 0,
                 "a pack with the best copy of a needed chunk must stay"
             );
-            context.say("deleting packs");
+            context.show_progress("deleting packs");
             let path = self.packs.all[nth].name.path(PACKS);
             let waited_ms = self.packs.all[nth]
                 .marked_ms
@@ -308,79 +312,89 @@ impl Pruning<'_> {
         Ok(())
     }
 
-    fn usage(&self) -> Result<Vec<Usage>> {
+    fn usage(&self) -> Result<Vec<PackUsage>> {
         let next_point = self.repository.next_point_number();
-        let mut usage = Vec::from_iter(self.packs.all.iter().map(|pack| Usage {
+        let mut usage = Vec::from_iter(self.packs.all.iter().map(|pack| PackUsage {
             size: pack.size,
             needed: 0,
             condition: match pack.marked_ms {
-                Some(_) => Condition::MarkedForDeletion,
-                None if pack.is_damaged => Condition::Damaged,
-                None if pack.name.number >= next_point => Condition::Pending,
-                None => Condition::Sound,
+                Some(_) => PackCondition::MarkedForDeletion,
+                None if pack.is_damaged => PackCondition::Damaged,
+                None if pack.name.number >= next_point => PackCondition::Pending,
+                None => PackCondition::Usable,
             },
         }));
         self.packs.index.for_each_marked(|copies| {
-            if let Some(place) = self.packs.best(copies) {
+            if let Some(location) = self.packs.best(copies) {
                 // Also count the chunk's encryption overhead and its entry in the pack's index.
                 // Otherwise a pack of tiny chunks would look like mostly garbage.
-                usage[place.pack as usize].needed += u64::from(place.length + 3 * OVERHEAD);
+                usage[location.pack as usize].needed +=
+                    u64::from(location.length + 3 * RECORD_OVERHEAD);
             }
         })?;
         Ok(usage)
     }
 
-    /// Returns the needed chunks of the first `count` of the `leaving` packs, and of as many
+    /// Returns the needed chunks of the first `count` of the `obsolete` packs, and of as many
     /// further packs as fit into memory. This takes a pass over the whole index.
-    fn needed_chunks(&self, leaving: &[usize], count: usize) -> Result<BTreeMap<usize, Moving>> {
+    fn needed_chunks(
+        &self,
+        obsolete: &[usize],
+        count: usize,
+    ) -> Result<BTreeMap<usize, ChunksToCopy>> {
         let limit = self.repository.context.chunks_in_memory() as u64;
         let chunks = |nth: &usize| self.packs.all[*nth].chunks as u64;
-        let mut fitting = groups(leaving, (limit, usize::MAX), chunks);
+        let mut fitting = groups(obsolete, (limit, usize::MAX), chunks);
         let count = count.max(fitting.next().map_or(0, <[usize]>::len));
-        let chosen = leaving[..count].iter();
-        let mut moving = BTreeMap::from_iter(chosen.map(|nth| (*nth, Moving::new())));
+        let chosen = obsolete[..count].iter();
+        let mut to_copy = BTreeMap::from_iter(chosen.map(|nth| (*nth, ChunksToCopy::new())));
         self.packs.index.for_each_marked(|copies| {
-            if let Some(place) = self.packs.best(copies)
-                && let Some(chunks) = moving.get_mut(&(place.pack as usize))
+            if let Some(location) = self.packs.best(copies)
+                && let Some(chunks) = to_copy.get_mut(&(location.pack as usize))
             {
-                chunks.push((place, copies[0].id));
+                chunks.push((location, copies[0].id));
             }
         })?;
-        Ok(moving)
+        Ok(to_copy)
     }
 
-    /// Copies the needed chunks out of the `leaving` packs, as far as there is space. Returns the
+    /// Copies the needed chunks out of the `obsolete` packs, as far as there is space. Returns the
     /// number of packs that are done, and the new packs.
-    async fn rewrite(&self, leaving: &[usize], usage: &[Usage]) -> Result<(usize, Vec<Name>)> {
+    async fn rewrite(
+        &self,
+        obsolete: &[usize],
+        usage: &[PackUsage],
+    ) -> Result<(usize, Vec<FileName>)> {
         let context = &self.repository.context;
         let mut written = Vec::new();
         // Set space aside first, so that the copies cannot use up the space for the record that
         // must follow them.
-        if leaving.is_empty()
-            || TargetFull::caught(reserve::fill_for_records(context).await)?.is_none()
+        if obsolete.is_empty()
+            || TargetFull::none_if_full(reserve::fill_for_records(context).await)?.is_none()
         {
             return Ok((0, written));
         }
 
-        let mut moving = BTreeMap::<usize, Moving>::new();
+        let mut to_copy = BTreeMap::<usize, ChunksToCopy>::new();
         let mut done = 0;
-        let mut at_once = leaving.len();
-        while let Some(group) = groups(&leaving[done..], (PACK_BYTES, at_once), |nth| {
+        let mut max_group_len = obsolete.len();
+        while let Some(group) = groups(&obsolete[done..], (PACK_BYTES, max_group_len), |nth| {
             usage[*nth].needed
         })
         .next()
         {
-            context.say(format!("rewriting packs: {done} of {}", leaving.len()));
-            if group.iter().any(|nth| !moving.contains_key(nth)) {
-                moving.clear();
-                moving = self.needed_chunks(&leaving[done..], group.len())?;
+            context.show_progress(format!("rewriting packs: {done} of {}", obsolete.len()));
+            if group.iter().any(|nth| !to_copy.contains_key(nth)) {
+                to_copy.clear();
+                to_copy = self.needed_chunks(&obsolete[done..], group.len())?;
             }
-            let mut chunks = Moving::from_iter(group.iter().flat_map(|nth| &moving[nth]).copied());
+            let mut chunks =
+                ChunksToCopy::from_iter(group.iter().flat_map(|nth| &to_copy[nth]).copied());
             chunks.sort_unstable();
-            if TargetFull::caught(self.copy(&chunks, &mut written).await)?.is_some() {
+            if TargetFull::none_if_full(self.copy(&chunks, &mut written).await)?.is_some() {
                 done += group.len();
             } else if group.len() > 1 {
-                at_once = group.len() / 2;
+                max_group_len = group.len() / 2;
             } else if !(self.is_urgent() && reserve::release_for_packs(context).await?) {
                 break;
             }
@@ -390,14 +404,18 @@ impl Pruning<'_> {
 
     /// Copies the readable ones of `chunks` into new packs, and appends the names of those packs to
     /// `written`.
-    async fn copy(&self, chunks: &[(Place, ChunkId)], written: &mut Vec<Name>) -> Result<()> {
+    async fn copy(
+        &self,
+        chunks: &[(ChunkLocation, ChunkId)],
+        written: &mut Vec<FileName>,
+    ) -> Result<()> {
         let number = self.repository.next_point_number();
-        for group in groups(chunks, PACK, |(place, _)| place.length.into()) {
-            let planned = Vec::from_iter(group.iter().map(|(place, id)| Chunk {
+        for group in groups(chunks, PACK_LIMITS, |(location, _)| location.length.into()) {
+            let planned = Vec::from_iter(group.iter().map(|(location, id)| Chunk {
                 id: *id,
-                length: place.length,
+                length: location.length,
             }));
-            let batches = stream::iter(groups(&planned, BATCH, |chunk| chunk.length.into()));
+            let batches = stream::iter(groups(&planned, BATCH_LIMITS, |chunk| chunk.length.into()));
             let batches = batches.then(async |batch| {
                 let ids = Vec::from_iter(batch.iter().map(|chunk| chunk.id));
                 self.packs.read(&ids).await
@@ -408,8 +426,12 @@ impl Pruning<'_> {
         Ok(())
     }
 
-    async fn mark_for_deletion(&mut self, leaving: &[usize], mut written: Vec<Name>) -> Result<()> {
-        let packs = leaving.iter().map(|nth| &self.packs.all[*nth]);
+    async fn mark_for_deletion(
+        &mut self,
+        obsolete: &[usize],
+        mut written: Vec<FileName>,
+    ) -> Result<()> {
+        let packs = obsolete.iter().map(|nth| &self.packs.all[*nth]);
         let packs = packs.filter(|pack| pack.marked_ms.is_none());
         self.pruned.marked_bytes += packs.clone().map(|pack| pack.size).sum::<u64>();
         let marked_for_deletion = Vec::from_iter(packs.map(|pack| pack.name));

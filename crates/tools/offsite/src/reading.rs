@@ -1,5 +1,4 @@
-//! Distinguishes a damaged file in a backup from an unreachable *target*, the place that stores the
-//! backup.
+//! Distinguishes a damaged file in a backup from an unreachable backup target.
 //!
 //! A single failed read proves nothing. An unmounted disk looks like an empty directory, a soft NFS
 //! mount reports a timeout like a bad sector, and an object store ends the connection both when it
@@ -16,13 +15,13 @@ use bytes::Bytes;
 
 use crate::context::Context;
 use crate::format::{CHECK_RECORDS, KEYS, POINTS};
-use crate::target::Unreadable;
+use crate::target::UnreadableFile;
 
 /// The pause before the last attempt to read a file that was thought to be intact.
-const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Number of files in each folder that are tried as proof that the target is reachable.
-const PROBES: usize = 2;
+const PROBED_FILES: usize = 2;
 
 impl Context {
     /// Reads a range of a file. Returns `None` if the file is missing, too short or damaged.
@@ -30,7 +29,7 @@ impl Context {
         if let Some(bytes) = self.read_without_pause(path, range.clone()).await? {
             return Ok(Some(bytes));
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_PAUSE).await;
         self.read_once(path, range).await
     }
 
@@ -63,14 +62,14 @@ impl Context {
         if self.can_read_any().await? {
             Ok(())
         } else {
-            Err(absent())
+            Err(unreachable_error())
         }
     }
 
     async fn read_once(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>> {
         let cause = match self.target.get(path, range).await {
-            Ok(None) => absent(),
-            Err(error) if error.is::<Unreadable>() => error,
+            Ok(None) => unreachable_error(),
+            Err(error) if error.is::<UnreadableFile>() => error,
             result => return result,
         };
         if self.can_read_any().await? {
@@ -82,7 +81,7 @@ impl Context {
 
     async fn can_read_any(&self) -> Result<bool> {
         for folder in [KEYS, CHECK_RECORDS, POINTS] {
-            for (path, _) in self.target.list(folder).await?.iter().take(PROBES) {
+            for (path, _) in self.target.list(folder).await?.iter().take(PROBED_FILES) {
                 if let Ok(Some(_)) = self.target.get(path, 0..1).await {
                     return Ok(true);
                 }
@@ -92,7 +91,7 @@ impl Context {
     }
 }
 
-fn absent() -> anyhow::Error {
+fn unreachable_error() -> anyhow::Error {
     let why = "no file of the target can be read at the moment; is it mounted?";
     AdminError::Unavailable(why.into()).into()
 }

@@ -1,4 +1,4 @@
-//! The restore points and check records in a *target*, the place that stores a backup.
+//! The restore points and check records in a backup target.
 //!
 //! A *check record* holds the result of a check or a decision to delete something. Chunks are
 //! stored in files called *packs*. Each point has *lists* of the chunks that it needs, and can
@@ -24,14 +24,15 @@ use crate::cache::Cache;
 use crate::calendar::Calendar;
 use crate::context::Context;
 use crate::format::{
-    CHECK_RECORDS, CheckRecord, DOCUMENT, MAX_RECORD_BYTES, Name, PACKS, POINTS, Point, listed_ids,
+    CHECK_RECORDS, CheckRecord, DOCUMENT, FileName, MAX_RECORD_BYTES, PACKS, POINTS, Point,
+    listed_ids,
 };
 use crate::keys::{self, TargetKey};
-use crate::numbers::Numbers;
-use crate::packs::{self, PackFiles, Packs, SMALL_READS};
+use crate::numbers::NumberSet;
+use crate::packs::{self, CONCURRENT_SMALL_READS, PackFiles, Packs};
 use crate::reserve;
 use crate::target::Lock;
-use crate::turns::Turns;
+use crate::turns::WriteTurns;
 
 /// Maximum wait for the lock of the target. A backup run holds the lock only while it writes one
 /// small file.
@@ -46,14 +47,14 @@ const MAX_EXPECTED_POINT: u64 = 1_000_000_000;
 const MAX_NAMED_GAPS: usize = 100;
 
 /// Number of restore points from which on a cache saves enough requests to be worth its files.
-const CACHED_FROM_POINTS: usize = 32;
+const MIN_POINTS_FOR_CACHE: usize = 32;
 
 /// Maximum size of the cache. It holds a month with one restore point a minute.
 const CACHE_BYTES: u64 = 1 << 30;
 
 /// A target counts as large from this many times [`Context::buffer_bytes`] on, which is usually 512
 /// MiB. The indexes of a smaller target take less than a second to read.
-const LARGE_BUFFERS: u64 = 32;
+const LARGE_TARGET_FACTOR: u64 = 32;
 
 /// An open target.
 pub struct Repository {
@@ -61,17 +62,17 @@ pub struct Repository {
     pub(crate) key: TargetKey,
     cache: Option<Arc<Cache>>,
     /// The points that have not expired. Their large field `backup` is left empty.
-    pub points: BTreeMap<Name, Point>,
+    pub points: BTreeMap<FileName, Point>,
     /// The forgotten points whose files still exist. Other points may continue their lists.
-    pub(crate) forgotten: BTreeMap<Name, Point>,
-    pub(crate) records: BTreeMap<Name, CheckRecord>,
+    pub(crate) forgotten: BTreeMap<FileName, Point>,
+    pub(crate) records: BTreeMap<FileName, CheckRecord>,
     /// All files of restore points and check records with their sizes, including damaged files.
-    pub(crate) point_files: BTreeMap<Name, u64>,
-    pub(crate) check_record_files: BTreeMap<Name, u64>,
+    pub(crate) point_files: BTreeMap<FileName, u64>,
+    pub(crate) check_record_files: BTreeMap<FileName, u64>,
     /// The number of the newest point, according to the store.
     expected_point: u64,
     /// A maintenance shares this with the backup runs beside it. Otherwise it has no effect.
-    pub(crate) turns: Arc<Turns>,
+    pub(crate) turns: Arc<WriteTurns>,
 }
 
 /// The file with this path cannot be read, although the target is reachable.
@@ -81,11 +82,11 @@ pub(crate) struct DamagedFile(String);
 
 /// The state of the chunks that a point and its bases list, from good to bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Listed {
-    Sound,
+pub(crate) enum ChunkListState {
+    Intact,
     /// Some chunks are only in packs that are damaged or marked for deletion, but can still be
     /// read.
-    Weak,
+    AtRisk,
     Lost,
     /// A list or a base is lost.
     Unknown,
@@ -93,7 +94,7 @@ pub(crate) enum Listed {
     UnknownAndLost,
 }
 
-impl Listed {
+impl ChunkListState {
     /// Returns whether all lists could be read.
     pub fn is_known(self) -> bool {
         self < Self::Unknown
@@ -126,7 +127,7 @@ impl Repository {
         let key = TargetKey::find(&context).await?.ok_or_else(empty)?;
         let mut opened = None;
         if let Some(dir) = cache
-            && context.list(POINTS).await?.len() >= CACHED_FROM_POINTS
+            && context.list(POINTS).await?.len() >= MIN_POINTS_FOR_CACHE
         {
             // Without the cache, the command only takes longer.
             opened = Cache::open(context.disk.clone(), dir, CACHE_BYTES)
@@ -141,7 +142,7 @@ impl Repository {
     }
 
     async fn load(context: Context, key: TargetKey, cache: Option<Arc<Cache>>) -> Result<Self> {
-        let mut this = Self {
+        let mut repository = Self {
             context,
             key,
             cache,
@@ -153,8 +154,8 @@ impl Repository {
             expected_point: 0,
             turns: Arc::default(),
         };
-        this.refresh().await?;
-        Ok(this)
+        repository.refresh().await?;
+        Ok(repository)
     }
 
     /// Returns a second view of the target, for which the keys and all points and records are read
@@ -194,11 +195,11 @@ impl Repository {
         new_points.retain(|name, _| {
             !self.point_files.contains_key(name) && !state.has_expired(name.number)
         });
-        let short = |point| Point {
+        let without_backup = |point| Point {
             backup: String::new(),
             ..point
         };
-        let points = self.read_all(POINTS, &new_points, short).await?;
+        let points = self.read_all(POINTS, &new_points, without_backup).await?;
         self.points.extend(points);
         self.point_files = point_files;
         self.hide_points();
@@ -238,7 +239,7 @@ impl Repository {
     }
 
     /// Returns whether the last check of a point has passed. `None` if it had none.
-    pub(crate) fn has_passed(&self, point: Name) -> Option<bool> {
+    pub(crate) fn has_passed(&self, point: FileName) -> Option<bool> {
         let last = self
             .records
             .values()
@@ -290,9 +291,9 @@ impl Repository {
     }
 
     /// Returns the numbers of the records that are damaged or missing.
-    pub(crate) fn lost_check_records(&self) -> Numbers {
-        let intact = Numbers::of(self.records.keys().map(|name| name.number));
-        Numbers::from_iter(
+    pub(crate) fn lost_check_records(&self) -> NumberSet {
+        let intact = NumberSet::of(self.records.keys().map(|name| name.number));
+        NumberSet::from_iter(
             intact
                 .gaps(self.next_check_record().first_check_record..self.next_check_record_number()),
         )
@@ -313,7 +314,7 @@ impl Repository {
     }
 
     /// Returns the files of the points that have neither expired nor been forgotten.
-    pub(crate) fn expected_point_files(&self) -> Vec<Name> {
+    pub(crate) fn expected_point_files(&self) -> Vec<FileName> {
         let state = self.next_check_record();
         let mut names = Vec::from_iter(self.point_files.keys().copied());
         names.retain(|name| !state.has_expired(name.number) && !state.forgotten.contains(name));
@@ -324,12 +325,12 @@ impl Repository {
     pub(crate) fn missing_points(&self) -> Vec<Range<u64>> {
         let state = self.next_check_record();
         let known = self.point_files.keys().chain(&state.forgotten);
-        let known = Numbers::of(known.map(|name| name.number)).with(state.expired.ranges());
+        let known = NumberSet::of(known.map(|name| name.number)).with(state.expired.ranges());
         known.gaps(state.first_point..self.next_point_number())
     }
 
     /// Returns the packs that are marked for deletion, each with the time of its mark.
-    pub(crate) fn marked_for_deletion(&self) -> BTreeMap<Name, u64> {
+    pub(crate) fn marked_for_deletion(&self) -> BTreeMap<FileName, u64> {
         let records = self.records.values();
         records
             .flat_map(|record| {
@@ -356,7 +357,8 @@ impl Repository {
             return Ok(None);
         }
         let packs = Packs::unindexed(self.pack_files(), &self.marked_for_deletion()).await?;
-        let is_large = packs.total_bytes() >= LARGE_BUFFERS * self.context.buffer_bytes as u64;
+        let is_large =
+            packs.total_bytes() >= LARGE_TARGET_FACTOR * self.context.buffer_bytes as u64;
         let is_unchanged = newest.packs_checksum == Some(packs.checksum());
         Ok((is_large && is_unchanged).then_some(packs))
     }
@@ -373,7 +375,7 @@ impl Repository {
         }
         let next = format!("{:010}-", self.next_point_number());
         let foreign = self.context.target.find(POINTS, &next).await?;
-        let has_foreign = foreign.iter().any(|path| Name::of_path(path).is_some());
+        let has_foreign = foreign.iter().any(|path| FileName::of_path(path).is_some());
         Ok(!has_foreign && self.has_same_check_records().await?)
     }
 
@@ -486,7 +488,7 @@ impl Repository {
         self.add_check_record(record).await
     }
 
-    pub(crate) async fn add_point(&mut self, mut point: Point) -> Result<Name> {
+    pub(crate) async fn add_point(&mut self, mut point: Point) -> Result<FileName> {
         let (name, size) = self.write(POINTS, self.next_point_number(), &point).await?;
         point.backup = String::new();
         self.point_files.insert(name, size);
@@ -495,28 +497,28 @@ impl Repository {
     }
 
     /// Reads all fields of a point.
-    pub(crate) async fn whole_point(&self, name: Name) -> Result<Point> {
+    pub(crate) async fn whole_point(&self, name: FileName) -> Result<Point> {
         let size = self.point_files.get(&name).copied().unwrap_or(0);
         let point = self.read::<Point>(&name.path(POINTS), size).await?;
         let point = point.ok_or_else(|| DamagedFile(name.path(POINTS)))?;
         ensure!(
             point.level <= LEVEL && point.backup().is_some(),
-            too_new(&name.path(POINTS))
+            newer_release_error(&name.path(POINTS))
         );
         Ok(point)
     }
 
     /// Returns a point, also if it is forgotten and only serves as a base.
-    fn any_point(&self, name: &Name) -> Option<&Point> {
+    fn any_point(&self, name: &FileName) -> Option<&Point> {
         self.points.get(name).or_else(|| self.forgotten.get(name))
     }
 
     /// Returns a point and its bases as far as they exist, oldest first.
-    pub(crate) fn chain(&self, newest: Name) -> Vec<Name> {
+    pub(crate) fn chain(&self, newest: FileName) -> Vec<FileName> {
         self.with_bases(&[newest]).into_keys().collect()
     }
 
-    pub(crate) fn with_bases(&self, names: &[Name]) -> BTreeMap<Name, &Point> {
+    pub(crate) fn with_bases(&self, names: &[FileName]) -> BTreeMap<FileName, &Point> {
         let mut points = BTreeMap::new();
         let mut pending = names.to_vec();
         while let Some(name) = pending.pop() {
@@ -533,18 +535,25 @@ impl Repository {
     pub(crate) async fn mark(
         &self,
         packs: &Packs,
-        names: &[Name],
-    ) -> Result<BTreeMap<Name, Listed>> {
+        names: &[FileName],
+    ) -> Result<BTreeMap<FileName, ChunkListState>> {
         packs.index.clear_marks();
         let points = self.with_bases(names);
-        let own = stream::iter(points.values()).map(|point| mark_lists(packs, point));
-        let mut own = own.buffered(SMALL_READS).zip(stream::iter(&points));
+        let own_states = stream::iter(points.values()).map(|point| mark_lists(packs, point));
+        let mut own_states = own_states
+            .buffered(CONCURRENT_SMALL_READS)
+            .zip(stream::iter(&points));
         let mut states = BTreeMap::new();
-        while let Some((state, (name, point))) = own.next().await {
-            let of_base = |base| states.get(&base).copied().unwrap_or(Listed::Unknown);
-            let inherited = point.base.map_or(Listed::Sound, of_base);
+        while let Some((state, (name, point))) = own_states.next().await {
+            let of_base = |base| {
+                states
+                    .get(&base)
+                    .copied()
+                    .unwrap_or(ChunkListState::Unknown)
+            };
+            let inherited = point.base.map_or(ChunkListState::Intact, of_base);
             states.insert(*name, inherited.and(state?));
-            self.context.say(format!(
+            self.context.show_progress(format!(
                 "reading lists: {} of {}",
                 states.len(),
                 points.len()
@@ -558,15 +567,15 @@ impl Repository {
         folder: &str,
         number: u64,
         value: &impl Serialize,
-    ) -> Result<(Name, u64)> {
-        let name = Name {
+    ) -> Result<(FileName, u64)> {
+        let name = FileName {
             number,
             random: self.context.entropy.u128(),
         };
         let path = name.path(folder);
         let file = self.key.cipher(&path).seal_document(value);
         let size = file.len() as u64;
-        let is_valid = size <= MAX_RECORD_BYTES && Name::of_path(&path).is_some();
+        let is_valid = size <= MAX_RECORD_BYTES && FileName::of_path(&path).is_some();
         ensure!(is_valid, "{path} would exceed the limits of the format");
         if folder == CHECK_RECORDS {
             reserve::put_record(&self.context, &path, file).await?;
@@ -594,22 +603,22 @@ impl Repository {
         // The content has passed authentication. So a parse error does not mean damage, but a newer
         // format.
         let parsed = json.map(|json| serde_json::from_slice(&json)).transpose();
-        Ok(parsed.map_err(|_| too_new(path))?)
+        Ok(parsed.map_err(|_| newer_release_error(path))?)
     }
 
     async fn read_all<T: DeserializeOwned>(
         &self,
         folder: &str,
-        files: &BTreeMap<Name, u64>,
+        files: &BTreeMap<FileName, u64>,
         keep: fn(T) -> T,
-    ) -> Result<BTreeMap<Name, T>> {
+    ) -> Result<BTreeMap<FileName, T>> {
         let reads = stream::iter(files.iter().enumerate()).map(async |(nth, (name, size))| {
             self.context
-                .say(format!("reading {folder}: {nth} of {}", files.len()));
+                .show_progress(format!("reading {folder}: {nth} of {}", files.len()));
             let read = self.read(&name.path(folder), *size).await?;
             anyhow::Ok(read.map(|value| (*name, keep(value))))
         });
-        let all: Vec<_> = reads.buffered(SMALL_READS).try_collect().await?;
+        let all: Vec<_> = reads.buffered(CONCURRENT_SMALL_READS).try_collect().await?;
         Ok(all.into_iter().flatten().collect())
     }
 }
@@ -620,28 +629,28 @@ pub(crate) fn forget_advice(id: &str) -> String {
 }
 
 /// Returns the error for a file or a point that this program is too old to read.
-pub(crate) fn too_new(path: &str) -> AdminError {
+pub(crate) fn newer_release_error(path: &str) -> AdminError {
     AdminError::Refused(format!(
         "{path} is intact, but comes from a newer release of kvfs: upgrade this program"
     ))
 }
 
-async fn mark_lists(packs: &Packs, point: &Point) -> Result<Listed> {
-    let mut state = Listed::Sound;
+async fn mark_lists(packs: &Packs, point: &Point) -> Result<ChunkListState> {
+    let mut state = ChunkListState::Intact;
     for text in &point.lists {
-        let own: ChunkId = text.parse()?;
-        let Some(list) = packs.read_list(&own).await? else {
-            state = state.and(Listed::Unknown);
+        let list_id: ChunkId = text.parse()?;
+        let Some(list) = packs.read_list(&list_id).await? else {
+            state = state.and(ChunkListState::Unknown);
             continue;
         };
-        for id in listed_ids(&list).chain([own]) {
+        for id in listed_ids(&list).chain([list_id]) {
             packs.index.mark(&id)?;
-            if !state.has_losses() && !packs.has_sound(&id)? {
+            if !state.has_losses() && !packs.has_usable_copy(&id)? {
                 let is_readable = packs.has(&id).await?;
                 state = state.and(if is_readable {
-                    Listed::Weak
+                    ChunkListState::AtRisk
                 } else {
-                    Listed::Lost
+                    ChunkListState::Lost
                 });
             }
         }

@@ -1,7 +1,6 @@
 //! Reads the metadata of a restore point, and makes a server's data directory from it.
 //!
-//! The point is in a *target*, the place that stores the backup, whose chunks are in files called
-//! *packs*.
+//! The point is in a backup target, whose chunks are in files called *packs*.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -22,15 +21,15 @@ use recovery::{Backups, Candidate, DataNode, Workspace, losses};
 use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
-use crate::format::{Name, PACKS};
+use crate::format::{FileName, PACKS};
 use crate::packs::{self, Packs, ReadFailure};
-use crate::repository::{DamagedFile, Listed, Repository};
+use crate::repository::{ChunkListState, DamagedFile, Repository};
 
 /// Maximum number of lost chunks and stripes for which the affected objects are looked up.
-const MAX_LOST: usize = 1 << 20;
+const MAX_LOST_UNITS: usize = 1 << 20;
 
 /// The metadata of a point, compared with the packs.
-pub(crate) struct Loaded {
+pub(crate) struct LoadedPoint {
     pub candidate: Candidate,
     /// Number of objects and versions that lack a chunk, and the names of the first few.
     pub lost: (u64, Vec<String>),
@@ -45,7 +44,7 @@ pub(crate) struct Loaded {
 
 /// The result of a restore.
 #[derive(Clone, Debug, Serialize)]
-pub struct Restored {
+pub struct OfflineRestoreReport {
     /// Number of objects.
     pub objects: u64,
     /// Bytes of their chunks, without copies and parity.
@@ -67,14 +66,14 @@ pub struct Restored {
 /// `force`, this replaces existing metadata, and accepts lost objects.
 pub async fn restore(
     repository: &Repository,
-    point: Name,
+    point: FileName,
     data_dir: &Path,
     force: bool,
-) -> Result<Restored> {
+) -> Result<OfflineRestoreReport> {
     let context = repository.context.clone();
     let settings = consensus::Settings::new(data_dir.join("meta"));
-    let is_in_place = inspect(repository, data_dir, force)?;
-    let Loaded {
+    let is_in_place = check_data_dir(repository, data_dir, force)?;
+    let LoadedPoint {
         mut candidate,
         lost,
         data_bytes,
@@ -93,18 +92,19 @@ pub async fn restore(
         is_in_place,
         keeps_disks: is_in_place,
     };
-    let how = consensus::Restore {
+    let params = consensus::RestoreParams {
         from: context.scratch.clone(),
         force,
         now_ms,
-        own: None,
+        own_address: None,
     };
     let write = move || {
         let tables = candidate.tables()?;
         let rows = meta::passes::row_count(&tables)?;
         let change = |summary: &Summary, tables: &mut dyn TablesMut| {
             let at = (summary.header.index(), now_ms);
-            let progress = |done| context.say(format!("giving up the old disks: {done} records"));
+            let progress =
+                |done| context.show_progress(format!("giving up the old disks: {done} records"));
             meta::offsite::prepare_data_restore(tables, at, facts, &progress)
                 .map_err(io::Error::other)?;
             if !is_in_place {
@@ -118,34 +118,35 @@ pub async fn restore(
                 "restored from the point of {time}: `kvfs backup fill` allows deletes again"
             ))
         };
-        let progress = |done| context.say(format!("writing the metadata: {done} of {rows} rows"));
+        let progress =
+            |done| context.show_progress(format!("writing the metadata: {done} of {rows} rows"));
         let backup = candidate.backup(time_ms)?;
         let done =
-            consensus::restore_rows(&settings, &context.disk, &how, backup, progress, change)?;
-        Ok(Restored {
+            consensus::restore_rows(&settings, &context.disk, &params, backup, progress, change)?;
+        Ok(OfflineRestoreReport {
             objects: tables.count(Table::Objects)?,
             bytes: data_bytes,
             space,
             lost_objects: lost.0,
             lost_names: lost.1,
             is_in_place,
-            kept: done.kept,
+            kept: done.old_files_dir,
         })
     };
     disk::run(&*repository.context.disk, move || Ok({ write }())).await?
 }
 
 /// Returns whether the target has no later restore point.
-pub(crate) fn is_newest(repository: &Repository, point: Name) -> bool {
+pub(crate) fn is_newest(repository: &Repository, point: FileName) -> bool {
     repository.points.keys().all(|other| *other <= point)
 }
 
 /// Reads the metadata of a restore point. Fails if objects are lost, unless `accepts_loss` is set.
 pub(crate) async fn load_restorable(
     repository: &Repository,
-    point: Name,
+    point: FileName,
     accepts_loss: bool,
-) -> Result<Loaded> {
+) -> Result<LoadedPoint> {
     let packs = repository.packs().await?;
     let error = match load(repository, &packs, point).await {
         Ok(loaded) if loaded.lost.0 == 0 => return Ok(loaded),
@@ -158,39 +159,40 @@ pub(crate) async fn load_restorable(
         .into(),
         Err(error) => error,
     };
-    Err(with_alternative(repository, &packs, point, error).await)
+    Err(suggest_other_point(repository, &packs, point, error).await)
 }
 
 /// Returns whether the directory belongs to a server of this store. Fails if the restore may not
 /// use the directory, and is called first so that no long work is wasted.
-fn inspect(repository: &Repository, data_dir: &Path, force: bool) -> Result<bool> {
+fn check_data_dir(repository: &Repository, data_dir: &Path, force: bool) -> Result<bool> {
     let files = &*repository.context.disk;
     let meta = data_dir.join("meta");
-    let shown = data_dir.display();
+    let dir_name = data_dir.display();
     let refuse = |why: String| Err(AdminError::Conflict(why).into());
     if files.exists(&meta)
         && let Err(error) = files.lock(&meta)
     {
         return refuse(format!(
-            "{shown} cannot be locked ({error}): stop its server first, or restore into the \
+            "{dir_name} cannot be locked ({error}): stop its server first, or restore into the \
              running server with `kvfs cluster recover --from`"
         ));
     }
     let identity = consensus::Identity::read(files, &meta).ok().flatten();
-    if identity.is_some_and(|own| format!("{:032x}", own.key.cluster) != repository.key.cluster_id)
-    {
+    if identity.is_some_and(|identity| {
+        format!("{:032x}", identity.key.cluster) != repository.key.cluster_id
+    }) {
         return refuse(format!(
-            "{shown} belongs to another store: use an empty data directory and empty disks"
+            "{dir_name} belongs to another store: use an empty data directory and empty disks"
         ));
     }
     let is_server = files.exists(&data_dir.join("server.toml"));
     if is_server && !force {
         return refuse(format!(
-            "{shown} belongs to a server: roll its store back with --force. For a drill or a \
+            "{dir_name} belongs to a server: roll its store back with --force. For a drill or a \
             restore on new machines, use an empty --data-dir and empty disks instead"
         ));
     }
-    disk::make_dir(files, data_dir).with_context(|| format!("making {shown}"))?;
+    disk::make_dir(files, data_dir).with_context(|| format!("making {dir_name}"))?;
     Ok(is_server)
 }
 
@@ -215,13 +217,14 @@ fn ensure_server_of_point(context: &Context, data_dir: &Path, tables: &dyn Table
     let bytes = disk::read(&*context.disk, &path).with_context(reading)?;
     let file: ServerFile =
         toml::from_str(&String::from_utf8_lossy(&bytes)).with_context(reading)?;
-    let own = BTreeSet::from_iter(file.disks.into_iter().filter_map(|disk| disk.incarnation));
-    let mut of_point = query::nodes(tables)?
+    let server_disks =
+        BTreeSet::from_iter(file.disks.into_iter().filter_map(|disk| disk.incarnation));
+    let mut point_disks = query::nodes(tables)?
         .into_iter()
         .filter_map(|(_, node)| node.incarnation);
     // If the server's files identify no disk, they prove nothing, and must not prevent a real
     // rollback.
-    if own.is_empty() || of_point.any(|disk| own.contains(&disk.to_string())) {
+    if server_disks.is_empty() || point_disks.any(|disk| server_disks.contains(&disk.to_string())) {
         return Ok(());
     }
     bail!(AdminError::Conflict(format!(
@@ -243,10 +246,10 @@ pub(crate) fn describe_loss((count, names): &(u64, Vec<String>)) -> String {
 ///
 /// The usual cause is a copy of a target that was made while backup runs were adding to it. Such a
 /// copy has the files of the newest restore points, but not their packs.
-pub(crate) async fn with_alternative(
+pub(crate) async fn suggest_other_point(
     repository: &Repository,
     packs: &Packs,
-    point: Name,
+    point: FileName,
     error: anyhow::Error,
 ) -> anyhow::Error {
     let problem = match (packs.take_failure(), error.downcast_ref()) {
@@ -272,15 +275,17 @@ pub(crate) async fn with_alternative(
     let Ok(states) = repository.mark(packs, &all).await else {
         return error;
     };
-    let is_whole = |name: &Name| {
+    let is_intact = |name: &FileName| {
         *name != point
-            && states.get(name).is_some_and(|state| *state < Listed::Lost)
+            && states
+                .get(name)
+                .is_some_and(|state| *state < ChunkListState::Lost)
             && repository.points[name].missing == 0
     };
 
     // Prefer an earlier point, because the operator may have chosen this point to go back to before
     // an attack.
-    let whole = || all.iter().copied().filter(is_whole);
+    let whole = || all.iter().copied().filter(is_intact);
     let earlier = whole().rfind(|name| *name < point);
     let advice = match earlier.or_else(|| whole().next()) {
         Some(name) => format!(
@@ -324,7 +329,7 @@ pub(crate) async fn ensure_present(packs: &Packs) -> Result<()> {
 pub(crate) async fn read_metadata(
     repository: &Repository,
     packs: &Packs,
-    name: Name,
+    name: FileName,
     scratch: &Path,
 ) -> Result<Candidate> {
     let context = &repository.context;
@@ -339,7 +344,7 @@ pub(crate) async fn read_metadata(
     let workspace = Workspace {
         disk: context.disk.clone(),
         dir: scratch,
-        progress: &Reading(context, AtomicU64::new(0)),
+        progress: &ReadProgress(context, AtomicU64::new(0)),
         buffer_bytes: context.buffer_bytes,
     };
     let backups = Backups::find(vec![DataNode::Archive(packs, backup)]).await?;
@@ -364,13 +369,17 @@ pub(crate) async fn read_metadata(
     let level = query::level(&read.candidate.tables()?)?;
     ensure!(
         level <= domain::level::LEVEL,
-        crate::repository::too_new(&name.id())
+        crate::repository::newer_release_error(&name.id())
     );
     Ok(read.candidate)
 }
 
 /// Reads the metadata of a point into temporary tables, and looks for each of its chunks.
-pub(crate) async fn load(repository: &Repository, packs: &Packs, name: Name) -> Result<Loaded> {
+pub(crate) async fn load(
+    repository: &Repository,
+    packs: &Packs,
+    name: FileName,
+) -> Result<LoadedPoint> {
     let context = &repository.context;
     let mut candidate = read_metadata(repository, packs, name, &context.scratch).await?;
     let tables = candidate.tables()?;
@@ -381,7 +390,7 @@ pub(crate) async fn load(repository: &Repository, packs: &Packs, name: Name) -> 
     let mut unmarked = 0;
     let mut done = 0;
     let mut next = Some(Vec::new());
-    while let Some(after) = next.filter(|_| lost.len() < MAX_LOST) {
+    while let Some(after) = next.filter(|_| lost.len() < MAX_LOST_UNITS) {
         let page = query::unit_page(&tables, Some(&after), 1024)?;
         for (at, row) in page.rows.iter().filter(|(_, row)| row.count > 0) {
             data_bytes += row.data_bytes();
@@ -395,13 +404,13 @@ pub(crate) async fn load(repository: &Repository, packs: &Packs, name: Name) -> 
             }
         }
         done += page.rows.len();
-        context.say(format!("looking for the chunks of {done} records"));
+        context.show_progress(format!("looking for the chunks of {done} records"));
         next = page.next;
         // Nothing above waits for the target, and the service's backup runs share this task.
         tokio::task::yield_now().await;
     }
     let lost = losses::objects_with(&tables, &lost).await?;
-    Ok(Loaded {
+    Ok(LoadedPoint {
         candidate,
         data_bytes,
         space,
@@ -410,12 +419,13 @@ pub(crate) async fn load(repository: &Repository, packs: &Packs, name: Name) -> 
     })
 }
 
-struct Reading<'a>(&'a Context, AtomicU64);
+struct ReadProgress<'a>(&'a Context, AtomicU64);
 
 #[async_trait]
-impl recovery::Progress for Reading<'_> {
+impl recovery::Progress for ReadProgress<'_> {
     async fn advance(&self, bytes: u64) {
         let done = self.1.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        self.0.say(format!("reading the metadata: {}", human(done)));
+        self.0
+            .show_progress(format!("reading the metadata: {}", human(done)));
     }
 }

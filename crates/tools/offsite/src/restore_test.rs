@@ -3,7 +3,7 @@
 use anyhow::Result;
 use api::AdminError;
 
-use crate::format::Name;
+use crate::format::FileName;
 use crate::packs::{Packs, ReadFailure};
 use crate::repository::{DamagedFile, Repository};
 use crate::restore::{describe_loss, load};
@@ -11,10 +11,9 @@ use crate::restore::{describe_loss, load};
 /// Maximum number of older restore points that a check or a daily pruning tests. The limit is
 /// needed because a test reads the whole metadata, and one damaged file can affect thousands of
 /// points if there is one a minute. With one point a day, the limit covers two weeks.
-pub const MAX_TESTS: usize = 16;
+pub const MAX_RESTORE_TESTS: usize = 16;
 
-/// The result of a restore test.
-pub enum Verdict {
+pub enum TestResult {
     /// The backup has all chunks of the point. `unmarked` counts those that the caller had not
     /// marked as needed in the index, for example because the point's chunk lists omit them.
     Passed { unmarked: u64 },
@@ -23,17 +22,17 @@ pub enum Verdict {
 }
 
 /// Tests a restore point. An error means that the test says nothing about the point.
-pub async fn test(repository: &Repository, packs: &Packs, point: Name) -> Result<Verdict> {
+pub async fn test(repository: &Repository, packs: &Packs, point: FileName) -> Result<TestResult> {
     let loaded = load(repository, packs, point).await;
     match (loaded, packs.take_failure()) {
         (_, Some(ReadFailure::Target(error))) => Err(error),
-        (Ok(loaded), _) if loaded.lost.0 > 0 => Ok(Verdict::Failed(describe_loss(&loaded.lost))),
-        (Ok(loaded), _) => Ok(Verdict::Passed {
+        (Ok(loaded), _) if loaded.lost.0 > 0 => Ok(TestResult::Failed(describe_loss(&loaded.lost))),
+        (Ok(loaded), _) => Ok(TestResult::Passed {
             unmarked: loaded.unmarked,
         }),
         (Err(error), _) if error.is::<AdminError>() => Err(error),
-        (Err(error), _) if error.is::<DamagedFile>() => Ok(Verdict::Failed(error.to_string())),
-        (Err(_), Some(ReadFailure::Missing(id))) => Ok(Verdict::Failed(format!(
+        (Err(error), _) if error.is::<DamagedFile>() => Ok(TestResult::Failed(error.to_string())),
+        (Err(_), Some(ReadFailure::Missing(id))) => Ok(TestResult::Failed(format!(
             "the metadata of the restore point cannot be read, because no pack file in the target \
              has an intact copy of chunk {id}"
         ))),
@@ -51,11 +50,11 @@ pub async fn test(repository: &Repository, packs: &Packs, point: Name) -> Result
 pub async fn test_if_possible(
     repository: &Repository,
     packs: &Packs,
-    point: Name,
-) -> Result<Option<Verdict>> {
+    point: FileName,
+) -> Result<Option<TestResult>> {
     match test(repository, packs, point).await {
         Err(error) if matches!(error.downcast_ref(), Some(AdminError::Refused(_))) => Ok(None),
-        verdict => verdict.map(Some),
+        test_result => test_result.map(Some),
     }
 }
 
@@ -64,13 +63,13 @@ pub async fn test_if_possible(
 pub async fn mark_from_metadata(
     repository: &Repository,
     packs: &Packs,
-    points: &[Name],
+    points: &[FileName],
 ) -> Result<bool> {
     for point in points {
         packs.set_marking(true);
-        let verdict = test_if_possible(repository, packs, *point).await;
+        let test_result = test_if_possible(repository, packs, *point).await;
         packs.set_marking(false);
-        if !matches!(verdict?, Some(Verdict::Passed { unmarked: 0 })) {
+        if !matches!(test_result?, Some(TestResult::Passed { unmarked: 0 })) {
             return Ok(false);
         }
     }

@@ -17,27 +17,27 @@ use bytes::Bytes;
 use domain::feed::sites::{RollbackChoice, RollbackRow};
 use domain::hold::HoldCause;
 
-use crate::source::Store;
+use crate::source::StoreClient;
 
 /// Number of attempts, and the pause between them. An election aborts the comparison of the disks,
 /// and together they outlast one.
-const ATTEMPTS: u32 = 5;
-const PAUSE: Duration = Duration::from_secs(2);
+const MAX_ATTEMPTS: u32 = 5;
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Resumes the rules, and releases the hold of a restore. It is safe to repeat.
 ///
-/// `say` gets the progress. Before anything is changed, `review` gets the number of files that will
-/// be deleted from the disks, and can stop the command with an error.
+/// `show_progress` gets the progress. Before anything is changed, `confirm_deletes` gets the number
+/// of files that will be deleted from the disks, and can stop the command with an error.
 pub async fn resume(
-    store: &Store,
+    store: &StoreClient,
     request: Resume,
-    say: &dyn Fn(String),
-    review: impl FnOnce(u64) -> Result<()>,
+    show_progress: &dyn Fn(String),
+    confirm_deletes: impl FnOnce(u64) -> Result<()>,
 ) -> Result<Resumed> {
-    ensure_possible(store, request).await?;
-    review(count_later_copies(store, say).await?)?;
+    check_preconditions(store, request).await?;
+    confirm_deletes(count_orphans(store, show_progress).await?)?;
 
     let body = Bytes::from(serde_json::to_vec(&request)?);
     let mut attempts = 1;
@@ -46,10 +46,12 @@ pub async fn resume(
             Ok(response) => {
                 return serde_json::from_slice(&response).context("reading the server's response");
             }
-            Err(error) if error.kind() == AdminErrorKind::Unavailable && attempts < ATTEMPTS => {
+            Err(error)
+                if error.kind() == AdminErrorKind::Unavailable && attempts < MAX_ATTEMPTS =>
+            {
                 attempts += 1;
-                tokio::time::sleep(PAUSE).await;
-                count_later_copies(store, say).await?;
+                tokio::time::sleep(RETRY_PAUSE).await;
+                count_orphans(store, show_progress).await?;
             }
             Err(AdminError::NotFound(_)) => bail!(AdminError::Conflict(
                 "`kvfs cluster resume` needs `kvfs server` 0.8 or later; for this store, use `kvfs \
@@ -62,7 +64,7 @@ pub async fn resume(
 }
 
 /// Returns the rollback that waits for the operator's choice, if there is one.
-pub async fn open_rollback(store: &Store) -> Result<Option<RollbackRow>> {
+pub async fn pending_rollback(store: &StoreClient) -> Result<Option<RollbackRow>> {
     match store.order(&Order::DescribeRollback).await {
         // Release 0.7 does not know this request, and always catches up with the other sites.
         Err(AdminError::Invalid(_)) => Ok(None),
@@ -72,7 +74,10 @@ pub async fn open_rollback(store: &Store) -> Result<Option<RollbackRow>> {
 
 /// Returns whether a choice would give up a rollback that was kept earlier, and that the other
 /// sites have not followed completely.
-pub async fn gives_up_rollback(store: &Store, choice: Option<RollbackChoice>) -> Result<bool> {
+pub async fn cancels_kept_rollback(
+    store: &StoreClient,
+    choice: Option<RollbackChoice>,
+) -> Result<bool> {
     if choice != Some(RollbackChoice::CatchUp) {
         return Ok(false);
     }
@@ -93,42 +98,42 @@ pub(crate) fn is_hold_of_restore(reason: &str) -> bool {
 
 /// Fails if the server would refuse the request whatever the disks have. The server checks the
 /// same, but only after the comparison of the disks, which can take hours.
-async fn ensure_possible(store: &Store, request: Resume) -> Result<()> {
+async fn check_preconditions(store: &StoreClient, request: Resume) -> Result<()> {
     let warnings = store.0.fetch(&STATUS).await?.warnings;
     let mut codes = warnings.iter().map(|warning| warning.code);
-    let unfinished = "the restore has not copied all data yet, so nothing was changed. Finish it \
-        first, with the command that `kvfs status` names";
+    let unfinished_message = "the restore has not copied all data yet, so nothing was changed. \
+        Finish it first, with the command that `kvfs status` names";
     ensure!(
         !codes.any(|code| code == WarningCode::DataRestoreNeeded),
-        AdminError::Conflict(unfinished.into())
+        AdminError::Conflict(unfinished_message.into())
     );
 
-    let rollback = open_rollback(store).await?;
+    let rollback = pending_rollback(store).await?;
     let needs_choice = rollback.is_some_and(|rollback| rollback.has_sites);
-    let undecided = "this store was rolled back, and has another site, so nothing was changed. To \
-        return the other site to the restore point too, pass --keep-rollback. To take its later \
-        changes instead, pass --catch-up";
+    let undecided_message = "this store was rolled back, and has another site, so nothing was \
+        changed. To return the other site to the restore point too, pass --keep-rollback. To take \
+        its later changes instead, pass --catch-up";
     ensure!(
         request.choice.is_some() || !needs_choice,
-        AdminError::Conflict(undecided.into())
+        AdminError::Conflict(undecided_message.into())
     );
     Ok(())
 }
 
 /// Lets the store compare its disks with its metadata if a restore holds its deletes. Returns the
 /// number of files that the metadata does not know.
-async fn count_later_copies(store: &Store, say: &dyn Fn(String)) -> Result<u64> {
+async fn count_orphans(store: &StoreClient, show_progress: &dyn Fn(String)) -> Result<u64> {
     let hold = store.0.fetch(&HOLD).await?.hold;
     if !hold.as_deref().is_some_and(is_hold_of_restore) {
         return Ok(0);
     }
     let mut report = store.0.fetch(&AUDIT_HOLD).await?;
     while report.state == InventoryCheckState::Running {
-        say(format!(
+        show_progress(format!(
             "comparing the disks: {} of {} chunks",
             report.chunks_done, report.chunks
         ));
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         report = store.0.fetch(&HOLD).await?;
     }
     Ok(report.copies_unknown)

@@ -22,13 +22,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use crate::calendar::{Calendar, Period};
-use crate::format::Name;
+use crate::format::FileName;
 use crate::selection::State;
 
 /// Maximum number of points with a daily check by which one automatic pruning advances the
 /// boundary. If the clock jumps ahead by years, all points look old. The operator then loses one
 /// extra day of history each day, instead of all history at once.
-const DAILY_STEPS: usize = 2;
+const MAX_BOUNDARY_STEPS: usize = 2;
 
 /// A reason to keep a restore point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -55,14 +55,14 @@ pub enum Reason {
 }
 
 /// The restore points that stay, with the reasons for each.
-pub type Kept = BTreeMap<Name, BTreeSet<Reason>>;
+pub type KeptPoints = BTreeMap<FileName, BTreeSet<Reason>>;
 
 /// What retention needs to know about a restore point. Lists of these are ordered by name.
 #[derive(Clone, Copy, Debug)]
-pub struct Facts {
-    pub name: Name,
+pub struct PointFacts {
+    pub name: FileName,
     pub time_ms: u64,
-    pub base: Option<Name>,
+    pub base: Option<FileName>,
     /// `None` for a forgotten point, which only stays as the base of other points.
     pub state: Option<State>,
     pub has_daily_check: bool,
@@ -70,7 +70,7 @@ pub struct Facts {
 
 /// A retention policy at one moment.
 #[derive(Clone, Copy, Debug)]
-pub struct Rules {
+pub struct RetentionRules {
     pub now_ms: u64,
     /// With `None`, nothing expires.
     pub keep_ms: Option<u64>,
@@ -81,17 +81,17 @@ pub struct Rules {
 
 /// Returns the number of the point that is the new retention boundary. `before` is the previous
 /// boundary.
-pub fn next_boundary(points: &[Facts], rules: &Rules, before: u64) -> u64 {
+pub fn next_boundary(points: &[PointFacts], rules: &RetentionRules, before: u64) -> u64 {
     let Some(keep_ms) = rules.keep_ms else {
         return before;
     };
     // A point only counts as old if all earlier points are old too. Otherwise a point that was
     // added while the clock was behind would make its recent predecessors expire. A point whose
     // time is in the future has no known age, and is skipped.
-    let dated = points
+    let with_known_age = points
         .iter()
         .filter(|point| point.time_ms <= rules.now_ms && point.name.number >= before);
-    let last_old = dated
+    let last_old = with_known_age
         .take_while(|point| rules.now_ms - point.time_ms >= keep_ms)
         .last();
     let old = before + 1..=last_old.map_or(0, |point| point.name.number);
@@ -104,7 +104,7 @@ pub fn next_boundary(points: &[Facts], rules: &Rules, before: u64) -> u64 {
     let steps = if rules.is_manual {
         usize::MAX
     } else {
-        DAILY_STEPS
+        MAX_BOUNDARY_STEPS
     };
     candidates
         .take(steps)
@@ -116,7 +116,7 @@ pub fn next_boundary(points: &[Facts], rules: &Rules, before: u64) -> u64 {
 ///
 /// A lower count may be a typing error, so it costs at most one point in each pruning. If the
 /// target has fewer periods than it may keep, the first step only goes down to their number.
-pub fn next_calendar(points: &[Facts], stored: Calendar, wanted: Calendar) -> Calendar {
+pub fn next_calendar(points: &[PointFacts], stored: Calendar, wanted: Calendar) -> Calendar {
     let lowest = |period: Period| {
         let listed = points.iter().filter(|point| point.state.is_some());
         let present = BTreeSet::from_iter(listed.map(|point| period.containing(point.time_ms)));
@@ -131,8 +131,8 @@ pub fn next_calendar(points: &[Facts], stored: Calendar, wanted: Calendar) -> Ca
 }
 
 /// Returns the daily, weekly and monthly points of a calendar.
-pub fn calendar_points(points: &[Facts], calendar: Calendar, now_ms: u64) -> Kept {
-    let mut kept = Kept::new();
+pub fn calendar_points(points: &[PointFacts], calendar: Calendar, now_ms: u64) -> KeptPoints {
+    let mut kept = KeptPoints::new();
     for (period, count) in calendar.periods() {
         let reason = match period {
             Period::Day => Reason::Daily,
@@ -147,9 +147,9 @@ pub fn calendar_points(points: &[Facts], calendar: Calendar, now_ms: u64) -> Kep
 }
 
 /// Returns the points that the policy keeps, without the bases that they depend on.
-pub fn choose(points: &[Facts], rules: &Rules, boundary: u64) -> Kept {
+pub fn choose(points: &[PointFacts], rules: &RetentionRules, boundary: u64) -> KeptPoints {
     let mut kept = calendar_points(points, rules.calendar, rules.now_ms);
-    let mut keep = |name: Name, reason| kept.entry(name).or_default().insert(reason);
+    let mut keep = |name: FileName, reason| kept.entry(name).or_default().insert(reason);
     for point in points.iter().filter(|point| point.state.is_some()) {
         let age_ms = rules.now_ms.checked_sub(point.time_ms);
         let reason = match (rules.keep_ms, point.name.number) {
@@ -178,19 +178,20 @@ pub fn choose(points: &[Facts], rules: &Rules, boundary: u64) -> Kept {
 /// calendar, it records only the lowest number that stays, as release 0.6 expects. All points above
 /// that number then stay too.
 pub fn with_dependencies(
-    points: &[Facts],
-    mut kept: Kept,
-    rules: &Rules,
+    points: &[PointFacts],
+    mut kept: KeptPoints,
+    rules: &RetentionRules,
     keeps_bases: bool,
-) -> Kept {
+) -> KeptPoints {
     let mut numbers = BTreeSet::from_iter(kept.keys().map(|name| name.number));
     let mut bases = BTreeSet::new();
     // A base has a lower number than the points that build on it, so one pass finds whole chains.
     for point in points.iter().rev() {
         let number = point.name.number;
         let lowest = if rules.calendar.is_empty() { 0 } else { number };
-        let is_tied = point.state.is_some() && numbers.range(lowest..=number).next().is_some();
-        if !is_tied && !bases.contains(&point.name) {
+        let expires_with_kept_point =
+            point.state.is_some() && numbers.range(lowest..=number).next().is_some();
+        if !expires_with_kept_point && !bases.contains(&point.name) {
             continue;
         }
         kept.entry(point.name)
@@ -208,27 +209,32 @@ pub fn with_dependencies(
 /// If the first point of a period is damaged, it stays beside the first undamaged point. The
 /// damaged point still holds most of its objects, so only the operator may give it up. Periods
 /// after `now_ms` keep their points without being counted, because the clock may be behind.
-fn representatives(points: &[Facts], period: Period, mut count: u32, now_ms: u64) -> Vec<Name> {
+fn representatives(
+    points: &[PointFacts],
+    period: Period,
+    mut count: u32,
+    now_ms: u64,
+) -> Vec<FileName> {
     // The first point of each period, and its first undamaged point.
-    let mut periods = BTreeMap::<u64, (Name, Option<Name>)>::new();
+    let mut periods = BTreeMap::<u64, (FileName, Option<FileName>)>::new();
     for point in points {
         let Some(state) = point.state else { continue };
-        let (_, whole) = periods
+        let (_, intact) = periods
             .entry(period.containing(point.time_ms))
             .or_insert((point.name, None));
-        if state.is_whole() {
-            whole.get_or_insert(point.name);
+        if state.is_intact() {
+            intact.get_or_insert(point.name);
         }
     }
 
     let mut names = Vec::new();
-    for (number, (first, whole)) in periods.into_iter().rev() {
+    for (number, (first, intact)) in periods.into_iter().rev() {
         if count == 0 {
             break;
         }
         names.push(first);
-        names.extend(whole);
-        if whole.is_some() && number <= period.containing(now_ms) {
+        names.extend(intact);
+        if intact.is_some() && number <= period.containing(now_ms) {
             count -= 1;
         }
     }
@@ -259,9 +265,9 @@ mod tests {
     /// Parses points such as `3 4+ 5?`. Each number is the day of a point, counted from 1970. The
     /// point has passed a daily check unless it is unchecked (`?`), failed (`!`) or forgotten
     /// (`x`). `+` makes the previous point its base.
-    fn points(text: &str) -> Vec<Facts> {
-        let name = |number| Name { number, random: 0 };
-        let point = |(word, number): (&str, u64)| Facts {
+    fn points(text: &str) -> Vec<PointFacts> {
+        let name = |number| FileName { number, random: 0 };
+        let point = |(word, number): (&str, u64)| PointFacts {
             name: name(number),
             time_ms: word
                 .trim_matches(['?', '!', 'x', '+'])
@@ -283,7 +289,7 @@ mod tests {
     /// Returns the days of the points that stay with `--keep 2d`.
     fn kept_days(text: &str, today: u64, counts: [u32; 3], is_manual: bool) -> String {
         let [daily, weekly, monthly] = counts;
-        let rules = Rules {
+        let rules = RetentionRules {
             now_ms: today * DAY_MS,
             keep_ms: Some(2 * DAY_MS),
             calendar: Calendar {

@@ -3,9 +3,8 @@
 //! is due. In a service, a long check or pruning continues over many steps, beside their backup
 //! runs (see [`crate::maintenance`]).
 //!
-//! The *target* is the place that stores the backup, and keeps its chunks in files called *packs*.
-//! Each restore point lists the chunks that it needs. It can continue the lists of the previous
-//! point, and such points form a *chain*.
+//! The backup target keeps its chunks in files called *packs*. Each restore point lists the chunks
+//! that it needs. It can continue the lists of the previous point, and such points form a *chain*.
 //!
 //! Everything that matters is in the target, so the process can be killed at any time. What the
 //! runner remembers only saves work.
@@ -23,19 +22,19 @@ use domain::plural::counted;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::backup_run::{BackupRun, NeedsIndex, Pulled, Settings};
+use crate::backup_run::{BackupRun, BackupRunReport, NeedsIndex, RunSettings};
 use crate::chain::Chain;
-use crate::check::{Checked, Depth};
+use crate::check::{CheckDepth, CheckReport};
 use crate::context::Context;
 use crate::expiry::Policy;
 use crate::format::CheckRecord;
-use crate::maintenance::{Maintained, Maintenance, Running, beside};
-use crate::prune::Pruned;
+use crate::maintenance::{Maintenance, MaintenanceReport, RunningMaintenance, run_alongside};
+use crate::prune::PruneReport;
 use crate::repository::Repository;
-use crate::schedule::{self, DueCheck, Ending};
-use crate::source::Store;
+use crate::schedule::{self, DueCheck, StepResult};
+use crate::source::StoreClient;
 use crate::target::TargetFull;
-use crate::turns::Turns;
+use crate::turns::WriteTurns;
 use crate::{identity, reserve};
 
 /// The settings of a backup.
@@ -58,9 +57,9 @@ pub struct Options {
 #[expect(missing_docs)]
 pub struct Outcome {
     #[serde(rename = "round")]
-    pub backup_run: Option<Pulled>,
-    pub check: Option<Checked>,
-    pub pruned: Option<Pruned>,
+    pub backup_run: Option<BackupRunReport>,
+    pub check: Option<CheckReport>,
+    pub pruned: Option<PruneReport>,
     /// Findings that have not stopped the step.
     pub warnings: Vec<String>,
 }
@@ -68,7 +67,7 @@ pub struct Outcome {
 /// A running backup.
 pub struct Runner {
     context: Context,
-    store: Store,
+    store: StoreClient,
     options: Options,
     /// `None` until a step has read the target, and after a step has failed.
     repository: Option<Repository>,
@@ -77,26 +76,26 @@ pub struct Runner {
     /// The store's revision just before the last complete restore point. Each change by a user
     /// alters the revision, so an equal revision means that there is nothing new to back up.
     revision: Option<(u64, u64)>,
-    checks: Checks,
+    checks: CheckHistory,
     /// The warning about a key file that belongs to another target.
-    other_target: Option<String>,
+    target_warning: Option<String>,
     /// The warning about counts of the policy that are lower than those of the target.
-    lower_counts: Option<String>,
-    ending: Ending,
+    retention_warning: Option<String>,
+    step_result: StepResult,
     /// The part of the pause that the last step has already spent on the maintenance.
     paused: Duration,
     /// The maintenance that continues in the next step. During a step, that step holds it.
-    running: Option<Running>,
-    stage: Stage,
-    turns: Arc<Turns>,
+    running: Option<RunningMaintenance>,
+    stage: MaintenanceStage,
+    turns: Arc<WriteTurns>,
 }
 
 /// The stage of the maintenance that runs beside the backup runs.
 #[derive(Clone, Copy)]
-enum Stage {
+enum MaintenanceStage {
     Idle,
     Running {
-        begun: Instant,
+        started_at: Instant,
         /// When the progress of its check was last stored.
         saved: Instant,
     },
@@ -106,7 +105,7 @@ enum Stage {
 
 /// The results of checks and prunings so far.
 #[derive(Default)]
-struct Checks {
+struct CheckHistory {
     last: Option<CheckRecord>,
     passed_ms: Option<u64>,
     /// Whether this process has noticed missing chunks or points since the last check. This causes
@@ -123,7 +122,7 @@ struct Checks {
 
 impl Runner {
     /// Returns a backup that has not contacted the store or the target yet.
-    pub fn new(context: Context, store: Store, options: Options) -> Self {
+    pub fn new(context: Context, store: StoreClient, options: Options) -> Self {
         Self {
             context,
             store,
@@ -131,60 +130,60 @@ impl Runner {
             repository: None,
             chain: None,
             revision: None,
-            checks: Checks::default(),
-            other_target: None,
-            lower_counts: None,
-            ending: Ending::Done(Duration::ZERO),
+            checks: CheckHistory::default(),
+            target_warning: None,
+            retention_warning: None,
+            step_result: StepResult::Done(Duration::ZERO),
             paused: Duration::ZERO,
             running: None,
-            stage: Stage::Idle,
+            stage: MaintenanceStage::Idle,
             turns: Arc::default(),
         }
     }
 
     /// Returns the time until the next step.
     pub fn pause(&self) -> Duration {
-        schedule::pause_after(self.ending, self.options.interval).saturating_sub(self.paused)
+        schedule::pause_after(self.step_result, self.options.interval).saturating_sub(self.paused)
     }
 
     /// Does what is due, and reports the result to the store. After an error, `outcome` still
     /// describes the work that was done before it.
     pub async fn step(&mut self, outcome: &mut Outcome) -> Result<()> {
-        let was_working = matches!(self.ending, Ending::Done(_));
+        let was_working = matches!(self.step_result, StepResult::Done(_));
         let mut running = self.running.take();
-        if running.is_none() && matches!(self.stage, Stage::Running { .. }) {
+        if running.is_none() && matches!(self.stage, MaintenanceStage::Running { .. }) {
             // The last step was cancelled, and has dropped the maintenance.
-            self.stage = Stage::Idle;
+            self.stage = MaintenanceStage::Idle;
         }
-        let mut done = beside(running.as_mut(), Box::pin(self.work(outcome))).await;
+        let mut done = run_alongside(running.as_mut(), Box::pin(self.work(outcome))).await;
         running = running.or(self.running.take());
-        self.ending = ending(&done, outcome);
+        self.step_result = step_result(&done, outcome);
         self.paused = Duration::ZERO;
 
         // Spend the pause on the maintenance. A short one thus ends in the step that has begun it.
         if let Some(maintenance) = &mut running {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let finished = maintenance.work_for(self.pause()).await;
-            if let Some((maintained, repository)) = finished {
+            if let Some((report, repository)) = finished {
                 running = None;
-                let ended = self.checks.finish(repository.as_ref(), maintained, outcome);
-                self.stage = Stage::Ended;
+                let ended = self.checks.finish(repository.as_ref(), report, outcome);
+                self.stage = MaintenanceStage::Ended;
                 self.repository = repository.filter(|_| ended.is_ok());
                 if let Some(repository) = &mut self.repository {
                     // A step writes records during its own turn, and must not wait for another.
                     repository.turns = Arc::default();
                     let stored = repository.next_check_record().calendar;
-                    self.lower_counts = self.options.policy.lower_counts_warning(stored);
+                    self.retention_warning = self.options.policy.lower_counts_warning(stored);
                 }
                 done = done.and(ended);
-                self.ending = ending(&done, outcome);
+                self.step_result = step_result(&done, outcome);
             }
-            self.paused = begun.elapsed();
+            self.paused = started_at.elapsed();
         }
-        outcome.warnings.extend(self.lower_counts.clone());
+        outcome.warnings.extend(self.retention_warning.clone());
 
         let report = self.report(done, was_working, outcome);
-        let reported = beside(running.as_mut(), Box::pin(report)).await;
+        let reported = run_alongside(running.as_mut(), Box::pin(report)).await;
         self.running = running;
         reported
     }
@@ -206,7 +205,7 @@ impl Runner {
         let passed_ms = self
             .checks
             .passed_ms
-            .filter(|_| self.other_target.is_none());
+            .filter(|_| self.target_warning.is_none());
         let report = Pull::Report {
             check_age_ms: passed_ms.map(|then_ms| now_ms.abs_diff(then_ms)),
             problem: self.problem(error, outcome),
@@ -219,10 +218,12 @@ impl Runner {
     /// Returns the problem that the operator must solve first, because the status shows only one.
     fn problem(&self, error: Option<&anyhow::Error>, outcome: &Outcome) -> Option<String> {
         if let Some(error) = error {
-            return Some(match (self.ending, &self.checks.prune_problem) {
+            return Some(match (self.step_result, &self.checks.prune_problem) {
                 // The usual advice for a full target is to shorten the retention. That does not
                 // help while pruning has a problem, so name that problem instead.
-                (Ending::TargetFull, Some(blocker)) => format!("the target is full, and {blocker}"),
+                (StepResult::TargetFull, Some(blocker)) => {
+                    format!("the target is full, and {blocker}")
+                }
                 _ => format!("{error:#}"),
             });
         }
@@ -239,8 +240,8 @@ impl Runner {
         // A failed check stops the pruning. Lesser damage does not, so it must not hide the warning
         // about points that are being deleted.
         let is_pruning = self.checks.failures == 0;
-        let lower_counts = self.lower_counts.clone().filter(|_| is_pruning);
-        let warning = self.other_target.clone().or(lower_counts);
+        let retention_warning = self.retention_warning.clone().filter(|_| is_pruning);
+        let warning = self.target_warning.clone().or(retention_warning);
         warning.or_else(|| self.checks.problem())
     }
 
@@ -256,9 +257,9 @@ impl Runner {
         if let Some(expected) = &expected {
             identity::ensure_same_key(&self.context, &info, expected)?;
         }
-        let remembered = self.take_if_current().await?;
-        let is_remembered = remembered.is_some();
-        let mut repository = match remembered {
+        let cached = self.take_if_current().await?;
+        let is_cached = cached.is_some();
+        let mut repository = match cached {
             Some(repository) => repository,
             None => identity::open_target(&self.context, &info, expected.is_some()).await?,
         };
@@ -266,17 +267,17 @@ impl Runner {
         self.checks.read(&repository);
 
         let record = expected.as_ref().and_then(|expected| expected.target);
-        let settings = Settings {
+        let settings = RunSettings {
             rate: self.options.rate,
             keep_ms: self.options.policy.keep_ms(),
             uses_reserve: false,
             target_id: identity::target_id(&repository, record),
             level: expected.map_or(0, |expected| expected.level),
         };
-        self.other_target = None;
+        self.target_warning = None;
         match record {
             Some(record) if record.id != settings.target_id => {
-                self.other_target = Some(identity::other_target_warning(&info.name));
+                self.target_warning = Some(identity::other_target_warning(&info.name));
             }
             Some(record) => self.checks.suspects_loss |= repository.expect_point(record.last_point),
             None => {}
@@ -299,8 +300,8 @@ impl Runner {
             self.checks.suspects_loss = false;
             let maintenance = Maintenance {
                 depth: match due {
-                    DueCheck::Daily => Depth::Daily(self.options.check_days),
-                    DueCheck::Extra => Depth::Index,
+                    DueCheck::Daily => CheckDepth::Daily(self.options.check_days),
+                    DueCheck::Extra => CheckDepth::Index,
                 },
                 policy: self.options.policy,
                 is_full,
@@ -310,13 +311,13 @@ impl Runner {
                 self.begin(maintenance, &repository);
             } else {
                 self.chain = None;
-                if is_remembered {
+                if is_cached {
                     // Read the points and records again. The cached ones would hide files that were
                     // damaged or deleted since.
                     repository = repository.open_again().await?;
                 }
-                let maintained = maintenance.run(&mut repository).await;
-                let ended = self.checks.finish(Some(&repository), maintained, outcome);
+                let report = maintenance.run(&mut repository).await;
+                let ended = self.checks.finish(Some(&repository), report, outcome);
                 if is_full && let Some(settings) = second_attempt(&repository, outcome, settings) {
                     added = self
                         .add_point_if_due(&mut repository, &info, settings, outcome)
@@ -326,7 +327,7 @@ impl Runner {
             }
         }
         let stored = repository.next_check_record().calendar;
-        self.lower_counts = self.options.policy.lower_counts_warning(stored);
+        self.retention_warning = self.options.policy.lower_counts_warning(stored);
         added?;
         self.repository = Some(repository);
         Ok(())
@@ -336,8 +337,8 @@ impl Runner {
         // New turns hold no progress of an earlier check.
         self.turns = Arc::default();
         self.running = Some(maintenance.begin(repository, self.turns.clone()));
-        self.stage = Stage::Running {
-            begun: Instant::now(),
+        self.stage = MaintenanceStage::Running {
+            started_at: Instant::now(),
             saved: Instant::now(),
         };
     }
@@ -346,10 +347,10 @@ impl Runner {
     /// check does not write this record itself, because each of its records makes the next backup
     /// run list the packs again.
     async fn save_progress(&mut self, repository: &mut Repository) -> Result<()> {
-        let Stage::Running { begun, saved } = &mut self.stage else {
+        let MaintenanceStage::Running { started_at, saved } = &mut self.stage else {
             return Ok(());
         };
-        if schedule::is_progress_due(saved.elapsed(), begun.elapsed())
+        if schedule::is_progress_due(saved.elapsed(), started_at.elapsed())
             && let Some(position) = self.turns.take_progress()
         {
             *saved = Instant::now();
@@ -366,8 +367,8 @@ impl Runner {
     async fn take_if_current(&mut self) -> Result<Option<Repository>> {
         let mut chain = self.chain.take();
         let stage = self.stage;
-        if matches!(stage, Stage::Ended) {
-            self.stage = Stage::Idle;
+        if matches!(stage, MaintenanceStage::Ended) {
+            self.stage = MaintenanceStage::Idle;
         }
         let Some(mut repository) = self.repository.take() else {
             return Ok(None);
@@ -375,9 +376,9 @@ impl Runner {
         // Read only the files that this process has added through its other view. Reading all
         // points again would delay the next point.
         let is_behind = match stage {
-            Stage::Idle => false,
-            Stage::Running { .. } => !repository.has_same_check_records().await?,
-            Stage::Ended => true,
+            MaintenanceStage::Idle => false,
+            MaintenanceStage::Running { .. } => !repository.has_same_check_records().await?,
+            MaintenanceStage::Ended => true,
         };
         if let Some(chain) = &mut chain {
             chain.is_stale |= is_behind;
@@ -389,7 +390,7 @@ impl Runner {
             return Ok(None);
         }
         if let Some(chain) = chain
-            && (chain.is_stale || chain.packs.seem_present().await?)
+            && (chain.is_stale || chain.packs.sample_exists().await?)
         {
             self.chain = Some(chain);
         }
@@ -400,7 +401,7 @@ impl Runner {
         &mut self,
         repository: &mut Repository,
         info: &StoreInfo,
-        settings: Settings,
+        settings: RunSettings,
         outcome: &mut Outcome,
     ) -> Result<()> {
         // A failed run marks chunks in the index that no stored list names, and the next point
@@ -427,23 +428,25 @@ impl Runner {
                 .values()
                 .next_back()
                 .map(|point| point.time_ms);
-            let pulled = loop {
+            let run_report = loop {
                 match self.run_backup(repository, &mut chain, settings).await {
                     Err(error) if error.is::<NeedsIndex>() => {
                         chain = Box::pin(Chain::read(repository, false)).await?;
                         self.checks.suspects_loss |= take(&mut chain.has_found_loss);
                     }
-                    pulled => break pulled?,
+                    run_report => break run_report?,
                 }
             };
-            self.revision = (pulled.missing == 0).then_some(info.revision);
-            chain.base = Some(pulled.point);
-            outcome.warnings = self.warnings(&pulled, previous_ms, settings);
-            outcome.backup_run = Some(pulled);
+            self.revision = (run_report.missing == 0).then_some(info.revision);
+            chain.base = Some(run_report.point);
+            outcome.warnings = self.warnings(&run_report, previous_ms, settings);
+            outcome.backup_run = Some(run_report);
 
             // Top up the space that is set aside for pruning, which grows with the target. If it
             // does not fit, the next run reports that.
-            TargetFull::caught(reserve::fill(&self.context, chain.packs.total_bytes()).await)?;
+            TargetFull::none_if_full(
+                reserve::fill(&self.context, chain.packs.total_bytes()).await,
+            )?;
         }
         self.chain = Some(chain);
         Ok(())
@@ -453,8 +456,8 @@ impl Runner {
         &self,
         repository: &mut Repository,
         chain: &mut Chain,
-        settings: Settings,
-    ) -> Result<Pulled> {
+        settings: RunSettings,
+    ) -> Result<BackupRunReport> {
         if settings.uses_reserve {
             reserve::release_for_packs(&self.context).await?;
             reserve::fill_for_records(&self.context).await?;
@@ -462,40 +465,43 @@ impl Runner {
             reserve::fill(&self.context, chain.packs.total_bytes()).await?;
         }
         let backup_run = BackupRun::new(&self.store, self.context.entropy.u64(), settings);
-        let pulled = backup_run
+        let run_report = backup_run
             .run(repository, &mut chain.packs, chain.base)
             .await;
 
         // The store keeps all chunks of this run from being deleted until the run ends. So end it
         // after a failure too, or the store could not delete its garbage.
-        let is_own_target = self.other_target.is_none();
+        let is_own_target = self.target_warning.is_none();
         let end = Pull::End {
             backup_run: backup_run.id,
-            is_complete: is_own_target && pulled.as_ref().is_ok_and(|pulled| pulled.missing == 0),
+            is_complete: is_own_target
+                && run_report
+                    .as_ref()
+                    .is_ok_and(|run_report| run_report.missing == 0),
         };
         let ended = self.store.pull::<()>(&end).await;
-        let pulled = pulled?;
+        let run_report = run_report?;
         ended?;
 
         if is_own_target && settings.level >= TARGET_RECORD_LEVEL {
             let record = TargetRecord {
                 id: settings.target_id,
-                last_point: pulled.point.number,
+                last_point: run_report.point.number,
                 interval_seconds: self.options.interval.map(|interval| interval.as_secs()),
             };
             self.store.pull::<()>(&Pull::RecordTarget(record)).await?;
         }
-        Ok(pulled)
+        Ok(run_report)
     }
 
     fn warnings(
         &self,
-        pulled: &Pulled,
+        run_report: &BackupRunReport,
         previous_ms: Option<u64>,
-        settings: Settings,
+        settings: RunSettings,
     ) -> Vec<String> {
-        let mut warnings = Vec::from_iter(self.other_target.clone());
-        if let Some(previous_ms) = previous_ms.filter(|time_ms| *time_ms > pulled.time_ms) {
+        let mut warnings = Vec::from_iter(self.target_warning.clone());
+        if let Some(previous_ms) = previous_ms.filter(|time_ms| *time_ms > run_report.time_ms) {
             warnings.push(format!(
                 "the time has gone backwards: the restore point before this one is dated {}. \
                  Check this machine's clock, and select these two points by their ids",
@@ -512,8 +518,8 @@ impl Runner {
 
     fn due_check(&self, repository: &Repository, outcome: &Outcome) -> Option<DueCheck> {
         let not_before = self.checks.not_before;
-        let is_resting = not_before.is_some_and(|time| Instant::now() < time);
-        if is_resting || matches!(self.stage, Stage::Running { .. }) {
+        let is_pausing = not_before.is_some_and(|time| Instant::now() < time);
+        if is_pausing || matches!(self.stage, MaintenanceStage::Running { .. }) {
             return None;
         }
         let current = repository.next_check_record();
@@ -522,10 +528,10 @@ impl Runner {
             // The last check is outdated if it found damage and a new point was added since,
             // because that backup run has fetched the lost chunks again. It is also outdated if it
             // found a problem and points have been removed since.
-            let has_hurt_points =
+            let has_damaged_points =
                 !last.failed.is_empty() || last.doubtful.iter().any(|numbers| !numbers.is_empty());
-            let is_repairable =
-                last.failure.is_some() || (has_hurt_points && !last.marked_for_deletion.is_empty());
+            let is_repairable = last.failure.is_some()
+                || (has_damaged_points && !last.marked_for_deletion.is_empty());
             let has_problem = last.failure.is_some() || last.problem.is_some();
             let has_fewer_points =
                 (&last.forgotten, &last.expired) != (&current.forgotten, &current.expired);
@@ -539,12 +545,12 @@ impl Runner {
     }
 }
 
-fn ending(done: &Result<()>, outcome: &Outcome) -> Ending {
+fn step_result(done: &Result<()>, outcome: &Outcome) -> StepResult {
     match (done, &outcome.backup_run) {
-        (Err(error), _) if error.is::<TargetFull>() => Ending::TargetFull,
-        (Err(_), _) => Ending::Failed,
-        (Ok(()), Some(backup_run)) => Ending::Done(backup_run.scanned_for),
-        (Ok(()), None) => Ending::Done(Duration::ZERO),
+        (Err(error), _) if error.is::<TargetFull>() => StepResult::TargetFull,
+        (Err(_), _) => StepResult::Failed,
+        (Ok(()), Some(backup_run)) => StepResult::Done(backup_run.scanned_for),
+        (Ok(()), None) => StepResult::Done(Duration::ZERO),
     }
 }
 
@@ -553,8 +559,8 @@ fn ending(done: &Result<()>, outcome: &Outcome) -> Ending {
 fn second_attempt(
     repository: &Repository,
     outcome: &Outcome,
-    settings: Settings,
-) -> Option<Settings> {
+    settings: RunSettings,
+) -> Option<RunSettings> {
     let pruned = outcome.pruned.as_ref()?;
     let newest = repository.points.values().next_back()?;
     let age_ms = repository
@@ -566,13 +572,13 @@ fn second_attempt(
     // since, a small new point is the only way to free space. So when nothing else can expire, the
     // new point may use the space that the target keeps in reserve for pruning.
     let uses_reserve = pruned.points == 0 && !pruned.is_uncertain && age_ms >= settings.keep_ms?;
-    (uses_reserve || pruned.deleted_bytes > 0).then_some(Settings {
+    (uses_reserve || pruned.deleted_bytes > 0).then_some(RunSettings {
         uses_reserve,
         ..settings
     })
 }
 
-impl Checks {
+impl CheckHistory {
     /// Loads the results of checks that are recorded in the target.
     fn read(&mut self, repository: &Repository) {
         let last = repository.last_check();
@@ -592,14 +598,14 @@ impl Checks {
     fn finish(
         &mut self,
         repository: Option<&Repository>,
-        maintained: Maintained,
+        report: MaintenanceReport,
         outcome: &mut Outcome,
     ) -> Result<()> {
-        let Maintained {
+        let MaintenanceReport {
             checked,
             took,
             pruned,
-        } = maintained;
+        } = report;
         if let Some(repository) = repository {
             self.read(repository);
         }
@@ -607,7 +613,7 @@ impl Checks {
             .as_ref()
             .is_ok_and(|checked| checked.failure.is_none());
         self.failures = if has_passed { 0 } else { self.failures + 1 };
-        self.not_before = Some(Instant::now() + schedule::rest_after_check(self.failures, took));
+        self.not_before = Some(Instant::now() + schedule::pause_after_check(self.failures, took));
         self.error = checked.as_ref().err().map(|error| format!("{error:#}"));
         outcome.check = Some(checked?);
 

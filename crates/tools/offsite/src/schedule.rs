@@ -20,7 +20,7 @@ const MIN_PAUSE: Duration = Duration::from_secs(60);
 
 /// The ratio of pause to work, so that scans of the store and failing checks take at most a tenth
 /// of the time.
-const REST: u32 = 9;
+const PAUSE_RATIO: u32 = 9;
 
 /// Maximum time from one complete chunk list to the next. The points in between only list new
 /// chunks.
@@ -32,11 +32,10 @@ const MAX_CATCH_UP_DAYS: u64 = 7;
 
 /// The longest time for which a daily check reads without storing its progress. Each time adds a
 /// file to the target.
-const MAX_UNSAVED: Duration = Duration::from_secs(15 * 60);
+const MAX_UNSAVED_PROGRESS: Duration = Duration::from_secs(15 * 60);
 
-/// How a step has ended.
 #[derive(Clone, Copy, Debug)]
-pub enum Ending {
+pub enum StepResult {
     /// The step has succeeded, and the store has scanned its records for this long.
     Done(Duration),
     TargetFull,
@@ -55,7 +54,7 @@ pub enum DueCheck {
 /// The packs whose contents a check reads. The random name of each pack gives it a position on a
 /// ring of 2³² positions, and each daily check continues where the last one has stopped.
 #[derive(Clone, Copy, Debug)]
-pub struct Slice {
+pub struct PackSlice {
     start: u32,
     length: u64,
 }
@@ -90,13 +89,13 @@ pub fn due_check(daily_age_ms: Option<u64>, is_outdated: bool) -> Option<DueChec
 }
 
 /// Returns the pause before the next check, after `failures` checks have failed in a row.
-pub fn rest_after_check(failures: u32, took: Duration) -> Duration {
+pub fn pause_after_check(failures: u32, took: Duration) -> Duration {
     match failures {
         0 => Duration::ZERO,
         // The first failure is usually damage, which the next backup run repairs. So check again
         // soon.
-        1 => took * REST,
-        _ => Duration::from_millis(HOUR_MS).max(took * REST),
+        1 => took * PAUSE_RATIO,
+        _ => Duration::from_millis(HOUR_MS).max(took * PAUSE_RATIO),
     }
 }
 
@@ -104,21 +103,24 @@ pub fn rest_after_check(failures: u32, took: Duration) -> Duration {
 /// `unsaved` is not stored. The intervals double, so that a service that is restarted every few
 /// minutes keeps about half of its work, and a long check adds few files.
 pub fn is_progress_due(unsaved: Duration, total: Duration) -> bool {
-    unsaved >= MAX_UNSAVED.min(total / 2)
+    unsaved >= MAX_UNSAVED_PROGRESS.min(total / 2)
 }
 
 /// Returns the pause until the next step.
-pub fn pause_after(ending: Ending, interval: Option<Duration>) -> Duration {
+pub fn pause_after(ending: StepResult, interval: Option<Duration>) -> Duration {
     match ending {
-        Ending::Done(scan) => interval.unwrap_or_default().max(MIN_PAUSE).max(scan * REST),
+        StepResult::Done(scan) => interval
+            .unwrap_or_default()
+            .max(MIN_PAUSE)
+            .max(scan * PAUSE_RATIO),
         // Pause for longer, because each attempt fetches whole packs before it learns that they do
         // not fit.
-        Ending::TargetFull => 10 * MIN_PAUSE,
-        Ending::Failed => MIN_PAUSE,
+        StepResult::TargetFull => 10 * MIN_PAUSE,
+        StepResult::Failed => MIN_PAUSE,
     }
 }
 
-impl Slice {
+impl PackSlice {
     pub const NONE: Self = Self {
         start: 0,
         length: 0,
@@ -228,11 +230,11 @@ mod tests {
         #[rustfmt::skip]
         let cases = [
             // ending                   interval    pause
-            (Ending::Done(seconds(1)),  None,       60),
-            (Ending::Done(seconds(20)), None,       180),
-            (Ending::Done(seconds(20)), Some(3600), 3600),
-            (Ending::Failed,            Some(3600), 60),
-            (Ending::TargetFull,        None,       600),
+            (StepResult::Done(seconds(1)),  None,       60),
+            (StepResult::Done(seconds(20)), None,       180),
+            (StepResult::Done(seconds(20)), Some(3600), 3600),
+            (StepResult::Failed,            Some(3600), 60),
+            (StepResult::TargetFull,        None,       600),
         ];
         for (ending, interval, pause) in cases {
             assert_eq!(
@@ -241,13 +243,13 @@ mod tests {
                 "{ending:?}"
             );
         }
-        let rests = [0, 1, 2].map(|failures| rest_after_check(failures, seconds(10)).as_secs());
+        let rests = [0, 1, 2].map(|failures| pause_after_check(failures, seconds(10)).as_secs());
         assert_eq!(rests, [0, 90, 3600]);
     }
 
     #[test]
     fn interrupted_check_keeps_the_end_of_its_slice() {
-        let slice = Slice {
+        let slice = PackSlice {
             start: u32::MAX - 9,
             length: 30,
         };
@@ -275,12 +277,12 @@ mod tests {
             let mut start = 3_000_000_000;
             for _ in 0..checks {
                 assert!(!unread.is_empty(), "every {days} days: too much was read");
-                let slice = Slice::next(start, days * DAY_MS, cycle);
+                let slice = PackSlice::next(start, days * DAY_MS, cycle);
                 unread.retain(|position| !slice.contains(*position));
                 start = slice.end();
             }
             assert!(unread.is_empty(), "every {days} days");
         }
-        assert!(!Slice::next(5, DAY_MS, 0).contains(5));
+        assert!(!PackSlice::next(5, DAY_MS, 0).contains(5));
     }
 }

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use api::AdminError;
 use serde::Serialize;
 
-use crate::format::{CheckRecord, Name};
+use crate::format::{CheckRecord, FileName};
 use crate::repository::Repository;
 
 /// A way to name a restore point.
@@ -24,7 +24,7 @@ pub enum Selector {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PointId {
     pub(crate) number: u64,
-    /// The first hex digits of [`Name::random`].
+    /// The first hex digits of [`FileName::random`].
     digits: String,
 }
 
@@ -50,7 +50,7 @@ impl FromStr for PointId {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let wrong = "expected the id of a restore point from `kvfs backup list`, such as p12-3fa9";
         let text = text.trim().to_ascii_lowercase();
-        let text = Name::of_path(&text).map_or(text, |name| format!("p{name}"));
+        let text = FileName::of_path(&text).map_or(text, |name| format!("p{name}"));
         let rest = text.strip_prefix('p').ok_or(wrong)?;
         let (number, digits) = rest.split_once('-').unwrap_or((rest, ""));
         let is_hex = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
@@ -63,7 +63,10 @@ impl FromStr for PointId {
 
 impl PointId {
     /// Returns the only one of these names that has this id.
-    pub(crate) fn find<'a>(&self, names: impl Iterator<Item = &'a Name>) -> Result<Option<Name>> {
+    pub(crate) fn find<'a>(
+        &self,
+        names: impl Iterator<Item = &'a FileName>,
+    ) -> Result<Option<FileName>> {
         let mut found = names.filter(|name| {
             name.number == self.number && format!("{:032x}", name.random).starts_with(&self.digits)
         });
@@ -78,7 +81,7 @@ impl PointId {
 
 impl State {
     /// Returns whether the point is not known or suspected to be damaged or incomplete.
-    pub fn is_whole(self) -> bool {
+    pub fn is_intact(self) -> bool {
         matches!(self, Self::Checked | Self::Complete)
     }
 }
@@ -97,7 +100,7 @@ impl From<State> for &str {
 
 impl Repository {
     /// Returns the restore point that `selector` names.
-    pub fn select(&self, selector: &Selector) -> Result<Name> {
+    pub fn select(&self, selector: &Selector) -> Result<FileName> {
         let (found, wanted) = match selector {
             Selector::Newest => (self.newest(), "that can be read"),
             Selector::Id(id) => (
@@ -121,12 +124,12 @@ impl Repository {
     }
 
     /// Returns what the recorded checks say about a restore point.
-    pub fn state(&self, name: Name) -> State {
+    pub fn state(&self, name: FileName) -> State {
         self.state_after(self.last_check(), name)
     }
 
     /// Returns the state of a restore point if `last` is the newest check.
-    pub(crate) fn state_after(&self, last: Option<&CheckRecord>, name: Name) -> State {
+    pub(crate) fn state_after(&self, last: Option<&CheckRecord>, name: FileName) -> State {
         if self.points[&name].missing > 0 {
             return State::Incomplete;
         }
@@ -162,7 +165,7 @@ impl Repository {
 
     /// Returns the point with the highest number, unless both the store's log and the clock say
     /// that another point is later. Two processes of release 0.6 could number points out of order.
-    fn newest(&self) -> Option<Name> {
+    fn newest(&self) -> Option<FileName> {
         let (highest, last) = self.points.last_key_value()?;
         let later = self.points.iter().filter(|(_, point)| {
             point.generation == last.generation
@@ -180,7 +183,7 @@ mod tests {
 
     #[test]
     fn id_names_exactly_one_point() {
-        let name = |number, digits: u128| Name {
+        let name = |number, digits: u128| FileName {
             number,
             random: digits << 112,
         };

@@ -14,24 +14,24 @@ use serde::de::DeserializeOwned;
 
 /// Number of attempts for a request of a long operation, and the pause between them. Together they
 /// outlast an election.
-const ATTEMPTS: u32 = 6;
-const PAUSE: Duration = Duration::from_secs(2);
+const MAX_ATTEMPTS: u32 = 6;
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// A client for the store. It authenticates with the token from a backup's key file, or with the
 /// admin token.
 #[derive(Clone)]
-pub struct Store(pub HttpAdmin);
+pub struct StoreClient(pub HttpAdmin);
 
-type Outcome<T> = Result<T, AdminError>;
+type AdminResult<T> = Result<T, AdminError>;
 
-impl Store {
+impl StoreClient {
     /// Sends a request of a backup run.
-    pub async fn pull<T: DeserializeOwned>(&self, request: &Pull) -> Outcome<T> {
+    pub async fn pull<T: DeserializeOwned>(&self, request: &Pull) -> AdminResult<T> {
         Ok(self.send(&PULL, offsite::encode(request, &[])).await?.0)
     }
 
     /// Sends a request of an operator.
-    pub async fn order<T: DeserializeOwned>(&self, order: &Order) -> Outcome<T> {
+    pub async fn order<T: DeserializeOwned>(&self, order: &Order) -> AdminResult<T> {
         Ok(self.send(&ORDER, offsite::encode(order, &[])).await?.0)
     }
 
@@ -41,7 +41,7 @@ impl Store {
         &self,
         route: &Route,
         message: Bytes,
-    ) -> Outcome<(T, Bytes)> {
+    ) -> AdminResult<(T, Bytes)> {
         with_retries(|| self.send(route, message.clone())).await
     }
 
@@ -50,13 +50,13 @@ impl Store {
     pub(crate) async fn fetch_with_retries<T: DeserializeOwned>(
         &self,
         endpoint: &Endpoint<Nothing, Nothing, T>,
-    ) -> Outcome<T> {
+    ) -> AdminResult<T> {
         with_retries(|| self.0.fetch(endpoint)).await
     }
 
     /// Asks the store what it expects of the backup's key and target. Returns `None` for a store of
     /// release 0.6, which does not know this request.
-    pub(crate) async fn expectations(&self) -> Outcome<Option<Expectations>> {
+    pub(crate) async fn expectations(&self) -> AdminResult<Option<Expectations>> {
         match self.pull(&Pull::Expectations).await {
             Err(AdminError::Invalid(_)) => Ok(None),
             response => response.map(Some),
@@ -67,7 +67,7 @@ impl Store {
         &self,
         route: &Route,
         message: Bytes,
-    ) -> Outcome<(T, Bytes)> {
+    ) -> AdminResult<(T, Bytes)> {
         match self.0.forward(route, "", message).await {
             // An unknown backup name has its own error code, so a plain `NotFound` means that the
             // store does not have this endpoint.
@@ -81,11 +81,11 @@ impl Store {
 }
 
 /// Repeats a request while the store is unavailable, for long enough to outlast an election.
-pub(crate) async fn with_retries<T, F: Future<Output = Outcome<T>>>(
+pub(crate) async fn with_retries<T, F: Future<Output = AdminResult<T>>>(
     attempt: impl Fn() -> F,
-) -> Outcome<T> {
+) -> AdminResult<T> {
     retry(attempt, |error, failures| match error {
-        AdminError::Unavailable(_) if failures.count < ATTEMPTS => Ok(PAUSE),
+        AdminError::Unavailable(_) if failures.count < MAX_ATTEMPTS => Ok(RETRY_PAUSE),
         error => Err(error),
     })
     .await

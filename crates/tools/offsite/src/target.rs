@@ -1,5 +1,4 @@
-//! The *target* of a backup, which is the place that stores it: anything that can put, get, list
-//! and delete files.
+//! A backup target, which is anything that can put, get, list and delete files.
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -14,17 +13,17 @@ use bytes::Bytes;
 
 /// The error number `EIO`, which a bad sector causes. The standard library has no `ErrorKind` for
 /// it.
-const BAD_SECTOR: Option<i32> = Some(5);
+const BAD_SECTOR_ERRNO: Option<i32> = Some(5);
 
 /// Files with paths of the form `FOLDER/NAME`.
 #[async_trait]
-pub trait Target: Send + Sync {
+pub trait BackupTarget: Send + Sync {
     /// Stores a file durably, whole or not at all. If space is lacking, the error contains a
     /// [`TargetFull`].
     async fn put(&self, path: &str, bytes: Bytes) -> Result<()>;
     /// Reads a range of a file. The range must not be empty. Returns `None` if the file is missing,
     /// too short or unreadable. An error that may concern only this file contains an
-    /// [`Unreadable`].
+    /// [`UnreadableFile`].
     async fn get(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>>;
     /// Returns the paths and the sizes of the files in a folder.
     async fn list(&self, folder: &str) -> Result<Vec<(String, u64)>>;
@@ -70,11 +69,11 @@ pub struct TargetFull(pub u64);
 /// The file with this path could not be read, perhaps because it is damaged.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("reading {0}")]
-pub struct Unreadable(pub String);
+pub struct UnreadableFile(pub String);
 
 impl TargetFull {
     /// Turns the error of a full target into `None`.
-    pub(crate) fn caught<T>(result: Result<T>) -> Result<Option<T>> {
+    pub(crate) fn none_if_full<T>(result: Result<T>) -> Result<Option<T>> {
         match result {
             Err(error) if error.is::<Self>() => Ok(None),
             result => result.map(Some),
@@ -92,19 +91,19 @@ pub struct Directory {
 impl Directory {
     async fn run<T: Send + 'static>(
         &self,
-        doing: &str,
+        action: &str,
         path: &str,
         job: impl FnOnce(&dyn Disk, &Path) -> io::Result<T> + Send + 'static,
     ) -> Result<T> {
         let files = self.disk.clone();
-        let whole = self.root.join(path);
-        let done = disk::run(&*self.disk, move || job(&*files, &whole)).await;
-        done.with_context(|| format!("{doing} {}", self.root.join(path).display()))
+        let full_path = self.root.join(path);
+        let done = disk::run(&*self.disk, move || job(&*files, &full_path)).await;
+        done.with_context(|| format!("{action} {}", self.root.join(path).display()))
     }
 }
 
 #[async_trait]
-impl Target for Directory {
+impl BackupTarget for Directory {
     async fn put(&self, path: &str, bytes: Bytes) -> Result<()> {
         let is_key = path.starts_with("keys/");
         let length = bytes.len() as u64;
@@ -144,7 +143,7 @@ impl Target for Directory {
                 files.open_read_only(path)?.read_at(out, range.start)
             }) {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(None),
-                Err(error) if error.raw_os_error() == BAD_SECTOR => Ok(None),
+                Err(error) if error.raw_os_error() == BAD_SECTOR_ERRNO => Ok(None),
                 read => unless_missing(read),
             }
         };

@@ -4,12 +4,12 @@ use api::sync::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Lets backup runs and the writes of check records take turns, and passes on a check's progress.
-pub struct Turns {
+pub struct WriteTurns {
     turn: Semaphore,
     read_until: Mutex<Option<u32>>,
 }
 
-impl Default for Turns {
+impl Default for WriteTurns {
     fn default() -> Self {
         Self {
             turn: Semaphore::new(1),
@@ -18,7 +18,7 @@ impl Default for Turns {
     }
 }
 
-impl Turns {
+impl WriteTurns {
     /// Waits for the caller's turn, which lasts until the result is dropped. A backup run refuses
     /// to add its point if a check record was written meanwhile, so the two must not overlap.
     pub async fn take(&self) -> SemaphorePermit<'_> {

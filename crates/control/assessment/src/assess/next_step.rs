@@ -155,7 +155,7 @@ fn of_warnings(status: &ClusterStatus, wanted: Option<Urgency>) -> Option<Next> 
         .map(Next::Given)
 }
 
-/// Returns the step that allows deletes again, after a recovery, a restore or a rollback.
+/// Returns the step that allows deletes again, after a recovery, a restore or a regression.
 fn end_of_hold(status: &ClusterStatus) -> Option<Next> {
     match HoldCause::parse(status.hold_deletes.as_ref()?) {
         HoldCause::BackupRestore => Some(Next::ReleaseHold),

@@ -22,7 +22,7 @@ use openraft::errors::{ClientWriteError, RaftError};
 use crate::error::ProposeError;
 use crate::group::Group;
 use crate::raft::metrics;
-use crate::raft::rollback::RollbackCause;
+use crate::raft::regression::RegressionCause;
 use crate::raft::running::spawn_uncancellable;
 use crate::raft::transport;
 use crate::types::{Node, TypeConfig};
@@ -67,9 +67,11 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
-    /// Returns why the member must be replaced, if a rollback has excluded it from the group.
-    pub fn rollback_cause(&self) -> Option<RollbackCause> {
-        self.rolled_back.as_deref().map(RollbackCause::parse_stored)
+    /// Returns why the member must be replaced, if a regression has excluded it from the group.
+    pub fn regression_cause(&self) -> Option<RegressionCause> {
+        self.rolled_back
+            .as_deref()
+            .map(RegressionCause::parse_stored)
     }
 }
 
@@ -116,9 +118,9 @@ impl Group {
                 free_bytes: self.inner.comparison.state_of(*id).0,
                 differs: self.inner.comparison.state_of(*id).1,
                 rolled_back: if *id == now.id {
-                    self.inner.rolled_back.why()
+                    self.inner.regression.why()
                 } else {
-                    self.inner.followers.rolled_back(*id)
+                    self.inner.followers.regression_reason(*id)
                 },
             };
 

@@ -17,8 +17,8 @@ impl Group {
     pub(crate) async fn respond_to(&self, from: u64, request: MemberRequest) -> PeerResponse {
         let is_checked = request.is_checked();
         match self.respond_unless_stopped(from, request).await {
-            PeerResponse::RolledBack(why) if is_checked && self.is_only_voter() => {
-                PeerResponse::OnlyVoterRolledBack(why)
+            PeerResponse::Regressed(why) if is_checked && self.is_only_voter() => {
+                PeerResponse::OnlyVoterRegressed(why)
             }
             response => response,
         }
@@ -28,10 +28,10 @@ impl Group {
         if let Some(why) = self.inner.failure.get() {
             return PeerResponse::Refused(format!("storage failed here: {why}"));
         }
-        if let Some(why) = self.inner.rolled_back.why() {
-            return PeerResponse::RolledBack(why);
+        if let Some(why) = self.inner.regression.why() {
+            return PeerResponse::Regressed(why);
         }
-        if self.inner.rolled_back.is_withdrawing() {
+        if self.inner.regression.is_withdrawing() {
             return PeerResponse::Refused("this coordinator is leaving the group".into());
         }
         if self.hangs() {
@@ -104,11 +104,11 @@ impl Group {
                     Err(error) => refused(&error),
                 }
             }
-            MemberRequest::RolledBack(had) => {
+            MemberRequest::Regressed(had) => {
                 let inner = &self.inner;
-                let reply = inner.rolled_back.told(had, inner.log.as_ref()).await;
+                let reply = inner.regression.on_notice(had, inner.log.as_ref()).await;
                 raft.runtime_config()
-                    .elect(inner.rolled_back.why().is_none());
+                    .elect(inner.regression.why().is_none());
                 reply
             }
             MemberRequest::Report { agreed } => {

@@ -33,7 +33,7 @@ use crate::raft::leadership::{Leadership, Ticks, follow};
 use crate::raft::machine::{Applying, Machine, Raft};
 use crate::raft::network::Network;
 use crate::raft::peer::Peer;
-use crate::raft::rollback::{Followers, RolledBack};
+use crate::raft::regression::{Followers, RegressionMarker};
 use crate::raft::running::stop_on_failure;
 use crate::raft::stall::StallCheck;
 use crate::raft::transfer::{Receiver, Sender};
@@ -87,8 +87,9 @@ impl Group {
             me: node,
         };
 
-        let rolled_back = blocking(|| RolledBack::read(disk.clone(), clock.clone(), &settings.dir));
-        let config = opening::config(&settings, rolled_back.why().is_none())?;
+        let regression =
+            blocking(|| RegressionMarker::read(disk.clone(), clock.clone(), &settings.dir));
+        let config = opening::config(&settings, regression.why().is_none())?;
         let first_own_index = log.bounds().last.map_or(0, |last| last.index + 1);
         let raft = Raft::new(node, Arc::new(config), network, log_store, machine).await;
         let raft = raft.map_err(ConsensusError::raft("starting"))?;
@@ -118,7 +119,7 @@ impl Group {
             hangs: Arc::new(watch::Sender::new(false)),
             requests_fail_at: Arc::new(Mutex::new(tokio::time::Instant::now())),
             file_sizes: watch::Sender::default(),
-            rolled_back,
+            regression,
             followers,
             proposals,
             taking_in: tokio::sync::Mutex::default(),

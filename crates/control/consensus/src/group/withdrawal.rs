@@ -30,7 +30,7 @@ use openraft::ReadPolicy;
 use crate::group::{Group, Inner};
 use crate::log::Log;
 use crate::raft::peer::Peer;
-use crate::raft::rollback::Followers;
+use crate::raft::regression::Followers;
 use crate::raft::running::spawn_uncancellable;
 use crate::raft::shared_history;
 use crate::record::{Fingerprint, Members, Presence, StoredVote, Voters};
@@ -259,7 +259,7 @@ impl Group {
     /// Withdraws this member from the group. The others have its history up to the index `shared`.
     pub(super) async fn withdraw(&self, shared: Option<u64>) -> PeerResponse {
         // Acknowledge nothing from here on, so that the tables have every acknowledged change.
-        self.inner.rolled_back.stop_acknowledging();
+        self.inner.regression.stop_acknowledging();
         self.step_down().await;
 
         let has_changes = if self.is_only_voter() {
@@ -271,12 +271,12 @@ impl Group {
         } else {
             shared < Some(self.inner.store.applied().index())
         };
-        let rolled_back = &self.inner.rolled_back;
+        let regression = &self.inner.regression;
         if has_changes {
             let store = &self.inner.store;
-            rolled_back.save_changes(store, self.is_only_voter()).await
+            regression.save_changes(store, self.is_only_voter()).await
         } else {
-            rolled_back.diverged().await
+            regression.withdraw_as_diverged().await
         }
     }
 

@@ -6,7 +6,7 @@
 //! prevent this, and only `a` can notice it. Each leader has all committed entries (Raft, §5.4),
 //! and terms never decrease along a log. So `a` compares the leader's entries with the last entry
 //! that it has applied itself. If no log could contain both, entries were lost. `a` then saves its
-//! tables, and withdraws from the group (see [`rollback`](super::rollback)).
+//! tables, and withdraws from the group (see [`rollback`](super::regression)).
 //!
 //! **By contents.** Ids are not enough if the member that was set back leads. It can resume its
 //! term from a snapshot of its memory, or win the same term again, and give the same ids to other

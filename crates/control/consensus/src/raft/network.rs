@@ -17,7 +17,7 @@ use crate::log::Log;
 use crate::raft::divergence;
 use crate::raft::machine::{Snapshot, SnapshotSource};
 use crate::raft::peer::Peer;
-use crate::raft::rollback::{Asked, Followers};
+use crate::raft::regression::{Followers, SentAppend};
 use crate::raft::slow_syncs;
 use crate::raft::transfer::{self, Sender};
 use crate::raft::transport::{Transport, Unreachable};
@@ -193,9 +193,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let append = Append::of(request);
         let sent = append.previous..=append.last();
-        let asked = Asked::of(&append);
+        let asked = SentAppend::of(&append);
         // Note now what the member has acknowledged so far. A delayed response may lack entries
-        // that were acknowledged after this request, and that must not look like a rollback.
+        // that were acknowledged after this request, and that must not look like a regression.
         let before = self
             .peer
             .followers
@@ -206,14 +206,16 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         if let Some(had) = before.filter(|_| asked.contradicts(&appended, before)) {
             let told = self
                 .peer
-                .send_request(MemberRequest::RolledBack(had), option.hard_ttl())
+                .send_request(MemberRequest::Regressed(had), option.hard_ttl())
                 .await
                 .map_err(unreachable)?;
             return Err(unreachable(self.peer.confused(&told)));
         }
 
         let upto = asked.acknowledged(&appended);
-        self.peer.followers.note(self.peer.id, asked.ballot(), upto);
+        self.peer
+            .followers
+            .note_response(self.peer.id, asked.ballot(), upto);
         appended.to_raft(sent).ok_or_else(|| {
             let response = PeerResponse::Append { appended, level };
             unreachable(self.peer.confused(&response))

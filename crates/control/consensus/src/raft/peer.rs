@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::raft::compat;
-use crate::raft::rollback::Followers;
+use crate::raft::regression::Followers;
 use crate::raft::transport::{self, Transport, Unreachable};
 use crate::wire::{self, ClusterKey, MemberRequest, Message, PeerResponse};
 
@@ -95,13 +95,13 @@ impl Peer {
         }
     }
 
-    /// Records and fails if the member responds that it was rolled back.
+    /// Records and fails if the member responds that it has regressed.
     fn check_rollback(&self, response: PeerResponse) -> Result<PeerResponse, Unreachable> {
-        if matches!(response, PeerResponse::OnlyVoterRolledBack(_)) {
+        if matches!(response, PeerResponse::OnlyVoterRegressed(_)) {
             self.followers.note_only_voter(self.id);
         }
-        if let PeerResponse::RolledBack(why) | PeerResponse::OnlyVoterRolledBack(why) = response {
-            self.followers.lost(self.id, why.clone());
+        if let PeerResponse::Regressed(why) | PeerResponse::OnlyVoterRegressed(why) = response {
+            self.followers.note_regression(self.id, why.clone());
             return Err(Unreachable {
                 to: self.address.clone(),
                 why,

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use crate::log::Log;
 use crate::raft::machine::Raft;
-use crate::raft::rollback::{Asked, Followers};
+use crate::raft::regression::{Followers, SentAppend};
 use crate::wire::{Append, Appended};
 
 /// Maximum timeout for sending entries. They can wait for two syncs on the follower, and a sync
@@ -47,7 +47,7 @@ pub(crate) struct Follower<'a> {
 impl Follower<'_> {
     /// Gives a request to openraft, and returns the response.
     pub(crate) async fn append(&self, append: Append) -> Result<Appended, String> {
-        let (asked, is_heartbeat) = (Asked::of(&append), append.is_empty());
+        let (asked, is_heartbeat) = (SentAppend::of(&append), append.is_empty());
         let (ballot, previous) = (append.ballot, append.previous);
         let last = append.last();
         let request = append.into_raft().map_err(|error| error.to_string())?;
@@ -69,7 +69,7 @@ impl Follower<'_> {
 
         let appended = Appended::of(&response.map_err(|error| error.to_string())?, last);
         let upto = asked.acknowledged(&appended);
-        self.followers.note(self.me, ballot, upto);
+        self.followers.note_response(self.me, ballot, upto);
         Ok(appended)
     }
 }

@@ -27,8 +27,8 @@ pub struct Merge {
 }
 
 enum Stage {
-    Filling(Box<Installer>, KeyFilter),
-    Filled(Box<ReplayedTables>),
+    LoadingBackup(Box<Installer>, KeyFilter),
+    ReplayingLog(Box<ReplayedTables>),
 }
 
 impl Merge {
@@ -43,7 +43,7 @@ impl Merge {
         let installer = Installer::begin_at(path.clone(), cache_bytes, disk.clone(), failure)?;
         let filter = KeyFilter::new(MAX_FILTER_BYTES.min(buffer_bytes / 16));
         Ok(Self {
-            stage: Some(Stage::Filling(Box::new(installer), filter)),
+            stage: Some(Stage::LoadingBackup(Box::new(installer), filter)),
             path,
             buffer_bytes,
             disk,
@@ -53,7 +53,7 @@ impl Merge {
     /// Takes the next bytes of the full backup.
     pub fn push(&mut self, bytes: &[u8]) -> io::Result<()> {
         match &mut self.stage {
-            Some(Stage::Filling(installer, filter)) => {
+            Some(Stage::LoadingBackup(installer, filter)) => {
                 let pushed = installer.push_observed(bytes, |block| {
                     for (key, _) in block.rows() {
                         filter.add(block.table, key);
@@ -68,9 +68,11 @@ impl Merge {
     /// Applies the next log entries. The full backup must be complete by now. Entries that the
     /// tables already contain are skipped.
     pub fn apply(&mut self, entries: Vec<LoggedEntry>) -> io::Result<()> {
-        let tables = self.filled()?;
-        let reached = tables.index();
-        let new = entries.into_iter().filter(|entry| entry.index > reached);
+        let tables = self.loaded_tables()?;
+        let applied_index = tables.index();
+        let new = entries
+            .into_iter()
+            .filter(|entry| entry.index > applied_index);
         // Entries without commands, including membership changes, become blank entries. A restore
         // replaces the membership anyway.
         let new = new.map(
@@ -93,20 +95,20 @@ impl Merge {
 
     /// Returns the rows, which can be read until this is dropped.
     pub fn rows(&mut self) -> io::Result<Snapshot> {
-        let tables = self.filled()?;
+        let tables = self.loaded_tables()?;
         // After a long replay, the first call takes seconds.
         api::workers::blocking(|| tables.rows())
     }
 
-    fn filled(&mut self) -> io::Result<&mut ReplayedTables> {
-        let is_filling = |stage: &mut Stage| matches!(stage, Stage::Filling(..));
-        if let Some(Stage::Filling(installer, filter)) = self.stage.take_if(is_filling) {
+    fn loaded_tables(&mut self) -> io::Result<&mut ReplayedTables> {
+        let is_loading = |stage: &mut Stage| matches!(stage, Stage::LoadingBackup(..));
+        if let Some(Stage::LoadingBackup(installer, filter)) = self.stage.take_if(is_loading) {
             let spare = installer.into_spare()?;
             let tables = ReplayedTables::new(spare, filter, self.buffer_bytes);
-            self.stage = Some(Stage::Filled(Box::new(tables)));
+            self.stage = Some(Stage::ReplayingLog(Box::new(tables)));
         }
         match &mut self.stage {
-            Some(Stage::Filled(tables)) => Ok(tables),
+            Some(Stage::ReplayingLog(tables)) => Ok(tables),
             _ => Err(io::Error::other("the full backup is incomplete")),
         }
     }

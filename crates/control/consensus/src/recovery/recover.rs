@@ -31,7 +31,9 @@ use crate::identity::Identity;
 use crate::legacy::old_log;
 use crate::log::{self, Log, salvage};
 use crate::record::damaged;
-use crate::recovery::restore::{Restore, RestoreError, Restored, restore, temporary_backup};
+use crate::recovery::restore::{
+    RestoreError, RestoreParams, RestoreReport, restore, temporary_backup,
+};
 use crate::settings::Settings;
 use crate::snapshot::{Summary, Writer};
 use crate::tables::{FILE, Store};
@@ -39,58 +41,59 @@ use crate::tables::{FILE, Store};
 /// Log payload that is applied in one transaction.
 const REPLAY_BYTES: usize = 8 << 20;
 
-/// Makes the member in the directory of `settings` the only member of a new generation. `own` is
-/// the member's address, or `None` for a coordinator without a group. The old files are moved to a
-/// subdirectory.
+/// Makes the member in the directory of `settings` the only member of a new generation.
+/// `own_address` is the member's address, or `None` for a coordinator without a group. The old
+/// files are moved to a subdirectory.
 ///
 /// `reason` creates the text that tells operators why deletes are on hold. Blocks, and must be
 /// called inside a tokio runtime. Can be repeated after an error.
 pub fn recover(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
-    own: Option<&str>,
+    own_address: Option<&str>,
     now_ms: u64,
     reason: impl FnOnce(&Summary) -> String,
-) -> Result<Restored, RestoreError> {
+) -> Result<RestoreReport, RestoreError> {
     let dir = &settings.dir;
     let failure = Failure::new(dir, disk.clone());
     failure.check_marker()?;
-    let storage = |doing: &str| ConsensusError::storage(format!("{doing} {}", dir.display()));
-    let from = temporary_backup(dir);
+    let storage_error =
+        |action: &str| ConsensusError::storage(format!("{action} {}", dir.display()));
+    let backup_path = temporary_backup(dir);
     // Skip writing the temporary backup if an earlier call was interrupted while restoring it. That
     // backup is then complete, and the survivor's files may already have been moved away.
     if refuse_unfinished(dir, disk.as_ref()).is_ok() {
-        let written = survivor(settings, disk, &failure, &from, now_ms, own);
+        let written = back_up_survivor(settings, disk, &failure, &backup_path, now_ms, own_address);
         failure.check_poisoned()?;
-        written.map_err(storage("reading the survivor in"))?;
+        written.map_err(storage_error("reading the survivor in"))?;
     }
 
-    let how = Restore {
-        from: from.clone(),
+    let params = RestoreParams {
+        from: backup_path.clone(),
         force: true,
         now_ms,
-        own: own.map(Into::into),
+        own_address: own_address.map(Into::into),
     };
 
-    let restored = restore(settings, disk, &how, reason)?;
-    disk.remove(&from)
-        .map_err(storage("clearing up after recovering"))?;
+    let restored = restore(settings, disk, &params, reason)?;
+    disk.remove(&backup_path)
+        .map_err(storage_error("clearing up after recovering"))?;
     Ok(restored)
 }
 
 /// Applies all entries of the survivor's log, and writes the tables as a backup to the file
-/// `stream`.
-fn survivor(
+/// `backup_path`.
+fn back_up_survivor(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     failure: &Failure,
-    stream: &Path,
+    backup_path: &Path,
     now_ms: u64,
-    own: Option<&str>,
+    own_address: Option<&str>,
 ) -> io::Result<()> {
     let is_member = Identity::read(disk.as_ref(), &settings.dir)?.is_some();
     let has_tables = disk.list(&settings.dir)?.iter().any(|name| name == FILE);
-    let problem = match (is_member, own) {
+    let problem = match (is_member, own_address) {
         (true, None) => {
             Some("it is a member of a group: specify with --self-url how others reach it")
         }
@@ -106,13 +109,13 @@ fn survivor(
     }
     let (lock, log, store) = match open(settings, disk, failure) {
         Err(error) if error.kind() == io::ErrorKind::InvalidData && failure.get().is_none() => {
-            let store = salvaged(settings, disk, failure)?.ok_or(error)?;
-            return write(&store, disk.as_ref(), stream, now_ms);
+            let store = open_with_damaged_log(settings, disk, failure)?.ok_or(error)?;
+            return write_backup(&store, disk.as_ref(), backup_path, now_ms);
         }
         opened => opened?,
     };
-    let written =
-        replay(log.as_ref(), &store).and_then(|()| write(&store, disk.as_ref(), stream, now_ms));
+    let written = replay(log.as_ref(), &store)
+        .and_then(|()| write_backup(&store, disk.as_ref(), backup_path, now_ms));
     log.close();
     store.close();
     drop(lock);
@@ -121,7 +124,7 @@ fn survivor(
 
 /// Opens the tables beside a damaged log, and applies the entries that can still be read. Returns
 /// `None` if the directory cannot be opened for another reason than its log.
-fn salvaged(
+fn open_with_damaged_log(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     failure: &Failure,
@@ -138,11 +141,11 @@ fn salvaged(
     }
 
     let store = Store::open(dir, None, cache_bytes, disk.as_ref(), failure.clone())?;
-    let (entries, seen) = salvage::entries_after(disk, &log_dir, store.applied().index())?;
+    let (entries, highest_index) = salvage::entries_after(disk, &log_dir, store.applied().index())?;
     store.apply(&entries)?;
     let last = store.applied().index();
-    if seen > last {
-        let lost = seen - last;
+    if highest_index > last {
+        let lost = highest_index - last;
         tracing::warn!("the log is damaged after entry {last}: at least {lost} entries are lost");
     }
     store.checkpoint()?;
@@ -165,7 +168,7 @@ fn replay(log: &Log, store: &Store) -> io::Result<()> {
     store.checkpoint().map(drop)
 }
 
-fn write(store: &Store, disk: &dyn Disk, path: &Path, now_ms: u64) -> io::Result<()> {
+fn write_backup(store: &Store, disk: &dyn Disk, path: &Path, now_ms: u64) -> io::Result<()> {
     if let Err(error) = disk.remove(path)
         && error.kind() != io::ErrorKind::NotFound
     {

@@ -14,7 +14,7 @@ use crate::tables::change_log::{Head, Line};
 use crate::tables::{FILE, Store};
 
 /// Number of bytes that a replay reads at once.
-const PIECE_BYTES: usize = 1 << 20;
+const READ_BYTES: usize = 1 << 20;
 
 /// Maximum length of a line. An entry has up to 4 MiB, and JSON needs up to four characters for
 /// each byte.
@@ -47,8 +47,8 @@ pub fn replay(
     let failure = Failure::new(scratch, disk.clone());
     if let Some(backup) = from {
         let mut installer = Installer::begin(scratch, disk.clone(), failure.clone())?;
-        pieces(disk.as_ref(), backup, &mut |piece| {
-            installer.push(piece).map_err(io::Error::from)
+        for_each_block(disk.as_ref(), backup, &mut |block| {
+            installer.push(block).map_err(io::Error::from)
         })?;
         let (ready, _) = installer.finish()?;
         disk.rename(&ready.path, &scratch.join(FILE))?;
@@ -62,13 +62,13 @@ pub fn replay(
         index => Some(index + 1),
     };
 
-    lines(disk.as_ref(), log, &mut |number, text| {
+    for_each_line(disk.as_ref(), log, &mut |number, text| {
         let invalid = |error| damaged(format!("line {number}: {error}"));
         // Parse only the index at first. Lines that the backup already covers are skipped, and may
         // contain commands in the old format 1, which would not parse.
         let line: Head = serde_json::from_slice(text).map_err(invalid)?;
         let expected = next.unwrap_or(if entries == 0 && batch.is_empty() {
-            first_of(line.seq)
+            expected_first_index(line.seq)
         } else {
             line.seq
         });
@@ -110,23 +110,23 @@ pub fn replay(
 
 /// Returns the index with which a complete change log must begin, if its first line has the index
 /// `seq`. Both 0 and 1 are accepted, because openraft's log indexes begin at 0.
-fn first_of(seq: u64) -> u64 {
+fn expected_first_index(seq: u64) -> u64 {
     seq.min(1)
 }
 
 /// Calls a function with each line of a file and its number. Ignores an incomplete last line.
-fn lines(
+fn for_each_line(
     disk: &dyn Disk,
     path: &Path,
-    take: &mut dyn FnMut(u64, &[u8]) -> io::Result<()>,
+    visit: &mut dyn FnMut(u64, &[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
     let (mut rest, mut number) = (Vec::new(), 0);
-    pieces(disk, path, &mut |piece| {
-        rest.extend_from_slice(piece);
+    for_each_block(disk, path, &mut |block| {
+        rest.extend_from_slice(block);
         let mut begin = 0;
         while let Some(size) = rest[begin..].iter().position(|byte| *byte == b'\n') {
             number += 1;
-            take(number, &rest[begin..begin + size])?;
+            visit(number, &rest[begin..begin + size])?;
             begin += size + 1;
         }
         rest.drain(..begin);
@@ -142,18 +142,18 @@ fn lines(
 }
 
 /// Reads a file block by block.
-fn pieces(
+fn for_each_block(
     disk: &dyn Disk,
     path: &Path,
-    take: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+    visit: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
     let file = disk.open(path)?;
-    let (length, mut offset, mut piece) = (file.len()?, 0, Vec::new());
+    let (length, mut offset, mut block) = (file.len()?, 0, Vec::new());
     while offset < length {
-        piece.resize(PIECE_BYTES.min((length - offset) as usize), 0);
-        file.read_at(&mut piece, offset)?;
-        take(&piece)?;
-        offset += piece.len() as u64;
+        block.resize(READ_BYTES.min((length - offset) as usize), 0);
+        file.read_at(&mut block, offset)?;
+        visit(&block)?;
+        offset += block.len() as u64;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@
 //! tables.new   filled from the backup, verified, and changed for the new generation.
 //!              Nothing else has changed so far.
 //! restoring    a marker: the directory cannot be opened until the restore is complete
-//! old files    moved into `before-restore-TIME`, if there are any
+//! old files    moved into `backup_index-restore-TIME`, if there are any
 //! log/         a new log that starts after the restore's own log id and contains its vote
 //! identity     of the only voter, if others are to join
 //! tables.redb  the new tables are renamed; the marker is removed
@@ -44,7 +44,7 @@ use crate::tables::{self, FILE, NEW_FILE};
 use crate::wire::ClusterKey;
 
 /// Prefix of the directory for old files; the time follows.
-const KEPT: &str = "before-restore-";
+const OLD_FILES_PREFIX: &str = "before-restore-";
 
 /// The start of 2020, in milliseconds.
 const YEAR_2020_MS: u64 = 1_577_836_800_000;
@@ -54,7 +54,7 @@ const INDEXES_PER_MS: u64 = 64;
 
 /// If the index made from the time is not above the backup's index, a restore begins at the next
 /// multiple of this number instead.
-const SKIP: u64 = 1 << 36;
+const INDEX_JUMP: u64 = 1 << 36;
 
 /// The largest log index that fits into a `LogPosition`.
 const MAX_INDEX: u64 = u64::MAX >> 16;
@@ -64,11 +64,11 @@ const MAX_INDEX: u64 = u64::MAX >> 16;
 const VOTER: u64 = 1;
 
 /// Number of bytes that are read from the backup at once.
-const PIECE_BYTES: u64 = 1 << 20;
+const READ_BYTES: u64 = 1 << 20;
 
 /// Parameters of a restore.
 #[derive(Clone, Debug)]
-pub struct Restore {
+pub struct RestoreParams {
     /// The backup.
     pub from: PathBuf,
     /// Moves existing files to a subdirectory. Without this, only an empty directory is accepted.
@@ -76,20 +76,20 @@ pub struct Restore {
     /// Wall clock in milliseconds, for the name of that subdirectory.
     pub now_ms: u64,
     /// Address of the only voter, if others are to join it; `None` for a group of one.
-    pub own: Option<String>,
+    pub own_address: Option<String>,
 }
 
 /// The result of a restore.
 #[derive(Clone, Debug)]
-pub struct Restored {
+pub struct RestoreReport {
     /// The header and the row counts of the backup.
     pub summary: Summary,
     /// What was changed in the tables for the new generation.
-    pub tables: meta::Restored,
+    pub tables: meta::NewGeneration,
     /// The log index of the restore.
     pub index: u64,
     /// Directory of the old files.
-    pub kept: Option<PathBuf>,
+    pub old_files_dir: Option<PathBuf>,
 }
 
 /// The reason why a restore failed.
@@ -126,10 +126,10 @@ pub enum RestoreError {
 pub fn restore(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
-    how: &Restore,
+    params: &RestoreParams,
     reason: impl FnOnce(&Summary) -> String,
-) -> Result<Restored, RestoreError> {
-    restore_with(settings, disk, how, |summary, _| Ok(reason(summary)))
+) -> Result<RestoreReport, RestoreError> {
+    restore_with(settings, disk, params, |summary, _| Ok(reason(summary)))
 }
 
 /// Does the same as [`restore`], but `change` can also change the restored tables. `change` returns
@@ -137,63 +137,66 @@ pub fn restore(
 pub fn restore_with(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
-    how: &Restore,
+    params: &RestoreParams,
     change: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
-) -> Result<Restored, RestoreError> {
-    let push = |installer: &mut Installer| push_file(installer, &**disk, &how.from);
-    restore_stream(settings, disk, how, push, change)
+) -> Result<RestoreReport, RestoreError> {
+    let push = |installer: &mut Installer| push_file(installer, &**disk, &params.from);
+    restore_stream(settings, disk, params, push, change)
 }
 
 /// Does the same as [`restore_with`], but reads the rows from `backup` instead of a file.
-/// `how.from` is used only in error messages. `progress` is called with the number of rows so far.
+/// `params.from` is used only in error messages. `progress` is called with the number of rows so
+/// far.
 pub fn restore_rows(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
-    how: &Restore,
+    params: &RestoreParams,
     backup: Writer,
     progress: impl Fn(u64),
     change: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
-) -> Result<Restored, RestoreError> {
+) -> Result<RestoreReport, RestoreError> {
     let push = |installer: &mut Installer| installer.copy(backup, progress);
-    restore_stream(settings, disk, how, push, change)
+    restore_stream(settings, disk, params, push, change)
 }
 
 fn restore_stream(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
-    how: &Restore,
+    params: &RestoreParams,
     push: impl FnOnce(&mut Installer) -> Result<(), SnapshotError>,
     change: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
-) -> Result<Restored, RestoreError> {
+) -> Result<RestoreReport, RestoreError> {
     let dir = &settings.dir;
     let failure = Failure::new(dir, disk.clone());
     failure.check_marker()?;
-    let storage = |doing: &str| ConsensusError::storage(format!("{doing} {}", dir.display()));
-    let _lock = prepare(dir, disk.as_ref()).map_err(storage("preparing"))?;
-    refuse_unfinished_migration(dir, disk.as_ref()).map_err(storage("looking into"))?;
-    let names = occupants(dir, disk.as_ref()).map_err(storage("looking into"))?;
-    let unfinished = is_unfinished(dir, disk.as_ref()).map_err(storage("looking into"))?;
-    if !names.is_empty() && !how.force && !unfinished {
+    let storage_error =
+        |action: &str| ConsensusError::storage(format!("{action} {}", dir.display()));
+    let _lock = create_and_lock(dir, disk.as_ref()).map_err(storage_error("preparing"))?;
+    refuse_unfinished_migration(dir, disk.as_ref()).map_err(storage_error("looking into"))?;
+    let names = existing_files(dir, disk.as_ref()).map_err(storage_error("looking into"))?;
+    let unfinished = is_unfinished(dir, disk.as_ref()).map_err(storage_error("looking into"))?;
+    if !names.is_empty() && !params.force && !unfinished {
         return Err(RestoreError::Occupied { dir: dir.clone() });
     }
     let backup = |source| RestoreError::Backup {
-        file: how.from.clone(),
+        file: params.from.clone(),
         source,
     };
 
-    let (summary, tables, applied) = fill(dir, disk, failure, how, push, change).map_err(backup)?;
+    let (summary, tables, applied) =
+        build_new_tables(dir, disk, failure, params, push, change).map_err(backup)?;
     let key = ClusterKey {
         cluster: tables.cluster.cluster_id,
         generation: tables.cluster.generation,
     };
 
-    let kept = exchange(settings, disk, how, &names, (&applied, key))
-        .map_err(storage("restoring into"))?;
-    Ok(Restored {
+    let old_files_dir = replace_files(settings, disk, params, &names, (&applied, key))
+        .map_err(storage_error("restoring into"))?;
+    Ok(RestoreReport {
         summary,
         tables,
         index: applied.index(),
-        kept,
+        old_files_dir,
     })
 }
 
@@ -211,7 +214,7 @@ pub fn restored_at_ms(generation: u64) -> u64 {
 }
 
 /// Creates and locks the directory.
-fn prepare(dir: &Path, disk: &dyn Disk) -> io::Result<Box<dyn Send + Sync>> {
+fn create_and_lock(dir: &Path, disk: &dyn Disk) -> io::Result<Box<dyn Send + Sync>> {
     disk.create_dir_all(dir)?;
     if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
         disk.sync_dir(parent)?;
@@ -220,75 +223,75 @@ fn prepare(dir: &Path, disk: &dyn Disk) -> io::Result<Box<dyn Send + Sync>> {
 }
 
 /// Returns the files in the directory that are not from a restore or from the file system.
-fn occupants(dir: &Path, disk: &dyn Disk) -> io::Result<Vec<String>> {
-    let ours = |name: &String| {
+fn existing_files(dir: &Path, disk: &dyn Disk) -> io::Result<Vec<String>> {
+    let is_ignored = |name: &String| {
         [RESTORING, "lost+found"].contains(&name.as_str())
             || name.starts_with(NEW_FILE)
-            || name.starts_with(KEPT)
+            || name.starts_with(OLD_FILES_PREFIX)
     };
     Ok(disk
         .list(dir)?
         .into_iter()
-        .filter(|name| !ours(name))
+        .filter(|name| !is_ignored(name))
         .collect())
 }
 
 fn push_file(installer: &mut Installer, disk: &dyn Disk, path: &Path) -> Result<(), SnapshotError> {
     let file = disk.open(path)?;
-    let (length, mut offset, mut piece) = (file.len()?, 0, Vec::new());
+    let (length, mut offset, mut block) = (file.len()?, 0, Vec::new());
     while offset < length {
-        piece.resize(PIECE_BYTES.min(length - offset) as usize, 0);
-        file.read_at(&mut piece, offset)?;
-        installer.push(&piece)?;
-        offset += piece.len() as u64;
+        block.resize(READ_BYTES.min(length - offset) as usize, 0);
+        file.read_at(&mut block, offset)?;
+        installer.push(&block)?;
+        offset += block.len() as u64;
     }
     Ok(())
 }
 
 /// Creates `tables.new` from the backup that `push` supplies.
-fn fill(
+fn build_new_tables(
     dir: &Path,
     disk: &Arc<dyn Disk>,
     failure: Failure,
-    how: &Restore,
+    params: &RestoreParams,
     push: impl FnOnce(&mut Installer) -> Result<(), SnapshotError>,
     change: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
-) -> Result<(Summary, meta::Restored, Applied), SnapshotError> {
+) -> Result<(Summary, meta::NewGeneration, Applied), SnapshotError> {
     let mut installer = Installer::begin(dir, disk.clone(), failure)?;
     push(&mut installer)?;
 
     let mut restored = None;
     let (ready, summary) = installer.finish_with(|summary, rows| {
-        let applied = applied(summary, how)?;
+        let applied = restore_position(summary, params)?;
         let reason = change(summary, rows)?;
         meta::add_ancestor(rows, summary.header.generation, summary.header.index())
             .map_err(io::Error::other)?;
-        restored = Some(begin_life(rows, &applied, reason)?);
+        restored = Some(begin_generation(rows, &applied, reason)?);
         Ok(applied)
     })?;
     let restored = restored.ok_or_else(|| io::Error::other("the tables were not changed"))?;
     Ok((summary, restored, ready.applied))
 }
 
-fn begin_life(
+fn begin_generation(
     rows: &mut dyn TablesMut,
     applied: &Applied,
     reason: String,
-) -> io::Result<meta::Restored> {
+) -> io::Result<meta::NewGeneration> {
     meta::restore(rows, applied.index(), reason).map_err(|error| damaged(error.to_string()))
 }
 
 /// Returns the log position of the restored tables: a new entry by the only voter.
-fn applied(summary: &Summary, how: &Restore) -> io::Result<Applied> {
-    let by_time = how.now_ms.saturating_sub(YEAR_2020_MS) * INDEXES_PER_MS;
-    let before = summary.header.index();
-    let index = if by_time > before {
-        by_time
+fn restore_position(summary: &Summary, params: &RestoreParams) -> io::Result<Applied> {
+    let index_from_clock = params.now_ms.saturating_sub(YEAR_2020_MS) * INDEXES_PER_MS;
+    let backup_index = summary.header.index();
+    let index = if index_from_clock > backup_index {
+        index_from_clock
     } else {
-        (before / SKIP + 1) * SKIP
+        (backup_index / INDEX_JUMP + 1) * INDEX_JUMP
     };
 
-    if index > MAX_INDEX - SKIP {
+    if index > MAX_INDEX - INDEX_JUMP {
         return Err(damaged(
             "this cluster was restored too often: its log indexes are used up".into(),
         ));
@@ -302,15 +305,15 @@ fn applied(summary: &Summary, how: &Restore) -> io::Result<Applied> {
     Ok(Applied {
         last: Some(at),
         members_at: Some(at),
-        members: Members::alone(VOTER, how.own.as_deref().unwrap_or_default()),
+        members: Members::alone(VOTER, params.own_address.as_deref().unwrap_or_default()),
     })
 }
 
 /// Replaces the old files with the new ones.
-fn exchange(
+fn replace_files(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
-    how: &Restore,
+    params: &RestoreParams,
     names: &[String],
     (applied, key): (&Applied, ClusterKey),
 ) -> io::Result<Option<PathBuf>> {
@@ -319,13 +322,13 @@ fn exchange(
         files.create(&dir.join(RESTORING))?.sync_data()?;
     }
     files.sync_dir(dir)?;
-    let kept = match names {
+    let old_files_dir = match names {
         [] => None,
-        names => Some(move_aside(dir, files, how.now_ms, names)?),
+        names => Some(move_aside(dir, files, params.now_ms, names)?),
     };
 
     begin_log(settings, disk, applied)?;
-    if how.own.is_some() {
+    if params.own_address.is_some() {
         Identity {
             key,
             node: VOTER,
@@ -338,32 +341,32 @@ fn exchange(
     files.sync_dir(dir)?;
     files.remove(&dir.join(RESTORING))?;
     files.sync_dir(dir)?;
-    Ok(kept)
+    Ok(old_files_dir)
 }
 
 fn move_aside(dir: &Path, disk: &dyn Disk, now_ms: u64, names: &[String]) -> io::Result<PathBuf> {
-    let taken = disk.list(dir)?;
+    let existing_names = disk.list(dir)?;
     let stamp = timestamp::stamp(now_ms);
-    let free = (0_u32..).map(|n| {
+    let candidate_names = (0_u32..).map(|n| {
         if n == 0 {
-            format!("{KEPT}{stamp}")
+            format!("{OLD_FILES_PREFIX}{stamp}")
         } else {
-            format!("{KEPT}{stamp}-{n}")
+            format!("{OLD_FILES_PREFIX}{stamp}-{n}")
         }
     });
 
-    let name = free
+    let name = candidate_names
         .into_iter()
-        .find(|name| !taken.contains(name))
+        .find(|name| !existing_names.contains(name))
         .unwrap_or_default();
-    let kept = dir.join(name);
-    disk.create_dir_all(&kept)?;
+    let old_files_dir = dir.join(name);
+    disk.create_dir_all(&old_files_dir)?;
     for name in names {
-        disk.rename(&dir.join(name), &kept.join(name))?;
+        disk.rename(&dir.join(name), &old_files_dir.join(name))?;
     }
-    disk.sync_dir(&kept)?;
+    disk.sync_dir(&old_files_dir)?;
     disk.sync_dir(dir)?;
-    Ok(kept)
+    Ok(old_files_dir)
 }
 
 /// Creates an empty log that continues after `applied`.

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use consensus::snapshot::Reader;
-use consensus::{Group, LOST_CHANGES, RollbackCause};
+use consensus::{Group, LOST_CHANGES, RegressionCause};
 use testkit::sim_disk::SimDisk;
 
 use crate::common::*;
@@ -90,7 +90,7 @@ fn member_saves_what_a_leader_that_repeats_its_term_lacks() {
         })
         .await;
         until("the leader knows the cause", || {
-            second.members()[present].rollback_cause() == Some(RollbackCause::LostChanges)
+            second.members()[present].regression_cause() == Some(RegressionCause::LostChanges)
         })
         .await;
         assert!(returned.read().await.is_err());
@@ -157,8 +157,8 @@ async fn lose_entries(later: usize, loses_election: bool) {
                 .is_some_and(|why| why.contains(LOST_CHANGES))
         })
         .await;
-        let cause = leading.members()[former_leader].rollback_cause();
-        assert_eq!(cause, Some(RollbackCause::LostChanges));
+        let cause = leading.members()[former_leader].regression_cause();
+        assert_eq!(cause, Some(RegressionCause::LostChanges));
         assert!(returned.has_saved_lost_changes());
         assert!(returned.read().await.is_err());
         cluster

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::disk::Disk;
 use bootstrap::RealDisk;
 use consensus::snapshot::{Reader, state_hash};
-use consensus::{Group, Restore, RestoreError, Restored, Settings};
+use consensus::{Group, RestoreError, RestoreParams, RestoreReport, Settings};
 use meta::{Command, Table, Tables, query};
 use testkit::sim_disk::SimDisk;
 
@@ -35,16 +35,16 @@ fn write(disk: &dyn Disk, path: &Path, bytes: &[u8]) {
     api::disk::replace(disk, path, bytes).unwrap();
 }
 
-fn how(from: &Path, force: bool) -> Restore {
-    Restore {
+fn how(from: &Path, force: bool) -> RestoreParams {
+    RestoreParams {
         from: from.to_owned(),
         force,
         now_ms: 1_767_323_045_006,
-        own: None,
+        own_address: None,
     }
 }
 
-fn restore_sim(disk: &SimDisk, force: bool) -> Result<Restored, RestoreError> {
+fn restore_sim(disk: &SimDisk, force: bool) -> Result<RestoreReport, RestoreError> {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     consensus::restore(&sim_settings(), &disk, &how(Path::new(FILE), force), |_| {
         "look first".into()
@@ -85,13 +85,13 @@ fn restored_group_uses_new_numbers() {
     assert!(restored.index > last + (1 << 30));
     let generation = restored.tables.cluster.generation;
     assert!(restored.tables.leases == 10 && generation > 1);
-    let kept = restored.kept.unwrap();
+    let old_files_dir = restored.old_files_dir.unwrap();
     assert_eq!(
-        kept,
+        old_files_dir,
         Path::new(HOME).join("before-restore-20260102T030405Z")
     );
     assert!(
-        disk.list(&kept)
+        disk.list(&old_files_dir)
             .unwrap()
             .contains(&"tables.redb".to_string())
     );
@@ -126,8 +126,8 @@ fn restored_group_uses_new_numbers() {
 
     assert!(second.index > restored.index && second.tables.cluster.generation > generation);
     assert_ne!(
-        second.kept,
-        Some(kept),
+        second.old_files_dir,
+        Some(old_files_dir),
         "nothing that was kept is overwritten"
     );
     life(async { drop(open_sim(&disk).await.unwrap()) });
@@ -244,7 +244,7 @@ async fn a_real_directory_is_restored_elsewhere() {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let restored =
         consensus::restore(&new, &disk, &how(&file, false), |_| "look first".into()).unwrap();
-    assert_eq!(restored.kept, None);
+    assert_eq!(restored.old_files_dir, None);
     let group = open_real(new.clone()).await;
     assert_eq!(group.read().await.unwrap().count(Table::Nodes), Ok(1));
     assert_ne!(
@@ -296,8 +296,8 @@ fn restored_member_accepts_new_members() {
         fourth.create_dir_all("/kvfs".as_ref()).unwrap();
         write(&fourth, Path::new(FILE), &bytes);
         let disk: Arc<dyn Disk> = Arc::new(fourth.clone());
-        let how = Restore {
-            own: Some(address(4)),
+        let how = RestoreParams {
+            own_address: Some(address(4)),
             ..how(Path::new(FILE), false)
         };
         consensus::restore(&sim_settings(), &disk, &how, |_| "look first".into()).unwrap();
@@ -343,8 +343,8 @@ fn failed_sync_of_received_tables_is_final() {
         first.create_dir_all("/kvfs".as_ref()).unwrap();
         write(&first, Path::new(FILE), &backup(&old).await);
         let disk: Arc<dyn Disk> = Arc::new(first.clone());
-        let how = Restore {
-            own: Some(address(1)),
+        let how = RestoreParams {
+            own_address: Some(address(1)),
             ..how(Path::new(FILE), false)
         };
         consensus::restore(&sim_settings(), &disk, &how, |_| "look first".into()).unwrap();

@@ -305,7 +305,7 @@ impl Coordinator {
         let others = |found: &NodeIdentity| {
             let is_its_own = |other: &NodeRow| {
                 let known = other.lost.map(|loss| loss.was).or(other.incarnation);
-                !row.rollback_counter.adopt || known == Some(found.incarnation)
+                !row.regression_counter.adopt || known == Some(found.incarnation)
             };
             nodes
                 .iter()

@@ -348,7 +348,7 @@ async fn test_restore(
             .read(dependencies.key.as_slice(), &workspace)
             .await?;
         let restored = loaded.candidate.tables()?;
-        *left_out = Some(backups.left_out(&restored)?);
+        *left_out = Some(backups.with_omitted_changes(&restored)?);
 
         let mut problems = loaded.skipped;
         let lacks_log_replica = loaded.proof.is_ok() && Some(loaded.info.index) < in_log_replicas;

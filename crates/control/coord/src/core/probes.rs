@@ -48,8 +48,8 @@ pub(crate) struct Probe {
     pub status: Option<NodeStatus>,
     /// The health that follows from the probes. `None` before the first probe.
     pub health: Option<Health>,
-    /// Monotonic time at which the node's rollback counter was last advanced. That counter reveals
-    /// a disk that was set back to an older copy.
+    /// Monotonic time at which the node's regression counter was last advanced. That counter
+    /// reveals a disk that was set back to an older copy.
     pub counter_advanced_at: Option<Duration>,
     /// Whether a task is writing the node's disk header right now. That write can hang on a slow
     /// disk, so this flag keeps later probes from starting more such tasks.

@@ -84,10 +84,10 @@ impl Core {
         expected_term: Option<u64>,
         commands: Vec<Command>,
     ) -> Result<consensus::Proposed, MetaError> {
-        // Note the time of this change. The counters that detect a rollback of the metadata advance
-        // slowly in an idle store, and must now return to their full rate. This includes a routine
-        // `Change`, because it can record files on the data nodes, and a rollback would lose those
-        // records.
+        // Note the time of this change. The counters that detect a regression of the metadata
+        // advance slowly in an idle store, and must now return to their full rate. This includes a
+        // routine `Change`, because it can record files on the data nodes, and a regression would
+        // lose those records.
         if commands
             .iter()
             .any(|command| !command.is_routine() || matches!(command, Command::Change { .. }))

@@ -30,13 +30,13 @@ pub struct Settings {
     pub begins_small: bool,
     /// Interval between two probes of a node.
     pub probe_every: Duration,
-    /// Interval at which the rollback counter of each disk advances. That counter is stored on the
-    /// disk and in the metadata, and a mismatch reveals that one of them was set back to an older
-    /// copy.
-    pub rollback_counter_every: Duration,
-    /// The interval of the rollback counters while nothing changes. Used only if it is longer than
-    /// `rollback_counter_every`.
-    pub idle_rollback_counter_every: Duration,
+    /// Interval at which the regression counter of each disk advances. That counter is stored on
+    /// the disk and in the metadata, and a mismatch reveals that one of them was set back to an
+    /// older copy.
+    pub regression_counter_every: Duration,
+    /// The interval of the regression counters while nothing changes. Used only if it is longer
+    /// than `regression_counter_every`.
+    pub idle_regression_counter_every: Duration,
     /// Time without a response after which the replicas of a node are created again elsewhere.
     pub repair_after: Duration,
     /// Time for which the set of nodes must stay unchanged before rebalancing begins to move
@@ -101,8 +101,8 @@ impl Default for Settings {
             write_quorum: 1,
             begins_small: false,
             probe_every: Duration::from_secs(1),
-            rollback_counter_every: Duration::from_secs(10),
-            idle_rollback_counter_every: Duration::ZERO,
+            regression_counter_every: Duration::from_secs(10),
+            idle_regression_counter_every: Duration::ZERO,
             repair_after: Duration::from_secs(15 * 60),
             rebalance_after: Duration::from_secs(30),
             scrub_period: Duration::from_secs(14 * 24 * 3600),

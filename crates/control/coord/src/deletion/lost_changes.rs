@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use api::MetaError;
-use consensus::RollbackCause;
+use consensus::RegressionCause;
 use meta::{Command, query};
 
 use crate::core::Core;
@@ -35,7 +35,7 @@ fn has_backup(core: &Core) -> bool {
     let members = core.group.members();
     members
         .iter()
-        .any(|member| member.rollback_cause() == Some(RollbackCause::LostChanges))
+        .any(|member| member.regression_cause() == Some(RegressionCause::LostChanges))
         || core.has_lost_changes.load(Ordering::Relaxed)
 }
 

@@ -29,7 +29,7 @@ pub(crate) fn report(
     now_ms: u64,
 ) -> Result<(Vec<OffsiteInfo>, Vec<Warning>), MetaError> {
     let row = meta::offsite::row(tables)?;
-    let rollback = meta::sites::open_rollback(tables)?;
+    let rollback = meta::sites::pending_rollback(tables)?;
     // Advise the commands of the procedure with which the operator has begun.
     let record = recovery::restore_record::read(tables)?;
     let resume = match record {

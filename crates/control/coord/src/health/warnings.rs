@@ -154,8 +154,8 @@ pub(crate) fn backup_finding(
 
 /// The reason why a member takes no part in the Raft group.
 pub(super) enum Absence<'a> {
-    /// The member was rolled back, and has stored this reason.
-    RolledBack(&'a str),
+    /// The member has regressed, and has stored this reason.
+    Regressed(&'a str),
     /// The member has not responded for this long.
     Silent(Duration),
 }
@@ -163,7 +163,7 @@ pub(super) enum Absence<'a> {
 /// Returns why a member does not take part in the Raft group, if so.
 pub(super) fn absence<'a>(core: &Core, member: &'a MemberStatus) -> Option<Absence<'a>> {
     if let Some(why) = &member.rolled_back {
-        return Some(Absence::RolledBack(why));
+        return Some(Absence::Regressed(why));
     }
     let leads_for = core
         .clock
@@ -186,7 +186,7 @@ fn of_member(core: &Core, member: &MemberStatus, deployment: &Deployment) -> Opt
     };
     if let Some(absence) = absence(core, member) {
         let problem = match absence {
-            Absence::RolledBack(why) => {
+            Absence::Regressed(why) => {
                 format!("is not participating: {}", deployment.quote_rollback(why))
             }
             Absence::Silent(time) => {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::log_replica::{
-    LogReplicaContents, LogReplicaEnd, LogReplicaRequest, ReplicaSetId, ReplicaSetRecord,
+    LogEntryFingerprint, LogReplicaContents, LogReplicaRequest, ReplicaSetId, ReplicaSetRecord,
 };
 use api::{ChunkError, ChunkStore, MetaError};
 use domain::Incarnation;
@@ -348,12 +348,12 @@ impl Disks {
     }
 }
 
-async fn is_in_log(core: &Core, end: LogReplicaEnd) -> bool {
+async fn is_in_log(core: &Core, end: LogEntryFingerprint) -> bool {
     if end.index > core.group.status().last_log {
         return false;
     }
     // A purged entry cannot be compared, so it counts as matching.
     let entries = core.group.entries(end.index..=end.index).await;
     let mut entries = entries.iter().flatten();
-    entries.all(|entry| LogReplicaEnd::of(end.generation, entry) == end)
+    entries.all(|entry| LogEntryFingerprint::of(end.generation, entry) == end)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use api::MetaError;
-use api::log_replica::{LogReplicaEnd, LogReplicaRecord, LogReplicaRequest};
+use api::log_replica::{LogEntryFingerprint, LogReplicaRecord, LogReplicaRequest};
 use api::sync::Mutex;
 use bootstrap::BackupKey;
 use bootstrap::backup_key::BackupSegmentId;
@@ -141,7 +141,7 @@ impl Sealer {
             self.key = Dependencies::read(core, &tables)?.key;
         }
 
-        let end = LogReplicaEnd::of(cluster.generation, &entries[entries.len() - 1]);
+        let end = LogEntryFingerprint::of(cluster.generation, &entries[entries.len() - 1]);
         let earlier = Vec::new();
         let mut content = codec::encode(&LogContent { earlier, entries });
         if let Some(key) = &self.key {

@@ -133,7 +133,7 @@ mod tests {
                 addr: addr.into(),
                 incarnation: None,
                 boot: 0,
-                rollback_counter: Default::default(),
+                regression_counter: Default::default(),
                 lost: None,
                 state: domain::registry::NodeState::In,
                 domain: domain.into(),

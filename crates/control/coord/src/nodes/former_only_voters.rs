@@ -1,10 +1,9 @@
 //! Tells outdated metadata from disks that a rolled-back server has used alone.
 //!
-//! A disk whose rollback counter is ahead normally shows that this metadata is outdated. But a
+//! A disk whose regression counter is ahead normally shows that this metadata is outdated. But a
 //! server that was set back to a time when it was the only voter leads by itself until the others
 //! reach it, and advances the counters of its own disks meanwhile. Those disks are old copies, and
-//! say nothing about this metadata. So they are recorded as rolled back, and the store keeps
-//! working.
+//! say nothing about this metadata. So they are recorded as regressed, and the store keeps working.
 //!
 //! The leader knows of such a server only until that server rejoins. So a disk of it that does not
 //! respond by then is recorded too. Otherwise it would stop the store when it returns.
@@ -58,9 +57,9 @@ pub(super) fn servers(core: &Core) -> Vec<String> {
     servers.map(String::from).collect()
 }
 
-/// Records that the disk `known` was rolled back. `found` is the rollback counter that it shows, or
+/// Records that the disk `known` has regressed. `found` is the regression counter that it shows, or
 /// 0 if it does not respond.
-pub(super) async fn record_rollback(
+pub(super) async fn record_regression(
     core: &Core,
     known: &Known,
     found: u64,
@@ -72,9 +71,9 @@ pub(super) async fn record_rollback(
     if row.lost.is_some_and(|loss| loss.cause != LossCause::Silent) {
         return Ok(());
     }
-    let cause = LossCause::OlderRollbackCounter {
+    let cause = LossCause::OlderRegressionCounter {
         found,
-        known: row.rollback_counter.before,
+        known: row.regression_counter.before,
     };
     tracing::error!(%node, addr = row.addr,
         "a server that was set back to an old copy may have used this disk alone, so its replicas \

@@ -1,7 +1,7 @@
 //! The heartbeat: checks each second whether each node responds, and with the right directory.
 //!
 //! A node keeps its chunks in a *directory*, whose *disk header* says which node it belongs to. The
-//! header also has a *rollback counter*, which the leader advances there and in the metadata. A
+//! header also has a *regression counter*, which the leader advances there and in the metadata. A
 //! mismatch shows that one of the two was set back to an older copy.
 //!
 //! After two missed probes a node is suspect. After five seconds without a response it is down,
@@ -71,7 +71,7 @@ pub(crate) async fn round(core: &Arc<Core>) -> Result<(), MetaError> {
     )
     .await;
 
-    // A node's rollback counter may show that this metadata is not the newest. Nothing that is
+    // A node's regression counter may show that this metadata is not the newest. Nothing that is
     // derived from outdated metadata may then be written.
     let ahead = Vec::from_iter(probed.iter().filter_map(Probed::ahead_of_metadata));
     if cluster.outdated.is_none() {
@@ -211,11 +211,13 @@ struct Probed {
 }
 
 impl Probed {
-    /// Returns the node and its rollback counter if this metadata has never issued that counter
+    /// Returns the node and its regression counter if this metadata has never issued that counter
     /// value.
     fn ahead_of_metadata(&self) -> Option<(&Known, u64)> {
         match self.known.compare(self.status.as_ref().ok()?) {
-            Recognition::AheadOfMetadata(rollback_counter) => Some((&self.known, rollback_counter)),
+            Recognition::AheadOfMetadata(regression_counter) => {
+                Some((&self.known, regression_counter))
+            }
             _ => None,
         }
     }
@@ -314,21 +316,21 @@ async fn judge(core: &Arc<Core>, probed: Probed, settled: bool) {
     note(core, &known, verdict, latency);
 }
 
-/// Records why the rollback counters of these nodes are ahead of their rows.
+/// Records why the regression counters of these nodes are ahead of their rows.
 async fn explain_counters(core: &Arc<Core>, ahead: &[(&Known, u64)]) -> Result<(), MetaError> {
     let since = tokio::time::Instant::now();
-    for (known, rollback_counter) in ahead {
+    for (known, regression_counter) in ahead {
         if !former_only_voters::has_used(core, known, since).await {
-            return mark_outdated(core, known, *rollback_counter).await;
+            return mark_outdated(core, known, *regression_counter).await;
         }
     }
-    for (known, rollback_counter) in ahead {
-        former_only_voters::record_rollback(core, known, *rollback_counter).await?;
+    for (known, regression_counter) in ahead {
+        former_only_voters::record_regression(core, known, *regression_counter).await?;
     }
     Ok(())
 }
 
-/// Records the disks of a former only voter that do not respond as rolled back, unless another disk
+/// Records the disks of a former only voter that do not respond as regressed, unless another disk
 /// shows that only the data directory of that server was set back.
 async fn give_up_absent_disks(core: &Core, server: &str, all: &[Probed]) -> Result<(), MetaError> {
     let is_own = |disk: &&Probed| names::server(&disk.known.row.addr) == Some(server);
@@ -345,14 +347,14 @@ async fn give_up_absent_disks(core: &Core, server: &str, all: &[Probed]) -> Resu
             .as_ref()
             .is_ok_and(|status| status.identity.is_some());
         if !has_header {
-            former_only_voters::record_rollback(core, &disk.known, 0).await?;
+            former_only_voters::record_regression(core, &disk.known, 0).await?;
         }
     }
     Ok(())
 }
 
 /// Marks the metadata as outdated, which stops changes and deletes. Called when a node shows a
-/// rollback counter that the node's row in the metadata does not explain.
+/// regression counter that the node's row in the metadata does not explain.
 ///
 /// Another leader may have advanced the counter since the row was read, so the row is read again.
 /// If it is the same as before the probe, no leader of this metadata has issued that value, and the
@@ -360,7 +362,7 @@ async fn give_up_absent_disks(core: &Core, server: &str, all: &[Probed]) -> Resu
 async fn mark_outdated(
     core: &Arc<Core>,
     known: &Known,
-    rollback_counter: u64,
+    regression_counter: u64,
 ) -> Result<(), MetaError> {
     let nodes = query::nodes(&core.read().await?)?;
     let row = nodes
@@ -380,7 +382,7 @@ async fn mark_outdated(
         coord members recover` on it first. If there is none, recover this one, or use `kvfs meta \
         restore`"
     );
-    tracing::error!(node = %known.id, addr, witness = rollback_counter,
+    tracing::error!(node = %known.id, addr, witness = regression_counter,
         "this metadata is not the newest, so the store accepts no changes and deletes nothing; \
          `kvfs status` shows the next step");
     core.propose(Command::MarkOutdated { reason })

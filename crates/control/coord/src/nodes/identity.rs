@@ -5,20 +5,20 @@
 //!
 //! - the node, the cluster, and the *incarnation*, a random id from the directory's formatting;
 //! - the newest *generation* of the metadata that the node has seen. Each restore starts a new one;
-//! - a *rollback counter*, which the metadata has too. A mismatch shows that one of the two was set
-//!   back to an older copy.
+//! - a *regression counter*, which the metadata has too. A mismatch shows that one of the two was
+//!   set back to an older copy.
 //!
 //! `domain::registry` compares the directory's disk header with the node's row. This module acts on
 //! the result:
 //!
 //! - A directory without a disk header and without chunks gets a header.
-//! - The rollback counter of the right directory advances every ten seconds, and after each
+//! - The regression counter of the right directory advances every ten seconds, and after each
 //!   restart. While nothing changes, a setting can make that rarer.
-//! - If a directory was rolled back or formatted again, its node is recorded as lost. All its
+//! - If a directory has regressed or formatted again, its node is recorded as lost. All its
 //!   replicas then count as missing, until an operator accepts the directory again.
 //! - If another directory responds, the node is down for as long as that lasts.
 //!
-//! A separate task for each node writes the disk header and the rollback counter, because the
+//! A separate task for each node writes the disk header and the regression counter, because the
 //! node's disk may hang.
 
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use api::chunk_store::{DiskHeaderUpdate, HUNG_DISK, NodeIdentity};
 use api::{ChunkStore, NodeStatus};
 use assessment::{DiskProblem, Registration};
 use domain::record::ClusterRow;
-use domain::registry::{self, LossCause, NodeRow, Recognition, RollbackCounter};
+use domain::registry::{self, LossCause, NodeRow, Recognition, RegressionCounter};
 use domain::{Incarnation, NodeId};
 use meta::{Command, Reply};
 
@@ -151,7 +151,7 @@ pub(crate) async fn recognise(
 /// later backup is restored instead.
 async fn renumber(core: &Core, known: &Known, to: NodeId) {
     let (node, row) = (known.id, &known.row);
-    if row.incarnation.is_some() || row.lost.is_some() || !row.rollback_counter.adopt {
+    if row.incarnation.is_some() || row.lost.is_some() || !row.regression_counter.adopt {
         return;
     }
     // Renumber one node at a time, because another node may take this id in the same round of
@@ -223,7 +223,7 @@ async fn write_disk_header(
     let raised = status
         .identity
         .is_some_and(|identity| identity.generation == known.generation);
-    if joined && raised && !rollback_counter_is_due(core, known, status) {
+    if joined && raised && !regression_counter_is_due(core, known, status) {
         return Ok(());
     }
     // Start no second task, because the task of an earlier probe may still be waiting for the disk.
@@ -254,14 +254,14 @@ async fn write_disk_header(
     match tokio::time::timeout(PROBE_TIMEOUT, task).await {
         Ok(Ok(written)) => written,
         Ok(Err(_)) => Err("stamping its directory was interrupted".into()),
-        // Only the rollback counter is still being written, and the node can be used meanwhile.
+        // Only the regression counter is still being written, and the node can be used meanwhile.
         Err(_) if joined && raised => Ok(()),
         Err(_) => waiting(),
     }
 }
 
 /// Brings the directory's disk header up to date: its identity, the generation of the metadata, and
-/// its rollback counter.
+/// its regression counter.
 async fn update_disk_header(
     core: &Core,
     known: &Known,
@@ -287,7 +287,7 @@ async fn update_disk_header(
     if found != Recognition::Itself {
         return join(core, id, identity.incarnation).await;
     }
-    if let Err(error) = advance_rollback_counter(core, known, store, identity).await {
+    if let Err(error) = advance_regression_counter(core, known, store, identity).await {
         // The next probe shows which counter value the node has, and sends the missing value again.
         tracing::warn!(node = %id, error,
             "the data node has not stored its rollback counter, will retry");
@@ -301,7 +301,7 @@ async fn update_disk_header(
     Ok(())
 }
 
-fn rollback_counter_is_due(core: &Core, known: &Known, status: &NodeStatus) -> bool {
+fn regression_counter_is_due(core: &Core, known: &Known, status: &NodeStatus) -> bool {
     let Some(identity) = status.identity else {
         return false;
     };
@@ -312,26 +312,26 @@ fn rollback_counter_is_due(core: &Core, known: &Known, status: &NodeStatus) -> b
         .and_then(|probe| probe.counter_advanced_at);
     let elapsed = last.map(|last| core.clock.monotonic().saturating_sub(last));
     let restarted = identity.boot > known.row.boot;
-    let mut every = core.settings.rollback_counter_every;
+    let mut every = core.settings.regression_counter_every;
     // Use the longer interval for idle stores only if the counter has advanced well after the last
     // change. The time of a change is noted when it is proposed, so a counter value from just after
-    // that may be committed before the change. A rollback could then remove the change without
+    // that may be committed before the change. A regression could then remove the change without
     // being detected.
     let changed_at = (*core.changed_at.lock()).max(*core.leads_since.lock());
     if last > Some(changed_at + 2 * every)
         && known
             .row
-            .rollback_counter
-            .is_stored(identity.rollback_counter)
+            .regression_counter
+            .is_stored(identity.regression_counter)
     {
-        every = every.max(core.settings.idle_rollback_counter_every);
+        every = every.max(core.settings.idle_regression_counter_every);
     }
     restarted || elapsed.is_none_or(|elapsed| elapsed >= every)
 }
 
-/// Commits the next value of the rollback counter and sends it to the node. If the previous value
+/// Commits the next value of the regression counter and sends it to the node. If the previous value
 /// never arrived, sends that value again instead.
-async fn advance_rollback_counter(
+async fn advance_regression_counter(
     core: &Core,
     known: &Known,
     store: &dyn ChunkStore,
@@ -340,11 +340,11 @@ async fn advance_rollback_counter(
     let NodeIdentity {
         incarnation,
         boot,
-        rollback_counter: shown,
+        regression_counter: shown,
         ..
     } = identity;
     let record = |shown, next| async move {
-        let command = Command::RecordRollbackCounter {
+        let command = Command::RecordRegressionCounter {
             node: known.id,
             incarnation,
             boot,
@@ -358,17 +358,17 @@ async fn advance_rollback_counter(
         }
     };
 
-    let mut given = known.row.rollback_counter.last;
-    if known.row.rollback_counter.is_stored(shown) {
-        given = RollbackCounter::next(shown.max(given), core.entropy.u64());
+    let mut given = known.row.regression_counter.last;
+    if known.row.regression_counter.is_stored(shown) {
+        given = RegressionCounter::next(shown.max(given), core.entropy.u64());
         record(shown, given).await?;
     }
 
     let stored = store
-        .set_rollback_counter(given)
+        .set_regression_counter(given)
         .await
         .map_err(|error| error.to_string())?
-        .rollback_counter;
+        .regression_counter;
     if stored != given {
         // Another coordinator has given the node a larger value. The next probe shows which of the
         // two coordinators is outdated.
@@ -386,7 +386,7 @@ const KEEP_IT: &str = "it may have the only copies of that store: keep it, and g
 fn registration(row: &NodeRow) -> Registration {
     if row.incarnation.is_some() {
         Registration::InUse
-    } else if row.rollback_counter.adopt {
+    } else if row.regression_counter.adopt {
         Registration::Adopting
     } else {
         Registration::New

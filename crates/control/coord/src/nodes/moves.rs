@@ -3,8 +3,8 @@
 //! Each node's directory has a *disk header* that says which node it belongs to. A node has moved
 //! if it does not respond at its own address, while its directory responds at another node's
 //! address or at an address from the settings. The header must also have the directory id and the
-//! rollback counter that the metadata has recorded. That counter keeps advancing, so an old copy of
-//! a directory never counts as a move.
+//! regression counter that the metadata has recorded. That counter keeps advancing, so an old copy
+//! of a directory never counts as a move.
 
 use api::NodeStatus;
 use domain::NodeId;

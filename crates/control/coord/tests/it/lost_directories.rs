@@ -1,4 +1,4 @@
-//! Tests data directories of nodes that have changed. A directory that was rolled back or formatted
+//! Tests data directories of nodes that have changed. A directory that has regressed or formatted
 //! again is lost, and its replicas count as missing. If a different directory responds, the node is
 //! down until the right directory is back.
 
@@ -11,7 +11,7 @@ use crate::support::{Cluster, addr};
 const CHUNKS: u32 = 40;
 
 /// Starts three nodes with forty chunks each, and waits until the leader has advanced the second
-/// node's rollback counter, which reveals older copies of its directory.
+/// node's regression counter, which reveals older copies of its directory.
 async fn cluster() -> Cluster {
     let cluster = Cluster::start().await;
     cluster.write(CHUNKS).await;
@@ -205,8 +205,8 @@ async fn a_directory_that_was_rolled_back() {
             .until("it is in", &addr(nth), |node| node.health == Health::Up)
             .await;
     }
-    // Copy the running directory, like a snapshot of its disk. The rollback counter of the original
-    // continues to advance.
+    // Copy the running directory, like a snapshot of its disk. The regression counter of the
+    // original continues to advance.
     cluster.copy("2", "snapshot");
     cluster.write(CHUNKS).await;
     cluster.until_degraded(0).await;

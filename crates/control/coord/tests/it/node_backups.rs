@@ -159,15 +159,15 @@ async fn restore(cluster: &Cluster, backup: &BackupRef) -> SimDisk {
     }
     assert_eq!(offset, backup.info.bytes);
 
-    let how = consensus::Restore {
+    let params = consensus::RestoreParams {
         from: "/backup".into(),
         force: false,
         now_ms: backup.info.written_ms + 1000,
-        own: None,
+        own_address: None,
     };
     let seam: Arc<dyn Disk> = Arc::new(disk.clone());
     let settings = consensus::Settings::simulated("/kvfs/meta");
-    consensus::restore(&settings, &seam, &how, |_| "look first".into()).expect("restores");
+    consensus::restore(&settings, &seam, &params, |_| "look first".into()).expect("restores");
     disk
 }
 

@@ -1,6 +1,6 @@
 //! If the metadata is older than the data nodes, or runs in two copies, nothing is deleted and no
-//! change is accepted. Both cases show in the *rollback counters*, which the leader advances in the
-//! metadata and on each node.
+//! change is accepted. Both cases show in the *regression counters*, which the leader advances in
+//! the metadata and on each node.
 
 use api::Metadata;
 use coord::Coordinator;
@@ -71,8 +71,8 @@ async fn two_copies_of_a_coordinator_notice_each_other() {
     cluster.write(CHUNKS).await;
     cluster.until_degraded(0).await;
     let copy = cluster.start_image(&cluster.image()).await;
-    // Each node keeps the larger of the two rollback counters. At least one of the two coordinators
-    // then sees a value that it did not issue.
+    // Each node keeps the larger of the two regression counters. At least one of the two
+    // coordinators then sees a value that it did not issue.
     let noticed = || cluster.coordinator.outdated().is_some() || copy.outdated().is_some();
     until("one of them notices", noticed).await;
 }
@@ -84,7 +84,7 @@ async fn slow_nodes_raise_no_alarm() {
     for _ in 0..20 {
         cluster.until_counter_advances(&addr(1)).await;
         // Responses of earlier rounds arrive late, and nodes restart between two steps of their
-        // rollback counters.
+        // regression counters.
         cluster.run(&addr(2), "2").await;
     }
     assert_eq!(cluster.coordinator.outdated(), None);

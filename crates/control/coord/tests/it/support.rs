@@ -200,18 +200,18 @@ impl Cluster {
         self.machines.0.lock()[addr].pulse().0
     }
 
-    /// Waits until the metadata has recorded a new rollback counter for the node at `addr`, and the
-    /// node's current number of starts. The leader keeps advancing that counter, so that older
+    /// Waits until the metadata has recorded a new regression counter for the node at `addr`, and
+    /// the node's current number of starts. The leader keeps advancing that counter, so that older
     /// copies of the node's directory can be detected.
     pub async fn until_counter_advances(&self, addr: &str) {
         let running = self.machines.0.lock()[addr].clone();
         // Wait for two values, because the second is only issued after the first was recorded.
         for _ in 0..2 {
-            let before = running.identity().expect("stamped").rollback_counter;
+            let before = running.identity().expect("stamped").regression_counter;
             let after = || {
                 running
                     .identity()
-                    .is_some_and(|identity| identity.rollback_counter > before)
+                    .is_some_and(|identity| identity.regression_counter > before)
             };
             self.until("a witness is handed out", addr, |_| after())
                 .await;
@@ -386,14 +386,14 @@ pub async fn until(what: &str, holds: impl Fn() -> bool) {
     }
 }
 
-/// Returns settings that probe often, and advance the rollback counters with every probe.
+/// Returns settings that probe often, and advance the regression counters with every probe.
 fn settings() -> Settings {
     Settings {
         nodes: (1..=3).map(addr).collect(),
         sealer: Sealer::new([&b"the secret of a cluster under test"[..]]),
         copies: 3,
         probe_every: 2 * LOOK_EVERY,
-        rollback_counter_every: Duration::ZERO,
+        regression_counter_every: Duration::ZERO,
         sweep_delay: Duration::ZERO,
         // Switch repairs off, because most tests check what is missing.
         repair_rate: 0,

@@ -20,7 +20,7 @@ pub fn header(incarnation: u64) -> NodeIdentity {
         node: NodeId(1),
         incarnation: Incarnation(incarnation),
         boot: 1,
-        rollback_counter: 0,
+        regression_counter: 0,
     }
 }
 
@@ -162,7 +162,7 @@ fn inspection(kind: &str, file_system: u64) -> Inspection {
         label => Inspection {
             label: Some((label[..1].into(), label[1..2].parse().unwrap())),
             disk_labels: Some(labels(NodeIdentity {
-                rollback_counter: if label.ends_with('\'') { 1 } else { 2 },
+                regression_counter: if label.ends_with('\'') { 1 } else { 2 },
                 ..header(file_system)
             })),
             ..drive

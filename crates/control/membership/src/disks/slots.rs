@@ -175,7 +175,7 @@ impl Slots {
                 let header = header_at(other);
                 (
                     header.is_some_and(|header| Some(header.incarnation.to_string()) == accepted),
-                    header.map(|header| (header.generation, header.rollback_counter)),
+                    header.map(|header| (header.generation, header.regression_counter)),
                     known.is_some_and(|disk| disk.is_at(other)),
                 )
             };

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::log_replica::LogReplicaEnd;
+use api::log_replica::LogEntryFingerprint;
 use bootstrap::BackupKey;
 
 use super::{Backups, merge};
@@ -15,15 +15,20 @@ use crate::divergence::{Divergence, Origin};
 
 impl Backups<'_> {
     /// Collects entries that identify each disk's history: the last entry of its backup, the last
-    /// entry of its log replica, and the replica's entry at `joint`. `joint` is the generation and
-    /// index at which the chosen backup ends, and from which the log replicas will be applied.
-    pub(crate) async fn sample(&self, joint: (u64, u64), keys: &[BackupKey]) -> Divergence {
+    /// entry of its log replica, and the replica's entry at `backup_end`. `backup_end` is the
+    /// generation and index at which the chosen backup ends, and from which the log replicas will
+    /// be applied.
+    pub(crate) async fn sample_histories(
+        &self,
+        backup_end: (u64, u64),
+        keys: &[BackupKey],
+    ) -> Divergence {
         let mut divergence = Divergence::default();
         if let Some(change) = self.survivor_change {
             divergence.add_sample(Origin::Survivor, change);
         }
         for (name, replica) in &self.log_replicas.disks {
-            for sample in [replica.end(), replica.entry_at(joint, keys)]
+            for sample in [replica.end(), replica.entry_at(backup_end, keys)]
                 .into_iter()
                 .flatten()
             {
@@ -53,7 +58,7 @@ impl Backups<'_> {
                     // which has been deleted since.
                     let content = self.content(backup, segment, keys).await.ok();
                     let last = content.and_then(|mut content| content.entries.pop());
-                    last.map(|entry| LogReplicaEnd::of(segment.generation, &entry))
+                    last.map(|entry| LogEntryFingerprint::of(segment.generation, &entry))
                 }
             };
             ends.insert(segment.chunk.id, end);
@@ -80,7 +85,7 @@ impl Backups<'_> {
     /// their split.
     pub(crate) fn keep_history_of(&mut self, is_kept: impl Fn(&str) -> bool) -> Result<()> {
         self.lists.retain(|name, _| is_kept(name));
-        self.found = merge(&self.lists)?;
+        self.backups = merge(&self.lists)?;
         for (name, replica) in &mut self.log_replicas.disks {
             if !is_kept(name) {
                 replica.records.clear();

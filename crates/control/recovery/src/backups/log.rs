@@ -12,7 +12,7 @@ use futures_util::future::join;
 use super::Backups;
 use crate::candidate::{Candidate, Workspace};
 use crate::divergence::Divergence;
-use crate::{RecoveryError, Result, about};
+use crate::{RecoveryError, Result, error_context};
 
 impl Backups<'_> {
     /// Reads a backup, and applies its log. If only a part of the log can be applied, adds the
@@ -31,7 +31,7 @@ impl Backups<'_> {
             .reach("loading the backup", 0, backup.info.bytes);
         let mut candidate = self.read_full(backup, keys, workspace).await?;
 
-        let segments = self.chain(backup, keys).await;
+        let segments = self.log_segments(backup, keys).await;
         let bytes = segments
             .iter()
             .map(|segment| u64::from(segment.chunk.length));
@@ -75,14 +75,18 @@ impl Backups<'_> {
     }
 
     /// Returns the segments of the log after a backup, as far as they can be found, oldest first.
-    pub(super) async fn chain(&self, backup: &BackupRef, keys: &[BackupKey]) -> Vec<LogSegment> {
+    pub(super) async fn log_segments(
+        &self,
+        backup: &BackupRef,
+        keys: &[BackupKey],
+    ) -> Vec<LogSegment> {
         let mut found: BTreeMap<u64, LogSegment> = BTreeMap::new();
-        let mut named = backup.log.clone();
+        let mut referenced = backup.log.clone();
         loop {
             let known = found.len();
-            named.retain(|segment| segment.last > backup.info.index);
-            found.extend(named.iter().map(|segment| (segment.last, *segment)));
-            let is_complete = named
+            referenced.retain(|segment| segment.last > backup.info.index);
+            found.extend(referenced.iter().map(|segment| (segment.last, *segment)));
+            let is_complete = referenced
                 .iter()
                 .any(|segment| segment.first <= backup.info.index + 1);
             if is_complete || found.len() == known {
@@ -90,9 +94,9 @@ impl Backups<'_> {
             }
             // Each segment names earlier segments, so the oldest readable one leads furthest back.
             // Errors are reported later, if the unreadable segment is needed.
-            for segment in std::mem::take(&mut named).iter().rev() {
+            for segment in std::mem::take(&mut referenced).iter().rev() {
                 if let Ok(content) = self.content(backup, segment, keys).await {
-                    named = content.earlier;
+                    referenced = content.earlier;
                     break;
                 }
             }
@@ -105,10 +109,15 @@ impl Backups<'_> {
         segment: &LogSegment,
         keys: &[BackupKey],
     ) -> Result<LogContent> {
-        let place = BackupSegmentId::of_log(backup.cluster_id, segment.generation, segment.last);
+        let segment_id =
+            BackupSegmentId::of_log(backup.cluster_id, segment.generation, segment.last);
         let bytes = self
-            .open(&segment.chunk, segment.encrypted.then_some(keys), place)
+            .open(
+                &segment.chunk,
+                segment.encrypted.then_some(keys),
+                segment_id,
+            )
             .await?;
-        codec::decode(&bytes).map_err(about("its entries"))
+        codec::decode(&bytes).map_err(error_context("its entries"))
     }
 }

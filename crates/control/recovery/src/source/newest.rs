@@ -2,33 +2,33 @@
 //! of the two.
 //!
 //! The disks have a metadata backup, and some of them, the *replica disks*, have *log replicas*
-//! with the entries since that backup. After a rollback, the two sides can be different
+//! with the entries since that backup. After a regression, the two sides can be different
 //! *histories*, each with changes that the other lacks.
 
 use std::collections::BTreeSet;
 
-use api::log_replica::LogReplicaEnd;
+use api::log_replica::LogEntryFingerprint;
 use api::recovery::RecoverySource;
 use consensus::Group;
 use domain::registry::{self, Recognition};
 use membership::names;
 
-use super::{History, Source, Survivor};
-use crate::changes::{self, Moment};
-use crate::log_replicas::Entries;
-use crate::proof::{self, PossibleLoss, Recovered};
-use crate::{Backups, Candidate, LoadedBackup, Result, Survey, Workspace, about};
+use super::{DivergedHistory, MetadataSource, Survivor};
+use crate::changes::{self, EntryTime};
+use crate::log_replicas::ReplicaEntries;
+use crate::proof::{self, PossibleLoss, RecoveredMetadata};
+use crate::{Backups, Candidate, LoadedBackup, Result, Survey, Workspace, error_context};
 
 /// Reads the metadata from the survivor or from the disks.
-pub(super) struct Reader<'a> {
+pub(super) struct SourceReader<'a> {
     pub backups: Backups<'static>,
     pub survey: &'a Survey,
     pub workspace: &'a Workspace<'a>,
 }
 
-impl Reader<'_> {
+impl SourceReader<'_> {
     /// Reads the newest metadata, apart from a history whose loss the operator has accepted.
-    pub async fn newest(&mut self, survivor: Option<Survivor<'_>>) -> Result<Source> {
+    pub async fn newest(&mut self, survivor: Option<Survivor<'_>>) -> Result<MetadataSource> {
         let survey = self.survey;
         if !survey
             .servers
@@ -47,16 +47,16 @@ impl Reader<'_> {
                 .filter(|disk| is_given_up(disk))
                 .cloned(),
         );
-        let given_up = History {
+        let given_up = DivergedHistory {
             entry: self.backups.last_entry_on(&disks).unwrap_or(0),
             disks: Some(disks),
             is_given_up: true,
         };
         self.backups.keep_history_of(|disk| !is_given_up(disk))?;
-        let mut source = match survivor.filter(|own| !own.group.must_be_replaced()) {
+        let mut source = match survivor.filter(|survivor| !survivor.group.must_be_replaced()) {
             // This metadata is outdated only relative to the history whose loss the operator has
             // accepted, so it can be used.
-            Some(own) if own.is_outdated => self.read_survivor(own).await?,
+            Some(survivor) if survivor.is_outdated => self.read_survivor(survivor).await?,
             survivor => self.newest_of_all(survivor).await?,
         };
         source.other_history = Some(given_up);
@@ -66,16 +66,16 @@ impl Reader<'_> {
     /// Reads the history that [`Self::newest`] has left out.
     pub async fn history(
         &mut self,
-        history: &History,
+        history: &DivergedHistory,
         survivor: Option<Survivor<'_>>,
-    ) -> Result<Source> {
+    ) -> Result<MetadataSource> {
         if let Some(disks) = &history.disks {
             self.backups.keep_history_of(|disk| disks.contains(disk))?;
-            return Source::of_backup(self.load().await?);
+            return MetadataSource::of_backup(self.load().await?);
         }
         let survivor = survivor
             .ok_or("it has stopped")
-            .map_err(about("reading the local metadata"))?;
+            .map_err(error_context("reading the local metadata"))?;
         let mut source = self.read_survivor(survivor).await?;
         source.other_history = None;
         Ok(source)
@@ -86,16 +86,16 @@ impl Reader<'_> {
         self.backups.read(&self.survey.keys, self.workspace).await
     }
 
-    async fn newest_of_all(&mut self, survivor: Option<Survivor<'_>>) -> Result<Source> {
+    async fn newest_of_all(&mut self, survivor: Option<Survivor<'_>>) -> Result<MetadataSource> {
         let Some(survivor) = survivor else {
             let names = Vec::from_iter(self.survey.servers.keys().cloned()).join(", ");
-            let asked = format!("reading the disks of {names} (start all servers that are left)");
-            let loaded = self.load().await.map_err(about(asked))?;
+            let action = format!("reading the disks of {names} (start all servers that are left)");
+            let loaded = self.load().await.map_err(error_context(action))?;
             return self.source_of(loaded);
         };
 
         // The survivor's log is usually ahead of the backups on the disks. It is behind them if the
-        // server was down or was rolled back.
+        // server was down or has regressed.
         let group = survivor.group;
         let generation = group.key().generation;
         let newest = self
@@ -105,9 +105,9 @@ impl Reader<'_> {
             .map(|backup| backup.newest().age());
         let mut problem = None;
         if survivor.is_outdated || newest > Some((generation, group.status().applied)) {
-            match self.read_disks_beside(survivor).await {
+            match self.read_disks_and_compare(survivor).await {
                 Ok((source, true)) => return Ok(source),
-                Ok((source, false)) => problem = source.dropped,
+                Ok((source, false)) => problem = source.read_failure,
                 Err(error) => problem = Some(error.to_string()),
             }
         }
@@ -115,22 +115,25 @@ impl Reader<'_> {
         let mut source = self.read_survivor(survivor).await?;
         let is_behind = survivor.is_outdated || newest > Some((generation, source.tables.index()));
         if is_behind && problem.is_some() {
-            source.dropped = problem;
+            source.read_failure = problem;
             source.proof = Some(Err(PossibleLoss::Gap));
         }
         Ok(source)
     }
 
     /// Reads the metadata on the disks. Also returns whether it is newer than the survivor's.
-    async fn read_disks_beside(&mut self, survivor: Survivor<'_>) -> Result<(Source, bool)> {
+    async fn read_disks_and_compare(
+        &mut self,
+        survivor: Survivor<'_>,
+    ) -> Result<(MetadataSource, bool)> {
         let Survivor { group, is_outdated } = survivor;
         let generation = group.key().generation;
         let change = changes::last_accepted_change(group, is_outdated).await?;
-        if let Some(Moment { index, .. }) = change {
+        if let Some(EntryTime { index, .. }) = change {
             let entries = group.entries(index..=index).await?;
             self.backups.survivor_change = entries
                 .first()
-                .map(|entry| LogReplicaEnd::of(generation, entry));
+                .map(|entry| LogEntryFingerprint::of(generation, entry));
         }
 
         let mut loaded = self.load().await?;
@@ -149,9 +152,7 @@ impl Reader<'_> {
             // nothing is missing.
             let mut replicas = proof::replica_disks(&self.backups.log_replicas);
             if let Some(disk) = replicas.find(|disk| !ahead.contains(*disk)) {
-                loaded.proof = loaded
-                    .proof
-                    .and(Err(PossibleLoss::RolledBack(disk.clone())));
+                loaded.proof = loaded.proof.and(Err(PossibleLoss::Regressed(disk.clone())));
             }
             // Disks that are not ahead only have a copy of the survivor's history, which
             // `own_change` below accounts for. Do not report them as a separate history.
@@ -166,7 +167,7 @@ impl Reader<'_> {
         let own_change = change.filter(|change| {
             let is_later = (generation, change.index) > loaded.info.age()
                 || change.wall_ms > loaded.info.written_ms;
-            loaded.divergence.has_survivor || (is_outdated && is_later)
+            loaded.divergence.includes_survivor || (is_outdated && is_later)
         });
         let (term, index) = group.end_of_log();
         let end = (
@@ -176,7 +177,7 @@ impl Reader<'_> {
         );
         let mut source = self.source_of(loaded)?;
         if let Some(change) = own_change {
-            source.other_history = Some(History {
+            source.other_history = Some(DivergedHistory {
                 disks: None,
                 entry: change.index,
                 is_given_up: false,
@@ -186,36 +187,39 @@ impl Reader<'_> {
     }
 
     /// Copies the metadata of the recovering server, and continues it with the log replicas.
-    async fn read_survivor(&self, Survivor { group, is_outdated }: Survivor<'_>) -> Result<Source> {
+    async fn read_survivor(
+        &self,
+        Survivor { group, is_outdated }: Survivor<'_>,
+    ) -> Result<MetadataSource> {
         let keys = &self.survey.keys;
         let log_replicas = &self.backups.log_replicas;
         let generation = group.key().generation;
         let applied = (generation, group.status().applied);
-        let mut divergence = self.backups.sample(applied, keys).await;
+        let mut divergence = self.backups.sample_histories(applied, keys).await;
         divergence.compare_log(group).await;
         // An old copy of a data directory has diverged from the log replicas, so their entries must
         // not be applied to it.
         let mut replicas = if is_outdated {
-            Entries::default()
+            ReplicaEntries::default()
         } else {
             log_replicas.entries(applied, keys, &mut divergence)
         };
 
         let mut candidate = Candidate::of_survivor(group, &mut replicas, self.workspace).await?;
         let tables = candidate.tables()?;
-        let dropped = replicas.left_after(tables.index());
+        let read_failure = replicas.describe_unapplied(tables.index());
         let nodes = meta::query::nodes(&tables)?;
-        let recovered = Recovered {
+        let recovered = RecoveredMetadata {
             end: (generation, tables.index()),
-            has_gap: is_outdated || dropped.is_some(),
+            has_gap: is_outdated || read_failure.is_some(),
             nodes: &nodes,
         };
-        Ok(Source {
+        Ok(MetadataSource {
             kind: RecoverySource::Survivor,
             proof: Some(proof::prove(log_replicas, &recovered)),
             tables,
             written_ms: None,
-            dropped,
+            read_failure,
             other_history: self.history_on(divergence.disks),
             candidate: Some(candidate),
         })
@@ -225,13 +229,16 @@ impl Reader<'_> {
     /// it lacks, or a higher value of the counter that the leader keeps advancing on each disk.
     async fn disks_ahead_of(&self, group: &Group) -> Result<BTreeSet<String>> {
         let applied = (group.key().generation, group.status().applied);
-        let mut divergence = self.backups.sample(applied, &self.survey.keys).await;
+        let mut divergence = self
+            .backups
+            .sample_histories(applied, &self.survey.keys)
+            .await;
         divergence.compare_log(group).await;
-        divergence.reject_after(applied);
+        divergence.mark_diverged_after(applied);
 
         let tables = group
             .stale_read()
-            .map_err(about("reading the local metadata"))?;
+            .map_err(error_context("reading the local metadata"))?;
         let mut ahead = divergence.disks;
         for (id, row) in meta::query::nodes(&tables)? {
             if let Some((_, header)) = self.survey.disks.get(&row.addr)
@@ -244,17 +251,17 @@ impl Reader<'_> {
         Ok(ahead)
     }
 
-    fn source_of(&self, mut loaded: LoadedBackup) -> Result<Source> {
+    fn source_of(&self, mut loaded: LoadedBackup) -> Result<MetadataSource> {
         let other_history = self.history_on(std::mem::take(&mut loaded.divergence.disks));
-        Ok(Source {
+        Ok(MetadataSource {
             other_history,
-            ..Source::of_backup(loaded)?
+            ..MetadataSource::of_backup(loaded)?
         })
     }
 
     /// Describes the history that these disks have. Returns `None` if there are no such disks.
-    fn history_on(&self, disks: BTreeSet<String>) -> Option<History> {
-        Some(History {
+    fn history_on(&self, disks: BTreeSet<String>) -> Option<DivergedHistory> {
+        Some(DivergedHistory {
             entry: self.backups.last_entry_on(&disks)?,
             disks: Some(disks),
             is_given_up: false,

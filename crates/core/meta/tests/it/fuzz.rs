@@ -327,7 +327,7 @@ fn samples() -> Vec<Command> {
             addr: "dn1:1".into(),
             copies: 1,
         },
-        Command::RecordRollbackCounter {
+        Command::RecordRegressionCounter {
             node: NodeId(1),
             incarnation: Incarnation(1),
             boot: 2,

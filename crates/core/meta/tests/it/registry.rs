@@ -3,7 +3,7 @@
 
 use domain::change::{Change, Precondition, Session};
 use domain::record::{ObjectName, RepairCause};
-use domain::registry::{LossCause, NodeLabels, NodeRow, RollbackCounter};
+use domain::registry::{LossCause, NodeLabels, NodeRow, RegressionCounter};
 use domain::repair::Rank;
 use domain::{BucketName, Incarnation, NodeId, ObjectKey};
 use meta::{Command, Reply, consistency, query};
@@ -393,10 +393,10 @@ fn repaired_chunks_forget_the_lost_directory() {
 }
 
 #[test]
-fn rollback_counter_is_recorded_once() {
+fn regression_counter_is_recorded_once() {
     let mut cluster = Cluster::new();
     let before = epoch(&cluster);
-    let set_rollback_counter = |boot, shown, next| Command::RecordRollbackCounter {
+    let set_regression_counter = |boot, shown, next| Command::RecordRegressionCounter {
         node: NodeId(1),
         incarnation: incarnation(1),
         boot,
@@ -404,42 +404,42 @@ fn rollback_counter_is_recorded_once() {
         next,
     };
 
-    assert_eq!(cluster.run(set_rollback_counter(3, 0, 30)), Reply::Done);
+    assert_eq!(cluster.run(set_regression_counter(3, 0, 30)), Reply::Done);
     assert!(
         matches!(
-            cluster.run(set_rollback_counter(3, 0, 40)),
+            cluster.run(set_regression_counter(3, 0, 40)),
             Reply::Refused(_)
         ),
         "another leader was faster"
     );
     assert!(
         matches!(
-            cluster.run(set_rollback_counter(3, 30, 20)),
+            cluster.run(set_regression_counter(3, 30, 20)),
             Reply::Refused(_)
         ),
         "witnesses grow"
     );
     assert_eq!(
-        cluster.run(set_rollback_counter(3, 30, 30)),
+        cluster.run(set_regression_counter(3, 30, 30)),
         Reply::Done,
         "it is stored"
     );
     assert_eq!(
-        row(&cluster, 1).rollback_counter,
-        RollbackCounter {
+        row(&cluster, 1).regression_counter,
+        RegressionCounter {
             before: 30,
             last: 30,
             adopt: false
         }
     );
-    assert_eq!(cluster.run(set_rollback_counter(2, 30, 40)), Reply::Done);
+    assert_eq!(cluster.run(set_regression_counter(2, 30, 40)), Reply::Done);
 
     let kept = row(&cluster, 1);
     assert_eq!(
-        (kept.boot, kept.rollback_counter),
+        (kept.boot, kept.regression_counter),
         (
             3,
-            RollbackCounter {
+            RegressionCounter {
                 before: 30,
                 last: 40,
                 adopt: false
@@ -447,7 +447,7 @@ fn rollback_counter_is_recorded_once() {
         )
     );
     assert_eq!(epoch(&cluster), before, "the layout is as it was");
-    let other = Command::RecordRollbackCounter {
+    let other = Command::RecordRegressionCounter {
         node: NodeId(1),
         incarnation: Incarnation(5),
         boot: 9,
@@ -500,7 +500,7 @@ fn outdated_metadata_accept_no_change_until_restored() {
     let restored = meta::restore(&mut cluster.tables, 1 << 36, "restored".into()).unwrap();
     assert_eq!(restored.cluster.outdated, None);
     assert!(
-        row(&cluster, 1).rollback_counter.adopt,
+        row(&cluster, 1).regression_counter.adopt,
         "nodes may show newer witnesses now"
     );
     assert_eq!(cluster.run(release), Reply::Done);

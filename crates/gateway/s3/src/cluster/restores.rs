@@ -32,7 +32,7 @@ const LOOKUPS_AT_A_TIME: usize = 64;
 const COPIES_AT_A_TIME: usize = 4;
 
 /// One request of a restore.
-pub struct Restore<'a> {
+pub struct BucketRestore<'a> {
     store: &'a Cluster,
     bucket: &'a BucketName,
     decided_at: DecidedAt,
@@ -42,7 +42,7 @@ pub struct Restore<'a> {
 }
 
 /// A key that the caller may restore.
-pub struct Restored {
+pub struct KeyToRestore {
     /// The key and its changes.
     pub reversal: Reversal,
     /// The id and the size of the key's old body, if it had one. See [`Replaced::body`].
@@ -87,8 +87,8 @@ impl Cluster {
         &'a self,
         bucket: &'a BucketName,
         decided_at: DecidedAt,
-    ) -> Result<Restore<'a>> {
-        Ok(Restore {
+    ) -> Result<BucketRestore<'a>> {
+        Ok(BucketRestore {
             store: self,
             bucket,
             decided_at,
@@ -97,7 +97,7 @@ impl Cluster {
     }
 }
 
-impl Restore<'_> {
+impl BucketRestore<'_> {
     /// Runs `work` under a *hold*, a renewable request that keeps the history from dropping the
     /// changes after `place`. Ends the hold if `is_last`.
     pub async fn holding<T>(
@@ -132,9 +132,12 @@ impl Restore<'_> {
 
     /// Returns the cost of restoring each key or the error that prevents it, and the free space
     /// that is available for all keys. Changes nothing.
-    pub async fn check(&self, keys: &[Restored]) -> Result<(Vec<Result<Cost>>, Option<Headroom>)> {
+    pub async fn check(
+        &self,
+        keys: &[KeyToRestore],
+    ) -> Result<(Vec<Result<Cost>>, Option<Headroom>)> {
         if !self.is_upgraded {
-            let of_key = |key: &Restored| match key.encryption {
+            let of_key = |key: &KeyToRestore| match key.encryption {
                 Some(_) => Err(of_key(Refusal::NotEncrypted)),
                 None => Ok(Cost::default()),
             };
@@ -167,7 +170,11 @@ impl Restore<'_> {
     }
 
     /// Gives the keys their earlier state, in order. Returns a result for each.
-    pub async fn revert(&self, keys: &[Restored], marker: NewMarker) -> Result<Vec<Result<()>>> {
+    pub async fn revert(
+        &self,
+        keys: &[KeyToRestore],
+        marker: NewMarker,
+    ) -> Result<Vec<Result<()>>> {
         let weak = keys.iter().zip(self.are_weak(keys).await?);
         let copies: Vec<_> = weak
             .map(|(key, is_weak)| self.strengthen(key, is_weak))
@@ -227,13 +234,13 @@ impl Restore<'_> {
     }
 
     /// Returns for each key whether its old body has less redundancy than the bucket now requires.
-    async fn are_weak(&self, keys: &[Restored]) -> Result<Vec<bool>> {
+    async fn are_weak(&self, keys: &[KeyToRestore]) -> Result<Vec<bool>> {
         let policy = self
             .store
             .objects
             .resolve_policy(self.bucket, Redundancy::AsConfigured, None);
         let policy = policy.map_err(refused)?;
-        let is_weak = |key: &Restored| {
+        let is_weak = |key: &KeyToRestore| {
             let shared = key
                 .body
                 .filter(|_| self.is_upgraded && key.encryption.is_none());
@@ -254,7 +261,7 @@ impl Restore<'_> {
 
     /// Rewrites a body in the history that has too little redundancy. The inner error concerns only
     /// this key.
-    async fn strengthen(&self, key: &Restored, is_weak: bool) -> Result<Result<()>> {
+    async fn strengthen(&self, key: &KeyToRestore, is_weak: bool) -> Result<Result<()>> {
         if !is_weak {
             return Ok(Ok(()));
         }
@@ -270,7 +277,7 @@ impl Restore<'_> {
     }
 
     /// Restores a key with an encrypted copy of its plaintext.
-    async fn encrypt(&self, key: &Restored) -> std::result::Result<Outcome, ObjectError> {
+    async fn encrypt(&self, key: &KeyToRestore) -> std::result::Result<Outcome, ObjectError> {
         let objects = &self.store.objects;
         let kept = objects
             .open_kept(&self.name_of(key), key.reversal.first)
@@ -304,7 +311,7 @@ impl Restore<'_> {
         Ok(outcome)
     }
 
-    fn name_of(&self, key: &Restored) -> ObjectName {
+    fn name_of(&self, key: &KeyToRestore) -> ObjectName {
         ObjectName {
             bucket: self.bucket.clone(),
             key: key.reversal.key.clone(),

@@ -20,39 +20,43 @@ use s3::store::Bucket;
 use s3::wire::replication::{CatchUp, Rule};
 use s3::wire::xml::Element;
 
-use super::{Link, Replicator, recognition, versions};
+use super::{Replicator, RuleLink, recognition, versions};
 use crate::error::{Result, TransferError};
 
-const CANNOT_PAIR: &str = "a target whose URL names no bucket must run kvfs 0.8.0 or later: \
-    upgrade it, or add a target whose URL names the bucket";
+const CANNOT_PAIR_MESSAGE: &str = "a target whose URL names no bucket must run kvfs 0.8.0 or \
+    later: upgrade it, or add a target whose URL names the bucket";
 
-const HAS_CHANGED: &str = "the target was restored or replaced, so the rule must compare all \
-    objects again";
+const TARGET_CHANGED_MESSAGE: &str = "the target was restored or replaced, so the rule must \
+    compare all objects again";
 
 /// Makes sure that the bucket at a whole site is paired with the rule's bucket, and creates it if
 /// it has never existed. Only the gateway that runs the rule passes its `state`.
-pub(super) async fn pair(link: &Link, site: &Site, state: Option<&RuleState>) -> Result<()> {
+pub(super) async fn pair(link: &RuleLink, site: &Site, state: Option<&RuleState>) -> Result<()> {
     let (store, target) = (&link.store, link.rule.target.as_str());
     // An empty edit creates the bucket's pairing secret for this target if the secret is missing.
     // That is the case if the target's URL still named a single bucket when the rule was added.
     let source = store.edit_link(&link.bucket, target, |_| {}).await?;
-    if link.copy_of != Some(store.source_id(&source)) {
+    if link.source_bucket_id != Some(store.source_id(&source)) {
         return Err(TransferError::Changed);
     }
     let mut request = PairingRequest {
         proofs: source.sites.proofs(target, &site.key_id),
         ..PairingRequest::default()
     };
-    let mut reply = ask(link, &request).await?;
+    let mut reply = send_pairing_request(link, &request).await?;
 
     // Send the pairing secret only now that the bucket is known to be missing, so that the owner of
     // an unrelated bucket never sees it.
     if matches!(reply, PairingReply::Missing { .. }) {
-        request.create = source.sites.targets.get(target).map(|own| NewCopy {
-            secret: own.secret.clone(),
-            has_lock: source.lock.is_some(),
-        });
-        reply = ask(link, &request).await?;
+        request.create = source
+            .sites
+            .targets
+            .get(target)
+            .map(|pairing_state| NewCopy {
+                secret: pairing_state.secret.clone(),
+                has_lock: source.lock.is_some(),
+            });
+        reply = send_pairing_request(link, &request).await?;
     }
     let reason = match reply {
         PairingReply::Paired { .. } => return Ok(()),
@@ -62,7 +66,9 @@ pub(super) async fn pair(link: &Link, site: &Site, state: Option<&RuleState>) ->
         }
         PairingReply::Conflict { reason } => {
             store
-                .edit_link(&link.bucket, target, |own| own.had_conflict = true)
+                .edit_link(&link.bucket, target, |pairing_state| {
+                    pairing_state.had_conflict = true
+                })
                 .await?;
             reason
         }
@@ -83,7 +89,7 @@ pub(super) async fn pair(link: &Link, site: &Site, state: Option<&RuleState>) ->
 
 /// Returns the *peer*, which identifies the bucket at a rule's target. `identity` is the id that a
 /// kvfs bucket has reported for itself.
-pub(super) fn peer_of(link: &Link, site: &Site, identity: Option<String>) -> Peer {
+pub(super) fn peer_of(link: &RuleLink, site: &Site, identity: Option<String>) -> Peer {
     let address = &site.address;
     let destination = address.bucket_for(&link.bucket);
     let mut url = format!("{}/{destination}", address.endpoint);
@@ -98,10 +104,10 @@ pub(super) fn peer_of(link: &Link, site: &Site, identity: Option<String>) -> Pee
 /// Returns whether the recorded progress of a rule is still valid for `peer`. `position` is the
 /// number of changes that the bucket reports to have received. If it has shrunk, the bucket was
 /// restored to an older state.
-pub(super) fn holds_for(state: &RuleState, peer: &Peer, position: u64) -> bool {
-    let known = state.progress.peer.as_ref();
+pub(super) fn is_progress_valid(state: &RuleState, peer: &Peer, position: u64) -> bool {
+    let recorded_peer = state.progress.peer.as_ref();
     position >= state.progress.peer_position
-        && known.is_some_and(|known| known.is_same_bucket(peer))
+        && recorded_peer.is_some_and(|recorded_peer| recorded_peer.is_same_bucket(peer))
 }
 
 impl TargetClient for Replicator {
@@ -120,7 +126,7 @@ impl TargetClient for Replicator {
         prefix: &'a str,
     ) -> BoxFuture<'a, std::result::Result<Contact, String>> {
         Box::pin(async move {
-            let contact = self.look(site, source, prefix).await;
+            let contact = self.inspect_target(site, source, prefix).await;
             contact.map_err(|error| error.to_string())
         })
     }
@@ -144,8 +150,8 @@ impl TargetClient for Replicator {
         rule: Rule,
     ) -> BoxFuture<'a, CatchUp> {
         Box::pin(async move {
-            let asked = self.ask_to_catch_up(site, source, rule).await;
-            asked.unwrap_or_else(|error| CatchUp::Unasked(error.to_string()))
+            let result = self.ask_to_catch_up(site, source, rule).await;
+            result.unwrap_or_else(|error| CatchUp::Unasked(error.to_string()))
         })
     }
 }
@@ -157,10 +163,10 @@ impl Replicator {
         source: &BucketName,
         rule: Rule,
     ) -> Result<CatchUp> {
-        let store = self.store.upgrade().ok_or_else(stopped)?;
+        let store = self.store.upgrade().ok_or_else(stopping_error)?;
         let settings = store.bucket(source).await?;
         let link = self.link(&store, source, &settings, rule, site).await?;
-        if link.copy_of.is_some() {
+        if link.source_bucket_id.is_some() {
             pair(&link, site, None).await?;
         }
         let found = versions::probe(&link).await?;
@@ -172,11 +178,11 @@ impl Replicator {
     }
 
     async fn check_progress(&self, site: &Site, rule: &Rule, state: &RuleState) -> Result<()> {
-        let store = self.store.upgrade().ok_or_else(stopped)?;
+        let store = self.store.upgrade().ok_or_else(stopping_error)?;
         let settings = store.bucket(&state.bucket).await?;
         let link = self.link(&store, &state.bucket, &settings, rule.clone(), site);
         let link = link.await?;
-        recognition::recall(&link, state.progress.peer.as_ref());
+        recognition::set_kind_from_progress(&link, state.progress.peer.as_ref());
         let found = versions::probe(&link).await?;
 
         if let Some(suspension) = found.as_ref().and_then(|found| found.suspension) {
@@ -186,19 +192,19 @@ impl Replicator {
         }
         let position = found.as_ref().map_or(0, |found| found.arrivals);
         let peer = peer_of(&link, site, found.map(|found| found.identity));
-        if !holds_for(state, &peer, position) {
-            return Err(TransferError::Invalid(HAS_CHANGED.into()));
+        if !is_progress_valid(state, &peer, position) {
+            return Err(TransferError::Invalid(TARGET_CHANGED_MESSAGE.into()));
         }
         Ok(())
     }
 
-    pub(super) async fn look(
+    pub(super) async fn inspect_target(
         &self,
         site: &Site,
         source: &BucketName,
         prefix: &str,
     ) -> Result<Contact> {
-        let store = self.store.upgrade().ok_or_else(stopped)?;
+        let store = self.store.upgrade().ok_or_else(stopping_error)?;
         // A dry run can ask about a source bucket that does not exist yet.
         let settings = store.bucket_if_any(source).await?.unwrap_or_default();
         let rule = Rule {
@@ -206,9 +212,9 @@ impl Replicator {
             ..Rule::default()
         };
         let mut link = self.link(&store, source, &settings, rule, site).await?;
-        link.is_trial = true;
-        if link.copy_of.is_some() {
-            return look_at_site(&link, &settings, site).await;
+        link.is_test_only = true;
+        if link.source_bucket_id.is_some() {
+            return inspect_site(&link, &settings, site).await;
         }
 
         let keeps_versions = match versions::probe(&link).await {
@@ -246,17 +252,17 @@ impl Replicator {
     }
 }
 
-fn stopped() -> TransferError {
+fn stopping_error() -> TransferError {
     TransferError::Invalid("this server is stopping".into())
 }
 
-async fn look_at_site(link: &Link, source: &Bucket, site: &Site) -> Result<Contact> {
+async fn inspect_site(link: &RuleLink, source: &Bucket, site: &Site) -> Result<Contact> {
     let request = PairingRequest {
         proofs: source.sites.proofs(&link.rule.target, &site.key_id),
         create: None,
         is_dry_run: true,
     };
-    match ask(link, &request).await? {
+    match send_pairing_request(link, &request).await? {
         PairingReply::Paired {
             has_own_objects: true,
             refuses_deletes,
@@ -277,18 +283,18 @@ async fn look_at_site(link: &Link, source: &Bucket, site: &Site) -> Result<Conta
     }
 }
 
-async fn ask(link: &Link, wanted: &PairingRequest) -> Result<PairingReply> {
+async fn send_pairing_request(link: &RuleLink, pairing: &PairingRequest) -> Result<PairingReply> {
     // Use POST. A store that ignores the parameters would take a PUT for a request to create the
     // bucket.
     let request = link
         .job
         .request(Method::POST, "")
         .with(PAIRING, "")
-        .with(COPY_OF, link.copy_of.clone().unwrap_or_default())
+        .with(COPY_OF, link.source_bucket_id.clone().unwrap_or_default())
         .with("prefix", &link.rule.prefixes()[0]);
-    let document = serde_json::to_vec(wanted).expect("it consists of texts and flags");
+    let document = serde_json::to_vec(pairing).expect("it consists of texts and flags");
     let target = link.target();
-    let cannot_pair = || TransferError::Invalid(CANNOT_PAIR.into());
+    let cannot_pair = || TransferError::Invalid(CANNOT_PAIR_MESSAGE.into());
     match target
         .retrying(|| target.exchange(&request, &document))
         .await

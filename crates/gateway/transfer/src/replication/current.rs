@@ -14,7 +14,7 @@ use s3::cluster::ObjectLookup;
 use s3::store::{ListRequest, Listed, VersionId};
 use s3::wire::xml::Element;
 
-use super::{KeyTask, Link};
+use super::{KeyTask, RuleLink};
 use crate::error::Result;
 use crate::listing::UNNAMED;
 use crate::mirror::MirrorOptions;
@@ -25,24 +25,25 @@ use crate::mirror::paths::{HIDDEN, groups};
 use crate::plan::Version;
 
 /// The number of keys that are copied at the same time.
-const JOBS: usize = 16;
+const CONCURRENT_COPIES: usize = 16;
 
 /// The number of keys that are handled as one group. If the target stops responding, the work ends
 /// after the current group.
-const KEYS_BETWEEN_CHECKS: usize = 4 * JOBS;
+const KEYS_PER_GROUP: usize = 4 * CONCURRENT_COPIES;
 
 /// The number of versions that one step of a full comparison with the target lists.
-const VERSIONS_IN_A_ROUND: usize = 250;
+const VERSIONS_PER_PAGE: usize = 250;
 
-const KEPT: &str = "the copy at the target is kept, because this store was restored or replaced \
-    and may be older; import the copy, or give it up with `kvfs bucket replicate --resync`";
+const COPY_KEPT_MESSAGE: &str = "the copy at the target is kept, because this store was restored \
+    or replaced and may be older; import the copy, or give it up with `kvfs bucket replicate \
+    --resync`";
 
-const UNKNOWN_VERSIONING: &str = "the delete waits until the access key may check that the target \
-    has versioning, which needs s3:GetBucketVersioning";
+const UNKNOWN_VERSIONING_MESSAGE: &str = "the delete waits until the access key may check that the \
+    target has versioning, which needs s3:GetBucketVersioning";
 
-const FOR_RULE: Advice = Advice {
-    newer: KEPT,
-    only_copy: KEPT,
+const RULE_ADVICE: Advice = Advice {
+    newer: COPY_KEPT_MESSAGE,
+    only_copy: COPY_KEPT_MESSAGE,
     plaintext: "the object is encrypted, but the target does not encrypt; set up server-side \
         encryption at the target",
     no_tags: "if the target has no tags, add --no-tags to `kvfs bucket replicate`; otherwise its \
@@ -50,26 +51,26 @@ const FOR_RULE: Advice = Advice {
 };
 
 /// Copies the current objects of a bucket.
-pub(super) struct CurrentObjects {
+pub(super) struct CurrentObjectSender {
     /// One copier for each prefix of the rule, and at least one. A copier also lists and writes
     /// other keys below its prefix, so one copier cannot serve all prefixes.
     copiers: Vec<Copier>,
     /// The keys whose copies the target has altered when it stored them. A retry does not upload
     /// them again, because the result would be the same.
-    altered: Mutex<BTreeSet<String>>,
+    altered_by_target: Mutex<BTreeSet<String>>,
 }
 
-impl CurrentObjects {
+impl CurrentObjectSender {
     /// Returns a sender that writes this [timeline](crate::stamp) into its copies. A timeline is an
     /// id of the source that changes when the source is restored or replaced.
-    pub fn new(link: &Link, timeline: &str) -> Self {
+    pub fn new(link: &RuleLink, timeline: &str) -> Self {
         let options = |prefix: &String| MirrorOptions {
             bucket: link.bucket.to_string(),
             prefix: prefix.clone(),
             // The copier tests the target's encryption with an object whose key contains this name.
             // Its listings skip that test object only if the name has this form.
             name: "replication-00000000".into(),
-            jobs: JOBS,
+            jobs: CONCURRENT_COPIES,
             deletes: true,
             prunes: false,
             compares: false,
@@ -81,7 +82,7 @@ impl CurrentObjects {
         let copier = |options: MirrorOptions| Copier {
             job: options.job(link.job.transfer.clone()),
             options,
-            advice: FOR_RULE,
+            advice: RULE_ADVICE,
             timeline: timeline.into(),
             has_earlier_copies: false.into(),
             encryption: Default::default(),
@@ -94,12 +95,12 @@ impl CurrentObjects {
                 .map(options)
                 .map(copier)
                 .collect(),
-            altered: Mutex::default(),
+            altered_by_target: Mutex::default(),
         }
     }
 
     /// Forgets whether the target encrypts, because its operator may have changed that.
-    pub fn forget_encryption(&mut self) {
+    pub fn reset_encryption_check(&mut self) {
         for copier in &mut self.copiers {
             copier.encryption.take();
         }
@@ -121,7 +122,7 @@ impl CurrentObjects {
 
     /// Returns tasks for the next keys of the bucket, and the last key unless the list has ended.
     pub async fn compare(
-        link: &Link,
+        link: &RuleLink,
         after: Option<&ObjectKey>,
         overwrites: bool,
     ) -> Result<(Vec<KeyTask>, Option<ObjectKey>)> {
@@ -132,7 +133,7 @@ impl CurrentObjects {
             delimiter: Vec::new(),
             after: after.map(|key| key.as_bytes().to_vec()).unwrap_or_default(),
             after_place: None,
-            limit: VERSIONS_IN_A_ROUND,
+            limit: VERSIONS_PER_PAGE,
         };
         let (versions, has_more) = link.covered_versions(&request).await?;
         let keys: BTreeSet<ObjectKey> = versions.into_iter().map(|local| local.key).collect();
@@ -142,22 +143,26 @@ impl CurrentObjects {
             changes: Vec::from_iter(overwrites.then_some((VersionId::Null, ChangeKind::Put))),
             compares: !overwrites,
             with_replicas: true,
-            review: Default::default(),
+            comparison: Default::default(),
         };
         Ok((keys.into_iter().map(task).collect(), last))
     }
 
     /// Gives each key its current state at the target. Returns the keys that have failed.
-    pub async fn send(&self, link: &Link, keys: &[KeyTask]) -> Result<Vec<(ObjectKey, String)>> {
+    pub async fn send(
+        &self,
+        link: &RuleLink,
+        keys: &[KeyTask],
+    ) -> Result<Vec<(ObjectKey, String)>> {
         let mut failed = Vec::new();
-        for keys in keys.chunks(KEYS_BETWEEN_CHECKS) {
+        for keys in keys.chunks(KEYS_PER_GROUP) {
             let mut tasks = Vec::new();
             let mut deletes: Vec<(ObjectKey, Task)> = Vec::new();
             for key in keys {
-                let task = self.task(link, key).await?;
+                let task = self.copy_task(link, key).await?;
                 match (task.known.is_unnamed, task.original.is_some()) {
                     (false, true) => tasks.push(task),
-                    (false, false) if keeps_copy(link, &key.key).await? => {}
+                    (false, false) if is_expired_only_here(link, &key.key).await? => {}
                     (false, false) => deletes.push((key.key.clone(), task)),
                     (true, true) => failed.push((key.key.clone(), UNNAMED.to_string())),
                     (true, false) => {}
@@ -169,7 +174,7 @@ impl CurrentObjects {
                     Ok(false) => {}
                     Err(error) if error.is_transient() => return Err(error),
                     Err(error) => {
-                        let reason = format!("{UNKNOWN_VERSIONING}: {error}");
+                        let reason = format!("{UNKNOWN_VERSIONING_MESSAGE}: {error}");
                         failed.extend(deletes.into_iter().map(|(key, _)| (key, reason.clone())));
                     }
                 }
@@ -178,7 +183,7 @@ impl CurrentObjects {
                 !link.rule.skips_markers || tasks.iter().all(|task| task.original.is_some()),
                 "a rule that skips delete markers deletes no copy"
             );
-            for (tasks, jobs) in groups(tasks, JOBS) {
+            for (tasks, jobs) in groups(tasks, CONCURRENT_COPIES) {
                 for (key, reason) in self.run_all(tasks, jobs).await? {
                     failed.extend(
                         ObjectKey::parse(key.as_bytes())
@@ -191,7 +196,7 @@ impl CurrentObjects {
         Ok(failed)
     }
 
-    async fn task(&self, link: &Link, task: &KeyTask) -> Result<Task> {
+    async fn copy_task(&self, link: &RuleLink, task: &KeyTask) -> Result<Task> {
         let name = ObjectName {
             bucket: link.bucket.clone(),
             key: task.key.clone(),
@@ -204,7 +209,7 @@ impl CurrentObjects {
             ObjectLookup::Marker { .. } | ObjectLookup::Nothing => None,
         };
         let key = task.key.to_string();
-        let was_altered = self.altered.lock().remove(&key);
+        let was_altered = self.altered_by_target.lock().remove(&key);
         let known = Known {
             replaced: Vec::new(),
             is_deleted: original.is_none(),
@@ -223,7 +228,7 @@ impl CurrentObjects {
 
     /// Returns whether deletes are passed on. At a target without versioning, a delete destroys the
     /// copy, so deletes go there only if the rule has `deletes_versions`.
-    async fn may_delete(&self, link: &Link) -> Result<bool> {
+    async fn may_delete(&self, link: &RuleLink) -> Result<bool> {
         if link.rule.skips_markers {
             return Ok(false);
         }
@@ -232,14 +237,19 @@ impl CurrentObjects {
         }
         let job = &self.copiers[0].job;
         let request = job.request(Method::GET, "").with("versioning", "");
-        let read = |root: &Element<'_>| {
+        let is_versioning_enabled = |root: &Element<'_>| {
             root.text_of("Status")
                 .map(|status| status == Some("Enabled"))
         };
         match job
             .transfer
             .target
-            .send_request(&request, b"", "VersioningConfiguration", read)
+            .send_request(
+                &request,
+                b"",
+                "VersioningConfiguration",
+                is_versioning_enabled,
+            )
             .await
         {
             Err(error) if error.is_unsupported() => Ok(false),
@@ -261,8 +271,8 @@ impl CurrentObjects {
 
         let mut failed = Vec::new();
         for Outcome { task, done, hidden } in outcomes {
-            if task.known.is_altered && self.altered.lock().len() < MAX_KEYS {
-                self.altered.lock().insert(task.key.clone());
+            if task.known.is_altered && self.altered_by_target.lock().len() < MAX_KEYS {
+                self.altered_by_target.lock().insert(task.key.clone());
             }
             failed.extend(hidden.into_iter().map(|key| (key, HIDDEN.to_string())));
             if let Err(error) = done {
@@ -275,7 +285,7 @@ impl CurrentObjects {
 
 /// Returns whether a key has no object only because a lifecycle rule has expired it. The target has
 /// its own rules, so its copy stays, unless the replication rule passes all deletes on.
-async fn keeps_copy(link: &Link, key: &ObjectKey) -> Result<bool> {
+async fn is_expired_only_here(link: &RuleLink, key: &ObjectKey) -> Result<bool> {
     if link.rule.deletes_versions {
         return Ok(false);
     }

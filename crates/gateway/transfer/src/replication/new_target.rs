@@ -33,7 +33,7 @@ impl Replicator {
             ..Site::parse(url, new.token.as_deref())?
         };
         let source = BucketName::parse(SOURCE).expect("the name is valid");
-        let Err(error) = self.look(&site, &source, "").await else {
+        let Err(error) = self.inspect_target(&site, &source, "").await else {
             return Ok(());
         };
         let is_whole_site = site.address.bucket.is_none();

@@ -10,13 +10,13 @@ use domain::feed::replication::Peer;
 use http::{HeaderMap, Method};
 use s3::wire::xml::Element;
 
-use super::Link;
+use super::RuleLink;
 use crate::error::Result;
 use crate::remote::{Request, text};
 
 /// Tells the client whether the target is kvfs, as far as the rule's stored progress (`peer`) shows
 /// it.
-pub(super) fn recall(link: &Link, peer: Option<&Peer>) {
+pub(super) fn set_kind_from_progress(link: &RuleLink, peer: Option<&Peer>) {
     match peer {
         // The rule is new, or an operator has restarted it with a resync. Another store may now be
         // at the same address, so detect its kind again.
@@ -29,7 +29,7 @@ pub(super) fn recall(link: &Link, peer: Option<&Peer>) {
 /// Returns the response to a request that only kvfs understands, or `None` if the target is another
 /// store.
 pub(super) async fn ask_kvfs(
-    link: &Link,
+    link: &RuleLink,
     request: &Request<'_>,
 ) -> Result<Option<(HeaderMap, Bytes)>> {
     let target = link.target();

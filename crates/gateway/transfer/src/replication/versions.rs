@@ -40,9 +40,9 @@ use futures_util::{FutureExt, TryStreamExt};
 use s3::cluster::{LocalVersion, Reader};
 use s3::replicas::{Action, Item, MAX_ITEMS, Reply, Version};
 
-use self::requests::{Outgoing, run_limited, send_batches};
+use self::requests::{OutgoingItem, run_limited, send_batches};
 pub(super) use self::requests::{probe, request};
-use super::{KeyTask, Link};
+use super::{KeyTask, RuleLink};
 use crate::error::Result;
 
 /// Maximum size of a version whose content is sent in a batch. This limits the content that is read
@@ -50,13 +50,13 @@ use crate::error::Result;
 const MAX_BATCHED_BYTES: u64 = 64 << 10;
 
 /// The number of batches in flight. They hide the round trip and the target's disk syncs.
-const BATCHES: usize = 4;
+const CONCURRENT_BATCHES: usize = 4;
 
 /// The first reason why each key has failed.
 type Failures = BTreeMap<ObjectKey, String>;
 
 /// A version that the target should have.
-struct Wanted {
+struct WantedVersion {
     key: ObjectKey,
     id: VersionId,
     /// Whether the target probably lacks the version, so that an offer would waste a round trip.
@@ -66,12 +66,12 @@ struct Wanted {
 
 /// Sends versions to a kvfs target during one bounded round of a rule's work.
 pub(super) struct Sender<'a> {
-    pub link: &'a Link,
+    pub link: &'a RuleLink,
     /// Whether both sites are newer than release 0.7. Only then do they keep tombstones (records of
     /// the versions that they have removed), and support actions such as `Compare` and `Inspect`.
     pub has_tombstones: bool,
     /// When an expired key travels with its delete marker.
-    pub expiries: Expiries,
+    pub expiries: ExpiryForwarding,
     /// The id of the target's store.
     pub site_id: String,
     /// A position in this store's metadata log. The target once had all versions that clients wrote
@@ -81,7 +81,7 @@ pub(super) struct Sender<'a> {
 
 /// When the sender tells a target that lacks a key that a lifecycle rule has expired the key here.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Expiries {
+pub(super) enum ExpiryForwarding {
     /// The target runs an older release, which would store the marker like that of a client.
     Unsupported,
     /// The rule follows its changes. The target may be an archive that was merely unreachable.
@@ -95,12 +95,12 @@ pub(super) enum Expiries {
 
 /// The result of a set of tasks.
 #[derive(Default)]
-pub(super) struct Sent {
+pub(super) struct SendReport {
     pub failures: Failures,
     pub differences: Differences,
 }
 
-impl Sent {
+impl SendReport {
     fn fail(&mut self, key: ObjectKey, reason: String) {
         self.failures.entry(key).or_insert(reason);
     }
@@ -109,39 +109,46 @@ impl Sent {
 impl Sender<'_> {
     /// Gives the target the versions that the tasks name. An error means that one of the stores is
     /// unavailable.
-    pub async fn send(&self, tasks: &[KeyTask]) -> Result<Sent> {
-        let mut sent = Sent::default();
-        self.copy_named(tasks, &mut sent).await?;
+    pub async fn send(&self, tasks: &[KeyTask]) -> Result<SendReport> {
+        let mut report = SendReport::default();
+        self.copy_changed_versions(tasks, &mut report).await?;
         for task in tasks {
             if task.compares {
-                self.copy_all_versions(task, &mut sent).await?;
+                self.copy_all_versions(task, &mut report).await?;
             }
         }
-        self.send_deletes(tasks, &mut sent).await?;
-        self.verify(tasks, &mut sent).await?;
-        Ok(sent)
+        self.send_deletes(tasks, &mut report).await?;
+        self.verify(tasks, &mut report).await?;
+        Ok(report)
     }
 
     /// Runs the first two phases for the changes of the tasks, and counts their differences.
-    async fn copy_named(&self, tasks: &[KeyTask], sent: &mut Sent) -> Result<()> {
-        let mut readmits = Vec::new();
-        for KeyTask { key, review, .. } in tasks {
-            for number in &review.readmits {
-                readmits.push(Outgoing::new(key.clone(), Action::Readmit(*number)));
+    async fn copy_changed_versions(
+        &self,
+        tasks: &[KeyTask],
+        report: &mut SendReport,
+    ) -> Result<()> {
+        let mut numbers_to_readmit = Vec::new();
+        for KeyTask {
+            key, comparison, ..
+        } in tasks
+        {
+            for number in &comparison.numbers_to_readmit {
+                numbers_to_readmit.push(OutgoingItem::new(key.clone(), Action::Readmit(*number)));
             }
-            for difference in &review.differences {
-                sent.differences.count(key, *difference);
+            for difference in &comparison.differences {
+                report.differences.count(key, *difference);
             }
         }
-        for (item, reply) in send_batches(self.link, readmits).await? {
+        for (item, reply) in send_batches(self.link, numbers_to_readmit).await? {
             if let Err(error) = requests::expect_done(reply) {
-                sent.fail(item.key, error.to_string());
+                report.fail(item.key, error.to_string());
             }
         }
         self.send_expiries(tasks).await?;
-        let wanted: Vec<Wanted> = tasks.iter().flat_map(named_versions).collect();
-        copy(self.link, &wanted, &mut sent.failures).await?;
-        streams::heal_all(self.link, tasks, sent).await
+        let wanted: Vec<WantedVersion> = tasks.iter().flat_map(changed_versions).collect();
+        copy(self.link, &wanted, &mut report.failures).await?;
+        streams::heal_all(self.link, tasks, report).await
     }
 
     fn name(&self, key: &ObjectKey) -> ObjectName {
@@ -156,8 +163,8 @@ impl Sender<'_> {
     /// a target that accepts no delete markers must still get the versions.
     async fn send_expiries(&self, tasks: &[KeyTask]) -> Result<()> {
         let link = self.link;
-        let is_due_only = self.expiries == Expiries::IfDue;
-        if !(is_due_only || self.expiries == Expiries::Always) || link.rule.skips_markers {
+        let is_due_only = self.expiries == ExpiryForwarding::IfDue;
+        if !(is_due_only || self.expiries == ExpiryForwarding::Always) || link.rule.skips_markers {
             return Ok(());
         }
         let mut lookups = Vec::new();
@@ -170,11 +177,18 @@ impl Sender<'_> {
 }
 
 /// Returns the item for the newest entry of a key, if that is a delete marker of a lifecycle rule.
-async fn expiry_of(link: &Link, key: &ObjectKey, is_due_only: bool) -> Result<Option<Outgoing>> {
+async fn expiry_of(
+    link: &RuleLink,
+    key: &ObjectKey,
+    is_due_only: bool,
+) -> Result<Option<OutgoingItem>> {
     let request = list_request(key.as_bytes(), 2);
     let (newest, _) = link.store.local_versions(&link.bucket, &request).await?;
     let mut entries = newest.into_iter().filter(|local| local.key == *key);
-    let Some(marker) = entries.next().filter(|local| stays_here(link, local)) else {
+    let Some(marker) = entries
+        .next()
+        .filter(|local| is_local_only_marker(link, local))
+    else {
         return Ok(None);
     };
     let action = if is_due_only {
@@ -183,27 +197,27 @@ async fn expiry_of(link: &Link, key: &ObjectKey, is_due_only: bool) -> Result<Op
     } else {
         Some(Action::Expiry(marker.replica))
     };
-    Ok(action.map(|action| Outgoing::of_entry(&marker, action)))
+    Ok(action.map(|action| OutgoingItem::of_entry(&marker, action)))
 }
 
 /// Asks a target that was restored from a backup to accept replicas again.
-pub(super) async fn ask_to_catch_up(link: &Link) -> Result<()> {
+pub(super) async fn ask_to_catch_up(link: &RuleLink) -> Result<()> {
     let item = Item {
-        key: any_key(link),
+        key: placeholder_key(link),
         action: Action::CatchUp,
     };
     requests::expect_done(requests::send_item(link, None, &item).await?)
 }
 
 /// Returns a key that stands for all keys of the rule, for an item that concerns no single key.
-fn any_key(link: &Link) -> ObjectKey {
+fn placeholder_key(link: &RuleLink) -> ObjectKey {
     ObjectKey::parse(link.rule.prefixes()[0].as_bytes())
         .or_else(|_| ObjectKey::parse(b"*"))
         .expect("one character is a valid key")
 }
 
 /// Returns each version that the changes of a task have written or changed, once.
-fn named_versions(task: &KeyTask) -> Vec<Wanted> {
+fn changed_versions(task: &KeyTask) -> Vec<WantedVersion> {
     use ChangeKind::*;
     let mut versions = BTreeMap::new();
     for &(id, kind) in &task.changes {
@@ -215,7 +229,7 @@ fn named_versions(task: &KeyTask) -> Vec<Wanted> {
             Tags | NoTags | Retention | LegalHold | Attributes => false,
             Delete | Acl => continue,
         };
-        versions.entry(id).or_insert_with(|| Wanted {
+        versions.entry(id).or_insert_with(|| WantedVersion {
             key: task.key.clone(),
             id,
             is_new,
@@ -226,14 +240,18 @@ fn named_versions(task: &KeyTask) -> Vec<Wanted> {
 }
 
 /// Runs the first two phases for these versions.
-async fn copy(link: &Link, wanted: &[Wanted], failures: &mut Failures) -> Result<()> {
+async fn copy(link: &RuleLink, wanted: &[WantedVersion], failures: &mut Failures) -> Result<()> {
     let mut batches = Vec::new();
     for batch in wanted.chunks(MAX_ITEMS) {
         batches.push(read_and_send(link, batch).boxed());
     }
 
     let mut missing = Vec::new();
-    for (item, reply) in run_limited(batches, BATCHES).await?.into_iter().flatten() {
+    for (item, reply) in run_limited(batches, CONCURRENT_BATCHES)
+        .await?
+        .into_iter()
+        .flatten()
+    {
         if let (Reply::Missing, Some(id)) = (&reply, item.action.version_id()) {
             missing.push((item.key, id));
         } else if let Err(error) = requests::expect_done(reply) {
@@ -246,13 +264,13 @@ async fn copy(link: &Link, wanted: &[Wanted], failures: &mut Failures) -> Result
     Ok(())
 }
 
-async fn read_and_send(link: &Link, batch: &[Wanted]) -> Result<Vec<(Item, Reply)>> {
+async fn read_and_send(link: &RuleLink, batch: &[WantedVersion]) -> Result<Vec<(Item, Reply)>> {
     let mut reads = Vec::new();
     for wanted in batch {
         reads.push(read(link, wanted).boxed());
     }
     let found = try_join_all(reads).await?;
-    let (outgoing, may_copy): (Vec<Outgoing>, Vec<bool>) = found.into_iter().flatten().unzip();
+    let (outgoing, may_copy): (Vec<OutgoingItem>, Vec<bool>) = found.into_iter().flatten().unzip();
     let replies = send_batches(link, outgoing)
         .await?
         .into_iter()
@@ -265,15 +283,15 @@ async fn read_and_send(link: &Link, batch: &[Wanted]) -> Result<Vec<(Item, Reply
 
 /// Returns the item for a version, unless there is nothing to send. Also returns whether its
 /// content may be copied.
-async fn read(link: &Link, wanted: &Wanted) -> Result<Option<(Outgoing, bool)>> {
+async fn read(link: &RuleLink, wanted: &WantedVersion) -> Result<Option<(OutgoingItem, bool)>> {
     let found = streams::open(link, &wanted.key, wanted.id).await?;
     if found.is_none() && wanted.is_new {
         // The version is gone, but an earlier attempt may have left some of its parts at the
         // target. Tell the target to abort that upload.
-        let abandon = Outgoing::new(wanted.key.clone(), Action::Abandon(wanted.id));
+        let abandon = OutgoingItem::new(wanted.key.clone(), Action::Abandon(wanted.id));
         return Ok(Some((abandon, false)));
     }
-    let found = found.filter(|(local, _)| is_sent(link, local, wanted.with_replicas));
+    let found = found.filter(|(local, _)| should_send(link, local, wanted.with_replicas));
     let Some((local, content)) = found else {
         return Ok(None);
     };
@@ -306,22 +324,22 @@ async fn short_content(content: &Reader, size: u64) -> Option<Vec<u8>> {
 
 /// Returns whether the rule sends a version. A replica that a client has changed here is offered,
 /// because no other site knows of that change.
-fn is_sent(link: &Link, local: &LocalVersion, with_replicas: bool) -> bool {
-    let is_news = !local.origin.is_replica || local.origin.has_local_change;
-    !stays_here(link, local) && (is_news || with_replicas)
+fn should_send(link: &RuleLink, local: &LocalVersion, with_replicas: bool) -> bool {
+    let is_unknown_elsewhere = !local.origin.is_replica || local.origin.has_local_change;
+    !is_local_only_marker(link, local) && (is_unknown_elsewhere || with_replicas)
 }
 
 /// Returns whether `local` is a delete marker that the rule never sends as an ordinary one. That
 /// includes the markers of lifecycle rules, unless they are this site's own and the rule has
 /// `deletes_versions`. At the target, such a marker would make the object noncurrent, and the
 /// target's own lifecycle rule could then erase it.
-fn stays_here(link: &Link, local: &LocalVersion) -> bool {
+fn is_local_only_marker(link: &RuleLink, local: &LocalVersion) -> bool {
     let is_skipped_marker = local.version.is_none() && link.rule.skips_markers;
-    let is_passed_on = link.rule.deletes_versions && !local.origin.is_replica;
-    is_skipped_marker || local.is_expiry() && !is_passed_on
+    let is_forwarded = link.rule.deletes_versions && !local.origin.is_replica;
+    is_skipped_marker || local.is_expiry() && !is_forwarded
 }
 
-fn without_content(link: &Link, local: &LocalVersion) -> Outgoing {
+fn without_content(link: &RuleLink, local: &LocalVersion) -> OutgoingItem {
     let action = match &local.version {
         None => Action::Marker(local.replica),
         Some(version) => Action::Offer(Version {
@@ -329,7 +347,7 @@ fn without_content(link: &Link, local: &LocalVersion) -> Outgoing {
             ..version.clone()
         }),
     };
-    Outgoing::of_entry(local, action)
+    OutgoingItem::of_entry(local, action)
 }
 
 fn list_request(prefix: &[u8], limit: usize) -> ListRequest {

@@ -27,9 +27,12 @@ use s3::replicas::describe_suspension;
 use s3::wire::replication::Rule;
 use tokio::time::Instant;
 
-use super::current::CurrentObjects;
-use super::versions::{Expiries, Sender};
-use super::{KeyTask, Link, Outcome, Review, Stop, contact, read_state, recognition, versions};
+use super::current::CurrentObjectSender;
+use super::versions::{ExpiryForwarding, Sender};
+use super::{
+    ComparisonWork, KeyTask, RoundError, RoundResult, RuleLink, contact, read_state, recognition,
+    versions,
+};
 
 /// The interval at which an idle rule checks that its target is still the same bucket.
 const PROBE_EVERY: Duration = Duration::from_secs(60);
@@ -40,7 +43,7 @@ const PROBE_EVERY: Duration = Duration::from_secs(60);
 const PROBE_VALID_FOR: Duration = Duration::from_secs(2);
 
 /// After this time, a round interrupts its comparison, so that new changes are replicated.
-const COMPARE_FOR: Duration = Duration::from_secs(5);
+const MAX_COMPARISON_TIME: Duration = Duration::from_secs(5);
 
 /// The pause before failed keys are tried again. It doubles up to the limit.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
@@ -51,20 +54,20 @@ const MAX_PAUSE: Duration = Duration::from_secs(300);
 const ROUND_BYTES: u64 = 1 << 30;
 const MIN_ROUND_KEYS: usize = 8;
 
-const LOST_VERSIONS: &str = "the target no longer accepts versions; enable versioning on its \
-    bucket, or run `kvfs bucket replicate --resync` to send only current objects from now on";
+const NO_VERSIONING_MESSAGE: &str = "the target no longer accepts versions; enable versioning on \
+    its bucket, or run `kvfs bucket replicate --resync` to send only current objects from now on";
 
-const CANNOT_KEEP: &str = "the target runs kvfs 0.7, and cannot follow the rollback; upgrade it, \
-    or give the rollback up with `kvfs cluster resume --catch-up`";
+const OLD_TARGET_MESSAGE: &str = "the target runs kvfs 0.7, and cannot follow the rollback; \
+    upgrade it, or give the rollback up with `kvfs cluster resume --catch-up`";
 
 /// What a gateway remembers about a rule between its rounds.
 pub(super) struct Worker {
-    link: Link,
+    link: RuleLink,
     site: Site,
     /// The account that owns the bucket.
     owner: String,
     timeline: String,
-    current: CurrentObjects,
+    current: CurrentObjectSender,
     probed_at: Option<Instant>,
     /// The number of received changes that the target has reported at the last probe.
     peer_position: u64,
@@ -80,9 +83,9 @@ pub(super) struct Worker {
 }
 
 impl Worker {
-    pub fn new(link: Link, site: Site, owner: String, timeline: String) -> Self {
+    pub fn new(link: RuleLink, site: Site, owner: String, timeline: String) -> Self {
         Self {
-            current: CurrentObjects::new(&link, &timeline),
+            current: CurrentObjectSender::new(&link, &timeline),
             link,
             site,
             owner,
@@ -97,7 +100,7 @@ impl Worker {
         }
     }
 
-    pub fn link(&self) -> &Link {
+    pub fn link(&self) -> &RuleLink {
         &self.link
     }
 
@@ -130,7 +133,7 @@ impl Worker {
 
     /// Does a bounded amount of each kind of work, so that new changes do not wait for the end of a
     /// long comparison. Returns whether more work waits.
-    pub async fn round(&mut self, state: RuleState) -> Outcome<bool> {
+    pub async fn round(&mut self, state: RuleState) -> RoundResult<bool> {
         let link = &self.link;
         self.details = link
             .store
@@ -161,7 +164,7 @@ impl Worker {
         let mut has_more = false;
         let is_full = self.link.target().space().problem().is_some();
         if state.waiting > 0 || state.problem.is_some() && !is_full {
-            has_more |= self.follow(&state).await?;
+            has_more |= self.send_changes(&state).await?;
         }
         if state.progress.comparison.is_some() {
             has_more |= self.compare().await?;
@@ -179,18 +182,21 @@ impl Worker {
 
     /// Checks that the target is still the bucket that has received what the rule's progress
     /// records. If it is another bucket, or was restored, a comparison begins and the round ends.
-    async fn probe(&mut self, state: &RuleState) -> Outcome<()> {
-        recognition::recall(&self.link, state.progress.peer.as_ref());
-        let known = state.progress.peer.as_ref();
-        let found = match (versions::probe(&self.link).await, known) {
+    async fn probe(&mut self, state: &RuleState) -> RoundResult<()> {
+        recognition::set_kind_from_progress(&self.link, state.progress.peer.as_ref());
+        let recorded_peer = state.progress.peer.as_ref();
+        let found = match (versions::probe(&self.link).await, recorded_peer) {
             // The target's bucket was deleted, and all copies with it. Begin a comparison, so that
             // no version is still reported as replicated.
-            (Err(error), Some(known))
+            (Err(error), Some(recorded_peer))
                 if error.is_one_of(&[ErrorCode::NoSuchBucket])
                     && state.progress.comparison.is_none() =>
             {
-                self.step(RuleStep::Compare(known.clone(), Depth::WithReplicas))
-                    .await?;
+                self.step(RuleStep::Compare(
+                    recorded_peer.clone(),
+                    Depth::WithReplicas,
+                ))
+                .await?;
                 return Err(error.into());
             }
             (found, _) => found?,
@@ -203,30 +209,32 @@ impl Worker {
             // A faulty proxy can make a kvfs look like another kind of store. Falling back to plain
             // copies would then add a second version of each object.
             if state.progress.has_versions() {
-                return Err(Stop::Failed(LOST_VERSIONS.into()));
+                return Err(RoundError::Failed(NO_VERSIONING_MESSAGE.into()));
             }
         }
         let peer = contact::peer_of(&self.link, &self.site, identity);
-        let seen = self
+        let previous_arrivals = self
             .link
             .arrivals
             .swap(self.peer_position, Ordering::Relaxed);
-        if !contact::holds_for(state, &peer, self.peer_position) || self.peer_position < seen {
+        if !contact::is_progress_valid(state, &peer, self.peer_position)
+            || self.peer_position < previous_arrivals
+        {
             self.step(RuleStep::Compare(peer, Depth::WithReplicas))
                 .await?;
-            return Err(Stop::Outdated);
+            return Err(RoundError::Outdated);
         }
         // Stop if the target refuses replicated versions, unless this store is making it follow a
         // rollback. That work sends no versions, so two rolled-back stores can do it at once.
         if let Some(suspension) = suspension.filter(|_| self.details.rollback.is_none()) {
-            return Err(Stop::Failed(describe_suspension(suspension).into()));
+            return Err(RoundError::Failed(describe_suspension(suspension).into()));
         }
         self.probed_at = Some(Instant::now());
         Ok(())
     }
 
     /// Makes the target follow the rollback of this store, for the next keys.
-    async fn keep_rollback(&mut self, pass: &RollbackPass) -> Outcome<()> {
+    async fn keep_rollback(&mut self, pass: &RollbackPass) -> RoundResult<()> {
         let state = self.state(WantedFailures::Nothing).await?;
         let sender = self.sender(&state);
         let (differences, last) = if !state.progress.has_versions() {
@@ -236,7 +244,7 @@ impl Worker {
         } else if sender.has_tombstones {
             sender.keep_rollback(pass).await?
         } else {
-            return Err(Stop::Failed(CANNOT_KEEP.into()));
+            return Err(RoundError::Failed(OLD_TARGET_MESSAGE.into()));
         };
         self.probe(&state).await?;
         self.save(&state, Work::RolledBack(last, differences), Vec::new())
@@ -249,13 +257,13 @@ impl Worker {
         let is_first_copy = self.details.delivered == LogPosition(0);
         let is_resync = progress.comparison.is_some() && progress.depth == Depth::Resync;
         let expiries = if self.peer_level < SENT_EXPIRY_LEVEL {
-            Expiries::Unsupported
+            ExpiryForwarding::Unsupported
         } else if is_first_copy || is_resync {
-            Expiries::Always
+            ExpiryForwarding::Always
         } else if progress.comparison.is_some() {
-            Expiries::IfDue
+            ExpiryForwarding::IfDue
         } else {
-            Expiries::Never
+            ExpiryForwarding::Never
         };
         Sender {
             link: &self.link,
@@ -267,7 +275,7 @@ impl Worker {
     }
 
     /// Sends the next changes. Returns whether more changes wait.
-    async fn follow(&mut self, state: &RuleState) -> Outcome<bool> {
+    async fn send_changes(&mut self, state: &RuleState) -> RoundResult<bool> {
         let query = PageQuery {
             start: Start::After(state.cursor),
             prefix: self.link.rule.prefix.clone().into_bytes(),
@@ -299,13 +307,13 @@ impl Worker {
     }
 
     /// Compares the next keys. Returns whether more keys follow.
-    async fn compare(&mut self) -> Outcome<bool> {
+    async fn compare(&mut self) -> RoundResult<bool> {
         let state = self.state(WantedFailures::Nothing).await?;
         let progress = &state.progress;
         let after = progress
             .comparison
             .as_ref()
-            .ok_or(Stop::Outdated)?
+            .ok_or(RoundError::Outdated)?
             .after
             .as_ref();
         let (tasks, mut last) = if progress.has_versions() {
@@ -318,17 +326,17 @@ impl Worker {
             let sender = self.sender(&state);
             sender.compare(after, with_replicas, purpose).await?
         } else {
-            CurrentObjects::compare(&self.link, after, progress.depth == Depth::Resync).await?
+            CurrentObjectSender::compare(&self.link, after, progress.depth == Depth::Resync).await?
         };
 
         // The sizes of the objects are not known here. So the first group of keys is small, and
         // the groups grow for as long as there is time.
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut failures = Vec::new();
         let mut differences = Differences::default();
         let mut done = 0;
         while done < tasks.len() {
-            if done > 0 && begun.elapsed() >= COMPARE_FOR {
+            if done > 0 && started_at.elapsed() >= MAX_COMPARISON_TIME {
                 last = Some(tasks[done - 1].key.clone());
                 break;
             }
@@ -358,10 +366,10 @@ impl Worker {
     }
 
     /// Tries the next failed keys again.
-    async fn retry(&mut self) -> Outcome<()> {
+    async fn retry(&mut self) -> RoundResult<()> {
         // The pause is set first, so that it also applies if this attempt ends with an error.
         self.next_retry = Instant::now() + self.backoff.pause();
-        self.current.forget_encryption();
+        self.current.reset_encryption_check();
         if self.retried_up_to.is_none() {
             self.link.target().space().begin_pass();
         }
@@ -379,10 +387,10 @@ impl Worker {
                     changes: failure.changes.clone(),
                     compares: true,
                     with_replicas: failure.with_replicas,
-                    review: Review {
+                    comparison: ComparisonWork {
                         purpose: Purpose::Retry,
                         verifies: true,
-                        ..Review::default()
+                        ..ComparisonWork::default()
                     },
                 });
             }
@@ -423,15 +431,15 @@ impl Worker {
         &mut self,
         state: &RuleState,
         tasks: &[KeyTask],
-    ) -> Outcome<(Vec<Failure>, Differences)> {
-        let mut sent = versions::Sent::default();
+    ) -> RoundResult<(Vec<Failure>, Differences)> {
+        let mut report = versions::SendReport::default();
         if tasks.is_empty() {
-            return Ok((Vec::new(), sent.differences));
+            return Ok((Vec::new(), report.differences));
         }
         if state.progress.has_versions() {
-            sent = self.sender(state).send(tasks).await?;
+            report = self.sender(state).send(tasks).await?;
         } else {
-            sent.failures = BTreeMap::from_iter(self.current.send(&self.link, tasks).await?);
+            report.failures = BTreeMap::from_iter(self.current.send(&self.link, tasks).await?);
         }
         // The results count only if the target is still the same bucket. This also tells an outage
         // of the target from the failure of single keys.
@@ -446,17 +454,17 @@ impl Worker {
                 key,
             }
         };
-        let failures = sent.failures.into_iter().map(failure);
-        Ok((failures.collect(), sent.differences))
+        let failures = report.failures.into_iter().map(failure);
+        Ok((failures.collect(), report.differences))
     }
 
     /// Reads the rule's state again, before the next step of a round.
-    async fn state(&self, failures: WantedFailures) -> Outcome<RuleState> {
+    async fn state(&self, failures: WantedFailures) -> RoundResult<RuleState> {
         let link = &self.link;
         let state = read_state(&link.store, &link.bucket, &link.rule.target, failures).await?;
         self.check_rule().await?;
         if state.is_lost || state.progress.peer.is_none() {
-            return Err(Stop::Outdated);
+            return Err(RoundError::Outdated);
         }
         Ok(state)
     }
@@ -464,15 +472,15 @@ impl Worker {
     /// Ends the round if the rule has changed. Call this after reading the changes to send.
     /// Otherwise, a delete could be passed on although the operator had switched off the
     /// replication of deletes before it happened.
-    async fn check_rule(&self) -> Outcome<()> {
+    async fn check_rule(&self) -> RoundResult<()> {
         let settings = self.link.store.bucket(&self.link.bucket).await?;
         Rule::merged(&settings.replication, &self.link.rule.target)
             .filter(|rule| *rule == self.link.rule)
             .map(drop)
-            .ok_or(Stop::Outdated)
+            .ok_or(RoundError::Outdated)
     }
 
-    async fn save(&self, state: &RuleState, work: Work, failures: Vec<Failure>) -> Outcome<()> {
+    async fn save(&self, state: &RuleState, work: Work, failures: Vec<Failure>) -> RoundResult<()> {
         debug_assert!(
             self.probed_at.is_some(),
             "progress is saved only for a target that was recognized"
@@ -495,7 +503,7 @@ impl Worker {
         .await
     }
 
-    async fn step(&self, step: RuleStep) -> Outcome<()> {
+    async fn step(&self, step: RuleStep) -> RoundResult<()> {
         let link = &self.link;
         Ok(link
             .store
@@ -518,7 +526,7 @@ fn tasks_in(page: &Page) -> (Vec<KeyTask>, u64) {
             changes: Vec::new(),
             compares: false,
             with_replicas: false,
-            review: Review::default(),
+            comparison: ComparisonWork::default(),
         });
         task.changes
             .push((row.version.unwrap_or(VersionId::Null), row.kind));

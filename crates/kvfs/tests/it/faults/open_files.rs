@@ -129,7 +129,7 @@ async fn node_alone(home: &Path) -> Result<()> {
 
     let idle = join_all((0..IDLE).map(|_| TcpStream::connect(&address))).await;
     // This uses the connection that already exists. It may fail.
-    let formatted = store.set_rollback_counter(1).await;
+    let formatted = store.set_regression_counter(1).await;
     number(
         "a new stamp meanwhile",
         if formatted.is_ok() {

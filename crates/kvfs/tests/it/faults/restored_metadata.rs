@@ -2,7 +2,7 @@
 //! the same time.
 //!
 //! For such a coordinator, acknowledged chunks have no record. It must not delete them. It must
-//! refuse changes and report the reason. It detects the situation by the rollback counters, which
+//! refuse changes and report the reason. It detects the situation by the regression counters, which
 //! the leader regularly advances both in the metadata and on each node.
 
 use std::path::Path;
@@ -186,15 +186,15 @@ async fn restored_member() -> Result<()> {
     group.until_led().await?;
     group.stop_coord(2).await?;
     put_all(&group, 50..100).await?;
-    let before = rollback_counters(&group).await?;
-    // A new leader writes new rollback counters to the nodes, but not before it accepts changes.
+    let before = regression_counters(&group).await?;
+    // A new leader writes new regression counters to the nodes, but not before it accepts changes.
     let leader = group.until_led().await?;
     group.stop_coord(leader).await?;
     group.restart_coord(leader).await?;
     group.until_led().await?;
     put_all(&group, 100..101).await?;
     eventually("the nodes have new witnesses", || async {
-        let now = rollback_counters(&group).await?;
+        let now = regression_counters(&group).await?;
         ensure!(!now.iter().any(|item| before.contains(item)), "{now:?}");
         Ok(())
     })
@@ -214,21 +214,21 @@ async fn restored_member() -> Result<()> {
     Ok(())
 }
 
-/// Returns the rollback counter of each node.
-async fn rollback_counters(group: &LegacyCluster) -> Result<Vec<u64>> {
+/// Returns the regression counter of each node.
+async fn regression_counters(group: &LegacyCluster) -> Result<Vec<u64>> {
     let secret = Some(Arc::from(CLUSTER_SECRET.as_bytes()));
     let http = Http::new(Arc::new(TcpConnector), Arc::new(SystemClock::new()), secret);
-    let mut rollback_counters = Vec::new();
+    let mut regression_counters = Vec::new();
     for address in &group.node_addrs {
         let node = HttpChunkStore::new(http.clone(), address);
         let identity = node.status().await?.identity;
-        rollback_counters.push(
+        regression_counters.push(
             identity
                 .context("the node has no identity")?
-                .rollback_counter,
+                .regression_counter,
         );
     }
-    Ok(rollback_counters)
+    Ok(regression_counters)
 }
 
 async fn recover(dir: &Path) -> Result<()> {

@@ -57,7 +57,7 @@ async fn run(scale: Scale) -> Result<()> {
     );
 
     let coords = group.coords_list();
-    // The leader learns of the rollback from the next response of the restored coordinator.
+    // The leader learns of the regression from the next response of the restored coordinator.
     eventually("`members list` shows it", || async {
         let list = group
             .kvfs(&["coord", "members", "list", "--coord", &coords])

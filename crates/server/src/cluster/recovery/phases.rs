@@ -10,10 +10,10 @@ use tokio::time::Instant;
 
 /// The phases of one job.
 #[derive(Default)]
-pub struct Phases(Mutex<Current>);
+pub struct Phases(Mutex<PhaseState>);
 
 #[derive(Default)]
-struct Current {
+struct PhaseState {
     /// The name of the phase, and when it has begun.
     phase: Option<(&'static str, Instant)>,
     done: u64,
@@ -71,7 +71,7 @@ impl Progress for Phases {
     }
 }
 
-impl Current {
+impl PhaseState {
     fn end(&mut self) {
         self.detail = None;
         if let Some((phase, begun)) = self.phase.take() {

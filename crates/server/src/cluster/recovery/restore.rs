@@ -28,17 +28,17 @@ use super::switch::{self, Switch};
 use super::{restore_plan, situation};
 use crate::cluster::state::State;
 
-type Outcome<T> = Result<T, AdminError>;
+type AdminResult<T> = Result<T, AdminError>;
 
 /// Runs restores on this server, one at a time.
-pub struct Restore {
+pub struct RestoreService {
     pub state: Arc<State>,
     job: Mutex<Job>,
 }
 
 #[derive(Default)]
 struct Job {
-    shown: RestoreState,
+    status: RestoreState,
     stage: Stage,
     phases: Arc<Phases>,
     options: RestoreOptions,
@@ -57,19 +57,19 @@ enum Stage {
     Switching,
 }
 
-impl Restore {
+impl RestoreService {
     /// Also removes the files of a job that a restart has interrupted.
     pub fn new(state: Arc<State>) -> Self {
         let restore = Self {
             state,
             job: Mutex::default(),
         };
-        restore.clear();
+        restore.remove_scratch();
         restore
     }
 
     /// Executes a request, and returns the state of its job.
-    pub async fn step(self: &Arc<Self>, request: RestoreRequest) -> Outcome<RestoreState> {
+    pub async fn step(self: &Arc<Self>, request: RestoreRequest) -> AdminResult<RestoreState> {
         let id = match request {
             RestoreRequest::Begin { options, point } => self.begin(options, point).await?,
             RestoreRequest::Plan { job } => {
@@ -82,24 +82,24 @@ impl Restore {
             }
             RestoreRequest::Show { job } => job,
         };
-        let (mut shown, phases) =
-            self.with_job(&id, |job| Ok((job.shown.clone(), job.phases.clone())))?;
+        let (mut status, phases) =
+            self.with_job(&id, |job| Ok((job.status.clone(), job.phases.clone())))?;
         let mut progress = RecoveryState::default();
         phases.show_in(&mut progress);
         if !progress.step.is_empty() {
-            shown.step = progress.step;
+            status.step = progress.step;
         }
-        Ok(shown)
+        Ok(status)
     }
 
     /// Returns what a request changes in the store, for the audit log. Only the request that
     /// applies a plan changes anything.
-    pub fn subject(&self, request: &RestoreRequest) -> Option<String> {
+    pub fn audit_subject(&self, request: &RestoreRequest) -> Option<String> {
         let RestoreRequest::Apply { job: id } = request else {
             return None;
         };
         let described = self.with_job(id, |job| {
-            let plan = job.shown.plan.as_ref();
+            let plan = job.status.plan.as_ref();
             let is_rollback = plan.is_some_and(|plan| plan.is_rollback);
             let kind = if is_rollback { "rollback" } else { "restore" };
             let force = if job.options.force { ", force" } else { "" };
@@ -109,7 +109,7 @@ impl Restore {
     }
 
     /// Writes a part of the metadata. It need not be durable, because a crash ends the job.
-    pub async fn upload(&self, id: &str, offset: u64, bytes: Bytes) -> Outcome<()> {
+    pub async fn upload(&self, id: &str, offset: u64, bytes: Bytes) -> AdminResult<()> {
         self.with_job(id, |job| match job.stage {
             Stage::Uploading(length) if offset <= length => Ok(()),
             _ => Err(AdminError::Invalid(format!(
@@ -139,12 +139,12 @@ impl Restore {
             Ok(())
         })?;
         written.map_err(|error| {
-            self.clear();
+            self.remove_scratch();
             self.cannot_write(&error)
         })
     }
 
-    async fn begin(&self, options: RestoreOptions, point: RestorePoint) -> Outcome<String> {
+    async fn begin(&self, options: RestoreOptions, point: RestorePoint) -> AdminResult<String> {
         let at = options.at.as_deref().unwrap_or_default();
         let texts = [options.target.as_str(), at, point.name.as_str()];
         if texts.iter().any(|text| text.len() > MAX_TEXT_BYTES) {
@@ -163,7 +163,7 @@ impl Restore {
                 return Err(AdminError::Unavailable(why.into()));
             }
             *job = Job {
-                shown: RestoreState {
+                status: RestoreState {
                     job: id.clone(),
                     step: "asking the servers".into(),
                     ..RestoreState::default()
@@ -174,7 +174,7 @@ impl Restore {
                 point,
             };
         }
-        self.clear();
+        self.remove_scratch();
         let disk = &self.state.data_dir.disk;
         blocking(|| {
             disk.create_dir_all(&self.scratch())?;
@@ -184,8 +184,8 @@ impl Restore {
         Ok(id)
     }
 
-    fn plan(self: &Arc<Self>, id: &str) -> Outcome<()> {
-        let begun = self.with_job(id, |job| {
+    fn plan(self: &Arc<Self>, id: &str) -> AdminResult<()> {
+        let job_inputs = self.with_job(id, |job| {
             if !matches!(job.stage, Stage::Uploading(_)) {
                 return Ok(None);
             }
@@ -196,7 +196,7 @@ impl Restore {
                 job.phases.clone(),
             )))
         })?;
-        let Some((options, point, phases)) = begun else {
+        let Some((options, point, phases)) = job_inputs else {
             return Ok(());
         };
 
@@ -205,15 +205,16 @@ impl Restore {
         self.state.process.loops.spawn("restore plan", async move {
             let file = restore.file(&id);
             let scratch = restore.scratch();
-            let made = restore_plan::make(&restore.state, &options, &scratch, &file, &phases).await;
-            let planned = match made {
+            let result =
+                restore_plan::make(&restore.state, &options, &scratch, &file, &phases).await;
+            let planned = match result {
                 Ok(planned) => planned,
                 Err(error) => return restore.fail(&error),
             };
 
             let plan = planned.plan;
             let stage = if options.dry_run || !plan.is_allowed(options.force) {
-                restore.clear();
+                restore.remove_scratch();
                 Stage::Ended
             } else {
                 Stage::Planned(Box::new(Switch {
@@ -235,12 +236,12 @@ impl Restore {
             phases.end();
             let mut job = restore.job.lock();
             job.stage = stage;
-            job.shown.plan = Some(plan);
+            job.status.plan = Some(plan);
         });
         Ok(())
     }
 
-    async fn apply(self: &Arc<Self>, id: &str) -> Outcome<()> {
+    async fn apply(self: &Arc<Self>, id: &str) -> AdminResult<()> {
         // Another operator may have completed the same restore since the plan was made.
         let options = self.with_job(id, |job| Ok(job.options.clone()))?;
         self.ensure_new(&options).await?;
@@ -267,7 +268,7 @@ impl Restore {
         Ok(())
     }
 
-    async fn ensure_new(&self, options: &RestoreOptions) -> Outcome<()> {
+    async fn ensure_new(&self, options: &RestoreOptions) -> AdminResult<()> {
         match situation::describe(&self.state, options).await? {
             Situation::New { .. } => Ok(()),
             Situation::Switching { server } => Err(AdminError::Unavailable(format!(
@@ -284,16 +285,20 @@ impl Restore {
 
     /// Ends the job that is being planned or applied.
     fn fail(&self, error: &anyhow::Error) {
-        self.clear();
+        self.remove_scratch();
         let mut job = self.job.lock();
         job.stage = Stage::Ended;
-        job.shown.failure = Some(format!("{error:#}"));
-        job.shown.may_repeat = matches!(error.downcast_ref(), Some(AdminError::Unavailable(_)));
+        job.status.failure = Some(format!("{error:#}"));
+        job.status.may_repeat = matches!(error.downcast_ref(), Some(AdminError::Unavailable(_)));
     }
 
-    fn with_job<T>(&self, id: &str, action: impl FnOnce(&mut Job) -> Outcome<T>) -> Outcome<T> {
+    fn with_job<T>(
+        &self,
+        id: &str,
+        action: impl FnOnce(&mut Job) -> AdminResult<T>,
+    ) -> AdminResult<T> {
         let mut job = self.job.lock();
-        if id.is_empty() || job.shown.job != id {
+        if id.is_empty() || job.status.job != id {
             let why = "a restart of the server or another command has interrupted this restore";
             return Err(AdminError::Unavailable(why.into()));
         }
@@ -315,7 +320,7 @@ impl Restore {
         self.scratch().join(format!("{id}.kvfs"))
     }
 
-    fn clear(&self) {
+    fn remove_scratch(&self) {
         // The directory usually does not exist. If the removal fails, the next job fails with an
         // error that names the path.
         blocking(|| self.state.data_dir.disk.remove_all(&self.scratch())).ok();

@@ -14,7 +14,7 @@ use consensus::Snapshot;
 use domain::config::{USER_KEYS, Value};
 use domain::secret::CredentialState;
 use membership::generations::Lineage;
-use membership::restore_rules::{self, Servers};
+use membership::restore_rules::{self, PlannedServers};
 use membership::rows::{CommandKey, Content, RotationRecord, RowPath, RowType};
 use membership::secret::fingerprint;
 use membership::secret_form::Evidence;
@@ -32,7 +32,7 @@ use crate::cluster::{generation, inspection, master_keys};
 const MAX_NAMES: usize = 100;
 
 /// A plan, and what its switch must know besides.
-pub struct Planned {
+pub struct PreparedPlan {
     pub plan: RestorePlan,
     /// Whether the servers have a disk of the restore point. If they have none, they may be those
     /// of a drill, and the real servers must ignore the restored store (ADR 179).
@@ -49,7 +49,7 @@ pub async fn make(
     scratch: &Path,
     file: &Path,
     phases: &Phases,
-) -> Result<Planned> {
+) -> Result<PreparedPlan> {
     let workspace = Workspace {
         disk: state.platform.disk.clone(),
         dir: scratch,
@@ -72,7 +72,7 @@ pub async fn make(
     let current = current.as_ref().map(|current| &current.tables);
     let keeps_disks = has_disk_of(&survey, &tables)?;
     let servers = servers(state, &survey, &tables, current, keeps_disks)?;
-    let others = generation::relatives(state).into_iter();
+    let others = generation::non_peer_servers(state).into_iter();
     let others = BTreeMap::from_iter(others.map(|(address, other)| (other.profile.name, address)));
     let describe = |(name, address)| format!("{name} at {address}");
     let mut plan = RestorePlan {
@@ -90,12 +90,12 @@ pub async fn make(
         add_losses(&mut plan, state, &tables, current).await?;
     }
     // A server of an older release cannot report its free space, and blocks the plan anyway.
-    if !servers.is_other_store && servers.older.is_empty() {
+    if !servers.is_other_store && servers.outdated_releases.is_empty() {
         add_lost_keys(&mut plan, state, &tables).await?;
         add_space(&mut plan, state, &survey, &tables, phases).await?;
     }
     let form = fingerprint_for(state, &tables)?;
-    Ok(Planned {
+    Ok(PreparedPlan {
         plan,
         keeps_disks,
         secret_fingerprint: (!servers.has_store).then_some(form),
@@ -151,13 +151,13 @@ fn servers(
     point: &Snapshot,
     current: Option<&Snapshot>,
     keeps_disks: bool,
-) -> Result<Servers> {
+) -> Result<PlannedServers> {
     let own_id = situation::cluster_id(state);
     let of_point = query::cluster(point)?.map(|row| format!("{:032x}", row.cluster_id));
-    let mut servers = Servers {
+    let mut servers = PlannedServers {
         has_store: own_id.is_some(),
         is_other_store: own_id.is_some() && own_id != of_point,
-        ..Servers::default()
+        ..PlannedServers::default()
     };
 
     let mut expected = BTreeSet::new();
@@ -169,7 +169,7 @@ fn servers(
                 expected.extend(members.map(String::from));
             }
             _ => {
-                servers.older.insert(name.clone());
+                servers.outdated_releases.insert(name.clone());
             }
         }
     }
@@ -211,11 +211,11 @@ async fn add_losses(
 ) -> Result<()> {
     plan.knows_losses = true;
     (plan.later_objects, plan.later_names) = losses::later_objects(point, current).await?;
-    let mut returning = active_keys(point)?;
+    let mut reactivated = active_keys(point)?;
     let active = active_keys(current)?;
     let revoked = revoked_keys(state, point)?;
-    returning.retain(|id| !active.contains(id) && !revoked.contains(id));
-    plan.returning_keys = returning.into_iter().take(MAX_NAMES).collect();
+    reactivated.retain(|id| !active.contains(id) && !revoked.contains(id));
+    plan.returning_keys = reactivated.into_iter().take(MAX_NAMES).collect();
     Ok(())
 }
 
@@ -269,7 +269,7 @@ async fn add_lost_keys(plan: &mut RestorePlan, state: &State, point: &Snapshot) 
     let mut locked = losses::locked_secrets(point, &state.keys.sealer())?;
     locked.retain(|name| !name.starts_with(membership::rows::PREFIX));
     if !locked.is_empty() {
-        plan.blockers.push(forceable(
+        plan.blockers.push(forceable_blocker(
             "the cluster secret of the servers does not decrypt all keys of this restore point, so \
              their clients and encrypted objects would be locked out. Start the servers with the \
              secret of that time in KVFS_OLD_CLUSTER_SECRET"
@@ -278,10 +278,10 @@ async fn add_lost_keys(plan: &mut RestorePlan, state: &State, point: &Snapshot) 
     }
     plan.lost_keys.extend(locked);
 
-    let wrapped = master_keys::missing_in(state, point).await?;
-    plan.lacks_master_key = !wrapped.is_empty();
+    let locked_kms_keys = master_keys::missing_in(state, point).await?;
+    plan.lacks_master_key = !locked_kms_keys.is_empty();
     if plan.lacks_master_key {
-        plan.blockers.push(forceable(format!(
+        plan.blockers.push(forceable_blocker(format!(
             "{} lacks a master key of this restore point, so encrypted objects would be \
              unreadable. Start all servers with the master key of that time in \
              KVFS_MASTER_KEY_FILE or KVFS_WRAPPED_KEY_FILE",
@@ -289,7 +289,7 @@ async fn add_lost_keys(plan: &mut RestorePlan, state: &State, point: &Snapshot) 
         )));
     }
     let describe = |name: &String| format!("encryption key {name}");
-    plan.lost_keys.extend(wrapped.iter().map(describe));
+    plan.lost_keys.extend(locked_kms_keys.iter().map(describe));
     Ok(())
 }
 
@@ -303,10 +303,10 @@ async fn add_space(
     let mut free = Vec::new();
     let mut disks = 0;
     for (name, (_, report)) in &survey.servers {
-        let of_server: Vec<u64> = calls::send(state, name, Request::FreeSpace)
+        let free_on_server: Vec<u64> = calls::send(state, name, Request::FreeSpace)
             .await
             .map_err(|error| Unavailable(format!("{name} has not responded ({error:#})")))?;
-        free.extend(of_server);
+        free.extend(free_on_server);
         disks += report.as_ref().map_or(0, |report| report.slots.len());
     }
     let stores = Vec::from_iter(survey.disks.values().map(|(store, _)| store.clone()));
@@ -325,7 +325,7 @@ async fn add_space(
     } else {
         "Add disks or servers"
     };
-    plan.blockers.push(forceable(format!(
+    plan.blockers.push(forceable_blocker(format!(
         "the missing data needs {} with its copies and parity, but the disks have only {} free. \
          {remedy}",
         human(plan.space.full_bytes),
@@ -334,7 +334,7 @@ async fn add_space(
     Ok(())
 }
 
-fn forceable(text: String) -> Blocker {
+fn forceable_blocker(text: String) -> Blocker {
     Blocker {
         text,
         is_forceable: true,

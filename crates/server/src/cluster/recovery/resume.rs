@@ -13,43 +13,43 @@ use domain::hold::HoldCause;
 use domain::plural::counted_as;
 use serde::de::DeserializeOwned;
 
-type Outcome<T> = Result<T, AdminError>;
+type AdminResult<T> = Result<T, AdminError>;
 
 /// The facts that decide whether the pause may end.
-struct Facts {
+struct ResumeFacts {
     lacks_data: bool,
     /// Whether the store was rolled back, replicates with another site, and has not chosen yet.
     needs_choice: bool,
     /// Whether deletes are on hold because of a restore. The other fields describe the comparison
     /// of the disks that must precede the end of that hold.
     has_hold: bool,
-    is_compared: bool,
-    hurt_objects: u64,
+    has_compared_disks: bool,
+    damaged_objects: u64,
     /// The disks that were not compared, apart from those that are known to be lost.
     silent_disks: Vec<String>,
 }
 
 /// Ends the pause. Changes nothing if it refuses, and can be repeated after an interruption.
-pub async fn resume(leader: &HttpAdmin, request: Resume) -> Outcome<Resumed> {
+pub async fn resume(leader: &HttpAdmin, request: Resume) -> AdminResult<Resumed> {
     let status = leader.fetch(&STATUS).await?;
     let inventory = leader.fetch(&HOLD).await?;
     let rollback: Option<RollbackRow> = order(leader, Order::DescribeRollback).await?;
 
-    let warns = |code| status.warnings.iter().any(|warning| warning.code == code);
-    let is_paused = warns(WarningCode::RulesPaused);
+    let has_warning = |code| status.warnings.iter().any(|warning| warning.code == code);
+    let is_paused = has_warning(WarningCode::RulesPaused);
     let mut silent_disks = inventory.silent_nodes.clone();
     for node in status.nodes.iter().filter(|node| node.lost) {
         silent_disks.retain(|silent| !silent.starts_with(&node.addr));
     }
-    let facts = Facts {
-        lacks_data: warns(WarningCode::DataRestoreNeeded),
+    let facts = ResumeFacts {
+        lacks_data: has_warning(WarningCode::DataRestoreNeeded),
         needs_choice: rollback.is_some_and(|rollback| rollback.has_sites),
         has_hold: matches!(
             inventory.hold.as_deref().map(HoldCause::parse),
             Some(HoldCause::ClusterRestore | HoldCause::BackupRestore)
         ),
-        is_compared: inventory.is_current(),
-        hurt_objects: inventory.objects_hurt,
+        has_compared_disks: inventory.is_current(),
+        damaged_objects: inventory.objects_hurt,
         silent_disks,
     };
     check(&facts, request)?;
@@ -72,7 +72,7 @@ pub async fn resume(leader: &HttpAdmin, request: Resume) -> Outcome<Resumed> {
     })
 }
 
-fn check(facts: &Facts, request: Resume) -> Outcome<()> {
+fn check(facts: &ResumeFacts, request: Resume) -> AdminResult<()> {
     let refuse = |why: String| Err(AdminError::Conflict(why));
     if facts.lacks_data {
         return refuse(
@@ -89,18 +89,18 @@ fn check(facts: &Facts, request: Resume) -> Outcome<()> {
                 .into(),
         );
     }
-    if facts.has_hold && !facts.is_compared {
+    if facts.has_hold && !facts.has_compared_disks {
         let why = "the comparison of the disks with the metadata has not finished; try again";
         return Err(AdminError::Unavailable(why.into()));
     }
     if !facts.has_hold || request.force {
         return Ok(());
     }
-    if facts.hurt_objects > 0 {
+    if facts.damaged_objects > 0 {
         return refuse(format!(
             "{} chunks, and another restore point may have them. Restore that point first, or add \
              --force to keep this one",
-            counted_as(facts.hurt_objects, "object lacks", "objects lack")
+            counted_as(facts.damaged_objects, "object lacks", "objects lack")
         ));
     }
     if !facts.silent_disks.is_empty() {
@@ -113,7 +113,7 @@ fn check(facts: &Facts, request: Resume) -> Outcome<()> {
     Ok(())
 }
 
-async fn order<T: DeserializeOwned>(leader: &HttpAdmin, order: Order) -> Outcome<T> {
+async fn order<T: DeserializeOwned>(leader: &HttpAdmin, order: Order) -> AdminResult<T> {
     let message = offsite::encode(&order, &[]);
     let response = leader.forward(&ORDER, "", message).await?;
     Ok(offsite::decode(&response)?.0)
@@ -143,12 +143,12 @@ mod tests {
         ];
         for (case, words, flags, expected) in cases {
             let has = |word: &str| words.contains(word);
-            let facts = Facts {
+            let facts = ResumeFacts {
                 lacks_data: has("lacking"),
                 needs_choice: has("sites"),
                 has_hold: has("hold"),
-                is_compared: has("compared"),
-                hurt_objects: has("hurt").into(),
+                has_compared_disks: has("compared"),
+                damaged_objects: has("hurt").into(),
                 silent_disks: Vec::from_iter(has("silent").then(String::new)),
             };
             let request = Resume {

@@ -18,12 +18,12 @@ use domain::feed::sites::RollbackChoice;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::restore::Restore;
+use super::restore::RestoreService;
 use super::{resume, situation};
 use crate::cluster::state::State;
 use crate::routing::paths::PathRouter;
 
-type Shared = Arc<Restore>;
+type SharedService = Arc<RestoreService>;
 
 /// Adds the routes to the router of the S3 port. `audited` adds the audit log to a router.
 pub fn add(
@@ -31,18 +31,21 @@ pub fn add(
     state: &Arc<State>,
     audited: &dyn Fn(Router) -> Router,
 ) -> PathRouter {
-    let routes = Routes::<Shared>::default()
-        .raw(&CHALLENGE, |restore: Shared, _, _| async move {
+    let routes = Routes::<SharedService>::default()
+        .raw(&CHALLENGE, |restore: SharedService, _, _| async move {
             let state = &restore.state;
             let challenge = state.secret_proofs.challenge(&*state.platform.entropy);
             respond(Ok(challenge), None)
         })
-        .raw(&RESUME, |restore: Shared, _, body: Bytes| async move {
-            let leader = restore.state.leader.admin();
-            let subject = parse::<Resume>(&body).ok().map(subject_of_resume);
-            let resumed = async { resume::resume(&leader, parse(&body)?).await }.await;
-            respond(resumed, subject)
-        });
+        .raw(
+            &RESUME,
+            |restore: SharedService, _, body: Bytes| async move {
+                let leader = restore.state.leader.admin();
+                let subject = parse::<Resume>(&body).ok().map(subject_of_resume);
+                let resumed = async { resume::resume(&leader, parse(&body)?).await }.await;
+                respond(resumed, subject)
+            },
+        );
     let routes = with_proof(routes, &DESCRIBE, |restore, body| async move {
         let options: RestoreOptions = parse(&body)?;
         let situation = situation::describe(&restore.state, &options).await;
@@ -50,7 +53,7 @@ pub fn add(
     });
     let routes = with_proof(routes, &RESTORE, |restore, body| async move {
         let request: RestoreRequest = parse(&body)?;
-        let subject = restore.subject(&request);
+        let subject = restore.audit_subject(&request);
         Ok(respond(restore.step(request).await, subject))
     });
     let routes = with_proof(routes, &UPLOAD, |restore, body| async move {
@@ -59,27 +62,27 @@ pub fn add(
     });
 
     let paths = routes.paths();
-    let restore = Arc::new(Restore::new(state.clone()));
-    let own = routes
+    let restore = Arc::new(RestoreService::new(state.clone()));
+    let restore_router = routes
         .bind(move |_| restore.clone())
         .guard((&state.keys.admin).into());
-    let own = audited(own);
-    let add = |router: PathRouter, path| router.with(path, own.clone());
+    let restore_router = audited(restore_router);
+    let add = |router: PathRouter, path| router.with(path, restore_router.clone());
     paths.into_iter().fold(router, add)
 }
 
 /// Serves a route whose handler runs only for a request that proves the cluster secret.
 fn with_proof<F>(
-    routes: Routes<Shared>,
+    routes: Routes<SharedService>,
     route: &'static Route,
-    handler: fn(Shared, Bytes) -> F,
-) -> Routes<Shared>
+    handler: fn(SharedService, Bytes) -> F,
+) -> Routes<SharedService>
 where
     F: Future<Output = Result<Response, AdminError>> + Send + 'static,
 {
     routes.raw(
         route,
-        move |restore: Shared, query: String, body: Bytes| async move {
+        move |restore: SharedService, query: String, body: Bytes| async move {
             if let Err(error) = restore.state.secret_proofs.verify(route, &query, &body) {
                 return respond::<()>(Err(error), None);
             }

@@ -5,14 +5,13 @@ use api::AdminError;
 use api::restore::{RestoreOptions, Situation};
 use consensus::Snapshot;
 use membership::generations::Lineage;
-use membership::restore_rules::{self, Store};
+use membership::restore_rules::{self, StoreFacts};
 
-use super::{messages, working_tables};
+use super::{confirmed_tables, gossip_messages};
 use crate::cluster::generation;
 use crate::cluster::state::State;
 
-/// The metadata that this server has now.
-pub struct Current {
+pub struct CurrentMetadata {
     pub tables: Snapshot,
     /// Whether a majority has confirmed that these tables have every change.
     pub is_confirmed: bool,
@@ -27,11 +26,11 @@ pub async fn describe(state: &State, options: &RestoreOptions) -> Result<Situati
 }
 
 /// Returns the newest tables that this server can read.
-pub async fn current(state: &State) -> Option<Current> {
-    let working = working_tables(state).await;
-    Some(Current {
-        is_confirmed: working.is_some(),
-        tables: working.or_else(|| own_tables(state))?,
+pub async fn current(state: &State) -> Option<CurrentMetadata> {
+    let confirmed = confirmed_tables(state).await;
+    Some(CurrentMetadata {
+        is_confirmed: confirmed.is_some(),
+        tables: confirmed.or_else(|| own_tables(state))?,
     })
 }
 
@@ -44,15 +43,18 @@ pub fn own_tables(state: &State) -> Option<Snapshot> {
 
 /// Returns the id of the cluster to which this server or any of its peers belongs.
 pub fn cluster_id(state: &State) -> Option<String> {
-    let mut servers = messages(state).into_iter();
+    let mut servers = gossip_messages(state).into_iter();
     servers.find_map(|server| server.profile.cluster)
 }
 
-fn facts(state: &State, current: Option<&Current>) -> Result<Store, meta::StorageError> {
+fn facts(
+    state: &State,
+    current: Option<&CurrentMetadata>,
+) -> Result<StoreFacts, meta::StorageError> {
     let own = state.network.gossiper.lineage();
     let reports = state.reports();
     let own_log = reports.get(&state.name).and_then(|report| report.log);
-    let better = reports.iter().find(|(_, report)| match current {
+    let newer_server = reports.iter().find(|(_, report)| match current {
         Some(current) => !current.is_confirmed && report.log > own_log,
         None => report
             .lineage
@@ -69,22 +71,24 @@ fn facts(state: &State, current: Option<&Current>) -> Result<Store, meta::Storag
         .filter(|promise| promise.binds(own.generation));
     let joined =
         promise.filter(|promise| promise.generation == own.generation && !own.has_metadata);
-    let has_later = generation::relatives(state).iter().any(|(_, other)| {
-        let other = Lineage::of(other);
-        other.is_after(&own) && !own.runs_beside(&other)
-    });
+    let has_later = generation::non_peer_servers(state)
+        .iter()
+        .any(|(_, other)| {
+            let other = Lineage::of(other);
+            other.is_after(&own) && !own.runs_beside(&other)
+        });
 
-    let mut store = Store {
+    let mut store = StoreFacts {
         cluster_id: cluster_id(state),
         awaits_restore: own.awaits_restore,
         switching_server: switching.map(|(name, _)| name.clone()),
         awaited_server: awaited.map(|promise| promise.server),
         joined_server: joined.map(|promise| promise.server),
         has_later_generation: has_later || own.rival.is_some(),
-        better_server: better.map(|(name, _)| name.clone()),
-        ..Store::default()
+        server_with_newer_metadata: newer_server.map(|(name, _)| name.clone()),
+        ..StoreFacts::default()
     };
-    if let Some(Current { tables, .. }) = current {
+    if let Some(CurrentMetadata { tables, .. }) = current {
         store.record = ::recovery::restore_record::read(tables)?;
         store.lacks_data = meta::offsite::row(tables)?.needs_data_restore;
     }

@@ -72,7 +72,7 @@ impl Switch {
             promise.binds(promise.replaced),
             "a restore begins a later generation"
         );
-        promise::settle(state)?;
+        promise::save_cluster_addresses(state)?;
         phases.reach("stopping the other servers", 0, 0);
         self.stop_others(state, &promise, phases).await?;
         ensure!(
@@ -100,11 +100,11 @@ impl Switch {
 
     /// Writes the new metadata into the scratch directory, and returns its generation.
     async fn stage(&self, state: &Arc<State>, phases: &Arc<Phases>) -> Result<u64> {
-        let how = consensus::Restore {
+        let params = consensus::RestoreParams {
             from: self.file.clone(),
             force: false,
             now_ms: state.platform.clock.wall_ms().max(earliest_ms(state)),
-            own: Some(names::of_server(&state.name)),
+            own_address: Some(names::of_server(&state.name)),
         };
         let settings = consensus::Settings {
             dir: self.meta(),
@@ -122,7 +122,8 @@ impl Switch {
                 let changed = switch.change(&state, summary, tables, &phases);
                 changed.map_err(|error| io::Error::other(format!("{error:#}")))
             };
-            let restored = consensus::restore_with(&settings, &state.platform.disk, &how, change);
+            let restored =
+                consensus::restore_with(&settings, &state.platform.disk, &params, change);
             Ok(restored)
         };
         let restored = api::disk::run(&*disk, restore).await??;
@@ -202,12 +203,12 @@ impl Switch {
             phases.explain(&format!("waiting for {names}"));
 
             // A call fails while its server restarts, so only the gossip counts.
-            let mut asked = Vec::new();
+            let mut requests = Vec::new();
             for name in serving {
                 let call = calls::send::<()>(state, name, Request::Promise(promise.clone()));
-                asked.push(timeout(calls::SHORT_TIMEOUT, call));
+                requests.push(timeout(calls::SHORT_TIMEOUT, call));
             }
-            for response in join_all(asked).await {
+            for response in join_all(requests).await {
                 if let Ok(Err(error)) = response {
                     problem = format!(" ({error:#})");
                 }
@@ -226,7 +227,7 @@ impl Switch {
 /// from that time, and must be above those of all servers even if this clock is behind.
 fn earliest_ms(state: &State) -> u64 {
     // The real store counts too, because the servers of a drill would join a later generation.
-    let others = generation::relatives(state).into_iter();
+    let others = generation::non_peer_servers(state).into_iter();
     let others = others.map(|(_, other)| Lineage::of(&other).generation);
     let mut latest = others.max().unwrap_or(0);
     for report in state.reports().into_values() {

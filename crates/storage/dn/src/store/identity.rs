@@ -2,7 +2,7 @@
 //!
 //! - the *generation* of the metadata, which each restore raises, so that the node can refuse
 //!   changes from processes that predate the restore;
-//! - the *rollback counter*, which the leader raises regularly, so that it can detect a disk that
+//! - the *regression counter*, which the leader raises regularly, so that it can detect a disk that
 //!   was set back to an older copy;
 //! - the *incarnation*, a random id that distinguishes this directory from earlier ones of the
 //!   node.
@@ -51,7 +51,7 @@ impl FilesStore {
             node,
             incarnation,
             boot: 1,
-            rollback_counter: 0,
+            regression_counter: 0,
         })
     }
 
@@ -111,16 +111,19 @@ impl FilesStore {
         }
     }
 
-    /// Stores a new rollback counter, if it is larger than the counter in the disk header.
-    pub fn set_rollback_counter(&self, rollback_counter: u64) -> Result<NodeIdentity, ChunkError> {
+    /// Stores a new regression counter, if it is larger than the counter in the disk header.
+    pub fn set_regression_counter(
+        &self,
+        regression_counter: u64,
+    ) -> Result<NodeIdentity, ChunkError> {
         let _one_at_a_time = self.formatting.lock();
         let known = self.identity()?;
         self.poison.check()?;
-        if rollback_counter <= known.rollback_counter {
+        if regression_counter <= known.regression_counter {
             return Ok(known);
         }
         self.change_identity(NodeIdentity {
-            rollback_counter,
+            regression_counter,
             ..known
         })
     }
@@ -147,7 +150,7 @@ impl FilesStore {
                 node,
                 incarnation,
                 boot: boot + 1,
-                rollback_counter: 0,
+                regression_counter: 0,
             };
             return self.write_new_disk_header(identity);
         }
@@ -180,7 +183,7 @@ impl FilesStore {
             node: disk_header.node,
             incarnation: Incarnation(self.entropy.u64()),
             boot: known.boot.max(disk_header.boot) + 1,
-            rollback_counter: 0,
+            regression_counter: 0,
         })
     }
 

@@ -270,14 +270,14 @@ async fn every_start_raises_the_boot_counter_durably() {
 }
 
 #[tokio::test]
-async fn rollback_counter_is_durable_and_disk_header_is_atomic() {
+async fn regression_counter_is_durable_and_disk_header_is_atomic() {
     let (mut acknowledged, mut unacknowledged) = (0, 0);
     for n in 1..40 {
         let disk = SimDisk::new(n);
         let node = node_on(&disk, no_reserve()).await;
         let first = node.identity().expect("formatted");
         disk.crash_at(n % 6 + 1); // Two stamps are written and synced: four changes.
-        let advanced = node.set_rollback_counter(50).await;
+        let advanced = node.set_regression_counter(50).await;
         let disk_header = DiskHeaderUpdate {
             cluster_id: 7,
             generation: 1,
@@ -303,7 +303,7 @@ async fn rollback_counter_is_durable_and_disk_header_is_atomic() {
             }
             (Ok(_), Err(_)) if found.incarnation == first.incarnation => {
                 assert_eq!(
-                    (found.node, found.rollback_counter),
+                    (found.node, found.regression_counter),
                     (NodeId(3), 50),
                     "crash at {n}"
                 );
@@ -315,12 +315,12 @@ async fn rollback_counter_is_durable_and_disk_header_is_atomic() {
                 assert_eq!(found.node, NodeId(3), "crash at {n}")
             }
             _ => assert_eq!(
-                (found.node, found.rollback_counter),
+                (found.node, found.regression_counter),
                 (NodeId(4), 0),
                 "crash at {n}"
             ),
         }
-        unacknowledged += u32::from(found.rollback_counter != 50 && found.node == NodeId(3));
+        unacknowledged += u32::from(found.regression_counter != 50 && found.node == NodeId(3));
     }
 
     assert!(

@@ -59,7 +59,7 @@ async fn status_fails_while_the_device_does() {
         put(&node, 1).await.unwrap();
         disk.set_device(device);
         if device == Device::ReadOnly {
-            node.set_rollback_counter(5).await.unwrap_err();
+            node.set_regression_counter(5).await.unwrap_err();
         }
         node.get(id(1), None).await.expect("from the page cache");
         assert!(matches!(probe(&node).await, Err(ChunkError::Disk { .. })));
@@ -154,7 +154,11 @@ async fn bad_sector_costs_only_its_chunks() {
     for nth in 0..3 {
         put(&node, nth).await.unwrap();
     }
-    let rollback_counter = node.set_rollback_counter(5).await.unwrap().rollback_counter;
+    let regression_counter = node
+        .set_regression_counter(5)
+        .await
+        .unwrap()
+        .regression_counter;
     let (segment, at) = place(&disk, 1);
     let disk_header = Path::new(HOME).join("stamp");
     for (path, at, left) in [
@@ -167,7 +171,10 @@ async fn bad_sector_costs_only_its_chunks() {
         let node = start(&image).await;
         assert_eq!(files(&node).await, left, "{path:?}");
         let status = probe(&node).await.unwrap();
-        assert_eq!(status.identity.unwrap().rollback_counter, rollback_counter);
+        assert_eq!(
+            status.identity.unwrap().regression_counter,
+            regression_counter
+        );
     }
 }
 

@@ -131,7 +131,7 @@ async fn requests_for_another_directory_are_refused() {
             store.delete(id, token).await.err(),
             store.inventory(None, 10).await.err(),
             store.verify(id, true).await.err(),
-            store.set_rollback_counter(9).await.err(),
+            store.set_regression_counter(9).await.err(),
             store.set_backups(Bytes::new()).await.err(),
             store.backups().await.err(),
         ];

@@ -1,4 +1,4 @@
-//! The accidents of devices: stalls, rollbacks to a snapshot, damaged bytes, and a data directory
+//! The accidents of devices: stalls, regressions to a snapshot, damaged bytes, and a data directory
 //! that moves. Log replicas are copies of the recent Raft log on the data disks.
 
 use std::collections::BTreeSet;
@@ -11,9 +11,9 @@ use sim::process_id::ProcessId::Server;
 use super::ledger::Excuse;
 use super::{Run, pass};
 
-/// A rollback of this many seconds is long enough to be detected. The leader detects rollbacks with
-/// a counter that it regularly increments in the metadata and on each disk, and this time spans at
-/// least two of the counter's values.
+/// A regression of this many seconds is long enough to be detected. The leader detects regressions
+/// with a counter that it regularly increments in the metadata and on each disk, and this time
+/// spans at least two of the counter's values.
 const LONG_ROLLBACK_SECONDS: u64 = 35;
 
 /// A server and one of its mount points.

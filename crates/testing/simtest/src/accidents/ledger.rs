@@ -15,11 +15,11 @@ use crate::site::Site;
 /// The reason why a recovery cannot detect the loss of a change from the surviving devices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Excuse {
-    /// All data disks were stalled at the time of the change, or were rolled back since.
+    /// All data disks were stalled at the time of the change, or have regressed since.
     NoTrace,
-    /// Disks were rolled back by too short a time to detect, because the counter that reveals a
-    /// rollback advances only every ten seconds. Other disks may have chunks of the change, but an
-    /// interrupted upload would have left the same chunks.
+    /// Disks have regressed by too short a time to detect, because the counter that reveals a
+    /// regression advances only every ten seconds. Other disks may have chunks of the change, but
+    /// an interrupted upload would have left the same chunks.
     ShortRollback,
 }
 
@@ -45,7 +45,7 @@ pub(super) struct Change {
 pub(super) struct Ledger {
     last: BTreeMap<Item, Change>,
     count: usize,
-    /// The numbers of the changes between the last disk snapshot and the rollback to it.
+    /// The numbers of the changes between the last disk snapshot and the regression to it.
     pub rolled_back: Range<usize>,
 }
 
@@ -68,7 +68,7 @@ impl Ledger {
         random: &mut Random,
         excuse: Option<Excuse>,
     ) {
-        // Removing an item that a rollback has already lost would change nothing.
+        // Removing an item that a regression has already lost would change nothing.
         let removable: Vec<Item> = self
             .changes()
             .filter(|change| change.exists && !self.rolled_back.contains(&change.number))
@@ -181,7 +181,7 @@ impl Item {
         }
     }
 
-    /// Returns whether the item exists, judged by the metadata alone. A rollback can lose chunks
+    /// Returns whether the item exists, judged by the metadata alone. A regression can lose chunks
     /// too, but a recovery reports that separately.
     async fn exists(self, site: &Site, server: usize) -> Result<bool, String> {
         let name = self.name();

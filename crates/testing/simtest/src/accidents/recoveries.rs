@@ -24,13 +24,13 @@ struct Recovery {
 struct Outcome {
     /// The recovery plan that has replaced the metadata, if any.
     plan: Option<RecoveryPlan>,
-    /// Whether the operator has accepted the loss of the changes that a rollback had undone.
+    /// Whether the operator has accepted the loss of the changes that a regression had undone.
     has_accepted_loss: bool,
 }
 
 impl Run<'_> {
     /// Starts all servers, and follows the advice of `kvfs status` until the store accepts puts.
-    /// Returns `false` if a rollback has left no metadata to recover.
+    /// Returns `false` if a regression has left no metadata to recover.
     pub(super) async fn get_the_store_back(&mut self) -> Result<bool, String> {
         let mut outcome = Outcome::default();
         for _ in 0..MAX_STEPS {
@@ -75,7 +75,7 @@ impl Run<'_> {
     }
 
     /// Runs the recovery, with `--force` if it is refused. Returns `false` if no readable backup of
-    /// the metadata is left after a rollback.
+    /// the metadata is left after a regression.
     async fn recover(&mut self, server: usize, outcome: &mut Outcome) -> bool {
         let mut output = self.command(server, "kvfs cluster recover --json").await;
         if output.code == 4 {
@@ -113,7 +113,7 @@ impl Run<'_> {
         }
     }
 
-    /// A rollback can leave two diverged histories of the metadata. Checks that the store has the
+    /// A regression can leave two diverged histories of the metadata. Checks that the store has the
     /// one that the operator has chosen, and not the other one.
     fn check_choice(&mut self, outcome: &Outcome, missing: &[Change]) -> Result<(), String> {
         if !outcome.has_accepted_loss {

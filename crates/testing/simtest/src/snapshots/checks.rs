@@ -1,4 +1,4 @@
-//! The events of a run after the rollback, and the checks of the promises.
+//! The events of a run after the regression, and the checks of the promises.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -29,7 +29,8 @@ const WATCH_FOR: Duration = seconds(12);
 /// Time in which the victim must rejoin, and in which the store must become safe.
 const HEAL_WITHIN: Duration = seconds(60);
 
-/// The rollback counter of a disk advances every ten seconds, so it reveals a snapshot of this age.
+/// The regression counter of a disk advances every ten seconds, so it reveals a snapshot of this
+/// age.
 const NOTICED_AGE_SECONDS: u64 = 25;
 
 /// The number of objects that a frequent read covers. They include the first ones after the
@@ -162,7 +163,8 @@ impl Run<'_> {
         self.site.cluster.network().mend();
     }
 
-    /// Returns whether a single server had time to accept puts, and no way to notice its rollback.
+    /// Returns whether a single server had time to accept puts, and no way to notice its
+    /// regression.
     fn must_have_written_alone(&self) -> bool {
         let plan = self.plan;
         plan.accident.servers() == 1
@@ -332,7 +334,7 @@ impl Run<'_> {
         }
     }
 
-    /// Returns whether the rollback counters of the victim's disks must reveal the snapshot.
+    /// Returns whether the regression counters of the victim's disks must reveal the snapshot.
     fn are_disks_noticeably_old(&self) -> bool {
         self.plan.snapshot != Snapshot::DataDirectory
             && self.plan.age_seconds >= NOTICED_AGE_SECONDS
@@ -357,8 +359,8 @@ impl Run<'_> {
             self.report(Promise::StatusTells, how);
         }
 
-        // To prove that it has no changes of its own, the victim needs its log since the rollback.
-        // If it has resumed from its memory, the leader needs those entries too.
+        // To prove that it has no changes of its own, the victim needs its log since the
+        // regression. If it has resumed from its memory, the leader needs those entries too.
         let has_proof = !self.plan.purges
             || self.plan.snapshot != Snapshot::Memory && self.plan.kept_entries() >= 40;
         let mut warnings = status.warnings.iter();

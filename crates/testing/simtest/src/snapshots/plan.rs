@@ -77,7 +77,7 @@ pub struct Plan {
     pub leads_again: bool,
     /// Time for which the victim is off before it is set back.
     pub downtime_seconds: u64,
-    /// Time after the rollback in which the victim cannot reach the others.
+    /// Time after the regression in which the victim cannot reach the others.
     pub link_delay_seconds: u64,
     /// Whether clients write through the victim during that time. If the store gets two
     /// histories, this also makes the second one longer than the first.
@@ -114,7 +114,7 @@ impl Accident {
 }
 
 impl Plan {
-    /// Returns a plan with the usual circumstances: the snapshot is old enough for the rollback
+    /// Returns a plan with the usual circumstances: the snapshot is old enough for the regression
     /// counters of the disks to notice it, and the victim's link comes up two seconds late.
     pub fn new(accident: Accident, snapshot: Snapshot) -> Self {
         Self {

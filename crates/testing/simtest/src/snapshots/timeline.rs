@@ -16,7 +16,7 @@ use super::{Accident, Plan, Run, Snapshot, seconds};
 use crate::notes::Notes;
 use crate::site::{Machine, Shape, Site};
 
-/// Everything but the victim, at the moment of the rollback.
+/// Everything but the victim, at the moment of the regression.
 pub(super) struct Others {
     images: BTreeMap<usize, SimDisk>,
     running: Vec<usize>,
@@ -81,7 +81,7 @@ impl<'a> Run<'a> {
         let accident = self.plan.accident;
         match accident {
             Accident::RepeatedTerm { servers: 3 } => self.elect_victim().await?,
-            // After the rollback, the start of the only voter begins this term again.
+            // After the regression, the start of the only voter begins this term again.
             Accident::RepeatedTerm { .. } if self.plan.snapshot != Snapshot::Memory => {
                 self.restart_leader().await?;
             }

@@ -10,15 +10,15 @@ use sim::process_id::ProcessId;
 use crate::support::{SECOND, pass, put_all, start, until_led, with_calls};
 
 #[test]
-fn rollback_counters_pause_until_the_next_change() {
+fn regression_counters_pause_until_the_next_change() {
     on_one_thread(async {
         let mut options = with_calls();
-        options.coord.idle_rollback_counter_every = 3600 * SECOND;
+        options.coord.idle_regression_counter_every = 3600 * SECOND;
         options.coord.node_backups = Duration::ZERO;
-        let every = options.coord.rollback_counter_every;
+        let every = options.coord.regression_counter_every;
         let cluster = start(options).await;
         let leader = ProcessId::Coordinator(until_led(&cluster).await);
-        let rollback_counters = || {
+        let regression_counters = || {
             let tables = cluster
                 .handle(leader)
                 .unwrap()
@@ -26,18 +26,18 @@ fn rollback_counters_pause_until_the_next_change() {
                 .unwrap()
                 .stale_read();
             let nodes = query::nodes(&tables.unwrap()).unwrap();
-            Vec::from_iter(nodes.iter().map(|(_, row)| row.rollback_counter.last))
+            Vec::from_iter(nodes.iter().map(|(_, row)| row.regression_counter.last))
         };
 
         pass(8 * every).await;
-        let idle = rollback_counters();
+        let idle = regression_counters();
         pass(4 * every).await;
-        assert_eq!(rollback_counters(), idle);
+        assert_eq!(regression_counters(), idle);
 
         put_all(&cluster, 0..1).await;
         pass(every).await;
         assert!(
-            rollback_counters()
+            regression_counters()
                 .iter()
                 .zip(idle)
                 .all(|(new, old)| *new > old)

@@ -46,20 +46,20 @@ fn server_with_old_metadata_gets_its_vote_back() {
 #[test]
 fn status_warns_of_lost_changes_until_their_backup_is_removed() {
     on_one_thread(async {
-        let (cluster, [rollback_counter, old, off]) = start().await;
-        let member = group(&cluster, rollback_counter).node();
+        let (cluster, [regression_counter, old, off]) = start().await;
+        let member = group(&cluster, regression_counter).node();
         cluster.kill(Server(off));
         let copy = copy_metadata(&cluster, old);
-        put(&cluster, rollback_counter, "lost").await;
+        put(&cluster, regression_counter, "lost").await;
 
-        cluster.kill(Server(rollback_counter));
+        cluster.kill(Server(regression_counter));
         cluster.kill(Server(old));
         set_back(&cluster, old, copy);
         cluster.boot_all(&[old, off].map(Server)).await.unwrap();
-        cluster.spawn(Server(rollback_counter)).unwrap();
+        cluster.spawn(Server(regression_counter)).unwrap();
         until_replaced(&cluster, off, member).await;
 
-        let disk = cluster.power().disk(Server(rollback_counter));
+        let disk = cluster.power().disk(Server(regression_counter));
         let file = disk
             .files()
             .into_iter()

@@ -85,7 +85,7 @@ fn former_sole_voter_saves_only_its_own_writes_after_the_leader_has_purged_its_l
 
 #[test]
 fn disks_of_a_former_sole_voter_do_not_stop_the_healthy_servers() {
-    // The victim runs alone for so long that its disks overtake their rollback counters.
+    // The victim runs alone for so long that its disks overtake their regression counters.
     check(Plan {
         link_delay_seconds: 45,
         writes_alone: true,

@@ -52,11 +52,11 @@ const WORDS_IN_NAMES: &[(&str, &str)] = &[
     ("rights", "permissions"),
     ("standing", "chunk health"),
     ("tails", "log replicas"),
-    ("witness", "rollback counter"),
+    ("witness", "regression counter"),
 ];
 
 /// Released names that the code must spell out: a log field, an operation and a script.
-const FROZEN_NAMES: &[&str] = &["witness = rollback_counter", "RIGHTS", " rights "];
+const FROZEN_NAMES: &[&str] = &["witness = regression_counter", "RIGHTS", " rights "];
 
 /// Correct uses of [`WORDS`], such as the answer to a person's question. Their case matters.
 const LEGITIMATE: &[&str] = &[

@@ -6,18 +6,18 @@ use std::ops::Range;
 use anyhow::{Context, Result};
 use async_trait::async_trait;
 use bytes::Bytes;
-use offsite::{Deletion, Target, TargetFull, Unreadable};
+use offsite::{BackupTarget, Deletion, TargetFull, UnreadableFile};
 use transfer::TransferError;
 use transfer::remote::{Ranged, Remote};
 
-pub(super) struct Bucket {
+pub(super) struct BucketTarget {
     pub remote: Remote,
     pub name: String,
     /// The prefix of all keys in the target. It is empty or ends with a slash.
     pub prefix: String,
 }
 
-impl Bucket {
+impl BucketTarget {
     fn key(&self, path: &str) -> String {
         self.prefix.clone() + path
     }
@@ -32,7 +32,7 @@ impl Bucket {
 }
 
 #[async_trait]
-impl Target for Bucket {
+impl BackupTarget for BucketTarget {
     async fn put(&self, path: &str, bytes: Bytes) -> Result<()> {
         let length = bytes.len() as u64;
         let md5 = datapath::compute::md5(Default::default(), vec![bytes.clone()]).await;
@@ -51,7 +51,7 @@ impl Target for Bucket {
         match read.with_context(|| format!("reading {path}"))? {
             Ranged::Bytes(bytes) => Ok(Some(bytes)),
             Ranged::Absent => Ok(None),
-            Ranged::Failed(error) => Err(error).context(Unreadable(path.into())),
+            Ranged::Failed(error) => Err(error).context(UnreadableFile(path.into())),
         }
     }
 

@@ -17,11 +17,11 @@ use futures_util::{StreamExt, stream};
 use offsite::{Catalog, Repository, UnreadableObject, Version};
 use serde::Serialize;
 
-use self::files::{Files, sync_names};
-use self::objects::Objects;
-use self::source::{LeftOut, Saved, Source};
+use self::files::{DirectoryWriter, sync_names};
+use self::objects::BucketWriter;
+use self::source::{PointReader, SaveOutcome, SkippedObject};
 use super::ls::announce;
-use super::place::{Place, add_scratch, cache_dir, select, time};
+use super::place::{TargetArgs, add_scratch, cache_dir, select, time};
 use crate::confirmation::amount;
 use crate::errors::{BackupFault, NotFound, NotRestored, WrongUsage};
 use crate::objects::sides::refuse_near_miss;
@@ -33,7 +33,7 @@ use crate::session::Session;
 
 /// Number of objects that are read at the same time, to hide the latency of a backup in a remote
 /// bucket. Each read holds one chunk in memory.
-const OBJECTS_AT_ONCE: usize = 8;
+const CONCURRENT_OBJECTS: usize = 8;
 
 /// Maximum number of problems in the JSON. Standard error gets all of them.
 const MAX_PROBLEMS: usize = 1000;
@@ -58,7 +58,7 @@ Examples:
   kvfs backup get /mnt/backup docs/reports s3://docs/reports --recursive --key offsite.key")]
 pub struct Get {
     #[command(flatten)]
-    place: Place,
+    target_args: TargetArgs,
     /// BUCKET/KEY. With --recursive, BUCKET or BUCKET/FOLDER.
     object: String,
     /// The file or directory to write, or s3://BUCKET/KEY or s3://BUCKET/FOLDER/. For one object,
@@ -105,12 +105,12 @@ struct Report {
 enum Destination<'a> {
     Stdout,
     Local(&'a Path),
-    Bucket(Box<Objects>),
+    Bucket(Box<BucketWriter>),
 }
 
 /// A running copy.
 struct Copier<'a> {
-    source: &'a Source,
+    source: &'a PointReader,
     bucket: &'a BucketName,
     may_replace: bool,
     report: Report,
@@ -133,13 +133,13 @@ impl Get {
         let given_keys = self.keys.read(session).await?;
 
         let progress = Progress::of_text().delayed();
-        let (mut context, _) = self.place.open(session, &progress).await?;
+        let (mut context, _) = self.target_args.open(session, &progress).await?;
         let _scratch = add_scratch(&mut context)?;
         let repository = Repository::open_with_cache(context, cache_dir()).await?;
         let point = progress.suspend(|| select(&repository, self.at.as_deref()))?;
         progress.suspend(|| announce(session, &repository, point));
         let catalog = Catalog::open(&repository, point).await?;
-        let source = Source {
+        let source = PointReader {
             keys: RecoveryKeys::open(given_keys, &catalog.config()?),
             catalog,
             progress,
@@ -198,7 +198,7 @@ impl<'a> Destination<'a> {
         let Some(url) = file.to_str().filter(|text| text.starts_with("s3://")) else {
             return Ok(Self::Local(file));
         };
-        let objects = Objects::new(session, RemotePath::prefix(url)?, may_replace)?;
+        let objects = BucketWriter::new(session, RemotePath::prefix(url)?, may_replace)?;
         Ok(Self::Bucket(Box::new(objects)))
     }
 }
@@ -218,10 +218,11 @@ impl Copier<'_> {
         let outcome = match destination {
             Destination::Stdout => {
                 let written = source.write(&row.object, &mut tokio::io::stdout()).await;
-                written.map(|()| Saved::Written)
+                written.map(|()| SaveOutcome::Written)
             }
             Destination::Local(file) => {
-                let (files, name) = Files::of_object(source, file, name, self.may_replace)?;
+                let (files, name) =
+                    DirectoryWriter::of_object(source, file, name, self.may_replace)?;
                 files.save(&row.object, &name).await
             }
             Destination::Bucket(objects) => {
@@ -256,7 +257,7 @@ impl Copier<'_> {
         match destination {
             Destination::Stdout => unreachable!("--recursive needs a destination"),
             Destination::Local(directory) => {
-                let files = Files::of_folder(source, directory, self.may_replace)?;
+                let files = DirectoryWriter::of_folder(source, directory, self.may_replace)?;
                 let save =
                     async |version: &Version| files.save_in_folder(bucket, &folder, version).await;
                 self.copy_all(&folder, save).await
@@ -277,7 +278,7 @@ impl Copier<'_> {
     async fn copy_all(
         &mut self,
         folder: &[u8],
-        save: impl AsyncFn(&Version) -> Result<Saved>,
+        save: impl AsyncFn(&Version) -> Result<SaveOutcome>,
     ) -> Result<()> {
         let source = self.source;
         let bucket = self.bucket;
@@ -288,7 +289,7 @@ impl Copier<'_> {
             let outcome = save(&version).await;
             anyhow::Ok((version, outcome))
         });
-        let mut copies = std::pin::pin!(copies.buffer_unordered(OBJECTS_AT_ONCE));
+        let mut copies = std::pin::pin!(copies.buffer_unordered(CONCURRENT_OBJECTS));
         while let Some(copy) = copies.next().await {
             let (version, outcome) = copy?;
             let name = format!("{bucket}/{}", String::from_utf8_lossy(&version.key));
@@ -299,24 +300,24 @@ impl Copier<'_> {
 
     /// Counts the outcome for one object. Fails for an error that the next object would meet too,
     /// such as a full disk or a target that does not respond.
-    fn record(&mut self, name: &str, bytes: u64, outcome: Result<Saved>) -> Result<()> {
+    fn record(&mut self, name: &str, bytes: u64, outcome: Result<SaveOutcome>) -> Result<()> {
         let progress = &self.source.progress;
         let report = &mut self.report;
         match outcome {
-            Ok(Saved::Equal) => {
+            Ok(SaveOutcome::Equal) => {
                 report.equal += 1;
                 progress.show(format!("comparing: {} already equal", report.equal));
             }
             Ok(saved) => {
                 report.objects += 1;
                 report.bytes += bytes;
-                if let Saved::Renamed(path) = saved {
+                if let SaveOutcome::Renamed(path) = saved {
                     report.renamed += 1;
                     let note = format!("{name} cannot be a path, so it is {}", path.display());
                     progress.suspend(|| eprintln!("note: {}", OneLine(&note)));
                 }
             }
-            Err(error) if error.is::<UnreadableObject>() || error.is::<LeftOut>() => {
+            Err(error) if error.is::<UnreadableObject>() || error.is::<SkippedObject>() => {
                 report.left_out += 1;
                 report.lost += u64::from(matches!(
                     error.downcast_ref(),

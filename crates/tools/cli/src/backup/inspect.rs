@@ -7,11 +7,11 @@ use std::io::{self, Write};
 use anyhow::{Context, Result, ensure};
 use api::AdminError;
 use clap::Args;
-use offsite::{Checked, Depth, Repository};
+use offsite::{CheckDepth, CheckReport, Repository};
 use serde::Serialize;
 use serde_json::json;
 
-use super::place::{Place, add_scratch, select, time};
+use super::place::{TargetArgs, add_scratch, select, time};
 use crate::confirmation::amount;
 use crate::errors::BackupFault;
 use crate::output::Column::{Left, Right};
@@ -29,7 +29,7 @@ const SHOWN_POINTS: usize = 30;
 #[derive(Args)]
 pub struct List {
     #[command(flatten)]
-    place: Place,
+    target_args: TargetArgs,
 }
 
 /// The arguments of `check`.
@@ -46,7 +46,7 @@ pub struct Check {
     #[arg(long)]
     content: bool,
     #[command(flatten)]
-    place: Place,
+    target_args: TargetArgs,
 }
 
 #[derive(Serialize)]
@@ -67,7 +67,7 @@ impl List {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let progress = Progress::of_text().delayed();
-        let (context, _) = self.place.open(session, &progress).await?;
+        let (context, _) = self.target_args.open(session, &progress).await?;
         let given = Vec::from_iter(context.keys.iter().map(|key| key.id()));
         let repository = Repository::open(context).await?;
         let bytes = repository.size().await?;
@@ -110,12 +110,12 @@ impl Check {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let progress = Progress::of_text().delayed();
-        let (mut context, _) = self.place.open(session, &progress).await?;
+        let (mut context, _) = self.target_args.open(session, &progress).await?;
         let _scratch = add_scratch(&mut context)?;
         let depth = if self.content {
-            Depth::Content
+            CheckDepth::Content
         } else {
-            Depth::Index
+            CheckDepth::Index
         };
         let mut repository = Repository::open(context.clone()).await?;
         let point = match &self.at {
@@ -160,17 +160,17 @@ impl Check {
             }
             show_check(out, &checked)
         })?;
-        verdict(&checked)
+        ensure_passed(&checked)
     }
 }
 
-pub(super) fn verdict(checked: &Checked) -> Result<()> {
+pub(super) fn ensure_passed(checked: &CheckReport) -> Result<()> {
     ensure!(checked.failure.is_none(), BackupFault::Lost);
     ensure!(checked.problems.is_empty(), BackupFault::Damaged);
     Ok(())
 }
 
-pub(super) fn show_check(out: &mut dyn Write, checked: &Checked) -> io::Result<()> {
+pub(super) fn show_check(out: &mut dyn Write, checked: &CheckReport) -> io::Result<()> {
     show_problems(out, &checked.problems)?;
     if let Some(why) = &checked.unrecorded {
         writeln!(

@@ -6,11 +6,11 @@ use anyhow::Result;
 use clap::Args;
 use domain::BucketName;
 use domain::timestamp::rfc3339;
-use offsite::{Catalog, Change, Difference, Item, Name, Repository, Selection, Version};
+use offsite::{Catalog, Change, Difference, FileName, Item, Repository, Selection, Version};
 use serde_json::json;
 use transfer::files::Listed;
 
-use super::place::{Place, add_scratch, cache_dir, select, time};
+use super::place::{TargetArgs, add_scratch, cache_dir, select, time};
 use crate::objects::rows::Rows;
 use crate::objects::target::RemotePath;
 use crate::output::progress::Progress;
@@ -30,7 +30,7 @@ Examples:
   kvfs backup ls /mnt/backup --key offsite.key --since p11 --at p12")]
 pub struct Ls {
     #[command(flatten)]
-    place: Place,
+    target_args: TargetArgs,
     /// BUCKET or BUCKET/PREFIX. Without it, the command lists the buckets, or compares all of them.
     path: Option<String>,
     /// Use the restore point with this id, or the last one until a time such as "2h ago". The
@@ -53,7 +53,7 @@ impl Ls {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let path = self.path.as_deref().map(RemotePath::prefix).transpose()?;
         let progress = Progress::of_text().delayed();
-        let (mut context, _) = self.place.open(session, &progress).await?;
+        let (mut context, _) = self.target_args.open(session, &progress).await?;
         let _scratch = add_scratch(&mut context)?;
         let repository = Repository::open_with_cache(context, cache_dir()).await?;
         let point = progress.suspend(|| select(&repository, self.at.as_deref()))?;
@@ -134,7 +134,7 @@ impl Ls {
 
 /// Says on standard error which restore point is read. Also warns about damaged files in the
 /// backup, because a newer restore point may be missing from the list for that reason.
-pub(super) fn announce(session: &Session<'_>, repository: &Repository, point: Name) {
+pub(super) fn announce(session: &Session<'_>, repository: &Repository, point: FileName) {
     for problem in repository.problems() {
         eprintln!("warning: {problem}");
     }
@@ -143,7 +143,7 @@ pub(super) fn announce(session: &Session<'_>, repository: &Repository, point: Na
     }
 }
 
-fn describe(repository: &Repository, point: Name) -> String {
+fn describe(repository: &Repository, point: FileName) -> String {
     let time = time(repository.points[&point].time_ms);
     format!("the restore point {} of {time}", point.id())
 }

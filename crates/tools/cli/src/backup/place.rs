@@ -12,11 +12,11 @@ use api::{Clock, Disk};
 use bootstrap::text::variable;
 use bootstrap::{BackupKey, RealDisk, SystemClock, SystemEntropy};
 use clap::Args;
-use offsite::{Context, Directory, Name, Repository, Selector, Target};
+use offsite::{BackupTarget, Context, Directory, FileName, Repository, Selector};
 use recovery::Workspace;
 use transfer::remote::Credentials;
 
-use super::bucket::Bucket;
+use super::bucket::BucketTarget;
 use super::key_file;
 use crate::errors::WrongUsage;
 use crate::history::Keys;
@@ -28,7 +28,7 @@ use crate::session::Session;
 
 // The arguments of all commands that read a target.
 #[derive(Args)]
-pub(super) struct Place {
+pub(super) struct TargetArgs {
     /// A directory, or a URL such as https://s3.example.org/bucket/prefix.
     #[arg(env = "KVFS_BACKUP_TARGET")]
     pub target: String,
@@ -39,7 +39,7 @@ pub(super) struct Place {
     other: OtherStore,
 }
 
-impl Place {
+impl TargetArgs {
     /// Returns the context for working on the target, and the token with which the first key file
     /// pulls from the store. The context has no scratch directory until `add_scratch` is called.
     pub async fn open(
@@ -60,7 +60,7 @@ impl Place {
 
 /// Returns the context for working on a target, without a scratch directory.
 pub(crate) fn context(
-    target: Arc<dyn Target>,
+    target: Arc<dyn BackupTarget>,
     keys: Vec<BackupKey>,
     progress: &Progress,
 ) -> Context {
@@ -83,7 +83,7 @@ pub(crate) async fn open_target(
     location: &str,
     other: &OtherStore,
     key: Option<Credentials>,
-) -> Result<Arc<dyn Target>> {
+) -> Result<Arc<dyn BackupTarget>> {
     let wrong = || {
         WrongUsage(format!(
             "{location:?}: expected a directory, or a URL such as https://s3.example.org/bucket"
@@ -108,7 +108,7 @@ pub(crate) async fn open_target(
         prefix.push('/');
     }
     let remote = other.backup_target(endpoint, key).await?;
-    Ok(Arc::new(Bucket {
+    Ok(Arc::new(BucketTarget {
         remote,
         name,
         prefix,
@@ -182,7 +182,7 @@ pub(crate) fn time(ms: u64) -> String {
 /// A date without a time selects the last point before that day, which surprises those who have
 /// copied the date from a list of points. So it causes a note on standard error, and so does a time
 /// that may be a shortened copy of the time of a later point.
-pub(crate) fn select(repository: &Repository, at: Option<&str>) -> Result<Name> {
+pub(crate) fn select(repository: &Repository, at: Option<&str>) -> Result<FileName> {
     let selector = match at.map(|text| (text, text.parse())) {
         None => Selector::Newest,
         Some((_, Ok(id))) => Selector::Id(id),
@@ -206,7 +206,11 @@ pub(crate) fn select(repository: &Repository, at: Option<&str>) -> Result<Name> 
 
 /// Explains what the date `text` selects, and names the restore points of that day. `points` has
 /// the time of each point.
-fn day_note(text: &str, day_ms: Range<u64>, points: impl Iterator<Item = (u64, Name)>) -> String {
+fn day_note(
+    text: &str,
+    day_ms: Range<u64>,
+    points: impl Iterator<Item = (u64, FileName)>,
+) -> String {
     let mut of_day = Vec::from_iter(points.filter(|(time_ms, _)| day_ms.contains(time_ms)));
     of_day.sort_unstable();
     let advice = match of_day[..] {
@@ -229,7 +233,7 @@ fn day_note(text: &str, day_ms: Range<u64>, points: impl Iterator<Item = (u64, N
 fn shortened_time_note(
     text: &str,
     start_ms: u64,
-    points: impl Iterator<Item = (u64, Name)>,
+    points: impl Iterator<Item = (u64, FileName)>,
 ) -> Option<String> {
     let (unit, unit_ms) = [("minute", 60_000), ("second", 1000)]
         .into_iter()
@@ -243,7 +247,7 @@ fn shortened_time_note(
     ))
 }
 
-fn describe((time_ms, name): (u64, Name)) -> String {
+fn describe((time_ms, name): (u64, FileName)) -> String {
     format!("{} of {}", name.id(), time(time_ms))
 }
 
@@ -254,7 +258,7 @@ mod tests {
     #[test]
     fn note_about_a_shortened_time_names_the_point_that_it_misses() {
         let points = [(60_166, 1), (95_400, 2), (180_000, 3), (190_000, 4)]
-            .map(|(time_ms, number)| (time_ms, Name { number, random: 0 }));
+            .map(|(time_ms, number)| (time_ms, FileName { number, random: 0 }));
         for (start_ms, expected) in [
             (60_000, Some(("that minute", " p1-"))),
             (95_000, Some(("that second", " p2-"))),
@@ -275,7 +279,7 @@ mod tests {
     #[test]
     fn note_about_a_date_names_the_points_of_that_day() {
         let points = [(999, 1), (1000, 2), (1999, 3), (2000, 4)]
-            .map(|(time_ms, number)| (time_ms, Name { number, random: 0 }));
+            .map(|(time_ms, number)| (time_ms, FileName { number, random: 0 }));
         for (day_ms, named) in [
             (1000..2000, vec![2, 3]),
             (2000..3000, vec![4]),

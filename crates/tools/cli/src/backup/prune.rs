@@ -8,12 +8,13 @@ use anyhow::{Result, ensure};
 use bootstrap::durations;
 use clap::Args;
 use offsite::{
-    Calendar, Forgettable, HeldPoint, PointId, Policy, PrunePlan, Pruned, Reason, Repository,
+    Calendar, PointId, PointToForget, Policy, PrunePlan, PruneReport, Reason, Repository,
+    RetainedPoint,
 };
 use serde::Serialize;
 use serde_json::json;
 
-use super::place::{Place, add_scratch, time};
+use super::place::{TargetArgs, add_scratch, time};
 use crate::confirmation::{Consent, Loss, counted};
 use crate::errors::BackupFault;
 use crate::output::Column::Left;
@@ -24,7 +25,7 @@ use crate::session::Session;
 
 /// Maximum number of consecutive restore points with the same retention decision that are printed
 /// in full. Of a longer series, only the first and the last are printed.
-const MAX_SERIES: usize = 4;
+const MAX_PRINTED_SERIES: usize = 4;
 
 // The flags of a retention policy.
 #[derive(Args)]
@@ -79,7 +80,7 @@ pub struct Prune {
     #[command(flatten)]
     consent: Consent,
     #[command(flatten)]
-    place: Place,
+    target_args: TargetArgs,
 }
 
 /// The arguments of `forget`.
@@ -94,7 +95,7 @@ pub struct Forget {
     #[command(flatten)]
     consent: Consent,
     #[command(flatten)]
-    place: Place,
+    target_args: TargetArgs,
 }
 
 #[derive(Serialize)]
@@ -110,7 +111,7 @@ struct Row {
 
 /// A forgotten restore point whose data stays in the target.
 #[derive(Serialize)]
-struct Held {
+struct RetainedBase {
     id: String,
     /// The number of later points that build on it.
     dependents: usize,
@@ -119,8 +120,8 @@ struct Held {
     last_time: String,
 }
 
-impl From<HeldPoint> for Held {
-    fn from(held: HeldPoint) -> Self {
+impl From<RetainedPoint> for RetainedBase {
+    fn from(held: RetainedPoint) -> Self {
         Self {
             id: held.point.id(),
             dependents: held.dependents,
@@ -147,7 +148,7 @@ impl Prune {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let progress = Progress::of_text().delayed();
-        let (mut context, _) = self.place.open(session, &progress).await?;
+        let (mut context, _) = self.target_args.open(session, &progress).await?;
         let _scratch = add_scratch(&mut context)?;
         let now = time(context.clock.wall_ms());
         let repository = Repository::open(context).await?;
@@ -164,18 +165,19 @@ impl Prune {
             },
             reasons: decision.reasons,
         }));
-        let held = Vec::from_iter(plan.held_points().into_iter().map(Held::from));
+        let held = Vec::from_iter(plan.retained_points().into_iter().map(RetainedBase::from));
 
         // Show the current time, so that the user can notice a wrong clock. A clock that is ahead
         // makes restore points expire too early. The daily pruning limits that damage by expiring
         // points slowly, but this command deletes them at once.
-        let leaving = rows.iter().filter(|row| !row.is_kept).count();
+        let expiring_count = rows.iter().filter(|row| !row.is_kept).count();
         let what = format!(
-            "delete {leaving} of {} as of {now}, and all data that no other restore point needs",
+            "delete {expiring_count} of {} as of {now}, and all data that no other restore point \
+             needs",
             counted(rows.len() as u64, "restore point")
         );
         let mut loss = Loss::of(what.clone());
-        loss.store = Some(self.place.target.clone());
+        loss.store = Some(self.target_args.target.clone());
         loss.warnings.extend(lower_counts_warning(&rows));
         let prompts = self.consent.ask().prompts();
         if prompts {
@@ -213,13 +215,13 @@ impl Forget {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let progress = Progress::of_text().delayed();
-        let (context, _) = self.place.open(session, &progress).await?;
+        let (context, _) = self.target_args.open(session, &progress).await?;
         let mut repository = Repository::open(context).await?;
         progress.end();
 
-        let found = Forgettable::find(&repository, &self.at)?;
+        let found = PointToForget::find(&repository, &self.at)?;
         let (id, count, what) = match &found {
-            Forgettable::Point(name) => {
+            PointToForget::Point(name) => {
                 let what = match repository.points.get(name) {
                     Some(point) => {
                         format!("the restore point {} of {}", name.id(), time(point.time_ms))
@@ -228,7 +230,7 @@ impl Forget {
                 };
                 (name.id(), 1, what)
             }
-            Forgettable::Missing(numbers) => {
+            PointToForget::Missing(numbers) => {
                 let id = format!("p{}", numbers.start);
                 let count = numbers.end - numbers.start;
                 let what = format!(
@@ -238,9 +240,9 @@ impl Forget {
                 (id, count, what)
             }
         };
-        let held = Vec::from_iter(found.held(&repository).map(Held::from));
+        let held = Vec::from_iter(found.held(&repository).map(RetainedBase::from));
         let mut loss = Loss::of(format!("give up {what} permanently"));
-        loss.store = Some(self.place.target.clone());
+        loss.store = Some(self.target_args.target.clone());
         loss.confirm(session, self.consent.ask())?;
         let is_forgotten = !self.consent.dry_run;
         if is_forgotten {
@@ -269,7 +271,7 @@ impl Forget {
     }
 }
 
-pub(super) fn show_pruned(out: &mut dyn Write, pruned: &Pruned) -> io::Result<()> {
+pub(super) fn show_pruned(out: &mut dyn Write, pruned: &PruneReport) -> io::Result<()> {
     write!(
         out,
         "pruned    {} and {}",
@@ -328,7 +330,7 @@ fn lower_counts_warning(rows: &[Row]) -> Option<String> {
     ))
 }
 
-fn show_held(out: &mut dyn Write, held: &Held) -> io::Result<()> {
+fn show_held(out: &mut dyn Write, held: &RetainedBase) -> io::Result<()> {
     writeln!(
         out,
         "note      the data of {} stays in the target, because it is the base of {}. Pruning \
@@ -360,7 +362,7 @@ fn show_plan(out: &mut dyn Write, rows: &[Row], calendar: Calendar) -> io::Resul
             .range(Reason::Daily..=Reason::Monthly)
             .next()
             .is_some();
-        let is_short = is_calendar || series.len() <= MAX_SERIES;
+        let is_short = is_calendar || series.len() <= MAX_PRINTED_SERIES;
         for (nth, row) in series.iter().enumerate() {
             if is_short || nth == 0 || nth + 1 == series.len() {
                 table.row(&[&row.id, &row.time, &action, &reasons]);

@@ -8,9 +8,9 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use domain::plural::counted_as;
 use fsck::Verdict;
-use offsite::{DataRestored, Point, Repository, Restored, Store};
+use offsite::{DataRestoreReport, OfflineRestoreReport, Point, Repository, StoreClient};
 
-use super::place::{Place, add_scratch, select, time};
+use super::place::{TargetArgs, add_scratch, select, time};
 use crate::confirmation::{Ask, Loss, amount};
 use crate::errors::{BackupFault, Incomplete, WrongUsage};
 use crate::output::human;
@@ -32,13 +32,13 @@ Examples:
   kvfs backup restore /mnt/backup                      for a new server
   kvfs backup restore /backup /data1 /data2            for a container with `server /data1 /data2`
   kvfs backup restore /mnt/backup --at p12 --force     roll an existing store back")]
-pub struct Restore {
+pub struct BackupRestore {
     /// Use the restore point with this id, or the last one until a time such as "2h ago". The
     /// default is the newest point.
     #[arg(long, value_name = "ID|TIME")]
     at: Option<String>,
     #[command(flatten)]
-    place: Place,
+    target_args: TargetArgs,
     #[command(flatten)]
     pub destination: Destination,
 }
@@ -65,10 +65,10 @@ pub struct Destination {
 #[command(after_help = "It can be repeated. The exit code is 11 if objects stay unreadable.")]
 pub struct DataRestore {
     #[command(flatten)]
-    place: Place,
+    target_args: TargetArgs,
 }
 
-impl Restore {
+impl BackupRestore {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let force = self.destination.force;
@@ -79,7 +79,7 @@ impl Restore {
             "set KVFS_CLUSTER_SECRET to the secret of the store, which the server needs too";
         ensure!(!secrets.is_empty(), WrongUsage(missing.into()));
         let progress = Progress::of_text().delayed();
-        let (mut context, _) = self.place.open(session, &progress).await?;
+        let (mut context, _) = self.target_args.open(session, &progress).await?;
         offline::keep_private();
         let scratch = data_dir.join("meta.restoring");
         // Decrypt only with the cluster secrets. With the key file from `kvfs backup add`, a wrong
@@ -118,7 +118,7 @@ impl Restore {
         out: &mut dyn Write,
         data_dir: &Path,
         point: &Point,
-        restored: &Restored,
+        restored: &OfflineRestoreReport,
     ) -> io::Result<()> {
         let contents = amount(restored.objects, "object", restored.bytes);
         let dir = data_dir.display();
@@ -180,7 +180,7 @@ impl Restore {
         writeln!(
             out,
             "          run `kvfs backup fill {}`",
-            OneLine(&self.place.target)
+            OneLine(&self.target_args.target)
         )
     }
 }
@@ -189,10 +189,10 @@ impl DataRestore {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let progress = Progress::of_text().delayed();
-        let (mut context, _) = self.place.open(session, &progress).await?;
+        let (mut context, _) = self.target_args.open(session, &progress).await?;
         // Without a temporary directory, the index of the chunks stays in memory.
         let _scratch = add_scratch(&mut context).ok();
-        let store = Store(session.admin()?);
+        let store = StoreClient(session.admin()?);
         let data_restore = offsite::restore_data(&Repository::open(context).await?, &store).await?;
         progress.end();
         session.show(&data_restore, show_data_restore)?;
@@ -208,7 +208,7 @@ impl DataRestore {
     }
 }
 
-fn show_data_restore(out: &mut dyn Write, data_restore: &DataRestored) -> io::Result<()> {
+fn show_data_restore(out: &mut dyn Write, data_restore: &DataRestoreReport) -> io::Result<()> {
     writeln!(
         out,
         "filled    {}",

@@ -9,7 +9,7 @@ use api::AdminError;
 use api::offsite::Order;
 use clap::Args;
 use domain::feed::sites::{RollbackChoice, RollbackRow};
-use offsite::Store;
+use offsite::StoreClient;
 use serde_json::json;
 
 use crate::confirmation::{Ask, confirm};
@@ -28,12 +28,12 @@ Without an option, it chooses --catch-up; after a rollback, it asks first on a t
 deletes on hold, whereas `kvfs cluster resume` also ends that hold.")]
 pub struct Resume {
     #[command(flatten)]
-    choice: Choice,
+    choice: RollbackFlags,
 }
 
 // The flags that choose what the other sites do after a rollback.
 #[derive(Args)]
-pub(crate) struct Choice {
+pub(crate) struct RollbackFlags {
     /// Take the later changes from the other sites.
     #[arg(long)]
     catch_up: bool,
@@ -46,10 +46,10 @@ pub(crate) struct Choice {
 impl Resume {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let store = Store(session.admin()?);
-        let open = offsite::open_rollback(&store).await?;
-        let needs_choice = open.as_ref().is_some_and(|rollback| rollback.has_sites);
-        warn_about_resyncs(open.as_ref());
+        let store = StoreClient(session.admin()?);
+        let pending = offsite::pending_rollback(&store).await?;
+        let needs_choice = pending.as_ref().is_some_and(|rollback| rollback.has_sites);
+        warn_about_resyncs(pending.as_ref());
         let chosen = self.choice.chosen();
         self.choice.check(&store, false).await?;
         if needs_choice && chosen.is_none() {
@@ -63,18 +63,18 @@ impl Resume {
             }
         } else if self
             .choice
-            .is_default_catch_up(&store, open.as_ref())
+            .is_default_catch_up(&store, pending.as_ref())
             .await?
         {
             eprintln!("warning: this store now takes the later changes of the other sites");
         }
 
-        let gives_up = offsite::gives_up_rollback(&store, chosen).await?;
+        let cancels_rollback = offsite::cancels_kept_rollback(&store, chosen).await?;
         store
             .order::<()>(&chosen.map_or(Order::Resume, Order::Choose))
             .await?;
         let choice = chosen
-            .filter(|_| open.is_some() || gives_up)
+            .filter(|_| pending.is_some() || cancels_rollback)
             .or(needs_choice.then_some(RollbackChoice::CatchUp));
         let value = json!({ "resumed": true, "rollback": choice.map(name_of) });
         session.show(&value, |out, _| {
@@ -84,7 +84,7 @@ impl Resume {
     }
 }
 
-impl Choice {
+impl RollbackFlags {
     pub fn chosen(&self) -> Option<RollbackChoice> {
         if self.keep_rollback {
             Some(RollbackChoice::Keep)
@@ -96,10 +96,10 @@ impl Choice {
     /// Returns whether the store would take the changes of other sites, although no option says so.
     pub async fn is_default_catch_up(
         &self,
-        store: &Store,
-        open: Option<&RollbackRow>,
+        store: &StoreClient,
+        pending: Option<&RollbackRow>,
     ) -> Result<bool> {
-        if self.chosen().is_some() || open.is_none() {
+        if self.chosen().is_some() || pending.is_none() {
             return Ok(false);
         }
         match store.order(&Order::HasOtherSites).await {
@@ -111,7 +111,7 @@ impl Choice {
 
     /// Fails if some buckets would catch up although the choice is to keep the rollback. With
     /// `force`, it only warns.
-    pub async fn check(&self, store: &Store, force: bool) -> Result<()> {
+    pub async fn check(&self, store: &StoreClient, force: bool) -> Result<()> {
         if !self.keep_rollback {
             return Ok(());
         }
@@ -142,8 +142,8 @@ impl Choice {
 }
 
 /// Warns about each bucket for which another site has already made the choice.
-pub(crate) fn warn_about_resyncs(open: Option<&RollbackRow>) {
-    for bucket in open.iter().flat_map(|rollback| &rollback.caught_up) {
+pub(crate) fn warn_about_resyncs(pending: Option<&RollbackRow>) {
+    for bucket in pending.iter().flat_map(|rollback| &rollback.caught_up) {
         eprintln!(
             "warning: the bucket {bucket} has already caught up, because the other site has run a \
              resync. To take its later changes back, use `kvfs undo -r {bucket}/ --since TIME`"

@@ -11,10 +11,10 @@ use api::AdminError;
 use bootstrap::{SystemClock, durations, shutdown, sizes};
 use clap::Args;
 use client::{Http, HttpAdmin};
-use offsite::{Calendar, Options, Outcome, Pruned, Runner, Store, TargetFull};
+use offsite::{Calendar, Options, Outcome, PruneReport, Runner, StoreClient, TargetFull};
 
-use super::inspect::{show_check, verdict};
-use super::place::{Place, add_scratch, time};
+use super::inspect::{ensure_passed, show_check};
+use super::place::{TargetArgs, add_scratch, time};
 use super::prune::{Retention, show_pruned};
 use crate::confirmation::{Ask, Loss, counted};
 use crate::errors::{BackupFault, WrongUsage, exit_code};
@@ -67,14 +67,14 @@ pub struct Run {
     #[arg(long)]
     once: bool,
     #[command(flatten)]
-    place: Place,
+    target_args: TargetArgs,
 }
 
 impl Run {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let progress = Progress::of_text().delayed();
-        let (mut context, token) = self.place.open(session, &progress).await?;
+        let (mut context, token) = self.target_args.open(session, &progress).await?;
         let missing = || WrongUsage("pass the output of `kvfs backup add` with --key FILE".into());
         let store = self.store(token.ok_or_else(missing)?)?;
         let policy = self.retention.policy();
@@ -91,7 +91,7 @@ impl Run {
             loss.store = Some(self.from.clone());
             loss.confirm(session, Ask::Never)?;
         }
-        if self.place.key.len() > 1 && context.target.list(offsite::KEYS).await?.is_empty() {
+        if self.target_args.key.len() > 1 && context.target.list(offsite::KEYS).await?.is_empty() {
             let why = "the target is empty, although a second --key suggests that it has earlier \
                  backups: mount the target, or correct its name. A new target needs no old key";
             bail!(AdminError::Conflict(why.into()));
@@ -138,7 +138,7 @@ impl Run {
                             .is_none_or(|backup_run| backup_run.missing == 0),
                         BackupFault::Lost
                     );
-                    return outcome.check.as_ref().map_or(Ok(()), verdict);
+                    return outcome.check.as_ref().map_or(Ok(()), ensure_passed);
                 }
                 Ok(()) => {}
                 // An error before the first success points to a wrong key file or target, so exit,
@@ -160,7 +160,7 @@ impl Run {
         }
     }
 
-    fn store(&self, token: String) -> Result<Store> {
+    fn store(&self, token: String) -> Result<StoreClient> {
         let wrong = || {
             WrongUsage(
                 "--from: expected URLs such as https://a:9000, with one scheme and no bucket"
@@ -184,7 +184,7 @@ impl Run {
         let connector = connector.with_ca_option("--from-ca FILE");
         let http = Http::new(Arc::new(connector), Arc::new(SystemClock::new()), None);
         let addresses = servers.iter().map(|server| server.address()).collect();
-        Ok(Store(HttpAdmin::new(http, addresses, token)))
+        Ok(StoreClient(HttpAdmin::new(http, addresses, token)))
     }
 }
 
@@ -246,7 +246,7 @@ fn show(out: &mut dyn Write, outcome: &Outcome) -> io::Result<()> {
         show_check(out, checked)?;
     }
     match &outcome.pruned {
-        Some(pruned) if *pruned != Pruned::default() => show_pruned(out, pruned),
+        Some(pruned) if *pruned != PruneReport::default() => show_pruned(out, pruned),
         _ => Ok(()),
     }
 }

@@ -6,9 +6,9 @@ use std::io::{self, Write};
 use anyhow::Result;
 use api::restore::Resumed;
 use clap::Args;
-use offsite::Store;
+use offsite::StoreClient;
 
-use crate::backup::resume::{Choice, name_of, show_choice, warn_about_resyncs};
+use crate::backup::resume::{RollbackFlags, name_of, show_choice, warn_about_resyncs};
 use crate::confirmation::{Ask, Loss, counted};
 use crate::output::progress::Progress;
 use crate::session::Session;
@@ -24,7 +24,7 @@ Until then, the store accepts no changes from other sites. If it was rolled back
 site, you must pass --catch-up or --keep-rollback. Otherwise, it catches up by default.")]
 pub struct Resume {
     #[command(flatten)]
-    choice: Choice,
+    choice: RollbackFlags,
     /// Allow deletes even if objects lack data, or if disks are down. With --keep-rollback, let
     /// a bucket catch up with the sites for which it has no replication rule.
     #[arg(long)]
@@ -34,17 +34,17 @@ pub struct Resume {
 impl Resume {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let store = Store(session.admin()?);
-        let open = offsite::open_rollback(&store).await?;
-        warn_about_resyncs(open.as_ref());
+        let store = StoreClient(session.admin()?);
+        let pending = offsite::pending_rollback(&store).await?;
+        warn_about_resyncs(pending.as_ref());
         self.choice.check(&store, self.force).await?;
 
         let request = api::restore::Resume {
             choice: self.choice.chosen(),
             force: self.force,
         };
-        let gives_up = offsite::gives_up_rollback(&store, request.choice).await?;
-        let is_default_catch_up = self.choice.is_default_catch_up(&store, open.as_ref());
+        let cancels_rollback = offsite::cancels_kept_rollback(&store, request.choice).await?;
+        let is_default_catch_up = self.choice.is_default_catch_up(&store, pending.as_ref());
         let is_default_catch_up = is_default_catch_up.await?;
         let progress = Progress::of_text().delayed();
         let say = |text: String| progress.show(text);
@@ -54,7 +54,7 @@ impl Resume {
                 what += ", and take the later changes and deletes of the other sites, as with \
                     --catch-up";
             }
-            if gives_up {
+            if cancels_rollback {
                 what += ", and give up the rest of the rollback that was kept";
             }
             let mut ask = Ask::IfWarned;
@@ -71,18 +71,20 @@ impl Resume {
 
         // A choice has no effect unless a rollback was waiting for it, or it gives up a rollback
         // that was kept.
-        let choice = request.choice.filter(|_| open.is_some() || gives_up);
+        let choice = request
+            .choice
+            .filter(|_| pending.is_some() || cancels_rollback);
         let mut value = serde_json::to_value(resumed)?;
         value["rollback"] = choice.map(name_of).into();
         session.show(&value, |out, _| {
-            show(out, resumed, gives_up)?;
+            show(out, resumed, cancels_rollback)?;
             show_choice(out, choice)
         })
     }
 }
 
-fn show(out: &mut dyn Write, resumed: Resumed, gives_up: bool) -> io::Result<()> {
-    if !resumed.rules_resumed && !resumed.hold_released && !gives_up {
+fn show(out: &mut dyn Write, resumed: Resumed, cancels_rollback: bool) -> io::Result<()> {
+    if !resumed.rules_resumed && !resumed.hold_released && !cancels_rollback {
         return writeln!(
             out,
             "no restore is waiting for this command, so nothing was changed"
@@ -94,7 +96,7 @@ fn show(out: &mut dyn Write, resumed: Resumed, gives_up: bool) -> io::Result<()>
             "resumed   replication, notifications and lifecycle rules run again"
         )?;
     }
-    if gives_up {
+    if cancels_rollback {
         writeln!(
             out,
             "stopped   the rules no longer return their targets to the restore point"

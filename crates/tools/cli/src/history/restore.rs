@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use api::changes::{RevertRequest, RevertResponse};
-use api::restore_plan::{ChangedKeys, RestorePlan};
+use api::restore_plan::{BucketRestorePlan, ChangedKeys};
 use clap::Args;
 use client::S3;
 use domain::feed::{Cursor, ONLY_RESTORES};
@@ -53,16 +53,16 @@ Examples:
 
 The exit code is 10 if objects were not restored.
 To restore the whole store from a backup, see `kvfs cluster recover`.")]
-pub struct Restore {
+pub struct BucketRestore {
     /// BUCKET for a whole bucket, or BUCKET/PREFIX for the keys with that prefix.
     #[arg(value_name = "BUCKET[/PREFIX]", value_parser = Keys::parse)]
     keys: Keys,
     #[command(flatten)]
-    point: Point,
+    point: RestoreMoment,
     /// Undo only the changes up to this cursor. Keys that have changed again since stay as they
     /// are.
     #[arg(long, value_name = "CURSOR")]
-    until: Option<Until>,
+    until: Option<UndoLimit>,
     /// With --to, use the bucket's S3 versions although it has a history, for example because the
     /// history begins too late.
     #[arg(long, conflicts_with_all = ["snapshot", "cursor", "until"])]
@@ -77,7 +77,7 @@ pub struct Restore {
 
 #[derive(Args)]
 #[group(required = true, multiple = false)]
-struct Point {
+struct RestoreMoment {
     /// Restore the state at this time, such as "2026-12-24 14:00", "2026-12-24T13:00:00Z",
     /// "yesterday 14:00" or "2h ago".
     #[arg(long, value_name = "TIME")]
@@ -92,14 +92,14 @@ struct Point {
 
 /// The last change that is undone.
 #[derive(Clone, Copy)]
-struct Until {
+struct UndoLimit {
     place: Cursor,
     /// Whether only the changes that a restore has made are undone. It is set in the command that
     /// undoes a restore, so that the changes of clients stay.
     only_restores: bool,
 }
 
-impl std::str::FromStr for Until {
+impl std::str::FromStr for UndoLimit {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -110,7 +110,7 @@ impl std::str::FromStr for Until {
     }
 }
 
-impl Restore {
+impl BucketRestore {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let s3 = session.s3()?;
@@ -149,9 +149,9 @@ impl Restore {
             let changes = place(&end)?
                 .after
                 .saturating_sub(place(&report.undo_cursor)?.after);
-            let has_others = changes != plan.allowed().count() as u64;
-            let can_tell = plan.is_checked() || attempted == 0;
-            report.undo_until = Some(if has_others && can_tell {
+            let has_other_changes = changes != plan.allowed().count() as u64;
+            let can_identify_own_changes = plan.is_checked() || attempted == 0;
+            report.undo_until = Some(if has_other_changes && can_identify_own_changes {
                 end + ONLY_RESTORES
             } else {
                 end
@@ -247,7 +247,7 @@ impl Restore {
         &self,
         session: &mut Session<'_>,
         mut report: Report<'a>,
-        plan: &'a RestorePlan,
+        plan: &'a BucketRestorePlan,
         attempted: usize,
     ) -> Result<()> {
         report.count(plan);
@@ -259,7 +259,7 @@ impl Restore {
         Ok(())
     }
 
-    fn loss(&self, plan: &RestorePlan) -> Loss {
+    fn loss(&self, plan: &BucketRestorePlan) -> Loss {
         let Keys { bucket, prefix } = &self.keys;
         let count = plan.allowed().count() as u64;
         let mut loss = Loss {
@@ -293,7 +293,7 @@ impl Restore {
         session: &mut Session<'_>,
         report: &mut Report<'_>,
     ) -> Result<(&'static str, String)> {
-        let Point {
+        let RestoreMoment {
             to,
             snapshot,
             cursor,
@@ -370,7 +370,7 @@ impl Restore {
             place(&start)?,
             self.until.map_or(u64::MAX, |until| until.place.after),
         );
-        let is_later = |until: Until| {
+        let is_later = |until: UndoLimit| {
             Cursor {
                 after: first.after,
                 ..until.place
@@ -407,7 +407,7 @@ impl Keys {
     pub(super) async fn check(
         &self,
         s3: &S3,
-        plan: &mut RestorePlan,
+        plan: &mut BucketRestorePlan,
         progress: Progress,
     ) -> Result<()> {
         let mut next = 0;
@@ -419,7 +419,7 @@ impl Keys {
             next = batch.end;
             match self.send(s3, plan.request(batch.clone(), true)).await {
                 Err(error) if compat::lacks_dry_runs(&error) => break,
-                response => plan.checked(batch, response?),
+                response => plan.record_dry_run(batch, response?),
             }
         }
         progress.end();
@@ -432,10 +432,10 @@ impl Keys {
     pub(super) async fn execute(
         &self,
         s3: &S3,
-        plan: &mut RestorePlan,
+        plan: &mut BucketRestorePlan,
         progress: Progress,
     ) -> Result<()> {
-        let patient = s3.clone().with_timeout(COPY_TIMEOUT);
+        let long_timeout_client = s3.clone().with_timeout(COPY_TIMEOUT);
         let total = plan.allowed().count();
         let mut next = 0;
         while let Some(batch) = plan.batch(next) {
@@ -444,9 +444,9 @@ impl Keys {
             let copies = plan.keys[batch.clone()]
                 .iter()
                 .any(|key| key.cost.copied_bytes > 0);
-            let s3 = if copies { &patient } else { s3 };
+            let s3 = if copies { &long_timeout_client } else { s3 };
             let response = self.send(s3, plan.request(batch.clone(), false)).await?;
-            plan.done(batch, response);
+            plan.record_response(batch, response);
         }
         progress.end();
         Ok(())

@@ -73,14 +73,14 @@ impl<W: Write> Writer<W> {
 }
 
 /// Reads an encrypted backup.
-pub struct Decrypted<R> {
+pub struct DecryptingReader<R> {
     file: R,
     /// The candidate keys, of which one should decrypt the file.
     keys: Vec<BodyKey>,
     number: u64,
 }
 
-impl<R: Read> Decrypted<R> {
+impl<R: Read> DecryptingReader<R> {
     /// Reads the beginning of the file.
     pub fn open(mut file: R, keys: &MasterKeys) -> Result<Self> {
         let (mut magic, mut salt) = ([0; ENCRYPTED_MAGIC.len()], [0; 32]);

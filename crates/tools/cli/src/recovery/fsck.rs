@@ -24,7 +24,7 @@ use crate::session::Session;
 
 /// A store that does not run.
 #[derive(Args)]
-struct Stopped {
+struct StoppedStoreArgs {
     /// A backup of the metadata, from `kvfs meta backup` or the scheduled backups. By default, the
     /// command uses the newest backup on the disks, for which it may need KVFS_CLUSTER_SECRET, and
     /// free space for the metadata in TMPDIR.
@@ -50,7 +50,7 @@ objects that were deleted since can appear as missing. For an exact result, stop
 before the backup.")]
 pub struct Fsck {
     #[command(flatten)]
-    store: Stopped,
+    store: StoppedStoreArgs,
 }
 
 /// Write all readable objects of a stopped store as files.
@@ -69,7 +69,7 @@ means that the export is incomplete. Either the listed objects are lost or lack 
 newest metadata backup is incomplete, so that later objects are missing.")]
 pub struct Recover {
     #[command(flatten)]
-    store: Stopped,
+    store: StoppedStoreArgs,
     /// An empty directory for the files.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
@@ -78,7 +78,7 @@ pub struct Recover {
 }
 
 /// The opened files of a store. The directories of its nodes are locked.
-struct Opened {
+struct OpenedStore {
     records: Records,
     nodes: Nodes,
     /// Whether the disks list a backup of later metadata changes that cannot be read, so that
@@ -87,9 +87,9 @@ struct Opened {
     _locks: Vec<Box<dyn Send + Sync>>,
 }
 
-impl Stopped {
+impl StoppedStoreArgs {
     /// Opens the backup and the directories.
-    async fn open(&self, session: &Session<'_>) -> Result<Opened> {
+    async fn open(&self, session: &Session<'_>) -> Result<OpenedStore> {
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
         let (mut directories, mut locks) = (Vec::new(), Vec::new());
         for path in &self.nodes {
@@ -107,7 +107,7 @@ impl Stopped {
                 anyhow::bail!("{name}: another directory belongs to the same node");
             }
         }
-        Ok(Opened {
+        Ok(OpenedStore {
             records,
             nodes,
             lacks_changes,

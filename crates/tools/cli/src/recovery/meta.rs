@@ -17,7 +17,7 @@ use crate::output::human;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::recovery::offline;
-use crate::recovery::restore::Restore;
+use crate::recovery::restore::MetaRestore;
 use crate::session::Session;
 
 /// Metadata: back up, verify, restore, count.
@@ -80,7 +80,7 @@ pub enum Meta {
         #[arg(long)]
         force: bool,
     },
-    Restore(Restore),
+    Restore(MetaRestore),
 }
 
 impl Meta {
@@ -221,7 +221,7 @@ async fn hash(session: &mut Session<'_>) -> Result<()> {
 }
 
 /// Interval between polls while the store compares the files on its disks with the metadata.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Compares all metadata records with the nodes, shows the result, and allows deletes again if no
 /// chunk is missing or `force` is set.
@@ -238,7 +238,7 @@ async fn release_hold(session: &mut Session<'_>, force: bool) -> Result<()> {
     inventory = admin.fetch(&AUDIT_HOLD).await?;
     let progress = Progress::of_text().delayed();
     while inventory.state == InventoryCheckState::Running {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         inventory = admin.fetch(&HOLD).await?;
         progress.show(format!(
             "compared {} of {} chunk records, {} chunks lost",

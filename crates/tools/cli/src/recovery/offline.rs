@@ -20,12 +20,12 @@ use serde_json::json;
 use crate::confirmation::{Ask, Loss};
 use crate::output::human;
 use crate::output::progress::Progress;
-use crate::recovery::encrypted_backup::{Decrypted, Writer};
+use crate::recovery::encrypted_backup::{DecryptingReader, Writer};
 use crate::secrets::read_master_keys;
 use crate::session::Session;
 
 /// Number of bytes that are read at once.
-const PIECE_BYTES: usize = 1 << 20;
+const READ_BYTES: usize = 1 << 20;
 
 /// Writes a backup of a running cluster to `file`. An existing file is replaced only when the
 /// backup is complete, verified and synced.
@@ -41,10 +41,10 @@ pub async fn backup(
     let now = timestamp::stamp(SystemClock::new().wall_ms());
     let file = file.unwrap_or_else(|| format!("kvfs-meta-snapshot-{now}.kvfs").into());
     let mut stream = session.admin()?.backup().await?;
-    let early = "the coordinator ended the backup early: run the command again, and see the \
-        coordinator's log for the cause";
+    let truncation_message = "the coordinator ended the backup early: run the command again, and \
+        see the coordinator's log for the cause";
     let next = async || Ok(stream.next().await?);
-    let (summary, hash) = save(&file, keys.as_ref(), next, early).await?;
+    let (summary, hash) = save(&file, keys.as_ref(), next, truncation_message).await?;
     show(session, &file, &summary, hash)
 }
 
@@ -59,19 +59,19 @@ pub async fn decrypt(
     let keys = read_master_keys(key_file)?;
     let reading = || format!("reading {}", file.display());
     let opened = File::open(file).with_context(reading)?;
-    let mut plain = Decrypted::open(opened, &keys).with_context(reading)?;
+    let mut plain = DecryptingReader::open(opened, &keys).with_context(reading)?;
     let next = async || Ok(plain.next().with_context(reading)?.map(Into::into));
     let (summary, hash) = save(out, None, next, "the encrypted backup is truncated").await?;
     show(session, out, &summary, hash)
 }
 
 /// Writes a backup to a temporary file while verifying it, and then renames that file to `file`.
-/// `early` is the error message for a truncated backup.
+/// `truncation_message` is the error message for a truncated backup.
 async fn save(
     file: &Path,
     keys: Option<&MasterKeys>,
     mut next: impl AsyncFnMut() -> Result<Option<bytes::Bytes>>,
-    early: &'static str,
+    truncation_message: &'static str,
 ) -> Result<(Summary, [u8; 32])> {
     let temporary = PathBuf::from(format!("{}.tmp", file.display()));
     let writing = || format!("writing {}", temporary.display());
@@ -88,14 +88,14 @@ async fn save(
             .with_context(writing)?;
         let (mut reader, mut hash, progress) =
             (Reader::new(), StateHash::new(), Progress::of_one(None));
-        while let Some(piece) = next().await? {
-            reader.push(&piece, &mut |block| hashing(&mut hash, &block))?;
-            out.push(&piece).with_context(writing)?;
-            progress.moved(piece.len() as u64);
+        while let Some(buffer) = next().await? {
+            reader.push(&buffer, &mut |block| hash_block(&mut hash, &block))?;
+            out.push(&buffer).with_context(writing)?;
+            progress.moved(buffer.len() as u64);
         }
 
         progress.end();
-        let summary = reader.finish().context(early)?;
+        let summary = reader.finish().context(truncation_message)?;
         out.finish()
             .and_then(|file| os::sync_all(&file))
             .with_context(writing)?;
@@ -110,7 +110,7 @@ async fn save(
     Ok(received)
 }
 
-fn hashing(hash: &mut StateHash, block: &Block<'_>) -> io::Result<()> {
+fn hash_block(hash: &mut StateHash, block: &Block<'_>) -> io::Result<()> {
     hash.block(block);
     Ok(())
 }
@@ -181,9 +181,11 @@ pub fn recover(
     accepted: bool,
 ) -> Result<()> {
     if !accepted {
-        let price = "acknowledged changes that did not reach this coordinator are lost, and so are \
-            those after damage in its log";
-        return Err(AdminError::Invalid(format!("{price}; pass --accept-loss to confirm")).into());
+        let loss_warning = "acknowledged changes that did not reach this coordinator are lost, and \
+            so are those after damage in its log";
+        return Err(
+            AdminError::Invalid(format!("{loss_warning}; pass --accept-loss to confirm")).into(),
+        );
     }
     let mut loss = Loss::of("give up the changes that this coordinator lacks".into());
     loss.store = Some(dir.display().to_string());
@@ -205,7 +207,7 @@ pub fn recover(
         "cluster_id": format!("{:032x}", cluster.cluster_id),
         "generation": cluster.generation,
         "index": recovered.index,
-        "kept": recovered.kept,
+        "kept": recovered.old_files_dir,
         "hold_deletes": cluster.hold_deletes,
     });
 
@@ -216,7 +218,7 @@ pub fn recover(
             dir.display(),
             cluster.generation
         )?;
-        if let Some(kept) = &recovered.kept {
+        if let Some(kept) = &recovered.old_files_dir {
             writeln!(out, "the former metadata was moved to {}", kept.display())?;
         }
         if own.as_deref().and_then(membership::names::server).is_some() {
@@ -258,17 +260,19 @@ pub(crate) fn read(path: &Path) -> Result<(Summary, [u8; 32])> {
     let bytes = file.metadata().map(|metadata| metadata.len()).ok();
     let (mut reader, mut hash, progress) =
         (Reader::new(), StateHash::new(), Progress::of_one(bytes));
-    let mut piece = vec![0; PIECE_BYTES];
+    let mut buffer = vec![0; READ_BYTES];
     let ended: Result<(), SnapshotError> = loop {
         match file
-            .read(&mut piece)
+            .read(&mut buffer)
             .with_context(|| format!("reading {}", path.display()))?
         {
             0 => break Ok(()),
-            bytes => match reader.push(&piece[..bytes], &mut |block| hashing(&mut hash, &block)) {
-                Ok(()) => progress.moved(bytes as u64),
-                Err(error) => break Err(error),
-            },
+            bytes => {
+                match reader.push(&buffer[..bytes], &mut |block| hash_block(&mut hash, &block)) {
+                    Ok(()) => progress.moved(bytes as u64),
+                    Err(error) => break Err(error),
+                }
+            }
         }
     };
 

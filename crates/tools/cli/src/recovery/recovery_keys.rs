@@ -17,8 +17,8 @@ use crate::session::Session;
 
 /// The KMS keys in a backup, and the SSE-C keys that the user has supplied.
 pub struct RecoveryKeys {
-    named: Keyring,
-    of_clients: Vec<ClientKey>,
+    kms_keys: Keyring,
+    client_keys: Vec<ClientKey>,
 }
 
 // The arguments that name keys. The cluster secret comes from the environment.
@@ -37,8 +37,8 @@ pub struct KeyOptions {
 /// The keys that the user has given.
 pub struct GivenKeys {
     secrets: Vec<Secret>,
-    masters: MasterKeys,
-    of_clients: Vec<ClientKey>,
+    master_keys: MasterKeys,
+    client_keys: Vec<ClientKey>,
 }
 
 impl KeyOptions {
@@ -48,7 +48,7 @@ impl KeyOptions {
             .vault
             .check()
             .map_err(|expected| anyhow::anyhow!("expected {expected}"))?;
-        let masters = match (&self.master_key_file, vault) {
+        let master_keys = match (&self.master_key_file, vault) {
             (Some(path), _) => crate::read_master_keys(path)?,
             (None, Some(vault)) => vault.master_keys().await?,
             (None, None) => MasterKeys::default(),
@@ -56,8 +56,8 @@ impl KeyOptions {
         let files = self.client_key_files.iter();
         Ok(GivenKeys {
             secrets: crate::recovery::node_backups::secrets(session)?,
-            masters,
-            of_clients: files
+            master_keys,
+            client_keys: files
                 .map(|file| read_client_key(file))
                 .collect::<Result<_>>()?,
         })
@@ -83,8 +83,8 @@ impl RecoveryKeys {
             rows: rows.iter().map(open).collect(),
         };
         Self {
-            named: Keyring::open(config, &given.masters),
-            of_clients: given.of_clients,
+            kms_keys: Keyring::open(config, &given.master_keys),
+            client_keys: given.client_keys,
         }
     }
 
@@ -96,7 +96,7 @@ impl RecoveryKeys {
         };
         // Use a disabled KMS key too, because whoever has the master key could also enable it.
         let key = self
-            .named
+            .kms_keys
             .keys
             .get(name)
             .and_then(|key| key.versions.get(version));
@@ -120,7 +120,7 @@ impl RecoveryKeys {
 
     fn client_key(&self, envelope: &Envelope) -> Result<&ClientKey, String> {
         let fits = |key: &&ClientKey| Encryption::of(envelope, Some(key)).is_some();
-        let key = self.of_clients.iter().find(fits);
+        let key = self.client_keys.iter().find(fits);
         key.ok_or("it needs its --client-key-file".into())
     }
 }

@@ -12,7 +12,7 @@ use bootstrap::seal::{Purpose, Sealer};
 use bootstrap::{BackupKey, RealDisk, Secret, SystemClock, durations, secrets};
 use clap::Args;
 use consensus::snapshot::Summary;
-use consensus::{Restored, Settings};
+use consensus::{RestoreReport, Settings};
 use domain::backup::BackupRef;
 use domain::secret::Sealed;
 use domain::timestamp;
@@ -46,7 +46,7 @@ files are kept beside
   kvfs meta restore --from-nodes dn1:8080 dn2:8080 dn3:8080 --data-dir coord-data
   kvfs meta restore --from-nodes /d1/kvfs /d2/kvfs --data-dir coord-data  for nodes that do not \
 run")]
-pub struct Restore {
+pub struct MetaRestore {
     /// The backup.
     #[arg(
         long,
@@ -75,18 +75,17 @@ pub struct Restore {
 }
 
 /// Timeout for asking a data node whether it has a newer backup, after a restore from a file.
-const LOOK_WITHIN: Duration = Duration::from_secs(3);
+const NODE_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The result of a restore.
-struct Done {
-    restored: Restored,
+struct MetaRestoreResult {
+    restored: RestoreReport,
     /// Names of the URL signing keys and credentials that could no longer be decrypted.
     lost_keys: Vec<String>,
     /// Addresses of the nodes in the restored metadata.
     nodes: Vec<String>,
 }
 
-impl Restore {
+impl MetaRestore {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let dir = &self.data_dir;
@@ -103,39 +102,44 @@ impl Restore {
         let Some(from) = &self.from else {
             return self.restore_from_nodes(session, now_ms).await;
         };
-        let done = self.restore(from, now_ms, None)?;
-        let others = self.later_backups(session, &done).await;
-        let value = json!({ "from": from, "other_backups": entries(&others) });
-        session.show(&self.describe(&done, value), |out, _| {
-            self.show(out, &done)?;
-            show_others(out, &others, &done)
+        let result = self.restore(from, now_ms, None)?;
+        let others = self.later_backups(session, &result).await;
+        let value = json!({ "from": from, "other_backups": last_indexes(&others) });
+        session.show(&self.describe(&result, value), |out, _| {
+            self.show(out, &result)?;
+            show_other_backups(out, &others, &result)
         })
     }
 
     /// Returns the backups on the data nodes that are newer than the restored one. Nodes that do
     /// not respond are left out. A backup that is overlooked this way is not lost, because a
     /// restored store deletes nothing until `kvfs meta release-hold`.
-    async fn later_backups(&self, session: &Session<'_>, done: &Done) -> Vec<BackupRef> {
+    async fn later_backups(
+        &self,
+        session: &Session<'_>,
+        result: &MetaRestoreResult,
+    ) -> Vec<BackupRef> {
         // In the directory of `kvfs up`, the data nodes are next to the metadata.
-        let beside = std::fs::read_dir(self.data_dir.join("../nodes"));
+        let local_nodes = std::fs::read_dir(self.data_dir.join("../nodes"));
         let open = |path: PathBuf| dn::directory::open(Arc::new(RealDisk), &path).ok();
-        let beside = beside.into_iter().flatten().flatten();
-        let directories: Vec<_> = beside.filter_map(|entry| open(entry.path())).collect();
+        let local_nodes = local_nodes.into_iter().flatten().flatten();
+        let directories: Vec<_> = local_nodes.filter_map(|entry| open(entry.path())).collect();
         let stopped = directories
             .iter()
             .map(|directory| DataNode::Directory(&**directory, String::new()));
-        let running = done.nodes.iter().filter(|addr| addr.contains(':'));
+        let running = result.nodes.iter().filter(|addr| addr.contains(':'));
         let running = running.filter_map(|addr| running_node(session, addr).ok());
 
-        let asked = stopped.chain(running);
-        let asked = asked.map(|node| tokio::time::timeout(LOOK_WITHIN, Backups::find(vec![node])));
-        let found: Vec<_> = join_all(asked)
+        let queries = stopped.chain(running);
+        let queries =
+            queries.map(|node| tokio::time::timeout(NODE_QUERY_TIMEOUT, Backups::find(vec![node])));
+        let found: Vec<_> = join_all(queries)
             .await
             .into_iter()
             .flatten()
             .flatten()
             .collect();
-        let header = &done.restored.summary.header;
+        let header = &result.restored.summary.header;
         let is_later = |backup: &&BackupRef| {
             backup.cluster_id == header.cluster_id
                 && backup.newest().age() > (header.generation, header.index())
@@ -161,10 +165,10 @@ impl Restore {
         let sealer = Sealer::new(secrets.iter().chain(&key_file).map(Secret::expose));
         // Drop no keys from the backup of a `kvfs server`. It may be given its cluster secret at
         // the next start, and can then decrypt them.
-        let of_server = meta::query::plain_config(&found.candidate.tables()?)?
+        let is_server_backup = meta::query::plain_config(&found.candidate.tables()?)?
             .iter()
             .any(|(path, _)| path == domain::config::UNCONFIRMED_SECRET);
-        let sealer = Some(&sealer).filter(|_| !found.info.encrypted && !of_server);
+        let sealer = Some(&sealer).filter(|_| !found.info.encrypted && !is_server_backup);
 
         // An interrupted restore may have left the file.
         std::fs::remove_file(&temporary).ok();
@@ -173,23 +177,23 @@ impl Restore {
             .save(temporary.clone(), found.info.written_ms)
             .await;
         let saved = saved.with_context(|| format!("writing {}", temporary.display()));
-        let done = saved.and_then(|()| self.restore(&temporary, now_ms, sealer));
+        let result = saved.and_then(|()| self.restore(&temporary, now_ms, sealer));
         let removed = std::fs::remove_file(&temporary);
-        let done = done?;
+        let result = result?;
         removed.with_context(|| format!("removing {}", temporary.display()))?;
 
         let (info, not_asked) = (
             &found.info,
-            done.nodes.len().saturating_sub(found.responses),
+            result.nodes.len().saturating_sub(found.responses),
         );
         let age = Duration::from_millis(now_ms.saturating_sub(info.written_ms));
         let value = json!({
             "from_nodes": found.nodes, "age_seconds": age.as_secs(), "entry": info.index,
-            "skipped": found.skipped, "lost_keys": done.lost_keys,
-            "other_backups": entries(&others), "silent_nodes": found.silent_nodes,
+            "skipped": found.skipped, "lost_keys": result.lost_keys,
+            "other_backups": last_indexes(&others), "silent_nodes": found.silent_nodes,
             "nodes_not_asked": not_asked,
         });
-        let value = self.describe(&done, value);
+        let value = self.describe(&result, value);
         session.show(&value, |out, _| {
             for skipped in &found.skipped {
                 writeln!(out, "not used: {skipped}")?;
@@ -203,7 +207,7 @@ impl Restore {
                     "warning: {not_asked} of the {} data nodes were not asked, or have not \
                     responded. They may have a later backup: if they still exist, restore again \
                     with all of them and --force",
-                    done.nodes.len()
+                    result.nodes.len()
                 )?;
             }
             let age = if info.written_ms > now_ms {
@@ -221,9 +225,9 @@ impl Restore {
                 "the {which} backup on the nodes is {age}; {nodes} nodes know it, and it has \
                 {size}"
             )?;
-            self.show(out, &done)?;
-            show_lost_keys(out, &done.lost_keys)?;
-            show_others(out, &others, &done)
+            self.show(out, &result)?;
+            show_lost_keys(out, &result.lost_keys)?;
+            show_other_backups(out, &others, &result)
         })?;
         if found.lacks_changes {
             return Err(ChangesDropped.into());
@@ -293,7 +297,12 @@ impl Restore {
 
     /// Restores the backup in `file`. If there is a `sealer`, removes the URL keys and credentials
     /// that it cannot decrypt.
-    fn restore(&self, file: &Path, now_ms: u64, sealer: Option<&Sealer>) -> Result<Done> {
+    fn restore(
+        &self,
+        file: &Path,
+        now_ms: u64,
+        sealer: Option<&Sealer>,
+    ) -> Result<MetaRestoreResult> {
         let can_open = |kind: SecretKind, name: &str, sealed: &Sealed| {
             let purpose = match kind {
                 SecretKind::UrlKey => Purpose::UrlKey,
@@ -305,18 +314,18 @@ impl Restore {
         let dir = &self.data_dir;
         let key = self.key_file()?;
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-        let how = consensus::Restore {
+        let params = consensus::RestoreParams {
             from: file.into(),
             force: self.force,
             now_ms,
-            own: self.self_url.as_deref().map(host_port),
+            own_address: self.self_url.as_deref().map(host_port),
         };
         let (mut lost_keys, mut nodes) = (Vec::new(), Vec::new());
         let restored =
-            consensus::restore_with(&Settings::new(dir), &disk, &how, |summary, rows| {
+            consensus::restore_with(&Settings::new(dir), &disk, &params, |summary, rows| {
                 lost_keys = lost_secrets::remove(rows, &can_open).map_err(io::Error::other)?;
                 nodes = meta::query::nodes(rows).map_err(io::Error::other)?;
-                Ok(why_held(summary, now_ms))
+                Ok(hold_reason(summary, now_ms))
             })?;
 
         // The restore has moved all old files aside. Put the key file back, because the coordinator
@@ -325,21 +334,21 @@ impl Restore {
             api::disk::replace(&*disk, &dir.join("cluster.key"), key.expose())
                 .with_context(|| format!("writing cluster.key in {}", dir.display()))?;
         }
-        Ok(Done {
+        Ok(MetaRestoreResult {
             restored,
             lost_keys,
             nodes: nodes.into_iter().map(|(_, row)| row.addr).collect(),
         })
     }
 
-    /// Returns the result for programs, together with the fields in `more`.
-    fn describe(&self, done: &Done, more: Value) -> Value {
-        let restored = &done.restored;
+    /// Returns the result for programs, together with the fields in `extra_fields`.
+    fn describe(&self, result: &MetaRestoreResult, extra_fields: Value) -> Value {
+        let restored = &result.restored;
         let (header, cluster) = (&restored.summary.header, &restored.tables.cluster);
         let mut value = json!({
             "data_dir": self.data_dir,
             "written": timestamp::rfc3339(header.written_ms),
-            "kept": restored.kept,
+            "kept": restored.old_files_dir,
             "cluster_id": format!("{:032x}", cluster.cluster_id),
             "generation": cluster.generation,
             "index": restored.index,
@@ -347,14 +356,14 @@ impl Restore {
             "uploads_ended": restored.tables.bodies,
             "hold_deletes": cluster.hold_deletes,
         });
-        if let (Value::Object(value), Value::Object(more)) = (&mut value, more) {
-            value.extend(more);
+        if let (Value::Object(value), Value::Object(extra_fields)) = (&mut value, extra_fields) {
+            value.extend(extra_fields);
         }
         value
     }
 
-    fn show(&self, out: &mut dyn Write, done: &Done) -> io::Result<()> {
-        let restored = &done.restored;
+    fn show(&self, out: &mut dyn Write, result: &MetaRestoreResult) -> io::Result<()> {
+        let restored = &result.restored;
         let written = timestamp::rfc3339(restored.summary.header.written_ms);
         writeln!(
             out,
@@ -364,7 +373,7 @@ impl Restore {
         )?;
         writeln!(out, "changes after that time are lost")?;
         writeln!(out, "{}", super::REVOKE_AGAIN)?;
-        if let Some(kept) = &restored.kept {
+        if let Some(kept) = &restored.old_files_dir {
             writeln!(out, "the former metadata was moved to {}", kept.display())?;
         }
         let start = if self.data_dir.join("../server.toml").exists() {
@@ -398,11 +407,15 @@ fn show_lost_keys(out: &mut dyn Write, lost: &[String]) -> io::Result<()> {
 }
 
 /// Returns the index of the last log entry in each of these backups.
-fn entries(backups: &[BackupRef]) -> Vec<u64> {
+fn last_indexes(backups: &[BackupRef]) -> Vec<u64> {
     backups.iter().map(|backup| backup.newest().index).collect()
 }
 
-fn show_others(out: &mut dyn Write, others: &[BackupRef], done: &Done) -> io::Result<()> {
+fn show_other_backups(
+    out: &mut dyn Write,
+    others: &[BackupRef],
+    result: &MetaRestoreResult,
+) -> io::Result<()> {
     if others.is_empty() {
         return Ok(());
     }
@@ -411,7 +424,7 @@ fn show_others(out: &mut dyn Write, others: &[BackupRef], done: &Done) -> io::Re
         "the data nodes have other backups; to use one, restore again with --from-nodes, --entry \
         and --force:"
     )?;
-    let restored = done.restored.summary.header.generation;
+    let restored = result.restored.summary.header.generation;
     for backup in others {
         let relation = match backup.info.generation.cmp(&restored) {
             Ordering::Equal => "a later backup of this metadata",
@@ -432,7 +445,7 @@ fn show_others(out: &mut dyn Write, others: &[BackupRef], done: &Done) -> io::Re
     Ok(())
 }
 
-fn why_held(summary: &Summary, now_ms: u64) -> String {
+fn hold_reason(summary: &Summary, now_ms: u64) -> String {
     format!(
         "restored {} from a backup of {}: `kvfs meta release-hold` looks for every copy, and then \
         allows deletes again",

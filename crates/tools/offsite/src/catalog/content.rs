@@ -1,5 +1,4 @@
-//! Reassembles the content of an object from the chunks in a backup's *target*, the place that
-//! stores the backup.
+//! Reassembles the content of an object from the chunks in a backup target.
 //!
 //! The *body* of an object is a list of chunks or of stripes, or, after a multipart upload, a list
 //! of other bodies. A target has the data shards of each stripe, which are the plain bytes followed

@@ -12,18 +12,18 @@ use bootstrap::sizes::human;
 use domain::view::Health;
 use tokio::time::Instant;
 
-use super::{LOOK_EVERY, compare_disks};
+use super::{POLL_INTERVAL, compare_disks};
 use crate::context::Context;
-use crate::source::Store;
+use crate::source::StoreClient;
 
 /// Time to wait for enough free space. The leader learns of new disks and of freed space by probes,
 /// which can take a few seconds.
-const NOTICED_WITHIN: Duration = Duration::from_secs(10);
+const FREE_SPACE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Fails if the data cannot fit, and then names the amounts and the ways to get more space.
 pub(super) async fn ensure_free(
     context: &Context,
-    store: &Store,
+    store: &StoreClient,
     needed: SpaceNeeded,
 ) -> Result<()> {
     let mut short_since: Option<Instant> = None;
@@ -33,11 +33,11 @@ pub(super) async fn ensure_free(
             return Ok(());
         }
         // Count from the first response, because a new leader has not yet probed the disks.
-        if short_since.get_or_insert_with(Instant::now).elapsed() >= NOTICED_WITHIN {
+        if short_since.get_or_insert_with(Instant::now).elapsed() >= FREE_SPACE_TIMEOUT {
             break free;
         }
-        context.say("waiting for free space on the disks");
-        tokio::time::sleep(10 * LOOK_EVERY).await;
+        context.show_progress("waiting for free space on the disks");
+        tokio::time::sleep(10 * POLL_INTERVAL).await;
     };
 
     let mut text = format!(

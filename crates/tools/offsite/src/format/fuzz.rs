@@ -67,7 +67,7 @@ fn sealed_index(input: &[u8]) {
 fn sealed_document(input: &[u8]) {
     let point = serde_json::to_string(&Point::default()).unwrap();
     let (before, after) = point.split_once("\"base\":null").unwrap();
-    let name = Name {
+    let name = FileName {
         number: 1,
         random: 2,
     }
@@ -81,7 +81,7 @@ fn sealed_document(input: &[u8]) {
         .open_document(&file)
         .and_then(|point: Point| point.base)
     {
-        assert_eq!(Name::of_path(&base.path(POINTS)), Some(base));
+        assert_eq!(FileName::of_path(&base.path(POINTS)), Some(base));
     }
 
     let list = [&domain::Crc32c::of(input).0.to_le_bytes(), input].concat();

@@ -12,23 +12,23 @@ use std::ops::Range;
 use api::disk::DiskFile;
 use domain::{ChunkId, Crc32c};
 
-use super::{Entry, Place};
+use super::{ChunkLocation, Entry};
 
 /// The id, and four numbers.
 const ENTRY_BYTES: usize = 48;
 
 /// Number of entries in one sequential read or write.
-const BLOCK: usize = 2048;
+const BLOCK_ENTRIES: usize = 2048;
 
 /// Minimum of the average number of entries in a bucket.
-const BUCKET: usize = 16;
+const MIN_BUCKET_ENTRIES: usize = 16;
 
 /// Limits the table of the buckets to 4 MiB. Beyond 32 million entries, the buckets grow instead.
-const MAX_BITS: u32 = 20;
+const MAX_BUCKET_BITS: u32 = 20;
 
 pub struct Run {
     file: Box<dyn DiskFile>,
-    bits: u32,
+    bucket_bits: u32,
     /// The position of the first entry of each bucket, and then the number of all entries.
     starts: Vec<u32>,
     /// The checksum of each block.
@@ -59,7 +59,7 @@ impl Run {
 
     pub fn entries(&self) -> impl Iterator<Item = io::Result<Entry>> {
         (0..self.count())
-            .step_by(BLOCK)
+            .step_by(BLOCK_ENTRIES)
             .flat_map(move |start| match self.read_block(start) {
                 Ok(bytes) => {
                     let entries = bytes.as_chunks::<ENTRY_BYTES>().0.iter();
@@ -71,13 +71,13 @@ impl Run {
 
     fn bucket(&self, id: &ChunkId) -> usize {
         let [a, b, c, d, ..] = *id.as_bytes();
-        (u64::from(u32::from_be_bytes([a, b, c, d])) >> (32 - self.bits)) as usize
+        (u64::from(u32::from_be_bytes([a, b, c, d])) >> (32 - self.bucket_bits)) as usize
     }
 
     /// Reads the block that begins with the entry `start`.
     fn read_block(&self, start: usize) -> io::Result<Vec<u8>> {
-        let bytes = self.read(start..self.count().min(start + BLOCK))?;
-        if Crc32c::of(&bytes).0 != self.checksums[start / BLOCK] {
+        let bytes = self.read(start..self.count().min(start + BLOCK_ENTRIES))?;
+        if Crc32c::of(&bytes).0 != self.checksums[start / BLOCK_ENTRIES] {
             return Err(io::Error::other("a temporary file is damaged"));
         }
         Ok(bytes)
@@ -96,16 +96,19 @@ impl Run {
 impl RunWriter {
     /// Begins a run of `expected` entries in an empty file.
     pub fn new(file: Box<dyn DiskFile>, expected: usize) -> Self {
-        let bits = (expected / BUCKET).max(1).ilog2().min(MAX_BITS);
-        let starts = Vec::with_capacity((1 << bits) + 1);
+        let bucket_bits = (expected / MIN_BUCKET_ENTRIES)
+            .max(1)
+            .ilog2()
+            .min(MAX_BUCKET_BITS);
+        let starts = Vec::with_capacity((1 << bucket_bits) + 1);
         Self {
             run: Run {
                 file,
-                bits,
+                bucket_bits,
                 starts,
                 checksums: Vec::new(),
             },
-            block: Vec::with_capacity(BLOCK * ENTRY_BYTES),
+            block: Vec::with_capacity(BLOCK_ENTRIES * ENTRY_BYTES),
             count: 0,
         }
     }
@@ -115,13 +118,18 @@ impl RunWriter {
         assert!(buckets >= self.run.starts.len(), "entries must be sorted");
         self.run.starts.resize(buckets, self.count);
 
-        let place = entry.place;
+        let location = entry.location;
         self.block.extend_from_slice(entry.id.as_bytes());
-        for number in [entry.serial, place.pack, place.offset, place.length] {
+        for number in [
+            entry.serial,
+            location.pack,
+            location.offset,
+            location.length,
+        ] {
             self.block.extend_from_slice(&number.to_le_bytes());
         }
         self.count += 1;
-        if self.block.len() == BLOCK * ENTRY_BYTES {
+        if self.block.len() == BLOCK_ENTRIES * ENTRY_BYTES {
             self.write_block()?;
         }
         Ok(())
@@ -131,7 +139,9 @@ impl RunWriter {
         if !self.block.is_empty() {
             self.write_block()?;
         }
-        self.run.starts.resize((1 << self.run.bits) + 1, self.count);
+        self.run
+            .starts
+            .resize((1 << self.run.bucket_bits) + 1, self.count);
         Ok(self.run)
     }
 
@@ -152,7 +162,7 @@ fn decode(entry: &[u8; ENTRY_BYTES]) -> Entry {
     Entry {
         id: ChunkId::from_bytes(id),
         serial,
-        place: Place {
+        location: ChunkLocation {
             pack,
             offset,
             length,
@@ -174,12 +184,18 @@ mod tests {
         let disk = SimDisk::new(0);
         let mut writer = RunWriter::new(disk.create("/run".as_ref()).unwrap(), ids.len());
         for (serial, id) in (0..).zip(ids) {
-            let place = Place {
+            let location = ChunkLocation {
                 pack: 0,
                 offset: 0,
                 length: 0,
             };
-            writer.push(&Entry { id, serial, place }).unwrap();
+            writer
+                .push(&Entry {
+                    id,
+                    serial,
+                    location,
+                })
+                .unwrap();
         }
         let run = writer.finish().unwrap();
         assert_eq!(run.entries().flatten().count(), 3000);
@@ -188,7 +204,7 @@ mod tests {
         run.file
             .write_at(&[1], 3000 * ENTRY_BYTES as u64 - 1)
             .unwrap();
-        assert_eq!(run.entries().flatten().count(), BLOCK);
+        assert_eq!(run.entries().flatten().count(), BLOCK_ENTRIES);
         assert!(run.entries().any(|entry| entry.is_err()));
     }
 }

@@ -16,18 +16,18 @@ use domain::view::Health;
 use membership::names;
 use tokio::time::Instant;
 
-use super::{LOOK_EVERY, START_WITHIN, is_restarting};
+use super::{POLL_INTERVAL, START_TIMEOUT, is_restarting};
 use crate::context::Context;
 
 /// Time to wait for the remaining disks once each server has a working one. The restore then goes
 /// on without them, and reports them.
-const DISKS_WITHIN: Duration = Duration::from_secs(60);
+const DISK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time after which a missing server may be gone. Before that, it is probably still restarting.
-const SUSPECT_AFTER: Duration = Duration::from_secs(30);
+const SUGGEST_LOST_AFTER: Duration = Duration::from_secs(30);
 
 /// What the restore still waits for.
-enum Pending {
+enum WaitingFor {
     /// The restore cannot go on, for this reason.
     Servers(String),
     Disks,
@@ -36,7 +36,7 @@ enum Pending {
 
 /// The facts about a disk that the restored metadata lists.
 #[derive(Clone, Copy, Debug)]
-struct Facts {
+struct DiskFacts {
     /// Whether a server of the restore has a working disk at its path.
     is_present: bool,
     /// Whether that disk is another one than at the restore point.
@@ -46,7 +46,7 @@ struct Facts {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum DiskAction {
     Done,
     Wait,
     /// Use the disk that is at this path now. The store verifies its files, and keeps them.
@@ -62,51 +62,53 @@ pub(super) async fn accept(
     connect: &dyn Fn() -> Result<HttpAdmin>,
     servers: &[String],
 ) -> Result<()> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut joined_at = None;
     loop {
         let pending = match connect() {
-            Ok(admin) => advance(&admin, servers, begun.elapsed()).await,
-            Err(error) => Ok(Pending::Servers(format!("{error:#}"))),
+            Ok(admin) => advance(&admin, servers, started_at.elapsed()).await,
+            Err(error) => Ok(WaitingFor::Servers(format!("{error:#}"))),
         };
         let pending = match pending {
-            Err(error) if is_restarting(&error) => Pending::Servers(error.to_string()),
+            Err(error) if is_restarting(&error) => WaitingFor::Servers(error.to_string()),
             pending => pending?,
         };
         match pending {
-            Pending::Nothing => return Ok(()),
-            Pending::Disks => {
-                if joined_at.get_or_insert_with(Instant::now).elapsed() >= DISKS_WITHIN {
+            WaitingFor::Nothing => return Ok(()),
+            WaitingFor::Disks => {
+                if joined_at.get_or_insert_with(Instant::now).elapsed() >= DISK_TIMEOUT {
                     return Ok(());
                 }
-                context.say("waiting for the disks");
+                context.show_progress("waiting for the disks");
             }
-            Pending::Servers(reason) if begun.elapsed() >= START_WITHIN => {
+            WaitingFor::Servers(reason) if started_at.elapsed() >= START_TIMEOUT => {
                 bail!(AdminError::Unavailable(reason))
             }
-            Pending::Servers(reason) => context.say(format!("waiting for the servers: {reason}")),
+            WaitingFor::Servers(reason) => {
+                context.show_progress(format!("waiting for the servers: {reason}"))
+            }
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Takes the next step for each disk. `waited` is the time since the first round.
 async fn advance(
     admin: &HttpAdmin,
-    wanted: &[String],
+    planned_servers: &[String],
     waited: Duration,
-) -> Result<Pending, AdminError> {
+) -> Result<WaitingFor, AdminError> {
     let servers = admin.fetch(&SERVERS).await?.servers;
     let works = |disk: &NodeInfo| disk.health == Health::Up && !disk.lost;
     let has_joined = |name: &String| {
         let mut named = servers.iter().filter(|server| server.name == *name);
         named.any(|server| server.is_up && server.disks.iter().any(works))
     };
-    let absent = wanted.iter().find(|name| !has_joined(name));
+    let absent = planned_servers.iter().find(|name| !has_joined(name));
 
     let mut is_done = true;
     for server in &servers {
-        let mounts = usable_mounts(server, wanted);
+        let mounts = usable_mounts(server, planned_servers);
         let is_registered = |mount: &&Mount| {
             let address = names::of_disk(&server.name, mount.slot);
             server.disks.iter().any(|disk| disk.addr == address)
@@ -114,19 +116,19 @@ async fn advance(
         is_done &= mounts.iter().all(is_registered);
 
         for disk in &server.disks {
-            let next = step(Facts::of(disk, &mounts));
-            is_done &= next == Step::Done;
+            let next = next_action(DiskFacts::of(disk, &mounts));
+            is_done &= next == DiskAction::Done;
             let sent = match next {
-                Step::Accept => {
+                DiskAction::Accept => {
                     let node = WhichNode::new(&disk.addr);
                     admin.send(&REPLACE_NODE, &node).await.map(drop)
                 }
                 // Until all servers have joined, a disk may only seem to be gone.
-                Step::GiveUp if absent.is_none() => {
+                DiskAction::GiveUp if absent.is_none() => {
                     let loss = NodeLoss::new(&disk.addr, false);
                     admin.send(&LOSE_NODE, &loss).await.map(drop)
                 }
-                Step::GiveUp | Step::Wait | Step::Done => Ok(()),
+                DiskAction::GiveUp | DiskAction::Wait | DiskAction::Done => Ok(()),
             };
             // A single disk must not stop the restore. Its server may have accepted it meanwhile,
             // and otherwise the next round tries again.
@@ -139,17 +141,17 @@ async fn advance(
     }
 
     Ok(match absent {
-        Some(name) => Pending::Servers(absence(name, waited)),
-        None if is_done => Pending::Nothing,
-        None => Pending::Disks,
+        Some(name) => WaitingFor::Servers(describe_absence(name, waited)),
+        None if is_done => WaitingFor::Nothing,
+        None => WaitingFor::Disks,
     })
 }
 
 /// Describes a server that has not joined. Every restore of several servers waits for some of them
 /// briefly, and must not advise the operator to give those up.
-fn absence(name: &str, waited: Duration) -> String {
+fn describe_absence(name: &str, waited: Duration) -> String {
     let fact = format!("{name} has not joined with a working disk");
-    if waited < SUSPECT_AFTER {
+    if waited < SUGGEST_LOST_AFTER {
         format!("{fact} yet")
     } else {
         format!("{fact}. If it is gone for good, add --lost {name}")
@@ -157,15 +159,15 @@ fn absence(name: &str, waited: Duration) -> String {
 }
 
 /// Returns the disks on which a server can store data, if it takes part in the restore.
-fn usable_mounts<'a>(server: &'a Server, wanted: &[String]) -> Vec<&'a Mount> {
-    let takes_part = server.is_up && wanted.contains(&server.name);
+fn usable_mounts<'a>(server: &'a Server, planned_servers: &[String]) -> Vec<&'a Mount> {
+    let takes_part = server.is_up && planned_servers.contains(&server.name);
     Vec::from_iter(server.mounts.iter().filter(|mount| {
         let works = matches!(mount.condition, DiskCondition::Good | DiskCondition::Empty);
         takes_part && works && mount.slot != 0
     }))
 }
 
-impl Facts {
+impl DiskFacts {
     fn of(disk: &NodeInfo, mounts: &[&Mount]) -> Self {
         let slot = names::slot(&disk.addr);
         let mount = mounts.iter().find(|mount| Some(mount.slot) == slot);
@@ -181,26 +183,26 @@ impl Facts {
     }
 }
 
-fn step(disk: Facts) -> Step {
+fn next_action(disk: DiskFacts) -> DiskAction {
     match disk.health {
-        _ if disk.is_present && disk.is_exchanged => Step::Accept,
-        _ if !disk.is_present && disk.is_lost => Step::Done,
-        Health::Up if !disk.is_lost => Step::Done,
-        Health::Down if !disk.is_present => Step::GiveUp,
-        _ => Step::Wait,
+        _ if disk.is_present && disk.is_exchanged => DiskAction::Accept,
+        _ if !disk.is_present && disk.is_lost => DiskAction::Done,
+        Health::Up if !disk.is_lost => DiskAction::Done,
+        Health::Down if !disk.is_present => DiskAction::GiveUp,
+        _ => DiskAction::Wait,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Step::*;
+    use super::DiskAction::*;
     use super::*;
     use domain::view::Health::{Down, Suspect, Up};
 
     #[test]
     fn lost_is_not_advised_for_a_server_that_restarts() {
-        assert!(!absence("a", Duration::from_secs(5)).contains("--lost"));
-        assert!(absence("a", START_WITHIN).ends_with("--lost a"));
+        assert!(!describe_absence("a", Duration::from_secs(5)).contains("--lost"));
+        assert!(describe_absence("a", START_TIMEOUT).ends_with("--lost a"));
     }
 
     #[test]
@@ -219,13 +221,13 @@ mod tests {
             ("read-only",            false,  false,    false, Up,      Done),
         ];
         for (case, is_present, is_exchanged, is_lost, health, expected) in cases {
-            let disk = Facts {
+            let disk = DiskFacts {
                 is_present,
                 is_exchanged,
                 is_lost,
                 health,
             };
-            assert_eq!(step(disk), expected, "{case}");
+            assert_eq!(next_action(disk), expected, "{case}");
         }
     }
 }

@@ -89,7 +89,7 @@ fn requests_keep_their_bytes() {
         MemberRequest::Vote(from_value(vote.clone()).unwrap()),
         MemberRequest::PreVote(from_value(vote).unwrap()),
         MemberRequest::TransferLeader { ballot: BALLOT, to: 8, last: Some(ENTRY) },
-        MemberRequest::RolledBack(ENTRY),
+        MemberRequest::Regressed(ENTRY),
         MemberRequest::ReadIndex,
         MemberRequest::Snapshot { ballot: BALLOT, transfer: 8, offset: 9, bytes, last: true },
         MemberRequest::Report { agreed: Some(MARK) },
@@ -111,7 +111,7 @@ fn requests_keep_their_bytes() {
             MemberRequest::Vote(_) => "01 030104 010506 00",
             MemberRequest::PreVote(_) => "02 030104 010506 00",
             MemberRequest::TransferLeader { .. } => "03 030104 08 010506",
-            MemberRequest::RolledBack(_) => "04 0506",
+            MemberRequest::Regressed(_) => "04 0506",
             MemberRequest::ReadIndex => "05",
             MemberRequest::Snapshot { .. } => "06 030104 08 09 026162 01",
             MemberRequest::Report { .. } => "07 0107 HASH",
@@ -150,7 +150,7 @@ fn responses_keep_their_bytes() {
         PeerResponse::ReadIndex(300),
         PeerResponse::Snapshot { ballot: BALLOT },
         PeerResponse::Transferred,
-        PeerResponse::RolledBack("ab".into()),
+        PeerResponse::Regressed("ab".into()),
         PeerResponse::Refused("ab".into()),
         PeerResponse::Report(MemberReport { hash: Some(MARK), free_bytes: Some(8) }),
         PeerResponse::Ballot(Some(BALLOT)),
@@ -160,7 +160,7 @@ fn responses_keep_their_bytes() {
         compared(Presence::Present),
         compared(Presence::Missing),
         compared(Presence::Unknown),
-        PeerResponse::OnlyVoterRolledBack("ab".into()),
+        PeerResponse::OnlyVoterRegressed("ab".into()),
     ];
     for response in examples {
         let bytes = match &response {
@@ -177,7 +177,7 @@ fn responses_keep_their_bytes() {
             PeerResponse::ReadIndex(_) => "04 ac02",
             PeerResponse::Snapshot { .. } => "05 030104",
             PeerResponse::Transferred => "06",
-            PeerResponse::RolledBack(_) => "07 026162",
+            PeerResponse::Regressed(_) => "07 026162",
             PeerResponse::Refused(_) => "08 026162",
             PeerResponse::Report(_) => "09 0107 HASH 0108",
             PeerResponse::Ballot(_) => "0a 01 030104",
@@ -189,7 +189,7 @@ fn responses_keep_their_bytes() {
                 Presence::Missing => "0e SUMMARY 01 LANDMARKS 01 00",
                 Presence::Unknown => "0e SUMMARY 01 LANDMARKS 02 00",
             },
-            PeerResponse::OnlyVoterRolledBack(_) => "0f 026162",
+            PeerResponse::OnlyVoterRegressed(_) => "0f 026162",
         };
         check(&response, bytes);
     }

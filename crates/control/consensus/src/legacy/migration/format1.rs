@@ -11,7 +11,7 @@ use std::io;
 use domain::chunk_health::ChunkHealth;
 use domain::codec::{self, FIRST_FORMAT};
 use domain::record::{self as new, BodyKind, BucketRow, Extent, ObjectRow, StripeExtent, UnitRow};
-use domain::registry::{self, Loss, NodeState, RollbackCounter};
+use domain::registry::{self, Loss, NodeState, RegressionCounter};
 use domain::secret::{CredentialRow, UrlKeyRow};
 use domain::stripe::{ClassUnit, Unit};
 use domain::{ChunkId, ClassId, Crc32c, Incarnation, LogPosition, NodeId, Scheme, StripeId};
@@ -149,7 +149,7 @@ struct NodeRow {
     incarnation: Option<Incarnation>,
     boot: u64,
     #[serde(rename = "witness")]
-    rollback_counter: u64,
+    regression_counter: u64,
     lost: Option<Loss>,
     /// The progress of marking the replicas of a lost disk as missing. Format 5 needs none, because
     /// each replica records the id of the disk that it was written to.
@@ -287,13 +287,13 @@ fn node(old: NodeRow) -> registry::NodeRow {
         addr: old.addr,
         incarnation: old.incarnation,
         boot: old.boot,
-        // Do not set `adopt`, which would accept any rollback counter that the disk has. A counter
-        // that is higher on the disk than here shows that an old copy of the metadata was
+        // Do not set `adopt`, which would accept any regression counter that the disk has. A
+        // counter that is higher on the disk than here shows that an old copy of the metadata was
         // converted. If it were accepted, the files of all newer objects would be deleted, because
         // they have no records.
-        rollback_counter: RollbackCounter {
-            before: old.rollback_counter,
-            last: old.rollback_counter,
+        regression_counter: RegressionCounter {
+            before: old.regression_counter,
+            last: old.regression_counter,
             adopt: false,
         },
         lost: old.lost,

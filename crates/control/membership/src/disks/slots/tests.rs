@@ -103,7 +103,7 @@ fn uncertain_directories_stay_unused() {
         ("a path that never had a disk",  "x",     "x=a1 y=bare", "",       "1:x 2:y+"),
         ("an unknown, dead disk",         "x",     "x=a1 y=dead", "",       "1:x unreadable:y"),
         ("a replaced disk returns",       "x",     "x=a1' y=a1",  "",       "1:y replaced:x"),
-        ("equal rollback counters",       "x",     "x=a1 y=a1",   "",       "1:x replaced:y"),
+        ("equal regression counters",     "x",     "x=a1 y=a1",   "",       "1:x replaced:y"),
     ];
     for (case, paths, found, options, expected) in table {
         let assigned = assign(recorded(paths), found, options);

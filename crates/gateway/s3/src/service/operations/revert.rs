@@ -19,7 +19,7 @@ use domain::feed::{MAX_CHANGES, Reversal};
 use super::changes::{READ, cursor, invalid};
 use super::deletes::{check_deletion, marker};
 use crate::access::acl::Permission;
-use crate::cluster::Restored;
+use crate::cluster::KeyToRestore;
 use crate::service::attributes::refuse_public;
 use crate::service::context::{Described, RequestContext, Resource};
 use crate::service::json;
@@ -114,7 +114,7 @@ async fn authorize(
     call: &RequestContext<'_>,
     bucket: &Bucket,
     changes: &[Undone],
-) -> Result<(Vec<Named>, Vec<Restored>)> {
+) -> Result<(Vec<Named>, Vec<KeyToRestore>)> {
     let places = changes
         .iter()
         .map(|change| Ok((cursor(&change.first)?, cursor(&change.last)?)));
@@ -164,7 +164,7 @@ async fn authorize(
                 .and_then(|name| usable.get(name))
                 .cloned()
                 .transpose()?;
-            keys.push(Restored {
+            keys.push(KeyToRestore {
                 reversal: Reversal {
                     key: old.key,
                     first,

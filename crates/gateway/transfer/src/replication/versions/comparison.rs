@@ -26,20 +26,20 @@ use s3::cluster::LocalVersion;
 use s3::replicas::comparison::{Offer, OfferedEntry, Purpose, Removal, Replaced};
 use s3::replicas::{Action, MAX_ITEMS, Reply};
 
-use super::requests::{Outgoing, send_batches};
-use super::{Sender, Sent, is_sent, list_request, stays_here, without_content};
+use super::requests::{OutgoingItem, send_batches};
+use super::{SendReport, Sender, is_local_only_marker, list_request, should_send, without_content};
 use crate::error::Result;
-use crate::replication::{KeyTask, Review};
+use crate::replication::{ComparisonWork, KeyTask};
 
 /// The number of versions in a page of a comparison.
-const PAGE: usize = 1000;
+const PAGE_VERSIONS: usize = 1000;
 
 /// A page ends early once it has this many bytes to copy, because the bucket's new changes are not
 /// replicated until the page is done.
 const PAGE_BYTES: u64 = 1 << 30;
 
 /// The work that the replies of the target leave for one key.
-struct Plan {
+struct KeyPlan {
     task: KeyTask,
     /// The total length of the versions that the plan copies.
     bytes: u64,
@@ -48,7 +48,7 @@ struct Plan {
 /// The state that is carried from the newer versions of a key to its next older version, also
 /// across pages.
 #[derive(Default)]
-struct Walk {
+struct VersionScan {
     /// The key of the last offered entry, and what to tell the target about that key's next older
     /// entry: when it was replaced, and how many newer versions it has.
     offered: Option<(ObjectKey, Replaced)>,
@@ -71,7 +71,7 @@ impl Sender<'_> {
         purpose: Purpose,
     ) -> Result<(Vec<KeyTask>, Option<ObjectKey>)> {
         let link = self.link;
-        let mut request = list_request(link.rule.prefix.as_bytes(), PAGE);
+        let mut request = list_request(link.rule.prefix.as_bytes(), PAGE_VERSIONS);
         request.after = after.map_or_else(Vec::new, |key| key.as_bytes().to_vec());
         let (mut versions, has_more) = link.covered_versions(&request).await?;
         // Also visit the keys whose versions were all removed here, because the target may have
@@ -82,7 +82,7 @@ impl Sender<'_> {
             removed = link.store.removed_keys(&link.bucket, prefix, after).await?;
         }
         let listed = versions.last().filter(|_| has_more);
-        let last = earlier_end(listed.map(|local| local.key.clone()), removed.last);
+        let last = common_page_end(listed.map(|local| local.key.clone()), removed.last);
 
         // The page can end within the versions of its last key, so that key is compared separately.
         let is_in_page = |key: &ObjectKey| {
@@ -97,17 +97,18 @@ impl Sender<'_> {
         verified.sort();
         verified.dedup();
 
-        let template = |key: &ObjectKey| KeyTask::reviewing(key.clone(), with_replicas, purpose);
+        let new_task =
+            |key: &ObjectKey| KeyTask::for_comparison(key.clone(), with_replicas, purpose);
         let mut plans = self
-            .offer(versions, &template, &mut Walk::default())
+            .offer(versions, &new_task, &mut VersionScan::default())
             .await?;
         for key in verified {
             let at = plans.partition_point(|plan| plan.task.key < key);
             if plans.get(at).is_none_or(|plan| plan.task.key != key) {
-                let task = template(&key);
-                plans.insert(at, Plan { task, bytes: 0 });
+                let task = new_task(&key);
+                plans.insert(at, KeyPlan { task, bytes: 0 });
             }
-            plans[at].task.review.verifies = true;
+            plans[at].task.comparison.verifies = true;
         }
 
         let mut tasks = Vec::new();
@@ -121,22 +122,26 @@ impl Sender<'_> {
             }
         }
         if let Some(key) = last.as_ref().filter(|key| link.rule.covers(key.as_bytes())) {
-            let mut task = template(key);
+            let mut task = new_task(key);
             task.compares = true;
-            task.review.verifies = true;
+            task.comparison.verifies = true;
             tasks.push(task);
         }
         Ok((tasks, last))
     }
 
     /// Offers all versions of one key, page by page, and copies those that the target should get.
-    pub(super) async fn copy_all_versions(&self, task: &KeyTask, sent: &mut Sent) -> Result<()> {
+    pub(super) async fn copy_all_versions(
+        &self,
+        task: &KeyTask,
+        report: &mut SendReport,
+    ) -> Result<()> {
         let link = self.link;
-        let template = |key: &ObjectKey| {
-            KeyTask::reviewing(key.clone(), task.with_replicas, task.review.purpose)
+        let new_task = |key: &ObjectKey| {
+            KeyTask::for_comparison(key.clone(), task.with_replicas, task.comparison.purpose)
         };
         let mut request = list_request(task.key.as_bytes(), MAX_ITEMS);
-        let mut walk = Walk::default();
+        let mut scan = VersionScan::default();
         loop {
             let (mut versions, has_more) =
                 link.store.local_versions(&link.bucket, &request).await?;
@@ -149,9 +154,9 @@ impl Sender<'_> {
             request.after_place = last.map(|last| last.replica.number.position());
             versions.retain(|local| local.key == task.key);
 
-            let plans = self.offer(versions, &template, &mut walk).await?;
+            let plans = self.offer(versions, &new_task, &mut scan).await?;
             let tasks: Vec<KeyTask> = plans.into_iter().map(|plan| plan.task).collect();
-            self.copy_named(&tasks, sent).await?;
+            self.copy_changed_versions(&tasks, report).await?;
             if request.after_place.is_none() {
                 return Ok(());
             }
@@ -186,32 +191,32 @@ impl Sender<'_> {
     async fn offer(
         &self,
         versions: Vec<LocalVersion>,
-        template: &(dyn Fn(&ObjectKey) -> KeyTask + Sync),
-        walk: &mut Walk,
-    ) -> Result<Vec<Plan>> {
+        new_task: &(dyn Fn(&ObjectKey) -> KeyTask + Sync),
+        scan: &mut VersionScan,
+    ) -> Result<Vec<KeyPlan>> {
         let mut offers = Vec::new();
         let mut outgoing = Vec::new();
         for local in versions {
-            if stays_here(self.link, &local) {
+            if is_local_only_marker(self.link, &local) {
                 continue;
             }
-            let task = template(&local.key);
+            let task = new_task(&local.key);
             let offer = Offer {
-                replaced: walk.pass(&local),
-                ..self.offer_of(&local, task.review.purpose)
+                replaced: scan.advance(&local),
+                ..self.offer_of(&local, task.comparison.purpose)
             };
-            if !is_sent(self.link, &local, task.with_replicas) {
+            if !should_send(self.link, &local, task.with_replicas) {
                 continue;
             }
             outgoing.push(if self.has_tombstones {
-                Outgoing::of_entry(&local, Action::Compare(Box::new(offer.clone())))
+                OutgoingItem::of_entry(&local, Action::Compare(Box::new(offer.clone())))
             } else {
                 without_content(self.link, &local)
             });
             offers.push(offer);
         }
 
-        let mut plans: Vec<Plan> = Vec::new();
+        let mut plans: Vec<KeyPlan> = Vec::new();
         for ((item, reply), offer) in send_batches(self.link, outgoing)
             .await?
             .into_iter()
@@ -219,23 +224,23 @@ impl Sender<'_> {
         {
             if plans.last().is_none_or(|plan| plan.task.key != item.key) {
                 if !plans.is_empty() {
-                    walk.markers.clear();
-                    walk.is_current_expired = false;
+                    scan.markers.clear();
+                    scan.is_current_expired = false;
                 }
-                let task = template(&item.key);
-                plans.push(Plan { task, bytes: 0 });
+                let task = new_task(&item.key);
+                plans.push(KeyPlan { task, bytes: 0 });
             }
             let last = plans.len() - 1;
-            walk.decide(&offer, &reply, &mut plans[last]);
+            scan.decide(&offer, &reply, &mut plans[last]);
         }
         Ok(plans)
     }
 }
 
-impl Walk {
+impl VersionScan {
     /// Advances to `local`. Returns when it was replaced and how many newer versions it has, or
     /// `None` for the newest entry of a key.
-    fn pass(&mut self, local: &LocalVersion) -> Option<Replaced> {
+    fn advance(&mut self, local: &LocalVersion) -> Option<Replaced> {
         let previous = self.offered.take().filter(|(key, _)| *key == local.key);
         let replaced = previous.map(|(_, replaced)| replaced);
         let next = Replaced {
@@ -247,15 +252,15 @@ impl Walk {
     }
 
     /// Adds the work for one reply to the plan of its key.
-    fn decide(&mut self, offer: &Offer, reply: &Reply, plan: &mut Plan) {
+    fn decide(&mut self, offer: &Offer, reply: &Reply, plan: &mut KeyPlan) {
         let replica = offer.entry.replica();
         let is_resync = offer.purpose == Purpose::Resync;
-        let Plan { task, bytes } = plan;
+        let KeyPlan { task, bytes } = plan;
         let version = match (&offer.entry, reply) {
             (OfferedEntry::Marker(_), Reply::Done) => return,
             (OfferedEntry::Marker(_), Reply::Removed(removal)) => {
-                let may_return = is_resync || removal.by != Some(RemovedBy::Client);
-                if may_return && self.markers.len() < MAX_ITEMS {
+                let may_resend = is_resync || removal.by != Some(RemovedBy::Client);
+                if may_resend && self.markers.len() < MAX_ITEMS {
                     self.markers.push(replica);
                 }
                 return;
@@ -265,23 +270,25 @@ impl Walk {
                 if matches!(reply, Reply::Lost(_)) {
                     *bytes += version.size;
                 }
-                task.review.unreadable.push((replica.id(), reply.clone()));
+                task.comparison
+                    .unreadable
+                    .push((replica.id(), reply.clone()));
                 return self.markers.clear();
             }
             (OfferedEntry::Version(version), Reply::Missing) => version,
             (OfferedEntry::Version(version), Reply::Removed(removal)) => {
-                if !is_resync || !self.returns(offer, removal) {
+                if !is_resync || !self.should_resend(offer, removal) {
                     let is_expired =
                         self.is_current_expired || removal.by != Some(RemovedBy::Client);
-                    task.review.differences.push(match removal.by {
+                    task.comparison.differences.push(match removal.by {
                         None if !removal.would_expire => Difference::Removed,
                         _ if is_expired => Difference::Expired,
                         _ => Difference::Removed,
                     });
                     return;
                 }
-                task.review.readmits.push(replica.number);
-                task.review.differences.push(Difference::Returned);
+                task.comparison.numbers_to_readmit.push(replica.number);
+                task.comparison.differences.push(Difference::Returned);
                 version
             }
             // The target has refused the entry. The attempt to copy it reports the reason.
@@ -289,7 +296,7 @@ impl Walk {
         };
 
         for marker in self.markers.drain(..) {
-            task.review.readmits.push(marker.number);
+            task.comparison.numbers_to_readmit.push(marker.number);
             task.changes.push((marker.id(), ChangeKind::Marker));
         }
         task.changes.push((replica.id(), ChangeKind::Put));
@@ -297,7 +304,7 @@ impl Walk {
     }
 
     /// Returns whether a resync copies a version that the target has removed.
-    fn returns(&mut self, offer: &Offer, removal: &Removal) -> bool {
+    fn should_resend(&mut self, offer: &Offer, removal: &Removal) -> bool {
         let stays_expired = removal.would_expire && removal.by != Some(RemovedBy::Client);
         self.is_current_expired |= stays_expired && offer.replaced.is_none();
         !stays_expired && !self.is_current_expired
@@ -306,29 +313,32 @@ impl Walk {
 
 /// Returns the smaller of the last keys of two pages, up to which both pages are complete. `None`
 /// stands for the end of the bucket.
-pub(super) fn earlier_end(one: Option<ObjectKey>, other: Option<ObjectKey>) -> Option<ObjectKey> {
+pub(super) fn common_page_end(
+    one: Option<ObjectKey>,
+    other: Option<ObjectKey>,
+) -> Option<ObjectKey> {
     one.into_iter().chain(other).min()
 }
 
 impl KeyTask {
     /// Returns a task of a comparison that has no work yet.
-    pub(super) fn reviewing(key: ObjectKey, with_replicas: bool, purpose: Purpose) -> Self {
+    pub(super) fn for_comparison(key: ObjectKey, with_replicas: bool, purpose: Purpose) -> Self {
         Self {
             key,
             changes: Vec::new(),
             compares: false,
             with_replicas,
-            review: Review {
+            comparison: ComparisonWork {
                 purpose,
-                ..Review::default()
+                ..ComparisonWork::default()
             },
         }
     }
 
     fn has_work(&self) -> bool {
         !self.changes.is_empty()
-            || !self.review.unreadable.is_empty()
-            || self.review.verifies
-            || !self.review.differences.is_empty()
+            || !self.comparison.unreadable.is_empty()
+            || self.comparison.verifies
+            || !self.comparison.differences.is_empty()
     }
 }

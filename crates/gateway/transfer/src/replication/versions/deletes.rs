@@ -28,21 +28,25 @@ use s3::cluster::LocalVersion;
 use s3::replicas::comparison::Purpose;
 use s3::replicas::{Action, MAX_ITEMS, Reply};
 
-use super::requests::{Outgoing, expect_done, run_limited, send_batches};
-use super::{Expiries, Sender, Sent, list_request, streams};
+use super::requests::{OutgoingItem, expect_done, run_limited, send_batches};
+use super::{ExpiryForwarding, SendReport, Sender, list_request, streams};
 use crate::error::Result;
 use crate::replication::KeyTask;
 
 impl Sender<'_> {
     /// Sends the removals in the tasks to the target. If a key has failed, its removals wait until
     /// the key is retried.
-    pub(super) async fn send_deletes(&self, tasks: &[KeyTask], sent: &mut Sent) -> Result<()> {
-        self.offer_revived(tasks, sent).await?;
+    pub(super) async fn send_deletes(
+        &self,
+        tasks: &[KeyTask],
+        report: &mut SendReport,
+    ) -> Result<()> {
+        self.offer_newly_current(tasks, report).await?;
 
         let mut lookups = Vec::new();
         for task in tasks {
             let ids = deleted_versions(task);
-            match sent.failures.get_mut(&task.key) {
+            match report.failures.get_mut(&task.key) {
                 Some(reason) if self.link.rule.deletes_versions && !ids.is_empty() => {
                     reason.insert_str(0, "deletes of this key wait for a failed version: ");
                 }
@@ -55,11 +59,11 @@ impl Sender<'_> {
             }
         }
         let items = run_limited(lookups, MAX_ITEMS).await?;
-        let items: Vec<Outgoing> = items.into_iter().flatten().collect();
+        let items: Vec<OutgoingItem> = items.into_iter().flatten().collect();
         debug_assert!(
             items
                 .iter()
-                .all(|outgoing| !sent.failures.contains_key(&outgoing.item.key)),
+                .all(|outgoing| !report.failures.contains_key(&outgoing.item.key)),
             "the target keeps the old versions of a key until it has the new ones"
         );
         debug_assert!(
@@ -73,7 +77,7 @@ impl Sender<'_> {
             let was_never_sent =
                 matches!(item.action, Action::UndoExpiry(_)) && reply == Reply::Missing;
             if !was_never_sent && let Err(error) = expect_done(reply) {
-                sent.fail(item.key, error.to_string());
+                report.fail(item.key, error.to_string());
             }
         }
         Ok(())
@@ -92,7 +96,7 @@ impl Sender<'_> {
         if marker.entry == RemovedEntry::Version
             || marker.by != RemovedBy::Client
             || self.link.rule.skips_markers
-            || is_expiry && self.expiries == Expiries::Unsupported
+            || is_expiry && self.expiries == ExpiryForwarding::Unsupported
         {
             return Ok(None);
         }
@@ -113,10 +117,10 @@ impl Sender<'_> {
                 Action::Undelete(id)
             }));
         }
-        let own_ms = number
+        let local_marker_ms = number
             .clock_ms()
             .filter(|_| marker.entry == RemovedEntry::OwnMarker);
-        Ok(own_ms.map(|created_ms| {
+        Ok(local_marker_ms.map(|created_ms| {
             Action::Marker(Replica {
                 number,
                 has_id: true,
@@ -127,7 +131,7 @@ impl Sender<'_> {
     }
 
     /// Returns the item that passes on the removal of a version, if the rule wants that.
-    async fn delete_item(&self, key: &ObjectKey, id: VersionId) -> Result<Option<Outgoing>> {
+    async fn delete_item(&self, key: &ObjectKey, id: VersionId) -> Result<Option<OutgoingItem>> {
         let link = self.link;
         let action = if link.rule.deletes_versions {
             // Check that the version is still gone. Another site can have sent it back, or the key
@@ -153,7 +157,7 @@ impl Sender<'_> {
         } else {
             None
         };
-        Ok(action.map(|action| Outgoing::new(key.clone(), action)))
+        Ok(action.map(|action| OutgoingItem::new(key.clone(), action)))
     }
 
     async fn has_version_below(&self, key: &ObjectKey, number: VersionNumber) -> Result<bool> {
@@ -167,7 +171,7 @@ impl Sender<'_> {
     }
 
     /// Copies the versions that a removal has made current again, if the target has expired them.
-    async fn offer_revived(&self, tasks: &[KeyTask], sent: &mut Sent) -> Result<()> {
+    async fn offer_newly_current(&self, tasks: &[KeyTask], report: &mut SendReport) -> Result<()> {
         if !self.has_tombstones {
             return Ok(());
         }
@@ -175,23 +179,25 @@ impl Sender<'_> {
         for task in tasks {
             let ids = deleted_versions(task);
             if !ids.is_empty() {
-                lookups.push(self.revived(&task.key, ids).boxed());
+                lookups.push(self.newly_current(&task.key, ids).boxed());
             }
         }
-        let revived = run_limited(lookups, MAX_ITEMS).await?;
-        let revived: Vec<LocalVersion> = revived.into_iter().flatten().collect();
-        let offers = revived.iter().map(|local| {
+        let newly_current = run_limited(lookups, MAX_ITEMS).await?;
+        let newly_current: Vec<LocalVersion> = newly_current.into_iter().flatten().collect();
+        let offers = newly_current.iter().map(|local| {
             let offer = self.offer_of(local, Purpose::Automatic);
-            Outgoing::new(local.key.clone(), Action::Compare(Box::new(offer)))
+            OutgoingItem::new(local.key.clone(), Action::Compare(Box::new(offer)))
         });
 
         let mut copies = Vec::new();
         let replies = send_batches(self.link, offers.collect()).await?;
-        for (local, (item, reply)) in revived.iter().zip(replies) {
-            let mut task = KeyTask::reviewing(item.key, true, Purpose::Automatic);
+        for (local, (item, reply)) in newly_current.iter().zip(replies) {
+            let mut task = KeyTask::for_comparison(item.key, true, Purpose::Automatic);
             match reply {
                 Reply::Removed(removal) if removal.by != Some(RemovedBy::Client) => {
-                    task.review.readmits.push(local.replica.number);
+                    task.comparison
+                        .numbers_to_readmit
+                        .push(local.replica.number);
                 }
                 // Do not copy a missing version that came from another site. The target may have
                 // deleted it under release 0.7, which kept no tombstones, and a copy would undo
@@ -203,12 +209,12 @@ impl Sender<'_> {
             task.changes.push((local.replica.id(), ChangeKind::Put));
             copies.push(task);
         }
-        self.copy_named(&copies, sent).await
+        self.copy_changed_versions(&copies, report).await
     }
 
     /// Returns the current version of a key, if it may have become current because a newer entry
     /// was removed.
-    async fn revived(
+    async fn newly_current(
         &self,
         key: &ObjectKey,
         removed: BTreeSet<VersionId>,

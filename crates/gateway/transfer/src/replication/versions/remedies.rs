@@ -15,7 +15,7 @@ use s3::cluster::{ContentState, LocalVersion, Reader};
 use s3::wire::replication::Rule;
 
 use crate::error::{Result, TransferError};
-use crate::replication::Link;
+use crate::replication::RuleLink;
 
 /// Maximum length of an explanation that spells out the key in its suggested command, in
 /// characters. The rest of the allowed length is reserved for a note, added later, that the key's
@@ -24,7 +24,7 @@ const MAX_REASON_CHARS: usize = MAX_PROBLEM_CHARS - 50;
 
 /// What the target has of a version that could not be sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum AtTarget {
+pub(super) enum TargetCopy {
     Missing,
     /// The target has the version, but has lost its content.
     Lost,
@@ -32,10 +32,10 @@ pub(super) enum AtTarget {
 
 /// Returns the reason for a key whose version has failed with `error`.
 pub(super) async fn explain(
-    link: &Link,
+    link: &RuleLink,
     key: &ObjectKey,
     id: VersionId,
-    at_target: AtTarget,
+    target_copy: TargetCopy,
     error: &TransferError,
 ) -> Result<String> {
     let name = ObjectName {
@@ -60,7 +60,7 @@ pub(super) async fn explain(
             let settings = link.store.bucket(&link.bucket).await?;
             let mut rules = settings.replication.clone();
             rules.retain(|rule| rule.covers(key.as_bytes()));
-            explain_loss(link, &rules, at_target, &name, &local)
+            explain_loss(link, &rules, target_copy, &name, &local)
         }
         Ok(ContentState::Unavailable) => format!(
             "version {id} cannot be read here, because disks are down. Bring them back, and do not \
@@ -78,16 +78,16 @@ pub(super) fn has_client_key(content: &Reader) -> bool {
 
 /// Explains a version whose content is lost here. `rules` are all rules that cover its key.
 fn explain_loss(
-    link: &Link,
+    link: &RuleLink,
     rules: &[Rule],
-    at_target: AtTarget,
+    target_copy: TargetCopy,
     name: &ObjectName,
     local: &LocalVersion,
 ) -> String {
     let id = local.replica.id();
-    let place = match at_target {
-        AtTarget::Missing => "here, and the target lacks it",
-        AtTarget::Lost => "here and at the target",
+    let place = match target_copy {
+        TargetCopy::Missing => "here, and the target lacks it",
+        TargetCopy::Lost => "here and at the target",
     };
     let loss = format!("version {id} is lost {place}");
     let resync = "If another site has it, a resync from there heals it";
@@ -95,7 +95,8 @@ fn explain_loss(
     // A replicated delete could destroy a good copy at another target. If this target has the
     // version, it could also pass the delete on to its own targets.
     let may_destroy = |rule: &&Rule| {
-        rule.deletes_versions && (rule.target != link.rule.target || at_target == AtTarget::Lost)
+        rule.deletes_versions
+            && (rule.target != link.rule.target || target_copy == TargetCopy::Lost)
     };
     if let Some(rule) = rules.iter().find(may_destroy) {
         return format!(
@@ -107,7 +108,7 @@ fn explain_loss(
 
     let has_other_target = rules.iter().any(|rule| rule.target != link.rule.target);
     let may_be_elsewhere =
-        local.origin.is_replica || has_other_target || at_target == AtTarget::Lost;
+        local.origin.is_replica || has_other_target || target_copy == TargetCopy::Lost;
     let start = if may_be_elsewhere {
         format!("{loss}. {resync}. If no site or backup has it")
     } else {

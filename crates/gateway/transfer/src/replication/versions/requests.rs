@@ -29,17 +29,17 @@ use s3::wire::xml::{Element, malformed};
 use super::full;
 use crate::error::{Result, TransferError};
 use crate::remote::{Request, text};
-use crate::replication::{Link, recognition};
+use crate::replication::{RuleLink, recognition};
 
 /// An item of a batch, with the content that follows it.
-pub(super) struct Outgoing {
+pub(super) struct OutgoingItem {
     pub item: Item,
     pub content: Vec<u8>,
     /// The site that has written the entry, if the item forwards a replica.
     author: Option<String>,
 }
 
-impl Outgoing {
+impl OutgoingItem {
     pub fn new(key: ObjectKey, action: Action) -> Self {
         Self {
             item: Item { key, action },
@@ -70,7 +70,7 @@ pub(in crate::replication) struct TargetState {
 
 /// Returns the state of the target's bucket. Returns `None` if the target cannot store versions
 /// with their ids, because it is not kvfs or its bucket has never had versioning.
-pub(in crate::replication) async fn probe(link: &Link) -> Result<Option<TargetState>> {
+pub(in crate::replication) async fn probe(link: &RuleLink) -> Result<Option<TargetState>> {
     let request = request(link, Method::GET).with("max-keys", "1");
     let target = &link.job.transfer.target;
     let Some((headers, body)) = recognition::ask_kvfs(link, &request).await? else {
@@ -85,7 +85,7 @@ pub(in crate::replication) async fn probe(link: &Link) -> Result<Option<TargetSt
         return Err(TransferError::Invalid(why.into()));
     }
 
-    let state = state_in(&body).map_err(|_| {
+    let state = parse_target_state(&body).map_err(|_| {
         target.broken("its response is not one of an S3 store: check the target's address".into())
     })?;
     let source = link.store.bucket(&link.bucket).await?;
@@ -98,32 +98,35 @@ pub(in crate::replication) async fn probe(link: &Link) -> Result<Option<TargetSt
 }
 
 /// Sends items in as few batches as possible. Returns each item with its reply, in order.
-pub(super) async fn send_batches(link: &Link, all: Vec<Outgoing>) -> Result<Vec<(Item, Reply)>> {
+pub(super) async fn send_batches(
+    link: &RuleLink,
+    all: Vec<OutgoingItem>,
+) -> Result<Vec<(Item, Reply)>> {
     // Group the items by author, because a request can name only one.
-    let mut groups: BTreeMap<Option<String>, (Vec<usize>, Vec<Outgoing>)> = BTreeMap::new();
-    for (place, mut outgoing) in all.into_iter().enumerate() {
-        let (places, group) = groups.entry(outgoing.author.take()).or_default();
-        places.push(place);
+    let mut groups: BTreeMap<Option<String>, (Vec<usize>, Vec<OutgoingItem>)> = BTreeMap::new();
+    for (position, mut outgoing) in all.into_iter().enumerate() {
+        let (positions, group) = groups.entry(outgoing.author.take()).or_default();
+        positions.push(position);
         group.push(outgoing);
     }
     let mut replied: Vec<(usize, (Item, Reply))> = Vec::new();
-    for (author, (places, group)) in groups {
+    for (author, (positions, group)) in groups {
         let replies = send_group(link, author.as_deref(), group).await?;
-        replied.extend(places.into_iter().zip(replies));
+        replied.extend(positions.into_iter().zip(replies));
     }
-    replied.sort_by_key(|(place, _)| *place);
+    replied.sort_by_key(|(position, _)| *position);
     Ok(replied.into_iter().map(|(_, replied)| replied).collect())
 }
 
 async fn send_group(
-    link: &Link,
+    link: &RuleLink,
     author: Option<&str>,
-    all: Vec<Outgoing>,
+    all: Vec<OutgoingItem>,
 ) -> Result<Vec<(Item, Reply)>> {
     let mut items = Vec::with_capacity(all.len());
     let mut replies = Vec::with_capacity(all.len());
     let mut batch = Vec::new();
-    for Outgoing { item, content, .. } in all {
+    for OutgoingItem { item, content, .. } in all {
         let record = codec::encode(&item);
         let count = items.len() - replies.len();
         if count == MAX_ITEMS || batch.len() + record.len() + content.len() > MAX_BATCH_BYTES {
@@ -141,13 +144,13 @@ async fn send_group(
 }
 
 /// Sends one item that has no content. `author` is set if the item concerns a replica.
-pub(super) async fn send_item(link: &Link, author: Option<&str>, item: &Item) -> Result<Reply> {
+pub(super) async fn send_item(link: &RuleLink, author: Option<&str>, item: &Item) -> Result<Reply> {
     let replies = send_batch(link, author, &codec::encode(item), slice::from_ref(item)).await;
     Ok(replies?.remove(0))
 }
 
 /// Sends one item that asks about the keys below one of the rule's prefixes.
-pub(super) async fn send_query(link: &Link, prefix: &str, item: &Item) -> Result<Reply> {
+pub(super) async fn send_query(link: &RuleLink, prefix: &str, item: &Item) -> Result<Reply> {
     let request = request_below(link, Method::POST, prefix);
     let replies = send_with(link, request, &codec::encode(item), slice::from_ref(item)).await;
     Ok(replies?.remove(0))
@@ -155,7 +158,7 @@ pub(super) async fn send_query(link: &Link, prefix: &str, item: &Item) -> Result
 
 /// Sends one item with content of any length, in one attempt.
 pub(super) async fn send_stream(
-    link: &Link,
+    link: &RuleLink,
     author: Option<&str>,
     item: &Item,
     content: Body,
@@ -208,7 +211,7 @@ pub(super) async fn run_limited<T>(
 }
 
 async fn send_batch(
-    link: &Link,
+    link: &RuleLink,
     author: Option<&str>,
     batch: &[u8],
     items: &[Item],
@@ -220,7 +223,7 @@ async fn send_batch(
 /// site, because the target records that name with each version. After a rollback to a backup, this
 /// site undoes the later versions that are recorded with its own name, which must not include
 /// forwarded ones.
-fn post<'a>(link: &'a Link, author: Option<&str>) -> Request<'a> {
+fn post<'a>(link: &'a RuleLink, author: Option<&str>) -> Request<'a> {
     let mut request = request(link, Method::POST);
     let author = author.filter(|_| link.site_id.is_some());
     if let Some(Ok(id)) = author.map(HeaderValue::from_str) {
@@ -230,7 +233,7 @@ fn post<'a>(link: &'a Link, author: Option<&str>) -> Request<'a> {
 }
 
 async fn send_with(
-    link: &Link,
+    link: &RuleLink,
     request: Request<'_>,
     batch: &[u8],
     items: &[Item],
@@ -247,15 +250,15 @@ async fn send_with(
     parse_replies(link, &headers, &body, items)
 }
 
-fn with_arrivals<'a>(link: &Link, mut request: Request<'a>) -> Request<'a> {
-    let seen = link.arrivals.load(Ordering::Relaxed);
-    request.headers.insert(ARRIVALS_HEADER, seen.into());
+fn with_arrivals<'a>(link: &RuleLink, mut request: Request<'a>) -> Request<'a> {
+    let arrivals = link.arrivals.load(Ordering::Relaxed);
+    request.headers.insert(ARRIVALS_HEADER, arrivals.into());
     request
 }
 
 /// Returns one reply for each item. The status 200 alone, as from a proxy, confirms nothing.
 fn parse_replies(
-    link: &Link,
+    link: &RuleLink,
     headers: &HeaderMap,
     body: &[u8],
     items: &[Item],
@@ -284,32 +287,32 @@ fn framed(record: Vec<u8>, content: Body) -> stream::BoxStream<'static, Result<B
 }
 
 /// Returns a request of the protocol between sites.
-pub(in crate::replication) fn request(link: &Link, method: Method) -> Request<'_> {
+pub(in crate::replication) fn request(link: &RuleLink, method: Method) -> Request<'_> {
     // The target checks the permission for the prefix in the request. So name the rule's first
     // prefix. The access key may have no permission for the shorter prefix that all of the rule's
     // prefixes share.
     request_below(link, method, &link.rule.prefixes()[0])
 }
 
-fn request_below<'a>(link: &'a Link, method: Method, prefix: &'a str) -> Request<'a> {
+fn request_below<'a>(link: &'a RuleLink, method: Method, prefix: &'a str) -> Request<'a> {
     // Some stores refuse an unknown parameter unless it has a value.
     let mut request = link.job.request(method, "").with(SUBRESOURCE, "1");
     // The id consists of hex digits, so it is a valid value.
     if let Some(Ok(id)) = link.site_id.as_ref().map(HeaderValue::try_from) {
         request.headers.insert(SITE_HEADER, id);
     }
-    if link.is_trial {
+    if link.is_test_only {
         let value = HeaderValue::from_static("true");
         request.headers.insert(TRIAL_HEADER, value);
     }
     let request = request.with("prefix", prefix);
-    match &link.copy_of {
+    match &link.source_bucket_id {
         Some(source) => request.with(COPY_OF, source),
         None => request,
     }
 }
 
-fn state_in(document: &[u8]) -> s3::wire::error::Result<Option<TargetState>> {
+fn parse_target_state(document: &[u8]) -> s3::wire::error::Result<Option<TargetState>> {
     let root = Element::parse(document, TARGET_DOCUMENT)?;
     let Some(identity) = root.text_of("Identity")? else {
         return Ok(None);

@@ -13,11 +13,11 @@
 //! Example: the restore point has version 5 of a key, and ransomware has written version 9. This
 //! site copies version 5 to a new version 10. Both sites end with the versions 5, 9 and 10.
 //!
-//! Some keys are *spared*: they keep the target's state, and are reported to the operator. That
-//! applies if a client of another site may have changed the key, or if only the target still had
-//! its object at the restore point. Entries that this site wrote after the restore point may hide
-//! the state to keep. The target then writes its last good entry again, because only the target has
-//! that content.
+//! Some keys are *spared*, as the report says: they keep the target's state, and are reported to
+//! the operator. That applies if a client of another site may have changed the key, or if only the
+//! target still had its object at the restore point. Entries that this site wrote after the restore
+//! point may hide the state to keep. The target then writes its last good entry again, because only
+//! the target has that content.
 //!
 //! Example: a client of the target has written version 7 before the ransomware wrote version 9. The
 //! target copies version 7 to a new version 10, and its own rule sends that version here.
@@ -33,14 +33,14 @@ use s3::replicas::comparison::{KeyState, MAX_SEARCHED_ENTRIES, Newest, Source, t
 use s3::replicas::{Action, Item, MAX_ITEMS, Reply};
 use s3::store::{Attribute, Bucket};
 
-use super::comparison::earlier_end;
+use super::comparison::common_page_end;
 use super::requests::{expect_done, refusal, run_limited, send_item, send_query};
-use super::verification::OwnState;
-use super::{Sender, any_key, list_request};
+use super::verification::LocalKeyState;
+use super::{Sender, list_request, placeholder_key};
 use crate::error::{Result, TransferError};
 
 /// The number of this site's versions that are handled in one page.
-const PAGE: usize = 500;
+const PAGE_VERSIONS: usize = 500;
 
 /// The time in a version's number can be this much earlier than the time of its write, because the
 /// clock that generates a bucket's numbers follows a jump of the wall clock only slowly.
@@ -50,7 +50,7 @@ const NUMBER_MARGIN_MS: u64 = 86_400_000;
 const CLOCK_MARGIN_MS: u64 = 15 * 60_000;
 
 /// The facts that decide whether an entry of the target was written after the restore point.
-struct Restored<'a> {
+struct RestorePointFacts<'a> {
     bucket: &'a Bucket,
     point_ms: u64,
     /// An entry whose number contains a time before this one is from before the restore point, or
@@ -62,10 +62,10 @@ struct Restored<'a> {
 /// The action for one key.
 enum Decision {
     /// The sites agree, or they already differed in this way at the restore point.
-    Leave,
+    NoChange,
     /// The sites differ, but a new write could hide what the target must keep. The key is only
     /// reported, and the operator decides.
-    Spare,
+    KeepTargetState,
     /// The restored state is written again, with a greater number than this.
     WriteAbove(VersionNumber),
     /// The key is spared, and the target must write the entry with this id again, because entries
@@ -75,7 +75,7 @@ enum Decision {
 
 /// The target's newest entry of a key, apart from those that this site wrote after the restore
 /// point.
-enum LastGood {
+enum EntryToKeep {
     Entry {
         entry: Newest,
         /// Whether a lifecycle rule of the target has expired the entry.
@@ -96,25 +96,28 @@ impl Sender<'_> {
         let link = self.link;
         let bucket = link.store.bucket(&link.bucket).await?;
         let since_ms = pass.point_ms.saturating_sub(NUMBER_MARGIN_MS);
-        let restored = Restored {
+        let point = RestorePointFacts {
             bucket: &bucket,
             point_ms: pass.point_ms,
             since_ms: since_ms.max(bucket.created_ms),
             tombstones: link.store.inbound(&link.bucket).await?.tombstones,
         };
-        let (keys, last) = self.keys_of_both(pass, restored.since_ms).await?;
+        let (keys, last) = self.keys_at_either_site(pass, point.since_ms).await?;
         if link.rule.deletes_versions {
-            self.renew_holds(&bucket, pass.after.as_ref(), last.as_ref())
+            self.renew_legal_holds(&bucket, pass.after.as_ref(), last.as_ref())
                 .await?;
         }
 
         let mut differences = Differences::default();
         for batch in keys.chunks(MAX_ITEMS) {
-            let states = self.own_states(batch).await?;
-            let states: Vec<&OwnState> = states.iter().collect();
+            let states = self.local_states(batch).await?;
+            let states: Vec<&LocalKeyState> = states.iter().collect();
             let mut writes = Vec::new();
-            for (ours, theirs) in states.iter().zip(self.inspect(&states).await?) {
-                writes.push(self.keep_key(&restored, ours, theirs?).boxed());
+            for (source_state, target_state) in states.iter().zip(self.inspect(&states).await?) {
+                writes.push(
+                    self.roll_back_key(&point, source_state, target_state?)
+                        .boxed(),
+                );
             }
             let mut results = run_limited(writes, MAX_ITEMS).await?;
             results.sort();
@@ -129,14 +132,14 @@ impl Sender<'_> {
     /// restore point, a rule that passes on deletes of versions may have lifted them at the target.
     /// When the sites merge attributes, the later change wins, so the holds would otherwise be
     /// lifted here too.
-    async fn renew_holds(
+    async fn renew_legal_holds(
         &self,
         bucket: &Bucket,
         after: Option<&ObjectKey>,
         last: Option<&ObjectKey>,
     ) -> Result<()> {
         let store = &self.link.store;
-        let mut request = list_request(self.link.rule.prefix.as_bytes(), PAGE);
+        let mut request = list_request(self.link.rule.prefix.as_bytes(), PAGE_VERSIONS);
         request.after = after.map_or_else(Vec::new, |key| key.as_bytes().to_vec());
         loop {
             let (versions, has_more) = self.link.covered_versions(&request).await?;
@@ -173,14 +176,14 @@ impl Sender<'_> {
 
     /// Returns the next page of keys that exist here, or for which the target has an entry from
     /// this site since `since_ms`. Also returns the page's last key if more follow.
-    async fn keys_of_both(
+    async fn keys_at_either_site(
         &self,
         pass: &RollbackPass,
         since_ms: u64,
     ) -> Result<(Vec<ObjectKey>, Option<ObjectKey>)> {
         let link = self.link;
         let list = Item {
-            key: any_key(link),
+            key: placeholder_key(link),
             action: Action::ListReceived {
                 after: pass.after.clone(),
                 since_ms,
@@ -189,27 +192,27 @@ impl Sender<'_> {
         // The target lists one prefix at a time. The page ends in the first prefix that has more
         // keys.
         let mut keys = Vec::new();
-        let mut their_last = None;
+        let mut target_last = None;
         for prefix in link.rule.prefixes() {
             match send_query(link, prefix, &list).await? {
                 Reply::Keys(found, last) if last.is_none() || last > pass.after => {
                     keys.extend(found);
-                    their_last = last;
+                    target_last = last;
                 }
                 other => return Err(refusal(other)),
             }
-            if their_last.is_some() {
+            if target_last.is_some() {
                 break;
             }
         }
         // The keys come from another site, and decoding does not check their length.
         keys.retain(|key| ObjectKey::parse(key.as_bytes()).is_ok());
 
-        let mut request = list_request(link.rule.prefix.as_bytes(), PAGE);
+        let mut request = list_request(link.rule.prefix.as_bytes(), PAGE_VERSIONS);
         request.after = (pass.after.as_ref()).map_or_else(Vec::new, |key| key.as_bytes().to_vec());
         let (versions, has_more) = link.covered_versions(&request).await?;
-        let own_last = versions.last().filter(|_| has_more);
-        let last = earlier_end(own_last.map(|local| local.key.clone()), their_last);
+        let source_last = versions.last().filter(|_| has_more);
+        let last = common_page_end(source_last.map(|local| local.key.clone()), target_last);
         keys.extend(versions.into_iter().map(|local| local.key));
         keys.retain(|key| {
             link.rule.covers(key.as_bytes()) && last.as_ref().is_none_or(|last| key <= last)
@@ -220,34 +223,35 @@ impl Sender<'_> {
     }
 
     /// Writes the state of a key again if the target needs that.
-    async fn keep_key(
+    async fn roll_back_key(
         &self,
-        restored: &Restored<'_>,
-        ours: &OwnState,
-        theirs: KeyState,
+        point: &RestorePointFacts<'_>,
+        source_state: &LocalKeyState,
+        target_state: KeyState,
     ) -> Result<Option<(ObjectKey, Difference)>> {
-        let key = &ours.key;
-        // `theirs.newest` leaves out the delete markers of the target's lifecycle rules. Such a
-        // marker is never replicated, so the version that it hides could still become current here.
-        let decision = match theirs.newest {
-            Some(newest) if ours.is_same(&newest) => {
-                if !has_later_tags(ours, &newest) {
-                    Decision::Leave
+        let key = &source_state.key;
+        // `target_state.newest` leaves out the delete markers of the target's lifecycle rules. Such
+        // a marker is never replicated, so the version that it hides could still become current
+        // here.
+        let decision = match target_state.newest {
+            Some(newest) if source_state.is_same(&newest) => {
+                if !has_later_tags(source_state, &newest) {
+                    Decision::NoChange
                 } else if newest.has_local_change {
-                    Decision::Spare
+                    Decision::KeepTargetState
                 } else {
-                    Decision::WriteAbove(ours.greatest)
+                    Decision::WriteAbove(source_state.greatest)
                 }
             }
-            Some(newest) if Some(newest.replica.number) > ours.number() => {
-                self.decide_on_newer(restored, ours, newest, &theirs)
+            Some(newest) if Some(newest.replica.number) > source_state.number() => {
+                self.decide_on_newer(point, source_state, newest, &target_state)
                     .await?
             }
-            _ => self.decide_on_missing(restored, ours, &theirs),
+            _ => self.decide_on_missing(point, source_state, &target_state),
         };
         let difference = match decision {
-            Decision::Leave => return Ok(None),
-            Decision::Spare => Difference::Spared,
+            Decision::NoChange => return Ok(None),
+            Decision::KeepTargetState => Difference::Spared,
             Decision::Reinstate(entry) => {
                 self.reinstate(key, entry).await?;
                 Difference::Spared
@@ -255,7 +259,7 @@ impl Sender<'_> {
             Decision::WriteAbove(above) => {
                 let name = self.name(key);
                 let store = &self.link.store;
-                let written = store.supersede(&name, restored.bucket, ours.greatest, above);
+                let written = store.supersede(&name, point.bucket, source_state.greatest, above);
                 written.await.map_err(|error| {
                     TransferError::Invalid(format!(
                         "the rollback cannot be kept for {key}, until you upload or delete that \
@@ -290,92 +294,99 @@ impl Sender<'_> {
     /// Decides about a key whose newest entry at the target is newer than all of ours.
     async fn decide_on_newer(
         &self,
-        restored: &Restored<'_>,
-        ours: &OwnState,
+        point: &RestorePointFacts<'_>,
+        source_state: &LocalKeyState,
         newest: Newest,
-        theirs: &KeyState,
+        target_state: &KeyState,
     ) -> Result<Decision> {
-        let key = &ours.key;
-        let is_absent_at_both = !ours.has_object() && newest.is_marker;
-        let spare_if_different = if is_absent_at_both {
-            Decision::Leave
+        let key = &source_state.key;
+        let is_absent_at_both = !source_state.has_object() && newest.is_marker;
+        let keep_if_different = if is_absent_at_both {
+            Decision::NoChange
         } else {
-            Decision::Spare
+            Decision::KeepTargetState
         };
-        if !is_from_here(restored, &newest) {
-            return Ok(spare_if_different);
+        if !is_written_by_this_site(point, &newest) {
+            return Ok(keep_if_different);
         }
         if !self
-            .is_after_point(restored, key, newest.replica.number)
+            .is_after_point(point, key, newest.replica.number)
             .await?
         {
-            return Ok(Decision::Leave);
+            return Ok(Decision::NoChange);
         }
-        let (good, is_expired) = match self.last_good(restored, ours, &newest, theirs).await? {
-            LastGood::Entry { entry, is_expired } => (Some(entry), is_expired),
-            LastGood::Nothing => (None, false),
-            LastGood::Unknown => return Ok(Decision::Spare),
+        let (to_keep, is_expired) = match self
+            .find_entry_to_keep(point, source_state, &newest, target_state)
+            .await?
+        {
+            EntryToKeep::Entry { entry, is_expired } => (Some(entry), is_expired),
+            EntryToKeep::Nothing => (None, false),
+            EntryToKeep::Unknown => return Ok(Decision::KeepTargetState),
         };
 
         // Spare the key if another site wrote one of the earlier entries. Our restored state would
         // hide that write too, although only our own later write is to be undone.
-        let foreign = good.filter(|good| {
-            Some(good.replica.number) > ours.number() && !is_from_here(restored, good)
+        let other_site_entry = to_keep.filter(|to_keep| {
+            Some(to_keep.replica.number) > source_state.number()
+                && !is_written_by_this_site(point, to_keep)
         });
-        let is_removed_by_client = theirs
+        let is_removed_by_client = target_state
             .removal
             .is_some_and(|removal| removal.by == Some(RemovedBy::Client));
-        if ours.has_object() {
+        if source_state.has_object() {
             // A rule without `deletes_versions` cannot have removed our restored version at the
             // target. So a client there has erased it, and a new copy would bring it back.
             let is_erased = is_removed_by_client && !self.link.rule.deletes_versions;
-            return Ok(match if is_erased { good } else { foreign } {
-                Some(good) if good.is_marker && newest.is_marker => Decision::Spare,
-                Some(good) => Decision::Reinstate(good.replica.id()),
-                None if is_erased => Decision::Spare,
+            return Ok(match if is_erased { to_keep } else { other_site_entry } {
+                Some(to_keep) if to_keep.is_marker && newest.is_marker => Decision::KeepTargetState,
+                Some(to_keep) => Decision::Reinstate(to_keep.replica.id()),
+                None if is_erased => Decision::KeepTargetState,
                 None => Decision::WriteAbove(newest.replica.number),
             });
         }
-        if let Some(good) = foreign.filter(|good| !good.is_marker)
+        if let Some(to_keep) = other_site_entry.filter(|to_keep| !to_keep.is_marker)
             && self
-                .is_after_point(restored, key, good.replica.number)
+                .is_after_point(point, key, to_keep.replica.number)
                 .await?
         {
-            return Ok(Decision::Reinstate(good.replica.id()));
+            return Ok(Decision::Reinstate(to_keep.replica.id()));
         }
 
         // If we have no delete marker above the target's object, this site may have expired or
         // purged the object before the restore point, while the target kept it on purpose. A new
         // delete marker from here would let the target's lifecycle rules erase that object.
-        let our_marker = ours.newest.as_ref().filter(|local| local.version.is_none());
+        let our_marker = source_state
+            .newest
+            .as_ref()
+            .filter(|local| local.version.is_none());
         let is_undeleted = is_removed_by_client;
-        let object = good.filter(|good| {
-            let is_above = |marker: &LocalVersion| marker.replica.number > good.replica.number;
-            !good.is_marker && (is_undeleted || !our_marker.is_some_and(is_above))
+        let object = to_keep.filter(|to_keep| {
+            let is_above = |marker: &LocalVersion| marker.replica.number > to_keep.replica.number;
+            !to_keep.is_marker && (is_undeleted || !our_marker.is_some_and(is_above))
         });
         // A new delete marker would be replicated to all targets, and another target may still
         // serve the object.
-        let has_others = has_several_targets(restored.bucket);
-        let has_hidden_version = ours.newest.is_some() && our_marker.is_none();
+        let has_other_targets = has_several_targets(point.bucket);
+        let has_hidden_version = source_state.newest.is_some() && our_marker.is_none();
         Ok(match object {
-            Some(good) if !is_expired => Decision::Reinstate(good.replica.id()),
-            _ if is_absent_at_both => Decision::Leave,
-            Some(good) if has_others => Decision::Reinstate(good.replica.id()),
-            None if has_others && has_hidden_version => Decision::Spare,
+            Some(to_keep) if !is_expired => Decision::Reinstate(to_keep.replica.id()),
+            _ if is_absent_at_both => Decision::NoChange,
+            Some(to_keep) if has_other_targets => Decision::Reinstate(to_keep.replica.id()),
+            None if has_other_targets && has_hidden_version => Decision::KeepTargetState,
             _ => Decision::WriteAbove(newest.replica.number),
         })
     }
 
     /// Searches the target's entries below `newest` for the first one to keep. It skips the markers
     /// of lifecycle rules, and the entries that this site wrote after the restore point.
-    async fn last_good(
+    async fn find_entry_to_keep(
         &self,
-        restored: &Restored<'_>,
-        ours: &OwnState,
+        point: &RestorePointFacts<'_>,
+        source_state: &LocalKeyState,
         newest: &Newest,
-        theirs: &KeyState,
-    ) -> Result<LastGood> {
-        let mut page = theirs.earlier.clone();
+        target_state: &KeyState,
+    ) -> Result<EntryToKeep> {
+        let mut page = target_state.earlier.clone();
         let mut below = newest.replica.number;
         let mut is_expired = false;
         let mut searched = 0;
@@ -383,21 +394,21 @@ impl Sender<'_> {
             for entry in page.entries.iter().copied() {
                 below = entry.replica.number;
                 let is_skipped = entry.is_expiry
-                    || Some(below) > ours.number()
-                        && is_from_here(restored, &entry)
-                        && self.is_after_point(restored, &ours.key, below).await?;
+                    || Some(below) > source_state.number()
+                        && is_written_by_this_site(point, &entry)
+                        && self.is_after_point(point, &source_state.key, below).await?;
                 if !is_skipped {
-                    return Ok(LastGood::Entry { entry, is_expired });
+                    return Ok(EntryToKeep::Entry { entry, is_expired });
                 }
                 is_expired = entry.is_expiry;
             }
             if !page.has_more {
-                return Ok(LastGood::Nothing);
+                return Ok(EntryToKeep::Nothing);
             }
             // An empty page counts too, so that a faulty target cannot keep the search running.
             searched += page.entries.len().max(1);
             let item = Item {
-                key: ours.key.clone(),
+                key: source_state.key.clone(),
                 action: Action::ListEarlier(below),
             };
             page = match send_item(self.link, None, &item).await? {
@@ -405,7 +416,7 @@ impl Sender<'_> {
                 other => return Err(refusal(other)),
             };
         }
-        Ok(LastGood::Unknown)
+        Ok(EntryToKeep::Unknown)
     }
 
     /// Decides about a key whose newest entry here is missing at the target. Usually there is
@@ -413,24 +424,24 @@ impl Sender<'_> {
     /// removed the entry at the target.
     fn decide_on_missing(
         &self,
-        restored: &Restored<'_>,
-        ours: &OwnState,
-        theirs: &KeyState,
+        point: &RestorePointFacts<'_>,
+        source_state: &LocalKeyState,
+        target_state: &KeyState,
     ) -> Decision {
-        let is_removed_since = theirs.removal.is_some_and(|removal| {
+        let is_removed_since = target_state.removal.is_some_and(|removal| {
             removal.by == Some(RemovedBy::Client)
-                && removal.removed_ms.saturating_add(CLOCK_MARGIN_MS) >= restored.point_ms
+                && removal.removed_ms.saturating_add(CLOCK_MARGIN_MS) >= point.point_ms
         });
-        let is_version = theirs.newest.is_some_and(|newest| !newest.is_marker);
-        if !is_removed_since || !ours.has_object() && !is_version {
-            Decision::Leave
-        } else if ours.has_object() && self.link.rule.deletes_versions {
-            Decision::WriteAbove(ours.greatest)
+        let is_version = target_state.newest.is_some_and(|newest| !newest.is_marker);
+        if !is_removed_since || !source_state.has_object() && !is_version {
+            Decision::NoChange
+        } else if source_state.has_object() && self.link.rule.deletes_versions {
+            Decision::WriteAbove(source_state.greatest)
         } else {
             // The removal may be the target's own choice. A rule without `deletes_versions` cannot
             // have removed a version there. A marker may have been removed at either site, and a
             // new marker could hide what a client of the target has undeleted.
-            Decision::Spare
+            Decision::KeepTargetState
         }
     }
 
@@ -439,14 +450,12 @@ impl Sender<'_> {
     /// must keep those. A tombstone here, the record of such a removal, tells the two cases apart.
     async fn is_after_point(
         &self,
-        restored: &Restored<'_>,
+        point: &RestorePointFacts<'_>,
         key: &ObjectKey,
         number: VersionNumber,
     ) -> Result<bool> {
         let is_forgotten = |summary: TombstoneSummary| summary.may_have_forgotten(number);
-        if number.clock_ms() < Some(restored.since_ms)
-            || restored.tombstones.is_some_and(is_forgotten)
-        {
+        if number.clock_ms() < Some(point.since_ms) || point.tombstones.is_some_and(is_forgotten) {
             return Ok(false);
         }
         let tombstones = self.link.store.tombstones(&self.name(key), number).await?;
@@ -459,21 +468,24 @@ impl Sender<'_> {
 /// Returns whether the target has newer tags on the current version than the restored site has.
 /// Replication would bring those tags back here, where they could change which lifecycle rules and
 /// policies apply.
-fn has_later_tags(ours: &OwnState, theirs: &Newest) -> bool {
-    let current = ours.newest.as_ref().filter(|_| ours.has_object());
+fn has_later_tags(source_state: &LocalKeyState, target_state: &Newest) -> bool {
+    let current = source_state
+        .newest
+        .as_ref()
+        .filter(|_| source_state.has_object());
     current.is_some_and(|local| {
-        theirs.replica.clocks.tags > local.replica.clocks.tags
-            && theirs.tags != tags_fingerprint(local.version.as_ref())
+        target_state.replica.clocks.tags > local.replica.clocks.tags
+            && target_state.tags != tags_fingerprint(local.version.as_ref())
     })
 }
 
-fn is_from_here(restored: &Restored<'_>, newest: &Newest) -> bool {
+fn is_written_by_this_site(point: &RestorePointFacts<'_>, newest: &Newest) -> bool {
     match newest.source {
         Source::Sender => true,
         Source::Other => false,
         // The target does not know which site has written the entry. If this site has only one
         // target, assume that everything that was replicated to that target has come from here.
-        Source::Unknown => !has_several_targets(restored.bucket),
+        Source::Unknown => !has_several_targets(point.bucket),
     }
 }
 

@@ -18,14 +18,14 @@ use s3::store::ObjectPart;
 use tokio::sync::Semaphore;
 
 pub(super) use self::healing::heal_all;
-use super::remedies::{AtTarget, explain, has_client_key};
+use super::remedies::{TargetCopy, explain, has_client_key};
 use super::requests::{expect_done, probe, refusal, run_limited, send_item, send_stream};
 use crate::error::{Result, TransferError};
-use crate::replication::Link;
+use crate::replication::RuleLink;
 
 /// The number of semaphore permits that all streams share. Each version or part in flight needs at
 /// least one.
-const STREAMS: usize = 32;
+const STREAM_PERMITS: usize = 32;
 
 /// A stream takes one permit per this many bytes, but at most [`MAX_PERMITS`]. So many short
 /// streams can run at once, which hides the round trip. Only four long streams can, because each
@@ -33,9 +33,8 @@ const STREAMS: usize = 32;
 const PERMIT_BYTES: u64 = 512 << 10;
 const MAX_PERMITS: u64 = 8;
 
-/// The copy of one version.
-struct Copying<'a> {
-    link: &'a Link,
+struct VersionCopy<'a> {
+    link: &'a RuleLink,
     streams: &'a Semaphore,
     key: ObjectKey,
     /// The id of the store that has written the version. `None` if this store has written it, and
@@ -45,21 +44,21 @@ struct Copying<'a> {
 
 /// Copies versions. Returns the keys of those that have failed, with the reasons.
 pub(super) async fn copy_all(
-    link: &Link,
+    link: &RuleLink,
     versions: Vec<(ObjectKey, VersionId)>,
 ) -> Result<Vec<(ObjectKey, String)>> {
-    let streams = &Semaphore::new(STREAMS);
+    let streams = &Semaphore::new(STREAM_PERMITS);
     let mut copies = Vec::new();
     for (key, id) in versions {
-        copies.push(Copying::new(link, streams, key).run(id).boxed());
+        copies.push(VersionCopy::new(link, streams, key).run(id).boxed());
     }
-    let failures = run_limited(copies, STREAMS).await?;
+    let failures = run_limited(copies, STREAM_PERMITS).await?;
     Ok(failures.into_iter().flatten().collect())
 }
 
 /// Looks up a version in the source.
 pub(super) async fn open(
-    link: &Link,
+    link: &RuleLink,
     key: &ObjectKey,
     id: VersionId,
 ) -> Result<Option<(LocalVersion, Reader)>> {
@@ -70,8 +69,8 @@ pub(super) async fn open(
     Ok(link.store.local_version(&name, id).await?)
 }
 
-impl<'a> Copying<'a> {
-    fn new(link: &'a Link, streams: &'a Semaphore, key: ObjectKey) -> Self {
+impl<'a> VersionCopy<'a> {
+    fn new(link: &'a RuleLink, streams: &'a Semaphore, key: ObjectKey) -> Self {
         Self {
             link,
             streams,
@@ -84,7 +83,7 @@ impl<'a> Copying<'a> {
         let Err(error) = self.copy(id).await else {
             return Ok(None);
         };
-        let reason = self.reason(id, AtTarget::Missing, error).await?;
+        let reason = self.reason(id, TargetCopy::Missing, error).await?;
         Ok(Some((self.key, reason)))
     }
 
@@ -92,7 +91,7 @@ impl<'a> Copying<'a> {
     async fn reason(
         &self,
         id: VersionId,
-        at_target: AtTarget,
+        target_copy: TargetCopy,
         error: TransferError,
     ) -> Result<String> {
         // If both stores respond, the cause lies in this version. Then fail only its key, so that
@@ -100,7 +99,7 @@ impl<'a> Copying<'a> {
         if error.is_transient() {
             probe(self.link).await?;
         }
-        explain(self.link, &self.key, id, at_target, &error).await
+        explain(self.link, &self.key, id, target_copy, &error).await
     }
 
     async fn copy(&mut self, id: VersionId) -> Result<()> {
@@ -153,7 +152,7 @@ impl<'a> Copying<'a> {
                 sends.push(self.stream(action, content, start).boxed());
             }
         }
-        for reply in run_limited(sends, STREAMS).await? {
+        for reply in run_limited(sends, STREAM_PERMITS).await? {
             expect_done(reply)?;
         }
 
@@ -173,7 +172,7 @@ impl<'a> Copying<'a> {
         let attempt = || self.attempt(&item, content, start).boxed();
         let upload = async {
             let _slot = target.upload_slot().await;
-            unless_refused(target.retrying(attempt).await?)
+            refusal_as_error(target.retrying(attempt).await?)
         };
         let bytes = item.action.content_bytes();
         target.space().admit(bytes, upload.boxed()).await
@@ -191,7 +190,7 @@ impl<'a> Copying<'a> {
     }
 }
 
-fn unless_refused(reply: Reply) -> Result<Reply> {
+fn refusal_as_error(reply: Reply) -> Result<Reply> {
     match reply {
         Reply::Refused(_) => Err(refusal(reply)),
         reply => Ok(reply),

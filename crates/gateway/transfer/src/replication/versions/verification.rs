@@ -21,8 +21,8 @@ use s3::cluster::LocalVersion;
 use s3::replicas::comparison::{KeyState, Newest, Offer, OfferedEntry, Purpose};
 use s3::replicas::{Action, MAX_ITEMS, Reply};
 
-use super::requests::{Outgoing, refusal, send_batches};
-use super::{Sender, Sent, is_sent, stays_here};
+use super::requests::{OutgoingItem, refusal, send_batches};
+use super::{SendReport, Sender, is_local_only_marker, should_send};
 use crate::error::Result;
 use crate::replication::KeyTask;
 
@@ -30,10 +30,9 @@ use crate::replication::KeyTask;
 /// a delete marker at the target can reveal another marker below it.
 const MAX_REPAIRS: usize = 8;
 
-const STILL_DIFFERS: &str = "the current object still differs at the target";
+const STILL_DIFFERS_MESSAGE: &str = "the current object still differs at the target";
 
-/// The state of a key at this site.
-pub(super) struct OwnState {
+pub(super) struct LocalKeyState {
     pub key: ObjectKey,
     /// The greatest version number of the key, or 0.
     pub greatest: VersionNumber,
@@ -43,7 +42,7 @@ pub(super) struct OwnState {
     pub hidden_by: Option<Difference>,
 }
 
-impl OwnState {
+impl LocalKeyState {
     /// Returns whether clients get an object for the key.
     pub fn has_object(&self) -> bool {
         let is_version = |local: &LocalVersion| local.version.is_some();
@@ -56,9 +55,10 @@ impl OwnState {
 
     /// Returns whether the target's newest entry is the same as ours. Two versions `null` can have
     /// different numbers, and count as the same because an earlier step has compared their ETags.
-    pub fn is_same(&self, theirs: &Newest) -> bool {
-        let ours = self.newest.as_ref();
-        ours.is_some_and(|ours| ours.replica.id() == theirs.replica.id())
+    pub fn is_same(&self, target_state: &Newest) -> bool {
+        let source_state = self.newest.as_ref();
+        source_state
+            .is_some_and(|source_state| source_state.replica.id() == target_state.replica.id())
     }
 }
 
@@ -66,7 +66,7 @@ impl OwnState {
     clippy::large_enum_variant,
     reason = "a verdict is used at once, and never stored"
 )]
-enum Verdict {
+enum KeyVerdict {
     Equal,
     Differs(Difference),
     /// The key is inspected again after this step.
@@ -75,43 +75,46 @@ enum Verdict {
 
 impl Sender<'_> {
     /// Verifies the keys of the tasks that ask for it, unless they have failed.
-    pub(super) async fn verify(&self, tasks: &[KeyTask], sent: &mut Sent) -> Result<()> {
+    pub(super) async fn verify(&self, tasks: &[KeyTask], report: &mut SendReport) -> Result<()> {
         let wanted = |task: &&KeyTask| {
-            self.has_tombstones && task.review.verifies && !sent.failures.contains_key(&task.key)
+            self.has_tombstones
+                && task.comparison.verifies
+                && !report.failures.contains_key(&task.key)
         };
         let tasks: Vec<&KeyTask> = tasks.iter().filter(wanted).collect();
         for batch in tasks.chunks(MAX_ITEMS) {
             // Read our state only once. If it were read for each repair, a key that clients keep
             // writing would never match the target, and would fail.
             let keys: Vec<ObjectKey> = batch.iter().map(|task| task.key.clone()).collect();
-            let states = self.own_states(&keys).await?;
-            let mut open: Vec<(&KeyTask, &OwnState)> = batch.iter().copied().zip(&states).collect();
+            let states = self.local_states(&keys).await?;
+            let mut pending: Vec<(&KeyTask, &LocalKeyState)> =
+                batch.iter().copied().zip(&states).collect();
             for _ in 0..MAX_REPAIRS {
-                open = self.repair(open, sent).await?;
+                pending = self.repair(pending, report).await?;
             }
-            for (task, _) in open {
-                sent.fail(task.key.clone(), STILL_DIFFERS.into());
+            for (task, _) in pending {
+                report.fail(task.key.clone(), STILL_DIFFERS_MESSAGE.into());
             }
         }
         Ok(())
     }
 
     /// Returns the state of each key at this site.
-    pub(super) async fn own_states(&self, keys: &[ObjectKey]) -> Result<Vec<OwnState>> {
+    pub(super) async fn local_states(&self, keys: &[ObjectKey]) -> Result<Vec<LocalKeyState>> {
         let mut reads = Vec::new();
         for key in keys {
-            reads.push(self.own_state(key).boxed());
+            reads.push(self.local_state(key).boxed());
         }
         try_join_all(reads).await
     }
 
     /// Returns the state of each key at the target, or the reason why the target refuses to tell.
-    pub(super) async fn inspect(&self, states: &[&OwnState]) -> Result<Vec<Result<KeyState>>> {
+    pub(super) async fn inspect(&self, states: &[&LocalKeyState]) -> Result<Vec<Result<KeyState>>> {
         let mut items = Vec::new();
-        for ours in states {
-            items.push(Outgoing::new(
-                ours.key.clone(),
-                Action::Inspect(ours.number()),
+        for source_state in states {
+            items.push(OutgoingItem::new(
+                source_state.key.clone(),
+                Action::Inspect(source_state.number()),
             ));
         }
         let replies = send_batches(self.link, items).await?.into_iter();
@@ -122,12 +125,12 @@ impl Sender<'_> {
         Ok(replies.map(state).collect())
     }
 
-    async fn own_state(&self, key: &ObjectKey) -> Result<OwnState> {
+    async fn local_state(&self, key: &ObjectKey) -> Result<LocalKeyState> {
         let entries = self.link.store.newest_versions(&self.name(key)).await?;
         let first = entries.first();
         let greatest = first.map(|local| local.replica.number).unwrap_or_default();
         let hidden_by = first
-            .filter(|local| stays_here(self.link, local))
+            .filter(|local| is_local_only_marker(self.link, local))
             .map(|marker| {
                 if marker.is_expiry() {
                     Difference::Expired
@@ -136,10 +139,10 @@ impl Sender<'_> {
                 }
             });
         let mut entries = entries.into_iter();
-        Ok(OwnState {
+        Ok(LocalKeyState {
             key: key.clone(),
             greatest,
-            newest: entries.find(|local| !stays_here(self.link, local)),
+            newest: entries.find(|local| !is_local_only_marker(self.link, local)),
             hidden_by,
         })
     }
@@ -147,51 +150,60 @@ impl Sender<'_> {
     /// Inspects keys, and sends one repair for each key that needs it. Returns the repaired keys.
     async fn repair<'k>(
         &self,
-        open: Vec<(&'k KeyTask, &'k OwnState)>,
-        sent: &mut Sent,
-    ) -> Result<Vec<(&'k KeyTask, &'k OwnState)>> {
-        let ours: Vec<&OwnState> = open.iter().map(|(_, ours)| *ours).collect();
+        pending: Vec<(&'k KeyTask, &'k LocalKeyState)>,
+        report: &mut SendReport,
+    ) -> Result<Vec<(&'k KeyTask, &'k LocalKeyState)>> {
+        let source_state: Vec<&LocalKeyState> = pending
+            .iter()
+            .map(|(_, source_state)| *source_state)
+            .collect();
         let mut repairs = Vec::new();
         let mut outgoing = Vec::new();
-        for ((task, ours), theirs) in open.into_iter().zip(self.inspect(&ours).await?) {
-            match theirs {
-                Err(error) => sent.fail(task.key.clone(), error.to_string()),
-                Ok(theirs) => match self.judge(task, ours, &theirs).await? {
-                    Verdict::Equal => {}
-                    Verdict::Differs(difference) => sent.differences.count(&task.key, difference),
-                    Verdict::Repair(action, counts_as) => {
-                        outgoing.push(match &ours.newest {
-                            Some(local) if action.version_id() == Some(local.replica.id()) => {
-                                Outgoing::of_entry(local, action)
-                            }
-                            _ => Outgoing::new(task.key.clone(), action),
-                        });
-                        repairs.push((task, ours, counts_as));
+        for ((task, source_state), target_state) in
+            pending.into_iter().zip(self.inspect(&source_state).await?)
+        {
+            match target_state {
+                Err(error) => report.fail(task.key.clone(), error.to_string()),
+                Ok(target_state) => {
+                    match self.compare_key(task, source_state, &target_state).await? {
+                        KeyVerdict::Equal => {}
+                        KeyVerdict::Differs(difference) => {
+                            report.differences.count(&task.key, difference)
+                        }
+                        KeyVerdict::Repair(action, counts_as) => {
+                            outgoing.push(match &source_state.newest {
+                                Some(local) if action.version_id() == Some(local.replica.id()) => {
+                                    OutgoingItem::of_entry(local, action)
+                                }
+                                _ => OutgoingItem::new(task.key.clone(), action),
+                            });
+                            repairs.push((task, source_state, counts_as));
+                        }
                     }
-                },
+                }
             }
         }
 
         let mut repaired = Vec::new();
         let mut copies = Vec::new();
         let replies = send_batches(self.link, outgoing).await?;
-        for ((task, ours, counts_as), (item, reply)) in repairs.into_iter().zip(replies) {
+        for ((task, source_state, counts_as), (item, reply)) in repairs.into_iter().zip(replies) {
             let is_version = matches!(&item.action,
                 Action::Compare(offer) if matches!(offer.entry, OfferedEntry::Version(_)));
             match (reply, item.action.version_id()) {
                 (Reply::Done, _) => {
                     if let Some(difference) = counts_as {
-                        sent.differences.count(&task.key, difference);
+                        report.differences.count(&task.key, difference);
                     }
                 }
                 // The marker is that of the target's own lifecycle rule.
                 (Reply::Missing, _) if matches!(item.action, Action::UndoExpiry(_)) => {
-                    sent.differences.count(&task.key, Difference::Expired);
+                    report.differences.count(&task.key, Difference::Expired);
                     continue;
                 }
                 (Reply::Missing, Some(id)) => {
-                    let purpose = task.review.purpose;
-                    let mut copy = KeyTask::reviewing(item.key, task.with_replicas, purpose);
+                    let purpose = task.comparison.purpose;
+                    let mut copy = KeyTask::for_comparison(item.key, task.with_replicas, purpose);
                     copy.changes.push((id, ChangeKind::Put));
                     copies.push(copy);
                 }
@@ -199,52 +211,63 @@ impl Sender<'_> {
                 // counted that difference.
                 (Reply::Removed(_), _) if is_version => continue,
                 (Reply::Removed(_), _) => {
-                    sent.differences.count(&task.key, Difference::Removed);
+                    report.differences.count(&task.key, Difference::Removed);
                     continue;
                 }
-                (other, _) => sent.fail(item.key, refusal(other).to_string()),
+                (other, _) => report.fail(item.key, refusal(other).to_string()),
             }
-            repaired.push((task, ours));
+            repaired.push((task, source_state));
         }
-        self.copy_named(&copies, sent).await?;
-        repaired.retain(|(task, _)| !sent.failures.contains_key(&task.key));
+        self.copy_changed_versions(&copies, report).await?;
+        repaired.retain(|(task, _)| !report.failures.contains_key(&task.key));
         Ok(repaired)
     }
 
-    async fn judge(&self, task: &KeyTask, ours: &OwnState, theirs: &KeyState) -> Result<Verdict> {
-        let is_version = theirs.newest.is_some_and(|newest| !newest.is_marker);
-        if !ours.has_object() && (!is_version || theirs.expiry.is_some()) {
-            return Ok(Verdict::Equal);
+    async fn compare_key(
+        &self,
+        task: &KeyTask,
+        source_state: &LocalKeyState,
+        target_state: &KeyState,
+    ) -> Result<KeyVerdict> {
+        let is_version = target_state.newest.is_some_and(|newest| !newest.is_marker);
+        if !source_state.has_object() && (!is_version || target_state.expiry.is_some()) {
+            return Ok(KeyVerdict::Equal);
         }
-        let purpose = task.review.purpose;
-        let their_number = theirs.newest.map(|newest| newest.replica.number);
-        Ok(match (theirs.newest, &ours.newest) {
-            (Some(newest), _) if ours.is_same(&newest) => match (theirs.expiry, ours.hidden_by) {
-                // The target's lifecycle rule that has expired the object is gone or has been
-                // corrected, so the object may come back.
-                (Some(expiry), _) if purpose == Purpose::Resync && !expiry.is_due => {
-                    Verdict::Repair(Action::Undelete(expiry.marker), Some(Difference::Returned))
+        let purpose = task.comparison.purpose;
+        let target_number = target_state.newest.map(|newest| newest.replica.number);
+        Ok(match (target_state.newest, &source_state.newest) {
+            (Some(newest), _) if source_state.is_same(&newest) => {
+                match (target_state.expiry, source_state.hidden_by) {
+                    // The target's lifecycle rule that has expired the object is gone or has been
+                    // corrected, so the object may come back.
+                    (Some(expiry), _) if purpose == Purpose::Resync && !expiry.is_due => {
+                        KeyVerdict::Repair(
+                            Action::Undelete(expiry.marker),
+                            Some(Difference::Returned),
+                        )
+                    }
+                    (Some(expiry), _) => self.explain_expiry(&task.key, expiry.marker).await?,
+                    (None, Some(difference)) => KeyVerdict::Differs(difference),
+                    (None, None) => KeyVerdict::Equal,
                 }
-                (Some(expiry), _) => self.judge_expiry(&task.key, expiry.marker).await?,
-                (None, Some(difference)) => Verdict::Differs(difference),
-                (None, None) => Verdict::Equal,
-            },
-            (Some(newest), _) if their_number > ours.number() => {
-                self.judge_newer(&task.key, &newest, purpose).await?
             }
-            (_, Some(local)) if is_sent(self.link, local, task.with_replicas) => {
+            (Some(newest), _) if target_number > source_state.number() => {
+                self.explain_newer_entry(&task.key, &newest, purpose)
+                    .await?
+            }
+            (_, Some(local)) if should_send(self.link, local, task.with_replicas) => {
                 let offer = self.offer_of(local, purpose);
-                Verdict::Repair(Action::Compare(Box::new(offer)), None)
+                KeyVerdict::Repair(Action::Compare(Box::new(offer)), None)
             }
             // Our newest entry has come from another site, and this task leaves it to that site to
             // send such entries.
-            _ => Verdict::Equal,
+            _ => KeyVerdict::Equal,
         })
     }
 
     /// Explains an expiry that hides our current object at the target. We may have sent its marker,
     /// and the target may have missed that a client has removed the marker here.
-    async fn judge_expiry(&self, key: &ObjectKey, marker: VersionId) -> Result<Verdict> {
+    async fn explain_expiry(&self, key: &ObjectKey, marker: VersionId) -> Result<KeyVerdict> {
         if let VersionId::Number(number) = marker {
             let number = VersionNumber(number);
             let tombstones = self.link.store.tombstones(&self.name(key), number).await?;
@@ -253,21 +276,21 @@ impl Sender<'_> {
                 && let Some(undo @ Action::UndoExpiry(_)) =
                     self.marker_action(key, first, older).await?
             {
-                return Ok(Verdict::Repair(undo, None));
+                return Ok(KeyVerdict::Repair(undo, None));
             }
         }
-        Ok(Verdict::Differs(Difference::Expired))
+        Ok(KeyVerdict::Differs(Difference::Expired))
     }
 
     /// Explains an entry of the target that is newer than all of ours. Either a client has written
     /// it there, or we have removed it, and the target has not followed.
-    async fn judge_newer(
+    async fn explain_newer_entry(
         &self,
         key: &ObjectKey,
-        theirs: &Newest,
+        target_state: &Newest,
         purpose: Purpose,
-    ) -> Result<Verdict> {
-        let number = theirs.replica.number;
+    ) -> Result<KeyVerdict> {
+        let number = target_state.replica.number;
         let store = &self.link.store;
         let all = store
             .tombstones(&self.name(key), VersionNumber(u64::MAX))
@@ -278,25 +301,25 @@ impl Sender<'_> {
             }
             match self.marker_action(key, marker, &all[at + 1..]).await? {
                 Some(undelete @ Action::Undelete(_))
-                    if marker.number == number && theirs.replica.has_id =>
+                    if marker.number == number && target_state.replica.has_id =>
                 {
-                    return Ok(Verdict::Repair(undelete, None));
+                    return Ok(KeyVerdict::Repair(undelete, None));
                 }
-                Some(Action::Marker(replica)) if !theirs.is_marker => {
+                Some(Action::Marker(replica)) if !target_state.is_marker => {
                     let offer = Offer {
                         entry: OfferedEntry::Marker(replica),
                         purpose,
                         was_delivered: marker.removed_at <= self.delivered,
                         replaced: None,
                     };
-                    return Ok(Verdict::Repair(Action::Compare(Box::new(offer)), None));
+                    return Ok(KeyVerdict::Repair(Action::Compare(Box::new(offer)), None));
                 }
                 _ => {}
             }
         }
 
         let tombstone = all.iter().find(|tombstone| tombstone.number == number);
-        Ok(Verdict::Differs(
+        Ok(KeyVerdict::Differs(
             match tombstone.map(|tombstone| tombstone.by) {
                 Some(RemovedBy::Client) => Difference::Removed,
                 Some(RemovedBy::Lifecycle) => Difference::Expired,

@@ -14,7 +14,7 @@ mod retention;
 mod slow_target;
 
 use api::offsite::{Lacking, ORDER, Order, Page, encode};
-use offsite::Store;
+use offsite::StoreClient;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
 use simtest::site::RESERVE_BYTES;
@@ -251,7 +251,7 @@ fn restored_store_is_unready_and_takes_only_its_own_bytes() {
         let next = site.status(0).await.unwrap().verdict.unwrap().next.unwrap();
         assert!(next.text.contains("kvfs backup fill"), "{next:?}");
 
-        let store = Store(site.clients[0].admin());
+        let store = StoreClient(site.clients[0].admin());
         let list = Order::ListLacking(Vec::new());
         let lacking: Page<Lacking> = store.order(&list).await.unwrap();
         for unit in &lacking.items {
@@ -360,7 +360,7 @@ async fn delete(site: &Site, nth: u64) {
 /// Does the work of `kvfs backup forget`.
 async fn forget(far: &OtherSite, id: &str) -> anyhow::Result<()> {
     let mut repository = far.open().await;
-    let found = offsite::Forgettable::find(&repository, &id.parse().unwrap())?;
+    let found = offsite::PointToForget::find(&repository, &id.parse().unwrap())?;
     found.forget(&mut repository).await
 }
 

@@ -15,10 +15,10 @@ use super::*;
 /// The part of an error message that names the cause.
 const CAUSE: &str = "outdated copy of the metadata";
 
-/// The objects that are put between a snapshot and the rollback to it.
+/// The objects that are put between a snapshot and the regression to it.
 const LOST: Range<u64> = 100..103;
 
-/// The objects that are put after the rollback.
+/// The objects that are put after the regression.
 const LATER: Range<u64> = 200..203;
 
 const S3_PORT: u16 = 9000;

@@ -1,4 +1,4 @@
-//! A recovery does not say `complete` after stalls, rollbacks or damage. If the metadata has
+//! A recovery does not say `complete` after stalls, regressions or damage. If the metadata has
 //! diverged, the recovery keeps the history that the operator has chosen.
 
 use std::path::Path;
@@ -12,10 +12,10 @@ use simio::sim_disk::SimDisk;
 use super::log_replicas::{COMPLETE, RECOVER, delete, lose_data_dir, replica_disks, until_state};
 use super::*;
 
-/// The objects that are put between a snapshot and the rollback to it.
+/// The objects that are put between a snapshot and the regression to it.
 const MONDAY: Range<u64> = 100..160;
 
-/// The objects that are put after the rollback.
+/// The objects that are put after the regression.
 const TUESDAY: Range<u64> = 200..203;
 
 #[test]
@@ -127,7 +127,7 @@ fn rollback_without_later_changes_needs_no_choice_and_no_force() {
 #[test]
 fn three_voters_keep_either_history_even_if_only_the_saved_file_has_one() {
     let monday = MONDAY.start..MONDAY.start + 3;
-    // After 25 seconds, the disks of the first server prove the rollback, and the store stops.
+    // After 25 seconds, the disks of the first server prove the regression, and the store stops.
     for seconds in [0, 25] {
         for (name, kept, dropped) in [
             ("earlier", monday.clone(), TUESDAY),
@@ -312,12 +312,12 @@ async fn two_histories() -> Site {
     roll_back(TUESDAY).await
 }
 
-/// Does the same, and puts the objects `later` after the rollback.
+/// Does the same, and puts the objects `later` after the regression.
 async fn roll_back(later: Range<u64>) -> Site {
     roll_back_and(async |site| put(site, 0, later).await).await
 }
 
-/// Does the same, and lets a client do `work` after the rollback.
+/// Does the same, and lets a client do `work` after the regression.
 async fn roll_back_and(work: impl AsyncFnOnce(&Site)) -> Site {
     let site = start(Shape::of(&[2, 2])).await;
     until_state(&site, LogReplicaState::OtherServer).await;

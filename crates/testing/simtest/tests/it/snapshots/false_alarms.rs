@@ -1,4 +1,4 @@
-//! The detection of rollbacks costs a store without a rollback nothing.
+//! The detection of regressions costs a store without a regression nothing.
 //!
 //! After each of these tests, the simulator checks that no member has withdrawn.
 

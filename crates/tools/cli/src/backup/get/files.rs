@@ -22,18 +22,22 @@ use tokio::task::spawn_blocking;
 use transfer::files::{Directory, has_etag, is_md5};
 
 use super::names::escaped;
-use super::source::{LeftOut, Saved, Source, left_out};
+use super::source::{PointReader, SaveOutcome, SkippedObject, left_out};
 
 /// A directory that receives objects.
-pub(super) struct Files<'a> {
-    source: &'a Source,
+pub(super) struct DirectoryWriter<'a> {
+    source: &'a PointReader,
     directory: Directory,
     may_replace: bool,
 }
 
-impl<'a> Files<'a> {
+impl<'a> DirectoryWriter<'a> {
     /// Creates the directory for a folder.
-    pub fn of_folder(source: &'a Source, destination: &Path, may_replace: bool) -> Result<Self> {
+    pub fn of_folder(
+        source: &'a PointReader,
+        destination: &Path,
+        may_replace: bool,
+    ) -> Result<Self> {
         let directory = Directory::new(destination);
         directory.create_folder(b"").map_err(|error| {
             AdminError::Invalid(format!(
@@ -51,7 +55,7 @@ impl<'a> Files<'a> {
     /// Returns the directory and the file name for a single object. If `destination` is a
     /// directory, the file gets the name `default_name`.
     pub fn of_object(
-        source: &'a Source,
+        source: &'a PointReader,
         destination: &Path,
         default_name: &[u8],
         may_replace: bool,
@@ -77,7 +81,7 @@ impl<'a> Files<'a> {
         bucket: &BucketName,
         folder: &[u8],
         version: &Version,
-    ) -> Result<Saved> {
+    ) -> Result<SaveOutcome> {
         let catalog = &self.source.catalog;
         let name = &version.key[folder.len()..];
         let object = &version.row.object;
@@ -87,40 +91,40 @@ impl<'a> Files<'a> {
         if object.size == 0 && (version.key.ends_with(b"/") || is_folder_too) {
             return self.create_folder(name);
         }
-        let Some(other) = escaped(name, is_folder_too) else {
+        let Some(escaped_name) = escaped(name, is_folder_too) else {
             return self.save(object, name).await;
         };
 
         // An object whose key is a valid path has the first claim to that path.
-        let key = [folder, other.as_slice()].concat();
+        let key = [folder, escaped_name.as_slice()].concat();
         ensure!(
             !catalog.has_object(bucket, &key)? && !catalog.has_folder(bucket, &key)?,
-            LeftOut(format!(
+            SkippedObject(format!(
                 "its key is not a valid path, and another key needs the name {}. Get it without \
                  --recursive, or into a bucket",
-                String::from_utf8_lossy(&other)
+                String::from_utf8_lossy(&escaped_name)
             ))
         );
-        Ok(match self.save(object, &other).await? {
-            Saved::Written => Saved::Renamed(self.directory.path_of(&other)),
+        Ok(match self.save(object, &escaped_name).await? {
+            SaveOutcome::Written => SaveOutcome::Renamed(self.directory.path_of(&escaped_name)),
             saved => saved,
         })
     }
 
     /// Saves an object as the file `name`, with the object's modification time.
-    pub async fn save(&self, object: &ObjectRow, name: &[u8]) -> Result<Saved> {
+    pub async fn save(&self, object: &ObjectRow, name: &[u8]) -> Result<SaveOutcome> {
         let directory = &self.directory;
         let mut new = directory.create(name).map_err(left_out)?;
         let is_stream = directory.is_stream(name);
         let path = directory.path_of(name);
         if !is_stream && path.symlink_metadata().is_ok() {
             if self.is_equal(object, name).await? {
-                return Ok(Saved::Equal);
+                return Ok(SaveOutcome::Equal);
             }
             // This check only avoids a needless download. `finish` also refuses to replace a file
             // that appears in the meantime.
             if !self.may_replace {
-                bail!(LeftOut(format!(
+                bail!(SkippedObject(format!(
                     "{} exists; --force replaces it",
                     path.display()
                 )));
@@ -138,10 +142,10 @@ impl<'a> Files<'a> {
         }
         new.finish(self.may_replace).await.map_err(left_out)?;
         sync_name(directory, name)?;
-        Ok(Saved::Written)
+        Ok(SaveOutcome::Written)
     }
 
-    fn create_folder(&self, name: &[u8]) -> Result<Saved> {
+    fn create_folder(&self, name: &[u8]) -> Result<SaveOutcome> {
         if !name.is_empty() {
             let name = name.strip_suffix(b"/").unwrap_or(name);
             let mut path = escaped(name, false).unwrap_or_else(|| name.to_vec());
@@ -149,7 +153,7 @@ impl<'a> Files<'a> {
             self.directory.create_folder(&path).map_err(left_out)?;
             sync_name(&self.directory, &path)?;
         }
-        Ok(Saved::Written)
+        Ok(SaveOutcome::Written)
     }
 
     /// Returns whether the file `name` has the content of the object. The backup is only read if
@@ -205,9 +209,10 @@ pub(super) fn sync_names(destination: &Path) -> Result<()> {
 
 /// Syncs the directories above `path` in which this command may have created a directory.
 fn sync_parents(path: &Path) -> std::io::Result<()> {
-    let is_ours = |parent: &&Path| access(*parent, Access::READ_OK | Access::WRITE_OK).is_ok();
+    let is_accessible =
+        |parent: &&Path| access(*parent, Access::READ_OK | Access::WRITE_OK).is_ok();
     let path = path.canonicalize()?;
-    let mut parents = path.ancestors().skip(1).take_while(is_ours);
+    let mut parents = path.ancestors().skip(1).take_while(is_accessible);
     parents.try_for_each(|parent| os::sync_all(&File::open(parent)?))
 }
 

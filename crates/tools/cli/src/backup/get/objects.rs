@@ -25,7 +25,7 @@ use transfer::TransferError;
 use transfer::files::{Description, Likeness, Store, Uploader};
 use transfer::remote::Remote;
 
-use super::source::{LeftOut, Saved, Source, left_out};
+use super::source::{PointReader, SaveOutcome, SkippedObject, left_out};
 use crate::confirmation::{Ask, Loss};
 use crate::objects::api::{note_new_bucket, provide_bucket};
 use crate::objects::target::RemotePath;
@@ -34,20 +34,20 @@ use crate::remotes::own_store;
 use crate::session::Session;
 
 /// A bucket that receives objects.
-pub(super) struct Objects {
+pub(super) struct BucketWriter {
     pub path: RemotePath,
     store: Remote,
     uploader: Uploader,
     /// Whether the connection to the store can carry the key of an object with SSE-C.
-    is_private: bool,
+    is_secure_connection: bool,
     may_replace: bool,
 }
 
 /// The content of an object on its way from the backup to an upload. It ends only with an explicit
 /// `None`, so that an error after the last byte still prevents the object.
 struct Content {
-    pieces: mpsc::Receiver<Option<Bytes>>,
-    piece: Bytes,
+    blocks: mpsc::Receiver<Option<Bytes>>,
+    block: Bytes,
     is_complete: bool,
 }
 
@@ -56,7 +56,7 @@ struct Content {
 #[error("the upload has ended")]
 struct UploadEnded;
 
-impl Objects {
+impl BucketWriter {
     /// Finds the store and its access key, without contacting it.
     pub fn new(session: &Session<'_>, path: RemotePath, may_replace: bool) -> Result<Self> {
         let store = own_store(session)?;
@@ -64,7 +64,7 @@ impl Objects {
             path,
             uploader: Uploader::new(store.clone(), |_| {}),
             store,
-            is_private: session.scheme() == "https" || is_loopback(&session.gateway()?.0),
+            is_secure_connection: session.scheme() == "https" || is_loopback(&session.gateway()?.0),
             may_replace,
         })
     }
@@ -85,24 +85,29 @@ impl Objects {
     }
 
     /// Stores a version under `key`, unless the bucket already has an equal object there.
-    pub async fn save(&self, source: &Source, row: &VersionRow, key: &[u8]) -> Result<Saved> {
+    pub async fn save(
+        &self,
+        source: &PointReader,
+        row: &VersionRow,
+        key: &[u8],
+    ) -> Result<SaveOutcome> {
         let object = &row.object;
         if key.is_empty() && object.size == 0 {
             // This object only marks the folder, whose place the whole bucket takes.
-            return Ok(Saved::Equal);
+            return Ok(SaveOutcome::Equal);
         }
         let Some(key) = std::str::from_utf8(key).ok().filter(|key| !key.is_empty()) else {
             let why = "its new key would be empty or not UTF-8; get it alone, and name a key";
-            bail!(LeftOut(why.into()));
+            bail!(SkippedObject(why.into()));
         };
-        ObjectKey::parse(key.as_bytes()).map_err(|error| LeftOut(error.to_string()))?;
+        ObjectKey::parse(key.as_bytes()).map_err(|error| SkippedObject(error.to_string()))?;
         let encryption = self.encryption(source, object)?;
         let is_encrypted = encryption.is_some();
         let description = Description::of(row, encryption).map_err(left_out)?;
 
         match self.compare(source, object, &description, key).await? {
-            Likeness::Equal => return Ok(Saved::Equal),
-            Likeness::Different(what) if !self.may_replace => bail!(LeftOut(format!(
+            Likeness::Equal => return Ok(SaveOutcome::Equal),
+            Likeness::Different(what) if !self.may_replace => bail!(SkippedObject(format!(
                 "{}/{key} exists, and differs in its {what}; --force replaces it",
                 self.path.bucket
             ))),
@@ -113,7 +118,7 @@ impl Objects {
             headers.insert(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
         }
         let Err(error) = self.upload(source, object, key, headers).await? else {
-            return Ok(Saved::Written);
+            return Ok(SaveOutcome::Written);
         };
 
         if error.is_failed_precondition() {
@@ -121,12 +126,12 @@ impl Objects {
             let likeness = self.compare(source, object, &description, key).await?;
             ensure!(
                 likeness == Likeness::Equal,
-                LeftOut(format!(
+                SkippedObject(format!(
                     "{}/{key} exists; --force replaces it",
                     self.path.bucket
                 ))
             );
-            return Ok(Saved::Equal);
+            return Ok(SaveOutcome::Equal);
         }
         // The store refuses a missing KMS key as invalid. For a disabled KMS key and for blocked
         // SSE-C, it denies the access.
@@ -144,15 +149,17 @@ impl Objects {
     }
 
     /// Returns the encryption that the copy of an object must get.
-    fn encryption(&self, source: &Source, object: &ObjectRow) -> Result<Option<Encryption>> {
+    fn encryption(&self, source: &PointReader, object: &ObjectRow) -> Result<Option<Encryption>> {
         let Some(envelope) = source.catalog.envelope(object)? else {
             return Ok(None);
         };
         let encryption = source.keys.encryption(&envelope);
         let encryption = encryption.map_err(UnreadableObject::Locked)?;
         ensure!(
-            self.is_private || !matches!(encryption, Encryption::Client(_)),
-            LeftOut("it has SSE-C, whose key is only sent over HTTPS or to this machine".into())
+            self.is_secure_connection || !matches!(encryption, Encryption::Client(_)),
+            SkippedObject(
+                "it has SSE-C, whose key is only sent over HTTPS or to this machine".into()
+            )
         );
         Ok(Some(encryption))
     }
@@ -161,7 +168,7 @@ impl Objects {
     /// object that may be replaced is always read, because the store may have lost its content.
     async fn compare(
         &self,
-        source: &Source,
+        source: &PointReader,
         object: &ObjectRow,
         description: &Description,
         key: &str,
@@ -194,23 +201,23 @@ impl Objects {
     /// Uploads an object. The outer error comes from the backup, and the inner one from the store.
     async fn upload(
         &self,
-        source: &Source,
+        source: &PointReader,
         object: &ObjectRow,
         key: &str,
         headers: HeaderMap,
     ) -> Result<Result<(), TransferError>> {
         let part_bytes = source.catalog.first_part_bytes(object)?;
-        let (sender, pieces) = mpsc::channel(1);
+        let (sender, blocks) = mpsc::channel(1);
         let content = Content {
-            pieces,
-            piece: Bytes::new(),
+            blocks,
+            block: Bytes::new(),
             is_complete: false,
         };
         // This future owns the sender, so that its failure ends the upload.
         let reading = async move {
-            let send = async |piece: Bytes| pass_on(&sender, Some(piece)).await;
+            let send = async |block: Bytes| send_block(&sender, Some(block)).await;
             source.read(object, send).await?;
-            pass_on(&sender, None).await
+            send_block(&sender, None).await
         };
         let storing = self.uploader.put_like(
             &self.path.bucket,
@@ -227,21 +234,21 @@ impl Objects {
     }
 }
 
-async fn pass_on(sender: &mpsc::Sender<Option<Bytes>>, piece: Option<Bytes>) -> Result<()> {
-    sender.send(piece).await.map_err(|_| UploadEnded.into())
+async fn send_block(sender: &mpsc::Sender<Option<Bytes>>, block: Option<Bytes>) -> Result<()> {
+    sender.send(block).await.map_err(|_| UploadEnded.into())
 }
 
 impl Read for Content {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.piece.is_empty() && !self.is_complete {
-            match self.pieces.blocking_recv() {
-                Some(Some(piece)) => self.piece = piece,
+        while self.block.is_empty() && !self.is_complete {
+            match self.blocks.blocking_recv() {
+                Some(Some(block)) => self.block = block,
                 Some(None) => self.is_complete = true,
                 None => return Err(io::Error::other("the backup could not be read")),
             }
         }
-        let count = buffer.len().min(self.piece.len());
-        self.piece.copy_to_slice(&mut buffer[..count]);
+        let count = buffer.len().min(self.block.len());
+        self.block.copy_to_slice(&mut buffer[..count]);
         Ok(count)
     }
 }
@@ -253,17 +260,17 @@ mod tests {
     #[test]
     fn content_without_its_end_is_an_error() {
         for has_end in [true, false] {
-            let (sender, pieces) = mpsc::channel(4);
-            for piece in ["ab", "", "c"] {
-                sender.try_send(Some(Bytes::from(piece))).unwrap();
+            let (sender, blocks) = mpsc::channel(4);
+            for block in ["ab", "", "c"] {
+                sender.try_send(Some(Bytes::from(block))).unwrap();
             }
             if has_end {
                 sender.try_send(None).unwrap();
             }
             drop(sender);
             let mut content = Content {
-                pieces,
-                piece: Bytes::new(),
+                blocks,
+                block: Bytes::new(),
                 is_complete: false,
             };
             let mut bytes = Vec::new();

@@ -17,7 +17,7 @@ use crate::output::progress::Progress;
 use crate::recovery::recovery_keys::RecoveryKeys;
 
 /// A restore point, with the keys that decrypt its objects.
-pub(super) struct Source {
+pub(super) struct PointReader {
     pub catalog: Catalog,
     pub keys: RecoveryKeys,
     pub progress: Progress,
@@ -25,7 +25,7 @@ pub(super) struct Source {
 }
 
 /// How an object has come to be at the destination.
-pub(super) enum Saved {
+pub(super) enum SaveOutcome {
     Written,
     /// It was written to this file, because its key is not a valid path.
     Renamed(PathBuf),
@@ -36,9 +36,9 @@ pub(super) enum Saved {
 /// The reason why the destination cannot take one object. The other objects are still copied.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct LeftOut(pub String);
+pub(super) struct SkippedObject(pub String);
 
-impl Source {
+impl PointReader {
     /// Passes the verified content of an object to `receive`, piece by piece.
     pub async fn read(
         &self,
@@ -76,7 +76,7 @@ impl Source {
     }
 }
 
-/// Turns an error that concerns only one object into a [`LeftOut`].
+/// Turns an error that concerns only one object into a [`SkippedObject`].
 pub(super) fn left_out(error: transfer::TransferError) -> anyhow::Error {
-    LeftOut(error.to_string()).into()
+    SkippedObject(error.to_string()).into()
 }

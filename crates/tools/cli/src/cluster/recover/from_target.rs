@@ -14,7 +14,7 @@ use api::restore::{RestoreOptions, RestorePlan};
 use bootstrap::text::variable;
 use clap::Args;
 use fsck::Verdict;
-use offsite::{Context, Name, OnlineRestore, OnlineRestored, Repository, RestoreOutcome};
+use offsite::{Context, FileName, OnlineRestore, OnlineRestoreReport, Repository, RestoreOutcome};
 
 use self::secrets::Secrets;
 use crate::backup::place::{self, add_scratch_in, open_target, time};
@@ -148,7 +148,7 @@ impl FromTarget {
 
 /// Returns a value of `--at` for a restore point that differs from the text `used`. The same text
 /// would count as a repetition of the last restore.
-fn other_text(point: Name, used: Option<&str>) -> String {
+fn other_text(point: FileName, used: Option<&str>) -> String {
     let id = point.id();
     if used == Some(id.as_str()) {
         point.to_string()
@@ -170,7 +170,7 @@ fn add_scratch(context: &mut Context, client_file: Option<&Path>) -> Result<impl
 }
 
 /// Shows a plan, and asks on a terminal before a rollback.
-fn review(session: &mut Session<'_>, planned: &OnlineRestored, goes_on: bool) -> Result<()> {
+fn review(session: &mut Session<'_>, planned: &OnlineRestoreReport, goes_on: bool) -> Result<()> {
     let Some(plan) = &planned.plan else {
         return Ok(());
     };
@@ -203,7 +203,7 @@ mod tests {
 
     #[test]
     fn new_rollback_never_repeats_the_text_of_the_last_one() {
-        let point = Name {
+        let point = FileName {
             number: 12,
             random: 0x3fa9 << 112,
         };

@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 
-use api::restore_plan::{Action, PlannedKey, RestorePlan};
+use api::restore_plan::{Action, BucketRestorePlan, PlannedKey};
 use serde::Serialize;
 
 use crate::confirmation::counted;
@@ -49,19 +49,19 @@ pub(super) struct Report<'a> {
     deleted: usize,
     kept_new: usize,
     copied_bytes: u64,
-    failed: Vec<Failed<'a>>,
+    failed: Vec<FailedKey<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    plan: Option<Vec<Planned<'a>>>,
+    plan: Option<Vec<PlanRow<'a>>>,
 }
 
 #[derive(Serialize)]
-struct Planned<'a> {
+struct PlanRow<'a> {
     key: &'a str,
     action: Action,
 }
 
 #[derive(Serialize)]
-struct Failed<'a> {
+struct FailedKey<'a> {
     key: &'a str,
     code: &'a str,
     message: &'a str,
@@ -70,7 +70,7 @@ struct Failed<'a> {
 /// Shows what will happen, and each key that cannot be restored.
 pub(super) fn show_plan(
     out: &mut dyn Write,
-    plan: &RestorePlan,
+    plan: &BucketRestorePlan,
     report: &Report<'_>,
 ) -> io::Result<()> {
     if plan.keys.is_empty() && plan.kept.is_empty() {
@@ -105,7 +105,7 @@ pub(super) fn show_plan(
 
 impl<'a> Report<'a> {
     /// Takes the numbers from a plan that was checked, or executed.
-    pub fn count(&mut self, plan: &'a RestorePlan) {
+    pub fn count(&mut self, plan: &'a BucketRestorePlan) {
         let count = |action| plan.allowed().filter(|key| key.action == action).count();
         self.undeleted = count(Action::Undelete);
         self.reverted = count(Action::Revert);
@@ -162,7 +162,7 @@ impl<'a> Report<'a> {
 
 /// Returns the keys that stay as they are and the changed keys that `is_chosen` selects, sorted by
 /// name.
-fn planned(plan: &RestorePlan, is_chosen: fn(&&PlannedKey) -> bool) -> Vec<Planned<'_>> {
+fn planned(plan: &BucketRestorePlan, is_chosen: fn(&&PlannedKey) -> bool) -> Vec<PlanRow<'_>> {
     let changed = plan
         .keys
         .iter()
@@ -171,22 +171,22 @@ fn planned(plan: &RestorePlan, is_chosen: fn(&&PlannedKey) -> bool) -> Vec<Plann
     let kept = plan.kept.iter().map(|key| (key, Action::Keep));
     let mut all: Vec<_> = changed
         .chain(kept)
-        .map(|(key, action)| Planned { key, action })
+        .map(|(key, action)| PlanRow { key, action })
         .collect();
     all.sort_by_key(|entry| entry.key);
     all
 }
 
-fn copied_bytes(plan: &RestorePlan) -> u64 {
+fn copied_bytes(plan: &BucketRestorePlan) -> u64 {
     plan.allowed()
         .map(|key| key.cost.copied_bytes)
         .fold(0, u64::saturating_add)
 }
 
-fn failed(keys: &[PlannedKey]) -> impl Iterator<Item = Failed<'_>> {
+fn failed(keys: &[PlannedKey]) -> impl Iterator<Item = FailedKey<'_>> {
     keys.iter().filter_map(|key| {
         let error = key.error.as_ref()?;
-        Some(Failed {
+        Some(FailedKey {
             key: &key.key,
             code: &error.code,
             message: &error.message,
@@ -196,9 +196,9 @@ fn failed(keys: &[PlannedKey]) -> impl Iterator<Item = Failed<'_>> {
 
 fn show_failed<'a>(
     out: &mut dyn Write,
-    failed: impl Iterator<Item = Failed<'a>>,
+    failed: impl Iterator<Item = FailedKey<'a>>,
 ) -> io::Result<()> {
-    for Failed { key, code, message } in failed {
+    for FailedKey { key, code, message } in failed {
         writeln!(
             out,
             "failed    {}: {code}: {}",

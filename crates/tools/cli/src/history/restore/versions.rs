@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use api::changes::RevertError;
-use api::restore_plan::{Action, PlannedKey, RestorePlan};
+use api::restore_plan::{Action, BucketRestorePlan, PlannedKey};
 use futures_util::future::join_all;
 use http::StatusCode;
 use transfer::TransferError;
@@ -29,7 +29,7 @@ use crate::output::progress::Progress;
 
 /// Number of keys that are checked or restored at once. It is a guess that hides the latency of a
 /// commit.
-const AT_ONCE: usize = 16;
+const CONCURRENT_KEYS: usize = 16;
 
 /// The keys whose current version is not the one of the time to restore. Memory grows only with
 /// these keys, not with the size of the bucket.
@@ -47,10 +47,10 @@ pub(super) struct Versions {
 struct KeyVersions {
     current: Listed,
     /// The newest version or delete marker that is not later than that time.
-    then: Option<Listed>,
+    past_state: Option<Listed>,
     /// Whether the oldest entry so far is a delete marker.
     ends_with_marker: bool,
-    /// Whether there is an entry below `then`.
+    /// Whether there is an entry below `past_state`.
     has_older: bool,
 }
 
@@ -70,7 +70,7 @@ impl Versions {
             newest_ms: 0,
             in_same_second: 0,
         };
-        let mut open: Option<KeyVersions> = None;
+        let mut current_key: Option<KeyVersions> = None;
         let mut count = 0_u64;
         while let Some(version) = listing.read().await? {
             count += 1;
@@ -78,13 +78,14 @@ impl Versions {
                 progress.show(format_args!("read {count} versions"));
             }
             found.newest_ms = found.newest_ms.max(version.modified_ms);
-            if let Some(done) = open.take_if(|key| key.current.key != version.key) {
+            if let Some(done) = current_key.take_if(|key| key.current.key != version.key) {
                 found.add(done, moment_ms);
             }
-            open.get_or_insert_with(|| KeyVersions::new(version.clone()))
+            current_key
+                .get_or_insert_with(|| KeyVersions::new(version.clone()))
                 .add(version, moment_ms);
         }
-        if let Some(done) = open {
+        if let Some(done) = current_key {
             found.add(done, moment_ms);
         }
         progress.end();
@@ -94,7 +95,7 @@ impl Versions {
 
     /// Returns the plan. It leaves out each key whose current version equals the wanted one, as
     /// after an interrupted restore, and marks the keys whose version cannot be read.
-    pub async fn plan(&self, deletes_new: bool, progress: Progress) -> Result<RestorePlan> {
+    pub async fn plan(&self, deletes_new: bool, progress: Progress) -> Result<BucketRestorePlan> {
         let mut candidates = Vec::new();
         let mut kept = Vec::new();
         for (key, versions) in &self.changed {
@@ -106,20 +107,23 @@ impl Versions {
         }
 
         let mut keys = Vec::new();
-        for (nth, batch) in candidates.chunks(AT_ONCE).enumerate() {
+        for (nth, batch) in candidates.chunks(CONCURRENT_KEYS).enumerate() {
             let total = candidates.len();
-            progress.show(format_args!("checked {} of {total} objects", nth * AT_ONCE));
+            progress.show(format_args!(
+                "checked {} of {total} objects",
+                nth * CONCURRENT_KEYS
+            ));
             let checks = Vec::from_iter(batch.iter().map(|planned| self.check(planned)));
             for checked in join_all(checks).await {
                 keys.extend(checked?);
             }
         }
         progress.end();
-        Ok(RestorePlan::of_versions(keys, kept))
+        Ok(BucketRestorePlan::of_versions(keys, kept))
     }
 
     /// Executes the plan, and records in it the keys that stay as they are.
-    pub async fn execute(&self, plan: &mut RestorePlan, progress: Progress) -> Result<()> {
+    pub async fn execute(&self, plan: &mut BucketRestorePlan, progress: Progress) -> Result<()> {
         let total = plan.allowed().count();
         if total > 0 {
             // Let the second of the newest version end. Otherwise no time would separate the state
@@ -129,9 +133,9 @@ impl Versions {
         let is_copy = |planned: &&PlannedKey| planned.action != Action::Delete;
         let copies = plan.allowed().filter(is_copy).count();
         for range in [0..copies, copies..total] {
-            for start in range.clone().step_by(AT_ONCE) {
+            for start in range.clone().step_by(CONCURRENT_KEYS) {
                 progress.show(format_args!("restored {start} of {total} objects"));
-                let batch = &mut plan.keys[start..range.end.min(start + AT_ONCE)];
+                let batch = &mut plan.keys[start..range.end.min(start + CONCURRENT_KEYS)];
                 let writes = Vec::from_iter(batch.iter_mut().map(|planned| self.write(planned)));
                 for written in join_all(writes).await {
                     written?;
@@ -144,8 +148,8 @@ impl Versions {
     }
 
     fn add(&mut self, key: KeyVersions, moment_ms: u64) {
-        let is_in_second = |then: &Listed| then.modified_ms / 1000 == moment_ms / 1000;
-        self.in_same_second += u64::from(key.has_older && key.then.iter().any(is_in_second));
+        let is_in_second = |past_state: &Listed| past_state.modified_ms / 1000 == moment_ms / 1000;
+        self.in_same_second += u64::from(key.has_older && key.past_state.iter().any(is_in_second));
         if key.action().is_some() {
             self.changed.insert(key.current.key.clone(), key);
         }
@@ -155,8 +159,12 @@ impl Versions {
     /// if the key needs no change.
     async fn check(&self, planned: &PlannedKey) -> Result<Option<PlannedKey>> {
         let mut planned = planned.clone();
-        let KeyVersions { current, then, .. } = &self.changed[&planned.key];
-        match (planned.action, then) {
+        let KeyVersions {
+            current,
+            past_state,
+            ..
+        } = &self.changed[&planned.key];
+        match (planned.action, past_state) {
             (Action::Forgotten, _) => {
                 planned.error = Some(RevertError {
                     code: "NoSuchVersion".into(),
@@ -165,11 +173,11 @@ impl Versions {
                         .into(),
                 });
             }
-            (Action::Undelete | Action::Revert, Some(then)) => {
-                if let Err(error) = self.store.head(&self.bucket, then).await {
-                    planned.error = Some(of_head(error)?);
+            (Action::Undelete | Action::Revert, Some(past_state)) => {
+                if let Err(error) = self.store.head(&self.bucket, past_state).await {
+                    planned.error = Some(head_error(error)?);
                 } else if planned.action == Action::Revert {
-                    match self.store.is_copy(&self.bucket, current, then).await {
+                    match self.store.is_copy(&self.bucket, current, past_state).await {
                         Ok(true) => return Ok(None),
                         Err(error) if error.is_transient() => return Err(error.into()),
                         // A current version that cannot be read is no copy of a readable one.
@@ -188,9 +196,18 @@ impl Versions {
             return Ok(());
         }
         let bucket = self.bucket.as_str();
-        let KeyVersions { current, then, .. } = &self.changed[&planned.key];
-        let written = if let Some(then) = then.as_ref().filter(|then| !then.is_marker) {
-            self.store.restore_version(bucket, then, current).await
+        let KeyVersions {
+            current,
+            past_state,
+            ..
+        } = &self.changed[&planned.key];
+        let written = if let Some(past_state) = past_state
+            .as_ref()
+            .filter(|past_state| !past_state.is_marker)
+        {
+            self.store
+                .restore_version(bucket, past_state, current)
+                .await
         } else {
             assert_eq!(
                 planned.action,
@@ -205,7 +222,7 @@ impl Versions {
             self.store.delete(bucket, &object).await
         };
         if let Err(error) = written {
-            planned.error = Some(of_key(error)?);
+            planned.error = Some(key_error(error)?);
         }
         Ok(())
     }
@@ -215,7 +232,7 @@ impl KeyVersions {
     fn new(current: Listed) -> Self {
         Self {
             current,
-            then: None,
+            past_state: None,
             ends_with_marker: false,
             has_older: false,
         }
@@ -224,19 +241,21 @@ impl KeyVersions {
     /// Takes the next entry of the key. The newest comes first.
     fn add(&mut self, version: Listed, moment_ms: u64) {
         self.ends_with_marker = version.is_marker;
-        if self.then.is_some() {
+        if self.past_state.is_some() {
             self.has_older = true;
         } else if version.modified_ms <= moment_ms {
-            self.then = Some(version);
+            self.past_state = Some(version);
         }
     }
 
     /// Returns what leads back to that time, or `None` if the key is as it was then.
     fn action(&self) -> Option<Action> {
-        match &self.then {
-            Some(then) if then.version_id == self.current.version_id => None,
-            Some(then) if !then.is_marker && self.current.is_marker => Some(Action::Undelete),
-            Some(then) if !then.is_marker => Some(Action::Revert),
+        match &self.past_state {
+            Some(past_state) if past_state.version_id == self.current.version_id => None,
+            Some(past_state) if !past_state.is_marker && self.current.is_marker => {
+                Some(Action::Undelete)
+            }
+            Some(past_state) if !past_state.is_marker => Some(Action::Revert),
             // That marker has hidden something, of which no version is left.
             None if self.ends_with_marker => Some(Action::Forgotten),
             _ => (!self.current.is_marker).then_some(Action::Delete),
@@ -245,9 +264,9 @@ impl KeyVersions {
 }
 
 /// Explains why a version cannot be read. The response to a HEAD request has no message.
-fn of_head(error: TransferError) -> Result<RevertError> {
+fn head_error(error: TransferError) -> Result<RevertError> {
     let needs_key = error.status() == Some(StatusCode::BAD_REQUEST);
-    let mut reason = of_key(error)?;
+    let mut reason = key_error(error)?;
     if needs_key {
         reason.message += ". If it is encrypted with a customer's key (SSE-C), copy that version \
                            with an S3 client that has the key";
@@ -256,7 +275,7 @@ fn of_head(error: TransferError) -> Result<RevertError> {
 }
 
 /// Converts an error that concerns one key. Fails for any other error, which ends the restore.
-fn of_key(error: TransferError) -> Result<RevertError> {
+fn key_error(error: TransferError) -> Result<RevertError> {
     if error.is_transient() {
         return Err(error.into());
     }
@@ -300,7 +319,7 @@ mod tests {
                 key.add(version, moment_ms);
             }
             assert_eq!(json!(key.action()), case["action"], "{case}");
-            let source = key.then.map(|then| then.modified_ms);
+            let source = key.past_state.map(|past_state| past_state.modified_ms);
             assert_eq!(json!(source), case["source"], "{case}");
         }
     }

@@ -11,69 +11,69 @@ use futures_util::FutureExt;
 use s3::replicas::{Action, Reply};
 use tokio::sync::Semaphore;
 
-use super::{Copying, STREAMS, open};
+use super::{STREAM_PERMITS, VersionCopy, open};
 use crate::error::{Result, TransferError};
-use crate::replication::versions::Sent;
-use crate::replication::versions::remedies::AtTarget;
+use crate::replication::versions::SendReport;
+use crate::replication::versions::remedies::TargetCopy;
 use crate::replication::versions::requests::{refusal, run_limited};
-use crate::replication::{KeyTask, Link};
+use crate::replication::{KeyTask, RuleLink};
 
 /// Heals the versions that the target has reported as unreadable, or fails their keys.
 pub(in crate::replication::versions) async fn heal_all(
-    link: &Link,
+    link: &RuleLink,
     tasks: &[KeyTask],
-    sent: &mut Sent,
+    report: &mut SendReport,
 ) -> Result<()> {
-    let streams = &Semaphore::new(STREAMS);
+    let streams = &Semaphore::new(STREAM_PERMITS);
     let mut attempts = Vec::new();
     for task in tasks {
-        for (id, reply) in &task.review.unreadable {
+        for (id, reply) in &task.comparison.unreadable {
             let key = task.key.clone();
-            let copying = Copying::new(link, streams, key);
+            let copying = VersionCopy::new(link, streams, key);
             attempts.push(copying.run_healing(*id, reply.clone()).boxed());
         }
     }
 
-    for (key, outcome) in run_limited(attempts, STREAMS).await? {
+    for (key, outcome) in run_limited(attempts, STREAM_PERMITS).await? {
         match outcome {
-            Outcome::Healed => sent.differences.count(&key, Difference::Healed),
-            Outcome::Removed => {}
-            Outcome::Failed(reason) => sent.fail(key, reason),
+            HealOutcome::Healed => report.differences.count(&key, Difference::Healed),
+            HealOutcome::Removed => {}
+            HealOutcome::Failed(reason) => report.fail(key, reason),
         }
     }
     Ok(())
 }
 
-enum Outcome {
+enum HealOutcome {
     Healed,
     /// This store or the target has removed the version in the meantime.
     Removed,
     Failed(String),
 }
 
-impl Copying<'_> {
-    async fn run_healing(self, id: VersionId, reply: Reply) -> Result<(ObjectKey, Outcome)> {
+impl VersionCopy<'_> {
+    async fn run_healing(self, id: VersionId, reply: Reply) -> Result<(ObjectKey, HealOutcome)> {
         let outcome = match self.heal(id, reply).await {
             Ok(outcome) => outcome,
-            Err(error) => Outcome::Failed(self.reason(id, AtTarget::Lost, error).await?),
+            Err(error) => HealOutcome::Failed(self.reason(id, TargetCopy::Lost, error).await?),
         };
         Ok((self.key, outcome))
     }
 
     /// Sends the ranges that the target asks for, beginning with its `reply` to the comparison.
-    async fn heal(&self, id: VersionId, mut reply: Reply) -> Result<Outcome> {
+    async fn heal(&self, id: VersionId, mut reply: Reply) -> Result<HealOutcome> {
         let found = open(self.link, &self.key, id).await?;
         let found = found.and_then(|(local, content)| Some((local.version?.size, content)));
         let Some((size, content)) = found else {
-            return Ok(Outcome::Removed);
+            return Ok(HealOutcome::Removed);
         };
 
         let mut sent_up_to = 0;
         loop {
             let range = match reply {
-                Reply::Done => return Ok(Outcome::Healed),
-                Reply::Missing => return Ok(Outcome::Removed),
-                Reply::Unreadable(reason) => return Ok(Outcome::Failed(reason)),
+                Reply::Done => return Ok(HealOutcome::Healed),
+                Reply::Missing => return Ok(HealOutcome::Removed),
+                Reply::Unreadable(reason) => return Ok(HealOutcome::Failed(reason)),
                 Reply::Lost(range) if !range.is_empty() && range.end <= size => range,
                 other => return Err(refusal(other)),
             };

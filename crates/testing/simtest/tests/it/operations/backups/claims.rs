@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::Disk;
-use offsite::{Depth, Name, Outcome, Selector, State};
+use offsite::{CheckDepth, FileName, Outcome, Selector, State};
 use sim::random::Random;
 use simio::sim_disk::SimDisk;
 
@@ -57,7 +57,7 @@ struct History {
     keep_days: u32,
     objects: Objects,
     /// The objects that each restore point must return.
-    moments: BTreeMap<Name, Objects>,
+    moments: BTreeMap<FileName, Objects>,
     has_damage: bool,
     log: Vec<String>,
     violations: BTreeMap<Violation, String>,
@@ -226,7 +226,7 @@ impl History {
         ));
 
         for path in self.far.files("points").await.keys() {
-            if let Some(point) = Name::of_path(path) {
+            if let Some(point) = FileName::of_path(path) {
                 self.moments.entry(point).or_insert(self.objects.clone());
             }
         }
@@ -263,10 +263,11 @@ impl History {
             let details = format!("the restore of {name} gives {truth:?}");
             // With so few restore points, all of them get tested, so none may remain `Doubtful`.
             let state = repository.state(name);
-            if state == State::Doubtful || state.is_whole() != truth.is_ok() {
+            if state == State::Doubtful || state.is_intact() != truth.is_ok() {
                 self.report(Violation::ListIsWrong, details.clone());
             }
-            let own = offsite::check_point(&mut self.far.open().await, name, Depth::Index).await;
+            let own =
+                offsite::check_point(&mut self.far.open().await, name, CheckDepth::Index).await;
             if own.unwrap().failure.is_none() != truth.is_ok()
                 || (name == checked.point && checked.failure.is_none() != truth.is_ok())
                 || (is_called_intact && truth.is_err())
@@ -281,11 +282,11 @@ impl History {
 
     /// Restores a point onto a new server, and reads all objects. The target disappears during the
     /// first attempt to copy the data back.
-    async fn restore(&mut self, point: Name) -> Result<(), String> {
+    async fn restore(&mut self, point: FileName) -> Result<(), String> {
         let metadata = self.far.restore_to(&SimDisk::new(0), point, false).await;
         metadata.map_err(|error| format!("{error:#}"))?;
         let site = self.far.start_restored(self.seed, point, &[1]).await;
-        let store = Store(site.clients[0].admin());
+        let store = StoreClient(site.clients[0].admin());
         let repository = self.far.open().await;
         let packs = self.far.files("packs").await.len() as u64;
         self.target

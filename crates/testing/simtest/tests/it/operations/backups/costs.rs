@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use api::{Disk, disk};
-use offsite::{Catalog, Context, Repository, Target};
+use offsite::{BackupTarget, Catalog, Context, Repository};
 use simio::sim_disk::SimDisk;
 
 use super::faulty_target::FaultyTarget;

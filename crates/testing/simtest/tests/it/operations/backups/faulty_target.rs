@@ -10,7 +10,7 @@ use anyhow::{Result, bail};
 use api::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
-use offsite::{Deletion, Directory, Target};
+use offsite::{BackupTarget, Deletion, Directory};
 use simio::sim_disk::SimDisk;
 
 /// How a target behaves during an outage.
@@ -42,13 +42,13 @@ pub struct Faults {
 }
 
 pub struct FaultyTarget {
-    real: Arc<dyn Target>,
-    mount_point: Arc<dyn Target>,
+    real: Arc<dyn BackupTarget>,
+    mount_point: Arc<dyn BackupTarget>,
     pub faults: Mutex<Faults>,
 }
 
 impl FaultyTarget {
-    pub fn new(real: Arc<dyn Target>) -> Arc<Self> {
+    pub fn new(real: Arc<dyn BackupTarget>) -> Arc<Self> {
         Arc::new(Self {
             real,
             mount_point: Arc::new(Directory {
@@ -71,7 +71,7 @@ impl FaultyTarget {
     }
 
     /// Counts a request, and returns the target that serves it.
-    fn route(&self, is_read: bool) -> Result<Arc<dyn Target>> {
+    fn route(&self, is_read: bool) -> Result<Arc<dyn BackupTarget>> {
         let mut faults = self.faults.lock();
         let number = faults.requests;
         faults.requests += 1;
@@ -86,7 +86,7 @@ impl FaultyTarget {
 }
 
 #[async_trait]
-impl Target for FaultyTarget {
+impl BackupTarget for FaultyTarget {
     async fn put(&self, path: &str, bytes: Bytes) -> Result<()> {
         let target = self.route(false)?;
         target.put(path, bytes).await?;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bootstrap::BackupKey;
-use offsite::{Depth, Options, Policy, Selector, State};
+use offsite::{CheckDepth, Options, Policy, Selector, State};
 use simio::sim_disk::SimDisk;
 
 use super::faulty_target::{FaultyTarget, Outage};
@@ -100,7 +100,7 @@ fn checks_on_every_second_day_read_all_packs() {
         let mut read_bytes = 0;
         for _ in 0..15 {
             far.skip_days(2);
-            read_bytes += offsite::check(&mut repository, Depth::Daily(30))
+            read_bytes += offsite::check(&mut repository, CheckDepth::Daily(30))
                 .await
                 .unwrap()
                 .read_bytes;
@@ -315,7 +315,7 @@ fn outage_at_any_request_of_a_check_is_no_damage() {
                 far.disk.restore(&image);
                 target.plan(outage, first..first + length);
                 if let Ok(mut repository) = offsite::Repository::open(far.context.clone()).await
-                    && let Ok(checked) = offsite::check(&mut repository, Depth::Content).await
+                    && let Ok(checked) = offsite::check(&mut repository, CheckDepth::Content).await
                 {
                     let is_intact = checked.failure.is_none() && checked.problems.is_empty();
                     assert!(

@@ -14,7 +14,7 @@ use api::restore::{RestoreOptions, RestorePlan};
 use api::{AdminError, AdminErrorKind};
 use bootstrap::Secret;
 use client::{HttpAdmin, NativeError};
-use offsite::{Context, Name, OnlineRestore, OnlineRestored, Repository, RestoreOutcome};
+use offsite::{Context, FileName, OnlineRestore, OnlineRestoreReport, Repository, RestoreOutcome};
 use simio::sim_disk::SimDisk;
 use tokio::sync::Notify;
 
@@ -36,8 +36,8 @@ struct BackedUp {
     site: Site,
     far: OtherSite,
     secret: Secret,
-    earlier: Name,
-    later: Name,
+    earlier: FileName,
+    later: FileName,
 }
 
 /// One run of the command. Dropping the future of [`Self::run`] kills it.
@@ -47,7 +47,7 @@ struct Recover<'a> {
     secret: Secret,
     options: RestoreOptions,
     /// The restore point that `--at` names during this run.
-    point: Name,
+    point: FileName,
     /// Is notified just before the command applies its plan.
     applying: Notify,
     /// Is notified when the servers have switched, just before the command copies the data.
@@ -150,7 +150,7 @@ impl BackedUp {
 }
 
 impl Recover<'_> {
-    async fn run(&self) -> Result<OnlineRestored> {
+    async fn run(&self) -> Result<OnlineRestoreReport> {
         let copying = self.copying.clone();
         let context = Context {
             disk: Arc::new(SimDisk::new(0)),
@@ -171,7 +171,7 @@ impl Recover<'_> {
             options: self.options.clone(),
             select: &select,
         };
-        let review = |_: &OnlineRestored| {
+        let review = |_: &OnlineRestoreReport| {
             self.applying.notify_one();
             anyhow::Ok(())
         };
@@ -179,7 +179,7 @@ impl Recover<'_> {
     }
 
     /// Runs the command, which must have this outcome and lose no object.
-    async fn expect(&self, outcome: RestoreOutcome) -> OnlineRestored {
+    async fn expect(&self, outcome: RestoreOutcome) -> OnlineRestoreReport {
         let restored = Box::pin(self.run()).await.unwrap();
         assert!(
             restored.outcome == outcome && !restored.has_lost_objects,

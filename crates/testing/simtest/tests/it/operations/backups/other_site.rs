@@ -13,7 +13,8 @@ use bootstrap::BackupKey;
 use client::{Http, HttpAdmin};
 use futures_util::FutureExt;
 use offsite::{
-    Checked, Context, Depth, Directory, Name, Options, Outcome, Policy, Repository, Runner, Store,
+    CheckDepth, CheckReport, Context, Directory, FileName, Options, Outcome, Policy, Repository,
+    Runner, StoreClient,
 };
 use sim::configs::SERVER_DIR;
 use sim::process_id::ProcessId::Server;
@@ -29,7 +30,7 @@ pub const DAY: Duration = Duration::from_secs(86_400);
 pub struct OtherSite {
     pub disk: SimDisk,
     pub context: Context,
-    pub store: Store,
+    pub store: StoreClient,
     clock: Arc<SimClock>,
     days: AtomicI64,
     is_listing: Arc<AtomicBool>,
@@ -38,7 +39,10 @@ pub struct OtherSite {
 impl OtherSite {
     pub async fn add(site: &Site, seed: u64) -> Self {
         let order = Order::Add(format!("far{seed}"));
-        let file: KeyFile = Store(site.clients[0].admin()).order(&order).await.unwrap();
+        let file: KeyFile = StoreClient(site.clients[0].admin())
+            .order(&order)
+            .await
+            .unwrap();
         let http = Http::new(site.cluster.connector(), site.cluster.clock().clone(), None);
         let servers = site.machines.keys().rev().map(|nth| Server(*nth).address());
         let disk = SimDisk::new(seed);
@@ -58,7 +62,7 @@ impl OtherSite {
             buffer_bytes: 1 << 20,
             progress: Arc::new(move |text| flag.store(text.starts_with("listing"), Relaxed)),
         };
-        let store = Store(HttpAdmin::new(http, servers.collect(), file.token));
+        let store = StoreClient(HttpAdmin::new(http, servers.collect(), file.token));
         Self {
             disk,
             context,
@@ -111,7 +115,7 @@ impl OtherSite {
         Repository::open(self.context.clone()).await.unwrap()
     }
 
-    pub async fn points(&self) -> Vec<Name> {
+    pub async fn points(&self) -> Vec<FileName> {
         self.open().await.points.into_keys().collect()
     }
 
@@ -119,8 +123,8 @@ impl OtherSite {
         BTreeMap::from_iter(self.context.target.list(folder).await.unwrap())
     }
 
-    pub async fn check(&self) -> Checked {
-        offsite::check(&mut self.open().await, Depth::Content)
+    pub async fn check(&self) -> CheckReport {
+        offsite::check(&mut self.open().await, CheckDepth::Content)
             .await
             .unwrap()
     }
@@ -129,9 +133,9 @@ impl OtherSite {
     pub async fn restore_to(
         &self,
         machine: &SimDisk,
-        point: Name,
+        point: FileName,
         force: bool,
-    ) -> Result<offsite::Restored> {
+    ) -> Result<offsite::OfflineRestoreReport> {
         let context = Context {
             disk: Arc::new(machine.clone()),
             ..self.context.clone()
@@ -151,7 +155,7 @@ impl OtherSite {
 
     /// Starts new servers from a restore point. With the `seed` of the original store, they get its
     /// cluster secret.
-    pub async fn start_restored(&self, seed: u64, point: Name, disks: &[usize]) -> Site {
+    pub async fn start_restored(&self, seed: u64, point: FileName, disks: &[usize]) -> Site {
         let mut site = Site::start(seed, Shape::of(&[])).await.unwrap();
         self.restore_to(site.files(0), point, false).await.unwrap();
         for (nth, count) in disks.iter().enumerate() {
@@ -162,9 +166,9 @@ impl OtherSite {
         site
     }
 
-    pub async fn restore_data(&self, site: &Site) -> offsite::DataRestored {
+    pub async fn restore_data(&self, site: &Site) -> offsite::DataRestoreReport {
         let last = site.running().pop().unwrap();
-        let store = Store(site.clients[last].admin());
+        let store = StoreClient(site.clients[last].admin());
         offsite::restore_data(&self.open().await, &store)
             .await
             .unwrap()

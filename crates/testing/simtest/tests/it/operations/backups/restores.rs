@@ -8,7 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use anyhow::Result;
 use bytes::Bytes;
 use domain::BucketName;
-use offsite::{Catalog, Context, DataRestored, Deletion, Item, Repository, Selection, Target};
+use offsite::{
+    BackupTarget, Catalog, Context, DataRestoreReport, Deletion, Item, Repository, Selection,
+};
 use simio::sim_disk::SimDisk;
 
 use super::*;
@@ -347,16 +349,16 @@ async fn restore_first(
     site: &Site,
     machine: usize,
     force: bool,
-) -> offsite::Restored {
+) -> offsite::OfflineRestoreReport {
     let first = far.points().await[0];
     far.restore_to(site.files(machine), first, force)
         .await
         .unwrap()
 }
 
-async fn restore_data_from(context: Context, site: &Site) -> Result<DataRestored> {
+async fn restore_data_from(context: Context, site: &Site) -> Result<DataRestoreReport> {
     let repository = Repository::open(context).await?;
-    offsite::restore_data(&repository, &Store(site.clients[0].admin())).await
+    offsite::restore_data(&repository, &StoreClient(site.clients[0].admin())).await
 }
 
 /// Returns a context that calls `event` once, between reading the indexes and reading the chunks.
@@ -374,10 +376,10 @@ fn after_indexes(far: &OtherSite, event: impl Fn() + Send + Sync + 'static) -> C
 }
 
 /// A target that counts the bytes that are read from it.
-struct Counting(Arc<dyn Target>, AtomicU64);
+struct Counting(Arc<dyn BackupTarget>, AtomicU64);
 
 #[async_trait::async_trait]
-impl Target for Counting {
+impl BackupTarget for Counting {
     async fn put(&self, path: &str, bytes: Bytes) -> Result<()> {
         self.0.put(path, bytes).await
     }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use domain::timestamp::rfc3339;
-use offsite::{Calendar, Forgettable, Name, Options, Policy, PrunePlan, Pruned, Reason};
+use offsite::{Calendar, FileName, Options, PointToForget, Policy, PrunePlan, PruneReport, Reason};
 
 use super::*;
 
@@ -174,7 +174,7 @@ fn forget_and_prune_name_the_points_that_hold_forgotten_data() {
             far.check().await;
             let last = far.points().await.pop().unwrap();
             let mut repository = far.open().await;
-            let first = Forgettable::find(&repository, &"p1".parse().unwrap()).unwrap();
+            let first = PointToForget::find(&repository, &"p1".parse().unwrap()).unwrap();
             let held = first.held(&repository).unwrap();
             assert_eq!((held.dependents as u64, held.last), (later, last));
             first.forget(&mut repository).await.unwrap();
@@ -182,7 +182,7 @@ fn forget_and_prune_name_the_points_that_hold_forgotten_data() {
             // Only an immediate pruning reads the metadata of the later points, and only of a few.
             for (is_immediate, is_held) in [(false, true), (true, is_held)] {
                 let plan = PrunePlan::new(far.open().await, Policy::default(), is_immediate);
-                let held = Box::pin(plan).await.unwrap().held_points();
+                let held = Box::pin(plan).await.unwrap().retained_points();
                 let found = held.first().map(|held| (held.point.number, held.last));
                 assert_eq!(found, is_held.then_some((1, last)), "{later} later points");
             }
@@ -434,7 +434,7 @@ async fn replace_object(site: &Site, day: u64) {
 }
 
 /// Returns the pruning of the last day.
-async fn run_days(site: &Site, far: &OtherSite, days: Range<u64>, options: Options) -> Pruned {
+async fn run_days(site: &Site, far: &OtherSite, days: Range<u64>, options: Options) -> PruneReport {
     let mut pruned = None;
     for day in days {
         replace_object(site, day).await;
@@ -455,7 +455,7 @@ async fn dry_run(far: &OtherSite, policy: Policy) -> Vec<u64> {
     kept.map(|decision| decision.point.number).collect()
 }
 
-async fn prune(far: &OtherSite, policy: Policy, is_immediate: bool) -> Pruned {
+async fn prune(far: &OtherSite, policy: Policy, is_immediate: bool) -> PruneReport {
     let plan = Box::pin(PrunePlan::new(far.open().await, policy, is_immediate)).await;
     Box::pin(plan.unwrap().apply()).await.unwrap()
 }
@@ -478,7 +478,7 @@ async fn format_of(far: &OtherSite) -> u64 {
 }
 
 /// Restores a point onto a new server, which must then have the object of this day.
-async fn assert_restores(far: &OtherSite, point: Name, day: u64) {
+async fn assert_restores(far: &OtherSite, point: FileName, day: u64) {
     let site = Box::pin(far.start_restored(1, point, &[1])).await;
     assert!(
         !Box::pin(far.restore_data(&site)).await.has_lost_objects,

@@ -58,11 +58,11 @@ impl RestorePoint {
         let restored = SimDisk::new(0);
         let disk: Arc<dyn Disk> = Arc::new(restored.clone());
         api::disk::replace(&*disk, Path::new("/backup"), &self.metadata).unwrap();
-        let how = consensus::Restore {
+        let how = consensus::RestoreParams {
             from: "/backup".into(),
             force: false,
             now_ms,
-            own: None,
+            own_address: None,
         };
         let settings = consensus::Settings::simulated(META);
         let facts = meta::offsite::RestoreFacts {

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use api::restore::{RestorePlan, RestorePoint};
 use domain::plural::{counted, counted_as};
-use offsite::{DataRestored, Name, OnlineRestored, RestoreOutcome};
+use offsite::{DataRestoreReport, FileName, OnlineRestoreReport, RestoreOutcome};
 
 use crate::backup::place::time;
 use crate::backup::resume::SITES_CHOICE;
@@ -16,12 +16,12 @@ use crate::recovery::REVOKE_AGAIN;
 
 /// Returns the id under which `kvfs backup list` shows a point.
 pub(super) fn id(point: &RestorePoint) -> String {
-    Name::of_path(&point.name).map_or_else(|| point.name.clone(), Name::id)
+    FileName::of_path(&point.name).map_or_else(|| point.name.clone(), FileName::id)
 }
 
 pub(super) fn show_plan(
     out: &mut dyn Write,
-    planned: &OnlineRestored,
+    planned: &OnlineRestoreReport,
     plan: &RestorePlan,
 ) -> io::Result<()> {
     let objects = counted(plan.objects, "object");
@@ -104,7 +104,7 @@ pub(super) fn show_plan(
 /// restore on purpose.
 pub(super) fn show_result(
     out: &mut dyn Write,
-    restored: &OnlineRestored,
+    restored: &OnlineRestoreReport,
     new_rollback: Option<&str>,
 ) -> io::Result<()> {
     let point = describe(&restored.point);
@@ -157,7 +157,7 @@ pub(super) fn show_result(
     Ok(())
 }
 
-fn show_data(out: &mut dyn Write, data: &DataRestored) -> io::Result<()> {
+fn show_data(out: &mut dyn Write, data: &DataRestoreReport) -> io::Result<()> {
     writeln!(out, "filled    {}", amount(data.sent, "chunk", data.bytes))?;
     let title = "down      `kvfs status` says what to do about these disks:";
     list(out, title, &data.disks_down)
@@ -172,7 +172,7 @@ mod tests {
     use super::*;
 
     fn text_of(plan: &RestorePlan) -> String {
-        let planned = OnlineRestored {
+        let planned = OnlineRestoreReport {
             outcome: RestoreOutcome::Refused,
             point: RestorePoint::default(),
             plan: None,

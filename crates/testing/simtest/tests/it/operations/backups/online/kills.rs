@@ -191,7 +191,7 @@ async fn strike(site: &Site, command: &Recover<'_>, random: &mut Random) {
 
 /// Returns whether a run of the command has completed the restore. Panics if its result would keep
 /// an operator from repeating it.
-fn is_complete(ended: Result<OnlineRestored>) -> bool {
+fn is_complete(ended: Result<OnlineRestoreReport>) -> bool {
     let restored = match ended {
         Ok(restored) => restored,
         Err(error) => {

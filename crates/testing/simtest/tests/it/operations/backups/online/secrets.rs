@@ -35,7 +35,10 @@ fn new_servers_keep_a_passphrase_unstretched_and_so_the_backup_key() {
             expect(site, 0, "kvfs cluster resume", 0, "").await;
 
             let order = Order::Add("second".into());
-            let file: KeyFile = Store(site.clients[0].admin()).order(&order).await.unwrap();
+            let file: KeyFile = StoreClient(site.clients[0].admin())
+                .order(&order)
+                .await
+                .unwrap();
             assert_eq!(BackupKey::from_hex(&file.key).unwrap().id(), key);
             store.far.run_once().await.unwrap();
         }))

@@ -1,7 +1,7 @@
 //! Restores a bucket with the plan of `kvfs restore`. Whatever its dry run promises must happen.
 
 use api::changes::RevertRequest;
-use api::restore_plan::{Action as Planned, ChangedKeys, RestorePlan};
+use api::restore_plan::{Action as Planned, BucketRestorePlan, ChangedKeys};
 
 use super::history::Past;
 use super::*;
@@ -96,7 +96,7 @@ impl World {
     }
 
     /// Returns the plan after its dry run.
-    async fn plan(&self, name: Name, past: &Past, is_undo: bool) -> Checked<RestorePlan> {
+    async fn plan(&self, name: Name, past: &Past, is_undo: bool) -> Checked<BucketRestorePlan> {
         let page = self
             .page(name, &format!("&history=true&after={}", past.cursor))
             .await?;
@@ -121,7 +121,7 @@ impl World {
             .await
             .unwrap();
         let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
-        plan.checked(
+        plan.record_dry_run(
             all,
             serde_json::from_slice(&body).map_err(|_| format!("{head}: {body:?}"))?,
         );
@@ -129,7 +129,7 @@ impl World {
     }
 
     /// Returns whether the model allows the two keys of a plan in any order.
-    fn is_possible(&self, name: Name, past: &Past, plan: &RestorePlan) -> bool {
+    fn is_possible(&self, name: Name, past: &Past, plan: &BucketRestorePlan) -> bool {
         let mut keys: Vec<_> = plan
             .keys
             .iter()

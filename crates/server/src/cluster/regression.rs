@@ -1,6 +1,6 @@
-//! Lets a server rejoin the Raft group after a *rollback* has excluded its coordinator. In a
-//! rollback, a member loses log entries that it has acknowledged, for example because it was
-//! restored from an older disk image.
+//! Lets a server rejoin the Raft group after a *regression* has excluded its coordinator. In a
+//! regression, a member loses log entries that it has acknowledged, for example because it was set
+//! back to an older disk image.
 //!
 //! That coordinator must never vote again under its id. So the server moves its metadata aside and
 //! starts again. The leader then replaces the member, as after the loss of a data directory.
@@ -14,25 +14,25 @@ use consensus::Group;
 use super::next_metadata;
 use super::state::State;
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Number of consecutive checks in which the cluster must work before this server rejoins. The
 /// delay lets the leader probe this server's disks, which may prove that the cluster's metadata is
 /// outdated.
-const LOOKS: u32 = 5;
+const REQUIRED_CHECKS: u32 = 5;
 
 /// Waits until this server's member of `group` is excluded and the other servers work without it.
 /// Then restarts the server with empty metadata.
 pub async fn rejoin(state: Arc<State>, group: Group) {
-    let mut looks = 0;
+    let mut passed_checks = 0;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        looks = if group.must_be_replaced() && others_work(&state).await {
-            looks + 1
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        passed_checks = if group.must_be_replaced() && has_healthy_leader(&state).await {
+            passed_checks + 1
         } else {
             0
         };
-        if looks < LOOKS {
+        if passed_checks < REQUIRED_CHECKS {
             continue;
         }
 
@@ -46,7 +46,7 @@ pub async fn rejoin(state: Arc<State>, group: Group) {
 
 /// Returns whether another server leads with up-to-date metadata. Otherwise `kvfs cluster recover`
 /// may still need the metadata of this server.
-async fn others_work(state: &State) -> bool {
+async fn has_healthy_leader(state: &State) -> bool {
     let has_leader = state
         .reports()
         .iter()

@@ -1,5 +1,5 @@
-//! Detects a member that has lost entries it acknowledged, for example because it was restored from
-//! an older disk image.
+//! Detects a *regression*: a member has lost entries that it acknowledged, for example because it
+//! was set back to an older disk image. Messages and the marker file say `rolled back`.
 //!
 //! An entry is committed once a majority has acknowledged it. If a member loses entries or its
 //! vote, two of three members may elect a leader that lacks a committed entry. Also, openraft's
@@ -8,7 +8,7 @@
 //!
 //! So a leader remembers how much each follower has acknowledged in its term. If a follower's log
 //! later ends before that position, the leader tells it so. The follower writes a marker into its
-//! directory, responds to the others with [`PeerResponse::RolledBack`] from then on, and does not
+//! directory, responds to the others with [`PeerResponse::Regressed`] from then on, and does not
 //! stand for election. An operator replaces it by a new member with `kvfs coord members replace`.
 //!
 //! Limit: a leader only knows what was acknowledged to itself. If the leadership changed while the
@@ -41,20 +41,20 @@ pub const LOST_CHANGES: &str = "lost-changes.kvfs";
 /// Name of the marker file.
 const MARKER: &str = "rolled-back";
 
-/// The stored form of [`RollbackCause::OldCopy`] for a member whose log differs.
+/// The stored form of [`RegressionCause::OldCopy`] for a member whose log differs.
 const DIVERGED_REASON: &str = "the log of this coordinator differs from that of the others: it \
     was set back to an old copy. Replace it with `kvfs coord members replace`";
 
-/// Why a member no longer takes part after a rollback.
+/// Why a member no longer takes part after a regression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RollbackCause {
+pub enum RegressionCause {
     /// The member's own directory is an old copy, and has no changes that the others lack.
     OldCopy,
     /// The group has lost changes, which the member saves in [`LOST_CHANGES`].
     LostChanges,
 }
 
-impl RollbackCause {
+impl RegressionCause {
     /// Derives the cause from the sentence in a marker file, or in the response of another member.
     ///
     /// Marker files and responses contain only that sentence, in all releases. So the cause is
@@ -73,8 +73,8 @@ impl RollbackCause {
 pub(crate) struct Followers {
     /// For each member, the leader's vote and the last entry that the member acknowledged.
     acknowledged: Mutex<BTreeMap<u64, (StoredVote, EntryId)>>,
-    /// Members that reported a rollback, and their reasons.
-    rolled_back: Mutex<BTreeMap<u64, String>>,
+    /// Members that reported a regression, and their reasons.
+    regressed: Mutex<BTreeMap<u64, String>>,
     /// Those of them that were set back to a time when they were the only voter.
     only_voters: Mutex<BTreeSet<u64>>,
     /// Members whose history differs from that of the leader with this vote.
@@ -94,8 +94,8 @@ pub(crate) struct Followers {
 
 impl Followers {
     /// Returns the last entry that `node` has acknowledged to the leader whose vote is `ballot`. To
-    /// detect a rollback, call this before the request is sent. Otherwise a delayed response could
-    /// seem to lack entries that were acknowledged in the meantime.
+    /// detect a regression, call this before the request is sent. Otherwise a delayed response
+    /// could seem to lack entries that were acknowledged in the meantime.
     pub(crate) fn acknowledged(&self, node: u64, ballot: StoredVote) -> Option<EntryId> {
         let known = self.acknowledged.lock().get(&node).copied();
         known
@@ -104,10 +104,10 @@ impl Followers {
     }
 
     /// Records the response of `node` to a request with the vote `ballot`.
-    pub(crate) fn note(&self, node: u64, ballot: StoredVote, upto: Option<EntryId>) {
+    pub(crate) fn note_response(&self, node: u64, ballot: StoredVote, upto: Option<EntryId>) {
         *self.responses.lock().entry(node).or_default() += 1;
         let Some(upto) = upto else { return };
-        self.rolled_back.lock().remove(&node);
+        self.regressed.lock().remove(&node);
         let mut acknowledged = self.acknowledged.lock();
         let known = acknowledged.entry(node).or_insert((ballot, upto));
         *known = if known.0 == ballot {
@@ -144,9 +144,9 @@ impl Followers {
         self.commit.load(Ordering::SeqCst)
     }
 
-    /// Records that `node` was rolled back.
-    pub(crate) fn lost(&self, node: u64, why: String) {
-        if self.rolled_back.lock().insert(node, why.clone()).is_none() {
+    /// Records that `node` has regressed.
+    pub(crate) fn note_regression(&self, node: u64, why: String) {
+        if self.regressed.lock().insert(node, why.clone()).is_none() {
             tracing::error!(
                 node,
                 why,
@@ -210,21 +210,21 @@ impl Followers {
         level.unwrap_or(meta::LOWEST_LEVEL)
     }
 
-    /// Returns the reason if `node` was rolled back.
-    pub(crate) fn rolled_back(&self, node: u64) -> Option<String> {
-        self.rolled_back.lock().get(&node).cloned()
+    /// Returns the reason if `node` has regressed.
+    pub(crate) fn regression_reason(&self, node: u64) -> Option<String> {
+        self.regressed.lock().get(&node).cloned()
     }
 }
 
 /// The leader's vote and the range of entries in an append request. They are kept to interpret the
 /// follower's response.
-pub(crate) struct Asked {
+pub(crate) struct SentAppend {
     ballot: StoredVote,
     previous: Option<EntryId>,
     last: Option<EntryId>,
 }
 
-impl Asked {
+impl SentAppend {
     pub(crate) fn of(append: &Append) -> Self {
         Self {
             ballot: append.ballot,
@@ -253,8 +253,8 @@ impl Asked {
     }
 }
 
-/// Records whether this member has withdrawn from the group because of a rollback, and why.
-pub(crate) struct RolledBack {
+/// Records whether this member has withdrawn from the group because of a regression, and why.
+pub(crate) struct RegressionMarker {
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
     dir: PathBuf,
@@ -264,7 +264,7 @@ pub(crate) struct RolledBack {
     why: watch::Sender<Option<String>>,
 }
 
-impl RolledBack {
+impl RegressionMarker {
     /// Reads the marker in `dir`.
     pub(crate) fn read(disk: Arc<dyn Disk>, clock: Arc<dyn Clock>, dir: &Path) -> Self {
         let why = Marker::named(dir, MARKER).read(&*disk);
@@ -278,28 +278,29 @@ impl RolledBack {
         }
     }
 
-    /// Returns the reason if this member was rolled back.
+    /// Returns the reason if this member has regressed.
     pub(crate) fn why(&self) -> Option<String> {
         self.why.get()
     }
 
-    /// Returns the cause if this member was rolled back.
-    pub(crate) fn cause(&self) -> Option<RollbackCause> {
-        self.why().as_deref().map(RollbackCause::parse_stored)
+    /// Returns the cause if this member has regressed.
+    pub(crate) fn cause(&self) -> Option<RegressionCause> {
+        self.why().as_deref().map(RegressionCause::parse_stored)
     }
 
-    /// Handles the leader's message that this member once acknowledged the entry `had`.
-    pub(crate) async fn told(&self, had: EntryId, log: &Log) -> PeerResponse {
+    /// Handles the leader's message that this member once acknowledged the entry
+    /// `acknowledged_entry`.
+    pub(crate) async fn on_notice(&self, acknowledged_entry: EntryId, log: &Log) -> PeerResponse {
         let bounds = log.bounds();
         let last = bounds.last.max(bounds.purged);
-        if last >= Some(had) {
+        if last >= Some(acknowledged_entry) {
             return PeerResponse::Refused(format!(
                 "this coordinator has entry {} of term {}",
-                had.index, had.term
+                acknowledged_entry.index, acknowledged_entry.term
             ));
         }
 
-        let why = old_copy_reason(had.index, last.map_or(0, |last| last.index));
+        let why = old_copy_reason(acknowledged_entry.index, last.map_or(0, |last| last.index));
         self.withdraw(why, |_| Ok(())).await
     }
 
@@ -315,7 +316,7 @@ impl RolledBack {
 
     /// Withdraws this member because its log differs from that of the others, although it has no
     /// changes that they lack.
-    pub(crate) async fn diverged(&self) -> PeerResponse {
+    pub(crate) async fn withdraw_as_diverged(&self) -> PeerResponse {
         self.withdraw(DIVERGED_REASON.into(), |_| Ok(())).await
     }
 
@@ -372,7 +373,7 @@ impl RolledBack {
                 }
             }
         }
-        PeerResponse::RolledBack(self.why().unwrap_or(why))
+        PeerResponse::Regressed(self.why().unwrap_or(why))
     }
 
     /// Returns whether the marker is durable.
@@ -381,7 +382,7 @@ impl RolledBack {
     }
 }
 
-/// Returns the stored form of [`RollbackCause::OldCopy`].
+/// Returns the stored form of [`RegressionCause::OldCopy`].
 fn old_copy_reason(acknowledged: u64, last: u64) -> String {
     format!(
         "this coordinator once had log entry {acknowledged}, and its log ends at {last}: its \
@@ -389,7 +390,7 @@ fn old_copy_reason(acknowledged: u64, last: u64) -> String {
     )
 }
 
-/// Returns the stored form of [`RollbackCause::LostChanges`].
+/// Returns the stored form of [`RegressionCause::LostChanges`].
 fn lost_changes_reason(applied: u64, backup: &Path, is_only_voter: bool) -> String {
     let loss = if is_only_voter {
         format!(
@@ -417,18 +418,18 @@ mod tests {
     fn stored_reasons_keep_their_cause() {
         let backup = Path::new("meta").join(LOST_CHANGES);
         for (reason, cause) in [
-            (old_copy_reason(9, 7), RollbackCause::OldCopy),
-            (DIVERGED_REASON.into(), RollbackCause::OldCopy),
+            (old_copy_reason(9, 7), RegressionCause::OldCopy),
+            (DIVERGED_REASON.into(), RegressionCause::OldCopy),
             (
                 lost_changes_reason(9, &backup, false),
-                RollbackCause::LostChanges,
+                RegressionCause::LostChanges,
             ),
             (
                 lost_changes_reason(9, &backup, true),
-                RollbackCause::LostChanges,
+                RegressionCause::LostChanges,
             ),
         ] {
-            assert_eq!(RollbackCause::parse_stored(&reason), cause, "{reason}");
+            assert_eq!(RegressionCause::parse_stored(&reason), cause, "{reason}");
         }
     }
 }

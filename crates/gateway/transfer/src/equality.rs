@@ -62,11 +62,6 @@ pub fn blocks_client_keys(encryption: &Configuration) -> bool {
     encryption.blocked == Some(Blocked::ClientKeys)
 }
 
-/// Returns whether a rule sends MinIO's events, and treats `*` and `?` in its filter as wildcards.
-pub fn has_minio_form(rule: &notification::Rule) -> bool {
-    rule.arn.starts_with(MINIO_ARN)
-}
-
 /// Returns the normal form of the enabled lifecycle rules, without their ids.
 pub fn rules_in_force(mut rules: Vec<lifecycle::Rule>) -> Vec<lifecycle::Rule> {
     rules.retain(|rule| rule.is_enabled);
@@ -189,7 +184,7 @@ impl NormalForm for Vec<notification::Rule> {
     fn normal_form(mut self) -> Self {
         for rule in &mut self {
             rule.id.clear();
-            rule.arn = if has_minio_form(rule) { MINIO_ARN } else { "" }.into();
+            rule.arn = if rule.is_for_minio() { MINIO_ARN } else { "" }.into();
             sort_as_set(&mut rule.events);
         }
 

@@ -222,7 +222,9 @@ impl Rule {
             })
     }
 
-    fn is_for_minio(&self) -> bool {
+    /// Returns whether the rule sends MinIO's events, and treats `*` and `?` in its filter as
+    /// wildcards.
+    pub fn is_for_minio(&self) -> bool {
         self.arn.starts_with("arn:minio:")
     }
 

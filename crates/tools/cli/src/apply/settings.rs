@@ -9,7 +9,7 @@ use s3::wire::encryption::{Blocked, Configuration};
 use s3::wire::lifecycle::{Expire, Rule};
 use s3::wire::notification;
 use s3::wire::xml::{NAMESPACE, XmlWriter};
-use transfer::equality::{NormalForm, are_equal, blocks_client_keys, has_minio_form, is_versioned};
+use transfer::equality::{NormalForm, are_equal, blocks_client_keys, is_versioned};
 
 use super::file::Bucket;
 use super::values::{Limit, Notify, Site};
@@ -308,7 +308,7 @@ fn switch(is_on: bool) -> [String; 1] {
 /// keeps its form, because the same filter in the file selects other keys.
 fn ignore_minio_form(rule: &mut notification::Rule) {
     let has_wildcard = rule.prefix.contains(['*', '?']) || rule.suffix.contains(['*', '?']);
-    if has_minio_form(rule) && !has_wildcard {
+    if rule.is_for_minio() && !has_wildcard {
         rule.arn.clear();
     }
 }

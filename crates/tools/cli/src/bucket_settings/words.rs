@@ -15,7 +15,6 @@ use s3::access::acl::{Acl, Grantee};
 use s3::access::lock::BucketLock;
 use s3::wire::website::{Redirect, Website};
 use s3::wire::{cors, notification};
-use transfer::equality::has_minio_form;
 
 /// Returns a size with its unit, or in bytes if the unit would round it.
 pub fn exact_size(bytes: u64) -> String {
@@ -116,7 +115,7 @@ pub fn notifications(rules: &[notification::Rule]) -> Vec<String> {
     sorted(rules.iter().map(|rule| {
         let events = sorted(rule.events.iter().cloned()).join(", ");
         let keys = format!("{}*{}", rule.prefix, rule.suffix);
-        let form = if has_minio_form(rule) {
+        let form = if rule.is_for_minio() {
             ", in MinIO's form"
         } else {
             ""

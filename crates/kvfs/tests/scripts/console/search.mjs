@@ -71,7 +71,6 @@ export async function search({ tab, store, step }) {
     ];
     writeFileSync('finder.json', JSON.stringify({ Version: '2012-10-17', Statement }));
     const key = await store.user('finder', '--policy finder.json');
-    await tab.press('Sign out');
     await tab.signIn(key);
     await tab.open('/buckets/found/');
     await find('tag:state=in review');

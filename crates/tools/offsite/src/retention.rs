@@ -204,6 +204,15 @@ pub fn with_dependencies(
     kept
 }
 
+/// Returns whether `--keep` allows a point to expire, whatever the boundary, the calendar and the
+/// bases say. A forgotten point may expire, and so may a point from the future, whose age is
+/// unknown.
+pub fn may_expire(point: &PointFacts, rules: &RetentionRules) -> bool {
+    let age_ms = rules.now_ms.checked_sub(point.time_ms);
+    let is_old = |keep_ms| age_ms.is_none_or(|age_ms| age_ms >= keep_ms);
+    point.state.is_none() || rules.keep_ms.is_some_and(is_old)
+}
+
 /// Returns the points that represent the last `count` periods that have an undamaged point.
 ///
 /// If the first point of a period is damaged, it stays beside the first undamaged point. The
@@ -332,6 +341,22 @@ mod tests {
                 "{case}, by hand"
             );
         }
+    }
+
+    #[test]
+    fn recent_point_may_expire_only_if_it_is_forgotten() {
+        let verdicts = |keep_ms| {
+            let rules = RetentionRules {
+                now_ms: 9 * DAY_MS,
+                keep_ms,
+                calendar: Calendar::default(),
+                is_manual: true,
+            };
+            let points = points("7 8 8x 900");
+            Vec::from_iter(points.iter().map(|point| may_expire(point, &rules)))
+        };
+        assert_eq!(verdicts(Some(2 * DAY_MS)), [true, false, true, true]);
+        assert_eq!(verdicts(None), [false, false, true, false]);
     }
 
     #[test]

@@ -52,7 +52,7 @@ use api::meta_admin::{NodeBackup, NodeBackups};
 use api::retry::Backoff;
 use api::{AdminError, MetaError};
 use bootstrap::durations;
-use domain::backup::{BackupInfo, BackupRow};
+use domain::backup::{BackupInfo, BackupRow, KEPT_BACKUPS};
 use domain::level::SCALE_LEVEL;
 use domain::{ClassId, LogPosition, timestamp};
 use meta::{Command, Reply, Tables, backups, query};
@@ -274,6 +274,19 @@ fn until_due(last: Option<&BackupInfo>, now_ms: u64, every: Duration) -> Duratio
 /// Stores the list of backups on the nodes. Then records in the metadata that the nodes list the
 /// backup `body`.
 async fn publish(core: &Core, body: LogPosition) -> Result<(), MetaError> {
+    // If the tables cannot be read, the next step reports the error.
+    let listed = core.group.stale_read().ok();
+    let listed = listed.and_then(|tables| backups::list(&tables).ok());
+    let ends = listed.into_iter().flatten();
+    let ends = Vec::from_iter(ends.map(|backup| (backup.info.generation, backup.info.index)));
+    if !api::invariant!(
+        keeps_newest(&ends),
+        "the newest metadata backup must not be dropped"
+    ) {
+        let reason = "the list of metadata backups is out of order".into();
+        return Err(MetaError::Failed { reason });
+    }
+
     let nodes = lists::publish(core).await?;
     let confirm = Command::ConfirmBackup { body, nodes };
     match core.propose_in_term(confirm).await?.1 {
@@ -287,6 +300,12 @@ async fn publish(core: &Core, body: LogPosition) -> Result<(), MetaError> {
     tracing::info!(nodes, "the metadata is backed up to the disks");
     *core.backups.node_error.lock() = None;
     Ok(())
+}
+
+/// Returns whether the newest backup survives a confirmation, which drops backups by their position
+/// in the list. `ends` has the generation and the last log index of each listed backup.
+fn keeps_newest(ends: &[(u64, u64)]) -> bool {
+    ends.iter().take(KEPT_BACKUPS).max() == ends.iter().max()
 }
 
 /// Returns the last log index whose garbage can be deleted, at most `old`. Chunks that became
@@ -334,6 +353,15 @@ pub(crate) fn history(core: &Core) -> Result<Option<NodeBackups>, AdminError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn confirmation_must_keep_the_newest_backup() {
+        assert!(keeps_newest(&[]));
+        assert!(keeps_newest(&[(1, 30), (1, 20), (1, 10)]));
+        assert!(keeps_newest(&[(1, 30), (1, 30), (1, 30)]));
+        assert!(!keeps_newest(&[(1, 20), (1, 10), (1, 30)]));
+        assert!(!keeps_newest(&[(1, 30), (1, 20), (2, 10)]));
+    }
 
     #[test]
     fn backups_take_a_tenth_of_the_time() {

@@ -219,24 +219,45 @@ fn ended(done: Result<Result<(), MetaError>, tokio::task::JoinError>) -> Result<
 async fn empty_trash(core: &Core) -> Result<bool, MetaError> {
     let mut bodies: VecDeque<_> = query::trash(&core.read().await?, PASS_BODIES)?.into();
     let is_full = bodies.len() == PASS_BODIES;
+    let mut skipped = 0;
     while !bodies.is_empty() {
         let _step = core.budget.step_unless(|| core.is_short_of_space()).await;
         for _ in 0..STEP_ENTRIES {
-            release_extents(core, &mut bodies).await?;
+            skipped += release_extents(core, &mut bodies).await?;
         }
     }
-    Ok(is_full)
+    // If all bodies were skipped, another pass would only find the same ones.
+    Ok(is_full && skipped < PASS_BODIES)
 }
 
 /// Removes the last extents of as many of the first `bodies` as fit into one log entry. Bodies with
-/// further extents move to the end of the queue.
-async fn release_extents(core: &Core, bodies: &mut VecDeque<TrashedBody>) -> Result<(), MetaError> {
+/// further extents move to the end of the queue. Returns the number of bodies that were skipped
+/// because they are still in use.
+async fn release_extents(
+    core: &Core,
+    bodies: &mut VecDeque<TrashedBody>,
+) -> Result<usize, MetaError> {
     if bodies.is_empty() {
-        return Ok(());
+        return Ok(0);
     }
     // The extents of a body differ in length, so count the references again for each entry.
-    let count = query::trash_within(&core.read().await?, &*bodies, ENTRY_REFERENCES)?;
-    let few: Vec<_> = bodies.drain(..count).collect();
+    let tables = core.read().await?;
+    let count = query::trash_within(&tables, &*bodies, ENTRY_REFERENCES)?;
+    let mut few = Vec::with_capacity(count);
+    for trashed in bodies.drain(..count) {
+        // The command trusts the trash, so compare it with the body's own count of uses.
+        let id = trashed.body;
+        let uses = query::body(&tables, id)?.map_or(0, |body| body.uses);
+        if api::invariant!(uses == 0, "body {id} in the trash must not be in use") {
+            few.push(trashed);
+        }
+    }
+    drop(tables);
+    let skipped = count - few.len();
+    if few.is_empty() {
+        return Ok(skipped);
+    }
+
     let command = |trashed: &TrashedBody| Command::EmptyTrash {
         since: trashed.since,
         body: trashed.body,
@@ -251,5 +272,5 @@ async fn release_extents(core: &Core, bodies: &mut VecDeque<TrashedBody>) -> Res
             _ => core.gc.lock().bodies += 1,
         }
     }
-    Ok(())
+    Ok(skipped)
 }

@@ -53,6 +53,14 @@ pub(crate) async fn reclaim(
         let Some(row) = query::unit(&tables, at)? else {
             continue;
         };
+        // The command recognizes garbage by `zero_at` alone, and would remove all of its files.
+        let (_, unit) = at;
+        if !api::invariant!(
+            row.count == 0 || row.zero_at.is_none(),
+            "{unit} has references, so it must not be marked as garbage"
+        ) {
+            continue;
+        }
         let files = unneeded(at, &row, &layout);
         most_files = files.len().max(most_files);
         for (id, node) in files {
@@ -172,14 +180,27 @@ pub(crate) async fn with_good_replicas(
         .map(|(at, row)| async move {
             let (class, unit) = at;
             let surplus = repair::plan(class, &unit, &row, layout).reclaim;
+            // The verification reads only the files that stay, so it cannot notice that they are
+            // too few.
+            let mut remaining = row.clone();
+            remaining.remove_replicas(&surplus);
+            if !api::invariant!(
+                surplus.is_empty() || repair::is_complete(&remaining, layout),
+                "{unit} must be complete without its surplus files"
+            ) {
+                return None;
+            }
             let stays = |index, node| !surplus.contains(&(index, node));
-            (at, verify(core, &row, layout, stays).await)
+            Some((at, verify(core, &row, layout, stays).await))
         })
         .buffer_unordered(VERIFICATIONS * core.width());
 
     let mut good = Vec::new();
     let mut reports = Vec::new();
-    while let Some((at, verified)) = checked.next().await {
+    while let Some(outcome) = checked.next().await {
+        let Some((at, verified)) = outcome else {
+            continue;
+        };
         let (class, unit) = at;
         let copies = verified.bad;
         if !copies.is_empty() {

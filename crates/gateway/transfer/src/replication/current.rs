@@ -179,10 +179,12 @@ impl CurrentObjectSender {
                     }
                 }
             }
-            debug_assert!(
-                !link.rule.skips_markers || tasks.iter().all(|task| task.original.is_some()),
-                "a rule that skips delete markers deletes no copy"
-            );
+            tasks.retain(|task| {
+                api::invariant!(
+                    !link.rule.skips_markers || task.original.is_some(),
+                    "a rule that skips delete markers deletes no copy"
+                )
+            });
             for (tasks, jobs) in groups(tasks, CONCURRENT_COPIES) {
                 for (key, reason) in self.run_all(tasks, jobs).await? {
                     failed.extend(

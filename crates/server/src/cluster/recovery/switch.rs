@@ -68,9 +68,14 @@ impl Switch {
             replaced: state.network.gossiper.lineage().generation,
             generation: self.stage(state, phases).await?,
         };
-        assert!(
+        let is_later = api::invariant!(
             promise.binds(promise.replaced),
-            "a restore begins a later generation"
+            "a restore must begin a later generation than the one that it replaces"
+        );
+        ensure!(
+            is_later,
+            "the restored metadata has no later generation than the current metadata, so nothing \
+             was changed"
         );
         promise::save_cluster_addresses(state)?;
         phases.reach("stopping the other servers", 0, 0);

@@ -96,6 +96,14 @@ impl Segments {
             );
             return Ok(());
         }
+        // `has_chunks` relies on a counter, and ignores delete records. So look up each record.
+        if !api::invariant!(
+            !self.has_live_record(&victim)?,
+            "segment {segment} must have no live record when it is removed"
+        ) {
+            self.index().map_err(DiskError::Io)?.keep(segment);
+            return Ok(());
+        }
         // Remove the index file first. If it outlived its segment, it would be mistaken for the
         // index of a later segment with the same number.
         remove(&*self.disk, &index_path(&self.dir, segment)).map_err(DiskError::Io)?;
@@ -114,6 +122,17 @@ impl Segments {
             .map_err(DiskError::Io)?
             .forget(segment, &batches);
         Ok(())
+    }
+
+    /// Returns whether a restart would still need a record of `victim`. The index is locked for one
+    /// record at a time, so that reads and writes do not wait.
+    fn has_live_record(&self, victim: &Victim<'_>) -> Result<bool, DiskError> {
+        for (batch, record) in victim.records() {
+            if victim.needs(&*self.index().map_err(DiskError::Io)?, batch, record) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Appends those of `moves` that are still live. They are checked again under the writer's

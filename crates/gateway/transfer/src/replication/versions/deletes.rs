@@ -59,20 +59,16 @@ impl Sender<'_> {
             }
         }
         let items = run_limited(lookups, MAX_ITEMS).await?;
-        let items: Vec<OutgoingItem> = items.into_iter().flatten().collect();
-        debug_assert!(
-            items
-                .iter()
-                .all(|outgoing| !report.failures.contains_key(&outgoing.item.key)),
-            "the target keeps the old versions of a key until it has the new ones"
-        );
-        debug_assert!(
-            self.link.rule.deletes_versions
-                || items
-                    .iter()
-                    .all(|outgoing| !matches!(outgoing.item.action, Action::Delete(_))),
-            "only a rule that passes on deletes of versions destroys one"
-        );
+        let mut items: Vec<OutgoingItem> = items.into_iter().flatten().collect();
+        items.retain(|OutgoingItem { item, .. }| {
+            api::invariant!(
+                !report.failures.contains_key(&item.key),
+                "the target keeps the old versions of a key until it has the new ones"
+            ) && api::invariant!(
+                self.link.rule.deletes_versions || !matches!(item.action, Action::Delete(_)),
+                "only a rule that passes on deletes of versions destroys one"
+            )
+        });
         for (item, reply) in send_batches(self.link, items).await? {
             let was_never_sent =
                 matches!(item.action, Action::UndoExpiry(_)) && reply == Reply::Missing;

@@ -30,6 +30,7 @@ pub mod admission;
 pub mod advice;
 pub mod automatic_recovery;
 pub mod command_key;
+mod compat;
 pub mod conflicts;
 mod connector;
 pub mod credentials;

@@ -8,7 +8,7 @@ use api::servers::{ServerRole, ServerState};
 
 use crate::admission::Description;
 use crate::gossip::{Gossip, Responses};
-use crate::{Report, names};
+use crate::{Report, compat, names};
 
 /// The result of a round, in which a server has contacted each known address once.
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl Roster {
         let peers = others.chain([own]).map(|gossip| {
             let peer = Peer {
                 member: gossip.profile.member,
-                report: with_real_version(gossip.report.clone()),
+                report: compat::with_real_version(gossip.report.clone()),
                 reaches: gossip
                     .others
                     .iter()
@@ -145,21 +145,6 @@ impl Roster {
     }
 }
 
-/// Fills in the version for releases that do not report it correctly. Release 0.3, the first with
-/// servers, sends no report. Release 0.4 calls itself 0.1.0, and is recognised by its level.
-fn with_real_version(report: Option<Report>) -> Report {
-    let version = match report.as_ref().map(|report| report.version.as_deref()) {
-        None => Some("0.3.0 (level 8)"),
-        Some(Some("0.1.0 (level 14)")) => Some("0.4.0 (level 14)"),
-        Some(reported) => reported,
-    };
-    let version = version.map(String::from);
-    Report {
-        version,
-        ..report.unwrap_or_default()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -180,7 +165,7 @@ mod tests {
         ];
         for (report, expected) in cases {
             let peer = Peer {
-                report: with_real_version(report),
+                report: compat::with_real_version(report),
                 ..Peer::default()
             };
             let mut roster = Roster::default();

@@ -2,6 +2,7 @@
 //!
 //! Releases up to 0.7 report some facts only as part of a sentence. Searching a sentence breaks
 //! silently when its wording changes, so it is safe only for wordings that can no longer change.
+//! The functions that name no last release apply to all releases, including the current one.
 //! New code reports a value instead, such as a [`StatusFinding`](crate::finding::StatusFinding).
 
 use serde::{Deserialize, Deserializer};
@@ -16,6 +17,8 @@ pub const PUTS_FAIL: &str = ". Puts fail: ";
 
 /// Returns why uploads fail according to a leader that reports no findings. Returns `None` if they
 /// work, or if the only reason is that no server is ready.
+///
+/// Last needed by release 0.7.
 pub fn upload_problem(status: &ClusterStatus) -> Option<&str> {
     let Some(forecast) = &status.failure_forecast else {
         // Releases up to 0.6 mention uploads only in the headline.
@@ -33,12 +36,16 @@ pub fn upload_problem(status: &ClusterStatus) -> Option<&str> {
 }
 
 /// Returns whether no server is ready for clients, according to a leader that reports no findings.
+///
+/// Last needed by release 0.7.
 pub fn is_without_ready_server(status: &ClusterStatus) -> bool {
     let forecast = status.failure_forecast.as_ref();
     forecast.is_some_and(|now| now.spare_votes.is_some() && now.has_all_data && !now.can_read)
 }
 
 /// Returns the headline of a verdict without its part about uploads.
+///
+/// Last needed by release 0.7.
 pub fn state_of_data(verdict: &DataHealth) -> &str {
     verdict.headline.split(PUTS_FAIL).next().unwrap_or_default()
 }
@@ -83,6 +90,8 @@ pub fn refusal_for_servers(reason: &str) -> String {
 }
 
 /// A step as any release sends it. Releases up to 0.7 send only the text and the command.
+///
+/// Last needed by release 0.7.
 #[derive(Deserialize)]
 struct ReceivedStep {
     text: String,

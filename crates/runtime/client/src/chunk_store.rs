@@ -37,6 +37,7 @@ use domain::{ChunkId, Crc32c, NodeId, Token, codec};
 use serde::de::DeserializeOwned;
 
 use crate::bulk::{BulkClient, Transfer, Transferred};
+use crate::compat;
 use crate::frames::{FrameClient, NoResponse, silent};
 use crate::http::Http;
 use crate::request::{HttpError, HttpRequest, Reply};
@@ -487,8 +488,7 @@ impl ChunkStore for HttpChunkStore {
         if reply.status == StatusCode::PARTIAL_CONTENT {
             return self.decode(&reply);
         }
-        // An older node ignores the parameter `newest`, and returns a plain list.
-        self.decode::<Vec<Held>>(&reply).map(Listing::from)
+        self.decode(&reply).map(compat::listing_of_plain_list)
     }
 
     async fn tally(&self, first: u8) -> Result<Vec<HoldingRow>, ChunkError> {
@@ -601,14 +601,7 @@ fn checksums_around(reply: &Reply, crc: Crc32c, range: &Range<u32>) -> Option<(C
     if let Some((before, after)) = reply.header(HEADER_CRC_AROUND).split_once('-') {
         return Some((before.parse().ok()?, after.parse().ok()?));
     }
-    // A node of an older release verifies the part itself, and sends only the part's checksum. The
-    // caller still combines the checksums before, of and after the part, and expects `crc`. CRCs
-    // are linear, so compute a pair that passes this test exactly if the part has the checksum that
-    // was sent.
-    let part: Crc32c = reply.header(HEADER_CRC).parse().ok()?;
-    let (_, length) = reply.header("content-range").split_once('/')?;
-    let rest = length.parse::<u32>().ok()?.checked_sub(range.end)?;
-    Some((Crc32c(0), part.join(crc, rest)))
+    compat::checksums_around(reply, crc, range)
 }
 
 /// Converts a response to an error. Uses the node's own error if the response contains one.

@@ -8,9 +8,14 @@
 //! Servers up to 0.6 send no [`AdminCode`], so their errors are recognized by their text. The same
 //! applies to a wrong token or signature on servers of release 0.7.
 
+use std::ops::Range;
+
+use api::chunk_store::{Held, Listing};
 use api::reads::{ClusterFacts, Read, ReadResponse};
+use api::routes::HEADER_CRC;
 use api::rpc::{MetaReply, MetaRequest};
 use api::{AdminCode, AdminError, MetaError};
+use domain::Crc32c;
 use domain::feed::Problem;
 use domain::level::LOWEST_LEVEL;
 
@@ -28,6 +33,8 @@ const PHRASES: [(AdminCode, &str); 6] = [
 ];
 
 /// Returns the code that a current server would have sent with this error.
+///
+/// Last needed by release 0.7.
 pub(crate) fn admin_code(error: &AdminError) -> Option<AdminCode> {
     let message = error.to_string();
     let found = PHRASES
@@ -39,12 +46,42 @@ pub(crate) fn admin_code(error: &AdminError) -> Option<AdminCode> {
 /// Returns whether the response to an admin request is an XML error of the S3 API. The gateway is
 /// then too old to accept signed admin requests, or has no admin token and may need no
 /// authentication. In both cases, the caller tries again without its access key.
+///
+/// Last needed by release 0.3, and by gateways without an admin token.
 pub(crate) fn is_refused_by_s3(reply: &Reply) -> bool {
     !reply.status.is_success() && reply.body.trim_ascii_start().starts_with(b"<?xml")
 }
 
+/// Converts the response of a node that ignores the parameter `newest`, and returns a plain list.
+///
+/// Last needed by release 0.4.
+pub(crate) fn listing_of_plain_list(files: Vec<Held>) -> Listing {
+    Listing::from(files)
+}
+
+/// Returns substitutes for the checksums before and after a part of a chunk, if the node has
+/// verified the part itself, and has sent only the part's checksum.
+///
+/// The caller still combines the checksums before, of and after the part, and expects `crc`. CRCs
+/// are linear, so this pair passes that test exactly if the part has the checksum that was sent.
+///
+/// Last needed by the builds before release 0.2.
+pub(crate) fn checksums_around(
+    reply: &Reply,
+    crc: Crc32c,
+    range: &Range<u32>,
+) -> Option<(Crc32c, Crc32c)> {
+    let part: Crc32c = reply.header(HEADER_CRC).parse().ok()?;
+    let (_, length) = reply.header("content-range").split_once('/')?;
+    let rest = length.parse::<u32>().ok()?.checked_sub(range.end)?;
+    Some((Crc32c(0), part.join(crc, rest)))
+}
+
 /// Returns a substitute result for a request that the older coordinator at `address` does not know,
 /// if there is one.
+///
+/// The substitutes for reads are last needed by release 0.2. The error for a change applies to any
+/// older release.
 pub(crate) fn fallback(
     address: &str,
     request: &MetaRequest,

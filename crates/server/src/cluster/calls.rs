@@ -19,6 +19,7 @@ use membership::{LogEnd, names};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::compat;
 use super::state::State;
 
 /// The path of all calls.
@@ -191,7 +192,7 @@ pub async fn flush_backups(state: &State) -> Result<bool> {
 /// Asks the leader once to write the last changes to the disks.
 pub async fn flush_once(state: &State) -> Result<()> {
     let (leader, _) = &find_leader(state).await?;
-    if is_older(state, leader) {
+    if compat::lacks_calls(state, leader) {
         return Ok(());
     }
     send(state, leader, Request::Flush).await
@@ -237,17 +238,6 @@ pub async fn find_leader(state: &State) -> Result<(String, Vec<CoordInfo>)> {
             .into(),
         members,
     ))
-}
-
-/// Returns whether a server runs a release that is too old to accept these calls.
-pub fn is_older(state: &State, server: &str) -> bool {
-    state
-        .network
-        .responses
-        .get()
-        .values()
-        .flatten()
-        .any(|gossip| gossip.profile.name == server && gossip.report.is_none())
 }
 
 /// Waits until too few voters or disks are left for a flush. In that case, the servers that stopped

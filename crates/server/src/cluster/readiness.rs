@@ -13,8 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use api::endpoints::STATUS;
-use api::repair::Reason;
 use api::sync::Mutex;
 use domain::view::{ClusterView, NodeView};
 use membership::disks::readiness::{self, DiskState};
@@ -22,6 +20,7 @@ use membership::names;
 use membership::votes::Votes;
 
 use super::calls::{self, Request};
+use super::compat;
 use super::state::State;
 use crate::config::Flaw;
 
@@ -121,8 +120,8 @@ async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
         bail!(reason);
     }
 
-    let backlog = if calls::is_older(state, leader) {
-        backlog_of_cluster(state).await?
+    let backlog = if compat::lacks_calls(state, leader) {
+        compat::backlog_of_cluster(state).await?
     } else {
         let own = own_nodes(state, &view).map(|node| node.id).collect();
         calls::send(state, leader, Request::Backlog(own)).await?
@@ -133,7 +132,8 @@ async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
 /// Returns the disks of this server that the cluster accepts. Fails if there are none, or if the
 /// cluster relies on a disk that does not work.
 fn accepted_disks(state: &State, view: &ClusterView, is_alone: bool) -> Result<Vec<NodeView>> {
-    // Leaders recognize this advice by its second command. See `compat::waits_for_new_disks`.
+    // Leaders recognize this advice by its second command. See
+    // `api::compat::waits_for_new_disks`.
     let advice = |disk: &str| {
         format!(
             "mount it, accept a new disk with `kvfs disk replace {disk}`, or accept a whole new \
@@ -166,23 +166,6 @@ fn accepted_disks(state: &State, view: &ClusterView, is_alone: bool) -> Result<V
         advice(&format!("{}:PATH", state.name))
     );
     Ok(accepted)
-}
-
-/// Returns the pending repairs if the leader runs an older release, which only reports the repairs
-/// of the whole cluster. Repairs that wait for another server must not keep this server unready.
-async fn backlog_of_cluster(state: &State) -> Result<Option<String>> {
-    let status = state.leader.admin().fetch(&STATUS).await?;
-    let data = &status.data;
-    let is_checking = data
-        .reason_codes
-        .iter()
-        .any(|reason| matches!(reason, Reason::Unplanned | Reason::InventoryUnchecked));
-    let can_repair = status
-        .warnings
-        .iter()
-        .all(|warning| warning.code != api::warning::WarningCode::RepairWaits);
-    let is_repairing = can_repair && data.critical + data.reduced > 0;
-    Ok((is_checking || is_repairing).then(|| data.reasons.join("; ")))
 }
 
 fn is_detached(state: &State, node: &NodeView, view: &ClusterView) -> bool {

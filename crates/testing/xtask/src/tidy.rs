@@ -54,6 +54,7 @@ const RULES: &[Rule] = &[
     purity::check,
     walls::check,
     legacy::check,
+    legacy::check_compat,
     docs::check,
     leftovers::check,
     waits::check,

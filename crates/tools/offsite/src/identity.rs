@@ -6,6 +6,7 @@ use api::offsite::{Expectations, StoreInfo};
 use domain::ChunkId;
 use domain::offsite::TargetRecord;
 
+use crate::compat;
 use crate::context::Context;
 use crate::keys::{self, TargetKey};
 use crate::repository::Repository;
@@ -94,9 +95,8 @@ pub fn ensure_same_store(key: &TargetKey, info: &StoreInfo) -> Result<()> {
 
 /// Returns the id of a target, which each restore point passes on to the next.
 ///
-/// The points of release 0.6 have no target id, so the random part of the oldest point's name
-/// serves as the id. A target that has lost all its points cannot be identified, and is assumed to
-/// be the target that the store has recorded.
+/// A target that has lost all its points cannot be identified, and is assumed to be the target that
+/// the store has recorded.
 pub fn target_id(repository: &Repository, record: Option<TargetRecord>) -> u64 {
     let inherited = repository
         .points
@@ -104,7 +104,7 @@ pub fn target_id(repository: &Repository, record: Option<TargetRecord>) -> u64 {
         .rev()
         .find_map(|point| point.target_id);
     inherited
-        .or_else(|| Some(repository.points.keys().next()?.random as u64))
+        .or_else(|| compat::derived_target_id(&repository.points))
         .or(record.map(|record| record.id))
         .unwrap_or_else(|| repository.context.entropy.u64())
 }

@@ -19,6 +19,7 @@
 //! | `restore`, `data_restore` | bring back the metadata, and then the chunks |
 //! | `online_restore`, `resume` | do both for running servers, and end the pause afterwards |
 //! | `catalog` | lists and reads the objects of a point, without a store |
+//! | `compat` | special cases for the stores and targets of old releases |
 
 mod backup_run;
 mod cache;
@@ -27,6 +28,7 @@ mod catalog;
 mod chain;
 mod check;
 mod compaction;
+mod compat;
 mod context;
 mod data_restore;
 mod expiry;

@@ -9,7 +9,6 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use api::endpoints::{AUDIT_HOLD, HOLD, STATUS};
 use api::meta_admin::InventoryCheckState;
-use api::offsite::Order;
 use api::restore::{RESUME, Resume, Resumed};
 use api::warning::WarningCode;
 use api::{AdminError, AdminErrorKind};
@@ -17,6 +16,7 @@ use bytes::Bytes;
 use domain::feed::sites::{RollbackChoice, RollbackRow};
 use domain::hold::HoldCause;
 
+use crate::compat;
 use crate::source::StoreClient;
 
 /// Number of attempts, and the pause between them. An election aborts the comparison of the disks,
@@ -53,11 +53,7 @@ pub async fn resume(
                 tokio::time::sleep(RETRY_PAUSE).await;
                 count_orphans(store, show_progress).await?;
             }
-            Err(AdminError::NotFound(_)) => bail!(AdminError::Conflict(
-                "`kvfs cluster resume` needs `kvfs server` 0.8 or later; for this store, use `kvfs \
-                 backup resume` and `kvfs meta release-hold`"
-                    .into()
-            )),
+            Err(AdminError::NotFound(_)) => bail!(compat::cannot_resume()),
             Err(error) => return Err(error.into()),
         }
     }
@@ -65,11 +61,7 @@ pub async fn resume(
 
 /// Returns the rollback that waits for the operator's choice, if there is one.
 pub async fn pending_rollback(store: &StoreClient) -> Result<Option<RollbackRow>> {
-    match store.order(&Order::DescribeRollback).await {
-        // Release 0.7 does not know this request, and always catches up with the other sites.
-        Err(AdminError::Invalid(_)) => Ok(None),
-        response => Ok(response?),
-    }
+    Ok(store.describe_rollback().await?)
 }
 
 /// Returns whether a choice would give up a rollback that was kept earlier, and that the other
@@ -81,11 +73,7 @@ pub async fn cancels_kept_rollback(
     if choice != Some(RollbackChoice::CatchUp) {
         return Ok(false);
     }
-    match store.order(&Order::IsSendingRollback).await {
-        // Release 0.7 does not know this request, and cannot keep a rollback.
-        Err(AdminError::Invalid(_)) => Ok(false),
-        response => Ok(response?),
-    }
+    Ok(store.is_sending_rollback().await?)
 }
 
 /// Returns whether a restore from a target has set the hold with this reason.

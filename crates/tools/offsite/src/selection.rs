@@ -6,6 +6,7 @@ use anyhow::{Result, bail};
 use api::AdminError;
 use serde::Serialize;
 
+use crate::compat;
 use crate::format::{CheckRecord, FileName};
 use crate::repository::Repository;
 
@@ -138,8 +139,7 @@ impl Repository {
         };
         let is_doubtful = match &last.doubtful {
             Some(numbers) => numbers.contains(name.number),
-            // Release 0.6 did not record which points the damage affects.
-            None => last.problem.is_some() && Some(name) < last.checked,
+            None => compat::is_doubtful_without_list(last, name),
         };
         if last.checked == Some(name) {
             if last.failure.is_none() {
@@ -154,26 +154,16 @@ impl Repository {
         } else {
             match self.has_passed(name) {
                 Some(true) => State::Checked,
-                // Later releases test a failed point again in each check, and would have listed it
-                // above. A check of release 0.6 has no `doubtful` and does not, so the earlier
-                // failure still applies.
-                Some(false) if last.doubtful.is_none() => State::Failed,
+                Some(false) if compat::skips_failed_points(last) => State::Failed,
                 _ => State::Complete,
             }
         }
     }
 
-    /// Returns the point with the highest number, unless both the store's log and the clock say
-    /// that another point is later. Two processes of release 0.6 could number points out of order.
+    /// Returns the newest point, which normally has the highest number.
     fn newest(&self) -> Option<FileName> {
         let (highest, last) = self.points.last_key_value()?;
-        let later = self.points.iter().filter(|(_, point)| {
-            point.generation == last.generation
-                && point.index > last.index
-                && point.time_ms > last.time_ms
-        });
-        let latest = later.max_by_key(|(_, point)| point.index);
-        Some(latest.map_or(*highest, |(name, _)| *name))
+        Some(compat::misnumbered_later_point(&self.points, last).unwrap_or(*highest))
     }
 }
 

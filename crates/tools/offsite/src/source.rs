@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::AdminError;
 use api::endpoints::requests::Nothing;
 use api::endpoints::{Endpoint, Route};
-use api::offsite::{self, Expectations, ORDER, Order, PULL, Pull};
+use api::offsite::{self, ORDER, Order, PULL, Pull};
 use api::retry::retry;
 use bytes::Bytes;
 use client::HttpAdmin;
@@ -54,20 +54,16 @@ impl StoreClient {
         with_retries(|| self.0.fetch(endpoint)).await
     }
 
-    /// Asks the store what it expects of the backup's key and target. Returns `None` for a store of
-    /// release 0.6, which does not know this request.
-    pub(crate) async fn expectations(&self) -> AdminResult<Option<Expectations>> {
-        match self.pull(&Pull::Expectations).await {
-            Err(AdminError::Invalid(_)) => Ok(None),
-            response => response.map(Some),
-        }
-    }
-
     async fn send<T: DeserializeOwned>(
         &self,
         route: &Route,
         message: Bytes,
     ) -> AdminResult<(T, Bytes)> {
+        offsite::decode(&self.exchange(route, message).await?)
+    }
+
+    /// Sends a message, and returns the response without decoding it.
+    pub(crate) async fn exchange(&self, route: &Route, message: Bytes) -> AdminResult<Bytes> {
         match self.0.forward(route, "", message).await {
             // An unknown backup name has its own error code, so a plain `NotFound` means that the
             // store does not have this endpoint.
@@ -75,7 +71,7 @@ impl StoreClient {
                 let needs = "`kvfs backup` needs the S3 port of `kvfs server` 0.6 or later";
                 Err(AdminError::NotFound(format!("{needs}: {why}")))
             }
-            response => offsite::decode(&response?),
+            response => response,
         }
     }
 }

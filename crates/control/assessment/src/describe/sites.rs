@@ -1,7 +1,7 @@
 //! The sentences of the health summary about replication rules, which copy buckets to other stores
 //! (*sites*).
 
-use std::collections::BTreeSet;
+mod compat;
 
 use api::admin::ClusterStatus;
 use api::history::CursorInfo;
@@ -20,7 +20,7 @@ const SHOWN_SITES: usize = 10;
 pub(super) fn describe(status: &ClusterStatus) -> Vec<String> {
     match &status.replication {
         Some(report) => of_report(report, &status.readers),
-        None => Vec::from_iter(of_readers(&status.readers)),
+        None => Vec::from_iter(compat::describe_readers(&status.readers)),
     }
 }
 
@@ -75,26 +75,6 @@ fn of_site(site: &SiteReport, readers: &[CursorInfo]) -> String {
     });
     text.extend(interrupted.filter(|_| site.failing > 0));
     text
-}
-
-/// Describes replication for a leader before release 0.8, which sends no replication report. It
-/// only lists the readers of the buckets' change feeds, where each rule is one reader. That list
-/// ends after 100 readers, and does not say which rules are paused. So the sentence gives a lower
-/// bound, and does not say whether the rules work.
-fn of_readers(readers: &[CursorInfo]) -> Option<String> {
-    let rules = readers
-        .iter()
-        .filter(|reader| reader.kind == Reader::Replication.name());
-    let buckets: BTreeSet<_> = rules.clone().map(|rule| &rule.bucket).collect();
-    let targets: BTreeSet<_> = rules.map(|rule| rule.name.clone()).collect();
-    (!targets.is_empty()).then(|| {
-        format!(
-            "{}: at least {} replicated; the leader is older than 0.8, so see `kvfs status -v` \
-             for their state",
-            some_of(&Vec::from_iter(targets), "and"),
-            counted_as(buckets.len(), "bucket is", "buckets are")
-        )
-    })
 }
 
 #[cfg(test)]

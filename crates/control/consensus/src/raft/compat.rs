@@ -4,6 +4,8 @@
 //! election is the one that matters. It uses the older form only if the receiver says that it
 //! cannot decode the request. A timeout is no such sign, or one lost message would switch the
 //! checks off.
+//!
+//! Everything here is last needed by release 0.8.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

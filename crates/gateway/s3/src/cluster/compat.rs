@@ -27,6 +27,8 @@ impl Cluster {
     }
 
     /// Returns whether all gateways can read multipart upload ids that contain a secret.
+    ///
+    /// Last needed by release 0.2.
     pub(super) async fn are_gateways_new(&self) -> Result<bool> {
         if !self.are_gateways_new.load(Ordering::Relaxed) {
             let are_new = self.query(Query::cluster()).await?.gateway_level >= ENFORCING_LEVEL;
@@ -38,6 +40,8 @@ impl Cluster {
     /// Returns the guard for a change: the state of the bucket's settings that the commit must
     /// still find. If the metadata's state machine does not know guards yet, the gateway compares
     /// the settings itself, which leaves a short window in which they can still change.
+    ///
+    /// Last needed by release 0.2.
     pub(super) async fn guard(
         &self,
         bucket: &BucketName,
@@ -53,6 +57,8 @@ impl Cluster {
     }
 
     /// Adds the bucket's default retention, if the state machine is too old to add it.
+    ///
+    /// Last needed by release 0.2.
     pub(super) async fn add_default_retention(
         &self,
         bucket: &BucketName,
@@ -67,6 +73,8 @@ impl Cluster {
 
     /// Aborts the uploads of a bucket without objects, and then deletes the bucket, if the state
     /// machine is too old to do both at once. If the delete is refused, the uploads are gone.
+    ///
+    /// Last needed by release 0.2.
     pub(super) async fn delete_after_uploads(
         &self,
         name: &BucketName,

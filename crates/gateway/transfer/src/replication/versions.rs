@@ -19,6 +19,7 @@
 //! delete. The exchange then stops, because deleting a missing version adds no change to the feed.
 
 mod comparison;
+mod compat;
 mod deletes;
 mod full;
 mod remedies;

@@ -1,4 +1,5 @@
-//! Keeps today's code from depending on the modules that only serve old releases.
+//! Keeps today's code from depending on the modules that only serve old releases, and makes
+//! each module `compat` say which release needs it.
 
 use super::Finding;
 use super::tree::Tree;
@@ -37,6 +38,24 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
     findings
 }
 
+/// Finds modules `compat` whose comments do not name the last release that needs them.
+pub fn check_compat(tree: &Tree) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for source in &tree.sources {
+        let names_release = source.lines.iter().any(|line| {
+            let comment = line.comment.to_lowercase();
+            let rest = comment.split_once("last needed by ");
+            rest.is_some_and(|(_, rest)| rest.contains(|c: char| c.is_ascii_digit()))
+        });
+        if source.path.ends_with("/compat.rs") && !names_release {
+            let what = "this module does not say which release needs it".to_string();
+            let remedy = "End each item's comment with a line like `Last needed by release 0.7.`";
+            findings.push(Finding::error(&source.path, 1, what, remedy));
+        }
+    }
+    findings
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -48,5 +67,14 @@ mod tests {
         assert!(passes("crates/kvfs/src/main.rs"));
         assert!(passes("crates/kvfs/src/legacy/processes.rs"));
         assert!(!passes("crates/kvfs/src/settings.rs"));
+    }
+
+    #[test]
+    fn compat_modules_must_name_a_release() {
+        let passes = |path, text| check_compat(&planted(&[], &[(path, text)])).is_empty();
+        let compat = "crates/kvfs/src/compat.rs";
+        assert!(passes(compat, "/// Last needed by release 0.7."));
+        assert!(!passes(compat, "/// Last needed by old releases."));
+        assert!(passes("crates/kvfs/src/settings.rs", "/// Any comment."));
     }
 }

@@ -102,11 +102,7 @@ impl RollbackFlags {
         if self.chosen().is_some() || pending.is_none() {
             return Ok(false);
         }
-        match store.order(&Order::HasOtherSites).await {
-            // Release 0.8 does not know this request.
-            Err(AdminError::Invalid(_)) => Ok(false),
-            response => Ok(response?),
-        }
+        Ok(store.has_other_sites().await?)
     }
 
     /// Fails if some buckets would catch up although the choice is to keep the rollback. With
@@ -115,11 +111,7 @@ impl RollbackFlags {
         if !self.keep_rollback {
             return Ok(());
         }
-        let buckets: Vec<String> = match store.order(&Order::ListReceivingOnly).await {
-            // Release 0.8 does not know this request.
-            Err(AdminError::Invalid(_)) => Vec::new(),
-            response => response?,
-        };
+        let buckets = store.receiving_only_buckets().await?;
         if buckets.is_empty() {
             return Ok(());
         }

@@ -226,7 +226,7 @@ pub(super) async fn blocking_uploads(admin: &HttpAdmin) -> String {
              client: {}. ",
             OneLine(plan.striped_uploads.join(", "))
         ),
-        // An older server cannot list the unfinished uploads.
+        // The list only adds detail to the advice, so any error leads to the general advice.
         Err(_) => "First complete or abort any unfinished uploads. ".into(),
     }
 }

@@ -6,10 +6,10 @@
 
 use anyhow::{Context, Result};
 use clap::Args;
+use client::S3;
 use client::s3::S3Path;
-use client::{NativeError, S3};
 use domain::BucketName;
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, Method};
 use s3::replicas::pairing::{PAIRED_HEADER, PAIRING, SITE_POLICY, site_policy};
 use serde_json::json;
 
@@ -72,13 +72,8 @@ impl ReplicationPermissions {
                 Ok((headers, _)) if headers.contains_key(PAIRED_HEADER) => {
                     changes.push(format!("pair the bucket {bucket} for the user {user}"));
                 }
-                // An earlier release has no pairings, so there the policy alone decides about
-                // access.
-                Ok(_)
-                | Err(NativeError::Refused {
-                    status: StatusCode::NOT_IMPLEMENTED,
-                    ..
-                }) => {}
+                Ok(_) => {}
+                Err(error) if crate::compat::lacks_pairings(&error) => {}
                 Err(error) => return Err(error).context(format!("pair the bucket {bucket}")),
             }
         }

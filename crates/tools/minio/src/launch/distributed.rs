@@ -10,8 +10,8 @@ use anyhow::{Context, Result, ensure};
 use super::Variables;
 use super::arguments::Arguments;
 use super::disks::{Disks, ON_DISK};
-use super::drive_list::DriveList;
-use super::ranges::{Padding, expand};
+use super::drive_list::{DriveList, compat};
+use super::ranges::expand;
 use crate::variables::is_on;
 
 const MODE: &str = "MINIO_DISTRIBUTED_MODE_ENABLED";
@@ -73,13 +73,8 @@ impl Cluster {
             words = urls_of_bitnami(&nodes, &words);
             list.source = NODES;
             list.patterns.clone_from(&words);
-            // The ranges in this variable can name drives too. Release 0.6 padded ranges
-            // differently, and a store that it has created must keep its directories.
-            if let Ok(former) = DriveList::new(NODES, words.clone(), Padding::ToFirst)
-                && former.has_former_store()
-            {
-                words = former.drives;
-            }
+            // The ranges in this variable can name drives too.
+            words = compat::former_drives(NODES, &words).unwrap_or(words);
         }
 
         let own = host_and_port(&address, 9000)?;

@@ -1,9 +1,9 @@
 //! Chooses the list of drives among the command line and the variables that can name them.
 //!
-//! MinIO prefers its variables to its command line. kvfs 0.6 preferred the command line, did not
-//! know `MINIO_ARGS`, and padded ranges in another way. A store must never change its directories
-//! because of an upgrade, so both readings are computed, and an existing store decides between
-//! them.
+//! MinIO prefers its variables to its command line, and so does kvfs. [`compat`] makes the
+//! exception for stores that an old release has created.
+
+pub(super) mod compat;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -25,9 +25,6 @@ const OWN: &str = "KVFS_DISKS";
 #[rustfmt::skip]
 const ORDER: [&str; 7] =
     [OWN, "MINIO_ARGS", "MINIO_VOLUMES", "MINIO_ENDPOINTS", COMMAND, "MINIO_DATA_DIR", IMAGE];
-
-/// The order of the sources in kvfs 0.6.
-const FORMER_ORDER: [&str; 5] = [COMMAND, OWN, "MINIO_VOLUMES", "MINIO_DATA_DIR", IMAGE];
 
 /// An empty file in [`ON_DISK`]. It says that the store was created with [`ORDER`].
 const MARK: &str = "minio-drives";
@@ -71,13 +68,7 @@ impl Sources {
     /// Returns the list that this start uses.
     pub fn choose(&self, warnings: &mut Vec<String>) -> Result<DriveList> {
         let current = self.first_of(&ORDER, Padding::ToLast);
-        if let Ok(former) = self.first_of(&FORMER_ORDER, Padding::ToFirst)
-            && former.any_directory(has_store)
-            && !current.as_ref().is_ok_and(|current| {
-                current.drives == former.drives
-                    || (current.any_directory(has_store) && current.any_directory(is_marked))
-            })
-        {
+        if let Some(former) = compat::former_list(self, current.as_ref().ok()) {
             warnings.push(format!(
                 "this store stays in {}, where it was created, although MinIO would take other \
                  drives from {}. kvfs does not serve the data on those drives. Check that the \
@@ -142,11 +133,6 @@ impl DriveList {
             patterns,
             drives,
         })
-    }
-
-    /// Returns whether kvfs 0.6 has created a store on these drives.
-    pub fn has_former_store(&self) -> bool {
-        self.any_directory(has_store) && !self.any_directory(is_marked)
     }
 
     /// Returns the directories of all servers, without their hosts.

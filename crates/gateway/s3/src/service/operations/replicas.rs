@@ -5,6 +5,7 @@
 //! called *replicas*.
 
 mod checks;
+mod compat;
 mod healing;
 pub(in crate::service) mod pairing;
 mod queries;
@@ -17,7 +18,6 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use bootstrap::audit::NamedKey;
 use bytes::Bytes;
-use domain::change::site::SiteStep;
 use domain::feed::sites::{Inbound, Suspension};
 use domain::record::ObjectName;
 use domain::{ObjectKey, codec};
@@ -39,10 +39,6 @@ use crate::service::{document, set};
 use crate::store::{Body, Bucket, Versioning};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::xml::{NAMESPACE, XmlWriter};
-
-/// The interval at which the store records that a site of release 0.7 still sends to it. `kvfs
-/// status` warns for five minutes after each such record.
-const NOTE_OUTDATED_EVERY_MS: u64 = 120_000;
 
 /// Tells a sender the identity of the bucket, a text that changes when the bucket is created again
 /// or restored. A bucket that has never had versioning reports no identity, and the sender then
@@ -72,7 +68,7 @@ pub(in crate::service) async fn describe_target(call: &RequestContext<'_>) -> Re
         }
         let is_upgraded = call.store().site_id().await?.is_some();
         if is_upgraded && call.header(SITE_HEADER).is_none() {
-            note_outdated_sender(call, &inbound).await?;
+            compat::note_outdated_sender(call, &inbound).await?;
         }
         // The restore point may be older than the sender's rule, or than the record of senders.
         if inbound.suspension == Some(Suspension::Undecided) && call.header(TRIAL_HEADER).is_none()
@@ -223,18 +219,6 @@ async fn note_sender(call: &RequestContext<'_>, bucket: &Bucket) -> Result<()> {
         }
         None => Ok(()),
     }
-}
-
-async fn note_outdated_sender(call: &RequestContext<'_>, inbound: &Inbound) -> Result<()> {
-    let now_ms = call.s3_service.clock.wall_ms();
-    let is_recent = |seen_ms: u64| now_ms.abs_diff(seen_ms) < NOTE_OUTDATED_EVERY_MS;
-    if inbound.outdated_sender_ms.is_some_and(is_recent) {
-        return Ok(());
-    }
-    let step = SiteStep::NoteOutdatedSender;
-    call.store()
-        .change_site(call.bucket_name()?, None, step)
-        .await
 }
 
 /// Returns the object key that stands for all keys of the sender's rule in permission checks: the

@@ -4,15 +4,8 @@
 use http::HeaderMap;
 use s3::replicas::{Action, FULL_HEADER, Item, Reply};
 
+use super::compat;
 use crate::remote::{Space, text};
-
-/// The beginnings of the reasons with which 0.7.0 refuses an item for lack of space. That release
-/// sends no [`FULL_HEADER`].
-const OLD_REASONS: [&str; 3] = [
-    "the cluster is full",
-    "the coordinator's disk is full",
-    "this write would exceed the quota of bucket",
-];
 
 /// Records the refusals for lack of space in `space`, and rewrites their reasons to say which store
 /// is full. `headers` belong to the response that contained `replies`.
@@ -28,7 +21,7 @@ pub(super) fn note_refusals(
         };
         let is_full = match text(headers, FULL_HEADER) {
             Some(list) => list.split(',').any(|entry| entry.parse() == Ok(index)),
-            None => OLD_REASONS.iter().any(|start| reason.starts_with(start)),
+            None => compat::is_lack_of_space(reason),
         };
         if !is_full {
             continue;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use api::AdminError;
 use api::broker::Broker;
 use api::endpoints::{CHECK_TARGET, PUT_TARGET, TARGETS};
@@ -11,6 +11,7 @@ use bootstrap::{sizes, tls};
 use client::HttpAdmin;
 use s3::iam::targets::MAX_CA_BYTES;
 
+use crate::compat;
 use crate::output::terminal::OneLine;
 
 /// Returns the certificates in a PEM file. A private key in the same file stays on this machine.
@@ -47,18 +48,11 @@ pub(crate) async fn check(
     let options = TargetCheckOptions { contact };
     let checked = admin.call(&CHECK_TARGET, &options, &*new).await;
     if checked.is_err() {
-        new.ca.take_if(|ca| ca.is_empty());
+        compat::omit_removal_of_ca(new);
     }
     match checked {
-        Err(AdminError::NotFound(_)) if new.target.kind().is_broker() => {
-            let why = "a broker as a target needs kvfs 0.9 or later: upgrade all servers";
-            bail!(AdminError::Conflict(why.into()))
-        }
-        Err(AdminError::NotFound(_)) if new.ca.is_some() => {
-            let why = "the CA of a target needs kvfs 0.9 or later: upgrade all servers";
-            bail!(AdminError::Conflict(why.into()))
-        }
-        Err(AdminError::NotFound(_) | AdminError::Refused(_)) => Ok(None),
+        Err(AdminError::NotFound(_)) => compat::require_old_features_only(new).map(|()| None),
+        Err(AdminError::Refused(_)) => Ok(None),
         checked => Ok(Some(checked?)),
     }
 }
@@ -71,9 +65,9 @@ pub(super) async fn replace(admin: &HttpAdmin, mut new: NewTarget) -> Result<Vec
     let checked = check(admin, &mut new, true).await?;
     // The list is only for the warnings. If the caller may not read it, the change fails too.
     let before = admin.fetch(&TARGETS).await.unwrap_or_default();
-    // During an upgrade, the next request can reach an older server, which refuses this field.
+    // During an upgrade, the next request can reach an older server.
     if checked.as_ref().is_some_and(|checked| !checked.has_ca) {
-        new.ca.take_if(|ca| ca.is_empty());
+        compat::omit_removal_of_ca(&mut new);
     }
     let targets = admin.send(&PUT_TARGET, &new).await?;
 

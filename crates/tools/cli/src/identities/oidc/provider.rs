@@ -44,13 +44,8 @@ impl Add {
         let stored = gateway.call(&PUT_ISSUER, &Nothing {}, &new).await?;
         let document = document_of(&new.issuer);
         let mut stored = stored.into_iter();
-        // A server of release 0.7 ignores the URL of the discovery document, so its list may have
-        // no match. Use the issuer as it was sent then.
         let after = stored.find(|known| document_of(&known.issuer) == document);
-        let after = after.unwrap_or_else(|| IssuerInfo {
-            issuer: new.issuer.clone(),
-            has_client_secret: None,
-        });
+        let after = after.unwrap_or_else(|| crate::compat::issuer_as_sent(&new));
 
         let (address, url) = (address_in(&self.url), &after.issuer.url);
         changes.push(if is_same_url(address, url) {

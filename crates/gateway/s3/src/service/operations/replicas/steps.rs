@@ -134,31 +134,7 @@ impl Receiver<'_> {
         if self.sender.is_some() {
             return Ok(Reply::Done);
         }
-        // Release 0.7 does not say whether its comparison is a resync that an operator has asked
-        // for. So assume that it is, and accept the removed version again, because a resync is how
-        // an owner recovers from ransomware.
-        self.readmit(number).await.map(|()| Reply::Missing)
-    }
-
-    /// Accepts a removed delete marker again if a sender of release 0.7 offers it. Such a sender's
-    /// resync brings back removed versions, and without their marker a deleted object would
-    /// reappear. The marker stays removed if it would hide the current version, because a client
-    /// here has then undeleted that object.
-    async fn readmit_outdated_marker(&self, marker: Replica) -> Result<()> {
-        if self.sender.is_some()
-            || self.inbound.tombstones.is_none()
-            || self.tombstone(marker.number).await?.is_none()
-        {
-            return Ok(());
-        }
-        let entries = self.call.store().newest_versions(&self.name).await?;
-        let would_hide = entries.first().is_some_and(|newest| {
-            newest.version.is_some() && newest.replica.number < marker.number
-        });
-        if would_hide {
-            return Ok(());
-        }
-        self.readmit(marker.number).await
+        self.readmit_outdated_version(number).await
     }
 
     async fn compare(&self, offer: &Offer) -> Result<Reply> {
@@ -182,7 +158,8 @@ impl Receiver<'_> {
         }
     }
 
-    async fn readmit(&self, number: VersionNumber) -> Result<()> {
+    /// Removes the tombstone of a version, so that the bucket accepts its replica again.
+    pub async fn readmit(&self, number: VersionNumber) -> Result<()> {
         let step = SiteStep::Readmit(self.name.key.clone(), number);
         let store = self.call.store();
         store

@@ -1,0 +1,31 @@
+//! Keeps the directories of a store that an old release has created.
+//!
+//! kvfs 0.6 preferred the command line to the variables, did not know `MINIO_ARGS`, and padded
+//! ranges in another way. A store must never change its directories because of an upgrade, so both
+//! readings are computed, and an existing store decides between them.
+
+use super::{COMMAND, DriveList, IMAGE, OWN, Sources, has_store, is_marked};
+use crate::launch::ranges::Padding;
+
+/// The order of the sources in kvfs 0.6.
+const FORMER_ORDER: [&str; 5] = [COMMAND, OWN, "MINIO_VOLUMES", "MINIO_DATA_DIR", IMAGE];
+
+/// Returns the list of the former reading, if the store is there and not in the `current` list.
+///
+/// Last needed by the stores that release 0.6 has created.
+pub(super) fn former_list(sources: &Sources, current: Option<&DriveList>) -> Option<DriveList> {
+    let former = sources.first_of(&FORMER_ORDER, Padding::ToFirst).ok()?;
+    let is_current = |current: &DriveList| {
+        current.drives == former.drives
+            || (current.any_directory(has_store) && current.any_directory(is_marked))
+    };
+    (former.any_directory(has_store) && !current.is_some_and(is_current)).then_some(former)
+}
+
+/// Expands `patterns` with the former padding, if an old release has created a store there.
+///
+/// Last needed by the stores that release 0.6 has created.
+pub fn former_drives(source: &'static str, patterns: &[String]) -> Option<Vec<String>> {
+    let former = DriveList::new(source, patterns.to_vec(), Padding::ToFirst).ok()?;
+    (former.any_directory(has_store) && !former.any_directory(is_marked)).then_some(former.drives)
+}

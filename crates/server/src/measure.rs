@@ -233,7 +233,7 @@ pub fn all_of_coordinator(
     });
 
     let own = coordinator.clone();
-    let has_backups = !settings.node_backups.is_zero();
+    let has_backups = !settings.node_backups_every.is_zero();
     metrics.table(CLUSTER, move || {
         let own = own.clone();
         let age = backup_age_seconds(own.group(), &*clock).filter(|_| has_backups);
@@ -367,7 +367,7 @@ impl ClusterSample {
 /// Returns the age of the newest metadata backup. Returns `None` if there is no backup yet, or if
 /// its time is ahead of the clock.
 fn backup_age_seconds(group: &Group, clock: &dyn Clock) -> Option<u64> {
-    let newest = meta::backups::newest_state(&group.stale_read().ok()?).ok()??;
+    let newest = meta::backups::newest_restorable(&group.stale_read().ok()?).ok()??;
     Some(clock.wall_ms().checked_sub(newest.written_ms)? / 1000)
 }
 

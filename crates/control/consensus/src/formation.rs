@@ -166,7 +166,7 @@ impl Formation {
 
     fn known(config: &FormationConfig) -> io::Result<Option<Identity>> {
         config.disk.create_dir_all(&config.settings.dir)?;
-        opening::refuse_unfinished(&config.settings.dir, config.disk.as_ref())?;
+        opening::ensure_no_unfinished_restore(&config.settings.dir, config.disk.as_ref())?;
         let known = Identity::read(config.disk.as_ref(), &config.settings.dir)?;
         let mut files = config.disk.list(&config.settings.dir)?.into_iter();
         if known.is_none() && files.any(|name| name == "tables.redb") {

@@ -246,14 +246,14 @@ impl LogReplicas {
             report.state = LogReplicaState::OneDevice;
             return Ok(Some(report));
         }
-        if core.settings.log_replicas != Some(true) || core.settings.node_backups.is_zero() {
+        if core.settings.log_replicas != Some(true) || core.settings.node_backups_every.is_zero() {
             report.state = LogReplicaState::Off;
             return Ok(Some(report));
         }
 
         let tables = core.group.stale_read().map_err(failed)?;
         let is_replicating = matches!(self.replica_set, ReplicaSet::Replicating(_));
-        if let Some(backup) = backups::newest_state(&tables)?
+        if let Some(backup) = backups::newest_restorable(&tables)?
             && backup.generation == self.last_id.generation
             && backup.index + 1 >= core.group.first_entry()
             // A replica is useless without the backup that it continues, so wait until the backup

@@ -208,7 +208,7 @@ impl<'a> Backups<'a> {
             match list {
                 Ok(mut list) => {
                     // After a restore, a node can list a backup twice, with logs of two lengths.
-                    list.sort_by_key(|backup| (backup.info.age(), !backup.newest().index));
+                    list.sort_by_key(|backup| (backup.info.position(), !backup.newest().index));
                     list.dedup_by(|a, b| a.info == b.info);
                     by_node.insert(node.name().to_owned(), list);
                     known.push(node);
@@ -266,7 +266,7 @@ impl<'a> Backups<'a> {
         };
         let ancestors = meta::ancestors(tables)?;
         let is_left_out = |backup: &&BackupRef| {
-            let (generation, index) = backup.newest().age();
+            let (generation, index) = backup.newest().position();
             generation != cluster.generation
                 && ancestors.get(&generation).is_none_or(|last| index > *last)
         };
@@ -325,7 +325,9 @@ impl<'a> Backups<'a> {
 
             let mut skipped = Vec::new();
             for (backup, nodes) in &self.backups {
-                let mut divergence = self.sample_histories(backup.newest().age(), keys).await;
+                let mut divergence = self
+                    .collect_fingerprints(backup.newest().position(), keys)
+                    .await;
                 let read =
                     self.read_with_log(backup, keys, workspace, &mut skipped, &mut divergence);
                 match read.await {
@@ -366,7 +368,7 @@ impl<'a> Backups<'a> {
         let info = &mut loaded.info;
         let divergence = &mut loaded.divergence;
         divergence.compare_terms(info.generation, (loaded.candidate.term()?, info.index));
-        let mut replicas = self.log_replicas.entries(info.age(), keys, divergence);
+        let mut replicas = self.log_replicas.entries(info.position(), keys, divergence);
         let (entries, written_ms) = replicas.take_after(info.index);
         divergence.compare_entries(info.generation, &entries);
         info.index += entries.len() as u64;
@@ -375,10 +377,10 @@ impl<'a> Backups<'a> {
 
         // Judge by the last entry that was reached, and not by which backup was used. An older
         // backup with its log can replace a damaged newer backup without any loss.
-        let end = loaded.info.age();
+        let end = loaded.info.position();
         let unapplied = replicas.describe_unapplied(loaded.info.index);
         loaded.lacks_changes =
-            unapplied.is_some() || self.list().any(|backup| backup.newest().age() > end);
+            unapplied.is_some() || self.list().any(|backup| backup.newest().position() > end);
         loaded.skipped.extend(unapplied);
         let nodes = meta::query::nodes(&loaded.candidate.tables()?)?;
         let recovered = RecoveredMetadata {
@@ -509,7 +511,9 @@ fn merge(lists: &BTreeMap<String, Vec<BackupRef>>) -> Result<Vec<(BackupRef, usi
             add(&mut found, backup.clone(), node)?;
         }
     }
-    found.sort_by_key(|(backup, _)| std::cmp::Reverse((backup.newest().age(), backup.info.index)));
+    found.sort_by_key(|(backup, _)| {
+        std::cmp::Reverse((backup.newest().position(), backup.info.index))
+    });
     Ok(found)
 }
 

@@ -26,15 +26,15 @@ pub async fn last_change(
     last_where(group, range, has_change).await
 }
 
-/// Returns the last change by a user that this server has accepted. If `is_outdated`, the server
+/// Returns the last change by a user that this server has accepted. If `has_regressed`, the server
 /// has found that the disks have seen newer metadata, and has refused all later changes. Those are
 /// in the log too, so the search ends at the entry that marked the metadata as outdated.
 pub(crate) async fn last_accepted_change(
     group: &Group,
-    is_outdated: bool,
+    has_regressed: bool,
 ) -> io::Result<Option<EntryTime>> {
     let mut end = group.status().applied;
-    if is_outdated {
+    if has_regressed {
         let marks_outdated = |batch: &Batch| {
             let mut commands = batch.commands.iter();
             commands.any(|command| matches!(command, Command::MarkOutdated { .. }))

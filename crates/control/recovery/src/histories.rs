@@ -304,7 +304,7 @@ impl Histories<'_> {
             (None, Some(_)) => is_wanted,
             // The disks of an outdated server may lack its last changes.
             (Some(source), Some(survivor)) => {
-                survivor.is_outdated && source.kind == RecoverySource::Backup
+                survivor.has_regressed && source.kind == RecoverySource::Backup
             }
         };
         if needs_own_log {

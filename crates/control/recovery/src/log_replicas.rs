@@ -45,7 +45,7 @@ impl LogReplicas {
     /// Returns the generation whose replicas end with this entry.
     pub fn generation_ending_at(&self, entry: u64) -> Option<u64> {
         let records = self.disks.values().flat_map(|disk| &disk.records);
-        let mut ends = Vec::from_iter(records.map(|record| record.end.age()));
+        let mut ends = Vec::from_iter(records.map(|record| record.end.position()));
         ends.sort_by_key(|end| Reverse(*end));
         ends.dedup_by_key(|(generation, _)| *generation);
         Some(ends.into_iter().find(|(_, index)| *index == entry)?.0)
@@ -64,7 +64,7 @@ impl LogReplicas {
     ) -> ReplicaEntries {
         let mut disks = Vec::from_iter(&self.disks);
         disks.retain(|(name, _)| !divergence.disks.contains(*name));
-        disks.sort_by_key(|(_, disk)| Reverse(disk.end().map(|end| end.age())));
+        disks.sort_by_key(|(_, disk)| Reverse(disk.end().map(|end| end.position())));
 
         let mut all = ReplicaEntries::default();
         for (name, disk) in disks {
@@ -90,7 +90,7 @@ impl LogReplica {
         self.records
             .iter()
             .map(|record| record.end)
-            .max_by_key(LogEntryFingerprint::age)
+            .max_by_key(LogEntryFingerprint::position)
     }
 
     /// Returns its entry at this generation and index, if it has that entry.

@@ -490,7 +490,7 @@ fn server_blockers(
     }
     if let Some(own) = planner
         .survivor
-        .filter(|survivor| is_newest_wanted && !survivor.is_outdated)
+        .filter(|survivor| is_newest_wanted && !survivor.has_regressed)
     {
         let voters: Vec<_> = own
             .group

@@ -28,13 +28,13 @@ pub struct Survivor<'a> {
     /// Its Raft group.
     pub group: &'a Group,
     /// Whether the disks have seen newer metadata than this coordinator has.
-    pub is_outdated: bool,
+    pub has_regressed: bool,
 }
 
 impl Survivor<'_> {
     /// Returns its tables, if a majority confirms them and the disks know no newer ones.
     pub async fn confirmed_tables(self) -> Option<Snapshot> {
-        if self.is_outdated {
+        if self.has_regressed {
             return None;
         }
         tokio::time::timeout(QUORUM_READ_TIMEOUT, self.group.read())
@@ -137,8 +137,11 @@ impl MetadataSource {
         survivor: Option<Survivor<'_>>,
         survey: &Survey,
     ) -> Result<Option<PossibleLoss>> {
-        if let Some(Survivor { group, is_outdated }) = survivor
-            && is_outdated
+        if let Some(Survivor {
+            group,
+            has_regressed,
+        }) = survivor
+            && has_regressed
             && !blocking(|| {
                 group
                     .disk()

@@ -69,8 +69,8 @@ impl LogEntryFingerprint {
         }
     }
 
-    /// Returns the entry's generation and index, which can be compared with `BackupInfo::age`.
-    pub fn age(&self) -> (u64, u64) {
+    /// Returns the entry's generation and index, which can be compared with `BackupInfo::position`.
+    pub fn position(&self) -> (u64, u64) {
         (self.generation, self.index)
     }
 }

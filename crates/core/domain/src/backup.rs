@@ -67,7 +67,7 @@ impl BackupInfo {
 
     /// Returns the sort key of the backup. Newer backups have a higher generation, or the same
     /// generation and a higher log index.
-    pub fn age(&self) -> (u64, u64) {
+    pub fn position(&self) -> (u64, u64) {
         (self.generation, self.index)
     }
 }

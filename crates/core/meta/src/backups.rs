@@ -42,7 +42,7 @@ pub fn newest_confirmed(tables: &dyn Tables) -> Result<Option<BackupRow>, Storag
 
 /// Describes the newest state that can be restored if these tables are lost: the newest confirmed
 /// backup plus the segments of the Raft log that were backed up after it.
-pub fn newest_state(tables: &dyn Tables) -> Result<Option<BackupInfo>, StorageError> {
+pub fn newest_restorable(tables: &dyn Tables) -> Result<Option<BackupInfo>, StorageError> {
     let head = log::head(tables)?;
     Ok(newest_confirmed(tables)?.map(|backup| {
         let segment = head.confirmed.filter(|_| head.continues(&backup.info));

@@ -48,7 +48,7 @@ pub use ::objects::{ContentState, Healing};
 pub use self::attributes::attributes_of;
 use self::buckets::RecentBuckets;
 pub use self::content::{Content, ObjectLookup, Opened, Reader};
-pub use self::destinations::{Contact, FoundObjects, Route, Sample, TargetClient};
+pub use self::destinations::{FoundObjects, Route, Sample, TargetClient, TargetInspection};
 pub use self::expiry::RulesApplied;
 pub use self::notify::Notifier;
 pub use self::replicas::LocalVersion;

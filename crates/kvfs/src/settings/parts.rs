@@ -177,7 +177,7 @@ fn coord_loops(reader: &mut RoleReader) -> coord::Settings {
         sweep_every: reader.duration("SWEEP_INTERVAL"),
         sweep_delay: reader.duration("SWEEP_DELAY"),
         backups,
-        node_backups: reader.duration("NODE_BACKUPS"),
+        node_backups_every: reader.duration("NODE_BACKUPS"),
         has_bucket_metrics: reader.switch("BUCKET_METRICS"),
         ..defaults
     }

@@ -121,7 +121,7 @@ impl Options {
             },
             coord: coord::Settings {
                 copies: 3,
-                node_backups: Duration::from_secs(300),
+                node_backups_every: Duration::from_secs(300),
                 log_replicas: Some(true),
                 ..coord::Settings::default()
             },

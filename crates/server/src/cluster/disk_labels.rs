@@ -47,7 +47,7 @@ pub fn read(files: &DataDir, path: &Path) -> io::Result<Option<DiskLabels>> {
         backup: list
             .into_iter()
             .map(|backup| backup.info)
-            .max_by_key(BackupInfo::age),
+            .max_by_key(BackupInfo::position),
     }))
 }
 

@@ -309,7 +309,7 @@ impl Start<'_> {
             .disk_labels
             .values()
             .filter_map(|labels| labels.backup.as_ref())
-            .max_by_key(|backup| backup.age());
+            .max_by_key(|backup| backup.position());
         let choice = secret_form::without_proof(Unproven {
             evidence: &evidence,
             is_change,

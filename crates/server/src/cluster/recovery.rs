@@ -551,7 +551,7 @@ impl Job {
 fn survivor(state: &State) -> Option<Survivor<'_>> {
     state.leader.own().map(|own| Survivor {
         group: own.group(),
-        is_outdated: own.outdated().is_some(),
+        has_regressed: own.outdated().is_some(),
     })
 }
 
@@ -589,7 +589,7 @@ async fn planner<'a>(
         sealer: state.keys.sealer(),
         replaceable_rows: membership::rows::PREFIX,
         write_quorum: objects.map_or(2, |settings| settings.write_quorum.into()),
-        backup_every: loops.node_backups,
+        backup_every: loops.node_backups_every,
         regression_counter_every: loops.regression_counter_every,
     })
 }

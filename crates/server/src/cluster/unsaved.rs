@@ -56,7 +56,7 @@ async fn mark(state: &State, first: u64, last: u64) -> Result<()> {
         .process
         .coordinator_config()?
         .loops
-        .node_backups
+        .node_backups_every
         .is_zero();
     // Mark nothing if this metadata is older than the disks. Outdated metadata refuses all changes,
     // so the entries in its log were never acknowledged, and losing them does no harm.
@@ -67,7 +67,7 @@ async fn mark(state: &State, first: u64, last: u64) -> Result<()> {
     else {
         return Ok(());
     };
-    let saved = meta::backups::newest_state(&own.group().stale_read()?)?;
+    let saved = meta::backups::newest_restorable(&own.group().stale_read()?)?;
     let first = first.max(saved.map_or(0, |backup| backup.index + 1));
     let Some(change) = recovery::changes::last_change(own.group(), first..=last).await? else {
         return Ok(());

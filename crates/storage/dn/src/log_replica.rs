@@ -181,10 +181,13 @@ impl LogReplica {
     /// keeps the file with its newest entry: if a leader's own log lacks that entry, the leader
     /// knows that it was started from an old copy of its data.
     pub fn cut(&mut self, backups: &[BackupRef], own: Incarnation) -> io::Result<()> {
-        let saved: Vec<_> = backups.iter().map(|backup| backup.newest().age()).collect();
+        let saved: Vec<_> = backups
+            .iter()
+            .map(|backup| backup.newest().position())
+            .collect();
         let is_saved = |end: &LogEntryFingerprint| {
             let same = saved.iter().filter(|age| age.0 == end.generation).max();
-            same.or(saved.iter().min()) >= Some(&end.age())
+            same.or(saved.iter().min()) >= Some(&end.position())
         };
         let holds = |replica_set: &ReplicaSetRecord| replica_set.replica_disks.contains(&own);
         let is_replica_disk = self.replica_set.as_ref().is_some_and(holds);
@@ -252,7 +255,7 @@ impl LogReplica {
 
     fn end(&self) -> Option<LogEntryFingerprint> {
         let ends = self.files.values().filter_map(|file| file.end);
-        ends.max_by_key(LogEntryFingerprint::age)
+        ends.max_by_key(LogEntryFingerprint::position)
     }
 
     /// Reads as much of a file as the device returns. A file that does not exist is empty.

@@ -56,7 +56,7 @@ async fn run(seed: u64) -> Result<Vec<String>, String> {
     let mut options = Options::new(seed);
     options.nodes = NODES;
     options.segments = !seed.is_multiple_of(4);
-    options.coord.node_backups = Duration::from_secs(300);
+    options.coord.node_backups_every = Duration::from_secs(300);
     // Switch scrubbing off, so that only the check that the test starts can find damage. Otherwise
     // a scrub might repair the damage first, and a bug in that check would go unnoticed.
     options.coord.scrub_period = Duration::ZERO;

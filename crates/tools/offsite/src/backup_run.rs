@@ -35,7 +35,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use self::listing::Listing;
-use crate::format::{CheckRecord, FileName, MAX_NAMED_PACKS, Point};
+use crate::format::{CheckRecord, FileName, MAX_PACKS_PER_LIST, Point};
 use crate::packs::{BATCH_LIMITS, PACK_LIMITS, Packs, groups, verified};
 use crate::repository::Repository;
 use crate::schedule;
@@ -209,7 +209,7 @@ impl<'a> BackupRun<'a> {
             packs: written
                 .iter()
                 .map(|pack| pack.name)
-                .take(MAX_NAMED_PACKS)
+                .take(MAX_PACKS_PER_LIST)
                 .collect(),
             last_check_record: repository.next_check_record_number() - 1,
             backup: domain::id::hex(&encode_list(&[backup])),
@@ -257,7 +257,7 @@ impl<'a> BackupRun<'a> {
                 && listing.count < MAX_CHUNKS;
             ensure!(is_valid, "the store has sent an invalid list");
             for chunk in page.items {
-                if !packs.index.is_marked(&chunk.id)? {
+                if !packs.index.is_needed(&chunk.id)? {
                     listing.push(chunk, !packs.has_usable_copy(&chunk.id)?);
                 }
             }
@@ -404,7 +404,7 @@ impl<'a> BackupRun<'a> {
 async fn write_lists(packs: &mut Packs, number: u64, listed: Vec<Chunk>) -> Result<Vec<String>> {
     let mut chunks = Vec::new();
     for chunk in listed {
-        if packs.has_usable_copy(&chunk.id)? && packs.index.mark(&chunk.id)? {
+        if packs.has_usable_copy(&chunk.id)? && packs.index.mark_needed(&chunk.id)? {
             chunks.push(chunk);
         }
     }

@@ -63,7 +63,7 @@ impl Chain {
             let listed = if is_intact {
                 ChunkListState::Intact
             } else {
-                repository.mark(&chain.packs, &[newest]).await?[&newest]
+                repository.mark_needed(&chain.packs, &[newest]).await?[&newest]
             };
             chain.has_found_loss = listed >= ChunkListState::Lost;
             chain.base = is_usable(repository, newest, listed).then_some(newest);

@@ -18,7 +18,7 @@ use domain::plural::counted_as;
 use domain::timestamp::rfc3339;
 use serde::Serialize;
 
-use crate::format::{CheckRecord, FileName, MAX_NAMED_PACKS, PACKS};
+use crate::format::{CheckRecord, FileName, MAX_PACKS_PER_LIST, PACKS};
 use crate::numbers::NumberSet;
 use crate::packs::Packs;
 use crate::repository::{ChunkListState, Repository, forget_advice};
@@ -151,7 +151,7 @@ pub(crate) async fn run_check(
     let damaged = damaged.map(|pack| (pack.name, "damaged"));
     let missing = missing_packs(repository, &packs, &point_findings.suspects);
     let missing = missing.into_iter().map(|name| (name, "missing"));
-    let bad_packs = Vec::from_iter(damaged.chain(missing).take(MAX_NAMED_PACKS));
+    let bad_packs = Vec::from_iter(damaged.chain(missing).take(MAX_PACKS_PER_LIST));
 
     // The status shows only the last problem, so the problems on which the operator must act come
     // last.
@@ -296,7 +296,7 @@ async fn point_findings(
     };
 
     let all = Vec::from_iter(repository.points.keys().copied());
-    let states = repository.mark(packs, &all).await?;
+    let states = repository.mark_needed(packs, &all).await?;
     let failures = repository
         .records
         .values()
@@ -335,7 +335,7 @@ async fn test_with_lists(
     packs: &Packs,
     point: FileName,
 ) -> Result<Option<String>> {
-    let listed = repository.mark(packs, &[point]).await?[&point];
+    let listed = repository.mark_needed(packs, &[point]).await?[&point];
     Ok(match restore_test::test(repository, packs, point).await? {
         TestResult::Failed(why) => Some(why),
         // Incomplete lists are a failure too. Pruning trusts the lists, and would delete the chunks

@@ -3,7 +3,7 @@
 //! A *pack* is a file with many chunks in a backup. Its chunks become garbage when no restore point
 //! needs them, and a *rewrite* copies the remaining ones into a new pack.
 
-use crate::format::{MAX_NAMED_PACKS, PACK_BYTES};
+use crate::format::{MAX_PACKS_PER_LIST, PACK_BYTES};
 
 /// Packs below this size count as small. Each backup run usually adds two of them: its last data
 /// pack, and the pack with its chunk lists.
@@ -65,7 +65,7 @@ pub fn choose(packs: &[PackUsage], is_urgent: bool) -> CompactionPlan {
 
     let mut obsolete = Vec::from_iter((0..packs.len()).filter(|nth| is_obsolete(&packs[*nth])));
     obsolete.sort_by_key(|nth| packs[*nth].needed);
-    obsolete.truncate(MAX_NAMED_PACKS);
+    obsolete.truncate(MAX_PACKS_PER_LIST);
     let (unneeded, rewrites) = obsolete
         .into_iter()
         .partition(|nth| packs[*nth].needed == 0);

@@ -57,7 +57,7 @@ pub const MAX_PACK_BYTES: u64 = 64 << 20;
 pub const MAX_PACK_CHUNKS: usize = 1 << 16;
 
 /// Maximum number of packs that a restore point or a check record names in one field.
-pub const MAX_NAMED_PACKS: usize = 100_000;
+pub const MAX_PACKS_PER_LIST: usize = 100_000;
 
 const ENTRY_BYTES: usize = 36;
 

@@ -67,7 +67,7 @@ pub async fn open_target(
                     .into()
             )
         );
-        key.stored.retain(|id| *id != context.keys[0].id());
+        key.stored_key_ids.retain(|id| *id != context.keys[0].id());
     }
     key.store(context, &context.keys[0]).await?;
 

@@ -175,19 +175,19 @@ impl Index {
 
     /// Marks a chunk as needed, as in mark and sweep. Returns whether the chunk exists and was not
     /// marked before.
-    pub fn mark(&self, id: &ChunkId) -> Result<bool> {
+    pub fn mark_needed(&self, id: &ChunkId) -> Result<bool> {
         Ok(self.copies(id)?.first().is_some_and(|oldest| {
             let (word, bit) = self.mark_of(oldest);
             word.fetch_or(bit, Ordering::Relaxed) & bit == 0
         }))
     }
 
-    pub fn is_marked(&self, id: &ChunkId) -> Result<bool> {
+    pub fn is_needed(&self, id: &ChunkId) -> Result<bool> {
         Ok(self.has_mark(&self.copies(id)?))
     }
 
     /// Calls `visit` with the copies of each marked chunk, oldest first.
-    pub fn for_each_marked(&self, mut visit: impl FnMut(&[Entry])) -> Result<()> {
+    pub fn for_each_needed(&self, mut visit: impl FnMut(&[Entry])) -> Result<()> {
         let mut copies = Vec::<Entry>::new();
         let mut finish = |copies: &mut Vec<Entry>| {
             if self.has_mark(copies) {
@@ -377,13 +377,13 @@ mod tests {
                     expected[&id(nth)]
                 );
                 if nth % 10 == 0 {
-                    assert_eq!(index.mark(&id(nth)).unwrap(), nth < 2500);
+                    assert_eq!(index.mark_needed(&id(nth)).unwrap(), nth < 2500);
                 }
             }
             // 6,000 entries are eleven times the limit of 512, and 368 more.
             let shape = (index.runs.len(), index.recent_count);
             assert_eq!(shape, if has_space { (3, 368) } else { (0, 6000) });
-            assert!(!index.mark(&ChunkId::of(b"absent")).unwrap());
+            assert!(!index.mark_needed(&ChunkId::of(b"absent")).unwrap());
 
             let marked = (0..2500).step_by(10);
             let marked = marked.map(|nth| (id(nth), expected[&id(nth)].clone()));
@@ -391,7 +391,7 @@ mod tests {
             for _ in 0..2 {
                 let mut found = Vec::new();
                 let visit = |copies: &[Entry]| found.push((copies[0].id, locations(copies)));
-                index.for_each_marked(visit).unwrap();
+                index.for_each_needed(visit).unwrap();
                 assert_eq!(found, marked);
                 index.compact();
                 assert_eq!(index.runs.len(), usize::from(has_space));
@@ -411,12 +411,12 @@ mod tests {
                     Vec::from_iter(kept)
                 );
                 assert_eq!(
-                    index.is_marked(&id(nth)).unwrap(),
+                    index.is_needed(&id(nth)).unwrap(),
                     nth % 10 == 0 && nth != 1200
                 );
             }
             index.clear_marks();
-            assert!(!index.is_marked(&id(10)).unwrap());
+            assert!(!index.is_needed(&id(10)).unwrap());
         }
     }
 }

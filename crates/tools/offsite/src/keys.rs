@@ -30,7 +30,7 @@ pub struct TargetKey {
     pub cluster_id: String,
     /// The ids of the backup keys that the command was given, and for which the folder `keys` has
     /// an intact file.
-    pub stored: Vec<String>,
+    pub stored_key_ids: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -52,7 +52,7 @@ impl TargetKey {
         Self {
             key,
             cluster_id,
-            stored: Vec::new(),
+            stored_key_ids: Vec::new(),
         }
     }
 
@@ -69,7 +69,10 @@ impl TargetKey {
             if let Some(file) = files.iter().find(|file| file.0 == path(&backup_key.id()))
                 && let Some(key) = read(context, backup_key, file).await?
             {
-                found.get_or_insert(key).stored.push(backup_key.id());
+                found
+                    .get_or_insert(key)
+                    .stored_key_ids
+                    .push(backup_key.id());
             }
         }
         if found.is_some() {
@@ -103,7 +106,7 @@ impl TargetKey {
 
     /// Stores the target key encrypted with the backup key `backup_key`, unless that copy exists.
     pub async fn store(&mut self, context: &Context, backup_key: &BackupKey) -> Result<()> {
-        if self.stored.contains(&backup_key.id()) {
+        if self.stored_key_ids.contains(&backup_key.id()) {
             return Ok(());
         }
         let salt = format!("{:032x}", context.entropy.u128());
@@ -118,7 +121,7 @@ impl TargetKey {
             sealed,
         })?;
         reserve::put_record(context, &path(&backup_key.id()), file.into()).await?;
-        self.stored.push(backup_key.id());
+        self.stored_key_ids.push(backup_key.id());
         Ok(())
     }
 
@@ -180,7 +183,7 @@ async fn read(
         Some(TargetKey {
             key,
             cluster_id,
-            stored: Vec::new(),
+            stored_key_ids: Vec::new(),
         })
     };
     Ok(open())

@@ -320,7 +320,7 @@ impl Packs {
         // Search before the removal, which also removes the mark of a chunk that has no copy left.
         let mut update = IndexUpdate::NeededChunksIntact;
         if has_fewer_usable {
-            self.index.for_each_marked(|copies| {
+            self.index.for_each_needed(|copies| {
                 if !copies
                     .iter()
                     .any(|copy| self.pack(copy.location).is_usable())
@@ -427,7 +427,7 @@ impl Packs {
 
     fn note_use(&self, id: &ChunkId) -> Result<()> {
         if self.is_marking.load(Ordering::Relaxed) {
-            self.index.mark(id)?;
+            self.index.mark_needed(id)?;
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ use serde::Serialize;
 use crate::compaction::{self, PackCondition, PackUsage};
 use crate::expiry::{Expiry, VIOLATION_MESSAGE};
 use crate::format::{
-    CHECK_RECORDS, CheckRecord, FileName, MAX_NAMED_PACKS, PACK_BYTES, PACKS, POINTS,
+    CHECK_RECORDS, CheckRecord, FileName, MAX_PACKS_PER_LIST, PACK_BYTES, PACKS, POINTS,
     RECORD_OVERHEAD,
 };
 use crate::index::ChunkLocation;
@@ -220,7 +220,7 @@ impl Pruning<'_> {
             uncertainty =
                 Some("the target has no restore point; `kvfs backup run` creates one".into());
         }
-        let states = repository.mark(&self.packs, &points).await?;
+        let states = repository.mark_needed(&self.packs, &points).await?;
         points.retain(|name| !states[name].is_known());
         // The remaining points have lost a list, so their chunks must be read from their metadata.
         // The daily pruning does this only for a few points, because it must end within its day. A
@@ -267,7 +267,7 @@ impl Pruning<'_> {
                 due.insert(nth, BTreeSet::new());
             }
         }
-        packs.index.for_each_marked(|copies| {
+        packs.index.for_each_needed(|copies| {
             for copy in copies {
                 if let Some(replacement_packs) = due.get_mut(&(copy.location.pack as usize)) {
                     replacement_packs.extend(packs.best(copies).map(|best| best.pack as usize));
@@ -332,7 +332,7 @@ impl Pruning<'_> {
                 None => PackCondition::Usable,
             },
         }));
-        self.packs.index.for_each_marked(|copies| {
+        self.packs.index.for_each_needed(|copies| {
             if let Some(location) = self.packs.best(copies) {
                 // Also count the chunk's encryption overhead and its entry in the pack's index.
                 // Otherwise a pack of tiny chunks would look like mostly garbage.
@@ -356,7 +356,7 @@ impl Pruning<'_> {
         let count = count.max(fitting.next().map_or(0, <[usize]>::len));
         let chosen = obsolete[..count].iter();
         let mut to_copy = BTreeMap::from_iter(chosen.map(|nth| (*nth, ChunksToCopy::new())));
-        self.packs.index.for_each_marked(|copies| {
+        self.packs.index.for_each_needed(|copies| {
             if let Some(location) = self.packs.best(copies)
                 && let Some(chunks) = to_copy.get_mut(&(location.pack as usize))
             {
@@ -446,7 +446,7 @@ impl Pruning<'_> {
         if marked_for_deletion.is_empty() && written.is_empty() {
             return Ok(());
         }
-        written.truncate(MAX_NAMED_PACKS);
+        written.truncate(MAX_PACKS_PER_LIST);
         let record = CheckRecord {
             marked_for_deletion,
             written,

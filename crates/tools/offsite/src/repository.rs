@@ -270,7 +270,7 @@ impl Repository {
         let given: BTreeSet<_> = self.context.keys.iter().map(|key| key.id()).collect();
         let bad = given
             .iter()
-            .filter(|id| used.contains(id) && !self.key.stored.contains(id));
+            .filter(|id| used.contains(id) && !self.key.stored_key_ids.contains(id));
         problems.extend(bad.map(|id| format!("{} is missing or damaged", keys::path(id))));
         problems.extend(self.lost_points());
         problems
@@ -384,7 +384,7 @@ impl Repository {
         let newest = self.points.keys().next_back().map(|name| name.path(POINTS));
         for path in self
             .key
-            .stored
+            .stored_key_ids
             .iter()
             .map(|id| keys::path(id))
             .chain(newest)
@@ -532,7 +532,7 @@ impl Repository {
     }
 
     /// Marks as needed exactly those chunks that these points and their bases list.
-    pub(crate) async fn mark(
+    pub(crate) async fn mark_needed(
         &self,
         packs: &Packs,
         names: &[FileName],
@@ -644,7 +644,7 @@ async fn mark_lists(packs: &Packs, point: &Point) -> Result<ChunkListState> {
             continue;
         };
         for id in listed_ids(&list).chain([list_id]) {
-            packs.index.mark(&id)?;
+            packs.index.mark_needed(&id)?;
             if !state.has_losses() && !packs.has_usable_copy(&id)? {
                 let is_readable = packs.has(&id).await?;
                 state = state.and(if is_readable {

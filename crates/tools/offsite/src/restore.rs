@@ -272,7 +272,7 @@ pub(crate) async fn suggest_other_point(
     }
     let all = Vec::from_iter(repository.points.keys().copied());
     // If the lists cannot be read either, the first error is the best explanation.
-    let Ok(states) = repository.mark(packs, &all).await else {
+    let Ok(states) = repository.mark_needed(packs, &all).await else {
         return error;
     };
     let is_intact = |name: &FileName| {
@@ -398,7 +398,7 @@ pub(crate) async fn load(
             for file in row.files.iter().take(row.data()) {
                 if !packs.has(&file.id).await? {
                     lost.insert(*at);
-                } else if !packs.index.is_marked(&file.id)? {
+                } else if !packs.index.is_needed(&file.id)? {
                     unmarked += 1;
                 }
             }

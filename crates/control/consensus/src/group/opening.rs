@@ -55,7 +55,7 @@ impl Group {
 }
 
 /// Fails if there is an unfinished restore in `dir`.
-pub(crate) fn refuse_unfinished(dir: &Path, disk: &dyn Disk) -> io::Result<()> {
+pub(crate) fn ensure_no_unfinished_restore(dir: &Path, disk: &dyn Disk) -> io::Result<()> {
     refuse_unfinished_migration(dir, disk)?;
     if !is_unfinished(dir, disk)? {
         Ok(())
@@ -118,7 +118,7 @@ pub(crate) fn open(
     }
 
     let lock = files.lock(&settings.dir)?;
-    refuse_unfinished(&settings.dir, files.as_ref())?;
+    ensure_no_unfinished_restore(&settings.dir, files.as_ref())?;
     refuse_first_format(&settings.dir, files.as_ref(), failure)?;
     let log = log::open(settings, files).map_err(|error| with_way_back(error, &settings.dir))?;
     let (change_log, cache) = (settings.change_log.as_deref(), settings.table_cache_bytes);

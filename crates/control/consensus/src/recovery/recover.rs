@@ -26,7 +26,7 @@ use api::disk::Disk;
 
 use crate::error::ConsensusError;
 use crate::failure::Failure;
-use crate::group::opening::{open, refuse_unfinished};
+use crate::group::opening::{ensure_no_unfinished_restore, open};
 use crate::identity::Identity;
 use crate::legacy::old_log;
 use crate::log::{self, Log, salvage};
@@ -62,7 +62,7 @@ pub fn recover(
     let backup_path = temporary_backup(dir);
     // Skip writing the temporary backup if an earlier call was interrupted while restoring it. That
     // backup is then complete, and the survivor's files may already have been moved away.
-    if refuse_unfinished(dir, disk.as_ref()).is_ok() {
+    if ensure_no_unfinished_restore(dir, disk.as_ref()).is_ok() {
         let written = back_up_survivor(settings, disk, &failure, &backup_path, now_ms, own_address);
         failure.check_poisoned()?;
         written.map_err(storage_error("reading the survivor in"))?;

@@ -72,7 +72,7 @@ const SEGMENTS_WITHOUT_REST: u32 = 8;
 const MAX_REST: Duration = Duration::from_secs(5);
 
 /// Version of this program, as recorded in backups.
-pub(crate) const PROGRAM: &str = env!("CARGO_PKG_VERSION");
+pub(crate) const PROGRAM_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Number of copies of each backup segment, unless the store's erasure code needs more.
 const COPIES: u8 = 3;
@@ -143,12 +143,12 @@ pub(crate) async fn write(core: &Core, copies: u8) -> Result<LogPosition, MetaEr
         index: header.index(),
         written_ms,
         took_ms: 0,
-        program: format!("{PROGRAM} {}", dependencies.digest),
+        program: format!("{PROGRAM_VERSION} {}", dependencies.digest),
         bytes: 0,
         encrypted: dependencies.key.is_some(),
     };
 
-    *core.backups.begun.lock() = Some(info.index);
+    *core.backups.last_begun_index.lock() = Some(info.index);
     let mut upload = Upload::begin(core, copies).await?;
     let written = upload
         .run(Segments::new(stream), info, dependencies.key, begun)
@@ -248,7 +248,7 @@ impl<'a> Upload<'a> {
         key: Option<BackupKey>,
         mut begun: Duration,
     ) -> Result<LogPosition, MetaError> {
-        let has_index = query::level(&self.core.read().await?)? >= SCALE_LEVEL;
+        let has_chunk_list = query::level(&self.core.read().await?)? >= SCALE_LEVEL;
         let (mut body, mut size, mut stored) = (None, 0, Vec::new());
         let mut index: Option<Vec<u8>> = None;
         for number in 0.. {
@@ -264,7 +264,7 @@ impl<'a> Upload<'a> {
                     let place = BackupSegmentId::new(cluster_id, &info, number, is_last);
                     let written = self.store(segment, key.clone().zip(Some(place))).await?;
                     stored.push(written.chunk);
-                    if is_last && has_index && number > 0 {
+                    if is_last && has_chunk_list && number > 0 {
                         index = Some(codec::encode(&stored));
                     }
                     (written, is_last && index.is_none())

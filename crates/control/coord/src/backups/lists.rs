@@ -98,8 +98,8 @@ pub(crate) fn reference(
     backup: BackupRow,
 ) -> Result<BackupRef, MetaError> {
     let extents = query::body(tables, backup.body)?.map_or(1, |body| body.extents);
-    let has_index = u64::from(extents) > backup.info.bytes.div_ceil(SEGMENT_BYTES as u64);
-    let first = if has_index { extents - 1 } else { 0 };
+    let has_chunk_list = u64::from(extents) > backup.info.bytes.div_ceil(SEGMENT_BYTES as u64);
+    let first = if has_chunk_list { extents - 1 } else { 0 };
     let head = backups::log::head(tables)?;
     Ok(BackupRef {
         cluster_id,

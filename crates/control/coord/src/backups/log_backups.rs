@@ -34,7 +34,7 @@ pub(crate) const EVERY: Duration = Duration::from_secs(10);
 
 /// Sends the log to the nodes until it is dropped, if the settings ask for backups there.
 pub(crate) async fn run(core: Arc<Core>) {
-    if core.settings.node_backups.is_zero() {
+    if core.settings.node_backups_every.is_zero() {
         return;
     }
     let hold = core.group.hold_log();
@@ -65,7 +65,7 @@ pub(super) fn next_entry(core: &Core, tables: &dyn Tables) -> Result<Option<u64>
     let listed = listed.filter(|backup| backup.info.generation == generation);
     let ends = listed.map(|backup| backup.info.index);
     let mut firsts = ends
-        .chain(*core.backups.begun.lock())
+        .chain(*core.backups.last_begun_index.lock())
         .map(|end| end.max(sent) + 1);
     Ok(firsts.find(|first| *first >= core.group.first_entry()))
 }
@@ -79,10 +79,10 @@ async fn round(core: &Core, hold: &LogHold, is_last: bool) -> Result<(), MetaErr
     let _turn = core.backups.writing_log.lock().await;
     let tables = core.read().await?;
     let cluster = query::cluster(&tables)?.filter(|row| row.outdated.is_none());
-    let restorable = backups::newest_state(&tables)?;
+    let restorable = backups::newest_restorable(&tables)?;
     // A small store needs no backups of the log if its full backups are set to be at least as
     // frequent.
-    let is_needless = core.settings.node_backups <= EVERY
+    let is_needless = core.settings.node_backups_every <= EVERY
         && restorable
             .as_ref()
             .is_some_and(|backup| backup.bytes <= SMALL_BYTES);
@@ -97,7 +97,7 @@ async fn round(core: &Core, hold: &LogHold, is_last: bool) -> Result<(), MetaErr
     drop(tables);
 
     let age_ms = |written_ms| core.clock.wall_ms().checked_sub(written_ms);
-    let idle_ms = core.settings.node_backups.as_millis() as u64;
+    let idle_ms = core.settings.node_backups_every.as_millis() as u64;
     let fresh =
         restorable.filter(|backup| age_ms(backup.written_ms).is_some_and(|age| age < idle_ms));
     let is_due = match fresh {

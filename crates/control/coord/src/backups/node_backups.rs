@@ -57,7 +57,7 @@ use domain::level::SCALE_LEVEL;
 use domain::{ClassId, LogPosition, timestamp};
 use meta::{Command, Reply, Tables, backups, query};
 
-use crate::backups::backup_body::{self, PROGRAM, SMALL_BYTES, copies};
+use crate::backups::backup_body::{self, PROGRAM_VERSION, SMALL_BYTES, copies};
 use crate::backups::dependencies::Dependencies;
 use crate::backups::{lists, log_backups};
 use crate::core::Core;
@@ -77,10 +77,10 @@ const RETRY: Duration = Duration::from_secs(10);
 
 /// Writes backups until it is dropped, if the settings ask for them.
 pub(crate) async fn run(core: Arc<Core>) {
-    if core.settings.node_backups.is_zero() {
+    if core.settings.node_backups_every.is_zero() {
         return;
     }
-    *core.backups.begun.lock() = None;
+    *core.backups.last_begun_index.lock() = None;
     let mut backoff = Backoff::new(NOT_READY, RETRY);
     loop {
         let begun = core.clock.monotonic();
@@ -111,7 +111,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 /// Brings the backups on the nodes up to date, so that a restore would lose nothing.
 pub(crate) async fn flush(core: &Core) -> Result<(), MetaError> {
     core.term()?;
-    if core.settings.node_backups.is_zero() {
+    if core.settings.node_backups_every.is_zero() {
         return Ok(());
     }
     // Back up the log first, because a full backup can take longer than a shutdown allows.
@@ -179,7 +179,7 @@ async fn step(core: &Core) -> Result<Duration, MetaError> {
 /// Returns the time after a full backup at which the next one is due.
 fn interval(core: &Core, tables: &dyn Tables, last: &BackupInfo) -> Result<Duration, MetaError> {
     if query::level(tables)? < SCALE_LEVEL {
-        return Ok(core.settings.node_backups);
+        return Ok(core.settings.node_backups_every);
     }
     let is_continued = log_backups::next_entry(core, tables)?.is_some_and(|next| {
         next <= last.index + 1
@@ -192,16 +192,16 @@ fn interval(core: &Core, tables: &dyn Tables, last: &BackupInfo) -> Result<Durat
             })
     });
     let has_long_log = backups::log::bytes_after(tables, last)? >= last.bytes / 2;
-    let distrusts_below = core.backups.restore_test.lock().distrusts_below;
+    let first_trusted_index = core.backups.restore_test.lock().first_trusted_index;
     let is_distrusted = backups::list(tables)?
         .iter()
-        .any(|backup| backup.info.index < distrusts_below);
+        .any(|backup| backup.info.index < first_trusted_index);
     Ok(if !is_continued || is_distrusted {
         Duration::ZERO
     } else if core.backups.is_damaged(tables)? {
-        log_backups::EVERY.min(core.settings.node_backups)
+        log_backups::EVERY.min(core.settings.node_backups_every)
     } else if has_long_log || last.bytes <= SMALL_BYTES {
-        core.settings.node_backups
+        core.settings.node_backups_every
     } else {
         Duration::MAX
     })
@@ -258,7 +258,7 @@ async fn until_outdated(core: &Core) {
 fn until_due(last: Option<&BackupInfo>, now_ms: u64, every: Duration) -> Duration {
     // After an upgrade, write a backup at once, to preserve the metadata as the older release has
     // left it.
-    let Some(last) = last.filter(|last| last.version() == PROGRAM) else {
+    let Some(last) = last.filter(|last| last.version() == PROGRAM_VERSION) else {
         return Duration::ZERO;
     };
     let interval = every.max(Duration::from_millis(last.took_ms) * SHARE);
@@ -308,22 +308,22 @@ fn keeps_newest(ends: &[(u64, u64)]) -> bool {
     ends.iter().take(KEPT_BACKUPS).max() == ends.iter().max()
 }
 
-/// Returns the last log index whose garbage can be deleted, at most `old`. Chunks that became
+/// Returns the last log index whose garbage can be deleted, at most `limit`. Chunks that became
 /// garbage after the newest backup are kept, because a restore would need them.
-pub(crate) fn limit_garbage(core: &Core, old: u64) -> u64 {
-    if core.settings.node_backups.is_zero() {
-        return old;
+pub(crate) fn limit_garbage(core: &Core, limit: u64) -> u64 {
+    if core.settings.node_backups_every.is_zero() {
+        return limit;
     }
     let newest = core.group.stale_read().ok();
-    let newest = newest.and_then(|tables| backups::newest_state(&tables).ok()?);
+    let newest = newest.and_then(|tables| backups::newest_restorable(&tables).ok()?);
     // Without a complete backup, delete nothing, because the first backup may refer to any chunk.
-    newest.map_or(0, |state| old.min(state.index))
+    newest.map_or(0, |state| limit.min(state.index))
 }
 
 /// Returns the backups on the nodes, as far as this coordinator knows. `None` if there are none and
 /// the settings ask for none.
 pub(crate) fn history(core: &Core) -> Result<Option<NodeBackups>, AdminError> {
-    let every = core.settings.node_backups;
+    let every = core.settings.node_backups_every;
     // Read the local tables, so that a coordinator that is cut off from the majority can respond
     // too.
     let tables = core.group.stale_read();
@@ -332,7 +332,7 @@ pub(crate) fn history(core: &Core) -> Result<Option<NodeBackups>, AdminError> {
     if every.is_zero() && list.is_empty() {
         return Ok(None);
     }
-    let restorable = backups::newest_state(&tables).map_err(MetaError::from)?;
+    let restorable = backups::newest_restorable(&tables).map_err(MetaError::from)?;
     let show = |backup: BackupRow| NodeBackup {
         time: timestamp::rfc3339(backup.info.written_ms),
         index: backup.info.index,
@@ -379,11 +379,11 @@ mod tests {
         let table = [
             // case                        last                          now   wait
             ("there is none",              None,                         1000, 0),
-            ("just written",               Some(last(PROGRAM, 1000, 1)), 1001, 299),
-            ("due",                        Some(last(PROGRAM, 1000, 1)), 1300, 0),
-            ("it took a minute",           Some(last(PROGRAM, 1000, 60)), 1300, 300),
+            ("just written",               Some(last(PROGRAM_VERSION, 1000, 1)), 1001, 299),
+            ("due",                        Some(last(PROGRAM_VERSION, 1000, 1)), 1300, 0),
+            ("it took a minute",           Some(last(PROGRAM_VERSION, 1000, 60)), 1300, 300),
             ("by another version",         Some(last("0.0.1", 1000, 1)), 1001, 0),
-            ("the clock was set back",     Some(last(PROGRAM, 1000, 1)), 10,   0),
+            ("the clock was set back",     Some(last(PROGRAM_VERSION, 1000, 1)), 10,   0),
         ];
         for (case, last, now_s, wait_s) in table {
             let wait = until_due(last.as_ref(), now_s * 1000, 300 * second);

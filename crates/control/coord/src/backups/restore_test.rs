@@ -37,7 +37,7 @@ use meta::{Command, backups, query};
 use recovery::losses::locked_secrets;
 use recovery::{Backups, DataNode, Progress, RecoveryError, Workspace};
 
-use super::backup_body::PROGRAM;
+use super::backup_body::PROGRAM_VERSION;
 use super::dependencies::Dependencies;
 use crate::core::restore_job::{TestFailure, TestRequest, TestResult};
 use crate::core::{Core, RestoreTest};
@@ -71,7 +71,7 @@ const LONG: Duration = Duration::from_secs(60);
 
 /// Runs restore tests until the future is dropped, if the settings ask for backups on the nodes.
 pub(crate) async fn run(core: Arc<Core>) {
-    if core.settings.node_backups.is_zero() {
+    if core.settings.node_backups_every.is_zero() {
         return;
     }
     *core.backups.restore_test.lock() = RestoreTest::default();
@@ -174,7 +174,7 @@ fn note_findings(core: &Core, result: &TestResult) {
     let failure = result.failure.as_ref();
     last.problem = failure.map(|failure| failure.problem.clone());
     if let Some(failure) = failure {
-        last.distrusts_below = last.distrusts_below.max(failure.distrusts_below);
+        last.first_trusted_index = last.first_trusted_index.max(failure.first_trusted_index);
     }
     if let Some(left_out) = &result.left_out {
         last.left_out.clone_from(left_out);
@@ -235,7 +235,10 @@ async fn until_due(
         let state = RestoreTestRow {
             worked_ms: 0,
             took_ms: 0,
-            setup: format!("{PROGRAM} {} {}", cluster.generation, dependencies.digest),
+            setup: format!(
+                "{PROGRAM_VERSION} {} {}",
+                cluster.generation, dependencies.digest
+            ),
             keys_revision: cluster.keys_revision,
         };
         let has_failed = core.backups.restore_test.lock().problem.is_some();
@@ -311,9 +314,9 @@ async fn test_restore(
 ) -> Result<(), TestFailure> {
     let tables = core.read().await.map_err(text)?;
     let dependencies = Dependencies::read(core, &tables).map_err(text)?;
-    let promised = backups::newest_state(&tables)
+    let promised = backups::newest_restorable(&tables)
         .map_err(text)?
-        .map(|state| state.age());
+        .map(|state| state.position());
     let sealer = core.settings.sealer.without_old_keys();
     let locked_anyway = locked_secrets(&tables, &core.settings.sealer).map_err(text)?;
     let in_log_replicas = core.log_replicas.synced();
@@ -352,7 +355,7 @@ async fn test_restore(
 
         let mut problems = loaded.skipped;
         let lacks_log_replica = loaded.proof.is_ok() && Some(loaded.info.index) < in_log_replicas;
-        if Some(loaded.info.age()) < promised || lacks_log_replica {
+        if Some(loaded.info.position()) < promised || lacks_log_replica {
             problems.push("the newest changes are missing".into());
         }
         let locked = locked_secrets(&restored, &sealer)?;
@@ -373,7 +376,7 @@ async fn test_restore(
         .is_some_and(|(tested, listed)| listed.iter().all(|backup| backup.body != tested.body));
     Err(TestFailure {
         problem: problems.join("; "),
-        distrusts_below: begun_at,
+        first_trusted_index: begun_at,
         is_overtaken,
     })
 }

@@ -264,10 +264,10 @@ mod tests {
 
     async fn group(disk: &SimDisk) -> Group {
         disk.create_dir_all(Path::new("/kvfs")).unwrap();
-        let seam: Arc<dyn Disk> = Arc::new(disk.clone());
+        let shared_disk: Arc<dyn Disk> = Arc::new(disk.clone());
         let group = Group::open(
             Settings::simulated("/kvfs/group"),
-            seam,
+            shared_disk,
             Arc::new(SimClock::new(1)),
         )
         .await

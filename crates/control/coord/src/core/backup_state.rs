@@ -33,7 +33,7 @@ pub(crate) struct Backups {
     /// The ids of the backups that have lost a chunk.
     pub damaged: Mutex<BTreeSet<domain::LogPosition>>,
     /// The log index of the full backup that this leader has begun last.
-    pub begun: Mutex<Option<u64>>,
+    pub last_begun_index: Mutex<Option<u64>>,
     /// Held while a full backup is written.
     pub writing_full: tokio::sync::Mutex<()>,
     /// Held while recent log entries are backed up to the data nodes.
@@ -74,7 +74,7 @@ impl Default for Backups {
             node_error: Default::default(),
             log_error: Default::default(),
             damaged: Default::default(),
-            begun: Default::default(),
+            last_begun_index: Default::default(),
             writing_full: Default::default(),
             writing_log: Default::default(),
             publishing: Default::default(),
@@ -133,7 +133,7 @@ pub(crate) struct RestoreTest {
     /// Why the last test has failed.
     pub problem: Option<String>,
     /// Full backups before this log index must be replaced, because a restore test has failed.
-    pub distrusts_below: u64,
+    pub first_trusted_index: u64,
     /// Backups with changes that a restore has left out.
     pub left_out: Vec<BackupRef>,
 }

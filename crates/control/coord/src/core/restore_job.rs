@@ -54,7 +54,7 @@ pub(crate) struct TestResult {
 pub(crate) struct TestFailure {
     pub problem: String,
     /// The log index before which the full backups are suspect, or 0 if none was read.
-    pub distrusts_below: u64,
+    pub first_trusted_index: u64,
     /// Whether newer backups have replaced the tested one, whose chunks may then have been deleted.
     pub is_overtaken: bool,
 }
@@ -63,7 +63,7 @@ impl From<String> for TestFailure {
     fn from(problem: String) -> Self {
         Self {
             problem,
-            distrusts_below: 0,
+            first_trusted_index: 0,
             is_overtaken: false,
         }
     }

@@ -70,7 +70,7 @@ pub struct Settings {
     pub backups: Option<BackupSchedule>,
     /// Minimum interval between two full backups of the metadata to the data nodes. 0 switches off
     /// all backups to the data nodes.
-    pub node_backups: Duration,
+    pub node_backups_every: Duration,
     /// Whether a sole voter also writes its newest log entries to data disks (ADR 174). `None` if
     /// this kind of process does not support such log replicas.
     pub log_replicas: Option<bool>,
@@ -116,7 +116,7 @@ impl Default for Settings {
             sweep_delay: Duration::from_secs(3600),
             reserve_bytes: 128 << 20,
             backups: None,
-            node_backups: Duration::ZERO,
+            node_backups_every: Duration::ZERO,
             log_replicas: None,
             backup_key: None,
             has_bucket_metrics: false,

@@ -120,7 +120,7 @@ pub(crate) async fn all(core: &Arc<Core>) -> Result<(), MetaError> {
         }
     }
     let mut until = END_OF_LOG;
-    if !core.settings.node_backups.is_zero() {
+    if !core.settings.node_backups_every.is_zero() {
         // Back up the log first. If an object was rewritten with another redundancy, a restore
         // needs its old copies until the backup contains that rewrite.
         while empty_trash(core).await? {}

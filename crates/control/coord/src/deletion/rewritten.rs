@@ -28,7 +28,7 @@ impl UnsavedRewrites {
     pub async fn limit(&mut self, core: &Core) -> Result<u64, MetaError> {
         let tables = core.read().await?;
         let last = tables.index();
-        let Some(backup) = backups::newest_state(&tables)? else {
+        let Some(backup) = backups::newest_restorable(&tables)? else {
             return Ok(last + 1);
         };
         self.next = self.next.max(backup.index + 1);

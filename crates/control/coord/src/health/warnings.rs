@@ -132,7 +132,7 @@ pub(crate) fn coordinators_may_fail(core: &Core) -> u32 {
 /// Returns the time since the newest backup, to the nodes or to a file. `None` if there is none, or
 /// if its time is ahead of the clock.
 pub(crate) fn backup_age(core: &Core, tables: &dyn Tables) -> Result<Option<Duration>, MetaError> {
-    let on_nodes = backups::newest_state(tables)?.map(|state| state.written_ms);
+    let on_nodes = backups::newest_restorable(tables)?.map(|state| state.written_ms);
     let newest = on_nodes.max(core.backups.runs.lock().last_good_ms);
     let age_ms = newest.and_then(|newest| core.clock.wall_ms().checked_sub(newest));
     Ok(age_ms.map(Duration::from_millis))
@@ -234,7 +234,7 @@ fn of_backups(
             "a part of the internal copy of the metadata is lost, and kvfs is writing a new copy";
         return Ok(Some(text.into()));
     }
-    let every = core.settings.node_backups;
+    let every = core.settings.node_backups_every;
     let limit = (every * OVERDUE_INTERVALS).max(MIN_OVERDUE);
     let leads_for = core
         .clock
@@ -272,7 +272,7 @@ fn of_restores(
 ) -> Result<Vec<Warning>, MetaError> {
     let mut warnings = Vec::new();
     let dependencies = Dependencies::read(core, tables)?;
-    if !core.settings.node_backups.is_zero() && dependencies.have_changed(tables)? {
+    if !core.settings.node_backups_every.is_zero() && dependencies.have_changed(tables)? {
         let text = "the internal copy of the metadata is from before a change of a secret or key, \
             and is being \
             replaced: keep the old secret until this warning is gone";

@@ -158,7 +158,7 @@ pub(super) async fn serve(core: &Core, token_hash: &str, request: Pull) -> Outco
 
 /// Returns the key of the metadata backups, or the reason why no restore point can be made.
 pub(super) fn backup_key(core: &Core, tables: &dyn Tables) -> Outcome<BackupKey> {
-    if core.settings.node_backups.is_zero() {
+    if core.settings.node_backups_every.is_zero() {
         let why = "KVFS_NODE_BACKUPS is 0s, so the store has no backups of its metadata to send; \
             remove that setting, and restart the servers";
         return Err(AdminError::Conflict(why.into()));

@@ -29,7 +29,7 @@ fn key() -> BackupKey {
 /// Collects garbage at once, and writes backups at this interval.
 fn eager(every: Duration) -> impl FnOnce(Settings) -> Settings {
     move |settings| Settings {
-        node_backups: every,
+        node_backups_every: every,
         backup_key: Some(key()),
         gc_every: Duration::from_millis(100),
         gc_delay: Duration::ZERO,

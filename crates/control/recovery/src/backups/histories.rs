@@ -18,7 +18,7 @@ impl Backups<'_> {
     /// entry of its log replica, and the replica's entry at `backup_end`. `backup_end` is the
     /// generation and index at which the chosen backup ends, and from which the log replicas will
     /// be applied.
-    pub(crate) async fn sample_histories(
+    pub(crate) async fn collect_fingerprints(
         &self,
         backup_end: (u64, u64),
         keys: &[BackupKey],
@@ -45,7 +45,7 @@ impl Backups<'_> {
             if !self.log_replicas.disks.contains_key(name) {
                 continue;
             }
-            let Some(backup) = list.iter().max_by_key(|backup| backup.newest().age()) else {
+            let Some(backup) = list.iter().max_by_key(|backup| backup.newest().position()) else {
                 continue;
             };
             let Some(segment) = backup.log.first() else {
@@ -72,11 +72,11 @@ impl Backups<'_> {
     /// Returns the index of the newest entry that any of these disks has.
     pub(crate) fn last_entry_on(&self, disks: &BTreeSet<String>) -> Option<u64> {
         let lists = disks.iter().filter_map(|name| self.lists.get(name));
-        let of_backups = lists.flatten().map(|backup| backup.newest().age());
+        let of_backups = lists.flatten().map(|backup| backup.newest().position());
         let replicas = disks
             .iter()
             .filter_map(|name| self.log_replicas.disks.get(name)?.end());
-        let (_, index) = of_backups.chain(replicas.map(|end| end.age())).max()?;
+        let (_, index) = of_backups.chain(replicas.map(|end| end.position())).max()?;
         Some(index)
     }
 

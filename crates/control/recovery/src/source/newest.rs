@@ -56,7 +56,7 @@ impl SourceReader<'_> {
         let mut source = match survivor.filter(|survivor| !survivor.group.must_be_replaced()) {
             // This metadata is outdated only relative to the history whose loss the operator has
             // accepted, so it can be used.
-            Some(survivor) if survivor.is_outdated => self.read_survivor(survivor).await?,
+            Some(survivor) if survivor.has_regressed => self.read_survivor(survivor).await?,
             survivor => self.newest_of_all(survivor).await?,
         };
         source.other_history = Some(given_up);
@@ -102,9 +102,9 @@ impl SourceReader<'_> {
             .backups
             .list()
             .next()
-            .map(|backup| backup.newest().age());
+            .map(|backup| backup.newest().position());
         let mut problem = None;
-        if survivor.is_outdated || newest > Some((generation, group.status().applied)) {
+        if survivor.has_regressed || newest > Some((generation, group.status().applied)) {
             match self.read_disks_and_compare(survivor).await {
                 Ok((source, true)) => return Ok(source),
                 Ok((source, false)) => problem = source.read_failure,
@@ -113,7 +113,8 @@ impl SourceReader<'_> {
         }
 
         let mut source = self.read_survivor(survivor).await?;
-        let is_behind = survivor.is_outdated || newest > Some((generation, source.tables.index()));
+        let is_behind =
+            survivor.has_regressed || newest > Some((generation, source.tables.index()));
         if is_behind && problem.is_some() {
             source.read_failure = problem;
             source.proof = Some(Err(PossibleLoss::Gap));
@@ -126,9 +127,12 @@ impl SourceReader<'_> {
         &mut self,
         survivor: Survivor<'_>,
     ) -> Result<(MetadataSource, bool)> {
-        let Survivor { group, is_outdated } = survivor;
+        let Survivor {
+            group,
+            has_regressed,
+        } = survivor;
         let generation = group.key().generation;
-        let change = changes::last_accepted_change(group, is_outdated).await?;
+        let change = changes::last_accepted_change(group, has_regressed).await?;
         if let Some(EntryTime { index, .. }) = change {
             let entries = group.entries(index..=index).await?;
             self.backups.survivor_change = entries
@@ -137,7 +141,7 @@ impl SourceReader<'_> {
         }
 
         let mut loaded = self.load().await?;
-        if is_outdated {
+        if has_regressed {
             let ahead = self.disks_ahead_of(group).await?;
             if !loaded.divergence.disks.is_disjoint(&ahead) {
                 // The longest backup was written by the old data directory itself, and contradicts
@@ -165,9 +169,9 @@ impl SourceReader<'_> {
         // log entries, so the entries at that index cannot always be compared. But a backup that
         // ends before that index, or was written before the change, cannot contain it.
         let own_change = change.filter(|change| {
-            let is_later = (generation, change.index) > loaded.info.age()
+            let is_later = (generation, change.index) > loaded.info.position()
                 || change.wall_ms > loaded.info.written_ms;
-            loaded.divergence.includes_survivor || (is_outdated && is_later)
+            loaded.divergence.includes_survivor || (has_regressed && is_later)
         });
         let (term, index) = group.end_of_log();
         let end = (
@@ -183,23 +187,26 @@ impl SourceReader<'_> {
                 is_given_up: false,
             });
         }
-        Ok((source, is_outdated || end > (generation, term, index)))
+        Ok((source, has_regressed || end > (generation, term, index)))
     }
 
     /// Copies the metadata of the recovering server, and continues it with the log replicas.
     async fn read_survivor(
         &self,
-        Survivor { group, is_outdated }: Survivor<'_>,
+        Survivor {
+            group,
+            has_regressed,
+        }: Survivor<'_>,
     ) -> Result<MetadataSource> {
         let keys = &self.survey.keys;
         let log_replicas = &self.backups.log_replicas;
         let generation = group.key().generation;
         let applied = (generation, group.status().applied);
-        let mut divergence = self.backups.sample_histories(applied, keys).await;
+        let mut divergence = self.backups.collect_fingerprints(applied, keys).await;
         divergence.compare_log(group).await;
         // An old copy of a data directory has diverged from the log replicas, so their entries must
         // not be applied to it.
-        let mut replicas = if is_outdated {
+        let mut replicas = if has_regressed {
             ReplicaEntries::default()
         } else {
             log_replicas.entries(applied, keys, &mut divergence)
@@ -211,7 +218,7 @@ impl SourceReader<'_> {
         let nodes = meta::query::nodes(&tables)?;
         let recovered = RecoveredMetadata {
             end: (generation, tables.index()),
-            has_gap: is_outdated || read_failure.is_some(),
+            has_gap: has_regressed || read_failure.is_some(),
             nodes: &nodes,
         };
         Ok(MetadataSource {
@@ -231,7 +238,7 @@ impl SourceReader<'_> {
         let applied = (group.key().generation, group.status().applied);
         let mut divergence = self
             .backups
-            .sample_histories(applied, &self.survey.keys)
+            .collect_fingerprints(applied, &self.survey.keys)
             .await;
         divergence.compare_log(group).await;
         divergence.mark_diverged_after(applied);

@@ -44,7 +44,7 @@ const MAX_NAMED: usize = 5;
 
 /// The result of checking a target before a rule for it is stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Contact {
+pub struct TargetInspection {
     /// The objects that the target has.
     pub objects: FoundObjects,
     /// Whether the target has said that the rule's access key may not delete versions.
@@ -61,7 +61,7 @@ pub enum FoundObjects {
     OwnVersions,
     /// The target is not empty, and can receive only the current object of each key, not its
     /// versions.
-    Current,
+    ListedObjects,
 }
 
 /// The part of a gateway that can send requests to other sites.
@@ -76,12 +76,12 @@ pub trait TargetClient: Send + Sync {
 
     /// Looks at the bucket to which a rule would copy the keys of `source` that begin with
     /// `prefix`. It changes nothing. The error says why such a rule could not work now.
-    fn contact<'a>(
+    fn inspect<'a>(
         &'a self,
         site: &'a Site,
         source: &'a BucketName,
         prefix: &'a str,
-    ) -> BoxFuture<'a, std::result::Result<Contact, String>>;
+    ) -> BoxFuture<'a, std::result::Result<TargetInspection, String>>;
 
     /// Checks that the target accepts changes, and is still the bucket to which the progress in
     /// `state` refers. It changes nothing. The error says why the target may lack what was sent.
@@ -147,19 +147,19 @@ impl Cluster {
         tested.unwrap_or_else(|_| Err(late(TEST_WITHIN))).err()
     }
 
-    /// Calls [`TargetClient::contact`] with a timeout. A gateway without a client cannot send
+    /// Calls [`TargetClient::inspect`] with a timeout. A gateway without a client cannot send
     /// requests to other sites, and finds nothing wrong.
     pub async fn contact_target(
         &self,
         site: &Site,
         source: &BucketName,
         prefix: &str,
-    ) -> std::result::Result<Contact, String> {
+    ) -> std::result::Result<TargetInspection, String> {
         let client = self.target_client.lock().as_ref().and_then(Weak::upgrade);
         let Some(client) = client else {
-            return Ok(Contact::default());
+            return Ok(TargetInspection::default());
         };
-        let contact = tokio::time::timeout(CONTACT_WITHIN, client.contact(site, source, prefix));
+        let contact = tokio::time::timeout(CONTACT_WITHIN, client.inspect(site, source, prefix));
         contact.await.map_err(|_| late(CONTACT_WITHIN))?
     }
 

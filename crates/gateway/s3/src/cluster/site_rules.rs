@@ -104,7 +104,7 @@ impl Cluster {
     }
 
     /// Changes what a bucket remembers about a target, and returns the result.
-    pub async fn edit_link(
+    pub async fn edit_pairing_state(
         &self,
         name: &BucketName,
         target: &str,

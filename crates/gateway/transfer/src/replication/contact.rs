@@ -12,7 +12,7 @@ use domain::feed::replication::{Depth, Peer, RuleState, RuleStep};
 use domain::feed::sites::Suspension;
 use futures_util::future::BoxFuture;
 use http::Method;
-use s3::cluster::{Contact, FoundObjects, TargetClient};
+use s3::cluster::{FoundObjects, TargetClient, TargetInspection};
 use s3::iam::targets::Site;
 use s3::replicas::pairing::{COPY_OF, NewCopy, PAIRING, PairingReply, PairingRequest};
 use s3::replicas::{TARGET_DOCUMENT, describe_suspension};
@@ -35,7 +35,9 @@ pub(super) async fn pair(link: &RuleLink, site: &Site, state: Option<&RuleState>
     let (store, target) = (&link.store, link.rule.target.as_str());
     // An empty edit creates the bucket's pairing secret for this target if the secret is missing.
     // That is the case if the target's URL still named a single bucket when the rule was added.
-    let source = store.edit_link(&link.bucket, target, |_| {}).await?;
+    let source = store
+        .edit_pairing_state(&link.bucket, target, |_| {})
+        .await?;
     if link.source_bucket_id != Some(store.source_id(&source)) {
         return Err(TransferError::Changed);
     }
@@ -66,7 +68,7 @@ pub(super) async fn pair(link: &RuleLink, site: &Site, state: Option<&RuleState>
         }
         PairingReply::Conflict { reason } => {
             store
-                .edit_link(&link.bucket, target, |pairing_state| {
+                .edit_pairing_state(&link.bucket, target, |pairing_state| {
                     pairing_state.had_conflict = true
                 })
                 .await?;
@@ -119,12 +121,12 @@ impl TargetClient for Replicator {
         Box::pin(self.test_target(new, ca))
     }
 
-    fn contact<'a>(
+    fn inspect<'a>(
         &'a self,
         site: &'a Site,
         source: &'a BucketName,
         prefix: &'a str,
-    ) -> BoxFuture<'a, std::result::Result<Contact, String>> {
+    ) -> BoxFuture<'a, std::result::Result<TargetInspection, String>> {
         Box::pin(async move {
             let contact = self.inspect_target(site, source, prefix).await;
             contact.map_err(|error| error.to_string())
@@ -203,7 +205,7 @@ impl Replicator {
         site: &Site,
         source: &BucketName,
         prefix: &str,
-    ) -> Result<Contact> {
+    ) -> Result<TargetInspection> {
         let store = self.store.upgrade().ok_or_else(stopping_error)?;
         // A dry run can ask about a source bucket that does not exist yet.
         let settings = store.bucket_if_any(source).await?.unwrap_or_default();
@@ -221,7 +223,7 @@ impl Replicator {
             // The target has responded, but the source bucket of this dry run does not exist yet,
             // so there is nothing to compare.
             Err(TransferError::Invalid(_)) if settings.changed_at.is_none() => {
-                return Ok(Contact::default());
+                return Ok(TargetInspection::default());
             }
             found => found?.is_some(),
         };
@@ -241,11 +243,11 @@ impl Replicator {
         let objects = if has(TARGET_DOCUMENT, "HasOwnObjects") {
             FoundObjects::OwnVersions
         } else if has("ListBucketResult", "Contents") {
-            FoundObjects::Current
+            FoundObjects::ListedObjects
         } else {
             FoundObjects::Nothing
         };
-        Ok(Contact {
+        Ok(TargetInspection {
             objects,
             refuses_deletes: has(TARGET_DOCUMENT, "RefusesDeletes"),
         })
@@ -256,7 +258,7 @@ fn stopping_error() -> TransferError {
     TransferError::Invalid("this server is stopping".into())
 }
 
-async fn inspect_site(link: &RuleLink, source: &Bucket, site: &Site) -> Result<Contact> {
+async fn inspect_site(link: &RuleLink, source: &Bucket, site: &Site) -> Result<TargetInspection> {
     let request = PairingRequest {
         proofs: source.sites.proofs(&link.rule.target, &site.key_id),
         create: None,
@@ -266,14 +268,14 @@ async fn inspect_site(link: &RuleLink, source: &Bucket, site: &Site) -> Result<C
         PairingReply::Paired {
             has_own_objects: true,
             refuses_deletes,
-        } => Ok(Contact {
+        } => Ok(TargetInspection {
             objects: FoundObjects::OwnVersions,
             refuses_deletes,
         }),
         PairingReply::Paired {
             refuses_deletes, ..
         }
-        | PairingReply::Missing { refuses_deletes } => Ok(Contact {
+        | PairingReply::Missing { refuses_deletes } => Ok(TargetInspection {
             objects: FoundObjects::Nothing,
             refuses_deletes,
         }),

@@ -131,7 +131,9 @@ fn body_falls_back_in_its_middle_and_a_read_outlasts_the_copies() {
             record().is_none_or(|config| config.count == 0)
         })
         .await;
-        let backup = backups::newest_state(&tables(&cluster)).unwrap().unwrap();
+        let backup = backups::newest_restorable(&tables(&cluster))
+            .unwrap()
+            .unwrap();
         assert!(backup.index >= converted.index());
         until("the copies are deleted", async || record().is_none()).await;
         pass(SECOND).await;

@@ -14,7 +14,7 @@ fn regression_counters_pause_until_the_next_change() {
     on_one_thread(async {
         let mut options = with_calls();
         options.coord.idle_regression_counter_every = 3600 * SECOND;
-        options.coord.node_backups = Duration::ZERO;
+        options.coord.node_backups_every = Duration::ZERO;
         let every = options.coord.regression_counter_every;
         let cluster = start(options).await;
         let leader = ProcessId::Coordinator(until_led(&cluster).await);

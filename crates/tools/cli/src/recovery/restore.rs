@@ -142,12 +142,12 @@ impl MetaRestore {
         let header = &result.restored.summary.header;
         let is_later = |backup: &&BackupRef| {
             backup.cluster_id == header.cluster_id
-                && backup.newest().age() > (header.generation, header.index())
+                && backup.newest().position() > (header.generation, header.index())
         };
         let all = found.iter().flat_map(Backups::list);
         let mut later: Vec<_> = all.filter(is_later).cloned().collect();
-        later.sort_by_key(|backup| std::cmp::Reverse(backup.newest().age()));
-        later.dedup_by_key(|backup| backup.newest().age());
+        later.sort_by_key(|backup| std::cmp::Reverse(backup.newest().position()));
+        later.dedup_by_key(|backup| backup.newest().position());
         later
     }
 
@@ -271,14 +271,14 @@ impl MetaRestore {
             backups.choose(entry)?;
         }
         let found = node_backups::read(&backups, &keys, &self.data_dir).await?;
-        let (generation, index) = found.info.age();
+        let (generation, index) = found.info.position();
         // Do not offer a later backup that is known to be unreadable. Without `--entry`, all later
         // backups were tried and have failed. With it, only the chosen one was tried.
         let is_untried = |end| end > index && self.entry.is_some_and(|entry| entry != end);
         others.retain(|backup| {
             backup.info.generation != generation || is_untried(backup.newest().index)
         });
-        others.dedup_by_key(|backup| backup.newest().age());
+        others.dedup_by_key(|backup| backup.newest().position());
         Ok((found, others))
     }
 

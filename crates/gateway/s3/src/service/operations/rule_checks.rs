@@ -11,7 +11,7 @@ use domain::BucketName;
 use futures_util::future::join_all;
 
 use super::changes::invalid;
-use crate::cluster::{Cluster, Contact, FoundObjects, Sample};
+use crate::cluster::{Cluster, FoundObjects, Sample, TargetInspection};
 use crate::iam::Directory;
 use crate::iam::targets::{Site, SiteAddress};
 use crate::store::Bucket;
@@ -266,7 +266,7 @@ pub(super) fn of_lifecycle(bucket: &Bucket, rules: &[lifecycle::Rule]) -> Vec<Ru
 }
 
 /// Returns the warning for a rule whose deletes of versions the target would refuse.
-pub(super) fn about_deletes(rule: &Rule, contact: Contact) -> Option<RuleWarning> {
+pub(super) fn about_deletes(rule: &Rule, contact: TargetInspection) -> Option<RuleWarning> {
     (rule.deletes_versions && contact.refuses_deletes).then(|| {
         let message = format!(
             "the rule for {0} passes on deletes of versions, but its access key may not delete \

@@ -32,7 +32,7 @@ pub mod headers;
 pub mod health;
 pub mod history;
 pub mod http_client;
-mod invariant;
+pub mod invariant;
 pub mod inventory;
 pub mod keys;
 pub mod kms;

@@ -185,7 +185,9 @@ impl NormalForm for Vec<notification::Rule> {
         for rule in &mut self {
             rule.id.clear();
             rule.arn = if rule.is_for_minio() { MINIO_ARN } else { "" }.into();
-            sort_as_set(&mut rule.events);
+            if !rule.depends_on_order() {
+                sort_as_set(&mut rule.events);
+            }
         }
 
         // A target gets one event for a change, in the form of the first rule that matches. So only

@@ -20,6 +20,7 @@ pub mod restore_plan;
 mod resume;
 pub mod routes;
 mod situation;
+mod start_time;
 mod switch;
 
 use std::path::{Path, PathBuf};
@@ -87,6 +88,8 @@ struct Job {
 /// The information about the old generation that is written into the recovered metadata.
 struct ReplacedGeneration {
     generation: u64,
+    /// The index of its last log entry.
+    last_index: u64,
     /// The record from which absent servers later learn whether the recovery lacks their changes.
     succession: Succession,
     /// The last log entry of a diverging history of the metadata, which the operator has chosen to
@@ -414,6 +417,7 @@ impl Recovery {
         let cluster = meta::query::cluster(&newest.tables)?;
         Ok(ReplacedGeneration {
             generation: cluster.map_or(0, |row| row.generation),
+            last_index: newest.tables.index(),
             succession,
             discarded_history_end: None,
             settled: Vec::new(),
@@ -427,7 +431,7 @@ impl Recovery {
         let params = consensus::RestoreParams {
             from: self.scratch(),
             force: false,
-            now_ms,
+            now_ms: start_time::of_new_generation(&state, replaced.last_index),
             own_address: Some(names::of_server(&state.name)),
         };
         let settings = consensus::Settings {
@@ -438,6 +442,7 @@ impl Recovery {
 
         // Copy the rows instead of moving the candidate's database file, because the file lacks the
         // rows that are still in the write buffer, and can have many free pages.
+        let replaced_generation = replaced.generation;
         let phases = self.phases();
         let restore = move || -> Result<consensus::RestoreReport> {
             let rows = meta::passes::row_count(&candidate.tables()?)?;
@@ -476,6 +481,10 @@ impl Recovery {
             Ok(restored?)
         };
         let restored = api::disk::run(&*self.state.data_dir.disk, move || Ok(restore())).await??;
+        api::invariant!(
+            restored.tables.cluster.generation > replaced_generation,
+            "a recovery must begin a later generation than the one that it replaces"
+        )?;
         self.job.lock().generation = restored.tables.cluster.generation;
         Ok(restored.index)
     }

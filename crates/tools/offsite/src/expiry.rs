@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use crate::calendar::Calendar;
 use crate::format::{CheckRecord, FileName};
@@ -17,10 +17,6 @@ use crate::repository::Repository;
 use crate::restore_test::{MAX_RESTORE_TESTS, mark_from_metadata};
 use crate::retention::{self, KeptPoints, PointFacts, Reason, RetentionRules};
 use crate::selection::State;
-
-/// The error with which a pruning stops if one of its invariants is violated.
-pub(crate) const VIOLATION_MESSAGE: &str =
-    "an internal check has failed, so the pruning deletes nothing more; please report this bug";
 
 /// The retention that a command asks for.
 #[derive(Clone, Copy, Debug, Default)]
@@ -199,28 +195,24 @@ impl Expiry {
         }
 
         let stays = |name: &FileName| self.kept.contains_key(name);
-        let records_decision = api::invariant!(
+        api::invariant!(
             self.kept
                 .keys()
                 .all(|name| !record.has_expired(name.number)),
             "a restore point that stays must not expire"
-        );
-        let keeps_checked = api::invariant!(
+        )?;
+        api::invariant!(
             self.points
                 .iter()
                 .any(|point| point.state == Some(State::Checked) && stays(&point.name))
                 || self.expiring_points().all(|point| point.state.is_none()),
             "restore points only expire while a checked one stays"
-        );
-        let keeps_recent = api::invariant!(
+        )?;
+        api::invariant!(
             self.expiring_points()
                 .all(|point| retention::may_expire(point, &self.rules)),
             "a restore point that is younger than --keep must not expire"
-        );
-        ensure!(
-            records_decision && keeps_checked && keeps_recent,
-            VIOLATION_MESSAGE
-        );
+        )?;
         if record != before {
             repository.add_check_record(record).await?;
         }

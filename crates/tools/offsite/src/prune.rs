@@ -16,14 +16,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use api::offsite::Chunk;
 use domain::ChunkId;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
 
 use crate::compaction::{self, PackCondition, PackUsage};
-use crate::expiry::{Expiry, VIOLATION_MESSAGE};
+use crate::expiry::Expiry;
 use crate::format::{
     CHECK_RECORDS, CheckRecord, FileName, MAX_PACKS_PER_LIST, PACK_BYTES, PACKS, POINTS,
     RECORD_OVERHEAD,
@@ -150,11 +150,10 @@ impl Pruning<'_> {
             .filter(|name| name.number < state.first_check_record);
         // Only the newest record is sure to repeat all decisions of the records that are deleted.
         let newest = repository.records.keys().next_back();
-        let keeps_decisions = api::invariant!(
+        api::invariant!(
             records.clone().all(|name| Some(name) < newest),
             "a check record must be deleted only if a later one is readable"
-        );
-        ensure!(keeps_decisions, VIOLATION_MESSAGE);
+        )?;
         let mut paths = Vec::from_iter(points.map(|name| name.path(POINTS)));
         paths.extend(records.map(|name| name.path(CHECK_RECORDS)));
 
@@ -289,11 +288,10 @@ impl Pruning<'_> {
 
         let usage = self.usage()?;
         for nth in due.into_keys() {
-            let is_unneeded = api::invariant!(
+            api::invariant!(
                 usage[nth].needed == 0,
                 "a pack with the best copy of a needed chunk must stay"
-            );
-            ensure!(is_unneeded, VIOLATION_MESSAGE);
+            )?;
             context.show_progress("deleting packs");
             let path = self.packs.all[nth].name.path(PACKS);
             let waited_ms = self.packs.all[nth]

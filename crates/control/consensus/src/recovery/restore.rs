@@ -187,17 +187,14 @@ fn restore_stream(
         build_new_tables(dir, disk, failure, params, push, change).map_err(backup)?;
     // Without the hold, the chunks that the backup does not know would be deleted as orphans.
     // Without a later generation and index, old members and leases would count as current.
-    let is_safe = api::invariant!(
+    api::invariant!(
         tables.cluster.hold_deletes.is_some()
             && tables.cluster.generation > summary.header.generation
             && applied.index() > summary.header.index(),
         "restored metadata must hold deletes, and have a later generation and log index than its \
          backup"
-    );
-    if !is_safe {
-        let error = io::Error::other("the restored tables have failed an internal check");
-        return Err(storage_error("restoring into")(error).into());
-    }
+    )
+    .map_err(|violation| storage_error("restoring into")(io::Error::other(violation)))?;
     let key = ClusterKey {
         cluster: tables.cluster.cluster_id,
         generation: tables.cluster.generation,

@@ -279,13 +279,13 @@ async fn publish(core: &Core, body: LogPosition) -> Result<(), MetaError> {
     let listed = listed.and_then(|tables| backups::list(&tables).ok());
     let ends = listed.into_iter().flatten();
     let ends = Vec::from_iter(ends.map(|backup| (backup.info.generation, backup.info.index)));
-    if !api::invariant!(
+    api::invariant!(
         keeps_newest(&ends),
         "the newest metadata backup must not be dropped"
-    ) {
-        let reason = "the list of metadata backups is out of order".into();
-        return Err(MetaError::Failed { reason });
-    }
+    )
+    .map_err(|violation| MetaError::Failed {
+        reason: violation.to_string(),
+    })?;
 
     let nodes = lists::publish(core).await?;
     let confirm = Command::ConfirmBackup { body, nodes };

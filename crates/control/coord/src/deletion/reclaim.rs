@@ -55,10 +55,12 @@ pub(crate) async fn reclaim(
         };
         // The command recognizes garbage by `zero_at` alone, and would remove all of its files.
         let (_, unit) = at;
-        if !api::invariant!(
+        if api::invariant!(
             row.count == 0 || row.zero_at.is_none(),
             "{unit} has references, so it must not be marked as garbage"
-        ) {
+        )
+        .is_err()
+        {
             continue;
         }
         let files = unneeded(at, &row, &layout);
@@ -184,10 +186,12 @@ pub(crate) async fn with_good_replicas(
             // too few.
             let mut remaining = row.clone();
             remaining.remove_replicas(&surplus);
-            if !api::invariant!(
+            if api::invariant!(
                 surplus.is_empty() || repair::is_complete(&remaining, layout),
                 "{unit} must be complete without its surplus files"
-            ) {
+            )
+            .is_err()
+            {
                 return None;
             }
             let stays = |index, node| !surplus.contains(&(index, node));

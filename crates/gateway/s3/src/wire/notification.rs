@@ -222,6 +222,14 @@ impl Rule {
             })
     }
 
+    /// Returns whether the order of the rule's events matters. MinIO has its own names for changes
+    /// of tags, and the first event that matches a change gives it its name.
+    pub fn depends_on_order(&self) -> bool {
+        let is_of_minio = |pattern: &String| minio_tag_event(pattern).is_some();
+        let is_of_aws = |pattern: &String| pattern.starts_with("s3:ObjectTagging:");
+        self.events.iter().any(is_of_minio) && self.events.iter().any(is_of_aws)
+    }
+
     /// Returns whether the rule sends MinIO's events, and treats `*` and `?` in its filter as
     /// wildcards.
     pub fn is_for_minio(&self) -> bool {

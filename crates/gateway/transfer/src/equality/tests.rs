@@ -220,6 +220,11 @@ fn notification_rules_count_their_form() {
         (|rules| (rules[0].prefix, rules[0].suffix) = ("a".into(), "b*c".into()), false),
         (|rules| rules[0].target = "other".into(),                                false),
     ]);
+
+    // The first of these two events decides how a change of tags is named.
+    let mut tagging = rules[..1].to_vec();
+    tagging[0].events = texts(&["s3:ObjectTagging:*", "s3:ObjectCreated:PutTagging"]);
+    check(&tagging, &[(|rules| rules[0].events.reverse(), false)]);
 }
 
 #[test]

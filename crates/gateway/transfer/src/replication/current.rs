@@ -184,6 +184,7 @@ impl CurrentObjectSender {
                     !link.rule.skips_markers || task.original.is_some(),
                     "a rule that skips delete markers deletes no copy"
                 )
+                .is_ok()
             });
             for (tasks, jobs) in groups(tasks, CONCURRENT_COPIES) {
                 for (key, reason) in self.run_all(tasks, jobs).await? {

@@ -19,17 +19,17 @@ use consensus::snapshot::Summary;
 use domain::backup::Succession;
 use domain::timestamp::rfc3339;
 use futures_util::future::join_all;
-use membership::generations::{Lineage, Promise};
+use membership::generations::Promise;
 use membership::{gossip, names};
 use meta::{Tables, TablesMut};
 use tokio::time::{Instant, timeout};
 
 use super::carry_over::carry_over;
 use super::phases::Phases;
-use super::situation;
+use super::{situation, start_time};
 use crate::cluster::calls::{self, Request};
 use crate::cluster::state::State;
-use crate::cluster::{generation, next_metadata, promise};
+use crate::cluster::{next_metadata, promise};
 
 /// Time in which all other servers must stop. It allows for their running requests to end, and for
 /// the checks of a start.
@@ -68,15 +68,10 @@ impl Switch {
             replaced: state.network.gossiper.lineage().generation,
             generation: self.stage(state, phases).await?,
         };
-        let is_later = api::invariant!(
+        api::invariant!(
             promise.binds(promise.replaced),
             "a restore must begin a later generation than the one that it replaces"
-        );
-        ensure!(
-            is_later,
-            "the restored metadata has no later generation than the current metadata, so nothing \
-             was changed"
-        );
+        )?;
         promise::save_cluster_addresses(state)?;
         phases.reach("stopping the other servers", 0, 0);
         self.stop_others(state, &promise, phases).await?;
@@ -108,7 +103,7 @@ impl Switch {
         let params = consensus::RestoreParams {
             from: self.file.clone(),
             force: false,
-            now_ms: state.platform.clock.wall_ms().max(earliest_ms(state)),
+            now_ms: start_time::of_new_generation(state, 0),
             own_address: Some(names::of_server(&state.name)),
         };
         let settings = consensus::Settings {
@@ -226,22 +221,4 @@ impl Switch {
     fn meta(&self) -> PathBuf {
         self.scratch.join("meta")
     }
-}
-
-/// Returns the earliest time for the restore. The new generation and its first log index derive
-/// from that time, and must be above those of all servers even if this clock is behind.
-fn earliest_ms(state: &State) -> u64 {
-    // The real store counts too, because the servers of a drill would join a later generation.
-    let others = generation::non_peer_servers(state).into_iter();
-    let others = others.map(|(_, other)| Lineage::of(&other).generation);
-    let mut latest = others.max().unwrap_or(0);
-    for report in state.reports().into_values() {
-        let used = [
-            report.lineage.map(|lineage| lineage.generation),
-            report.stopped_for.map(|promise| promise.generation),
-            report.log.map(|log| log.index >> 16),
-        ];
-        latest = used.into_iter().flatten().fold(latest, u64::max);
-    }
-    consensus::restored_at_ms(latest + 1)
 }

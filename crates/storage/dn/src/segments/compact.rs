@@ -97,10 +97,12 @@ impl Segments {
             return Ok(());
         }
         // `has_chunks` relies on a counter, and ignores delete records. So look up each record.
-        if !api::invariant!(
+        if api::invariant!(
             !self.has_live_record(&victim)?,
             "segment {segment} must have no live record when it is removed"
-        ) {
+        )
+        .is_err()
+        {
             self.index().map_err(DiskError::Io)?.keep(segment);
             return Ok(());
         }

@@ -177,7 +177,11 @@ impl MetaRestore {
             .save(temporary.clone(), found.info.written_ms)
             .await;
         let saved = saved.with_context(|| format!("writing {}", temporary.display()));
-        let result = saved.and_then(|()| self.restore(&temporary, now_ms, sealer));
+        // The new generation derives from the time, and must be later than that of any backup.
+        let indexes = others.iter().map(|backup| backup.newest().index);
+        let last_index = indexes.fold(found.info.index, u64::max);
+        let start_ms = now_ms.max(consensus::restored_at_ms((last_index >> 16) + 1));
+        let result = saved.and_then(|()| self.restore(&temporary, start_ms, sealer));
         let removed = std::fs::remove_file(&temporary);
         let result = result?;
         removed.with_context(|| format!("removing {}", temporary.display()))?;

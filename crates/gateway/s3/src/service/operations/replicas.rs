@@ -61,14 +61,9 @@ pub(in crate::service) async fn describe_target(call: &RequestContext<'_>) -> Re
         let name = call.bucket_name()?;
         let identity = call.store().bucket_identity(name, &bucket).await?;
         let inbound = call.store().inbound(name).await?;
-        if call.header(SITE_HEADER).is_none() {
-            // A sender of release 0.7 would overlook the element which says that the bucket accepts
-            // no replicas, so give it an error instead.
-            check_accepts_replicas(&inbound)?;
-        }
         let is_upgraded = call.store().site_id().await?.is_some();
-        if is_upgraded && call.header(SITE_HEADER).is_none() {
-            compat::note_outdated_sender(call, &inbound).await?;
+        if call.header(SITE_HEADER).is_none() {
+            compat::admit_outdated_sender(call, &inbound, is_upgraded).await?;
         }
         // The restore point may be older than the sender's rule, or than the record of senders.
         if inbound.suspension == Some(Suspension::Undecided) && call.header(TRIAL_HEADER).is_none()

@@ -64,10 +64,13 @@ impl Sender<'_> {
             api::invariant!(
                 !report.failures.contains_key(&item.key),
                 "the target keeps the old versions of a key until it has the new ones"
-            ) && api::invariant!(
-                self.link.rule.deletes_versions || !matches!(item.action, Action::Delete(_)),
-                "only a rule that passes on deletes of versions destroys one"
             )
+            .is_ok()
+                && api::invariant!(
+                    self.link.rule.deletes_versions || !matches!(item.action, Action::Delete(_)),
+                    "only a rule that passes on deletes of versions destroys one"
+                )
+                .is_ok()
         });
         for (item, reply) in send_batches(self.link, items).await? {
             let was_never_sent =

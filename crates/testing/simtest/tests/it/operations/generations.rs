@@ -190,6 +190,35 @@ fn all_servers_follow_a_recovery_of_an_entry_under_load() {
     })
 }
 
+#[test]
+fn recovery_of_an_older_generation_works_with_a_clock_that_is_behind() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[3])).await;
+        let lose_metadata = async || {
+            lose_data_dirs(&site).await;
+            site.switch_on(0);
+            pass(15 * SECOND).await;
+        };
+        pass(15 * SECOND).await;
+        let backups = site.clients[0].admin();
+        let backups = backups.fetch(&api::endpoints::BACKUP_HISTORY).await;
+        let entry = backups.unwrap().on_nodes.unwrap().history[0].index;
+        lose_metadata().await;
+        expect(&site, 0, "kvfs cluster recover", 0, "recovered;").await;
+        site.clients[0].until_serving().await.unwrap();
+        put(&site, 0, 5..6).await;
+        pass(15 * SECOND).await;
+
+        site.cluster.set_skew_ms(-3_600_000);
+        lose_metadata().await;
+        let line = format!("kvfs cluster recover --force --entry {entry}");
+        expect(&site, 0, &line, 0, "recovered;").await;
+        site.clients[0].until_serving().await.unwrap();
+        put(&site, 0, 6..7).await;
+        read(&site, 0, 6..7).await;
+    })
+}
+
 /// After [`idle_drill`], the store gets the objects 5 to 9.
 async fn drill() -> Site {
     let site = idle_drill().await;

@@ -14,16 +14,20 @@ use crate::wire::error::Result;
 /// status` warns for five minutes after each such record.
 const NOTE_OUTDATED_EVERY_MS: u64 = 120_000;
 
-/// Records that a sender without a site id has contacted the bucket, so that the status warns.
+/// Refuses a sender without a site id if the bucket accepts no replicas, because that sender would
+/// overlook the element which says so. Otherwise records the contact, so that the status warns,
+/// unless this store is still in the middle of its own upgrade.
 ///
 /// Last needed by release 0.7.
-pub(super) async fn note_outdated_sender(
+pub(super) async fn admit_outdated_sender(
     call: &RequestContext<'_>,
     inbound: &Inbound,
+    is_upgraded: bool,
 ) -> Result<()> {
+    super::check_accepts_replicas(inbound)?;
     let now_ms = call.s3_service.clock.wall_ms();
     let is_recent = |seen_ms: u64| now_ms.abs_diff(seen_ms) < NOTE_OUTDATED_EVERY_MS;
-    if inbound.outdated_sender_ms.is_some_and(is_recent) {
+    if !is_upgraded || inbound.outdated_sender_ms.is_some_and(is_recent) {
         return Ok(());
     }
     let step = SiteStep::NoteOutdatedSender;

@@ -181,15 +181,20 @@ fn print_table(
             .map(|(program, mut runs)| (program, median(&mut runs)));
         let (medians, (name, unit, _)) = (Medians::from_iter(medians), row.about());
         let (unit, digits) = other_unit.map_or((unit, 0), |unit| (unit, 2));
-        let cells: Vec<_> = medians
-            .values()
-            .map(|median| format!("{median:.digits$}"))
-            .collect();
-        println!("| {name}, {unit} | {} |", cells.join(" | "));
+        println!("| {name}, {unit} | {} |", cells(programs, &medians, digits));
         table.push((row, medians));
     }
     println!();
     table
+}
+
+/// Returns the cells of one row, in the order of the table's heading.
+fn cells(programs: &[Program], medians: &Medians, digits: usize) -> String {
+    let cell = |program| match medians.get(program) {
+        Some(median) => format!("{median:.digits$}"),
+        None => String::new(),
+    };
+    Vec::from_iter(programs.iter().map(cell)).join(" | ")
 }
 
 fn state_goal(row: Row, setup: Setup, medians: &Medians) {
@@ -248,6 +253,14 @@ fn ratio_to_best(row: Row, setup: Setup, medians: &Medians) -> Option<(Program, 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cells_follow_the_order_of_the_heading() {
+        use Program::{Garage, Kvfs, LastRelease, Minio};
+        let medians = Medians::from([(Kvfs, 1.0), (Minio, 2.0), (LastRelease, 3.0)]);
+        let programs = [Kvfs, Minio, Garage, LastRelease];
+        assert_eq!(cells(&programs, &medians, 0), "1 | 2 |  | 3");
+    }
 
     #[test]
     fn ratio_is_to_the_best_peer_and_never_to_the_bare_server() {

@@ -54,6 +54,12 @@ impl Store {
         &self.state.gateway
     }
 
+    /// Returns the memory for the bodies of requests, in bytes.
+    pub fn body_budget_bytes(&self) -> usize {
+        let objects = self.state.process.config.objects.as_ref();
+        objects.map_or(0, |objects| objects.budget_bytes)
+    }
+
     /// Returns whether the server has been ready at any time since its start.
     pub fn was_ready(&self) -> bool {
         self.state.process.ready.initialized()

@@ -44,6 +44,13 @@ pub(crate) const SKIP: &str = "KVFS_IMPORT_SKIP";
 /// disk sync.
 const JOBS: usize = 128;
 
+/// The same number for a server whose memory for bodies is below [`SMALL_BUDGET_BYTES`]. More jobs
+/// need more threads and larger commits, whose memory the allocator keeps for a second.
+const FEW_JOBS: usize = 32;
+
+/// The memory for bodies that follows from a `KVFS_MEMORY` of 512 MiB.
+const SMALL_BUDGET_BYTES: usize = 256 << 20;
+
 /// Interval between lines about the progress.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 
@@ -299,13 +306,14 @@ impl FirstStart {
             bucket: None,
             timeout: client::request::GATEWAY_TIMEOUT,
         });
+        let is_small = store.body_budget_bytes() < SMALL_BUDGET_BYTES;
         Ok(Transfer {
             source: self.volume.remote(SkipSyntax::Variable(SKIP)),
             target,
             // Delete and overwrite freely: no client has written to kvfs yet, and MinIO may have
             // run since the last attempt.
             options: Options {
-                jobs: JOBS,
+                jobs: if is_small { FEW_JOBS } else { JOBS },
                 deletes: true,
                 overwrites: true,
                 is_from_files: true,

@@ -7,9 +7,12 @@ use anyhow::{Result, bail};
 use api::AdminError;
 use api::history::NewTarget;
 use api::sign_on::{IssuerInfo, NewIssuer};
+use api::space::RewritePlan;
 use api::summary::{BucketSummary, Holder};
 use client::{NativeError, Reply};
 use http::StatusCode;
+use s3::wire::replication::{CatchUp, RuleReport};
+use serde::Deserialize;
 
 /// Returns whether the access summary of a bucket leaves out users and roles. Release 0.7 says so
 /// only in a note.
@@ -106,6 +109,73 @@ pub(crate) fn issuer_as_sent(new: &NewIssuer) -> IssuerInfo {
     }
 }
 
+/// Returns the words to append to a message about the removal of the console's client secret.
+/// Release 0.8 does not report whether there was a secret.
+///
+/// Last needed by release 0.8.
+pub(crate) fn suffix_for_unknown_secret(before: &IssuerInfo) -> &'static str {
+    before.has_client_secret.map_or(", if it had one", |_| "")
+}
+
+/// Returns whether the server that has reported `issuer` drops the client secret when the issuer
+/// changes. Such a server does not report whether it has a secret either.
+///
+/// Last needed by release 0.8.
+pub(crate) fn cannot_keep_client_secret(issuer: &IssuerInfo) -> bool {
+    issuer.has_client_secret.is_none()
+}
+
+/// Returns the bucket to which a rule copies. Release 0.7 reports none, so the result is then
+/// `in_url`, the bucket in the target's URL.
+///
+/// Last needed by release 0.7.
+pub(crate) fn destination_of<'a>(rule: &'a RuleReport, in_url: &'a str) -> &'a str {
+    rule.destination.as_deref().unwrap_or(in_url)
+}
+
+/// Returns the prefixes of a rule, followed by their common beginning, which is the only prefix
+/// that release 0.7 reports.
+///
+/// Last needed by release 0.7.
+pub(crate) fn prefixes_of(rule: &RuleReport) -> impl Iterator<Item = &String> {
+    rule.prefixes.iter().chain([&rule.prefix])
+}
+
+/// Reads from the response to a resync whether the target catches up. Release 0.8 sends no such
+/// field, and a missing or unreadable field counts as [`CatchUp::Needless`].
+///
+/// Last needed by release 0.8.
+pub(crate) fn catch_up_in(response: &serde_json::Value) -> CatchUp {
+    CatchUp::deserialize(&response["catch_up"]).unwrap_or(CatchUp::Needless)
+}
+
+/// Returns an empty plan if the server cannot estimate a rewrite. Release 0.5 lacks the endpoint,
+/// and so do the separate coordinators of all releases.
+///
+/// Last needed by release 0.5, except for separate coordinators, which still need it.
+pub(crate) fn rewrite_plan_or_default(
+    response: Result<RewritePlan, AdminError>,
+) -> Result<RewritePlan, AdminError> {
+    match response {
+        Err(AdminError::NotFound(_)) => Ok(RewritePlan::default()),
+        response => response,
+    }
+}
+
+/// Explains a "not found" for a disk of `server` that the store has just listed. The server that
+/// was asked then lacks the endpoints that detach and attach disks.
+///
+/// Last needed by release 0.7.
+pub(crate) fn explain_missing_disk_endpoint(error: AdminError, server: &str) -> AdminError {
+    match error {
+        AdminError::NotFound(_) => AdminError::NotFound(format!(
+            "the server that was asked runs kvfs 0.7 or older, which cannot detach or attach \
+             disks. Upgrade all servers, or stop {server} while you change its disks"
+        )),
+        other => other,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
@@ -148,5 +218,19 @@ mod tests {
 
         let complete: BucketSummary = serde_json::from_value(old_summary(&[])).unwrap();
         assert!(!omits_users(&complete));
+    }
+
+    #[test]
+    fn only_a_missing_endpoint_is_blamed_on_the_version() {
+        let missing =
+            explain_missing_disk_endpoint(AdminError::NotFound("no such path".into()), "a");
+        assert!(
+            missing
+                .to_string()
+                .contains("Upgrade all servers, or stop a")
+        );
+        let refused =
+            explain_missing_disk_endpoint(AdminError::Conflict("last copies".into()), "a");
+        assert_eq!(refused.to_string(), "last copies");
     }
 }

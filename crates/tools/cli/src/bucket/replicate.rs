@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use self::all::{AllRules, SiteChange};
 use crate::bucket_settings::{Change, Settings};
+use crate::compat;
 use crate::errors::NotFound;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
@@ -352,18 +353,17 @@ pub(super) async fn begin_resync(s3: &S3, bucket: &str, target: &str) -> Result<
         .await?;
     let response: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
     let target = OneLine(target);
-    match CatchUp::deserialize(&response["catch_up"]) {
-        Ok(CatchUp::Chosen) => eprintln!(
+    match compat::catch_up_in(&response) {
+        CatchUp::Chosen => eprintln!(
             "note: {target} was restored, and this resync has chosen catching up for {bucket}"
         ),
-        Ok(CatchUp::Unasked(why)) => eprintln!(
+        CatchUp::Unasked(why) => eprintln!(
             "warning: the resync of {bucket} is stored, but {target} could not be asked to catch \
              up ({}). If that site is paused after a restore, repeat this command, or run `kvfs \
              cluster resume` there",
             OneLine(&why)
         ),
-        // A server before release 0.9 sends no such field.
-        Ok(CatchUp::Needless) | Err(_) => {}
+        CatchUp::Needless => {}
     }
     Ok(())
 }

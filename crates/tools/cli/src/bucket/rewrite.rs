@@ -21,6 +21,7 @@ use domain::change::rewrite::MAX_REWRITES;
 use domain::compression::CompressionMode;
 use tokio::time::Instant;
 
+use crate::compat;
 use crate::output::human;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
@@ -269,11 +270,8 @@ impl Rewrite {
             bucket,
             compress: self.compress,
         };
-        match admin.query(&REWRITE_PLAN, &which).await {
-            // Older servers and separate coordinators cannot estimate a rewrite.
-            Err(AdminError::NotFound(_)) => Ok(RewritePlan::default()),
-            plan => Ok(plan?),
-        }
+        let response = admin.query(&REWRITE_PLAN, &which).await;
+        Ok(compat::rewrite_plan_or_default(response)?)
     }
 
     /// Returns the lines that describe a plan.

@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use super::inventory::{CONCURRENCY, Inventory, some_names};
 use crate::bucket_settings::Settings;
+use crate::compat;
 use crate::remotes::{own_endpoint, split_url};
 use crate::session::Session;
 
@@ -197,11 +198,9 @@ async fn rules_of(s3: &S3, bucket: &str) -> Result<Vec<RuleReport>> {
 
 /// Says why a rule does not keep a complete copy in the bucket of the same name.
 fn flaw(bucket: &str, rule: &RuleReport, target: Option<&Destination>) -> Option<String> {
-    // A server of release 0.7 reports no destination bucket, so fall back to the one in the
-    // target's URL. It also reports only a single `prefix`.
     let in_url = target.map_or("", |target| target.bucket.as_str());
-    let destination = rule.destination.as_deref().unwrap_or(in_url);
-    let mut prefixes = rule.prefixes.iter().chain([&rule.prefix]);
+    let destination = compat::destination_of(rule, in_url);
+    let mut prefixes = compat::prefixes_of(rule);
     if !destination.is_empty() && destination != bucket {
         Some(format!("copies it to the bucket {destination}"))
     } else if let Some(problem) = &rule.problem {

@@ -13,6 +13,7 @@ use membership::{disk_names, names};
 
 use crate::cluster::disk_name::DiskName;
 use crate::cluster::{list, named};
+use crate::compat;
 use crate::errors::NotFound;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
@@ -65,7 +66,7 @@ impl Detach {
         let change = admin
             .send(&DETACH_DISK, &which)
             .await
-            .map_err(|error| of_older_server(error, &self.disk.server))?;
+            .map_err(|error| compat::explain_missing_disk_endpoint(error, &self.disk.server))?;
 
         if change.stops_uploads {
             eprintln!("warning: without this disk, too few disks are up, so uploads fail");
@@ -107,7 +108,7 @@ impl Attach {
         let change = admin
             .send(&ATTACH_DISK, &which)
             .await
-            .map_err(|error| of_older_server(error, &self.disk.server))?;
+            .map_err(|error| compat::explain_missing_disk_endpoint(error, &self.disk.server))?;
 
         let name = OneLine(format!("{}:{}", self.disk.server, change.disk.path));
         session.show(&change, |out, change| {
@@ -135,33 +136,4 @@ async fn present_address(admin: &HttpAdmin, name: &DiskName) -> Result<String> {
         )));
     }
     Ok(address)
-}
-
-/// Explains a "not found" for a disk of `server` that the store has just listed. The server that
-/// was asked then lacks the endpoint.
-fn of_older_server(error: AdminError, server: &str) -> AdminError {
-    match error {
-        AdminError::NotFound(_) => AdminError::NotFound(format!(
-            "the server that was asked runs kvfs 0.7 or older, which cannot detach or attach \
-             disks. Upgrade all servers, or stop {server} while you change its disks"
-        )),
-        other => other,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_missing_endpoint_is_blamed_on_the_version() {
-        let missing = of_older_server(AdminError::NotFound("no such path".into()), "a");
-        assert!(
-            missing
-                .to_string()
-                .contains("Upgrade all servers, or stop a")
-        );
-        let refused = of_older_server(AdminError::Conflict("last copies".into()), "a");
-        assert_eq!(refused.to_string(), "last copies");
-    }
 }

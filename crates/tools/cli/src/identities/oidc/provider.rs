@@ -14,6 +14,7 @@ use s3::iam::discovery::{
 use s3::iam::rows::host_of;
 
 use super::Add;
+use crate::compat;
 use crate::output::terminal::OneLine;
 use crate::secrets::read_secret;
 use crate::session::Session;
@@ -160,8 +161,7 @@ fn changes_of_console(before: &IssuerInfo, new: &NewIssuer, after: &IssuerInfo) 
     if new.client_secret.is_some() {
         changes.push("set the console's client secret".into());
     } else if before.has_client_secret != Some(false) && after.has_client_secret != Some(true) {
-        // An older server does not tell whether there was a secret.
-        let suffix = before.has_client_secret.map_or(", if it had one", |_| "");
+        let suffix = compat::suffix_for_unknown_secret(before);
         changes.push(format!("remove the console's client secret{suffix}"));
     }
     let (old, scopes) = (&before.issuer.scopes, &after.issuer.scopes);
@@ -191,7 +191,7 @@ fn warning_about_secret(
             "a secret for {} is not sent to another address",
             address_of(&before.issuer)
         )
-    } else if after.has_client_secret.is_none() {
+    } else if compat::cannot_keep_client_secret(after) {
         "the server runs an older release, which cannot keep a client secret".into()
     } else {
         return None;

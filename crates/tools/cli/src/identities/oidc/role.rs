@@ -1,5 +1,7 @@
 //! The role that `kvfs oidc add` creates for a group or a subject.
 
+mod compat;
+
 use anyhow::{Context, Result};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -161,11 +163,7 @@ impl<'a> Role<'a> {
                 return Ok(Outcome::TrustsOthers(replacement(name, &known, &text)));
             }
             Some(_) => {
-                // Save the unchanged policy again. A policy that an earlier release has stored sees
-                // only the top-level claims of a token. Saving it anew lets it match nested claims
-                // too.
-                let pairs = [role.pair(), ("PolicyDocument", &text)];
-                iam.call("UpdateAssumeRolePolicy", &pairs).await?;
+                compat::save_trust_policy_again(iam, role, &text).await?;
                 self.warn_about_other_permissions(iam, role).await?;
                 Outcome::Updated
             }

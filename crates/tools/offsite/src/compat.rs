@@ -3,13 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use anyhow::Result;
 use api::AdminError;
 use api::offsite::{self, Expectations, ORDER, Order, PULL, Pull};
 use bytes::Bytes;
 use domain::feed::sites::RollbackRow;
 use serde::de::DeserializeOwned;
 
+use crate::context::Context;
 use crate::format::{CheckRecord, FileName, Point};
+use crate::keys;
 use crate::source::StoreClient;
 
 type AdminResult<T> = Result<T, AdminError>;
@@ -20,6 +23,10 @@ const UNKNOWN_REQUEST: [&str; 2] = [
     "this version knows no such message about backups",
     "this version of kvfs does not know this backup request",
 ];
+
+/// Maximum number of *orphans* (files that no metadata refers to) that can be explained by a
+/// metadata backup in progress. The number includes a margin.
+const MAX_TRANSIENT_ORPHANS: u64 = 64;
 
 impl StoreClient {
     /// Asks the store what it expects of the backup's key and target. Returns `None` if the store
@@ -132,6 +139,72 @@ pub(crate) fn misnumbered_later_point(
 /// Last needed by the points that release 0.6 has written.
 pub(crate) fn derived_target_id(points: &BTreeMap<FileName, Point>) -> Option<u64> {
     Some(points.keys().next()?.random as u64)
+}
+
+/// Returns whether there are orphans, and so few that they may belong to a metadata backup in
+/// progress. Its files are written before they are recorded, and release 0.7 counts them as
+/// orphans.
+///
+/// Last needed by release 0.7.
+pub(crate) fn may_be_transient_orphans(orphans: u64) -> bool {
+    (1..=MAX_TRANSIENT_ORPHANS).contains(&orphans)
+}
+
+/// Returns whether none of the given keys belongs to a point that has recorded `key_id`.
+/// `is_readable` says that the point's metadata was read completely, and then the ids do not
+/// matter. Release 0.6 could record a mistyped id for the right key, and such a point must stay
+/// readable.
+///
+/// Last needed by the points that release 0.6 has written.
+pub(crate) fn lacks_key_of_point(context: &Context, key_id: &str, is_readable: bool) -> bool {
+    !is_readable && context.keys.iter().all(|key| key.id() != key_id)
+}
+
+impl CheckRecord {
+    /// Returns whether release 0.6 would do harm by ignoring fields of this record. It would delete
+    /// the points of the calendar, and list forgotten points whose chunks are gone.
+    ///
+    /// Last needed by release 0.6.
+    pub fn needs_format_2(&self) -> bool {
+        self.calendar_changes > 0 || !self.expired.is_empty() || !self.forgotten.is_empty()
+    }
+}
+
+/// Raises the format of a file that was just stored in the folder `keys`, if `state`, the target's
+/// next check record, needs that. A new file has format 1, and would let release 0.6 open a target
+/// that it misreads.
+///
+/// Last needed by release 0.6.
+pub(crate) async fn raise_format_of_new_key_file(
+    context: &Context,
+    state: &CheckRecord,
+) -> Result<()> {
+    if state.needs_format_2() {
+        keys::raise_format(context).await?;
+    }
+    Ok(())
+}
+
+/// Makes release 0.6 refuse the target if it would misread `record`. Call this function before the
+/// record is written.
+///
+/// Last needed by release 0.6.
+pub(crate) async fn raise_format_before_record(
+    context: &Context,
+    record: &CheckRecord,
+) -> Result<()> {
+    if record.needs_format_2() && record.checked.is_none() {
+        keys::raise_format(context).await?;
+    }
+    Ok(())
+}
+
+/// Makes release 0.6 refuse the target. That release does not take the lock, and could add a point
+/// that needs the packs that an immediate prune deletes.
+///
+/// Last needed by release 0.6.
+pub(crate) async fn exclude_writers_without_lock(context: &Context) -> Result<()> {
+    keys::raise_format(context).await
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use tokio::time::Instant;
 
+use crate::compat;
 use crate::context::Context;
 use crate::index::ChunkLocation;
 use crate::packs::{BATCH_LIMITS, Packs, groups};
@@ -38,11 +39,6 @@ use crate::source::{StoreClient, with_retries};
 
 /// Number of concurrent requests to the store.
 const CONCURRENT_REQUESTS: usize = 6;
-
-/// Maximum number of *orphans* (files that no metadata refers to) that can be explained by a
-/// metadata backup in progress, whose files are written before they are recorded. Only servers of
-/// release 0.7 and earlier count such files. The number includes a margin.
-const MAX_TRANSIENT_ORPHANS: u64 = 64;
 
 /// Maximum number of times that an interrupted comparison of the disks is started again.
 const MAX_INTERRUPTIONS: u32 = 5;
@@ -400,10 +396,10 @@ async fn verify_disks(
         let is_interrupted = inventory.state != InventoryCheckState::Done;
         interruptions += u32::from(is_interrupted);
         let is_starting = inventory.silent_nodes.len() > disks_down(store).await?.len();
-        // A few orphans can belong to a metadata backup that is being written. They would keep the
-        // store from ending the hold on deletes, so compare once more.
+        // Orphans (files that no metadata refers to) would keep the store from ending the hold on
+        // deletes, so compare once more if they may be transient.
         let has_few_orphans =
-            !has_seen_orphans && (1..=MAX_TRANSIENT_ORPHANS).contains(&inventory.copies_unknown);
+            !has_seen_orphans && compat::may_be_transient_orphans(inventory.copies_unknown);
         let before = data_restore.sent;
         if inventory.chunks_lost + inventory.chunks_unseen > 0 {
             // This may have been the first comparison of some disk with the metadata, and may have

@@ -208,12 +208,6 @@ impl CheckRecord {
     pub fn has_expired(&self, number: u64) -> bool {
         number < self.first_point || self.expired.contains(number)
     }
-
-    /// Returns whether release 0.6 would do harm by ignoring fields of this record. It would delete
-    /// the points of the calendar, and list forgotten points whose chunks are gone.
-    pub fn needs_format_2(&self) -> bool {
-        self.calendar_changes > 0 || !self.expired.is_empty() || !self.forgotten.is_empty()
-    }
 }
 
 impl FileName {

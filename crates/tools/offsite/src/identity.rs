@@ -8,7 +8,7 @@ use domain::offsite::TargetRecord;
 
 use crate::compat;
 use crate::context::Context;
-use crate::keys::{self, TargetKey};
+use crate::keys::TargetKey;
 use crate::repository::Repository;
 
 /// Fails if the key file has another key than the store. A backup with a mistyped key would pass
@@ -72,11 +72,7 @@ pub async fn open_target(
     key.store(context, &context.keys[0]).await?;
 
     let repository = Repository::with_key(context.clone(), key).await?;
-    // A file that was just stored in the folder `keys` has format 1. It would let release 0.6 open
-    // a target that it misreads, so raise the file's format.
-    if repository.next_check_record().needs_format_2() {
-        keys::raise_format(context).await?;
-    }
+    compat::raise_format_of_new_key_file(context, &repository.next_check_record()).await?;
     Ok(repository)
 }
 

@@ -15,9 +15,9 @@ use api::AdminError;
 
 use crate::calendar::Calendar;
 use crate::check::{CheckDepth, UnrecordedCheck, newest_complete, run_check};
+use crate::compat;
 use crate::expiry::{Expiry, Policy};
 use crate::format::FileName;
-use crate::keys;
 use crate::prune::{PruneReport, Urgency, prune};
 use crate::repository::{Repository, forget_advice};
 use crate::retention::{Reason, calendar_points};
@@ -146,9 +146,7 @@ impl PrunePlan {
         };
         ensure_unchanged(&repository).await?;
         if is_immediate {
-            // Release 0.6 does not take the lock, and could add a point that needs the packs being
-            // deleted. Raising the format makes that release refuse the target.
-            keys::raise_format(&repository.context).await?;
+            compat::exclude_writers_without_lock(&repository.context).await?;
         }
         repository.add_check_record(pending_check.record).await?;
         repository.set_calendar(expiry.rules.calendar).await?;

@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cache::Cache;
 use crate::calendar::Calendar;
+use crate::compat;
 use crate::context::Context;
 use crate::format::{
     CHECK_RECORDS, CheckRecord, DOCUMENT, FileName, MAX_RECORD_BYTES, PACKS, POINTS, Point,
@@ -464,10 +465,7 @@ impl Repository {
     pub(crate) async fn add_check_record(&mut self, record: CheckRecord) -> Result<()> {
         let turns = self.turns.clone();
         let _turn = turns.take().await;
-        // Release 0.6 must refuse the target before it can see a record that it would misread.
-        if record.needs_format_2() && record.checked.is_none() {
-            keys::raise_format(&self.context).await?;
-        }
+        compat::raise_format_before_record(&self.context, &record).await?;
         let (name, size) = self
             .write(CHECK_RECORDS, self.next_check_record_number(), &record)
             .await?;

@@ -20,6 +20,7 @@ use meta::{Table, Tables, TablesMut, query};
 use recovery::{Backups, Candidate, DataNode, Workspace, losses};
 use serde::{Deserialize, Serialize};
 
+use crate::compat;
 use crate::context::Context;
 use crate::format::{FileName, PACKS};
 use crate::packs::{self, Packs, ReadFailure};
@@ -349,10 +350,8 @@ pub(crate) async fn read_metadata(
     };
     let backups = Backups::find(vec![DataNode::Archive(packs, backup)]).await?;
     let read = backups.read(&context.keys, &workspace).await;
-    // Compare the key ids only after the read has failed. Release 0.6 could record a mistyped id
-    // for the right key, and such a point must stay readable.
     let is_complete = read.as_ref().is_ok_and(|read| !read.lacks_changes);
-    if !is_complete && context.keys.iter().all(|key| key.id() != point.key_id) {
+    if compat::lacks_key_of_point(context, &point.key_id, is_complete) {
         bail!(AdminError::Refused(format!(
             "this restore point needs the cluster secret of its time ({}): set \
              KVFS_OLD_CLUSTER_SECRET to the secret that the store had then",

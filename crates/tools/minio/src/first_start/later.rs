@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use server::extension::Store;
 
-use super::FirstStart;
 use super::marks::{self, GUARDED, KEEP, VOLUME};
+use super::{FirstStart, compat};
 
 /// The interval at which the volume is checked for writes of MinIO. A check is cheap: it reads the
 /// modification times of two directories on each drive.
@@ -31,9 +31,8 @@ impl FirstStart {
     pub(super) async fn start_again(&self, store: &Store, then: u128) -> Result<()> {
         let drives = &self.volume.drives;
         let now = drives.write_since(then);
-        // Record the id of the volume, because earlier releases did not.
         if now.is_none() {
-            store.set_mark(VOLUME, &drives.id).await?;
+            compat::record_volume_id(store, &drives.id).await?;
         }
         let id = store.mark(VOLUME).await?.unwrap_or(drives.id.clone());
 

@@ -164,7 +164,7 @@ impl DriveList {
 }
 
 /// Returns whether a store is new, or was created with MinIO's reading of the settings.
-pub(super) fn has_current_rules(disks: &Disks) -> bool {
+fn has_current_rules(disks: &Disks) -> bool {
     disks.is_new || disks.named.iter().any(|drive| is_marked(drive))
 }
 

@@ -10,13 +10,13 @@ use bootstrap::tls::{ClientFiles, ClientTls};
 
 use super::arguments::Arguments;
 use super::disks::Disks;
-use super::drive_list::{self, DriveList};
+use super::drive_list::{DriveList, compat};
 use super::{SECRETS, Variables, unquoted};
 use crate::variables::is_on;
 
 impl Variables {
-    /// Fails if the URLs promise TLS, and there is no certificate. A store of kvfs 0.6 may have
-    /// clients that rely on plain HTTP, so it gets a warning instead.
+    /// Fails if the URLs promise TLS, and there is no certificate. Returns a warning instead if
+    /// the store's clients may rely on plain HTTP.
     pub(super) fn check_tls(&self, list: &DriveList, disks: &Disks) -> Result<Option<String>> {
         if !list.needs_tls() || self.has("KVFS_TLS_DIR") {
             return Ok(None);
@@ -27,7 +27,7 @@ impl Variables {
              is ~/.minio/certs by default, or change the URLs to http://",
             list.source
         );
-        ensure!(!drive_list::has_current_rules(disks), problem);
+        ensure!(compat::may_rely_on_plain_http(disks), problem);
         Ok(Some(problem))
     }
 

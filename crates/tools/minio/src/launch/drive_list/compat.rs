@@ -1,10 +1,11 @@
-//! Keeps the directories of a store that an old release has created.
+//! Keeps the directories and the protocol of a store that an old release has created.
 //!
 //! kvfs 0.6 preferred the command line to the variables, did not know `MINIO_ARGS`, and padded
 //! ranges in another way. A store must never change its directories because of an upgrade, so both
 //! readings are computed, and an existing store decides between them.
 
-use super::{COMMAND, DriveList, IMAGE, OWN, Sources, has_store, is_marked};
+use super::{COMMAND, DriveList, IMAGE, OWN, Sources, has_current_rules, has_store, is_marked};
+use crate::launch::disks::Disks;
 use crate::launch::ranges::Padding;
 
 /// The order of the sources in kvfs 0.6.
@@ -28,4 +29,12 @@ pub(super) fn former_list(sources: &Sources, current: Option<&DriveList>) -> Opt
 pub fn former_drives(source: &'static str, patterns: &[String]) -> Option<Vec<String>> {
     let former = DriveList::new(source, patterns.to_vec(), Padding::ToFirst).ok()?;
     (former.any_directory(has_store) && !former.any_directory(is_marked)).then_some(former.drives)
+}
+
+/// Returns whether the clients of a store may rely on plain HTTP. Without a certificate, kvfs 0.6
+/// served plain HTTP even if the URLs of the drives began with `https://`.
+///
+/// Last needed by the stores that release 0.6 has created.
+pub(in crate::launch) fn may_rely_on_plain_http(disks: &Disks) -> bool {
+    !has_current_rules(disks)
 }

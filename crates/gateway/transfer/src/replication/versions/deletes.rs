@@ -29,7 +29,7 @@ use s3::replicas::comparison::Purpose;
 use s3::replicas::{Action, MAX_ITEMS, Reply};
 
 use super::requests::{OutgoingItem, expect_done, run_limited, send_batches};
-use super::{ExpiryForwarding, SendReport, Sender, list_request, streams};
+use super::{ExpiryForwarding, SendReport, Sender, compat, list_request, streams};
 use crate::error::Result;
 use crate::replication::KeyTask;
 
@@ -198,10 +198,7 @@ impl Sender<'_> {
                         .numbers_to_readmit
                         .push(local.replica.number);
                 }
-                // Do not copy a missing version that came from another site. The target may have
-                // deleted it under release 0.7, which kept no tombstones, and a copy would undo
-                // that delete.
-                Reply::Missing if local.origin.is_replica => continue,
+                Reply::Missing if compat::may_be_deleted_without_tombstone(local) => continue,
                 Reply::Done | Reply::Removed(_) => continue,
                 _ => {}
             }

@@ -14,6 +14,7 @@
 mod access_check;
 mod audited;
 mod buckets;
+mod compat;
 mod context;
 mod doctor;
 mod identities;

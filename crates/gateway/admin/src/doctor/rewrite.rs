@@ -1,7 +1,6 @@
 //! Advises a *rewrite* of all buckets, which stores their existing objects again with the current
 //! redundancy setting. The advice is given only if that frees space and fits on the disks.
 
-use api::AdminError;
 use api::doctor::Finding;
 use api::space::WhichRewrite;
 use api::warning::Step;
@@ -10,6 +9,7 @@ use domain::chunking::ChunkMode;
 use domain::policy::Redundancy;
 use domain::redundancy;
 
+use crate::compat;
 use crate::context::{Call, Outcome};
 use crate::rewrites::Contents;
 
@@ -18,8 +18,7 @@ const MIN_FREED_BYTES: u64 = 8 << 20;
 
 pub(super) async fn finding(call: &Call) -> Outcome<Option<Finding>> {
     let contents = match Contents::read(call).await {
-        // The leader runs an older release, which lacks the endpoint.
-        Err(AdminError::NotFound(_)) => return Ok(None),
+        Err(error) if compat::lacks_footprint(&error) => return Ok(None),
         found => found?,
     };
     let footprint = &contents.footprint;

@@ -18,3 +18,15 @@ pub(crate) fn with_real_version(report: Option<Report>) -> Report {
         ..report.unwrap_or_default()
     }
 }
+
+/// Returns whether all servers are known to accept single disks as values of `--lost`. Any server
+/// may make the plan of a recovery, and releases up to 0.7 accept only the names of servers. So all
+/// `reports` must show the version of this server.
+///
+/// Last needed by release 0.7.
+pub(crate) fn all_accept_lost_disks<'a>(
+    own_version: Option<&str>,
+    mut reports: impl Iterator<Item = &'a Report>,
+) -> bool {
+    reports.all(|report| report.version.as_deref() == own_version)
+}

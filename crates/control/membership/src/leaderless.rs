@@ -9,7 +9,7 @@ use api::servers::LocalStatus;
 use api::warning::Step;
 use domain::failure_forecast::{Store, Voter};
 
-use crate::{Report, Roster, lost_disks, names};
+use crate::{Report, Roster, compat, lost_disks, names};
 
 /// Builds the status that a server reports without a leader. `has_cluster` says whether any server
 /// that responds has ever belonged to a cluster.
@@ -215,13 +215,8 @@ fn lost_values(roster: &Roster, name: &str) -> BTreeSet<String> {
     let lacking = mounts.filter(|mount| lost_disks::lacks_disk(mount));
     let disks = BTreeSet::from_iter(lacking.map(|mount| lost_disks::value_of_mount(name, mount)));
 
-    // Any server may make the plan, and releases up to 0.7 take only the names of servers.
-    let version = roster.version_of(&roster.own);
-    if roster
-        .up
-        .values()
-        .all(|peer| peer.report.version == version)
-    {
+    let reports = roster.up.values().map(|peer| &peer.report);
+    if compat::all_accept_lost_disks(roster.version_of(&roster.own).as_deref(), reports) {
         return disks;
     }
     let lacks_disks = !disks.is_empty() || report.formatted.len() < report.slots.len();

@@ -1,5 +1,7 @@
 //! Handles the messages of other members.
 
+mod compat;
+
 use std::sync::atomic::Ordering;
 
 use openraft::raft::TransferLeaderRequest;
@@ -56,12 +58,7 @@ impl Group {
                 let response = self.append_checked(checked).await;
                 response.unwrap_or_else(PeerResponse::Refused)
             }
-            // A leader of an older release cannot compare histories, so this member yields.
-            MemberRequest::Append(append)
-                if self.has_diverged(append.ballot, append.named())
-                    || self.inner.log.vote() == Some(append.ballot)
-                        && reuses_an_id(&append, None, &self.inner.log) =>
-            {
+            MemberRequest::Append(append) if self.must_yield_to_old_leader(&append) => {
                 self.withdraw(None).await
             }
             MemberRequest::Append(append) => {

@@ -1,6 +1,8 @@
 //! Reads feeds, their changes and their cursors. A *feed* is the numbered list of a bucket's
 //! changes, and a *cursor* is a reader's position in it.
 
+mod compat;
+
 use domain::change::Refusal;
 use domain::feed::{
     ChangeRow, Cursor, CursorRow, FeedRow, KeptChange, Listed, MAX_CHANGES, Now, Page, PageQuery,
@@ -56,13 +58,10 @@ pub fn began_ms(
     };
     let ticks_ms = cluster(tables)?.map_or(0, |cluster| cluster.ticks_ms);
 
-    // A feed that an older release has started has no recorded start time, so also consider its
-    // oldest change.
-    let oldest = changes(tables, (bucket, feed.id), 0, 1)?.pop();
     let times = [
         feed.safeguards.began,
         feed.earliest.map(|earliest| earliest.time),
-        oldest.map(|(_, row)| row.time),
+        compat::time_of_oldest_change(tables, bucket, feed.id)?,
     ];
     let shown = times
         .iter()

@@ -15,6 +15,20 @@ use crate::warning::Step;
 /// status. The command-line client of 0.7 searches for these words too, so they must not change.
 pub const PUTS_FAIL: &str = ". Puts fail: ";
 
+/// Part of the error message if the leader is too old to check whether servers may stop. The `kvfs`
+/// command up to 0.6 recognizes the error by these words, so they must not change.
+///
+/// Last needed by release 0.6.
+pub const OLDER_LEADER: &str = "has an older version";
+
+/// Returns the error for a check that the leader is too old to make.
+///
+/// Last needed by release 0.3.
+pub fn older_leader_error(leader: &str) -> crate::AdminError {
+    let why = format!("the leader {leader} {OLDER_LEADER}; use `kvfs ready` until it is upgraded");
+    crate::AdminError::Coded(crate::AdminCode::OlderLeader, why)
+}
+
 /// Returns why uploads fail according to a leader that reports no findings. Returns `None` if they
 /// work, or if the only reason is that no server is ready.
 ///

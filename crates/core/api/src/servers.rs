@@ -5,16 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::data_health::DataHealth;
 
-/// Part of the error message if the leader is too old to check whether servers may stop. The `kvfs`
-/// command up to 0.6 recognizes the error by these words, so they must not change.
-pub const OLDER_LEADER: &str = "has an older version";
-
-/// Returns the error for a check that the leader is too old to make.
-pub fn older_leader_error(leader: &str) -> crate::AdminError {
-    let why = format!("the leader {leader} {OLDER_LEADER}; use `kvfs ready` until it is upgraded");
-    crate::AdminError::Coded(crate::AdminCode::OlderLeader, why)
-}
-
 /// The state of a server, as seen by the server that responds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

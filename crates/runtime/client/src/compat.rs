@@ -27,7 +27,7 @@ const PHRASES: [(AdminCode, &str); 6] = [
     (AdminCode::NoSuchBackup, "there is no backup \""),
     (AdminCode::StripesTooWide, "stripes have"),
     (AdminCode::NeedsMonitor, "the policy KvfsMonitor"),
-    (AdminCode::OlderLeader, api::servers::OLDER_LEADER),
+    (AdminCode::OlderLeader, api::compat::OLDER_LEADER),
     (AdminCode::WrongToken, "send `Authorization: Bearer TOKEN`"),
     (AdminCode::WrongSignature, "signature does not match"),
 ];

@@ -46,7 +46,7 @@ const PUBLIC_WITHIN: Duration = Duration::from_secs(10);
 pub async fn ask(state: &State, stop_query: StopQuery) -> Result<Result<Check, UnknownName>> {
     let (leader, _) = calls::find_leader(state).await?;
     if compat::lacks_calls(state, &leader) {
-        bail!(api::servers::older_leader_error(&leader));
+        bail!(api::compat::older_leader_error(&leader));
     }
     calls::send(state, &leader, calls::Request::Check(stop_query)).await
 }

@@ -296,14 +296,14 @@ impl<'a> Gateway<'a> {
             store: Arc::downgrade(&self.buckets),
             clock: self.platform.clock.clone(),
             entropy: self.platform.entropy.clone(),
-            to_source: replication::own_buckets(&self.s3_service),
+            source_connector: replication::local_source_connector(&self.s3_service),
             to_sites: self.platform.to_sites.clone(),
             ca: self.settings.webhook_ca.clone(),
         };
         let replication = if self.settings.writes_go_to.is_none() {
             replicator.run()
         } else {
-            replicator.stand_by()
+            replicator.run_without_rules()
         };
         self.process.loops.spawn("replication", replication);
         self.deferred_native.set(self.native.clone());

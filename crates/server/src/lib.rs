@@ -36,7 +36,7 @@ use futures_util::future::BoxFuture;
 use crate::cluster::extension::Extension;
 pub use crate::cluster::{extension, formats};
 pub use crate::config::{Config, Peers};
-pub use crate::gateway::replication::own_buckets;
+pub use crate::gateway::replication::local_source_connector;
 pub use crate::handle::Handle;
 pub use crate::platform::{DirectCalls, Listen, Platform};
 pub use crate::process::{Exit, Ready};

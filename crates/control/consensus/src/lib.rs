@@ -89,10 +89,10 @@ pub use growth::grow;
 pub use identity::Identity;
 pub use log::Commits;
 pub use log::holds::LogHold;
-pub use raft::{Alone, LOST_CHANGES, Leadership, RegressionCause, Transport, Unreachable};
+pub use raft::{Alone, LOST_CHANGES_FILE, Leadership, RegressionCause, Transport, Unreachable};
 pub use recovery::{
-    Merge, Replayed, RestoreError, RestoreParams, RestoreReport, recover, replay, restore,
-    restore_rows, restore_with, restored_at_ms, temporary_backup,
+    BackupMerge, ReplayReport, RestoreError, RestoreParams, RestoreReport, recover, replay,
+    restore, restore_rows, restore_with, restored_at_ms, temporary_backup_path,
 };
 pub use runtime::seed_elections;
 pub use settings::{Settings, Timers};

@@ -19,5 +19,5 @@ pub(crate) mod transfer;
 pub(crate) mod transport;
 
 pub use leadership::Leadership;
-pub use regression::{LOST_CHANGES, RegressionCause};
+pub use regression::{LOST_CHANGES_FILE, RegressionCause};
 pub use transport::{Alone, Transport, Unreachable};

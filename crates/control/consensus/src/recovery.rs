@@ -6,10 +6,10 @@ mod recover;
 mod replay;
 mod restore;
 
-pub use merge::Merge;
+pub use merge::BackupMerge;
 pub use recover::recover;
-pub use replay::{Replayed, replay};
+pub use replay::{ReplayReport, replay};
 pub use restore::{
     RestoreError, RestoreParams, RestoreReport, restore, restore_rows, restore_with,
-    restored_at_ms, temporary_backup,
+    restored_at_ms, temporary_backup_path,
 };

@@ -22,7 +22,7 @@ mod routing;
 
 use api::AdminError;
 use api::admin::{ClusterStatus, ConsensusInfo, MetaInfo};
-use api::offsite::{MAX_ORDER_BYTES, ORDER};
+use api::offsite::{MAX_ORDER_BYTES, ORDER_ROUTE};
 use api::repair::CheckReport;
 use assessment::Deployment;
 use axum::extract::DefaultBodyLimit;
@@ -68,7 +68,7 @@ pub(crate) fn router(coordinator: Coordinator) -> AdminRouter {
     let offsite = offsite.layer(DefaultBodyLimit::max(MAX_ORDER_BYTES));
     routes
         .bind(move |_| coordinator.clone())
-        .map(|router| router.route(ORDER.path, offsite))
+        .map(|router| router.route(ORDER_ROUTE.path, offsite))
 }
 
 impl Coordinator {

@@ -40,7 +40,7 @@ use domain::{Incarnation, codec};
 use meta::backups;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::disks::{Disks, Location, Stored};
+use self::disks::{Disks, Location, StoredRecord};
 use self::writer::Writer;
 use crate::backups::backup_body::failed;
 use crate::backups::node_backups;
@@ -50,35 +50,35 @@ use crate::core::log_replica_gate::GateState;
 /// Time for which responses wait for a new replica, before degraded mode begins.
 const DEGRADE_AFTER: Duration = Duration::from_secs(2);
 
-/// Pauses before a failed disk is tried again. `RETRY_SOON` applies while the log replicas have a
-/// problem that the disk might solve, and `RETRY` otherwise.
-const RETRY_SOON: Duration = Duration::from_secs(5);
-const RETRY: Duration = Duration::from_secs(300);
+/// Pauses before a failed disk is tried again. `URGENT_DISK_RETRY_PAUSE` applies while the log replicas have a
+/// problem that the disk might solve, and `DISK_RETRY_PAUSE` otherwise.
+const URGENT_DISK_RETRY_PAUSE: Duration = Duration::from_secs(5);
+const DISK_RETRY_PAUSE: Duration = Duration::from_secs(300);
 
-/// Intervals between checks of the voters and the backups. `LOOK_SOON` applies while there is no
-/// log replica, and `LOOK_EVERY` otherwise.
-const LOOK_SOON: Duration = Duration::from_millis(100);
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Intervals between checks of the voters and the backups. `FAST_POLL_INTERVAL` applies while there is no
+/// log replica, and `POLL_INTERVAL` otherwise.
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// On a sole voter, checks that no log replica is ahead of the log, and makes responses wait for a
 /// replica. Call this before a term accepts changes.
 pub(crate) async fn begin(core: &Core, term: u64) -> Result<(), MetaError> {
-    let waits = core.settings.log_replicas.is_some() && core.is_sole_voter();
-    if waits {
+    let needs_replica = core.settings.log_replicas.is_some() && core.is_sole_voter();
+    if needs_replica {
         let mut disks = Disks::default();
         disks.refresh(core).await?;
         disks.fence(core, term).await?;
     }
-    core.log_replicas.wanted.send_replace(0);
+    core.log_replicas.awaited_index.send_replace(0);
     core.log_replicas.first_waiter.send_replace(None);
-    core.log_replicas.state.send_replace(if waits {
+    core.log_replicas.state.send_replace(if needs_replica {
         GateState::Replicated { synced: 0 }
     } else {
         GateState::Open
     });
     core.log_replicas
         .report
-        .send_replace(waits.then(LogReplicaReport::default));
+        .send_replace(needs_replica.then(LogReplicaReport::default));
     Ok(())
 }
 
@@ -97,21 +97,21 @@ pub(crate) async fn run(core: Arc<Core>, term: u64) {
         return;
     }
     let mut view = core.view.subscribe();
-    let mut wanted = core.log_replicas.wanted.subscribe();
+    let mut awaited_index = core.log_replicas.awaited_index.subscribe();
     let mut log_replicas = LogReplicas {
         last_id: ReplicaSetId {
             generation: view.get().generation,
             term,
             number: 0,
         },
-        acknowledged: core.group.status().applied,
+        unreplicated_index: core.group.status().applied,
         hold: core.group.hold_log(),
         core: core.clone(),
         disks: Disks::default(),
         writers: BTreeMap::new(),
         replica_set: ReplicaSet::Changing,
-        asked: 0,
-        saved: Arc::default(),
+        attempted_index: 0,
+        backed_up_index: Arc::default(),
         stalled_since: None,
     };
     while view.get_and_update().outdated.is_none() {
@@ -125,8 +125,8 @@ pub(crate) async fn run(core: Arc<Core>, term: u64) {
             biased;
             () = core.log_replicas.writer_changed.notified() => {}
             _ = view.changed() => {}
-            _ = wanted.changed(), if is_unrecorded => {}
-            () = sleep(if is_degraded { LOOK_SOON } else { LOOK_EVERY }) => {}
+            _ = awaited_index.changed(), if is_unrecorded => {}
+            () = sleep(if is_degraded { FAST_POLL_INTERVAL } else { POLL_INTERVAL }) => {}
         }
     }
 
@@ -136,8 +136,9 @@ pub(crate) async fn run(core: Arc<Core>, term: u64) {
     log_replicas.writers.clear();
     log_replicas.hold.keep_from(u64::MAX);
     core.log_replicas.report.send_replace(None);
-    while !core.log_replicas.has_waiters() || log_replicas.note_in_data_dir(None).await.is_err() {
-        sleep(LOOK_EVERY).await;
+    while !core.log_replicas.has_waiters() || log_replicas.save_replica_set_id(None).await.is_err()
+    {
+        sleep(POLL_INTERVAL).await;
     }
     core.log_replicas.state.send_replace(GateState::Open);
     std::future::pending().await
@@ -166,12 +167,12 @@ struct LogReplicas {
     replica_set: ReplicaSet,
     /// The last entry that was applied or awaited when the current step began to contact the disks.
     /// Puts up to this entry may pass even if no disk records the degraded mode.
-    asked: u64,
+    attempted_index: u64,
     last_id: ReplicaSetId,
     /// The entries up to this index may have been acknowledged without waiting for a log replica.
-    acknowledged: u64,
+    unreplicated_index: u64,
     /// The index of the last entry in the metadata backup on the disks.
-    saved: Arc<AtomicU64>,
+    backed_up_index: Arc<AtomicU64>,
     hold: LogHold,
     stalled_since: Option<Instant>,
 }
@@ -179,18 +180,18 @@ struct LogReplicas {
 impl LogReplicas {
     async fn step(&mut self) -> Result<(), MetaError> {
         let core = &self.core.clone();
-        self.asked = core
+        self.attempted_index = core
             .group
             .status()
             .applied
-            .max(core.log_replicas.wanted.get());
-        self.note_failures();
+            .max(core.log_replicas.awaited_index.get());
+        self.update_failed_disks();
         self.disks.refresh(core).await?;
         if !core.is_sole_voter() {
-            self.disks.ahead = None;
+            self.disks.disk_ahead_of_log = None;
             return self.stop(None).await;
         }
-        if self.disks.ahead.is_some() {
+        if self.disks.disk_ahead_of_log.is_some() {
             return self.disks.fence(core, self.last_id.term).await;
         }
         if let Some(report) = self.blocker()? {
@@ -198,24 +199,28 @@ impl LogReplicas {
         }
 
         loop {
-            let replica_disks = self.move_writers();
+            let replica_disks = self.reassign_writers();
             if replica_disks.is_empty() {
-                return self.without_replicas().await;
+                return self.handle_missing_replicas().await;
             }
-            if self.appoint(replica_disks).await? {
+            if self.set_replica_disks(replica_disks).await? {
                 return Ok(());
             }
         }
     }
 
-    fn note_failures(&mut self) {
+    fn update_failed_disks(&mut self) {
         let problem = self
             .core
             .log_replicas
             .report
             .get()
             .and_then(|report| report.problem);
-        let pause = if problem.is_some() { RETRY_SOON } else { RETRY };
+        let pause = if problem.is_some() {
+            URGENT_DISK_RETRY_PAUSE
+        } else {
+            DISK_RETRY_PAUSE
+        };
         let is_unrecorded = self.is_unrecorded();
         let is_stalled = self.stalled_since.is_some() && self.core.log_replicas.has_waiters();
         let Disks { known, failed, .. } = &mut self.disks;
@@ -223,7 +228,7 @@ impl LogReplicas {
             if is_unrecorded && !known.contains_key(id) {
                 // Degraded mode is not recorded yet, so contact a silent disk again at once. A
                 // request is then already waiting when the disk recovers.
-                !failure.is_silent && at.elapsed() < LOOK_SOON
+                !failure.is_silent && at.elapsed() < FAST_POLL_INTERVAL
             } else {
                 // While responses wait for degraded mode, do not try a silent disk again. Each
                 // attempt would postpone that mode by a whole timeout, until the requests fail.
@@ -238,7 +243,7 @@ impl LogReplicas {
     }
 
     /// If the store can have no log replica now, returns a report that says why. Otherwise updates
-    /// `saved`, and returns `None`.
+    /// `backed_up_index`, and returns `None`.
     fn blocker(&self) -> Result<Option<LogReplicaReport>, MetaError> {
         let core = &self.core;
         let mut report = LogReplicaReport::default();
@@ -261,7 +266,7 @@ impl LogReplicas {
             // coordinator's data directory.
             && (is_replicating || !node_backups::lacks_copies(&tables, 2)?)
         {
-            self.saved.store(backup.index, Ordering::SeqCst);
+            self.backed_up_index.store(backup.index, Ordering::SeqCst);
             self.hold.keep_from(backup.index);
             return Ok(None);
         }
@@ -270,13 +275,19 @@ impl LogReplicas {
     }
 
     /// Starts and stops writers. Returns the disks that should be the replica disks.
-    fn move_writers(&mut self) -> Vec<Incarnation> {
+    fn reassign_writers(&mut self) -> Vec<Incarnation> {
         let Disks { known, failed, .. } = &self.disks;
         self.writers
             .retain(|id, _| known.contains_key(id) && !failed.contains_key(id));
         let best = self.disks.choose(|id| self.writers.contains_key(id));
         for id in &best {
-            let start = || Writer::start(self.core.clone(), known[id].clone(), self.saved.clone());
+            let start = || {
+                Writer::start(
+                    self.core.clone(),
+                    known[id].clone(),
+                    self.backed_up_index.clone(),
+                )
+            };
             self.writers.entry(*id).or_insert_with(start);
         }
 
@@ -297,14 +308,17 @@ impl LogReplicas {
 
     /// Makes these disks the replica disks, so that a sync on any of them lets responses pass.
     /// Returns `false` if a disk has not stored the new replica set record.
-    async fn appoint(&mut self, replica_disks: Vec<Incarnation>) -> Result<bool, MetaError> {
+    async fn set_replica_disks(
+        &mut self,
+        replica_disks: Vec<Incarnation>,
+    ) -> Result<bool, MetaError> {
         let core = &self.core.clone();
         let gate = &core.log_replicas;
         if gate.synced().is_none() {
             // Make responses wait before reading the applied index. Otherwise a later entry could
-            // be acknowledged without a replica, and without being counted in `acknowledged`.
+            // be acknowledged without a replica, and without being counted in `unreplicated_index`.
             gate.state.send_replace(GateState::Replicated { synced: 0 });
-            self.acknowledged = core.group.status().applied;
+            self.unreplicated_index = core.group.status().applied;
         }
         let next = self.next_record(replica_disks);
         let record = match std::mem::replace(&mut self.replica_set, ReplicaSet::Changing) {
@@ -321,27 +335,33 @@ impl LogReplicas {
         }
         let is_new = record.id == self.last_id;
         if is_new {
-            self.note_in_data_dir(Some(record.id)).await?;
+            self.save_replica_set_id(Some(record.id)).await?;
         }
 
         // Publish the report early only if the replicas already have all acknowledged entries. The
         // status must never claim that changes are protected before they are.
         let report = self.report_of(&record.replica_disks);
-        if gate.synced() >= Some(self.acknowledged) && report.state == LogReplicaState::OtherDevice
+        if gate.synced() >= Some(self.unreplicated_index)
+            && report.state == LogReplicaState::OtherDevice
         {
             self.publish(Some(report.clone()));
         }
         debug_assert!(
             (record.recipients.iter())
-                .all(|(id, _)| self.disks.known[id].stored == Stored::Replicas(record.id)),
+                .all(|(id, _)| self.disks.known[id].stored == StoredRecord::Replicas(record.id)),
             "a disk may release responses only after all recipients have stored its record"
         );
         for id in &record.replica_disks {
-            self.writers[id].count(core);
+            self.writers[id].start_releasing_responses(core);
         }
         self.replica_set = ReplicaSet::Replicating(record);
         self.stalled_since = None;
-        if let Ok(Ok(())) = timeout(disks::TIMEOUT, gate.pass(self.last_acknowledged())).await {
+        if let Ok(Ok(())) = timeout(
+            disks::TIMEOUT,
+            gate.wait_for_replica(self.last_acknowledged()),
+        )
+        .await
+        {
             self.publish(Some(report));
         }
         Ok(true)
@@ -350,7 +370,7 @@ impl LogReplicas {
     /// Handles the case that no disk has a log replica. Enters degraded mode only if a request is
     /// waiting. A record of degraded mode tells a recovery that changes may be missing, so it
     /// should not be written merely because the disks are down while the store starts or stops.
-    async fn without_replicas(&mut self) -> Result<(), MetaError> {
+    async fn handle_missing_replicas(&mut self) -> Result<(), MetaError> {
         self.publish(Some(self.report_of(&[])));
         let gate = &self.core.log_replicas;
         let is_overdue = gate.has_waiters()
@@ -384,7 +404,7 @@ impl LogReplicas {
 
         let gate = &self.core.log_replicas;
         if gate.synced().is_some() {
-            self.note_in_data_dir(None).await?;
+            self.save_replica_set_id(None).await?;
         }
         let not_before = gate.end_of_spin_up().filter(|_| self.disks.may_spin_up());
         let state = if is_recorded || !is_sole_voter || gate.state.get() == GateState::Open {
@@ -393,7 +413,7 @@ impl LogReplicas {
             // No disk has responded yet. But a waiting put has stored its chunks, so some disk
             // works. Keep puts waiting until that disk has been asked to record the degraded mode.
             GateState::Unrecorded {
-                asked: 0,
+                attempted_index: 0,
                 not_before,
             }
         } else {
@@ -402,7 +422,7 @@ impl LogReplicas {
             // device of the coordinator's data directory. Those disks would be lost together with
             // it, so a record on them would not help a recovery.
             GateState::Unrecorded {
-                asked: self.asked,
+                attempted_index: self.attempted_index,
                 not_before,
             }
         };
@@ -420,7 +440,7 @@ impl LogReplicas {
     /// Returns the last entry that may have been acknowledged. In degraded mode, any entry may.
     fn last_acknowledged(&self) -> u64 {
         let synced = self.core.log_replicas.synced();
-        synced.map_or(u64::MAX, |synced| synced.max(self.acknowledged))
+        synced.map_or(u64::MAX, |synced| synced.max(self.unreplicated_index))
     }
 
     fn next_record(&mut self, replica_disks: Vec<Incarnation>) -> ReplicaSetRecord {
@@ -444,7 +464,7 @@ impl LogReplicas {
     /// Stores the id of the current replica set record next to the log, or removes it for `None`.
     /// This data directory may be lost, and turn up again after a recovery. The id then proves that
     /// all its acknowledged changes were in the log replicas, so that the recovery has missed none.
-    async fn note_in_data_dir(&self, id: Option<ReplicaSetId>) -> Result<(), MetaError> {
+    async fn save_replica_set_id(&self, id: Option<ReplicaSetId>) -> Result<(), MetaError> {
         let group = &self.core.group;
         let files = group.disk().clone();
         let dir = group.dir().to_owned();

@@ -246,7 +246,7 @@ impl Coordinator {
         let index = tables.index();
         drop(tables);
         if may_acknowledge && self.core.has_begun_term() {
-            self.core.log_replicas.pass(index).await?;
+            self.core.log_replicas.wait_for_replica(index).await?;
         }
         Ok(response)
     }

@@ -33,7 +33,7 @@ impl Coordinator {
                 Order::Forward(hash, request) => return pull::serve(core, &hash, request).await,
                 Order::Add(name) => return Ok(offsite::encode(&add(core, name).await?, &[])),
                 Order::ListLacking(after) => {
-                    let (page, space) = data_restore::lacking(core, after).await?;
+                    let (page, space) = data_restore::list_lacking_units(core, after).await?;
                     return Ok(offsite::encode(&page, &[offsite::encode(&space, &[])]));
                 }
                 Order::StoreUnits(units) => {
@@ -47,8 +47,11 @@ impl Coordinator {
                 Order::Resume => (String::new(), Step::Resume),
                 Order::Choose(choice) => (String::new(), Step::Choose(choice)),
                 Order::DescribeRollback => {
-                    let open = meta::sites::pending_rollback(&core.read().await?);
-                    return Ok(offsite::encode(&open.map_err(api::MetaError::from)?, &[]));
+                    let pending_rollback = meta::sites::pending_rollback(&core.read().await?);
+                    return Ok(offsite::encode(
+                        &pending_rollback.map_err(api::MetaError::from)?,
+                        &[],
+                    ));
                 }
                 Order::ListReceivingOnly => {
                     let found = meta::sites::receiving_only(&core.read().await?);

@@ -112,7 +112,10 @@ impl Coordinator {
                 "scheduled backups",
                 scheduled_backups::run(core.clone()),
             ));
-            loops.spawn(essential("restore tests", restore_test::work(core.clone())));
+            loops.spawn(essential(
+                "restore tests",
+                restore_test::run_requested_tests(core.clone()),
+            ));
             Ok(Self {
                 core,
                 servers: Arc::default(),

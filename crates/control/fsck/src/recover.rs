@@ -17,13 +17,13 @@ use crate::records::{Body, Records};
 use crate::{FsckError, Nodes};
 
 /// Directory for objects whose keys cannot be file names.
-const UNNAMED: &str = "unnamed";
+const UNNAMED_DIR: &str = "unnamed";
 
 /// Directory for old versions. No bucket can have this name.
-const OLD_VERSIONS: &str = "_versions";
+const OLD_VERSIONS_DIR: &str = "_versions";
 
-/// The file that lists the files in [`UNNAMED`], each with its object key.
-const NAMES: &str = "unnamed.txt";
+/// The file that lists the files in [`UNNAMED_DIR`], each with its object key.
+const UNNAMED_LIST_FILE: &str = "unnamed.txt";
 
 /// The result of a recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -46,32 +46,32 @@ pub struct Recovered {
 pub type ParentKeys<'a> = &'a dyn Fn(&Envelope) -> Result<[u8; 32], String>;
 
 /// Why an object was not saved.
-enum Unsaved {
-    Lost(String),
-    Locked(String),
+enum SkipReason {
+    Unreadable(String),
+    KeyMissing(String),
 }
 
-/// Writes each readable object as the file `to/BUCKET/KEY`, and each old version as
-/// `to/_versions/ID/BUCKET/KEY`. `to` must be empty or absent. `sync` makes a file durable.
+/// Writes each readable object as the file `output_dir/BUCKET/KEY`, and each old version as
+/// `output_dir/_versions/ID/BUCKET/KEY`. `output_dir` must be empty or absent. `sync` makes a file durable.
 pub fn recover(
     records: &Records,
     nodes: &Nodes,
     keys: ParentKeys<'_>,
-    to: &Path,
+    output_dir: &Path,
     sync: fn(&File) -> io::Result<()>,
 ) -> Result<Recovered, FsckError> {
-    let doing = || format!("writing to {}", to.display());
-    fs::create_dir_all(to).map_err(FsckError::io(doing()))?;
-    if fs::read_dir(to)
-        .map_err(FsckError::io(doing()))?
+    let error_context = || format!("writing to {}", output_dir.display());
+    fs::create_dir_all(output_dir).map_err(FsckError::io(error_context()))?;
+    if fs::read_dir(output_dir)
+        .map_err(FsckError::io(error_context()))?
         .next()
         .is_some()
     {
-        let full = io::Error::other("it contains files; name an empty directory");
-        return Err(FsckError::io(doing())(full));
+        let not_empty = io::Error::other("it contains files; name an empty directory");
+        return Err(FsckError::io(error_context())(not_empty));
     }
 
-    let (mut recovered, mut names) = (Recovered::default(), String::new());
+    let (mut recovered, mut unnamed_list) = (Recovered::default(), String::new());
     for version in records.versions() {
         let Some(bodies) = records.content(version.body) else {
             recovered
@@ -80,68 +80,74 @@ pub fn recover(
             continue;
         };
         let root = match version.old {
-            Some(id) => to.join(OLD_VERSIONS).join(id.to_string()),
-            None => to.to_owned(),
+            Some(id) => output_dir.join(OLD_VERSIONS_DIR).join(id.to_string()),
+            None => output_dir.to_owned(),
         };
-        let (path, file) = match create(&root, version.name) {
+        let (path, file) = match create_object_file(&root, version.name) {
             Some(created) => created,
             None => {
                 recovered.unnamed += 1;
-                let relative = format!("{UNNAMED}/{:06}", recovered.unnamed);
-                names += &format!("{relative}  {:?}\n", version.to_string());
-                let path = to.join(relative);
-                let made = fs::create_dir_all(to.join(UNNAMED)).and_then(|()| File::create(&path));
-                (path, made.map_err(FsckError::io(doing()))?)
+                let relative = format!("{UNNAMED_DIR}/{:06}", recovered.unnamed);
+                unnamed_list += &format!("{relative}  {:?}\n", version.to_string());
+                let path = output_dir.join(relative);
+                let created_file = fs::create_dir_all(output_dir.join(UNNAMED_DIR))
+                    .and_then(|()| File::create(&path));
+                (path, created_file.map_err(FsckError::io(error_context()))?)
             }
         };
-        match copy(records, nodes, keys, bodies, &file).map_err(FsckError::io(doing()))? {
+        match write_content(records, nodes, keys, bodies, &file)
+            .map_err(FsckError::io(error_context()))?
+        {
             Ok(bytes) => {
-                sync(&file).map_err(FsckError::io(doing()))?;
+                sync(&file).map_err(FsckError::io(error_context()))?;
                 recovered.objects += u64::from(version.old.is_none());
                 recovered.old_versions += u64::from(version.old.is_some());
                 recovered.bytes += bytes;
             }
-            Err(unsaved) => {
-                fs::remove_file(&path).map_err(FsckError::io(doing()))?;
-                match unsaved {
-                    Unsaved::Lost(why) => recovered.lost.push(format!("{version}: {why}")),
-                    Unsaved::Locked(why) => recovered.locked.push(format!("{version}: {why}")),
+            Err(skip_reason) => {
+                fs::remove_file(&path).map_err(FsckError::io(error_context()))?;
+                match skip_reason {
+                    SkipReason::Unreadable(why) => recovered.lost.push(format!("{version}: {why}")),
+                    SkipReason::KeyMissing(why) => {
+                        recovered.locked.push(format!("{version}: {why}"))
+                    }
                 }
             }
         }
     }
 
-    if !names.is_empty() {
-        fs::write(to.join(NAMES), names).map_err(FsckError::io(doing()))?;
+    if !unnamed_list.is_empty() {
+        fs::write(output_dir.join(UNNAMED_LIST_FILE), unnamed_list)
+            .map_err(FsckError::io(error_context()))?;
     }
     Ok(recovered)
 }
 
 /// Creates the file of an object. Returns `None` if its key cannot be a file name, or if another
 /// object needs the same name for a directory.
-fn create(to: &Path, name: &ObjectName) -> Option<(PathBuf, File)> {
+fn create_object_file(output_dir: &Path, name: &ObjectName) -> Option<(PathBuf, File)> {
     let key = std::str::from_utf8(name.key.as_bytes()).ok()?;
     let is_name = |part: &str| !part.is_empty() && !part.contains('\0');
-    let plain = Path::new(key)
+    let is_plain_path = Path::new(key)
         .components()
         .all(|part| matches!(part, Component::Normal(_)));
-    if !plain || !key.split('/').all(|part| is_name(part) && part != ".") {
+    if !is_plain_path || !key.split('/').all(|part| is_name(part) && part != ".") {
         return None;
     }
-    let path = to.join(name.bucket.as_str()).join(key);
+    let path = output_dir.join(name.bucket.as_str()).join(key);
     fs::create_dir_all(path.parent()?).ok()?;
     let file = File::create_new(&path).ok()?;
     Some((path, file))
 }
 
 /// Writes the content of an object to `file`. Returns its size, or why it cannot be read.
-fn copy<'a>(
+fn write_content<'a>(
     records: &Records,
     nodes: &Nodes,
     keys: ParentKeys<'_>,
     bodies: impl Iterator<Item = &'a Body>,
     mut file: &File,
-) -> io::Result<Result<u64, Unsaved>> {
+) -> io::Result<Result<u64, SkipReason>> {
     let mut size = 0;
     // Skip the list of parts of a multipart upload, which has no bytes of its own. Each part says
     // itself how it is compressed or encrypted.
@@ -153,36 +159,41 @@ fn copy<'a>(
             .map(|envelope| Ok(Decryptor::new(&keys(envelope)?, &envelope.salt)));
         let mut decryptor = match decryptor.transpose() {
             Ok(decryptor) => decryptor,
-            Err(why) => return Ok(Err(Unsaved::Locked(why))),
+            Err(why) => return Ok(Err(SkipReason::KeyMissing(why))),
         };
         let mut decompressor = Decompressor::new(body.encoding.compressed);
-        for (nth, (unit, length)) in (1..).zip(&body.units) {
+        for (unit_number, (unit, length)) in (1..).zip(&body.units) {
             let bytes = match unit {
                 Unit::Chunk(id) => read(nodes, *id),
                 Unit::Stripe(id) => read_stripe(records, nodes, *id, body),
             };
             let Some(mut bytes) = bytes.filter(|bytes| bytes.len() >= *length as usize) else {
-                return Ok(Err(Unsaved::Lost(format!("{unit} cannot be read"))));
+                return Ok(Err(SkipReason::Unreadable(format!(
+                    "{unit} cannot be read"
+                ))));
             };
             bytes.truncate(*length as usize);
             if let Some(decryptor) = &mut decryptor {
-                let Some(plain) = decryptor.push(&bytes, nth == body.units.len()) else {
-                    return Ok(Err(Unsaved::Lost(format!("{unit} cannot be decrypted"))));
+                let Some(plaintext) = decryptor.push(&bytes, unit_number == body.units.len())
+                else {
+                    return Ok(Err(SkipReason::Unreadable(format!(
+                        "{unit} cannot be decrypted"
+                    ))));
                 };
-                bytes = plain;
+                bytes = plaintext;
             }
             decompressor.push(&bytes);
             while let Some(decoded) = decompressor.pop().transpose() {
                 let original = match decoded {
                     Ok(original) => original,
-                    Err(damage) => return Ok(Err(Unsaved::Lost(damage.to_string()))),
+                    Err(damage) => return Ok(Err(SkipReason::Unreadable(damage.to_string()))),
                 };
                 file.write_all(&original)?;
                 size += original.len() as u64;
             }
         }
         if let Err(damage) = decompressor.finish() {
-            return Ok(Err(Unsaved::Lost(damage.to_string())));
+            return Ok(Err(SkipReason::Unreadable(damage.to_string())));
         }
     }
     Ok(Ok(size))
@@ -198,8 +209,11 @@ fn read(nodes: &Nodes, id: ChunkId) -> Option<Vec<u8>> {
 fn read_stripe(records: &Records, nodes: &Nodes, id: StripeId, body: &Body) -> Option<Vec<u8>> {
     let row: &StripeRow = records.stripes.get(&(id, body.row.class))?;
     let data = row.scheme.data();
-    let (first, parity) = row.shards.split_at_checked(data)?;
-    let mut shards: Vec<_> = first.iter().map(|shard| read(nodes, shard.id)).collect();
+    let (data_shards, parity) = row.shards.split_at_checked(data)?;
+    let mut shards: Vec<_> = data_shards
+        .iter()
+        .map(|shard| read(nodes, shard.id))
+        .collect();
     if shards.iter().any(Option::is_none) {
         let parity = parity.iter();
         shards.extend(parity.map(|shard| read(nodes, shard.id)));
@@ -224,7 +238,7 @@ mod tests {
                 bucket: BucketName::parse("b").unwrap(),
                 key: ObjectKey::parse(key.as_bytes()).unwrap(),
             };
-            create(&home, &name).map(|(path, _)| path)
+            create_object_file(&home, &name).map(|(path, _)| path)
         };
         assert_eq!(create("a/b"), Some(home.join("b/a/b")));
         for key in [

@@ -2,7 +2,7 @@
 //! of MinIO expect that any single drive can be lost, including the one with the metadata.
 //!
 //! A server that has started without metadata does what `kvfs cluster recover` does, but only if it
-//! was the only Raft voter ([`next_action`]), and if the plan gives up nothing ([`refusal`]). A
+//! was the only Raft voter ([`next_action`]), and if the plan gives up nothing ([`refusal_reason`]). A
 //! cluster with several voters keeps no log replicas, so its disks can never prove that.
 
 use api::recovery::RecoveryPlan;
@@ -15,13 +15,13 @@ pub enum Action {
     Join,
     /// Look again later, because other servers may still start or elect a leader.
     Wait,
-    /// Make a plan, and apply it unless there is a [`refusal`].
+    /// Make a plan, and apply it unless there is a [`refusal_reason`].
     Plan,
 }
 
-/// Returns the action for the status that this server has by itself. `is_alone` says whether its
+/// Returns the action for the status that this server has by itself. `is_only_server` says whether its
 /// settings name no other server.
-pub fn next_action(status: &LocalStatus, is_alone: bool) -> Action {
+pub fn next_action(status: &LocalStatus, is_only_server: bool) -> Action {
     if status.leader.is_some() {
         return Action::Join;
     }
@@ -36,14 +36,14 @@ pub fn next_action(status: &LocalStatus, is_alone: bool) -> Action {
     let servers = status.servers.iter();
     let voters = Vec::from_iter(servers.filter(|server| server.role == ServerRole::Voter));
     match voters.as_slice() {
-        [] if is_alone => Action::Plan,
+        [] if is_only_server => Action::Plan,
         [voter] if voter.name == status.server => Action::Plan,
         _ => Action::Wait,
     }
 }
 
 /// Returns why only an operator may apply this plan, or `None` if the plan gives up nothing.
-pub fn refusal(plan: &RecoveryPlan) -> Option<String> {
+pub fn refusal_reason(plan: &RecoveryPlan) -> Option<String> {
     if let Some(changes) = &plan.may_lack {
         return Some(format!("it may lack {changes}"));
     }
@@ -133,7 +133,7 @@ mod tests {
             ("a plan of 0.7",       true,     false,    false,   None,        Some("older")),
         ];
         for (case, is_complete, may_lack, has_blocker, has_hold, expected) in table {
-            let found = refusal(&RecoveryPlan {
+            let found = refusal_reason(&RecoveryPlan {
                 is_complete,
                 may_lack: may_lack.then(|| "changes".into()),
                 blockers: Vec::from_iter(has_blocker.then(|| "an obstacle".to_string())),

@@ -34,7 +34,7 @@ use crate::proof::{self, PossibleLoss, RecoveredMetadata};
 use crate::{RecoveryError, Result, error_context};
 
 /// A data node that may have backups.
-pub enum DataNode<'a> {
+pub enum BackupSource<'a> {
     /// A running node, and its address.
     Running(Arc<dyn ChunkStore>, String),
     /// The directory of a node, and its path.
@@ -51,7 +51,7 @@ pub trait Archive: Sync {
     async fn chunk(&self, id: ChunkId) -> Result<Bytes, String>;
 }
 
-impl DataNode<'_> {
+impl BackupSource<'_> {
     fn name(&self) -> &str {
         match self {
             Self::Running(_, address) => address,
@@ -151,13 +151,13 @@ pub struct LoadedBackup {
     /// Number of nodes that list this backup.
     pub nodes: usize,
     /// The reasons why newer backups were not used.
-    pub skipped: Vec<String>,
+    pub skip_reasons: Vec<String>,
     /// The errors of the nodes that have not responded. They may have a later backup.
-    pub silent_nodes: Vec<String>,
+    pub node_errors: Vec<String>,
     /// Number of nodes that have responded.
-    pub responses: usize,
+    pub responding_node_count: usize,
     /// Whether the nodes list later changes, which could not be read.
-    pub lacks_changes: bool,
+    pub has_unreadable_changes: bool,
     /// The replica set record which proves that no acknowledged change is missing.
     pub proof: Result<ReplicaSetId, PossibleLoss>,
     /// The metadata.
@@ -170,40 +170,40 @@ pub struct LoadedBackup {
 /// Backups on data nodes.
 pub struct Backups<'a> {
     /// The nodes that have responded.
-    nodes: Vec<DataNode<'a>>,
+    nodes: Vec<BackupSource<'a>>,
     /// The nodes whose lists cannot be read. Their chunks may be intact.
-    unreadable_nodes: Vec<DataNode<'a>>,
+    unreadable_nodes: Vec<BackupSource<'a>>,
     /// The backups, newest first, and the number of nodes that know each.
     backups: Vec<(BackupRef, usize)>,
     /// The errors of the nodes that could not be asked for their lists.
-    problems: Vec<String>,
+    list_errors: Vec<String>,
     /// The list of each node, by its name.
     lists: BTreeMap<String, Vec<BackupRef>>,
     pub(crate) log_replicas: LogReplicas,
     /// The last change in the log of the server that runs the recovery. [`Self::read`] checks
     /// whether the backup has a different entry at that index.
-    pub(crate) survivor_change: Option<LogEntryFingerprint>,
+    pub(crate) survivor_last_change: Option<LogEntryFingerprint>,
 }
 
 impl<'a> Backups<'a> {
     /// Asks all nodes for their lists.
-    pub async fn find(nodes: Vec<DataNode<'a>>) -> Result<Self> {
-        let mut known = Vec::new();
-        let mut problems = Vec::new();
+    pub async fn find(nodes: Vec<BackupSource<'a>>) -> Result<Self> {
+        let mut responding_nodes = Vec::new();
+        let mut list_errors = Vec::new();
         let mut unreadable_nodes = Vec::new();
         let mut by_node = BTreeMap::new();
         // Read the log replicas before the lists of backups. A running node removes entries from
         // its replica only once its list names a backup that contains them. So in this order, no
         // entry can be missed.
         let mut log_replicas = LogReplicas::default();
-        let read = join_all(nodes.iter().map(DataNode::replica).collect::<Vec<_>>()).await;
-        for (node, replica) in nodes.iter().zip(read) {
+        let replicas = join_all(nodes.iter().map(BackupSource::replica).collect::<Vec<_>>()).await;
+        for (node, replica) in nodes.iter().zip(replicas) {
             log_replicas
                 .disks
                 .extend(replica.map(|replica| (node.name().to_owned(), replica)));
         }
 
-        let lists = join_all(nodes.iter().map(DataNode::list).collect::<Vec<_>>()).await;
+        let lists = join_all(nodes.iter().map(BackupSource::list).collect::<Vec<_>>()).await;
         for (node, list) in nodes.into_iter().zip(lists) {
             match list {
                 Ok(mut list) => {
@@ -211,22 +211,22 @@ impl<'a> Backups<'a> {
                     list.sort_by_key(|backup| (backup.info.position(), !backup.newest().index));
                     list.dedup_by(|a, b| a.info == b.info);
                     by_node.insert(node.name().to_owned(), list);
-                    known.push(node);
+                    responding_nodes.push(node);
                 }
                 Err(error) => {
-                    problems.push(format!("{}: {error:#}", node.name()));
+                    list_errors.push(format!("{}: {error:#}", node.name()));
                     unreadable_nodes.push(node);
                 }
             }
         }
 
         Ok(Self {
-            nodes: known,
+            nodes: responding_nodes,
             unreadable_nodes,
-            backups: merge(&by_node)?,
+            backups: merge_backup_lists(&by_node)?,
             lists: by_node,
-            survivor_change: None,
-            problems,
+            survivor_last_change: None,
+            list_errors,
             log_replicas,
         })
     }
@@ -259,9 +259,9 @@ impl<'a> Backups<'a> {
     /// other generation. It is empty once the operator has accepted the restore by letting deletes
     /// continue.
     pub fn with_omitted_changes(&self, tables: &dyn Tables) -> Result<Vec<BackupRef>> {
-        let on_hold =
+        let cluster_on_hold =
             meta::query::cluster(tables)?.filter(|cluster| cluster.hold_deletes.is_some());
-        let Some(cluster) = on_hold else {
+        let Some(cluster) = cluster_on_hold else {
             return Ok(Vec::new());
         };
         let ancestors = meta::ancestors(tables)?;
@@ -270,15 +270,15 @@ impl<'a> Backups<'a> {
             generation != cluster.generation
                 && ancestors.get(&generation).is_none_or(|last| index > *last)
         };
-        let mut others: Vec<_> = self.list().filter(is_left_out).cloned().collect();
-        others.dedup_by_key(|backup| backup.info.generation);
-        Ok(others)
+        let mut omitted_backups: Vec<_> = self.list().filter(is_left_out).cloned().collect();
+        omitted_backups.dedup_by_key(|backup| backup.info.generation);
+        Ok(omitted_backups)
     }
 
     /// Selects the state at log index `entry`, and forgets all backups that do not lead to it. That
     /// index can be the end of a full backup, of its backed-up log, or of the log replicas.
     pub fn choose(&mut self, entry: u64) -> Result<()> {
-        let all: Vec<_> = self.list().map(describe).collect();
+        let descriptions: Vec<_> = self.list().map(describe_backup).collect();
         if let Some(generation) = self.log_replicas.generation_ending_at(entry) {
             self.backups.retain(|(backup, _)| {
                 backup.info.generation == generation && backup.newest().index <= entry
@@ -295,11 +295,11 @@ impl<'a> Backups<'a> {
         }
         self.backups
             .retain(|(backup, _)| backup.newest().index == entry);
-        if self.backups.is_empty() && !all.is_empty() {
-            let all = all.join(", ");
+        if self.backups.is_empty() && !descriptions.is_empty() {
+            let descriptions = descriptions.join(", ");
             let text = format!(
                 "no backup of entry {entry} is on these nodes; choose one of these with --entry: \
-                 {all}"
+                 {descriptions}"
             );
             return Err(AdminError::NotFound(text).into());
         }
@@ -323,23 +323,23 @@ impl<'a> Backups<'a> {
                 return Err(AdminError::Invalid(invalid).into());
             }
 
-            let mut skipped = Vec::new();
+            let mut skip_reasons = Vec::new();
             for (backup, nodes) in &self.backups {
                 let mut divergence = self
                     .collect_fingerprints(backup.newest().position(), keys)
                     .await;
                 let read =
-                    self.read_with_log(backup, keys, workspace, &mut skipped, &mut divergence);
+                    self.read_with_log(backup, keys, workspace, &mut skip_reasons, &mut divergence);
                 match read.await {
                     Ok((candidate, info)) => {
                         let loaded = LoadedBackup {
                             proof: Err(PossibleLoss::NoReplica),
-                            lacks_changes: false,
+                            has_unreadable_changes: false,
                             info,
                             nodes: *nodes,
-                            skipped,
-                            silent_nodes: self.problems.clone(),
-                            responses: self.nodes.len(),
+                            skip_reasons,
+                            node_errors: self.list_errors.clone(),
+                            responding_node_count: self.nodes.len(),
                             candidate,
                             divergence,
                         };
@@ -347,14 +347,14 @@ impl<'a> Backups<'a> {
                     }
                     Err(error) => {
                         let written = domain::timestamp::rfc3339(backup.info.written_ms);
-                        skipped.push(format!("the backup of {written}: {error}"));
+                        skip_reasons.push(format!("the backup of {written}: {error}"));
                     }
                 }
             }
 
-            skipped.extend(self.problems.iter().cloned());
+            skip_reasons.extend(self.list_errors.iter().cloned());
             Err(error_context("no backup on these nodes is complete")(
-                skipped.join("; "),
+                skip_reasons.join("; "),
             ))
         })
     }
@@ -379,13 +379,13 @@ impl<'a> Backups<'a> {
         // backup with its log can replace a damaged newer backup without any loss.
         let end = loaded.info.position();
         let unapplied = replicas.describe_unapplied(loaded.info.index);
-        loaded.lacks_changes =
+        loaded.has_unreadable_changes =
             unapplied.is_some() || self.list().any(|backup| backup.newest().position() > end);
-        loaded.skipped.extend(unapplied);
+        loaded.skip_reasons.extend(unapplied);
         let nodes = meta::query::nodes(&loaded.candidate.tables()?)?;
         let recovered = RecoveredMetadata {
             end,
-            has_gap: loaded.lacks_changes,
+            has_gap: loaded.has_unreadable_changes,
             nodes: &nodes,
         };
         loaded.proof = proof::prove(&self.log_replicas, &recovered);
@@ -402,17 +402,17 @@ impl<'a> Backups<'a> {
         let segments = self.segments(backup).await?;
         let count = segments.len();
         let keys = backup.info.encrypted.then_some(keys);
-        let begun = Candidate::begin(workspace).await;
-        let mut candidate = begun.map_err(error_context(format!(
+        let new_candidate = Candidate::begin(workspace).await;
+        let mut candidate = new_candidate.map_err(error_context(format!(
             "writing to {}",
             workspace.dir.display()
         )))?;
         // Each segment is read and decrypted while the previous one is written to the tables.
-        let mut previous = Bytes::new();
+        let mut previous_segment = Bytes::new();
         for (number, chunk) in (0..).zip(&segments) {
             let is_last = number as usize + 1 == count;
             let segment_id = BackupSegmentId::new(backup.cluster_id, &backup.info, number, is_last);
-            let opened = async {
+            let read_and_decrypt = async {
                 let bytes = self.get(chunk).await?;
                 let keys = keys.map(<[BackupKey]>::to_vec);
                 // Run this as a separate job, because it takes some milliseconds in which this
@@ -422,13 +422,14 @@ impl<'a> Backups<'a> {
                     .await
                     .map_err(error_context("decrypting it"))?
             };
-            let (pushed, bytes) = join(candidate.push(previous), opened).await;
+            let (pushed, bytes) = join(candidate.push(previous_segment), read_and_decrypt).await;
             let bytes: Result<Bytes> = bytes;
             candidate = pushed?;
-            previous = bytes.map_err(error_context(format!("piece {} of {count}", number + 1)))?;
+            previous_segment =
+                bytes.map_err(error_context(format!("piece {} of {count}", number + 1)))?;
             workspace.progress.advance(chunk.length.into()).await;
         }
-        let candidate = candidate.push(previous).await?;
+        let candidate = candidate.push(previous_segment).await?;
         Ok(candidate.apply(Vec::new()).await?)
     }
 
@@ -442,7 +443,7 @@ impl<'a> Backups<'a> {
     }
 
     /// Reads a backup segment, and decrypts it if there are `keys`.
-    async fn open(
+    async fn read_segment(
         &self,
         chunk: &ChunkRef,
         keys: Option<&[BackupKey]>,
@@ -453,39 +454,39 @@ impl<'a> Backups<'a> {
 
     /// Reads a chunk from the first node that has it intact.
     async fn get(&self, chunk: &ChunkRef) -> Result<Bytes> {
-        let mut problem = "no node has responded".to_string();
+        let mut last_error = "no node has responded".to_string();
         for node in self.nodes.iter().chain(&self.unreadable_nodes) {
             match node.get(chunk).await {
                 Ok(bytes) => return Ok(bytes),
-                Err(error) => problem = format!("{}: {error}", node.name()),
+                Err(error) => last_error = format!("{}: {error}", node.name()),
             }
         }
         Err(RecoveryError::Unreadable(format!(
-            "{problem}; other nodes may have it"
+            "{last_error}; other nodes may have it"
         )))
     }
 
     /// Returns the error for nodes without any backup.
     fn no_backup_error(&self) -> AdminError {
-        let problems = self.problems.join("; ");
+        let list_errors = self.list_errors.join("; ");
         if self.nodes.is_empty() {
-            return AdminError::Unavailable(format!("no data node has responded: {problems}"));
+            return AdminError::Unavailable(format!("no data node has responded: {list_errors}"));
         }
-        let nodes: Vec<_> = self.nodes.iter().map(DataNode::name).collect();
+        let nodes: Vec<_> = self.nodes.iter().map(BackupSource::name).collect();
         let mut text = format!(
             "no backup of the metadata is on {}; they are written unless KVFS_NODE_BACKUPS \
             or COORD_NODE_BACKUPS is 0s",
             nodes.join(", ")
         );
-        if !problems.is_empty() {
-            text += &format!("; {problems}");
+        if !list_errors.is_empty() {
+            text += &format!("; {list_errors}");
         }
         AdminError::NotFound(text)
     }
 }
 
 /// Returns the log entry and the time of a backup, for people.
-pub fn describe(backup: &BackupRef) -> String {
+pub fn describe_backup(backup: &BackupRef) -> String {
     let info = backup.newest();
     let written = domain::timestamp::rfc3339(info.written_ms);
     format!("entry {} of {written}", info.index)
@@ -504,23 +505,27 @@ fn decrypt(bytes: Bytes, keys: Option<&[BackupKey]>, segment_id: BackupSegmentId
 }
 
 /// Returns the backups in these lists, newest first, and the number of nodes that know each.
-fn merge(lists: &BTreeMap<String, Vec<BackupRef>>) -> Result<Vec<(BackupRef, usize)>> {
-    let mut found = Vec::new();
+fn merge_backup_lists(lists: &BTreeMap<String, Vec<BackupRef>>) -> Result<Vec<(BackupRef, usize)>> {
+    let mut backups = Vec::new();
     for (node, list) in lists {
         for backup in list {
-            add(&mut found, backup.clone(), node)?;
+            add_or_count_backup(&mut backups, backup.clone(), node)?;
         }
     }
-    found.sort_by_key(|(backup, _)| {
+    backups.sort_by_key(|(backup, _)| {
         std::cmp::Reverse((backup.newest().position(), backup.info.index))
     });
-    Ok(found)
+    Ok(backups)
 }
 
-/// Adds a backup from one node's list to `found`. If it is already there, increases the number of
+/// Adds a backup from one node's list to `backups`. If it is already there, increases the number of
 /// nodes that list it.
-fn add(found: &mut Vec<(BackupRef, usize)>, backup: BackupRef, node: &str) -> Result<()> {
-    if let Some((other, _)) = found.first()
+fn add_or_count_backup(
+    backups: &mut Vec<(BackupRef, usize)>,
+    backup: BackupRef,
+    node: &str,
+) -> Result<()> {
+    if let Some((other, _)) = backups.first()
         && other.cluster_id != backup.cluster_id
     {
         let (first_cluster, other_cluster) = (other.cluster_id, backup.cluster_id);
@@ -530,18 +535,18 @@ fn add(found: &mut Vec<(BackupRef, usize)>, backup: BackupRef, node: &str) -> Re
         );
         return Err(AdminError::Invalid(text).into());
     }
-    match found
+    match backups
         .iter_mut()
-        .find(|(known, _)| known.info == backup.info)
+        .find(|(listed, _)| listed.info == backup.info)
     {
-        Some((known, nodes)) => {
+        Some((listed, nodes)) => {
             *nodes += 1;
             // Keep the longer log, because a node that was unreachable has an older list.
-            if backup.newest().index > known.newest().index {
-                *known = backup;
+            if backup.newest().index > listed.newest().index {
+                *listed = backup;
             }
         }
-        None => found.push((backup, 1)),
+        None => backups.push((backup, 1)),
     }
     Ok(())
 }

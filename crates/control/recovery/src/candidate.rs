@@ -11,7 +11,7 @@ use async_trait::async_trait;
 use bootstrap::sizes::human;
 use bytes::Bytes;
 use consensus::snapshot::{Stream, Writer};
-use consensus::{Group, Merge, Snapshot};
+use consensus::{BackupMerge, Group, Snapshot};
 use domain::backup::LoggedEntry;
 
 use crate::log_replicas::ReplicaEntries;
@@ -27,7 +27,7 @@ pub trait Progress: Send + Sync {
 
     /// Is called with the current phase, and how much is done. A `total` of 0 means that the total
     /// is unknown. In a phase that reads backup segments, [`Self::advance`] adds to `done`.
-    fn reach(&self, _phase: &'static str, _done: u64, _total: u64) {}
+    fn set_progress(&self, _phase: &'static str, _done: u64, _total: u64) {}
 }
 
 /// The directory and the resources for building a candidate.
@@ -45,7 +45,7 @@ pub struct Workspace<'a> {
 impl Workspace<'_> {
     /// The default for `buffer_bytes` while the server also does other work. It is the size of the
     /// write buffer of a server with 256 MiB of memory.
-    pub const USUAL_BUFFER_BYTES: usize = 16 << 20;
+    pub const DEFAULT_BUFFER_BYTES: usize = 16 << 20;
 
     /// Fails if a backup of this length cannot fit, so that it does not fill the disk first.
     pub(crate) fn check_space(&self, bytes: u64) -> io::Result<()> {
@@ -67,7 +67,7 @@ impl Workspace<'_> {
 
 /// Temporary tables. They are removed when this is dropped.
 pub struct Candidate {
-    merge: Merge,
+    merge: BackupMerge,
     disk: Arc<dyn Disk>,
 }
 
@@ -81,7 +81,9 @@ impl Candidate {
         log_replica: &mut ReplicaEntries,
         workspace: &Workspace<'_>,
     ) -> io::Result<Self> {
-        workspace.progress.reach("copying the metadata", 0, 0);
+        workspace
+            .progress
+            .set_progress("copying the metadata", 0, 0);
         let _hold = group.hold_log();
         let mut stream = Stream::new(group.local_backup(0)?, workspace.disk.clone());
         let mut candidate = Self::begin(workspace).await?;
@@ -95,7 +97,7 @@ impl Candidate {
             let entries = group.entries(next..=group.status().last_log).await?;
             let entries = entries
                 .into_iter()
-                .take_while(|own| !log_replica.conflict_with(own));
+                .take_while(|survivor_entry| !log_replica.conflicts_with(survivor_entry));
             let entries = Vec::from_iter(entries);
             if entries.is_empty() {
                 return candidate.apply(log_replica.take_after(next - 1).0).await;
@@ -109,19 +111,21 @@ impl Candidate {
     pub async fn of_file(path: &Path, workspace: &Workspace<'_>) -> io::Result<Self> {
         let length = blocking(|| workspace.disk.len(path))?;
         workspace.check_space(length)?;
-        workspace.progress.reach("reading the metadata", 0, length);
+        workspace
+            .progress
+            .set_progress("reading the metadata", 0, length);
         let mut candidate = Self::begin(workspace).await?;
         let mut offset = 0;
         while offset < length {
             let bytes = READ_BYTES.min(length - offset);
             let disk = workspace.disk.clone();
             let path = path.to_path_buf();
-            let push = move |merge: &mut Merge| {
+            let push = move |merge: &mut BackupMerge| {
                 let mut block = vec![0; bytes as usize];
                 disk.open_read_only(&path)?.read_at(&mut block, offset)?;
                 merge.push(&block)
             };
-            candidate = candidate.change(push).await?;
+            candidate = candidate.with_merge(push).await?;
             workspace.progress.advance(bytes).await;
             offset += bytes;
         }
@@ -159,7 +163,7 @@ impl Candidate {
         let buffer_bytes = workspace.buffer_bytes;
         let begin = move || {
             Ok(Self {
-                merge: Merge::begin(&dir, disk.clone(), buffer_bytes)?,
+                merge: BackupMerge::begin(&dir, disk.clone(), buffer_bytes)?,
                 disk,
             })
         };
@@ -168,17 +172,17 @@ impl Candidate {
 
     /// Takes the next bytes of a full backup.
     pub(crate) async fn push(self, bytes: Bytes) -> io::Result<Self> {
-        self.change(move |merge| merge.push(&bytes)).await
+        self.with_merge(move |merge| merge.push(&bytes)).await
     }
 
     /// Applies entries. The first call verifies that the full backup is complete.
     pub(crate) async fn apply(self, entries: Vec<LoggedEntry>) -> io::Result<Self> {
-        self.change(|merge| merge.apply(entries)).await
+        self.with_merge(|merge| merge.apply(entries)).await
     }
 
-    async fn change(
+    async fn with_merge(
         mut self,
-        change: impl FnOnce(&mut Merge) -> io::Result<()> + Send + 'static,
+        change: impl FnOnce(&mut BackupMerge) -> io::Result<()> + Send + 'static,
     ) -> io::Result<Self> {
         let disk = self.disk.clone();
         disk::run(&*disk, move || change(&mut self.merge).map(|()| self)).await

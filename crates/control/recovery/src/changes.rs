@@ -23,7 +23,7 @@ pub async fn last_change(
     group: &Group,
     range: RangeInclusive<u64>,
 ) -> io::Result<Option<EntryTime>> {
-    last_where(group, range, has_change).await
+    last_entry_where(group, range, has_user_change).await
 }
 
 /// Returns the last change by a user that this server has accepted. If `has_regressed`, the server
@@ -39,7 +39,7 @@ pub(crate) async fn last_accepted_change(
             let mut commands = batch.commands.iter();
             commands.any(|command| matches!(command, Command::MarkOutdated { .. }))
         };
-        end = last_where(group, 0..=end, marks_outdated)
+        end = last_entry_where(group, 0..=end, marks_outdated)
             .await?
             .map_or(0, |mark| mark.index);
     }
@@ -48,29 +48,29 @@ pub(crate) async fn last_accepted_change(
 
 /// Returns the last entry with any command.
 pub async fn last_entry(group: &Group) -> io::Result<Option<EntryTime>> {
-    last_where(group, 0..=group.end_of_log().1, |_| true).await
+    last_entry_where(group, 0..=group.end_of_log().1, |_| true).await
 }
 
 /// Returns `false` if the log proves that no user has changed anything after `cutoff_ms`.
 pub async fn has_changed_after(group: &Group, cutoff_ms: u64) -> io::Result<bool> {
-    let ends_search = |batch: &Batch| batch.now_ms <= cutoff_ms || has_change(batch);
-    let found = last_where(group, 0..=group.end_of_log().1, ends_search).await?;
-    Ok(found.is_none_or(|entry| entry.wall_ms > cutoff_ms))
+    let ends_search = |batch: &Batch| batch.now_ms <= cutoff_ms || has_user_change(batch);
+    let last_match = last_entry_where(group, 0..=group.end_of_log().1, ends_search).await?;
+    Ok(last_match.is_none_or(|entry| entry.wall_ms > cutoff_ms))
 }
 
-fn has_change(batch: &Batch) -> bool {
+fn has_user_change(batch: &Batch) -> bool {
     batch.commands.iter().any(Command::is_user_change)
 }
 
-async fn last_where(
+async fn last_entry_where(
     group: &Group,
     range: RangeInclusive<u64>,
     predicate: impl Fn(&Batch) -> bool,
 ) -> io::Result<Option<EntryTime>> {
     let first = group.first_entry().max(*range.start()).max(1);
     let mut end = *range.end();
-    let mut found = None;
-    while found.is_none() && end >= first {
+    let mut last_match = None;
+    while last_match.is_none() && end >= first {
         let start = end.saturating_sub(PAGE_ENTRIES).max(first);
         let mut next = start;
         // A page may need several reads, because each read is limited in bytes.
@@ -82,7 +82,7 @@ async fn last_where(
                 }
                 let batch = Batch::decode(&entry.commands).map_err(io::Error::other)?;
                 if predicate(&batch) {
-                    found = Some(EntryTime {
+                    last_match = Some(EntryTime {
                         index: entry.index,
                         wall_ms: batch.now_ms,
                     });
@@ -91,5 +91,5 @@ async fn last_where(
         }
         end = start - 1;
     }
-    Ok(found)
+    Ok(last_match)
 }

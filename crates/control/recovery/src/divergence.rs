@@ -21,7 +21,7 @@ use domain::backup::LoggedEntry;
 
 /// The place that a sample comes from.
 #[derive(Clone, Debug)]
-pub(crate) enum Origin {
+pub(crate) enum SampleOrigin {
     Disk(String),
     /// The log of the server that runs the recovery.
     Survivor,
@@ -31,15 +31,15 @@ pub(crate) enum Origin {
 #[derive(Default)]
 pub(crate) struct Divergence {
     /// The samples. Each disk contributes at most three.
-    samples: Vec<(Origin, LogEntryFingerprint)>,
+    samples: Vec<(SampleOrigin, LogEntryFingerprint)>,
     /// The disks that have contradicted this history so far.
     pub disks: BTreeSet<String>,
     /// Whether the log of the server that runs the recovery has contradicted this history.
-    pub includes_survivor: bool,
+    pub has_survivor_diverged: bool,
 }
 
 impl Divergence {
-    pub fn add_sample(&mut self, origin: Origin, sample: LogEntryFingerprint) {
+    pub fn add_sample(&mut self, origin: SampleOrigin, sample: LogEntryFingerprint) {
         self.samples.push((origin, sample));
     }
 
@@ -51,8 +51,8 @@ impl Divergence {
         self.compare_terms(generation, (first.term, first.index));
         self.compare_terms(generation, (last.term, last.index));
         self.mark_diverged(generation, |sample| {
-            let found = entries.binary_search_by_key(&sample.index, |entry| entry.index);
-            found.is_ok_and(|at| LogEntryFingerprint::of(generation, &entries[at]) != *sample)
+            let position = entries.binary_search_by_key(&sample.index, |entry| entry.index);
+            position.is_ok_and(|at| LogEntryFingerprint::of(generation, &entries[at]) != *sample)
         });
     }
 
@@ -97,8 +97,8 @@ impl Divergence {
         for (origin, sample) in &self.samples {
             if sample.generation == generation && contradicts(sample) {
                 match origin {
-                    Origin::Disk(name) => drop(self.disks.insert(name.clone())),
-                    Origin::Survivor => self.includes_survivor = true,
+                    SampleOrigin::Disk(name) => drop(self.disks.insert(name.clone())),
+                    SampleOrigin::Survivor => self.has_survivor_diverged = true,
                 }
             }
         }
@@ -131,7 +131,7 @@ mod tests {
         for (case, generation, sample, diverges) in cases {
             let mut divergence = Divergence::default();
             divergence.add_sample(
-                Origin::Disk("d1".into()),
+                SampleOrigin::Disk("d1".into()),
                 LogEntryFingerprint::of(generation, &sample),
             );
             divergence.compare_entries(1, &history);

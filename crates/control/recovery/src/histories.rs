@@ -35,9 +35,10 @@ pub struct SavedChanges {
 
 /// Reads the saved changes of any server.
 #[async_trait]
-pub trait SavedFiles: Send + Sync {
+pub trait SavedChangesReader: Send + Sync {
     /// Returns some bytes from `offset` on, or none at the end of the file.
-    async fn read_saved(&self, file: &SavedChanges, offset: u64) -> Result<Vec<u8>, String>;
+    async fn read_saved_changes(&self, file: &SavedChanges, offset: u64)
+    -> Result<Vec<u8>, String>;
 }
 
 /// Everything from which the histories can be read.
@@ -47,11 +48,11 @@ pub struct Histories<'a> {
     /// The servers and disks that respond.
     pub survey: &'a Survey,
     /// Reads the saved changes.
-    pub files: &'a dyn SavedFiles,
+    pub files: &'a dyn SavedChangesReader,
     /// The place for the tables of the saved changes.
-    pub saved_workspace: Workspace<'a>,
+    pub saved_changes_workspace: Workspace<'a>,
     /// The place for a copy of the recovering server's tables.
-    pub own_workspace: Workspace<'a>,
+    pub survivor_workspace: Workspace<'a>,
 }
 
 /// The metadata that a plan keeps, and the metadata that it gives up.
@@ -93,7 +94,7 @@ impl Histories<'_> {
         unused: Option<UnusedMetadata>,
         options: &RecoveryOptions,
     ) -> Result<HistoryChoice> {
-        let mut saved = self.unresolved_saved_changes(&newest)?;
+        let mut saved_files = self.unresolved_saved_changes(&newest)?;
         let mut blockers = self.unavailable_file_blockers();
         if options.entry.is_some() {
             if options.history.is_some() {
@@ -101,7 +102,11 @@ impl Histories<'_> {
                 return Err(AdminError::Conflict(why.into()).into());
             }
             let advice = "To compare the histories, leave out --entry";
-            blockers.extend(saved.iter().map(|file| saved_changes_blocker(file, advice)));
+            blockers.extend(
+                saved_files
+                    .iter()
+                    .map(|file| saved_changes_blocker(file, advice)),
+            );
             return Ok(HistoryChoice {
                 source: newest,
                 unused,
@@ -116,15 +121,15 @@ impl Histories<'_> {
             Some(UnusedMetadata::OtherHistory(other)) => Some(other),
             _ => None,
         };
-        let last_saved = saved.iter().max_by_key(|file| file.end).cloned();
+        let last_saved = saved_files.iter().max_by_key(|file| file.end).cloned();
         let mut compared_term = None;
-        let (found, mut saved_by) = match last_saved {
+        let (histories, mut saved_by) = match last_saved {
             None => (self.classify_without_file(newest, other), None),
             Some(file) => match self.read_file(&file).await {
                 Ok(content) => {
                     compared_term = Some((file.end.generation, file.end.term));
                     if options.history != Some(HistoryName::Current) {
-                        blockers.extend(other_file_blockers(&saved, file.end));
+                        blockers.extend(other_file_blockers(&saved_files, file.end));
                     }
                     self.classify_with_file(newest, other, (file, content), options)
                         .await?
@@ -141,10 +146,10 @@ impl Histories<'_> {
 
         if options.history.is_none() {
             let recovered_term =
-                compared_term.filter(|_| found.kept_by_default() == Some(HistoryName::Earlier));
-            saved.retain(|file| Some((file.end.generation, file.end.term)) == recovered_term);
+                compared_term.filter(|_| histories.kept_by_default() == Some(HistoryName::Earlier));
+            saved_files.retain(|file| Some((file.end.generation, file.end.term)) == recovered_term);
         }
-        let (source, unused) = match found {
+        let (source, unused) = match histories {
             FoundHistories::One(name, source, other) => {
                 check_only_history(name, &source, options)?;
                 (
@@ -152,8 +157,8 @@ impl Histories<'_> {
                     other.map(|other| UnusedMetadata::OtherHistory(*other)),
                 )
             }
-            FoundHistories::Two(fork) => {
-                let (source, rejected) = (*fork).keep(options.history, other_entry);
+            FoundHistories::Two(two_histories) => {
+                let (source, rejected) = (*two_histories).keep(options.history, other_entry);
                 saved_by = saved_by.filter(|_| rejected.name == HistoryName::Current);
                 (source, Some(UnusedMetadata::RejectedHistory(rejected)))
             }
@@ -162,7 +167,7 @@ impl Histories<'_> {
             source,
             unused,
             saved_by,
-            settled: saved,
+            settled: saved_files,
             blockers,
         })
     }
@@ -204,12 +209,14 @@ impl Histories<'_> {
     }
 
     async fn read_file(&self, file: &SavedChanges) -> Result<MetadataSource> {
-        let workspace = &self.saved_workspace;
-        workspace.progress.reach("reading the saved changes", 0, 0);
+        let workspace = &self.saved_changes_workspace;
+        workspace
+            .progress
+            .set_progress("reading the saved changes", 0, 0);
         let mut candidate = Candidate::begin(workspace).await?;
         let mut offset = 0;
         loop {
-            let bytes = self.files.read_saved(file, offset).await;
+            let bytes = self.files.read_saved_changes(file, offset).await;
             let bytes = bytes.map_err(error_context(&file.server))?;
             if bytes.is_empty() {
                 break;
@@ -293,7 +300,7 @@ impl Histories<'_> {
 
         // If the newest metadata is the earlier history, and nothing contradicts it, then nobody
         // has changed anything since the regression.
-        let is_wanted = default == HistoryName::Current
+        let is_current_history_needed = default == HistoryName::Current
             || other_history.is_some()
             || options.history == Some(HistoryName::Current);
         let survivor = self
@@ -301,7 +308,7 @@ impl Histories<'_> {
             .filter(|survivor| !survivor.group.must_be_replaced());
         let needs_own_log = match (&current, survivor) {
             (_, None) => false,
-            (None, Some(_)) => is_wanted,
+            (None, Some(_)) => is_current_history_needed,
             // The disks of an outdated server may lack its last changes.
             (Some(source), Some(survivor)) => {
                 survivor.has_regressed && source.kind == RecoverySource::Backup
@@ -314,11 +321,11 @@ impl Histories<'_> {
                 is_given_up: false,
             });
             let reading =
-                MetadataSource::choose(survivor, self.survey, &self.own_workspace, wanted);
+                MetadataSource::choose(survivor, self.survey, &self.survivor_workspace, wanted);
             current = Some(Box::pin(reading).await?);
         }
 
-        let found = if let Some(current) = current {
+        let histories = if let Some(current) = current {
             FoundHistories::Two(Box::new(TwoHistories {
                 current,
                 earlier,
@@ -328,7 +335,7 @@ impl Histories<'_> {
             earlier.other_history = other_history;
             FoundHistories::One(Some(HistoryName::Earlier), Box::new(earlier), None)
         };
-        Ok((found, saved_by))
+        Ok((histories, saved_by))
     }
 
     /// Returns whether `source` belongs to the same history as `earlier`, whose log includes `end`.
@@ -355,8 +362,8 @@ impl Histories<'_> {
         } else {
             (&earlier.tables, &source.tables)
         };
-        let (lacking, _) = losses::objects_of_other_history(longer, shorter).await?;
-        Ok(lacking == 0)
+        let (missing_objects, _) = losses::objects_of_other_history(longer, shorter).await?;
+        Ok(missing_objects == 0)
     }
 
     fn is_own_log_earlier(&self) -> bool {
@@ -370,7 +377,7 @@ impl FoundHistories {
     fn kept_by_default(&self) -> Option<HistoryName> {
         match self {
             Self::One(name, ..) => *name,
-            Self::Two(fork) => Some(fork.default),
+            Self::Two(two_histories) => Some(two_histories.default),
         }
     }
 }
@@ -383,8 +390,8 @@ impl TwoHistories {
         chosen: Option<HistoryName>,
         other_entry: Option<u64>,
     ) -> (MetadataSource, RejectedHistory) {
-        let kept = chosen.unwrap_or(self.default);
-        let (mut source, other) = match kept {
+        let kept_name = chosen.unwrap_or(self.default);
+        let (mut source, other) = match kept_name {
             HistoryName::Current => (self.current, self.earlier),
             HistoryName::Earlier => (self.earlier, self.current),
         };
@@ -397,9 +404,9 @@ impl TwoHistories {
             source.proof = Some(Err(PossibleLoss::OtherHistory));
         }
         let rejected = RejectedHistory {
-            name: kept.other(),
+            name: kept_name.other(),
             source: other,
-            entry: other_entry.filter(|_| kept == self.default),
+            entry: other_entry.filter(|_| kept_name == self.default),
         };
         (source, rejected)
     }
@@ -412,22 +419,25 @@ fn check_only_history(
     source: &MetadataSource,
     options: &RecoveryOptions,
 ) -> Result<()> {
-    let Some(wanted) = options.history.filter(|wanted| Some(*wanted) != name) else {
+    let Some(requested_history) = options
+        .history
+        .filter(|requested_history| Some(*requested_history) != name)
+    else {
         return Ok(());
     };
     if source.kind == RecoverySource::Restored && plan::is_recovery_hold(&source.tables)? {
         return Ok(());
     }
     Err(AdminError::NotFound(format!(
-        "found no history that is called {wanted}: start all servers, or leave out --history"
+        "found no history that is called {requested_history}: start all servers, or leave out --history"
     ))
     .into())
 }
 
 /// Returns the blockers for saved changes that need not be part of the file that ends at `end`.
-fn other_file_blockers(saved: &[SavedChanges], end: LogEnd) -> Vec<String> {
+fn other_file_blockers(saved_files: &[SavedChanges], end: LogEnd) -> Vec<String> {
     let advice = "They may differ from those of the earlier history";
-    saved
+    saved_files
         .iter()
         .filter(|file| (file.end.generation, file.end.term) != (end.generation, end.term))
         .map(|file| saved_changes_blocker(file, advice))

@@ -25,7 +25,7 @@ pub mod settled_changes;
 mod source;
 mod survey;
 
-pub use backups::{Archive, Backups, DataNode, LoadedBackup, describe};
+pub use backups::{Archive, BackupSource, Backups, LoadedBackup, describe_backup};
 pub use candidate::{Candidate, Progress, Workspace};
 pub use proof::PossibleLoss;
 pub use restore_client::RestoreClient;

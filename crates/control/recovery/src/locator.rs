@@ -1,7 +1,7 @@
 //! Finds the files of chunks and stripes on the disks, with one question for each file, however
 //! many disks there are.
 //!
-//! The [`Locator`] is a compact index over the lists of all disks. It only says which disk to ask,
+//! The [`FileLocator`] is a compact index over the lists of all disks. It only says which disk to ask,
 //! and a file counts as present once that disk has confirmed it. So the result equals that of
 //! asking every disk about every file, and does not depend on where the metadata expects a file.
 
@@ -16,34 +16,34 @@ use futures_util::future::try_join_all;
 use crate::{Result, error_context};
 
 /// Maximum number of ids that `ChunkStore::tokens` takes.
-const STAT_IDS: usize = 4096;
+const MAX_IDS_PER_REQUEST: usize = 4096;
 
 /// Says which disk has listed a file. It takes four bytes for each file.
-pub(crate) struct Locator<'a> {
+pub(crate) struct FileLocator<'a> {
     disks: &'a [Arc<dyn ChunkStore>],
     /// The sorted entries of the files whose ids begin with the same two bytes. An entry consists
     /// of the next four bytes of the id, with the number of the disk in place of the last bits.
     groups: Vec<Vec<u32>>,
     /// The bits of an entry that have the number of the disk.
-    disk_bits: u32,
+    disk_mask: u32,
 }
 
-impl<'a> Locator<'a> {
+impl<'a> FileLocator<'a> {
     /// Creates an index without files. Call [`Self::list`] for all first bytes to fill it.
     pub fn new(disks: &'a [Arc<dyn ChunkStore>]) -> Self {
         Self {
             disks,
             groups: vec![Vec::new(); 1 << 16],
-            disk_bits: (disks.len().next_power_of_two() - 1) as u32,
+            disk_mask: (disks.len().next_power_of_two() - 1) as u32,
         }
     }
 
-    /// Adds the files of all disks whose ids begin with the byte `first`. Returns their ids in
+    /// Adds the files of all disks whose ids begin with the byte `first_byte`. Returns their ids in
     /// order, each only once.
-    pub async fn list(&mut self, first: u8) -> Result<Vec<ChunkId>> {
+    pub async fn list(&mut self, first_byte: u8) -> Result<Vec<ChunkId>> {
         let mut lists = Vec::new();
         for disk in self.disks {
-            lists.push(list_disk(&**disk, first));
+            lists.push(list_disk(&**disk, first_byte));
         }
         let lists = try_join_all(lists).await?;
         let mut files = Vec::with_capacity(lists.iter().map(Vec::len).sum());
@@ -124,14 +124,14 @@ impl<'a> Locator<'a> {
     /// Returns a disk that has probably listed this file. `None` means that no disk has listed it.
     fn disk_of(&self, id: &ChunkId) -> Option<usize> {
         let entries = &self.groups[group_of(id)];
-        let wanted = self.fingerprint(id);
-        let entry = *entries.get(entries.partition_point(|entry| *entry < wanted))?;
-        (entry & !self.disk_bits == wanted).then_some((entry & self.disk_bits) as usize)
+        let wanted_fingerprint = self.fingerprint(id);
+        let entry = *entries.get(entries.partition_point(|entry| *entry < wanted_fingerprint))?;
+        (entry & !self.disk_mask == wanted_fingerprint).then_some((entry & self.disk_mask) as usize)
     }
 
     fn fingerprint(&self, id: &ChunkId) -> u32 {
         let [_, _, a, b, c, d, ..] = *id.as_bytes();
-        u32::from_be_bytes([a, b, c, d]) & !self.disk_bits
+        u32::from_be_bytes([a, b, c, d]) & !self.disk_mask
     }
 }
 
@@ -140,14 +140,14 @@ fn group_of(id: &ChunkId) -> usize {
     u16::from_be_bytes([a, b]).into()
 }
 
-/// Returns the ids on a disk that begin with the byte `first`.
+/// Returns the ids on a disk that begin with the byte `first_byte`.
 ///
 /// After its start, a large disk uses these requests to read the lengths of its segments. So the
 /// request is repeated without a pause, as long as the disk makes progress.
-async fn list_disk(disk: &dyn ChunkStore, first: u8) -> Result<Vec<ChunkId>> {
+async fn list_disk(disk: &dyn ChunkStore, first_byte: u8) -> Result<Vec<ChunkId>> {
     let mut last_progress = None;
     loop {
-        let listed = disk.merkle_bucket(first).await;
+        let listed = disk.merkle_bucket(first_byte).await;
         if !has_advanced(listed.as_ref().err(), &mut last_progress) {
             return listed.map_err(error_context("listing the chunks"));
         }
@@ -163,14 +163,14 @@ pub(crate) fn has_advanced(
     let Some(ChunkError::Starting { progress }) = error else {
         return false;
     };
-    let now = (progress.done, progress.total);
-    last_progress.replace(now) != Some(now)
+    let current_progress = (progress.done, progress.total);
+    last_progress.replace(current_progress) != Some(current_progress)
 }
 
 /// Returns those of `ids` that this disk does not have.
 async fn absent_from(disk: &dyn ChunkStore, ids: &[ChunkId]) -> Result<BTreeSet<ChunkId>> {
     let mut absent = BTreeSet::new();
-    for ids in ids.chunks(STAT_IDS) {
+    for ids in ids.chunks(MAX_IDS_PER_REQUEST) {
         let present = disk
             .tokens(ids)
             .await

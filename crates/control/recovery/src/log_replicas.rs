@@ -66,21 +66,21 @@ impl LogReplicas {
         disks.retain(|(name, _)| !divergence.disks.contains(*name));
         disks.sort_by_key(|(_, disk)| Reverse(disk.end().map(|end| end.position())));
 
-        let mut all = ReplicaEntries::default();
+        let mut merged_entries = ReplicaEntries::default();
         for (name, disk) in disks {
-            let of_disk = disk.entries(after, keys);
-            if of_disk
+            let disk_entries = disk.entries(after, keys);
+            if disk_entries
                 .by_index
                 .values()
-                .any(|(entry, _)| all.conflict_with(entry))
+                .any(|(entry, _)| merged_entries.conflicts_with(entry))
             {
                 divergence.disks.insert(name.clone());
             } else {
-                all.last = all.last.max(of_disk.last);
-                all.by_index.extend(of_disk.by_index);
+                merged_entries.last = merged_entries.last.max(disk_entries.last);
+                merged_entries.by_index.extend(disk_entries.by_index);
             }
         }
-        all
+        merged_entries
     }
 }
 
@@ -121,7 +121,7 @@ impl LogReplica {
             }
             entries.last = entries.last.max(record.end.index);
             for entry in self.decode_record(record, keys).unwrap_or_default() {
-                if entries.conflict_with(&entry) {
+                if entries.conflicts_with(&entry) {
                     first_conflict = first_conflict.min(entry.index);
                 }
                 entries
@@ -158,9 +158,9 @@ impl LogReplica {
 
 impl ReplicaEntries {
     /// Returns whether these entries include a different entry at the index of `entry`.
-    pub fn conflict_with(&self, entry: &LoggedEntry) -> bool {
-        let known = self.by_index.get(&entry.index);
-        known.is_some_and(|(known, _)| known != entry)
+    pub fn conflicts_with(&self, entry: &LoggedEntry) -> bool {
+        let stored_entry = self.by_index.get(&entry.index);
+        stored_entry.is_some_and(|(stored_entry, _)| stored_entry != entry)
     }
 
     /// Takes the entries that follow `index` without a gap. Returns the time of the last one too.

@@ -57,10 +57,10 @@ pub fn give_up(tables: &mut dyn TablesMut, sealer: &Sealer, entropy: &dyn Entrop
     }
 
     for (name, mut versions) in keys {
-        let Some((newest, Some(lost))) = versions.pop_last() else {
+        let Some((newest_version, Some(lost_row))) = versions.pop_last() else {
             continue;
         };
-        let path = key_path(&name, newest + 1);
+        let path = key_path(&name, newest_version + 1);
         let mut key = [0; 32];
         entropy.fill(&mut key);
         let secret = Some(
@@ -73,7 +73,7 @@ pub fn give_up(tables: &mut dyn TablesMut, sealer: &Sealer, entropy: &dyn Entrop
                 document: b"{}".into(),
                 secret,
             },
-            ..lost
+            ..lost_row
         };
         tables.put(Table::Config, path.as_bytes(), &codec::encode(&row))?;
     }

@@ -38,9 +38,9 @@ pub struct Planner<'a> {
     pub sealer: Sealer,
     /// The path prefix of the encrypted configuration rows that a server creates again when it
     /// starts, so that their loss does not matter.
-    pub replaceable_rows: &'a str,
+    pub replaceable_row_prefix: &'a str,
     /// The KMS keys in the chosen metadata that this server's master keys cannot decrypt.
-    pub locked_keys: Vec<String>,
+    pub undecryptable_kms_keys: Vec<String>,
     /// The number of copies that a put needs.
     pub write_quorum: usize,
     /// The interval between full backups on the disks.
@@ -79,8 +79,8 @@ fn check_lost_servers(survey: &Survey, nodes: &[NodeRow], options: &RecoveryOpti
         let name = lost_disks::server_of(value);
         let is_registered = |node: &NodeRow| names::server(&node.addr) == Some(name);
         // While no server has metadata, the status also names the empty disks of a new server.
-        let is_disk_of_running = name != value.as_str() && survey.servers.contains_key(name);
-        if !nodes.iter().any(is_registered) && !is_disk_of_running {
+        let is_disk_of_running_server = name != value.as_str() && survey.servers.contains_key(name);
+        if !nodes.iter().any(is_registered) && !is_disk_of_running_server {
             let why = format!("--lost: the store has no server {name:?}");
             return Err(AdminError::NotFound(why).into());
         }
@@ -166,7 +166,7 @@ pub async fn make(
     );
     // A recovery gives up no left-out change while it keeps the hold on deletes.
     let ends_hold = has_hold_to_end(tables)?;
-    for other in backups
+    for omitted_backup in backups
         .with_omitted_changes(tables)?
         .iter()
         .filter(|_| options.entry.is_none() && ends_hold)
@@ -174,8 +174,8 @@ pub async fn make(
         blockers.push(format!(
             "an earlier restore left out changes up to {}. To restore those changes, run `kvfs \
              cluster recover --entry {}`",
-            crate::describe(other),
-            other.newest().index
+            crate::describe_backup(omitted_backup),
+            omitted_backup.newest().index
         ));
     }
     if let Some(UnusedMetadata::Newer(replaced)) = &unused {
@@ -186,7 +186,7 @@ pub async fn make(
         add_other_history(planner, source, unused, &mut plan).await?;
     } else if unknown_chunks > 0
         && !plan.is_complete
-        && (has_unreviewed_losses(source, options)? || is_far_behind(planner, survey, &nodes))
+        && (has_unreviewed_losses(source, options)? || is_far_behind_disks(planner, survey, &nodes))
     {
         blockers.push(format!(
             "the store accepted writes after this metadata was saved, and {unknown_chunks} chunks \
@@ -321,11 +321,11 @@ fn add_lost_keys(
     source: &MetadataSource,
     plan: &mut RecoveryPlan,
 ) -> Result<()> {
-    let mut locked = losses::locked_secrets(&source.tables, &planner.sealer)?;
-    locked.retain(|name| {
-        !name.starts_with(planner.replaceable_rows) && source.kind != RecoverySource::Restored
+    let mut undecryptable = losses::undecryptable_secrets(&source.tables, &planner.sealer)?;
+    undecryptable.retain(|name| {
+        !name.starts_with(planner.replaceable_row_prefix) && source.kind != RecoverySource::Restored
     });
-    if !locked.is_empty() {
+    if !undecryptable.is_empty() {
         plan.blockers.push(
             "the secret does not decrypt all keys, so their clients and encrypted objects would \
              be locked out. If you have it, start the servers with it in KVFS_CLUSTER_SECRET, or \
@@ -334,7 +334,7 @@ fn add_lost_keys(
         );
     }
 
-    let locked_kms_keys = &planner.locked_keys;
+    let locked_kms_keys = &planner.undecryptable_kms_keys;
     plan.lacks_master_key = !locked_kms_keys.is_empty();
     if plan.lacks_master_key {
         plan.blockers.push(format!(
@@ -343,7 +343,7 @@ fn add_lost_keys(
             planner.name
         ));
     }
-    plan.lost_keys.extend(locked);
+    plan.lost_keys.extend(undecryptable);
     plan.lost_keys.extend(
         locked_kms_keys
             .iter()
@@ -368,13 +368,13 @@ fn disk_blockers(survey: &Survey) -> impl Iterator<Item = String> {
             .condition(address)
             .is_some_and(DiskCondition::is_faulty)
     };
-    let silent = survey.silent_disks.iter().filter(is_unexplained);
-    let silent =
-        silent.map(|disk| format!("the disk {disk} does not respond; see the log of its server"));
+    let unresponsive = survey.unresponsive_disks.iter().filter(is_unexplained);
+    let unresponsive = unresponsive
+        .map(|disk| format!("the disk {disk} does not respond; see the log of its server"));
     let unmounted = survey
         .mounts()
         .filter(|(_, mount)| mount.condition == DiskCondition::NotMounted);
-    silent.chain(unmounted.map(|(name, mount)| {
+    unresponsive.chain(unmounted.map(|(name, mount)| {
         let step = replacement::left_out(name, mount);
         format!("{name}:{} is not mounted: {step}", mount.path)
     }))
@@ -410,10 +410,10 @@ async fn later_change_blockers(
         .as_ref()
         .filter(|_| source.kind == RecoverySource::Backup && source.other_history.is_none())
     {
-        let own = group
+        let local_tables = group
             .stale_read()
             .map_err(error_context("reading the local metadata"))?;
-        let (count, names) = losses::later_objects(&source.tables, &own).await?;
+        let (count, names) = losses::later_objects(&source.tables, &local_tables).await?;
         blockers.extend(names.first().map(|first| {
             format!(
                 "the newest backup lacks {} that {} has, such as {first}: stop any \
@@ -488,23 +488,23 @@ fn server_blockers(
             Some(_) => {}
         }
     }
-    if let Some(own) = planner
+    if let Some(usable_survivor) = planner
         .survivor
         .filter(|survivor| is_newest_wanted && !survivor.has_regressed)
     {
-        let voters: Vec<_> = own
+        let voters: Vec<_> = usable_survivor
             .group
             .members()
             .into_iter()
             .filter(|member| member.voter)
             .collect();
-        let up = voters.iter().filter(|voter| {
+        let responding_voters = voters.iter().filter(|voter| {
             survey
                 .servers
                 .values()
                 .any(|(profile, _)| profile.member == Some(voter.node))
         });
-        if up.count() > voters.len() / 2 {
+        if responding_voters.count() > voters.len() / 2 {
             blockers.push(
                 "most voters respond, so they should elect a leader without a recovery: wait for \
                  the election, or read their logs to see why it fails"
@@ -531,22 +531,24 @@ fn absent_disk_blocker(
     // The store could have continued on the absent disks alone if there are enough of them for a
     // write. A metadata backup needs two disks, and a put needs only one if the write quorum is 1.
     let quorum = planner.write_quorum.min(2);
-    let may_have_writes = matches!(source.proof, Some(Err(_))) && absent.clone().count() >= quorum;
+    let may_have_later_writes =
+        matches!(source.proof, Some(Err(_))) && absent.clone().count() >= quorum;
     let mut servers = BTreeSet::new();
     let mut lost_arguments = BTreeSet::new();
-    let mut is_confirmed = true;
+    let mut is_loss_confirmed = true;
     for NodeRow { addr, .. } in absent {
         let Some(server) = names::server(addr) else {
             continue;
         };
         let mounts = mounts_of(survey, server);
-        if may_have_writes || mounts.is_none() {
-            is_confirmed &= lost_disks::confirms(&options.lost, addr, mounts.unwrap_or_default());
+        if may_have_later_writes || mounts.is_none() {
+            is_loss_confirmed &=
+                lost_disks::confirms(&options.lost, addr, mounts.unwrap_or_default());
             servers.insert(server);
             lost_arguments.extend(lost_disks::value_of_disk(addr, mounts));
         }
     }
-    if is_confirmed {
+    if is_loss_confirmed {
         return None;
     }
 
@@ -621,7 +623,7 @@ fn hold_cause(tables: &dyn Tables) -> Result<Option<HoldCause>> {
 /// Returns whether the disks are further ahead of this metadata than the normal delay of backups
 /// explains. The regression counters on the disks measure that lead, because the leader increments
 /// them at a fixed interval.
-fn is_far_behind(planner: &Planner<'_>, survey: &Survey, nodes: &[NodeRow]) -> bool {
+fn is_far_behind_disks(planner: &Planner<'_>, survey: &Survey, nodes: &[NodeRow]) -> bool {
     // An idle store backs up its log only once in each interval of full backups, so that much lag
     // is normal.
     let normal_lag_seconds = planner.backup_every.as_secs() + 60;

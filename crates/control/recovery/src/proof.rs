@@ -35,7 +35,7 @@ pub enum PossibleLoss {
     #[error("the last changes, because the disks had no replica of the log at that time")]
     NoReplica,
     #[error("the last changes, because the replicas of the log are incomplete")]
-    Gap,
+    ReplicaGap,
     #[error("the last changes, because the log replica on {0} cannot be read")]
     AbsentReplica(String),
     #[error("the last changes, because the end of the log replica on {0} is damaged")]
@@ -58,7 +58,7 @@ pub enum PossibleLoss {
     #[error("the changes whose loss you accepted by moving lost-changes.kvfs away")]
     LossAccepted,
     #[error("the last changes before the rollback, if they had not reached {0}")]
-    NotSaved(String),
+    NotInSavedChanges(String),
     #[error("all changes after entry {0}")]
     ChosenEntry(u64),
 }
@@ -83,30 +83,30 @@ pub(crate) fn prove(
         .filter(|record| record.id.generation == generation && !record.replica_disks.is_empty())
         .ok_or(PossibleLoss::NoReplica)?;
     if recovered.has_gap || index < record.unreplicated_until {
-        return Err(PossibleLoss::Gap);
+        return Err(PossibleLoss::ReplicaGap);
     }
 
-    let rounds = log_replicas
+    let advances = log_replicas
         .disks
         .values()
         .filter_map(|disk| recovered.counter_advances(&disk.header));
-    let max_advances = rounds.max().unwrap_or(0);
+    let max_advances = advances.max().unwrap_or(0);
     for (name, disk) in &log_replicas.disks {
         check_disk(name, disk, record, recovered, max_advances)?;
     }
 
-    let mut absent = Vec::from_iter(&record.recipients);
-    absent.retain(|(id, _)| {
+    let mut absent_recipients = Vec::from_iter(&record.recipients);
+    absent_recipients.retain(|(id, _)| {
         let mut disks = log_replicas.disks.values();
         !disks.any(|disk| disk.header.incarnation == *id && disk.replica_set.is_some())
     });
-    if let Some((_, address)) = absent
+    if let Some((_, address)) = absent_recipients
         .iter()
         .find(|(id, _)| record.replica_disks.contains(id))
     {
         return Err(PossibleLoss::AbsentReplica(address.clone()));
     }
-    match absent.first() {
+    match absent_recipients.first() {
         Some((_, address)) => Err(PossibleLoss::AbsentRecipient(address.clone())),
         None => Ok(record.id),
     }
@@ -149,8 +149,9 @@ fn check_disk(
     {
         // The leader that wrote `record` has never reached this disk. If another leader has used
         // the disk since the recovered metadata, newer metadata exists elsewhere.
-        let is_of_other_leader = disk.replica_set.as_ref().is_some_and(|own| {
-            own.id.term != record.id.term || (own.id == record.id && own != record)
+        let is_of_other_leader = disk.replica_set.as_ref().is_some_and(|disk_record| {
+            disk_record.id.term != record.id.term
+                || (disk_record.id == record.id && disk_record != record)
         });
         if is_of_other_leader && recovered.counter_advances(header) > Some(0) {
             return Err(PossibleLoss::OtherMetadata(name.into()));
@@ -169,14 +170,14 @@ fn check_disk(
     let Some(row) = recovered.row(header) else {
         return Ok(());
     };
-    let is_older =
+    let is_older_than_metadata =
         header.boot < row.boot || header.regression_counter < row.regression_counter.before;
-    // An idle store backs up its counters only every few minutes, so `is_older` misses a regression
+    // An idle store backs up its counters only every few minutes, so `is_older_than_metadata` misses a regression
     // to a moment after that backup. Detect such a regression by comparing with the other disks,
     // whose counters have advanced further.
     let disk_advances =
         RegressionCounter::rounds_between(row.regression_counter.before, header.regression_counter);
-    if is_older || (is_replica && max_advances > disk_advances + MAX_COUNTER_LAG) {
+    if is_older_than_metadata || (is_replica && max_advances > disk_advances + MAX_COUNTER_LAG) {
         return Err(PossibleLoss::Regressed(name.into()));
     }
     Ok(())
@@ -192,8 +193,9 @@ impl RecoveredMetadata<'_> {
     /// Returns how often the regression counter of a disk has advanced since this metadata. `None`
     /// if the metadata does not know that counter yet, as after a restore.
     fn counter_advances(&self, header: &NodeIdentity) -> Option<u64> {
-        let known = self.row(header)?.regression_counter;
-        (!known.adopt)
-            .then(|| RegressionCounter::rounds_between(known.last, header.regression_counter))
+        let recorded_counter = self.row(header)?.regression_counter;
+        (!recorded_counter.adopt).then(|| {
+            RegressionCounter::rounds_between(recorded_counter.last, header.regression_counter)
+        })
     }
 }

@@ -8,14 +8,14 @@ use meta::{StorageError, Table, Tables, TablesMut};
 use serde_json::{Map, Value};
 
 /// The field that a recovery adds to the JSON of the record.
-const WAS_RECOVERED: &str = "was_recovered";
+const WAS_RECOVERED_FIELD: &str = "was_recovered";
 
 /// Returns the record, unless the store was never restored, or last by `kvfs backup restore`.
 pub fn read(tables: &dyn Tables) -> Result<Option<RestoreRecord>, StorageError> {
     let Some(row) = row(tables)? else {
         return Ok(None);
     };
-    let record = serde_json::from_slice(&row.value.document).map_err(damaged)?;
+    let record = serde_json::from_slice(&row.value.document).map_err(damaged_record_error)?;
     Ok(Some(record))
 }
 
@@ -28,7 +28,7 @@ pub fn write(
     let row = ConfigRow {
         created_ms: now_ms,
         value: SealedValue {
-            document: serde_json::to_vec(record).map_err(damaged)?,
+            document: serde_json::to_vec(record).map_err(damaged_record_error)?,
             secret: None,
         },
     };
@@ -43,8 +43,8 @@ pub fn mark_recovered(tables: &mut dyn TablesMut) -> Result<(), StorageError> {
         return Ok(());
     };
     let mut fields = fields(&row)?;
-    fields.insert(WAS_RECOVERED.into(), Value::Bool(true));
-    row.value.document = serde_json::to_vec(&fields).map_err(damaged)?;
+    fields.insert(WAS_RECOVERED_FIELD.into(), Value::Bool(true));
+    row.value.document = serde_json::to_vec(&fields).map_err(damaged_record_error)?;
     tables.put(Table::Config, RESTORE.as_bytes(), &codec::encode(&row))?;
     Ok(())
 }
@@ -52,7 +52,7 @@ pub fn mark_recovered(tables: &mut dyn TablesMut) -> Result<(), StorageError> {
 /// Returns whether [`mark_recovered`] was called since the last restore.
 pub fn was_recovered(tables: &dyn Tables) -> Result<bool, StorageError> {
     match row(tables)? {
-        Some(row) => Ok(fields(&row)?.contains_key(WAS_RECOVERED)),
+        Some(row) => Ok(fields(&row)?.contains_key(WAS_RECOVERED_FIELD)),
         None => Ok(false),
     }
 }
@@ -61,15 +61,15 @@ fn row(tables: &dyn Tables) -> Result<Option<ConfigRow>, StorageError> {
     let Some(bytes) = tables.get(Table::Config, RESTORE.as_bytes())? else {
         return Ok(None);
     };
-    let row: ConfigRow = codec::decode(&bytes).map_err(damaged)?;
+    let row: ConfigRow = codec::decode(&bytes).map_err(damaged_record_error)?;
     Ok(Some(row))
 }
 
 fn fields(row: &ConfigRow) -> Result<Map<String, Value>, StorageError> {
-    serde_json::from_slice(&row.value.document).map_err(damaged)
+    serde_json::from_slice(&row.value.document).map_err(damaged_record_error)
 }
 
-fn damaged(error: impl std::fmt::Display) -> StorageError {
+fn damaged_record_error(error: impl std::fmt::Display) -> StorageError {
     StorageError(format!("the record of the last restore: {error}"))
 }
 

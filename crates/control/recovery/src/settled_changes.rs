@@ -21,13 +21,13 @@ pub fn add(tables: &mut dyn TablesMut, ends: &[LogEnd], now_ms: u64) -> Result<(
     if ends.is_empty() {
         return Ok(());
     }
-    let mut all = ends.to_vec();
-    all.extend(read(&*tables)?);
-    all.truncate(MAX_FILES);
+    let mut settled_ends = ends.to_vec();
+    settled_ends.extend(read(&*tables)?);
+    settled_ends.truncate(MAX_FILES);
     let row = ConfigRow {
         created_ms: now_ms,
         value: SealedValue {
-            document: serde_json::to_vec(&all).map_err(damaged)?,
+            document: serde_json::to_vec(&settled_ends).map_err(damaged_record_error)?,
             secret: None,
         },
     };
@@ -43,10 +43,10 @@ fn read(tables: &dyn Tables) -> Result<Vec<LogEnd>, StorageError> {
     let Some(bytes) = tables.get(Table::Config, SETTLED_CHANGES.as_bytes())? else {
         return Ok(Vec::new());
     };
-    let row: ConfigRow = codec::decode(&bytes).map_err(damaged)?;
-    serde_json::from_slice(&row.value.document).map_err(damaged)
+    let row: ConfigRow = codec::decode(&bytes).map_err(damaged_record_error)?;
+    serde_json::from_slice(&row.value.document).map_err(damaged_record_error)
 }
 
-fn damaged(error: impl std::fmt::Display) -> StorageError {
+fn damaged_record_error(error: impl std::fmt::Display) -> StorageError {
     StorageError(format!("the record of the settled changes: {error}"))
 }

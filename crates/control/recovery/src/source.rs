@@ -120,7 +120,7 @@ impl MetadataSource {
             Some(other) if other.is_given_up => Some(PossibleLoss::LossAccepted),
             Some(_) => Some(PossibleLoss::OtherHistory),
             None if possible_loss.is_none() && matches!(source.proof, Some(Ok(_))) => {
-                source.unrecorded_changes(survivor, survey)?
+                source.undetectable_loss(survivor, survey)?
             }
             None => possible_loss,
         };
@@ -132,7 +132,7 @@ impl MetadataSource {
 
     /// Checks two causes of lost changes that leave no trace on the responding disks: the data
     /// directory is outdated, or a server is absent with all its disks.
-    fn unrecorded_changes(
+    fn undetectable_loss(
         &self,
         survivor: Option<Survivor<'_>>,
         survey: &Survey,
@@ -151,8 +151,8 @@ impl MetadataSource {
             return Ok(Some(PossibleLoss::OutdatedDataDir));
         }
         let nodes = meta::query::nodes(&self.tables)?;
-        let used = nodes.iter().filter(|(_, row)| row.incarnation.is_some());
-        let mut servers = used.filter_map(|(_, row)| names::server(&row.addr));
+        let formatted_nodes = nodes.iter().filter(|(_, row)| row.incarnation.is_some());
+        let mut servers = formatted_nodes.filter_map(|(_, row)| names::server(&row.addr));
         let has_disk = |name| {
             survey
                 .disks
@@ -181,7 +181,7 @@ impl MetadataSource {
             tables: candidate.tables()?,
             written_ms: None,
             read_failure: None,
-            proof: Some(Err(PossibleLoss::NotSaved(server.into()))),
+            proof: Some(Err(PossibleLoss::NotInSavedChanges(server.into()))),
             other_history: None,
             candidate: Some(candidate),
         })
@@ -204,7 +204,9 @@ impl MetadataSource {
             kind: RecoverySource::Backup,
             tables: loaded.candidate.tables()?,
             written_ms: Some(loaded.info.written_ms),
-            read_failure: loaded.lacks_changes.then(|| loaded.skipped.join("; ")),
+            read_failure: loaded
+                .has_unreadable_changes
+                .then(|| loaded.skip_reasons.join("; ")),
             proof: Some(loaded.proof),
             other_history: None,
             candidate: Some(loaded.candidate),

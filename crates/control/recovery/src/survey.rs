@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 use membership::{Profile, Report, gossip, names};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{Backups, DataNode, Result};
+use crate::{BackupSource, Backups, Result};
 
 /// Time in which a disk must respond, or make progress. Its server may have just started.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -32,7 +32,7 @@ pub struct Survey {
     pub disks: BTreeMap<String, (Arc<dyn ChunkStore>, NodeIdentity)>,
     /// The addresses of the disks with a disk header that do not respond, although their servers
     /// do.
-    pub silent_disks: Vec<String>,
+    pub unresponsive_disks: Vec<String>,
     /// All keys that may open a backup.
     pub keys: Vec<BackupKey>,
 }
@@ -49,7 +49,7 @@ impl Survey {
         let mut survey = Self {
             servers: BTreeMap::new(),
             disks: BTreeMap::new(),
-            silent_disks: Vec::new(),
+            unresponsive_disks: Vec::new(),
             keys,
         };
         // Repeat until no disk is left to query, and refresh the servers' reports each time. A
@@ -71,7 +71,7 @@ impl Survey {
             for (address, response) in addresses.into_iter().zip(join_all(requests).await) {
                 match response {
                     Some(disk) => drop(survey.disks.insert(address, disk)),
-                    None => survey.silent_disks.push(address),
+                    None => survey.unresponsive_disks.push(address),
                 }
             }
         }
@@ -110,7 +110,9 @@ impl Survey {
             slots.map(move |slot| names::of_disk(name, *slot))
         });
         formatted
-            .filter(|disk| !self.disks.contains_key(disk) && !self.silent_disks.contains(disk))
+            .filter(|disk| {
+                !self.disks.contains_key(disk) && !self.unresponsive_disks.contains(disk)
+            })
             .collect()
     }
 
@@ -118,7 +120,7 @@ impl Survey {
     /// working disks of the store are on a system disk too. This needs the reports of all servers,
     /// because a server without its data directory and without other disks cannot know what is
     /// normal for the store.
-    pub fn find_unmounted(&mut self) {
+    pub fn mark_unmounted_disks(&mut self) {
         let uses_system_disk = self
             .mounts()
             .any(|(_, mount)| mount.is_on_system_disk && mount.condition == DiskCondition::Good);
@@ -142,7 +144,7 @@ impl Survey {
         let nodes = self
             .disks
             .iter()
-            .map(|(address, (store, _))| DataNode::Running(store.clone(), address.clone()))
+            .map(|(address, (store, _))| BackupSource::Running(store.clone(), address.clone()))
             .collect();
         Backups::find(nodes).await
     }
@@ -155,7 +157,7 @@ async fn wait_until_ready(
     store: Arc<dyn ChunkStore>,
     show_progress: &impl Fn(&str),
 ) -> Option<(Arc<dyn ChunkStore>, NodeIdentity)> {
-    let (mut last, mut furthest_progress) = (None, None);
+    let (mut previous_header, mut furthest_progress) = (None, None);
     let mut deadline = Instant::now() + RESPONSE_TIMEOUT;
     while Instant::now() < deadline {
         let status = timeout_at(deadline, store.status()).await.ok()?;
@@ -179,10 +181,10 @@ async fn wait_until_ready(
             .ok()
             .filter(|status| listing.is_none() && status.disk_wait_ms < SLOW_DISK_MS);
         let disk_header = healthy_status.and_then(|status| status.identity);
-        if let Some(disk_header) = last.and(disk_header) {
+        if let Some(disk_header) = previous_header.and(disk_header) {
             return Some((store, disk_header));
         }
-        last = disk_header;
+        previous_header = disk_header;
         tokio::time::sleep(gossip::EVERY).await;
     }
     None

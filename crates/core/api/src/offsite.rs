@@ -25,12 +25,12 @@ use crate::endpoints::{Route, ServedBy};
 use crate::pages::Gathered;
 
 /// The endpoint that takes a [`Pull`], authenticated by the token of a key file.
-pub static PULL: Route = route("/v1/backup");
+pub static PULL_ROUTE: Route = route("/v1/backup");
 
 /// The endpoint that takes an [`Order`]. Only the admin token itself is accepted. For the routes in
 /// the table of endpoints, a gateway adds that token on behalf of an access key or a console
 /// session, so this route is left out of the table.
-pub static ORDER: Route = route("/v1/admin/offsite");
+pub static ORDER_ROUTE: Route = route("/v1/admin/offsite");
 
 /// Maximum length of a [`Pull`].
 pub const MAX_PULL_BYTES: usize = 64 << 10;
@@ -72,7 +72,7 @@ pub enum Pull {
     /// Returns a [`StoreInfo`].
     Describe,
     /// Pins the current state for the backup run with this id, so that its chunks are not deleted.
-    /// Returns a [`Moment`].
+    /// Returns a [`PinnedState`].
     Begin(u64),
     /// Returns a [`Page`] of the [`Chunk`]s that the pinned state can need. If `since` is the id of
     /// the last complete backup run, the chunks that this run has already covered are left out.
@@ -82,7 +82,7 @@ pub enum Pull {
         since: Option<u64>,
         after: Vec<u8>,
     },
-    /// Returns a [`Found`] for each chunk, and then the bytes of those that are sent.
+    /// Returns a [`ChunkReadResult`] for each chunk, and then the bytes of those that are sent.
     Read(Vec<Chunk>),
     /// Keeps the pin of this backup run for another hour.
     Renew(u64),
@@ -111,7 +111,7 @@ pub enum Order {
     Add(String),
     /// Removes the backup with this name.
     Remove(String),
-    /// Returns a [`Page`] of the [`Lacking`] chunks and stripes after this position. Since 0.7, a
+    /// Returns a [`Page`] of the [`MissingUnit`] chunks and stripes after this position. Since 0.7, a
     /// second record follows with the [`SpaceNeeded`] by each of them. Older clients ignore that
     /// record.
     ListLacking(Vec<u8>),
@@ -168,7 +168,7 @@ pub struct Expectations {
 
 /// The state of the metadata that a backup run has pinned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Moment {
+pub struct PinnedState {
     /// The last full backup of the metadata.
     pub backup: BackupRef,
     /// The log entries since that backup, as in [`BackupRef::log`].
@@ -190,7 +190,7 @@ pub struct Page<T> {
 
 /// The result of reading a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Found {
+pub enum ChunkReadResult {
     /// Its bytes follow.
     Sent,
     /// No disk could deliver the chunk.
@@ -201,7 +201,7 @@ pub enum Found {
 
 /// A chunk or stripe that the disks cannot deliver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lacking {
+pub struct MissingUnit {
     /// The storage class and the id of its metadata record.
     pub at: ClassUnit,
     /// The data shards of a stripe. Empty for a chunk.
@@ -253,7 +253,7 @@ impl std::ops::AddAssign for SpaceNeeded {
 pub struct KeyFile {
     /// The name of the backup.
     pub name: String,
-    /// The token for [`PULL`].
+    /// The token for [`PULL_ROUTE`].
     pub token: String,
     /// The backup key with its id, in hex.
     pub key: String,

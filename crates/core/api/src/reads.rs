@@ -11,7 +11,7 @@ use domain::clock_history::ClockHistory;
 use domain::compression::{Compressed, Encoding};
 use domain::config::Config;
 use domain::encryption::{BucketEncryption, Envelope};
-use domain::feed::replication::{RuleState, WantedFailures};
+use domain::feed::replication::{FailureQuery, RuleState};
 use domain::feed::sites::{Inbound, RuleDetails};
 use domain::feed::{Cursor, KeptChange, Page, PageQuery, Reversal, Waiting};
 use domain::located::LocatedExtent;
@@ -104,7 +104,7 @@ pub enum Read {
     /// From level 15 on.
     Head(ObjectName, Option<VersionId>, Option<LogPosition>),
     /// The replication rules of one bucket, or of all buckets. From level 18 on.
-    Replication(Option<BucketName>, WantedFailures),
+    Replication(Option<BucketName>, FailureQuery),
     /// The number of changes that a bucket has received from other sites. From level 18 on.
     Arrivals(BucketName),
     /// Whether a body is lost, or needs nodes that are down. From level 19 on.

@@ -28,7 +28,7 @@ pub const KEPT_BACKUPS: usize = 2;
 
 /// Number of earlier segments to which each log segment refers. If fewer consecutive segments than
 /// this are lost, the entries before the gap can still be found.
-pub const NAMED_SEGMENTS: usize = 16;
+pub const LINKED_SEGMENTS: usize = 16;
 /// Length of the checksum at the start of a node's list of backups.
 const CRC_BYTES: usize = 4;
 
@@ -111,13 +111,13 @@ impl BackupRef {
 
     /// Describes the state that results from restoring the backup and replaying its log.
     pub fn newest(&self) -> BackupInfo {
-        self.info.continued(self.log.first())
+        self.info.after_replay(self.log.first())
     }
 }
 
 impl BackupInfo {
     /// Describes the state after the log has been replayed up to the segment `segment`.
-    pub fn continued(&self, segment: Option<&LogSegment>) -> Self {
+    pub fn after_replay(&self, segment: Option<&LogSegment>) -> Self {
         let segment = segment.filter(|segment| segment.last > self.index);
         Self {
             index: segment.map_or(self.index, |segment| segment.last),
@@ -147,7 +147,7 @@ pub struct LogSegment {
 /// The content of a [`LogSegment`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogContent {
-    /// At most [`NAMED_SEGMENTS`] preceding segments, newest first.
+    /// At most [`LINKED_SEGMENTS`] preceding segments, newest first.
     pub earlier: Vec<LogSegment>,
     /// Its entries, in order.
     pub entries: Vec<LoggedEntry>,
@@ -167,7 +167,7 @@ pub struct LoggedEntry {
 /// The newest end of the chain of log segments, as the metadata tables record it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogHead {
-    /// At most [`NAMED_SEGMENTS`] segments, newest first.
+    /// At most [`LINKED_SEGMENTS`] segments, newest first.
     pub newest: Vec<LogSegment>,
     /// The chain has no gap from this log index on.
     pub since: u64,

@@ -260,7 +260,7 @@ impl Machine<'_> {
             }
             Command::RemoveCredential { access_key } => self.remove_credential(access_key),
             Command::EmptyTrash { since, body } => self.empty_trash(*since, *body),
-            Command::Review { units, scan } => self.review(units, scan.as_ref()),
+            Command::Review { units, scan } => self.replan_units(units, scan.as_ref()),
             Command::Reclaim {
                 seen,
                 barrier,

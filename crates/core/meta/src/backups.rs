@@ -46,7 +46,7 @@ pub fn newest_restorable(tables: &dyn Tables) -> Result<Option<BackupInfo>, Stor
     let head = log::head(tables)?;
     Ok(newest_confirmed(tables)?.map(|backup| {
         let segment = head.confirmed.filter(|_| head.continues(&backup.info));
-        backup.info.continued(segment.as_ref())
+        backup.info.after_replay(segment.as_ref())
     }))
 }
 

@@ -281,7 +281,7 @@ impl Machine<'_> {
                 to,
                 problem,
             } => self.deliver(lease, (bucket, target), (*from, *to), problem.as_deref()),
-            Step::Replicate(target, step) => self.step_rule(lease, bucket, target, step),
+            Step::Replicate(target, step) => self.apply_rule_step(lease, bucket, target, step),
             Step::Mirror { name, owner, step } => self.mirror(bucket, name, owner, step),
         }
     }

@@ -113,14 +113,14 @@ impl Machine<'_> {
             Change::Site(change) => return self.change_site(lease, change),
             Change::Confirm { late } => {
                 within("late answers", late.len(), MAX_CONFIRM)?;
-                self.confirm(late)?;
+                self.record_late_replicas(late)?;
             }
             Change::Report {
                 class,
                 unit,
                 seen,
                 copies,
-            } => self.report((*class, *unit), *seen, copies)?,
+            } => self.mark_bad_replicas((*class, *unit), *seen, copies)?,
         }
         Ok(Outcome::Done)
     }

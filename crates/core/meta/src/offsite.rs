@@ -21,10 +21,10 @@ use crate::tables::{StorageError, Table, Tables, TablesMut};
 use crate::{keys, query, totals};
 
 /// Maximum number of backups of a store.
-pub const MAX_SITES: usize = 16;
+pub const MAX_BACKUPS: usize = 16;
 
 /// The error message for a backup run whose pin is gone.
-pub const RUN_IS_OVER: &str =
+pub const RUN_ENDED_MESSAGE: &str =
     "another `kvfs backup run` with this key, or a recovery, has ended the round";
 
 const NO_ROLLBACK_MESSAGE: &str = "there is no rollback to keep, because the store was not \
@@ -78,7 +78,7 @@ pub fn prepare_data_restore(
     let mut machine = Machine::new(tables, LogPosition::new(index, 0), now_ms, cluster, totals);
     if !facts.keeps_disks {
         machine
-            .forget_nodes(progress)
+            .remove_nodes_and_replicas(progress)
             .map_err(CommandError::fatal)?;
     }
     machine.note_restore(facts).map_err(CommandError::fatal)?;
@@ -86,7 +86,7 @@ pub fn prepare_data_restore(
     machine
         .delete(Table::Config, domain::config::RESTORE.as_bytes())
         .map_err(CommandError::fatal)?;
-    let changed = machine.change_offsite(|row| {
+    let changed = machine.update_offsite_row(|row| {
         row.needs_data_restore = true;
         row.is_paused = true;
     });
@@ -96,18 +96,18 @@ pub fn prepare_data_restore(
 impl Machine<'_> {
     /// Executes a step for the backup `name`.
     pub(crate) fn offsite(&mut self, name: &str, step: &Step) -> Result<Reply, CommandError> {
-        let mut all = row(&*self.tables)?;
-        let is_full = all.sites.len() >= MAX_SITES;
+        let mut offsite_row = row(&*self.tables)?;
+        let is_full = offsite_row.sites.len() >= MAX_BACKUPS;
         let event =
             |what| Event::new(EventKind::SettingChanged, format!("backup {name}")).with(what);
-        match (step, all.sites.get_mut(name)) {
-            (Step::DataRestored, _) => all.needs_data_restore = false,
-            (Step::Resume, _) => all.is_paused = false,
+        match (step, offsite_row.sites.get_mut(name)) {
+            (Step::DataRestored, _) => offsite_row.needs_data_restore = false,
+            (Step::Resume, _) => offsite_row.is_paused = false,
             (Step::Choose(choice), _) => {
                 if !self.choose_after_rollback(*choice)? {
                     return Ok(Reply::Refused(NO_ROLLBACK_MESSAGE.into()));
                 }
-                all.is_paused = false;
+                offsite_row.is_paused = false;
             }
             (Step::Add { .. }, Some(_)) => {
                 return Ok(Reply::Refused(format!(
@@ -117,7 +117,7 @@ impl Machine<'_> {
             }
             (Step::Add { .. }, None) if is_full => {
                 return Ok(Reply::Refused(format!(
-                    "a store has at most {MAX_SITES} backups"
+                    "a store has at most {MAX_BACKUPS} backups"
                 )));
             }
             (Step::Add { token_hash, key_id }, None) => {
@@ -127,12 +127,12 @@ impl Machine<'_> {
                     added_ms: self.now_ms,
                     ..Site::default()
                 };
-                all.sites.insert(name.into(), site);
+                offsite_row.sites.insert(name.into(), site);
                 self.record(event("added"))?;
             }
             (_, None) => return Ok(Reply::NoSuch(format!("there is no backup {name:?}"))),
             (Step::Remove, _) => {
-                all.sites.remove(name);
+                offsite_row.sites.remove(name);
                 // Write the row only if it had this record. Older releases do not write this row,
                 // so creating it while one of them applies the same command would make the tables
                 // diverge.
@@ -155,7 +155,7 @@ impl Machine<'_> {
             }
             (Step::Renew(backup_run), Some(site)) => match &mut site.pin {
                 Some(pin) if pin.backup_run == *backup_run => pin.renewed_ticks = self.ticks_ms,
-                _ => return Ok(Reply::Refused(RUN_IS_OVER.into())),
+                _ => return Ok(Reply::Refused(RUN_ENDED_MESSAGE.into())),
             },
             (
                 Step::End {
@@ -164,8 +164,8 @@ impl Machine<'_> {
                 },
                 Some(site),
             ) => {
-                let ended = site.pin.take_if(|pin| pin.backup_run == *backup_run);
-                site.complete = ended.filter(|_| *is_complete).or(site.complete);
+                let ended_pin = site.pin.take_if(|pin| pin.backup_run == *backup_run);
+                site.complete = ended_pin.filter(|_| *is_complete).or(site.complete);
             }
             (Step::Report(report), Some(site)) => site.report = report.clone(),
             (Step::RecordTarget(record), Some(_)) => {
@@ -174,13 +174,13 @@ impl Machine<'_> {
                 self.put(Table::Cluster, keys::OFFSITE_TARGETS, &records)?;
             }
         }
-        self.put(Table::Cluster, keys::OFFSITE, &all)?;
+        self.put(Table::Cluster, keys::OFFSITE, &offsite_row)?;
         Ok(Reply::Done)
     }
 
     /// Marks the pins that protect `garbage` as broken, because it is being reclaimed.
     pub(crate) fn break_pins(&mut self, garbage: &UnitRow) -> Result<(), CommandError> {
-        self.change_offsite(|row| {
+        self.update_offsite_row(|row| {
             for pin in row.sites.values_mut().flat_map(|site| &mut site.pin) {
                 pin.is_broken |= pin.covers(garbage);
             }
@@ -190,13 +190,16 @@ impl Machine<'_> {
     /// Ends all backup runs after the tables were restored. The restored tables may lack chunk
     /// records that a run has yet to copy, so its restore point would be incomplete.
     pub(crate) fn drop_pins(&mut self) -> Result<(), CommandError> {
-        self.change_offsite(|row| row.sites.values_mut().for_each(|site| site.pin = None))
+        self.update_offsite_row(|row| row.sites.values_mut().for_each(|site| site.pin = None))
     }
 
     /// Updates the row of the backups, but writes it only if it has changed. A store without
     /// backups must not get this row, because coordinators of older releases would not write it,
     /// and the tables would diverge.
-    fn change_offsite(&mut self, change: impl FnOnce(&mut OffsiteRow)) -> Result<(), CommandError> {
+    fn update_offsite_row(
+        &mut self,
+        change: impl FnOnce(&mut OffsiteRow),
+    ) -> Result<(), CommandError> {
         let before = row(&*self.tables)?;
         let mut after = before.clone();
         change(&mut after);
@@ -206,14 +209,14 @@ impl Machine<'_> {
         self.put(Table::Cluster, keys::OFFSITE, &after)
     }
 
-    fn forget_nodes(&mut self, progress: &dyn Fn(u64)) -> Result<(), CommandError> {
+    fn remove_nodes_and_replicas(&mut self, progress: &dyn Fn(u64)) -> Result<(), CommandError> {
         for (id, _) in self.nodes()?.to_vec() {
             self.delete(Table::Nodes, &keys::node(id))?;
         }
         self.delete(Table::Cluster, keys::CHANGED_NODES)?;
         self.layout_changed()?;
 
-        let mut done = 0;
+        let mut rewritten_count = 0;
         let mut next = Some(Vec::new());
         while let Some(after) = next {
             let page = query::unit_page(&*self.tables, Some(&after), 1024)?;
@@ -222,9 +225,9 @@ impl Machine<'_> {
                 row.files.iter_mut().for_each(|file| file.replicas.clear());
                 self.put_unit(at, Some(&before), row, RepairCause::Nodes)?;
                 self.undo.clear();
-                done += 1;
+                rewritten_count += 1;
             }
-            progress(done);
+            progress(rewritten_count);
             next = page.next;
         }
         let totals = self.totals.clone();

@@ -20,7 +20,7 @@ use domain::stripe::ClassUnit;
 use crate::command::Reply;
 use crate::keys;
 use crate::machine::{self, CommandError, Machine};
-use crate::replicas::too_many;
+use crate::replicas::refuse_too_many_units;
 use crate::tables::{StorageError, Tables};
 use crate::units::shards;
 
@@ -42,7 +42,7 @@ impl Machine<'_> {
         if let Some(reason) = &self.cluster.hold_deletes {
             return Ok(Reply::Refused(format!("deletes are on hold: {reason}")));
         }
-        if let Some(refusal) = too_many(units.len()) {
+        if let Some(refusal) = refuse_too_many_units(units.len()) {
             return Ok(refusal);
         }
         let garbage = match decide(&*self.tables, seen, barrier, units)? {

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use domain::change::site::{SiteChange, SiteStep};
 use domain::change::{NewBody, Outcome, Refusal};
 use domain::feed::ChangeKind;
-use domain::feed::replication::{RuleState, WantedFailures};
+use domain::feed::replication::{FailureQuery, RuleState};
 use domain::feed::sites::{
     Differences, Inbound, RollbackChoice, RollbackPass, RollbackRow, Suspension,
 };
@@ -67,7 +67,7 @@ pub fn pending_rollback(tables: &dyn Tables) -> Result<Option<RollbackRow>, Stor
 /// Returns whether a replication rule is still returning its target to the restore point of a
 /// rollback that was kept.
 pub fn is_sending_rollback(tables: &dyn Tables) -> Result<bool, StorageError> {
-    for rule in rule_states(tables, None, &WantedFailures::Nothing)? {
+    for rule in rule_states(tables, None, &FailureQuery::Nothing)? {
         if is_keeping_rollback(tables, &rule.bucket)? {
             return Ok(true);
         }
@@ -81,7 +81,7 @@ pub fn has_other_sites(tables: &dyn Tables) -> Result<bool, StorageError> {
     for (bucket, _) in query::buckets(tables, None, usize::MAX)? {
         let clock: Option<BucketClock> =
             machine::get(tables, Table::Settings, &keys::bucket_clock(&bucket))?;
-        let rules = rule_states(tables, Some(&bucket), &WantedFailures::Nothing)?;
+        let rules = rule_states(tables, Some(&bucket), &FailureQuery::Nothing)?;
         let sends_plain_copies =
             |rule: &RuleState| rule.progress.peer.is_some() && !rule.progress.has_versions();
         let only_sends_copies = !rules.is_empty() && rules.iter().all(sends_plain_copies);
@@ -100,7 +100,7 @@ pub fn receiving_only(tables: &dyn Tables) -> Result<Vec<BucketName>, StorageErr
     };
     let mut found = Vec::new();
     for (bucket, _) in query::buckets(tables, None, usize::MAX)? {
-        let rules = rule_states(tables, Some(&bucket), &WantedFailures::Nothing)?;
+        let rules = rule_states(tables, Some(&bucket), &FailureQuery::Nothing)?;
         let has_rule_for = |site: u128| {
             let id = format!("{site:x}");
             let mut peers = rules.iter().filter_map(|rule| rule.progress.peer.as_ref());
@@ -247,7 +247,7 @@ impl Machine<'_> {
     ) -> Result<bool, CommandError> {
         let pending = pending_rollback(&*self.tables)?;
         let mut is_keeping_rollback = false;
-        for rule in rule_states(&*self.tables, None, &WantedFailures::Nothing)? {
+        for rule in rule_states(&*self.tables, None, &FailureQuery::Nothing)? {
             let target = &rule.progress.scope.target;
             let mut details = self.details_of(&rule.bucket, target)?;
             match (choice, &pending) {

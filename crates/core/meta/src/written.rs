@@ -138,9 +138,9 @@ impl Machine<'_> {
         row.zero_at = None;
         row.copies = row.copies.max(copies);
         for (file, responses) in row.files.iter_mut().zip(&write.responses) {
-            self.hold(file, responses)?;
+            self.record_replicas(file, responses)?;
         }
-        self.drop_stale(&mut row)?;
+        self.drop_stale_replicas(&mut row)?;
         self.put_unit(at, known.as_ref(), row, RepairCause::ShortWrite)
     }
 

@@ -64,7 +64,7 @@ pub struct Cluster {
     keys: Arc<FollowedKeys<Credential>>,
     directory: Arc<identities::Followed>,
     buckets: RecentBuckets,
-    rule_states: replication::RecentStates,
+    rule_states: replication::RuleStateCache,
     noted_senders: sites::NotedSenders,
     /// The client for requests to other sites. The reference is weak, because the client keeps the
     /// store alive, and a cycle would leak both.

@@ -45,11 +45,11 @@ use crate::wire::error::{Code, Result, S3Error};
 pub const SUBRESOURCE: &str = "kvfs-replicas";
 
 /// The root element of the XML document with which a receiving bucket describes itself to a sender.
-pub const TARGET_DOCUMENT: &str = "ReplicaTarget";
+pub const TARGET_ROOT_ELEMENT: &str = "ReplicaTarget";
 
 /// The header of a response that lists the items which were refused for lack of space, as in `0,3`.
 /// It is not a kind of [`Reply`], so that a sender of 0.7.0 can still read the replies.
-pub const FULL_HEADER: &str = "x-kvfs-full";
+pub const NO_SPACE_HEADER: &str = "x-kvfs-full";
 
 /// The header with the number of changes that the receiving bucket has got from other sites. A
 /// response has the number after its items. A request has the greatest number that the sender has
@@ -247,7 +247,7 @@ impl Action {
 
     /// Returns whether the step must wait while the receiver refuses replicas after a rollback.
     /// That applies to steps that can change a version.
-    pub fn waits_during(&self, suspension: Suspension) -> bool {
+    pub fn is_blocked_by(&self, suspension: Suspension) -> bool {
         match self {
             Self::Inspect(_) | Self::ListReceived { .. } | Self::ListEarlier(_) | Self::CatchUp => {
                 false
@@ -289,10 +289,10 @@ pub fn parse_item(bytes: &[u8]) -> Result<(Item, &[u8])> {
         let message = format!("The description of a replica cannot be read: {why}.");
         S3Error::new(Code::InvalidRequest, message)
     };
-    let first = &bytes[..bytes.len().min(MAX_ITEM_BYTES)];
+    let item_window = &bytes[..bytes.len().min(MAX_ITEM_BYTES)];
     let (item, rest) =
-        codec::decode_first::<Item>(first).map_err(|error| invalid(error.to_string()))?;
+        codec::decode_first::<Item>(item_window).map_err(|error| invalid(error.to_string()))?;
     // Decoding does not check the length of a key.
     ObjectKey::parse(item.key.as_bytes()).map_err(|error| invalid(error.to_string()))?;
-    Ok((item, &bytes[first.len() - rest.len()..]))
+    Ok((item, &bytes[item_window.len() - rest.len()..]))
 }

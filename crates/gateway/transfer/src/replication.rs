@@ -29,7 +29,7 @@ use api::sync::Mutex;
 use api::{Clock, Entropy};
 use client::{Connector, Endpoint, ExternalConnector};
 use domain::feed::ChangeKind;
-use domain::feed::replication::{RuleState, RuleStep, WantedFailures};
+use domain::feed::replication::{FailureQuery, RuleState, RuleStep};
 use domain::feed::sites::Difference;
 use domain::version::number::VersionNumber;
 use domain::version::{ListRequest, VersionId};
@@ -40,7 +40,7 @@ use s3::cluster::{Cluster, LocalVersion, TargetClient};
 use s3::iam::Identities;
 use s3::iam::targets::{CA_OPTION, Site};
 use s3::replicas::Reply;
-use s3::replicas::comparison::Purpose;
+use s3::replicas::comparison::ComparisonPurpose;
 use s3::store::Bucket;
 use s3::wire::error::{Code, S3Error};
 use s3::wire::replication::Rule;
@@ -69,7 +69,7 @@ pub struct Replicator {
     /// The source of the jitter in retry pauses.
     pub entropy: Arc<dyn Entropy>,
     /// Connects to the buckets of this store.
-    pub to_source: Arc<SourceConnector>,
+    pub source_connector: Arc<SourceConnector>,
     /// Connects to other sites in a simulation. `None` stands for the real network.
     pub to_sites: Option<Arc<dyn Connector>>,
     /// The CAs of the targets that have none of their own, in place of those of the system.
@@ -107,16 +107,19 @@ impl RuleLink {
     async fn covered_versions(&self, request: &ListRequest) -> Result<(Vec<LocalVersion>, bool)> {
         let mut versions = Vec::new();
         for prefix in self.rule.prefixes() {
-            let part = ListRequest {
+            let prefix_request = ListRequest {
                 prefix: prefix.clone().into_bytes(),
                 limit: request.limit - versions.len(),
                 ..request.clone()
             };
-            if part.limit == 0 {
+            if prefix_request.limit == 0 {
                 return Ok((versions, true));
             }
-            let (found, has_more) = self.store.local_versions(&self.bucket, &part).await?;
-            versions.extend(found);
+            let (prefix_versions, has_more) = self
+                .store
+                .local_versions(&self.bucket, &prefix_request)
+                .await?;
+            versions.extend(prefix_versions);
             if has_more {
                 return Ok((versions, true));
             }
@@ -139,7 +142,7 @@ pub(crate) struct KeyTask {
 
 /// The fields of a `KeyTask` that are used only when the bucket is compared with a kvfs target.
 pub(crate) struct ComparisonWork {
-    pub purpose: Purpose,
+    pub purpose: ComparisonPurpose,
     /// The versions and delete markers that the target has removed, and must be told to accept
     /// again before they are copied.
     pub numbers_to_readmit: Vec<VersionNumber>,
@@ -147,19 +150,19 @@ pub(crate) struct ComparisonWork {
     /// runs, because a page of the comparison can end before this key.
     pub differences: Vec<Difference>,
     /// Whether the task ends by checking that both sites have the same current object for the key.
-    pub verifies: bool,
+    pub verifies_current_object: bool,
     /// The versions that the target has but cannot read, each with the reply that says so.
-    pub unreadable: Vec<(VersionId, Reply)>,
+    pub unreadable_versions: Vec<(VersionId, Reply)>,
 }
 
 impl Default for ComparisonWork {
     fn default() -> Self {
         Self {
-            purpose: Purpose::Automatic,
+            purpose: ComparisonPurpose::Automatic,
             numbers_to_readmit: Vec::new(),
             differences: Vec::new(),
-            verifies: false,
-            unreadable: Vec::new(),
+            verifies_current_object: false,
+            unreadable_versions: Vec::new(),
         }
     }
 }
@@ -195,7 +198,7 @@ impl Replicator {
         let store = self.store.clone();
         let rules = RuleRunner {
             replicator: self.register(),
-            idle: Mutex::default(),
+            idle_workers: Mutex::default(),
             bandwidths: Bandwidths::default(),
         };
         Box::pin(async move {
@@ -205,7 +208,7 @@ impl Replicator {
     }
 
     /// Runs no rules, but lets the gateway contact their targets until the future is dropped.
-    pub fn stand_by(self) -> BoxFuture<'static, ()> {
+    pub fn run_without_rules(self) -> BoxFuture<'static, ()> {
         let replicator = self.register();
         Box::pin(async move {
             std::future::pending::<()>().await;
@@ -279,7 +282,7 @@ impl Replicator {
         let source = Settings {
             name: "this store".into(),
             endpoint: Endpoint::at("127.0.0.1", false).expect("the address is valid"),
-            connector: (self.to_source)(bucket),
+            connector: (self.source_connector)(bucket),
             credentials: Credentials::fixed("replication".into(), "unused".into()),
             region: target.region.clone(),
             is_virtual: Some(false),
@@ -305,7 +308,7 @@ struct RuleRunner {
     replicator: Arc<Replicator>,
     /// The state of each rule that is between two rounds. It is kept so that the rule's connections
     /// and timers survive.
-    idle: Mutex<BTreeMap<Pair, Worker>>,
+    idle_workers: Mutex<BTreeMap<Pair, Worker>>,
     bandwidths: Bandwidths,
 }
 
@@ -319,15 +322,12 @@ impl Follower for RuleRunner {
         Box::pin(async move {
             let mut states = Vec::new();
             if store.directory().has_sites() {
-                states = store
-                    .rule_states(None, WantedFailures::Nothing)
-                    .await
-                    .ok()?;
+                states = store.rule_states(None, FailureQuery::Nothing).await.ok()?;
             }
             states.retain(|state| may_run(store, state));
 
             // The workers of all other rules are dropped, which closes their connections.
-            let mut previous_workers = std::mem::take(&mut *self.idle.lock());
+            let mut previous_workers = std::mem::take(&mut *self.idle_workers.lock());
             let mut pending = Pending::new();
             for state in states {
                 let pair = (state.bucket.clone(), state.progress.scope.target.clone());
@@ -335,7 +335,9 @@ impl Follower for RuleRunner {
                 if worker.as_ref().is_none_or(|worker| worker.has_work(&state)) {
                     pending.insert(pair.clone(), state.worker.is_some() && !state.is_lost);
                 }
-                self.idle.lock().extend(worker.map(|worker| (pair, worker)));
+                self.idle_workers
+                    .lock()
+                    .extend(worker.map(|worker| (pair, worker)));
             }
             Some(pending)
         })
@@ -346,7 +348,7 @@ impl Follower for RuleRunner {
         store: &'a Arc<Cluster>,
         pair: &'a Pair,
         is_claimed: bool,
-        logged: &'a mut Option<String>,
+        logged_problem: &'a mut Option<String>,
     ) -> BoxFuture<'a, Option<bool>> {
         Box::pin(async move {
             let outcome = tokio::select! {
@@ -356,21 +358,21 @@ impl Follower for RuleRunner {
             };
             let problem = match outcome {
                 Ok(has_more) => {
-                    *logged = None;
+                    *logged_problem = None;
                     return Some(has_more);
                 }
                 Err(RoundError::Outdated) => return Some(false),
                 Err(RoundError::Failed(problem)) => problem,
             };
-            if logged.as_ref() != Some(&problem) {
+            if logged_problem.as_ref() != Some(&problem) {
                 let (bucket, to) = pair;
                 tracing::warn!(%bucket, %to, ?problem, "replication has failed, and will retry");
-                *logged = Some(problem.clone());
+                *logged_problem = Some(problem.clone());
             }
             // Record the problem in the rule's status. If that fails because this store is the
             // problem, the status shows only how far the rule lags behind.
             store
-                .step_rule(&pair.0, &pair.1, RuleStep::Report(problem))
+                .apply_rule_step(&pair.0, &pair.1, RuleStep::Report(problem))
                 .await
                 .ok();
             None
@@ -388,9 +390,11 @@ impl RuleRunner {
     ) -> RoundResult<bool> {
         let (bucket, target) = pair;
         if !is_claimed {
-            store.step_rule(bucket, target, RuleStep::Claim).await?;
+            store
+                .apply_rule_step(bucket, target, RuleStep::Claim)
+                .await?;
         }
-        let state = read_state(store, bucket, target, WantedFailures::Nothing).await?;
+        let state = read_state(store, bucket, target, FailureQuery::Nothing).await?;
         let settings = store.bucket(bucket).await?;
         let rule = Rule::merged(&settings.replication, target).ok_or(RoundError::Outdated)?;
         let owner = settings.acl.owner.clone();
@@ -402,15 +406,15 @@ impl RuleRunner {
         let timeline = stamp::timeline(&state.cursor.to_string(), Some(created_ms));
 
         let site_id = store.site_id().await?;
-        let cached_worker = self.idle.lock().remove(pair);
+        let cached_worker = self.idle_workers.lock().remove(pair);
         let cached_worker = cached_worker.filter(|worker| {
-            worker.is_for(&rule, &site, &timeline) && worker.site_id() == &site_id
+            worker.matches_settings(&rule, &site, &timeline) && worker.site_id() == &site_id
         });
         // Ask the target site again to pair its bucket with ours after any problem, because the
         // cause may be that it refuses an unpaired bucket.
-        let is_uncertain = state.problem.is_some() || state.progress.peer.is_none();
+        let is_target_unconfirmed = state.problem.is_some() || state.progress.peer.is_none();
         let asks_to_pair =
-            site.address.bucket.is_none() && (cached_worker.is_none() || is_uncertain);
+            site.address.bucket.is_none() && (cached_worker.is_none() || is_target_unconfirmed);
         let mut worker = match cached_worker {
             Some(worker) => worker,
             None => {
@@ -428,7 +432,7 @@ impl RuleRunner {
         if outcome.is_ok() {
             outcome = worker.round(state).await;
         }
-        self.idle.lock().insert(pair.clone(), worker);
+        self.idle_workers.lock().insert(pair.clone(), worker);
         outcome
     }
 }
@@ -442,7 +446,7 @@ async fn read_state(
     store: &Cluster,
     bucket: &BucketName,
     target: &str,
-    failures: WantedFailures,
+    failures: FailureQuery,
 ) -> RoundResult<RuleState> {
     let states = store.rule_states(Some(bucket), failures).await?;
     states
@@ -456,7 +460,7 @@ async fn read_state(
 async fn until_rule_is_outdated(store: &Cluster, (bucket, target): &Pair) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let state = read_state(store, bucket, target, WantedFailures::Nothing).await;
+        let state = read_state(store, bucket, target, FailureQuery::Nothing).await;
         if matches!(state, Err(RoundError::Outdated)) {
             return;
         }

@@ -149,6 +149,6 @@ async fn errors_keep_the_phrases_that_release_0_6_searches_for() -> Result<()> {
     let hold = domain::hold::cluster_recovery_reason("2027-01-01T00:00:00Z");
     assert!(hold.contains("kvfs cluster recover"), "{hold}");
     // The tests of `consensus` check that the report of a rollback contains this constant.
-    assert_eq!(consensus::LOST_CHANGES, "lost-changes.kvfs");
+    assert_eq!(consensus::LOST_CHANGES_FILE, "lost-changes.kvfs");
     Ok(())
 }

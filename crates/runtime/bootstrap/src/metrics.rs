@@ -207,7 +207,7 @@ pub fn operation(method: &Method, path: &str) -> &'static str {
             by_method("object.put", "object.get", "object.head", "object.delete"),
         ),
         (api::routes::LIST_PREFIX, "object.list"),
-        (api::offsite::PULL.path, "admin"),
+        (api::offsite::PULL_ROUTE.path, "admin"),
         (
             api::routes::BUCKETS,
             by_method("bucket.put", "bucket.get", "bucket.get", "bucket.delete"),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use api::endpoints::STATUS;
-use api::offsite::{self, MAX_ORDER_BYTES, MAX_PULL_BYTES, ORDER, Order, PULL, Pull};
+use api::offsite::{self, MAX_ORDER_BYTES, MAX_PULL_BYTES, ORDER_ROUTE, Order, PULL_ROUTE, Pull};
 use api::pages::Gathered;
 use api::warning::WarningCode;
 use api::{AdminError, Query};
@@ -25,26 +25,26 @@ use super::state::State;
 type SharedState = extract::State<Arc<State>>;
 type HttpResult = Result<Bytes, ErrorResponse>;
 
-/// Returns the router for [`PULL`] and [`ORDER`].
+/// Returns the router for [`PULL_ROUTE`] and [`ORDER_ROUTE`].
 pub fn router(state: &Arc<State>) -> Router {
     Router::new()
-        .route(PULL.path, post(pull))
-        .route(ORDER.path, post(order))
+        .route(PULL_ROUTE.path, post(pull))
+        .route(ORDER_ROUTE.path, post(order))
         .with_state(state.clone())
 }
 
 /// Fails while the metadata has been restored from a backup, but the chunks have not been copied
 /// back yet.
-pub async fn is_data_restored(state: &State) -> Result<()> {
+pub async fn ensure_data_restored(state: &State) -> Result<()> {
     let own = state
         .leader
         .own()
         .and_then(|own| own.group().stale_read().ok());
-    let is_known =
+    let has_cluster_row =
         |tables: &consensus::Snapshot| matches!(meta::query::cluster(tables), Ok(Some(_)));
     // Only a restore sets `needs_data_restore`. Check locally first, so that a normal start does
     // not have to ask the leader.
-    let may_lack_data = match own.filter(is_known) {
+    let may_lack_data = match own.filter(has_cluster_row) {
         Some(tables) => meta::offsite::row(&tables)?.needs_data_restore,
         None => state
             .process
@@ -73,8 +73,8 @@ pub async fn is_data_restored(state: &State) -> Result<()> {
 /// Fails while a restore into running servers lacks its chunks, so that clients get 503 instead of
 /// a store of which only a part can be read. After `kvfs backup restore`, the store does serve
 /// clients meanwhile.
-pub async fn may_serve(state: &State) -> Result<()> {
-    let Err(error) = is_data_restored(state).await else {
+pub async fn ensure_may_serve(state: &State) -> Result<()> {
+    let Err(error) = ensure_data_restored(state).await else {
         return Ok(());
     };
     let rows = Query::config().send(&*state.meta()).await?.rows;
@@ -86,19 +86,23 @@ pub async fn may_serve(state: &State) -> Result<()> {
 }
 
 async fn pull(state: SharedState, headers: HeaderMap, body: Body) -> HttpResult {
-    let missing = || {
+    let missing_token = || {
         AdminError::Refused(
             "this request needs the token in the key file that `kvfs backup add` prints".into(),
         )
     };
-    let hash = ChunkId::of(bearer::token(&headers).ok_or_else(missing)?).to_hex();
-    let (request, _) = offsite::decode(&read(body, MAX_PULL_BYTES).await?)?;
+    let token_hash = ChunkId::of(bearer::token(&headers).ok_or_else(missing_token)?).to_hex();
+    let (request, _) = offsite::decode(&read_body(body, MAX_PULL_BYTES).await?)?;
     let chunk_bytes = match &request {
         Pull::Read(chunks) => chunks.iter().map(|chunk| u64::from(chunk.length)).sum(),
         _ => 0,
     };
-    let reservation = reserve(&state, chunk_bytes).await?;
-    let bytes = to_leader(&state, offsite::encode(&Order::Forward(hash, request), &[])).await?;
+    let reservation = reserve_memory(&state, chunk_bytes).await?;
+    let bytes = forward_to_leader(
+        &state,
+        offsite::encode(&Order::Forward(token_hash, request), &[]),
+    )
+    .await?;
     Ok(Bytes::from_owner(ReservedResponse {
         bytes,
         _reservation: reservation,
@@ -111,13 +115,13 @@ async fn order(state: SharedState, headers: HeaderMap, body: Body) -> HttpResult
             command on a server, or set KVFS_ADMIN_TOKEN";
         return Err(AdminError::Refused(why.into()).into());
     }
-    let _reservation = reserve(&state, body.size_hint().lower()).await?;
-    to_leader(&state, read(body, MAX_ORDER_BYTES).await?).await
+    let _reservation = reserve_memory(&state, body.size_hint().lower()).await?;
+    forward_to_leader(&state, read_body(body, MAX_ORDER_BYTES).await?).await
 }
 
 /// Reserves memory for a message with `bytes` of chunks. Reserves twice that amount, because chunks
 /// are copied into a response, and restored chunks also need parity shards.
-async fn reserve(state: &State, bytes: u64) -> Result<Option<KeepAlive>, AdminError> {
+async fn reserve_memory(state: &State, bytes: u64) -> Result<Option<KeepAlive>, AdminError> {
     // Short messages, such as the renewal of a backup run, must not wait behind the messages that
     // carry chunks.
     let is_long = bytes > MAX_PULL_BYTES as u64;
@@ -143,7 +147,7 @@ impl AsRef<[u8]> for ReservedResponse {
     }
 }
 
-async fn read(body: Body, limit: usize) -> HttpResult {
+async fn read_body(body: Body, limit: usize) -> HttpResult {
     let invalid = || AdminError::Invalid(format!("expected a whole body of up to {limit} bytes"));
     let length = body.size_hint().lower().min(limit as u64);
     let mut message = Gathered::new(length as usize);
@@ -157,9 +161,15 @@ async fn read(body: Body, limit: usize) -> HttpResult {
     Ok(message.finish())
 }
 
-async fn to_leader(state: &State, message: Bytes) -> HttpResult {
+async fn forward_to_leader(state: &State, message: Bytes) -> HttpResult {
     Ok(match state.leader.own_leader() {
-        Some(own) => own.serve_offsite(message).await?,
-        None => state.leader.admin().forward(&ORDER, "", message).await?,
+        Some(local_leader) => local_leader.serve_offsite(message).await?,
+        None => {
+            state
+                .leader
+                .admin()
+                .forward(&ORDER_ROUTE, "", message)
+                .await?
+        }
     })
 }

@@ -74,9 +74,10 @@ pub fn apply_outcome(state: &State, responses: &Responses) -> Result<bool> {
     // A server that is not a peer can prove only a commit. Its message may come from a check that
     // the restoring server makes early in its start, which says nothing about its metadata.
     let non_peers = generation::non_peer_servers(state).into_iter();
-    let mut messages = Vec::from_iter(non_peers.map(|(_, other)| other));
-    messages
-        .retain(|other| promise.outcome(std::slice::from_ref(other)) == PromiseOutcome::Committed);
+    let mut messages = Vec::from_iter(non_peers.map(|(_, message)| message));
+    messages.retain(|message| {
+        promise.outcome(std::slice::from_ref(message)) == PromiseOutcome::Committed
+    });
     messages.extend(responses.values().flatten().cloned());
     match promise.outcome(&messages) {
         PromiseOutcome::Unknown => return Ok(false),

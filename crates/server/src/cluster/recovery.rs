@@ -49,7 +49,7 @@ use membership::{LogEnd, gossip, names};
 use meta::TablesMut;
 use tokio::time::Instant;
 
-use self::phases::Phases;
+use self::phases::PhaseProgress;
 use super::calls::{self, Request};
 use super::state::State;
 use super::{generation, master_keys, next_metadata, promise, saved_changes};
@@ -76,7 +76,7 @@ pub struct Recovery {
 #[derive(Default)]
 struct Job {
     status: RecoveryState,
-    phases: Arc<Phases>,
+    phases: Arc<PhaseProgress>,
     options: RecoveryOptions,
     is_running: bool,
     /// When the restore into the second directory was complete.
@@ -113,9 +113,9 @@ impl Recovery {
         let server = match &request {
             RecoveryRequest::Show(job) | RecoveryRequest::Apply(job) => job.server.clone(),
             RecoveryRequest::Choose { generation } => return Ok(self.choose(*generation).await),
-            RecoveryRequest::Keep { side } => return Ok(self.keep(*side).await),
+            RecoveryRequest::Keep { side } => return Ok(self.keep_side(*side).await),
             RecoveryRequest::Plan(_) => {
-                until_all_are_known(&self.state).await;
+                wait_for_server_discovery(&self.state).await;
                 recovering_server(self.state.reports()).context("no server has responded")?
             }
         };
@@ -126,21 +126,21 @@ impl Recovery {
     pub async fn step(self: &Arc<Self>, request: RecoveryRequest) -> Result<RecoveryState> {
         match request {
             RecoveryRequest::Plan(options) => self.begin(options)?,
-            RecoveryRequest::Show(id) => self.job.lock().check(&id)?,
+            RecoveryRequest::Show(id) => self.job.lock().ensure_id_matches(&id)?,
             RecoveryRequest::Apply(id) => self.apply(&id).await?,
             RecoveryRequest::Choose { generation } => return Ok(self.choose(generation).await),
-            RecoveryRequest::Keep { side } => return Ok(self.keep(side).await),
+            RecoveryRequest::Keep { side } => return Ok(self.keep_side(side).await),
         }
         let mut status = self.job.lock().status.clone();
-        self.phases().show_in(&mut status);
+        self.phases().write_progress_to(&mut status);
         Ok(status)
     }
 
-    async fn keep(&self, side: Side) -> RecoveryState {
+    async fn keep_side(&self, side: Side) -> RecoveryState {
         match generation::generation_of_side(&self.state, side) {
-            Ok(chosen) => RecoveryState {
-                generation: Some(chosen),
-                ..self.choose(chosen).await
+            Ok(chosen_generation) => RecoveryState {
+                generation: Some(chosen_generation),
+                ..self.choose(chosen_generation).await
             },
             Err(why) => RecoveryState {
                 failure: Some(why.into()),
@@ -149,9 +149,11 @@ impl Recovery {
         }
     }
 
-    async fn choose(&self, chosen: u64) -> RecoveryState {
-        let servers = generation::choose_everywhere(&self.state, chosen).await;
-        let unknown = || format!("this server has not seen generation {chosen}; see `kvfs status`");
+    async fn choose(&self, chosen_generation: u64) -> RecoveryState {
+        let servers = generation::choose_everywhere(&self.state, chosen_generation).await;
+        let unknown = || {
+            format!("this server has not seen generation {chosen_generation}; see `kvfs status`")
+        };
         RecoveryState {
             failure: servers.is_none().then(unknown),
             step: match Vec::from_iter(servers.unwrap_or_default())
@@ -163,7 +165,7 @@ impl Recovery {
                      `kvfs status`"
                         .into()
                 }
-                names => format!("chose generation {chosen} for {names}"),
+                names => format!("chose generation {chosen_generation} for {names}"),
             },
             ..RecoveryState::default()
         }
@@ -197,8 +199,8 @@ impl Recovery {
 
         let recovery = self.clone();
         self.state.process.loops.spawn("recovery", async move {
-            let planned = recovery.plan(&options).await;
-            let is_staged = planned.as_ref().is_ok_and(|plan| plan.first_index > 0);
+            let plan_result = recovery.plan(&options).await;
+            let is_staged = plan_result.as_ref().is_ok_and(|plan| plan.first_index > 0);
             if !is_staged {
                 recovery.remove_scratch();
             }
@@ -206,7 +208,7 @@ impl Recovery {
             job.phases.end();
             job.is_running = false;
             job.staged_at = is_staged.then(Instant::now);
-            match planned {
+            match plan_result {
                 Ok(plan) => job.status.plan = Some(plan),
                 Err(error) => job.status.failure = Some(format!("{error:#}")),
             }
@@ -221,8 +223,8 @@ impl Recovery {
             state.network.gossiper.lineage().rival.is_none(),
             "the store was already recovered on another server; `kvfs status` has the next step"
         );
-        let confirmed = confirmed_tables(state).await;
-        if let Some(tables) = &confirmed
+        let confirmed_snapshot = confirmed_tables(state).await;
+        if let Some(tables) = &confirmed_snapshot
             && options.entry.is_none()
             && !plan::has_hold_to_end(tables)?
             && !plan::is_recovery_hold(tables)?
@@ -230,11 +232,13 @@ impl Recovery {
             return Ok(RecoveryPlan::default());
         }
         let phases = self.phases();
-        phases.reach(FIRST_PHASE, 0, 0);
-        let survey = survey(state, |detail| phases.explain(detail)).await;
+        phases.set_progress(FIRST_PHASE, 0, 0);
+        let survey = survey(state, |detail| phases.set_detail(detail)).await;
 
         self.remove_scratch();
-        let (source, unused) = self.read_sources(&survey, confirmed, options.entry).await?;
+        let (source, unused) = self
+            .read_sources(&survey, confirmed_snapshot, options.entry)
+            .await?;
         let HistoryChoice {
             source,
             unused,
@@ -291,14 +295,15 @@ impl Recovery {
     async fn read_sources(
         &self,
         survey: &Survey,
-        confirmed: Option<consensus::Snapshot>,
+        confirmed_snapshot: Option<consensus::Snapshot>,
         entry: Option<u64>,
     ) -> Result<(MetadataSource, Option<UnusedMetadata>)> {
         // With `--entry`, the chosen backup and the newest one are open at the same time, so they
         // share the memory.
-        let candidates = if entry.is_some() { 2 } else { 1 };
-        let buffer_bytes = buffer_bytes(&self.state, confirmed.is_some())? / candidates;
-        let wanted = confirmed.map_or(WantedMetadata::Newest, WantedMetadata::Current);
+        let candidate_count = if entry.is_some() { 2 } else { 1 };
+        let buffer_bytes =
+            buffer_bytes(&self.state, confirmed_snapshot.is_some())? / candidate_count;
+        let wanted = confirmed_snapshot.map_or(WantedMetadata::Newest, WantedMetadata::Current);
         let newest = self.read(survey, wanted, buffer_bytes).await;
         let other = newest
             .as_ref()
@@ -327,7 +332,7 @@ impl Recovery {
                     .read(
                         survey,
                         WantedMetadata::History(other),
-                        Workspace::USUAL_BUFFER_BYTES,
+                        Workspace::DEFAULT_BUFFER_BYTES,
                     )
                     .await;
                 Ok((newest?, other.ok().map(UnusedMetadata::OtherHistory)))
@@ -345,29 +350,29 @@ impl Recovery {
         options: &RecoveryOptions,
     ) -> Result<HistoryChoice> {
         let phases = self.phases();
-        let saved_dir = self.scratch_dir("saved")?;
-        let own_dir = self.scratch_dir("own")?;
+        let saved_changes_dir = self.create_scratch_subdir("saved")?;
+        let survivor_dir = self.create_scratch_subdir("own")?;
         let histories = Histories {
             survivor: survivor(&self.state),
             survey,
             files: &*self.state,
-            saved_workspace: self.small_workspace(&saved_dir, &phases),
-            own_workspace: self.small_workspace(&own_dir, &phases),
+            saved_changes_workspace: self.small_workspace(&saved_changes_dir, &phases),
+            survivor_workspace: self.small_workspace(&survivor_dir, &phases),
         };
         Ok(Box::pin(histories.choose(newest, unused, options)).await?)
     }
 
-    fn small_workspace<'a>(&self, dir: &'a Path, phases: &'a Phases) -> Workspace<'a> {
+    fn small_workspace<'a>(&self, dir: &'a Path, phases: &'a PhaseProgress) -> Workspace<'a> {
         Workspace {
             disk: self.state.platform.disk.clone(),
             dir,
             progress: phases,
-            buffer_bytes: Workspace::USUAL_BUFFER_BYTES,
+            buffer_bytes: Workspace::DEFAULT_BUFFER_BYTES,
         }
     }
 
     /// Creates a directory for one set of temporary tables.
-    fn scratch_dir(&self, name: &str) -> Result<PathBuf> {
+    fn create_scratch_subdir(&self, name: &str) -> Result<PathBuf> {
         let dir = self.scratch().join(name);
         blocking(|| self.state.data_dir.disk.create_dir_all(&dir))
             .with_context(|| format!("making {}", dir.display()))?;
@@ -381,7 +386,7 @@ impl Recovery {
         wanted: WantedMetadata,
         buffer_bytes: usize,
     ) -> Result<MetadataSource> {
-        let dir = self.scratch_dir(match wanted {
+        let dir = self.create_scratch_subdir(match wanted {
             WantedMetadata::Current(_) | WantedMetadata::Newest => "newest",
             WantedMetadata::Entry(_) | WantedMetadata::History(_) => "chosen",
         })?;
@@ -446,10 +451,10 @@ impl Recovery {
         let phases = self.phases();
         let restore = move || -> Result<consensus::RestoreReport> {
             let rows = meta::passes::row_count(&candidate.tables()?)?;
-            let progress = |done| phases.reach("writing the metadata", done, rows);
+            let progress = |done| phases.set_progress("writing the metadata", done, rows);
             progress(0);
-            let change = |_: &Summary, tables: &mut dyn TablesMut| {
-                phases.reach("verifying the metadata", 0, 0);
+            let edit_tables = |_: &Summary, tables: &mut dyn TablesMut| {
+                phases.set_progress("verifying the metadata", 0, 0);
                 lost_keys::give_up(tables, &state.keys.sealer(), &*state.platform.entropy)
                     .map_err(std::io::Error::other)?;
                 if let Some(index) = replaced.discarded_history_end {
@@ -476,7 +481,7 @@ impl Recovery {
             let disk = &state.platform.disk;
             let backup = candidate.backup(now_ms)?;
             let restored =
-                consensus::restore_rows(&settings, disk, &params, backup, progress, change);
+                consensus::restore_rows(&settings, disk, &params, backup, progress, edit_tables);
             drop(candidate);
             Ok(restored?)
         };
@@ -508,7 +513,7 @@ impl Recovery {
         Ok(())
     }
 
-    fn phases(&self) -> Arc<Phases> {
+    fn phases(&self) -> Arc<PhaseProgress> {
         self.job.lock().phases.clone()
     }
 
@@ -527,7 +532,7 @@ impl Job {
     /// Consumes the plan, and returns its generation. `has_leader` says whether the store has a
     /// leader.
     fn take(&mut self, id: &RecoveryJob, has_leader: bool) -> Result<u64> {
-        self.check(id)?;
+        self.ensure_id_matches(id)?;
         let is_fresh = self
             .staged_at
             .take()
@@ -547,7 +552,7 @@ impl Job {
         Ok(self.generation)
     }
 
-    fn check(&self, id: &RecoveryJob) -> Result<()> {
+    fn ensure_id_matches(&self, id: &RecoveryJob) -> Result<()> {
         ensure!(
             self.status.job == *id,
             "another recovery or a restart has interrupted this recovery; `kvfs status` shows \
@@ -573,7 +578,7 @@ async fn confirmed_tables(state: &State) -> Option<consensus::Snapshot> {
 /// the size of the table cache.
 fn buffer_bytes(state: &State, is_serving: bool) -> Result<usize> {
     if is_serving {
-        return Ok(Workspace::USUAL_BUFFER_BYTES);
+        return Ok(Workspace::DEFAULT_BUFFER_BYTES);
     }
     let cache = state.process.coordinator_config()?.group.table_cache_bytes;
     // Cap the result, because the cache size can also be set directly, to most of the machine's
@@ -585,18 +590,18 @@ fn buffer_bytes(state: &State, is_serving: bool) -> Result<usize> {
 async fn planner<'a>(
     state: &'a State,
     source: &MetadataSource,
-    phases: &'a Phases,
+    phases: &'a PhaseProgress,
 ) -> Result<Planner<'a>> {
     let loops = &state.process.coordinator_config()?.loops;
     let objects = state.process.config.objects.as_ref();
     Ok(Planner {
-        locked_keys: master_keys::missing_in(state, &source.tables).await?,
+        undecryptable_kms_keys: master_keys::missing_in(state, &source.tables).await?,
         name: &state.name,
         progress: phases,
         group: state.process.group(),
         survivor: survivor(state),
         sealer: state.keys.sealer(),
-        replaceable_rows: membership::rows::PREFIX,
+        replaceable_row_prefix: membership::rows::PREFIX,
         write_quorum: objects.map_or(2, |settings| settings.write_quorum.into()),
         backup_every: loops.node_backups_every,
         regression_counter_every: loops.regression_counter_every,
@@ -604,7 +609,7 @@ async fn planner<'a>(
 }
 
 async fn survey(state: &State, show_progress: impl Fn(&str)) -> Survey {
-    until_all_are_known(state).await;
+    wait_for_server_discovery(state).await;
     let keys = state.keys.all().map(BackupKey::derive).collect();
     let mut survey = Survey::take(
         || gossip_messages(state),
@@ -614,21 +619,21 @@ async fn survey(state: &State, show_progress: impl Fn(&str)) -> Survey {
     )
     .await;
     if !state.settings.allows_shared_disk {
-        survey.find_unmounted();
+        survey.mark_unmounted_disks();
     }
     survey
 }
 
 /// Waits until a round of gossip finds no further server. One round is not enough, because the
 /// round in progress began before the operator's request.
-async fn until_all_are_known(state: &State) {
+async fn wait_for_server_discovery(state: &State) {
     let mut rounds = state.network.responses.subscribe();
-    let mut known = None;
+    let mut previous_names = None;
     for _ in 0..MAX_GOSSIP_ROUNDS {
         // This cannot fail, because `state` owns the sender.
         rounds.changed().await.ok();
         let names: Vec<_> = state.reports().into_keys().collect();
-        if known.replace(names.clone()) == Some(names) {
+        if previous_names.replace(names.clone()) == Some(names) {
             return;
         }
         // Wait a full interval, because a server that is still unknown here may gossip more slowly
@@ -639,7 +644,7 @@ async fn until_all_are_known(state: &State) {
 }
 
 fn gossip_messages(state: &State) -> Vec<gossip::Gossip> {
-    let mut all: Vec<_> = state
+    let mut messages: Vec<_> = state
         .network
         .responses
         .get()
@@ -647,6 +652,6 @@ fn gossip_messages(state: &State) -> Vec<gossip::Gossip> {
         .flatten()
         .cloned()
         .collect();
-    all.push(state.network.gossiper.message());
-    all
+    messages.push(state.network.gossiper.message());
+    messages
 }

@@ -19,7 +19,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of consecutive checks in which the cluster must work before this server rejoins. The
 /// delay lets the leader probe this server's disks, which may prove that the cluster's metadata is
 /// outdated.
-const REQUIRED_CHECKS: u32 = 5;
+const REQUIRED_HEALTHY_CHECKS: u32 = 5;
 
 /// Waits until this server's member of `group` is excluded and the other servers work without it.
 /// Then restarts the server with empty metadata.
@@ -32,7 +32,7 @@ pub async fn rejoin(state: Arc<State>, group: Group) {
         } else {
             0
         };
-        if passed_checks < REQUIRED_CHECKS {
+        if passed_checks < REQUIRED_HEALTHY_CHECKS {
             continue;
         }
 

@@ -12,10 +12,10 @@ use anyhow::{Context, Result};
 use api::warning::{Step, Warning, WarningCode};
 use api::workers::blocking;
 use async_trait::async_trait;
-use consensus::LOST_CHANGES;
+use consensus::LOST_CHANGES_FILE;
 use consensus::snapshot::{Header, Reader};
 use membership::{LogEnd, Report, gossip, names};
-use recovery::histories::{SavedChanges, SavedFiles};
+use recovery::histories::{SavedChanges, SavedChangesReader};
 use recovery::settled_changes;
 
 use super::calls::{self, Request};
@@ -45,7 +45,7 @@ pub fn of_former_coordinators(data_dir: &DataDir) -> Vec<PathBuf> {
         .into_iter();
     names
         .filter(|name| name.starts_with("meta.before-"))
-        .map(|name| data_dir.path.join(name).join(LOST_CHANGES))
+        .map(|name| data_dir.path.join(name).join(LOST_CHANGES_FILE))
         .filter(|path| data_dir.disk.exists(path))
         .collect()
 }
@@ -129,7 +129,7 @@ pub fn has_given_up(state: &State) -> bool {
     has_diverged(state)
         && !state
             .data_dir
-            .exists(&state.data_dir.meta().join(LOST_CHANGES))
+            .exists(&state.data_dir.meta().join(LOST_CHANGES_FILE))
 }
 
 /// Returns whether the metadata of this server shows that a recovery has dealt with the saved
@@ -190,8 +190,12 @@ pub async fn give_up(state: &State, files: &[SavedChanges]) -> Result<()> {
 }
 
 #[async_trait]
-impl SavedFiles for State {
-    async fn read_saved(&self, file: &SavedChanges, offset: u64) -> Result<Vec<u8>, String> {
+impl SavedChangesReader for State {
+    async fn read_saved_changes(
+        &self,
+        file: &SavedChanges,
+        offset: u64,
+    ) -> Result<Vec<u8>, String> {
         let request = Request::ReadSavedChanges(file.end, offset);
         let text = calls::send::<String>(self, &file.server, request).await;
         let text = text.map_err(|error| format!("{error:#}"))?;
@@ -206,7 +210,7 @@ impl SavedFiles for State {
 
 fn paths(state: &State) -> Vec<PathBuf> {
     // A coordinator that was not replaced yet still has its file in `meta`.
-    let own = has_diverged(state).then(|| state.data_dir.meta().join(LOST_CHANGES));
+    let own = has_diverged(state).then(|| state.data_dir.meta().join(LOST_CHANGES_FILE));
     let former = state.at_start.lost_changes.iter().cloned();
     former
         .chain(own)

@@ -141,7 +141,7 @@ impl Serving {
         let mut copies = SecretCopies::default();
         copies.update(state, &objects.view()).await;
 
-        self.repeat("waiting to serve", || offsite::may_serve(state))
+        self.repeat("waiting to serve", || offsite::ensure_may_serve(state))
             .await;
         if let Some(added) = &self.added {
             added.extension.fill(&store).await?;
@@ -154,7 +154,7 @@ impl Serving {
         self.routers.websites.set(gateway.websites());
         self.until_disks_are_probed(objects, true).await;
         self.protect_metadata(objects, copies).await;
-        self.repeat("waiting to serve", || offsite::is_data_restored(state))
+        self.repeat("waiting to serve", || offsite::ensure_data_restored(state))
             .await;
         let readiness = Arc::new(Readiness::new(state.clone()));
         loops.spawn("readiness", readiness.clone().follow());
@@ -321,8 +321,8 @@ impl Serving {
                 .with(RECOVER.route.path, self.early.clone())
                 .with(LOCAL_STATUS.route.path, self.early.clone())
                 .with(SERVER_SETTINGS.route.path, self.early.clone())
-                .with(api::offsite::PULL.path, offsite::router(state))
-                .with(api::offsite::ORDER.path, offsite::router(state))
+                .with(api::offsite::PULL_ROUTE.path, offsite::router(state))
+                .with(api::offsite::ORDER_ROUTE.path, offsite::router(state))
                 .with_admin(admin::router(state))
         });
         self.routers.gateway.set(router.clone());

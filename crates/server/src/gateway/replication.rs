@@ -12,7 +12,7 @@ use crate::routing::in_memory::InMemory;
 
 /// Returns a function that creates a connector for one bucket of this service. The connector can
 /// read that bucket, and can change nothing.
-pub fn own_buckets(s3_service: &S3Service) -> Arc<SourceConnector> {
+pub fn local_source_connector(s3_service: &S3Service) -> Arc<SourceConnector> {
     // These reads come from no client, so they stay out of the audit log and of `kvfs trace`.
     let router = s3::service::router(S3Service {
         audit: None,

@@ -37,7 +37,7 @@ const REPLICA_SET_FILE: &str = "marker";
 const TEMPORARY: &str = "new";
 
 /// The unit of direct writes.
-const BLOCK: usize = 4096;
+const BLOCK_BYTES: usize = 4096;
 
 /// A new file is as long as all existing files together, within these limits. Requests wait while
 /// it is filled with zeros.
@@ -79,7 +79,7 @@ impl LogReplica {
             files: BTreeMap::new(),
             open: None,
         };
-        for name in or_empty(log_replica.disk.list(&log_replica.path))? {
+        for name in default_if_not_found(log_replica.disk.list(&log_replica.path))? {
             if name == REPLICA_SET_FILE {
                 log_replica.replica_set = frames::decode(&log_replica.read(REPLICA_SET_FILE)?)
                     .values
@@ -141,14 +141,14 @@ impl LogReplica {
 
         open.block.extend(frame);
         let used = open.block.len();
-        open.block.resize(used.next_multiple_of(BLOCK), 0);
+        open.block.resize(used.next_multiple_of(BLOCK_BYTES), 0);
         let written = open.file.write_at(&open.block, open.offset);
         written.map_err(DiskError::Io)?;
         open.file.sync_data().map_err(DiskError::Sync)?;
 
-        let complete = used - used % BLOCK;
-        open.block = open.block[complete..used].to_vec();
-        open.offset += complete as u64;
+        let full_block_bytes = used - used % BLOCK_BYTES;
+        open.block = open.block[full_block_bytes..used].to_vec();
+        open.offset += full_block_bytes as u64;
         open.last.0 = record.end;
         let info = self.files.entry(open.number);
         info.and_modify(|info| info.end = Some(record.end));
@@ -180,17 +180,25 @@ impl LogReplica {
     /// Removes the files whose entries are all contained in these `backups`. But a replica disk
     /// keeps the file with its newest entry: if a leader's own log lacks that entry, the leader
     /// knows that it was started from an old copy of its data.
-    pub fn cut(&mut self, backups: &[BackupRef], own: Incarnation) -> io::Result<()> {
-        let saved: Vec<_> = backups
+    pub fn remove_backed_up_files(
+        &mut self,
+        backups: &[BackupRef],
+        own_incarnation: Incarnation,
+    ) -> io::Result<()> {
+        let backup_positions: Vec<_> = backups
             .iter()
             .map(|backup| backup.newest().position())
             .collect();
-        let is_saved = |end: &LogEntryFingerprint| {
-            let same = saved.iter().filter(|age| age.0 == end.generation).max();
-            same.or(saved.iter().min()) >= Some(&end.position())
+        let is_backed_up = |end: &LogEntryFingerprint| {
+            let same_generation = backup_positions
+                .iter()
+                .filter(|backup_position| backup_position.0 == end.generation)
+                .max();
+            same_generation.or(backup_positions.iter().min()) >= Some(&end.position())
         };
-        let holds = |replica_set: &ReplicaSetRecord| replica_set.replica_disks.contains(&own);
-        let is_replica_disk = self.replica_set.as_ref().is_some_and(holds);
+        let names_this_disk =
+            |replica_set: &ReplicaSetRecord| replica_set.replica_disks.contains(&own_incarnation);
+        let is_replica_disk = self.replica_set.as_ref().is_some_and(names_this_disk);
         let newest = self.end();
         // Keep a damaged last file too, because the damage is the only sign that the replica once
         // had more entries.
@@ -201,12 +209,12 @@ impl LogReplica {
         let last = written.next_back().map(|(number, _)| *number);
         let needless = self.files.iter().filter(|(number, file)| {
             let is_newest = file.end == newest || Some(**number) == last;
-            file.end.as_ref().is_none_or(is_saved) && !(is_replica_disk && is_newest)
+            file.end.as_ref().is_none_or(is_backed_up) && !(is_replica_disk && is_newest)
         });
 
         for number in Vec::from_iter(needless.map(|(number, _)| *number)) {
             self.open.take_if(|open| open.number == number);
-            or_empty(self.disk.remove(&self.path.join(number.to_string())))?;
+            default_if_not_found(self.disk.remove(&self.path.join(number.to_string())))?;
             self.files.remove(&number);
         }
         Ok(())
@@ -218,10 +226,12 @@ impl LogReplica {
         needed: usize,
         has_space: impl Fn(u64) -> bool,
     ) -> Result<OpenFile, DiskError> {
-        let all: u64 = self.files.values().map(|file| file.bytes).sum();
-        let bytes = all.clamp(MIN_FILE_BYTES, MAX_FILE_BYTES).max(needed as u64);
-        let bytes = bytes.next_multiple_of(BLOCK as u64);
-        if all + bytes > MAX_LOG_REPLICA_BYTES {
+        let total_bytes: u64 = self.files.values().map(|file| file.bytes).sum();
+        let bytes = total_bytes
+            .clamp(MIN_FILE_BYTES, MAX_FILE_BYTES)
+            .max(needed as u64);
+        let bytes = bytes.next_multiple_of(BLOCK_BYTES as u64);
+        if total_bytes + bytes > MAX_LOG_REPLICA_BYTES {
             return Err(DiskError::Io(io::Error::other(format!(
                 "its log replica has reached {} MiB, because the backups of the metadata are \
                  behind",
@@ -262,7 +272,7 @@ impl LogReplica {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         let file = match self.disk.open(&self.path.join(name)) {
             Ok(file) => file,
-            Err(error) => return or_empty(Err(error)),
+            Err(error) => return default_if_not_found(Err(error)),
         };
         let mut content = vec![0; usize::try_from(file.len()?).map_err(io::Error::other)?];
         if let Err(error) = file.read_at(&mut content, 0) {
@@ -270,8 +280,8 @@ impl LogReplica {
             tracing::warn!(path = %path.display(), %error,
                 "a log replica has a bad sector, so a recovery may not be able to read all its \
                  changes; check the disk");
-            for (number, block) in content.chunks_mut(BLOCK).enumerate() {
-                if file.read_at(block, (number * BLOCK) as u64).is_err() {
+            for (number, block) in content.chunks_mut(BLOCK_BYTES).enumerate() {
+                if file.read_at(block, (number * BLOCK_BYTES) as u64).is_err() {
                     // Fill an unreadable block with 0xff, because zeros would look like the regular
                     // end of the file.
                     block.fill(u8::MAX);
@@ -292,7 +302,7 @@ impl LogReplica {
             root.sync().map_err(DiskError::Sync)?;
         }
         let temporary = self.path.join(TEMPORARY);
-        or_empty(self.disk.remove(&temporary)).map_err(DiskError::Io)?;
+        default_if_not_found(self.disk.remove(&temporary)).map_err(DiskError::Io)?;
         durable::write(&*self.disk, &temporary, &self.path.join(name), bytes)
     }
 }
@@ -302,11 +312,11 @@ impl LogReplica {
 fn decode_records(content: &[u8]) -> Frames<LogReplicaRecord> {
     let mut records = frames::decode(content);
     records.has_damaged_end |=
-        (content.len() as u64) < MIN_FILE_BYTES || !content.len().is_multiple_of(BLOCK);
+        (content.len() as u64) < MIN_FILE_BYTES || !content.len().is_multiple_of(BLOCK_BYTES);
     records
 }
 
-fn or_empty<T: Default>(result: io::Result<T>) -> io::Result<T> {
+fn default_if_not_found<T: Default>(result: io::Result<T>) -> io::Result<T> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(T::default()),
         result => result,
@@ -374,7 +384,9 @@ mod tests {
         let mut log_replica = load(&disk);
         assert!(log_replica.records(1).unwrap().has_damaged_end);
         log_replica.append(&record(3, 100), |_| true).unwrap();
-        log_replica.cut(&[], Incarnation(1)).unwrap();
+        log_replica
+            .remove_backed_up_files(&[], Incarnation(1))
+            .unwrap();
         assert_eq!(log_replica.describe().files, [2, 3]);
         assert_eq!(stored(&log_replica), [record(2, 100), record(3, 100)]);
     }
@@ -414,7 +426,9 @@ mod tests {
         ];
         for (case, listed, left) in table {
             let listed = Vec::from_iter(listed.iter().map(backup));
-            log_replica.cut(&listed, Incarnation(1)).unwrap();
+            log_replica
+                .remove_backed_up_files(&listed, Incarnation(1))
+                .unwrap();
             assert_eq!(log_replica.files.len(), left, "{case}");
         }
     }

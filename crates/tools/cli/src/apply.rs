@@ -175,7 +175,7 @@ fn check_targets(file: &File, targets: &Targets, is_dry_run: bool) -> Result<()>
             if let Some(destination) = address.and_then(|address| address.bucket)
                 && is_dry_run
                 && first != name
-                && rule.named_bucket().is_none()
+                && rule.destination_bucket().is_none()
             {
                 eprintln!(
                     "warning: {first} and {name} would both be replicated to the bucket \

@@ -313,7 +313,7 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
         )) => {
             return api::poison::EXIT_POISONED;
         }
-        Some(RestoreError::Occupied { .. }) => return 4,
+        Some(RestoreError::DirectoryNotEmpty { .. }) => return 4,
         _ => {}
     }
 

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use api::AdminError;
-use api::offsite::{Chunk, Found, Moment, PULL, Page, Pull, encode};
+use api::offsite::{Chunk, ChunkReadResult, PULL_ROUTE, Page, PinnedState, Pull, encode};
 use api::rate_limit::RateLimiter;
 use bytes::Bytes;
 use domain::ChunkId;
@@ -36,7 +36,7 @@ use tokio::time::Instant;
 
 use self::listing::Listing;
 use crate::format::{CheckRecord, FileName, MAX_PACKS_PER_LIST, Point};
-use crate::packs::{BATCH_LIMITS, PACK_LIMITS, Packs, groups, verified};
+use crate::packs::{BATCH_LIMITS, PACK_LIMITS, Packs, keep_verified, split_into_groups};
 use crate::repository::Repository;
 use crate::schedule;
 use crate::source::StoreClient;
@@ -50,8 +50,8 @@ const CONCURRENT_READS: usize = 4;
 
 /// Number of ids in one chunk list, and number of chunk lists in one pack. Each list is itself
 /// stored as a chunk.
-const LIST_IDS: usize = 1 << 15;
-const LISTS_IN_PACK: usize = 8;
+const IDS_PER_LIST: usize = 1 << 15;
+const LISTS_PER_PACK: usize = 8;
 
 /// Maximum number of chunks in a backup run, far beyond the largest supported store.
 const MAX_CHUNKS: usize = 1 << 30;
@@ -91,7 +91,7 @@ pub struct BackupRunReport {
     pub is_behind: bool,
     /// The time that the store has spent scanning its chunk records.
     #[serde(skip)]
-    pub scanned_for: Duration,
+    pub scan_duration: Duration,
 }
 
 #[derive(Clone, Copy)]
@@ -149,7 +149,7 @@ impl<'a> BackupRun<'a> {
     ) -> Result<BackupRunReport> {
         let context = repository.context.clone();
         context.show_progress("waiting while the store backs up its metadata");
-        let moment: Moment = self.store.pull(&Pull::Begin(self.id)).await?;
+        let pinned_state: PinnedState = self.store.pull(&Pull::Begin(self.id)).await?;
         let time_ms = context.clock.wall_ms();
         let CheckRecord {
             calendar,
@@ -172,11 +172,11 @@ impl<'a> BackupRun<'a> {
         let listing = self
             .list(packs, complete_base.map(|base| base.backup_run))
             .await?;
-        let scanned_for = started_at.elapsed();
+        let scan_duration = started_at.elapsed();
 
-        let number = repository.next_point_number();
-        let old_packs = packs.all.len();
-        let (missing, lists) = self.copy(packs, number, listing).await?;
+        let point_number = repository.next_point_number();
+        let old_pack_count = packs.all.len();
+        let (missing, lists) = self.copy(packs, point_number, listing).await?;
 
         // The lock keeps `prune --now` from deleting packs between the following check and the
         // write of the new point.
@@ -187,26 +187,26 @@ impl<'a> BackupRun<'a> {
             bail!(AdminError::Unavailable(why.into()));
         }
 
-        let written = &packs.all[old_packs..];
+        let new_packs = &packs.all[old_pack_count..];
         let backup = BackupRef {
-            log: moment.log,
-            ..moment.backup
+            log: pinned_state.log,
+            ..pinned_state.backup
         };
         let point = Point {
             time_ms,
             cluster_id: repository.key.cluster_id.clone(),
             generation: backup.info.generation,
             index: backup.newest().index,
-            objects: moment.objects,
+            objects: pinned_state.objects,
             missing,
             key_id: context.keys[0].id(),
-            master_key: moment
+            master_key: pinned_state
                 .master_key
                 .map(|digest| digest.chars().take(16).collect()),
             backup_run: self.id,
             base,
             lists,
-            packs: written
+            packs: new_packs
                 .iter()
                 .map(|pack| pack.name)
                 .take(MAX_PACKS_PER_LIST)
@@ -219,16 +219,17 @@ impl<'a> BackupRun<'a> {
             calendar_changes,
             packs_checksum: Some(packs.checksum()),
         };
-        let before = repository.points.values().next_back();
+        let previous_point = repository.points.values().next_back();
         Ok(BackupRunReport {
-            is_behind: before.is_some_and(|before| before.generation > point.generation),
+            is_behind: previous_point
+                .is_some_and(|previous_point| previous_point.generation > point.generation),
             point: repository.add_point(point).await?,
             time_ms,
-            objects: moment.objects,
-            bytes: written.iter().map(|pack| pack.size).sum(),
-            packs: written.len(),
+            objects: pinned_state.objects,
+            bytes: new_packs.iter().map(|pack| pack.size).sum(),
+            packs: new_packs.len(),
             missing,
-            scanned_for,
+            scan_duration,
         })
     }
 
@@ -262,7 +263,7 @@ impl<'a> BackupRun<'a> {
                 }
             }
             ensure!(
-                packs.is_indexed || listing.wanted_bytes <= unindexed_bytes,
+                packs.is_indexed || listing.bytes_to_fetch <= unindexed_bytes,
                 NeedsIndex
             );
             self.renew().await?;
@@ -276,20 +277,20 @@ impl<'a> BackupRun<'a> {
     async fn copy(
         &self,
         packs: &mut Packs,
-        number: u64,
+        point_number: u64,
         mut listing: Listing,
     ) -> Result<(u64, Vec<String>)> {
-        self.total_bytes.set(listing.wanted_bytes);
+        self.total_bytes.set(listing.bytes_to_fetch);
         let mut missing = 0;
         let mut lists = Vec::new();
         while let Some(chunks) = listing.pop()? {
-            missing += self.fetch(packs, number, &chunks).await?;
+            missing += self.fetch(packs, point_number, &chunks).await?;
             if self.has_deleted_chunks.get() {
                 let why = "the store has deleted chunks that this backup run needs, because it is \
                     nearly full or somebody ran `kvfs gc`; run the backup again";
                 bail!(AdminError::Unavailable(why.into()));
             }
-            lists.extend(write_lists(packs, number, chunks).await?);
+            lists.extend(write_lists(packs, point_number, chunks).await?);
             self.renew().await?;
         }
         Ok((missing, lists))
@@ -297,27 +298,27 @@ impl<'a> BackupRun<'a> {
 
     /// Fetches the chunks that the target lacks, and writes them into packs. Returns the number of
     /// chunks that the store did not deliver intact.
-    async fn fetch(&self, packs: &mut Packs, number: u64, chunks: &[Chunk]) -> Result<u64> {
+    async fn fetch(&self, packs: &mut Packs, point_number: u64, chunks: &[Chunk]) -> Result<u64> {
         let chunk = |nth: &u32| chunks[*nth as usize];
         let length = |nth: &u32| u64::from(chunk(nth).length);
-        let mut wanted = Vec::new();
+        let mut to_fetch = Vec::new();
         for nth in 0..chunks.len() as u32 {
             if !packs.has_usable_copy(&chunk(&nth).id)? {
-                wanted.push(nth);
+                to_fetch.push(nth);
             }
         }
-        let listed_bytes: u64 = wanted.iter().map(length).sum();
-        wanted.sort_unstable_by_key(|nth| (chunk(nth).id, *nth));
-        wanted.dedup_by_key(|nth| chunk(nth).id);
+        let listed_bytes: u64 = to_fetch.iter().map(length).sum();
+        to_fetch.sort_unstable_by_key(|nth| (chunk(nth).id, *nth));
+        to_fetch.dedup_by_key(|nth| chunk(nth).id);
         // Return to the order of the store's list, which keeps the shards of a stripe together.
-        wanted.sort_unstable();
+        to_fetch.sort_unstable();
 
         let files = &packs.files.clone();
-        let repeated_bytes = listed_bytes - wanted.iter().map(length).sum::<u64>();
+        let repeated_bytes = listed_bytes - to_fetch.iter().map(length).sum::<u64>();
         let total = self.total_bytes.get().saturating_sub(repeated_bytes);
         self.total_bytes.set(total);
         let done = &self.fetched_bytes;
-        let count = |batch: &Vec<(ChunkId, Bytes)>| {
+        let count_progress = |batch: &Vec<(ChunkId, Bytes)>| {
             done.update(|done| {
                 done + batch
                     .iter()
@@ -328,20 +329,24 @@ impl<'a> BackupRun<'a> {
                 .context
                 .show_byte_progress("copying", done.get(), total);
         };
-        let writes = stream::iter(groups(&wanted, PACK_LIMITS, length)).map(async |group| {
-            let planned: Vec<_> = group.iter().map(chunk).collect();
-            let batches = groups(&planned, BATCH_LIMITS, |chunk| chunk.length.into());
-            let batches = stream::iter(batches).map(|batch| self.read(batch));
-            files
-                .write(
-                    number,
-                    &planned,
-                    batches.buffered(CONCURRENT_READS).inspect_ok(count),
-                )
-                .await
-        });
+        let writes =
+            stream::iter(split_into_groups(&to_fetch, PACK_LIMITS, length)).map(async |group| {
+                let planned: Vec<_> = group.iter().map(chunk).collect();
+                let batches =
+                    split_into_groups(&planned, BATCH_LIMITS, |chunk| chunk.length.into());
+                let batches = stream::iter(batches).map(|batch| self.read(batch));
+                files
+                    .write(
+                        point_number,
+                        &planned,
+                        batches
+                            .buffered(CONCURRENT_READS)
+                            .inspect_ok(count_progress),
+                    )
+                    .await
+            });
         let mut writes = writes.buffer_unordered(PACKS_AT_ONCE);
-        let mut missing = wanted.len();
+        let mut missing = to_fetch.len();
         while let Some(mut written) = writes.next().await {
             // If the target is full, report the space that the whole point needs, and not only that
             // for one pack.
@@ -369,21 +374,21 @@ impl<'a> BackupRun<'a> {
             tokio::time::sleep_until(self.started_at + start_after).await;
         }
         let request = encode(&Pull::Read(batch.to_vec()), &[]);
-        let (found, mut data): (Vec<Found>, _) =
-            self.store.send_with_retries(&PULL, request).await?;
+        let (read_results, mut data): (Vec<ChunkReadResult>, _) =
+            self.store.send_with_retries(&PULL_ROUTE, request).await?;
         self.has_deleted_chunks
-            .update(|before| before || found.contains(&Found::Deleted));
+            .update(|before| before || read_results.contains(&ChunkReadResult::Deleted));
         let sent = batch
             .iter()
-            .zip(found)
-            .filter(|(_, found)| *found == Found::Sent);
+            .zip(read_results)
+            .filter(|(_, read_results)| *read_results == ChunkReadResult::Sent);
         let sent = sent.map(|(chunk, _)| {
             (
                 chunk.id,
                 data.split_to(data.len().min(chunk.length as usize)),
             )
         });
-        let chunks = verified(sent.collect()).await;
+        let chunks = keep_verified(sent.collect()).await;
         self.renew().await?;
         Ok(chunks)
     }
@@ -392,7 +397,7 @@ impl<'a> BackupRun<'a> {
         if self.renewed_at.get().elapsed() >= RENEW_EVERY {
             self.renewed_at.set(Instant::now());
             self.store
-                .send_with_retries::<()>(&PULL, encode(&Pull::Renew(self.id), &[]))
+                .send_with_retries::<()>(&PULL_ROUTE, encode(&Pull::Renew(self.id), &[]))
                 .await?;
         }
         Ok(())
@@ -401,7 +406,11 @@ impl<'a> BackupRun<'a> {
 
 /// Stores the ids of those `chunks` that the target has as chunk lists, and marks these chunks as
 /// needed in the index. Returns the ids of the lists.
-async fn write_lists(packs: &mut Packs, number: u64, listed: Vec<Chunk>) -> Result<Vec<String>> {
+async fn write_lists(
+    packs: &mut Packs,
+    point_number: u64,
+    listed: Vec<Chunk>,
+) -> Result<Vec<String>> {
     let mut chunks = Vec::new();
     for chunk in listed {
         if packs.has_usable_copy(&chunk.id)? && packs.index.mark_needed(&chunk.id)? {
@@ -409,10 +418,10 @@ async fn write_lists(packs: &mut Packs, number: u64, listed: Vec<Chunk>) -> Resu
         }
     }
     let mut ids = Vec::new();
-    for pack_chunks in chunks.chunks(LIST_IDS * LISTS_IN_PACK) {
+    for pack_chunks in chunks.chunks(IDS_PER_LIST * LISTS_PER_PACK) {
         let mut planned = Vec::new();
         let mut lists = Vec::new();
-        for list_chunks in pack_chunks.chunks(LIST_IDS) {
+        for list_chunks in pack_chunks.chunks(IDS_PER_LIST) {
             let list: Bytes = list_chunks
                 .iter()
                 .flat_map(|chunk| *chunk.id.as_bytes())
@@ -427,7 +436,7 @@ async fn write_lists(packs: &mut Packs, number: u64, listed: Vec<Chunk>) -> Resu
         }
         if let Some(written) = packs
             .files
-            .write(number, &planned, stream::iter([Ok(lists)]))
+            .write(point_number, &planned, stream::iter([Ok(lists)]))
             .await?
         {
             packs.add(written);

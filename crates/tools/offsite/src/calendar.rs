@@ -27,12 +27,12 @@ impl Calendar {
         *self == Self::default()
     }
 
-    /// Returns this calendar with each count replaced that is set in `given`.
-    pub fn changed_by(self, given: Calendar<Option<u32>>) -> Self {
+    /// Returns this calendar with each count replaced that is set in `overrides`.
+    pub fn with_overrides(self, overrides: Calendar<Option<u32>>) -> Self {
         Self {
-            daily: given.daily.unwrap_or(self.daily),
-            weekly: given.weekly.unwrap_or(self.weekly),
-            monthly: given.monthly.unwrap_or(self.monthly),
+            daily: overrides.daily.unwrap_or(self.daily),
+            weekly: overrides.weekly.unwrap_or(self.weekly),
+            monthly: overrides.monthly.unwrap_or(self.monthly),
         }
     }
 
@@ -73,7 +73,7 @@ impl Period {
     }
 
     /// Returns a number for the period that contains this time. Later periods have higher numbers.
-    pub fn containing(self, time_ms: u64) -> u64 {
+    pub fn number_at(self, time_ms: u64) -> u64 {
         match self {
             Self::Day => time_ms / DAY_MS,
             // A week begins on Monday, and 1 January 1970 was a Thursday.

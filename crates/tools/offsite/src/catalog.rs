@@ -28,10 +28,10 @@ pub use self::content::UnreadableObject;
 use crate::format::FileName;
 use crate::packs::Packs;
 use crate::repository::Repository;
-use crate::restore::{ensure_present, read_metadata, suggest_other_point};
+use crate::restore::{ensure_packs_present, read_metadata, suggest_other_point};
 
 /// Number of entries that one query of a listing returns. It equals the page size of S3.
-const PAGE: usize = 1000;
+const PAGE_ENTRIES: usize = 1000;
 
 /// The buckets and objects of one restore point.
 pub struct Catalog {
@@ -43,7 +43,7 @@ pub struct Catalog {
 
 /// What a list contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Selection {
+pub enum ListMode {
     /// The current version of each object.
     Objects,
     /// All versions and delete markers.
@@ -109,12 +109,12 @@ impl Catalog {
         &'a self,
         bucket: &'a BucketName,
         prefix: &[u8],
-        selection: Selection,
+        mode: ListMode,
     ) -> impl Iterator<Item = Result<Item>> + use<'a> {
-        let (what, delimiter) = match selection {
-            Selection::Objects => (Listed::Current, ""),
-            Selection::Versions => (Listed::Versions, ""),
-            Selection::OneLevel => (Listed::Current, "/"),
+        let (what, delimiter) = match mode {
+            ListMode::Objects => (Listed::Current, ""),
+            ListMode::Versions => (Listed::Versions, ""),
+            ListMode::OneLevel => (Listed::Current, "/"),
         };
         let mut next = Some(ListRequest {
             what,
@@ -122,7 +122,7 @@ impl Catalog {
             delimiter: delimiter.into(),
             after: Vec::new(),
             after_place: None,
-            limit: PAGE,
+            limit: PAGE_ENTRIES,
         });
         let pages = std::iter::from_fn(move || {
             let request = next.take()?;
@@ -131,7 +131,7 @@ impl Catalog {
                 Err(error) => return Some(vec![Err(error.into())]),
             };
             let last = page.entries.last().filter(|_| page.more);
-            next = last.map(|last| continued(request, last));
+            next = last.map(|last| next_page_request(request, last));
             Some(page.entries.into_iter().filter_map(item).map(Ok).collect())
         });
         pages.flatten()
@@ -143,7 +143,7 @@ impl Catalog {
         bucket: &'a BucketName,
         prefix: &[u8],
     ) -> impl Iterator<Item = Result<Version>> + use<'a> {
-        let items = self.list(bucket, prefix, Selection::Objects);
+        let items = self.list(bucket, prefix, ListMode::Objects);
         items.filter_map(|item| match item {
             Ok(Item::Version(version)) => Some(Ok(version)),
             Ok(Item::Folder(_)) => None,
@@ -177,12 +177,14 @@ impl Catalog {
             bucket: bucket.clone(),
             key: ObjectKey::parse(key)?,
         };
-        let versions = "`kvfs backup ls` lists its versions if you add --versions";
+        let versions_hint = "`kvfs backup ls` lists its versions if you add --versions";
         let problem = match (query::version(&self.tables, &name, id)?, id) {
-            (Some(found), _) if !found.row.info.is_marker => return Ok(found.row),
-            (Some(_), _) => format!("this version of {name} is a delete marker; {versions}"),
+            (Some(found_version), _) if !found_version.row.info.is_marker => {
+                return Ok(found_version.row);
+            }
+            (Some(_), _) => format!("this version of {name} is a delete marker; {versions_hint}"),
             (None, Some(id)) => {
-                format!("{name} has no version {id} in this restore point; {versions}")
+                format!("{name} has no version {id} in this restore point; {versions_hint}")
             }
             (None, None) => format!(
                 "this restore point has no object {name}; choose another point with --at, or add \
@@ -199,8 +201,8 @@ impl Catalog {
 
     /// Fails if the backup has become unreachable or was pruned since it was opened. Call this
     /// before you report an object as lost, because both cases make intact chunks look missing.
-    pub async fn ensure_present(&self) -> Result<()> {
-        ensure_present(&self.packs).await
+    pub async fn ensure_packs_present(&self) -> Result<()> {
+        ensure_packs_present(&self.packs).await
     }
 
     async fn with_packs(
@@ -225,7 +227,7 @@ impl Catalog {
 }
 
 /// Returns the request for the page that follows the entry `last`.
-fn continued(request: ListRequest, last: &Entry) -> ListRequest {
+fn next_page_request(request: ListRequest, last: &Entry) -> ListRequest {
     let (after, after_place) = match last {
         Entry::Version { key, at, .. } => (key.clone(), Some(*at)),
         Entry::Upload { key, .. } | Entry::CommonPrefix(key) => (key.clone(), None),

@@ -60,13 +60,13 @@ impl Chain {
             has_found_loss: false,
         };
         if let Some(&newest) = repository.points.keys().next_back() {
-            let listed = if is_intact {
+            let list_state = if is_intact {
                 ChunkListState::Intact
             } else {
                 repository.mark_needed(&chain.packs, &[newest]).await?[&newest]
             };
-            chain.has_found_loss = listed >= ChunkListState::Lost;
-            chain.base = is_usable(repository, newest, listed).then_some(newest);
+            chain.has_found_loss = list_state >= ChunkListState::Lost;
+            chain.base = is_usable_as_base(repository, newest, list_state).then_some(newest);
         }
         Ok(chain)
     }
@@ -82,7 +82,7 @@ fn is_newest_with_intact_lists(
     if repository.points.keys().next_back() != Some(&base) {
         return Ok(false);
     }
-    let points = repository.with_bases(&[base]);
+    let points = repository.points_with_bases(&[base]);
     for point in points.values() {
         if point.base.is_some_and(|name| !points.contains_key(&name)) {
             return Ok(false);
@@ -97,7 +97,11 @@ fn is_newest_with_intact_lists(
 }
 
 /// Returns whether the next point may continue the lists of the `newest` one.
-fn is_usable(repository: &Repository, newest: FileName, listed: ChunkListState) -> bool {
+fn is_usable_as_base(
+    repository: &Repository,
+    newest: FileName,
+    list_state: ChunkListState,
+) -> bool {
     // After a failed check, begin a new chain, because the store may have left chunks out of a
     // list. But do so only once. Otherwise a check that fails for another reason would add a
     // complete list each minute.
@@ -106,7 +110,7 @@ fn is_usable(repository: &Repository, newest: FileName, listed: ChunkListState) 
         .values()
         .rev()
         .filter(|record| record.checked.is_some());
-    let has_just_failed = repository.has_passed(newest) == Some(false)
+    let has_just_failed = repository.has_passed_check(newest) == Some(false)
         && checks.nth(1).is_none_or(|before| before.failure.is_none());
     // Begin a new chain if the operator has given up a point of this one with `kvfs backup
     // forget`. That point could never be deleted while new points continue its lists.
@@ -114,5 +118,5 @@ fn is_usable(repository: &Repository, newest: FileName, listed: ChunkListState) 
         .chain(newest)
         .iter()
         .any(|name| repository.forgotten.contains_key(name));
-    listed == ChunkListState::Intact && !has_just_failed && !has_forgotten
+    list_state == ChunkListState::Intact && !has_just_failed && !has_forgotten
 }

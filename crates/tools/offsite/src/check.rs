@@ -18,7 +18,7 @@ use domain::plural::counted_as;
 use domain::timestamp::rfc3339;
 use serde::Serialize;
 
-use crate::format::{CheckRecord, FileName, MAX_PACKS_PER_LIST, PACKS};
+use crate::format::{CheckRecord, FileName, MAX_PACKS_PER_LIST, PACKS_FOLDER};
 use crate::numbers::NumberSet;
 use crate::packs::Packs;
 use crate::repository::{ChunkListState, Repository, forget_advice};
@@ -135,11 +135,11 @@ pub(crate) async fn run_check(
     // The search for suspects reads chunk lists and metadata, and can thereby discover more damaged
     // packs. It has counted the other chunks of those packs as present, so it must then be
     // repeated.
-    let mut confirmed = BTreeSet::new();
-    confirm_damage(&mut packs, &mut confirmed).await?;
+    let mut reread_packs = BTreeSet::new();
+    confirm_damage(&mut packs, &mut reread_packs).await?;
     let point_findings = loop {
         let point_findings = point_findings(repository, &packs, point).await?;
-        if !confirm_damage(&mut packs, &mut confirmed).await? {
+        if !confirm_damage(&mut packs, &mut reread_packs).await? {
             break point_findings;
         }
     };
@@ -147,7 +147,7 @@ pub(crate) async fn run_check(
     let damaged = packs
         .all
         .iter()
-        .filter(|pack| pack.is_damaged && pack.marked_ms.is_none());
+        .filter(|pack| pack.is_damaged && pack.marked_for_deletion_ms.is_none());
     let damaged = damaged.map(|pack| (pack.name, "damaged"));
     let missing = missing_packs(repository, &packs, &point_findings.suspects);
     let missing = missing.into_iter().map(|name| (name, "missing"));
@@ -158,7 +158,7 @@ pub(crate) async fn run_check(
     let mut problems = Vec::from_iter(
         bad_packs
             .iter()
-            .map(|(name, how)| format!("{} is {how}", name.path(PACKS))),
+            .map(|(name, how)| format!("{} is {how}", name.path(PACKS_FOLDER))),
     );
     problems.extend(repository.problems());
     // The next backup run fetches lost chunks again, which can repair old points too. Until that
@@ -184,11 +184,15 @@ pub(crate) async fn run_check(
         read_until: is_daily.then(|| slice.end()),
         ..repository.next_check_record()
     };
-    let later = repository.points.range(newest..).count() - 1;
-    if later > 0 {
+    let later_point_count = repository.points.range(newest..).count() - 1;
+    if later_point_count > 0 {
         problems.push(format!(
             "{} incomplete, because the store could not read chunks",
-            counted_as(later, "later restore point is", "later restore points are")
+            counted_as(
+                later_point_count,
+                "later restore point is",
+                "later restore points are"
+            )
         ));
     }
     let checked = CheckReport {
@@ -216,16 +220,18 @@ fn slice_to_read(repository: &Repository, depth: CheckDepth) -> PackSlice {
             let positions = repository.records.iter().rev();
             let mut positions = positions
                 .filter_map(|(name, record)| Some((name.number, record, record.read_until?)));
-            let newest = positions.clone().next();
-            let ended = positions.find(|(_, record, _)| record.checked.is_some());
-            let (number, last_check_ms, start) = ended
+            let newest_position = positions.clone().next();
+            let last_finished = positions.find(|(_, record, _)| record.checked.is_some());
+            let (number, last_check_ms, start) = last_finished
                 .map_or((0, now_ms, 0), |(number, record, end)| {
                     (number, record.time_ms, end)
                 });
             let slice = PackSlice::next(start, now_ms.saturating_sub(last_check_ms), cycle_days);
             // A position after that of the last check is the progress of an interrupted one.
-            match newest {
-                Some((later, _, position)) if later > number => slice.rest_from(position),
+            match newest_position {
+                Some((newest_number, _, position)) if newest_number > number => {
+                    slice.rest_from(position)
+                }
                 _ => slice,
             }
         }
@@ -234,20 +240,20 @@ fn slice_to_read(repository: &Repository, depth: CheckDepth) -> PackSlice {
 
 /// Reads the contents of the packs that `slice` selects, and returns their total size.
 async fn read_packs(packs: &Packs, slice: PackSlice, turns: &WriteTurns) -> Result<u64> {
-    let mut chosen = Vec::from_iter(packs.all.iter().enumerate());
-    chosen.retain(|(_, pack)| pack.is_usable() && slice.contains(pack.name.random as u32));
-    chosen.sort_by_key(|(_, pack)| slice.offset(pack.name.random as u32));
-    let total = chosen.iter().map(|(_, pack)| pack.size).sum();
+    let mut packs_to_read = Vec::from_iter(packs.all.iter().enumerate());
+    packs_to_read.retain(|(_, pack)| pack.is_usable() && slice.contains(pack.name.random as u32));
+    packs_to_read.sort_by_key(|(_, pack)| slice.offset(pack.name.random as u32));
+    let total = packs_to_read.iter().map(|(_, pack)| pack.size).sum();
     let mut done = 0;
     // Damage is only recorded at the end of the check. So the progress stops at the first damaged
     // pack, or a restart would skip that pack.
     let mut has_damage = false;
-    for (nth, pack) in chosen {
+    for (nth, pack) in packs_to_read {
         if !has_damage {
             turns.set_progress(pack.name.random as u32);
         }
         if !packs.is_intact(nth).await? {
-            packs.suspect(nth);
+            packs.mark_suspect(nth);
             has_damage = true;
         }
         done += pack.size;
@@ -259,14 +265,16 @@ async fn read_packs(packs: &Packs, slice: PackSlice, turns: &WriteTurns) -> Resu
     Ok(total)
 }
 
-/// Reads each pack a second time that has failed a read and is not in `confirmed` yet, and records
+/// Reads each pack a second time that has failed a read and is not in `reread_packs` yet, and records
 /// whether it is really damaged. Returns whether there was such a pack.
 ///
 /// The second read matters because a pack that is wrongly called damaged would be deleted, and its
 /// chunks fetched from the store again.
-async fn confirm_damage(packs: &mut Packs, confirmed: &mut BTreeSet<usize>) -> Result<bool> {
+async fn confirm_damage(packs: &mut Packs, reread_packs: &mut BTreeSet<usize>) -> Result<bool> {
     let mut suspects = packs.suspects();
-    suspects.retain(|nth| packs.all[*nth].marked_ms.is_none() && confirmed.insert(*nth));
+    suspects.retain(|nth| {
+        packs.all[*nth].marked_for_deletion_ms.is_none() && reread_packs.insert(*nth)
+    });
     if suspects.is_empty() {
         return Ok(false);
     }
@@ -277,7 +285,7 @@ async fn confirm_damage(packs: &mut Packs, confirmed: &mut BTreeSet<usize>) -> R
         if is_intact && !pack.has_index {
             bail!(AdminError::Unavailable(format!(
                 "no check was possible, because {} could not be read for a while: repeat the check",
-                pack.name.path(PACKS)
+                pack.name.path(PACKS_FOLDER)
             )));
         }
         pack.is_damaged = !is_intact;
@@ -295,14 +303,14 @@ async fn point_findings(
         ..PointFindings::default()
     };
 
-    let all = Vec::from_iter(repository.points.keys().copied());
-    let states = repository.mark_needed(packs, &all).await?;
+    let all_points = Vec::from_iter(repository.points.keys().copied());
+    let states = repository.mark_needed(packs, &all_points).await?;
     let failures = repository
         .records
         .values()
         .filter(|record| record.failure.is_some());
     let failed_before = BTreeSet::from_iter(failures.filter_map(|record| record.checked));
-    point_findings.suspects = all;
+    point_findings.suspects = all_points;
     point_findings
         .suspects
         .retain(|name| states[name] >= ChunkListState::Lost || failed_before.contains(name));
@@ -335,15 +343,15 @@ async fn test_with_lists(
     packs: &Packs,
     point: FileName,
 ) -> Result<Option<String>> {
-    let listed = repository.mark_needed(packs, &[point]).await?[&point];
+    let list_state = repository.mark_needed(packs, &[point]).await?[&point];
     Ok(match restore_test::test(repository, packs, point).await? {
         TestResult::Failed(why) => Some(why),
         // Incomplete lists are a failure too. Pruning trusts the lists, and would delete the chunks
         // that they omit.
         TestResult::Passed {
-            unmarked: unmarked @ 1..,
-        } if listed.is_known() => Some(format!(
-            "the chunk lists of the restore point lack {unmarked} of its chunks"
+            unmarked_chunks: unmarked_chunks @ 1..,
+        } if list_state.is_known() => Some(format!(
+            "the chunk lists of the restore point lack {unmarked_chunks} of its chunks"
         )),
         TestResult::Passed { .. } => None,
     })
@@ -363,7 +371,7 @@ impl PointFindings {
         let damaged_points = Vec::from_iter(
             self.doubtful
                 .iter()
-                .filter(|(_, listed)| listed.has_losses()),
+                .filter(|(_, list_state)| list_state.has_losses()),
         );
         if let (Some((first, _)), Some((last, _))) = (damaged_points.first(), damaged_points.last())
         {

@@ -7,10 +7,10 @@ use crate::format::{MAX_PACKS_PER_LIST, PACK_BYTES};
 
 /// Packs below this size count as small. Each backup run usually adds two of them: its last data
 /// pack, and the pack with its chunk lists.
-const SMALL_BYTES: u64 = PACK_BYTES / 16;
+const SMALL_PACK_BYTES: u64 = PACK_BYTES / 16;
 
 /// Small packs are joined when there are this many.
-const SMALL_PACKS: usize = 64;
+const MIN_SMALL_PACKS_TO_MERGE: usize = 64;
 
 /// Less garbage than one block of a disk is never worth an urgent rewrite.
 const MIN_GARBAGE_BYTES: u64 = 4096;
@@ -21,7 +21,7 @@ pub struct PackUsage {
     pub size: u64,
     /// The bytes of the needed chunks whose best copy is in this pack. A chunk can be in several
     /// packs, and its best copy is the newest one in a usable pack.
-    pub needed: u64,
+    pub needed_bytes: u64,
     pub condition: PackCondition,
 }
 
@@ -47,28 +47,29 @@ pub struct CompactionPlan {
 /// Chooses the packs to delete or rewrite. Usually, a pack is rewritten when half of it is garbage,
 /// so each copied byte frees at least one other byte. If `is_urgent` is set, a tenth is enough, and
 /// the packs of unfinished backup runs are included.
-pub fn choose(packs: &[PackUsage], is_urgent: bool) -> CompactionPlan {
+pub fn plan_compaction(packs: &[PackUsage], is_urgent: bool) -> CompactionPlan {
     let is_small =
-        |pack: &PackUsage| pack.condition == PackCondition::Usable && pack.size < SMALL_BYTES;
-    let merges_small_packs = packs.iter().filter(|pack| is_small(pack)).count() >= SMALL_PACKS;
+        |pack: &PackUsage| pack.condition == PackCondition::Usable && pack.size < SMALL_PACK_BYTES;
+    let merges_small_packs =
+        packs.iter().filter(|pack| is_small(pack)).count() >= MIN_SMALL_PACKS_TO_MERGE;
     let is_obsolete = |pack: &PackUsage| {
-        let garbage = pack.size.saturating_sub(pack.needed);
+        let garbage = pack.size.saturating_sub(pack.needed_bytes);
         match pack.condition {
             PackCondition::Damaged => true,
-            PackCondition::MarkedForDeletion => pack.needed > 0,
+            PackCondition::MarkedForDeletion => pack.needed_bytes > 0,
             PackCondition::Pending if !is_urgent => false,
-            _ if garbage > pack.needed => true,
+            _ if garbage > pack.needed_bytes => true,
             _ if is_urgent => garbage >= MIN_GARBAGE_BYTES.max(pack.size / 10),
             _ => merges_small_packs && is_small(pack),
         }
     };
 
     let mut obsolete = Vec::from_iter((0..packs.len()).filter(|nth| is_obsolete(&packs[*nth])));
-    obsolete.sort_by_key(|nth| packs[*nth].needed);
+    obsolete.sort_by_key(|nth| packs[*nth].needed_bytes);
     obsolete.truncate(MAX_PACKS_PER_LIST);
     let (unneeded, rewrites) = obsolete
         .into_iter()
-        .partition(|nth| packs[*nth].needed == 0);
+        .partition(|nth| packs[*nth].needed_bytes == 0);
     CompactionPlan { unneeded, rewrites }
 }
 
@@ -80,7 +81,7 @@ mod tests {
     fn pack(size_mib: u64, needed_mib: u64, condition: PackCondition) -> PackUsage {
         PackUsage {
             size: size_mib << 20,
-            needed: needed_mib << 20,
+            needed_bytes: needed_mib << 20,
             condition,
         }
     }
@@ -104,8 +105,8 @@ mod tests {
         ];
         for (needed, condition, usually, if_urgent) in cases {
             let fates = [false, true].map(|is_urgent| {
-                let choice = choose(&[pack(30, needed, condition)], is_urgent);
-                ["stays", "goes", "rewrite"][choice.unneeded.len() + 2 * choice.rewrites.len()]
+                let plan = plan_compaction(&[pack(30, needed, condition)], is_urgent);
+                ["stays", "goes", "rewrite"][plan.unneeded.len() + 2 * plan.rewrites.len()]
             });
             assert_eq!(fates, [usually, if_urgent], "{needed} MiB, {condition:?}");
         }
@@ -113,18 +114,18 @@ mod tests {
 
     #[test]
     fn cheap_rewrites_come_first() {
-        let choice = choose(
+        let plan = plan_compaction(
             &[12, 0, 1, 30, 5].map(|needed| pack(30, needed, Usable)),
             false,
         );
-        assert_eq!((choice.unneeded, choice.rewrites), (vec![1], vec![2, 4, 0]));
+        assert_eq!((plan.unneeded, plan.rewrites), (vec![1], vec![2, 4, 0]));
     }
 
     #[test]
     fn many_small_packs_are_joined_unless_space_is_short() {
         for (count, is_urgent, joined) in [(63, false, 0), (64, false, 64), (64, true, 0)] {
             let packs = vec![pack(1, 1, Usable); count];
-            assert_eq!(choose(&packs, is_urgent).rewrites.len(), joined);
+            assert_eq!(plan_compaction(&packs, is_urgent).rewrites.len(), joined);
         }
     }
 }

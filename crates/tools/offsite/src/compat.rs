@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use api::AdminError;
-use api::offsite::{self, Expectations, ORDER, Order, PULL, Pull};
+use api::offsite::{self, Expectations, ORDER_ROUTE, Order, PULL_ROUTE, Pull};
 use bytes::Bytes;
 use domain::feed::sites::RollbackRow;
 use serde::de::DeserializeOwned;
@@ -19,7 +19,7 @@ type AdminResult<T> = Result<T, AdminError>;
 
 /// The words with which a store refuses a request that it does not know: first those of release
 /// 0.6, and then those of 0.7 and 0.8. These errors have no code.
-const UNKNOWN_REQUEST: [&str; 2] = [
+const UNKNOWN_REQUEST_MESSAGES: [&str; 2] = [
     "this version knows no such message about backups",
     "this version of kvfs does not know this backup request",
 ];
@@ -35,7 +35,7 @@ impl StoreClient {
     /// Last needed by release 0.6.
     pub(crate) async fn expectations(&self) -> AdminResult<Option<Expectations>> {
         let message = offsite::encode(&Pull::Expectations, &[]);
-        decode_if_known(self.exchange(&PULL, message).await)
+        decode_if_known(self.exchange(&PULL_ROUTE, message).await)
     }
 
     /// Sends [`Order::DescribeRollback`]. A store that does not know this request always catches up
@@ -73,7 +73,9 @@ impl StoreClient {
         &self,
         order: &Order,
     ) -> AdminResult<T> {
-        let response = self.exchange(&ORDER, offsite::encode(order, &[])).await;
+        let response = self
+            .exchange(&ORDER_ROUTE, offsite::encode(order, &[]))
+            .await;
         Ok(decode_if_known(response)?.unwrap_or_default())
     }
 }
@@ -83,7 +85,11 @@ impl StoreClient {
 /// The refusal must be recognized before decoding, because [`offsite::decode`] reports a damaged
 /// response with the same words.
 fn decode_if_known<T: DeserializeOwned>(response: AdminResult<Bytes>) -> AdminResult<Option<T>> {
-    let is_unknown = |why: &str| UNKNOWN_REQUEST.iter().any(|words| why.contains(words));
+    let is_unknown = |why: &str| {
+        UNKNOWN_REQUEST_MESSAGES
+            .iter()
+            .any(|words| why.contains(words))
+    };
     match response {
         Err(AdminError::Invalid(why)) if is_unknown(&why) => Ok(None),
         response => Ok(Some(offsite::decode(&response?)?.0)),

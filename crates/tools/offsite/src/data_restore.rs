@@ -18,7 +18,7 @@ use api::admin::ClusterStatus;
 use api::endpoints::requests::Force;
 use api::endpoints::{AUDIT_HOLD, HOLD, RELEASE_HOLD, STATUS};
 use api::meta_admin::{InventoryCheckState, InventoryReport};
-use api::offsite::{Lacking, ORDER, Order, Page, SpaceNeeded, decode, encode};
+use api::offsite::{MissingUnit, ORDER_ROUTE, Order, Page, SpaceNeeded, decode, encode};
 use api::repair::Reason;
 use api::warning::WarningCode;
 use domain::ChunkId;
@@ -32,9 +32,9 @@ use tokio::time::Instant;
 use crate::compat;
 use crate::context::Context;
 use crate::index::ChunkLocation;
-use crate::packs::{BATCH_LIMITS, Packs, groups};
+use crate::packs::{BATCH_LIMITS, Packs, split_into_groups};
 use crate::repository::Repository;
-use crate::restore::ensure_present;
+use crate::restore::ensure_packs_present;
 use crate::source::{StoreClient, with_retries};
 
 /// Number of concurrent requests to the store.
@@ -83,7 +83,7 @@ pub struct DataRestoreReport {
 #[derive(Default)]
 struct MissingUnits {
     /// The chunks and stripes that the target has, each with the location of its first chunk.
-    available: Vec<(ChunkLocation, Lacking)>,
+    available: Vec<(ChunkLocation, MissingUnit)>,
     /// Where the store's list continues, if not all of it fits into memory.
     next: Option<Vec<u8>>,
     /// The bytes of `available`.
@@ -115,7 +115,7 @@ pub async fn restore_data(
         .as_deref()
         .filter(|hold| HoldCause::parse(hold) == HoldCause::BackupRestore);
     let without_advice = offline_restore_hold.map(domain::hold::without_advice);
-    let mut data_restore = DataRestoreReport {
+    let mut report = DataRestoreReport {
         completes_restore,
         restore: without_advice
             .filter(|_| completes_restore)
@@ -124,13 +124,13 @@ pub async fn restore_data(
         ..DataRestoreReport::default()
     };
 
-    send_all(repository, store, &mut data_restore).await?;
+    send_all(repository, store, &mut report).await?;
     if completes_restore || offline_restore_hold.is_some() {
-        verify_disks(repository, store, &mut data_restore).await?;
+        verify_disks(repository, store, &mut report).await?;
     }
     if completes_restore {
         store
-            .send_with_retries::<()>(&ORDER, encode(&Order::DataRestored, &[]))
+            .send_with_retries::<()>(&ORDER_ROUTE, encode(&Order::DataRestored, &[]))
             .await?;
     }
     if offline_restore_hold.is_some() {
@@ -145,13 +145,13 @@ pub async fn restore_data(
                 let objection = inventory.objection().filter(|_| inventory.is_current());
                 let why = objection.map_or(why, |found| found.to_string());
                 // An attempt whose response was lost may have ended the hold.
-                data_restore.hold = inventory.hold.is_some().then_some(why);
+                report.hold = inventory.hold.is_some().then_some(why);
             }
             released => drop(released?),
         }
     }
-    data_restore.disks_down = disks_down(store).await?;
-    Ok(data_restore)
+    report.disks_down = disks_down(store).await?;
+    Ok(report)
 }
 
 /// Sends chunks and stripes until the store lacks nothing, or until a repeated pass finds nothing
@@ -159,17 +159,17 @@ pub async fn restore_data(
 async fn send_all(
     repository: &Repository,
     store: &StoreClient,
-    data_restore: &mut DataRestoreReport,
+    report: &mut DataRestoreReport,
 ) -> Result<()> {
     for pass in 0..MAX_PASSES {
         let packs = repository.packs().await?;
-        let sent_before = data_restore.sent;
-        send_lacking(&packs, store, data_restore).await?;
-        if data_restore.lacking == 0 {
+        let sent_before = report.sent;
+        send_missing(&packs, store, report).await?;
+        if report.lacking == 0 {
             return Ok(());
         }
-        if pass > 0 && data_restore.sent == sent_before {
-            return ensure_present(&packs).await;
+        if pass > 0 && report.sent == sent_before {
+            return ensure_packs_present(&packs).await;
         }
     }
     bail!(AdminError::Unavailable(
@@ -178,10 +178,10 @@ async fn send_all(
 }
 
 /// Makes one pass, which sends everything that the store lacks and these packs have.
-async fn send_lacking(
+async fn send_missing(
     packs: &Packs,
     store: &StoreClient,
-    data_restore: &mut DataRestoreReport,
+    report: &mut DataRestoreReport,
 ) -> Result<()> {
     let context = &packs.files.context;
     let mut missing = list_missing(packs, store, Vec::new()).await?;
@@ -190,11 +190,11 @@ async fn send_lacking(
     let mut count = missing.count;
     let mut next = missing.next.clone();
     while let Some(after) = next {
-        let later = list_missing(packs, store, after).await?;
-        total += later.bytes;
-        space += later.space;
-        count += later.count;
-        next = later.next;
+        let next_part = list_missing(packs, store, after).await?;
+        total += next_part.bytes;
+        space += next_part.space;
+        count += next_part.count;
+        next = next_part.next;
         context.show_progress(format!(
             "listing: the store lacks {count} chunks and stripes"
         ));
@@ -202,13 +202,13 @@ async fn send_lacking(
     // A restored store is of no use until it has everything, so fail now if the data cannot fit,
     // instead of after hours of work. A store that has only lost disks skips this check, because
     // there each object that still fits is a gain.
-    if data_restore.completes_restore {
+    if report.completes_restore {
         space::ensure_free(context, store, space).await?;
     }
 
-    let before = data_restore.bytes;
+    let bytes_before = report.bytes;
     let started_at = Instant::now();
-    data_restore.lacking = 0;
+    report.lacking = 0;
     loop {
         let MissingUnits {
             mut available,
@@ -217,23 +217,23 @@ async fn send_lacking(
             ..
         } = missing;
         available.sort_unstable_by_key(|(location, _)| *location);
-        data_restore.lacking += count;
-        let batches = stream::iter(groups(&available, BATCH_LIMITS, data_bytes));
+        report.lacking += count;
+        let batches = stream::iter(split_into_groups(&available, BATCH_LIMITS, data_bytes));
         let mut sends = batches
             .map(|batch| send(packs, store, batch))
             .buffer_unordered(CONCURRENT_REQUESTS);
         while let Some((units, bytes)) = sends.try_next().await? {
-            data_restore.sent += units;
-            data_restore.lacking -= units;
-            data_restore.bytes += bytes;
-            let done = total.min(data_restore.bytes - before);
+            report.sent += units;
+            report.lacking -= units;
+            report.bytes += bytes;
+            let done = total.min(report.bytes - bytes_before);
             let bar = progress::bar(done, total, started_at.elapsed());
             context.show_progress(format!("filling: {bar}"));
         }
         let Some(after) = next else { break };
         missing = list_missing(packs, store, after).await?;
     }
-    data_restore.has_lost_objects = data_restore.lacking > 0;
+    report.has_lost_objects = report.lacking > 0;
     Ok(())
 }
 
@@ -254,24 +254,25 @@ async fn wait_for_inventory_checks(
 ) -> Result<ClusterStatus> {
     let started_at = Instant::now();
     // The comparison can take hours, so an outage counts from the last response.
-    let mut responded = started_at;
+    let mut last_response_at = started_at;
     loop {
-        let is_early = started_at.elapsed() < START_TIMEOUT;
+        let is_within_timeout = started_at.elapsed() < START_TIMEOUT;
         match store.0.fetch(&STATUS).await {
-            Err(AdminError::Unavailable(why)) if responded.elapsed() < START_TIMEOUT => {
+            Err(AdminError::Unavailable(why)) if last_response_at.elapsed() < START_TIMEOUT => {
                 context.show_progress(format!("waiting for the store: {why}"))
             }
             Err(error) => return Err(error.into()),
             Ok(status) => {
-                responded = Instant::now();
-                let has = |health| status.nodes.iter().any(|node| node.health == health);
+                last_response_at = Instant::now();
+                let any_node_is = |health| status.nodes.iter().any(|node| node.health == health);
                 let is_new = |node: &api::admin::NodeInfo| node.incarnation.is_none() && !node.lost;
-                let is_starting =
-                    !has(Health::Up) || has(Health::Suspect) || status.nodes.iter().any(is_new);
+                let is_starting = !any_node_is(Health::Up)
+                    || any_node_is(Health::Suspect)
+                    || status.nodes.iter().any(is_new);
                 let reasons = &status.data.reason_codes;
                 let is_checking_inventory = reasons.contains(&Reason::InventoryUnchecked)
                     && !reasons.contains(&Reason::InventoryCheckFailed);
-                if !(is_checking_inventory || (is_starting && is_early)) {
+                if !(is_checking_inventory || (is_starting && is_within_timeout)) {
                     return Ok(status);
                 }
                 context.show_progress("waiting until the store has looked at its disks");
@@ -293,7 +294,8 @@ async fn list_missing(packs: &Packs, store: &StoreClient, after: Vec<u8>) -> Res
         && let Some(after) = missing.next.take()
     {
         let request = encode(&Order::ListLacking(after), &[]);
-        let (page, rest): (Page<Lacking>, _) = store.send_with_retries(&ORDER, request).await?;
+        let (page, rest): (Page<MissingUnit>, _) =
+            store.send_with_retries(&ORDER_ROUTE, request).await?;
         let spaces: Vec<SpaceNeeded> = if rest.is_empty() {
             Vec::new()
         } else {
@@ -304,9 +306,9 @@ async fn list_missing(packs: &Packs, store: &StoreClient, after: Vec<u8>) -> Res
             if let Some(first) = files(&unit).first()
                 && let Some(location) = packs.find(first)?
             {
-                let found = (location, unit);
-                missing.bytes += data_bytes(&found);
-                missing.available.push(found);
+                let located_unit = (location, unit);
+                missing.bytes += data_bytes(&located_unit);
+                missing.available.push(located_unit);
                 missing.space += spaces.get(nth).copied().unwrap_or_default();
             }
         }
@@ -324,19 +326,19 @@ async fn list_missing(packs: &Packs, store: &StoreClient, after: Vec<u8>) -> Res
 async fn send(
     packs: &Packs,
     store: &StoreClient,
-    batch: &[(ChunkLocation, Lacking)],
+    batch: &[(ChunkLocation, MissingUnit)],
 ) -> Result<(u64, u64)> {
     let ids = Vec::from_iter(batch.iter().flat_map(|(_, unit)| files(unit)).copied());
     let mut read = packs.read(&ids).await?.into_iter().peekable();
     let mut units = Vec::new();
     let mut data = Vec::new();
-    for wanted @ (_, unit) in batch {
+    for located_unit @ (_, unit) in batch {
         let unit_files = files(unit)
             .iter()
             .filter_map(|id| read.next_if(|chunk| chunk.0 == *id));
         let unit_files = Vec::from_iter(unit_files.map(|(_, bytes)| bytes));
         if unit_files.len() == files(unit).len() {
-            units.push((unit.at, data_bytes(wanted).try_into()?));
+            units.push((unit.at, data_bytes(located_unit).try_into()?));
             data.extend(unit_files);
         }
     }
@@ -346,7 +348,9 @@ async fn send(
     );
     let message = encode(&Order::StoreUnits(units), &data);
     drop(data);
-    store.send_with_retries::<u64>(&ORDER, message).await?;
+    store
+        .send_with_retries::<u64>(&ORDER_ROUTE, message)
+        .await?;
     Ok(sent)
 }
 
@@ -384,10 +388,10 @@ async fn wait_for_comparison(context: &Context, store: &StoreClient) -> Result<I
 async fn verify_disks(
     repository: &Repository,
     store: &StoreClient,
-    data_restore: &mut DataRestoreReport,
+    report: &mut DataRestoreReport,
 ) -> Result<()> {
     let context = &repository.context;
-    let mut first_result: Option<Instant> = None;
+    let mut first_result_at: Option<Instant> = None;
     let mut has_seen_orphans = false;
     let mut interruptions = 0;
     let inventory = loop {
@@ -400,35 +404,35 @@ async fn verify_disks(
         // deletes, so compare once more if they may be transient.
         let has_few_orphans =
             !has_seen_orphans && compat::may_be_transient_orphans(inventory.copies_unknown);
-        let before = data_restore.sent;
+        let sent_before = report.sent;
         if inventory.chunks_lost + inventory.chunks_unseen > 0 {
             // This may have been the first comparison of some disk with the metadata, and may have
             // revealed more missing chunks. So send those too.
-            send_all(repository, store, data_restore).await?;
+            send_all(repository, store, report).await?;
         }
         // Count from the first result, because one comparison can take longer than the timeout.
-        let waited = first_result.get_or_insert_with(Instant::now).elapsed();
+        let waited = first_result_at.get_or_insert_with(Instant::now).elapsed();
         let may_change = (is_starting || has_few_orphans) && waited < START_TIMEOUT;
         let needs_result = is_interrupted && interruptions <= MAX_INTERRUPTIONS;
-        if data_restore.sent == before && !may_change && !needs_result {
+        if report.sent == sent_before && !may_change && !needs_result {
             break inventory;
         }
         has_seen_orphans |= has_few_orphans;
         tokio::time::sleep(10 * POLL_INTERVAL).await;
     };
     if inventory.state == InventoryCheckState::Done {
-        data_restore.has_lost_objects = inventory.objects_hurt + inventory.chunks_unseen > 0;
+        report.has_lost_objects = inventory.objects_hurt + inventory.chunks_unseen > 0;
     }
     Ok(())
 }
 
-fn files(unit: &Lacking) -> &[ChunkId] {
+fn files(unit: &MissingUnit) -> &[ChunkId] {
     match &unit.at.1 {
         Unit::Chunk(id) => std::slice::from_ref(id),
         Unit::Stripe(_) => &unit.shards,
     }
 }
 
-fn data_bytes((first, unit): &(ChunkLocation, Lacking)) -> u64 {
+fn data_bytes((first, unit): &(ChunkLocation, MissingUnit)) -> u64 {
     u64::from(first.length) * files(unit).len() as u64
 }

@@ -16,11 +16,11 @@ use crate::packs::Packs;
 use crate::repository::Repository;
 use crate::restore_test::{MAX_RESTORE_TESTS, mark_from_metadata};
 use crate::retention::{self, KeptPoints, PointFacts, Reason, RetentionRules};
-use crate::selection::State;
+use crate::selection::PointState;
 
 /// The retention that a command asks for.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Policy {
+pub struct RetentionPolicy {
     /// How far back the store must stay restorable. With `None`, no point expires.
     pub keep: Option<Duration>,
     /// The numbers of daily, weekly and monthly points. If a number is not given, the number stored
@@ -29,26 +29,26 @@ pub struct Policy {
 }
 
 /// The decision about all restore points of a target.
-pub(crate) struct Expiry {
+pub(crate) struct ExpiryPlan {
     pub rules: RetentionRules,
     pub points: Vec<PointFacts>,
-    pub kept: KeptPoints,
+    pub kept_points: KeptPoints,
     boundary: u64,
 }
 
-impl Policy {
+impl RetentionPolicy {
     pub(crate) fn keep_ms(&self) -> Option<u64> {
         Some(self.keep?.as_millis().try_into().unwrap_or(u64::MAX))
     }
 
     /// Returns a warning if this policy has lower counts than those that the target still keeps.
-    pub(crate) fn lower_counts_warning(&self, stored: Calendar) -> Option<String> {
-        let wanted = stored.changed_by(self.calendar);
-        let lower = stored
+    pub(crate) fn lower_counts_warning(&self, stored_calendar: Calendar) -> Option<String> {
+        let wanted_calendar = stored_calendar.with_overrides(self.calendar);
+        let lower = stored_calendar
             .periods()
-            .filter(|(period, count)| wanted.count(*period) < *count);
+            .filter(|(period, count)| wanted_calendar.count(*period) < *count);
         let flags = Vec::from_iter(lower.map(|(period, count)| {
-            let given = wanted.count(period);
+            let given = wanted_calendar.count(period);
             format!("--keep-{} {given} (now {count})", period.adjective())
         }));
         (!flags.is_empty()).then(|| {
@@ -62,12 +62,12 @@ impl Policy {
     }
 }
 
-impl Expiry {
+impl ExpiryPlan {
     /// Decides which points stay, after the check with the record `check`.
     pub fn plan(
         repository: &Repository,
         check: &CheckRecord,
-        policy: Policy,
+        policy: RetentionPolicy,
         is_manual: bool,
     ) -> Self {
         let current = repository.next_check_record();
@@ -88,7 +88,7 @@ impl Expiry {
         }));
         points.sort_unstable_by_key(|point| point.name);
 
-        let mut calendar = current.calendar.changed_by(policy.calendar);
+        let mut calendar = current.calendar.with_overrides(policy.calendar);
         if !is_manual {
             calendar = retention::next_calendar(&points, current.calendar, calendar);
         }
@@ -99,12 +99,12 @@ impl Expiry {
             is_manual,
         };
         let boundary = retention::next_boundary(&points, &rules, current.retention_boundary);
-        let chosen = retention::choose(&points, &rules, boundary);
-        let kept = retention::with_dependencies(&points, chosen, &rules, true);
+        let chosen = retention::choose_kept_points(&points, &rules, boundary);
+        let kept_points = retention::with_dependencies(&points, chosen, &rules, true);
         Self {
             rules,
             points,
-            kept,
+            kept_points,
             boundary,
         }
     }
@@ -119,8 +119,12 @@ impl Expiry {
     /// Without its bases, pruning must read a point's metadata to find its chunks. That is slow, so
     /// the bases expire only if few points depend on them, and the metadata of those points is
     /// readable.
-    pub async fn release_bases(&mut self, repository: &Repository, packs: &Packs) -> Result<()> {
-        let chosen = retention::choose(&self.points, &self.rules, self.boundary);
+    pub async fn expire_base_only_points(
+        &mut self,
+        repository: &Repository,
+        packs: &Packs,
+    ) -> Result<()> {
+        let chosen = retention::choose_kept_points(&self.points, &self.rules, self.boundary);
         // The points of the calendar keep their bases. These points stay for years, and a change of
         // the cluster secret would make their metadata unreadable for the backup service. Only the
         // lists of their bases could then tell pruning which chunks they need.
@@ -133,26 +137,26 @@ impl Expiry {
 
         let kept_without_bases =
             retention::with_dependencies(&self.points, chosen, &self.rules, false);
-        if kept_without_bases.len() == self.kept.len() {
+        if kept_without_bases.len() == self.kept_points.len() {
             return Ok(());
         }
-        let mut missing_bases = BTreeSet::new();
+        let mut points_without_base = BTreeSet::new();
         for point in self
             .points
             .iter()
             .filter(|point| kept_without_bases.contains_key(&point.name))
         {
             if point.base.is_some_and(|base| {
-                !kept_without_bases.contains_key(&base) || missing_bases.contains(&base)
+                !kept_without_bases.contains_key(&base) || points_without_base.contains(&base)
             }) {
-                missing_bases.insert(point.name);
+                points_without_base.insert(point.name);
             }
         }
-        let missing_bases = Vec::from_iter(missing_bases);
-        if missing_bases.len() <= MAX_RESTORE_TESTS
-            && mark_from_metadata(repository, packs, &missing_bases).await?
+        let points_without_base = Vec::from_iter(points_without_base);
+        if points_without_base.len() <= MAX_RESTORE_TESTS
+            && mark_from_metadata(repository, packs, &points_without_base).await?
         {
-            self.kept = kept_without_bases;
+            self.kept_points = kept_without_bases;
         }
         Ok(())
     }
@@ -162,18 +166,18 @@ impl Expiry {
     pub fn expiring_points(&self) -> impl Iterator<Item = &PointFacts> {
         self.points
             .iter()
-            .filter(|point| !self.kept.contains_key(&point.name))
+            .filter(|point| !self.kept_points.contains_key(&point.name))
     }
 
     /// Returns the number of checked points that are old enough to expire, but stay because the
     /// boundary may advance by only a few points a day.
-    pub fn backlog(&self) -> usize {
-        let manual = RetentionRules {
+    pub fn overdue_point_count(&self) -> usize {
+        let manual_rules = RetentionRules {
             is_manual: true,
             ..self.rules
         };
-        let overdue =
-            self.boundary + 1..=retention::next_boundary(&self.points, &manual, self.boundary);
+        let overdue = self.boundary + 1
+            ..=retention::next_boundary(&self.points, &manual_rules, self.boundary);
         let checked = self.points.iter().filter(|point| point.has_daily_check);
         checked
             .filter(|point| overdue.contains(&point.name.number))
@@ -182,21 +186,19 @@ impl Expiry {
 
     /// Records the decision in the target, after which no command lists the expired points.
     pub async fn record(&self, repository: &mut Repository, packs: &Packs) -> Result<()> {
-        let before = repository.next_check_record();
-        let mut record = before.clone();
+        let previous_record = repository.next_check_record();
+        let mut record = previous_record.clone();
         if self.rules.keep_ms.is_some() {
             record.retention_boundary = self.boundary;
-            self.expire_numbers(&before, &mut record);
-            record.first_check_record = before.first_check_record.max(first_needed_check_record(
-                repository,
-                packs,
-                self.boundary,
-            ));
+            self.expire_numbers(&previous_record, &mut record);
+            record.first_check_record = previous_record
+                .first_check_record
+                .max(first_needed_check_record(repository, packs, self.boundary));
         }
 
-        let stays = |name: &FileName| self.kept.contains_key(name);
+        let stays = |name: &FileName| self.kept_points.contains_key(name);
         api::invariant!(
-            self.kept
+            self.kept_points
                 .keys()
                 .all(|name| !record.has_expired(name.number)),
             "a restore point that stays must not expire"
@@ -204,7 +206,7 @@ impl Expiry {
         api::invariant!(
             self.points
                 .iter()
-                .any(|point| point.state == Some(State::Checked) && stays(&point.name))
+                .any(|point| point.state == Some(PointState::Checked) && stays(&point.name))
                 || self.expiring_points().all(|point| point.state.is_none()),
             "restore points only expire while a checked one stays"
         )?;
@@ -213,34 +215,37 @@ impl Expiry {
                 .all(|point| retention::may_expire(point, &self.rules)),
             "a restore point that is younger than --keep must not expire"
         )?;
-        if record != before {
+        if record != previous_record {
             repository.add_check_record(record).await?;
         }
         Ok(())
     }
 
-    fn expire_numbers(&self, before: &CheckRecord, record: &mut CheckRecord) {
-        let kept_numbers = NumberSet::of(self.kept.keys().map(|name| name.number));
+    fn expire_numbers(&self, previous_record: &CheckRecord, record: &mut CheckRecord) {
+        let kept_numbers = NumberSet::of(self.kept_points.keys().map(|name| name.number));
         if self.rules.calendar.is_empty() {
             let lowest = kept_numbers.ranges().next().map_or(0, |range| range.start);
-            record.first_point = before.first_point.max(lowest.min(self.boundary));
+            record.first_point = previous_record.first_point.max(lowest.min(self.boundary));
             return;
         }
 
         // A point whose file is unreadable is not in `self.points`, so expire all numbers that the
         // boundary passes now and that do not stay. An unreadable point behind the previous
         // boundary may be a monthly point, so only the operator can give it up.
-        let newly_expired = kept_numbers.gaps(before.retention_boundary..self.boundary);
+        let newly_expired = kept_numbers.gaps(previous_record.retention_boundary..self.boundary);
         let expiring = self
             .expiring_points()
             .map(|point| &point.name)
-            .chain(&before.forgotten);
+            .chain(&previous_record.forgotten);
         let expiring = NumberSet::of(
             expiring
                 .map(|name| name.number)
                 .filter(|number| !kept_numbers.contains(*number)),
         );
-        record.expired = before.expired.with(newly_expired).with(expiring.ranges());
+        record.expired = previous_record
+            .expired
+            .with(newly_expired)
+            .with(expiring.ranges());
     }
 }
 

@@ -35,11 +35,11 @@ use crate::calendar::Calendar;
 use crate::numbers::NumberSet;
 
 /// The format with which a target begins. Release 0.6 knows only this format.
-pub const FIRST_VERSION: u32 = 1;
+pub const FIRST_FORMAT: u32 = 1;
 
 /// The highest format that this program knows. A target gets it only when it begins to use a
 /// feature that release 0.6 would misread, such as monthly points.
-pub const VERSION: u32 = 2;
+pub const LATEST_FORMAT: u32 = 2;
 
 /// The bytes of chunks in a full pack. Two packs are in memory during a backup run.
 pub const PACK_BYTES: u64 = 32 << 20;
@@ -59,20 +59,20 @@ pub const MAX_PACK_CHUNKS: usize = 1 << 16;
 /// Maximum number of packs that a restore point or a check record names in one field.
 pub const MAX_PACKS_PER_LIST: usize = 100_000;
 
-const ENTRY_BYTES: usize = 36;
+const INDEX_ENTRY_BYTES: usize = 36;
 
 /// The associated data with which each kind of record is encrypted, so that one kind cannot pass
 /// for another.
-pub const CHUNK: &[u8] = b"chunk";
-const INDEX: &[u8] = b"index";
-pub const DOCUMENT: &[u8] = b"document";
+pub const CHUNK_AAD: &[u8] = b"chunk";
+const INDEX_AAD: &[u8] = b"index";
+pub const DOCUMENT_AAD: &[u8] = b"document";
 
 /// The folder with the keys of a target.
-pub const KEYS: &str = "keys";
+pub const KEYS_FOLDER: &str = "keys";
 /// The folders with the packs, the restore points and the check records.
-pub const PACKS: &str = "packs";
-pub const POINTS: &str = "points";
-pub const CHECK_RECORDS: &str = "notes";
+pub const PACKS_FOLDER: &str = "packs";
+pub const POINTS_FOLDER: &str = "points";
+pub const CHECK_RECORDS_FOLDER: &str = "notes";
 
 /// The name of a file in its folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -298,18 +298,18 @@ impl Cipher {
     pub fn seal_document(&self, value: &impl Serialize) -> Bytes {
         let json = serde_json::to_vec(value).expect("documents are JSON");
         let mut file = Gathered::new(json.len() + RECORD_OVERHEAD as usize);
-        self.append(DOCUMENT, &json, &mut file);
+        self.append(DOCUMENT_AAD, &json, &mut file);
         file.finish()
     }
 
     pub fn open_document<T: DeserializeOwned>(&self, file: &[u8]) -> Option<T> {
-        serde_json::from_slice(&self.open(DOCUMENT, 0, file)?).ok()
+        serde_json::from_slice(&self.open(DOCUMENT_AAD, 0, file)?).ok()
     }
 
-    /// Returns the chunks that the index of a pack lists. `end` has the bytes of the pack from
+    /// Returns the chunks that the index of a pack lists. `pack_tail` has the bytes of the pack from
     /// `offset`, where the index begins, to the end of the file.
-    pub fn open_index(&self, offset: u32, end: &[u8]) -> Option<Vec<Chunk>> {
-        let index = self.open(INDEX, offset, end.split_last_chunk::<4>()?.0)?;
+    pub fn open_index(&self, offset: u32, pack_tail: &[u8]) -> Option<Vec<Chunk>> {
+        let index = self.open(INDEX_AAD, offset, pack_tail.split_last_chunk::<4>()?.0)?;
         let chunks = decode_chunks(&index)?;
         (stored_bytes(&chunks) == u64::from(offset)).then_some(chunks)
     }
@@ -322,7 +322,7 @@ impl Cipher {
             let rest = &pack[offset as usize..];
             let length = u32::from_le_bytes(*rest.first_chunk()?).min(MAX_CHUNK_BYTES);
             let content = self.open(
-                CHUNK,
+                CHUNK_AAD,
                 offset,
                 rest.get(..(length + RECORD_OVERHEAD) as usize)?,
             )?;
@@ -337,9 +337,9 @@ impl Cipher {
 impl PackWriter {
     /// Begins a pack with room for the `planned` chunks.
     pub fn new(cipher: Cipher, planned: &[Chunk]) -> Self {
-        let index = planned.len() * ENTRY_BYTES + RECORD_OVERHEAD as usize + 4;
+        let index_bytes = planned.len() * INDEX_ENTRY_BYTES + RECORD_OVERHEAD as usize + 4;
         // Round the capacity up, so that the allocator can reuse the buffers of earlier packs.
-        let bytes = (stored_bytes(planned) as usize + index).next_multiple_of(4 << 20);
+        let bytes = (stored_bytes(planned) as usize + index_bytes).next_multiple_of(4 << 20);
         Self {
             cipher,
             bytes: Gathered::new(bytes),
@@ -348,7 +348,7 @@ impl PackWriter {
     }
 
     pub fn push(&mut self, id: ChunkId, content: &[u8]) {
-        self.cipher.append(CHUNK, content, &mut self.bytes);
+        self.cipher.append(CHUNK_AAD, content, &mut self.bytes);
         let length = content.len() as u32;
         self.chunks.push(Chunk { id, length });
     }
@@ -357,7 +357,7 @@ impl PackWriter {
     pub fn finish(mut self) -> (Bytes, Vec<Chunk>) {
         let offset = self.bytes.len() as u32;
         let index = encode_chunks(&self.chunks);
-        self.cipher.append(INDEX, &index, &mut self.bytes);
+        self.cipher.append(INDEX_AAD, &index, &mut self.bytes);
         self.bytes.push(&offset.to_le_bytes());
         (self.bytes.finish(), self.chunks)
     }
@@ -365,7 +365,7 @@ impl PackWriter {
 
 /// Returns the ids and lengths of chunks, in the format of a pack's index.
 pub fn encode_chunks(chunks: &[Chunk]) -> Vec<u8> {
-    let mut index = Vec::with_capacity(chunks.len() * ENTRY_BYTES);
+    let mut index = Vec::with_capacity(chunks.len() * INDEX_ENTRY_BYTES);
     for chunk in chunks {
         index.extend(chunk.id.as_bytes());
         index.extend(chunk.length.to_le_bytes());
@@ -381,14 +381,15 @@ pub fn decode_chunks(index: &[u8]) -> Option<Vec<Chunk>> {
         let id = ChunkId::from_bytes(*id);
         (length <= MAX_CHUNK_BYTES).then_some(Chunk { id, length })
     };
-    index.chunks(ENTRY_BYTES).map(parse).collect()
+    index.chunks(INDEX_ENTRY_BYTES).map(parse).collect()
 }
 
 /// Returns the offset of the index in a pack of this `size` that ends with `tail`.
 pub fn index_offset(size: u64, tail: &[u8]) -> Option<u32> {
     let offset = u32::from_le_bytes(*tail.last_chunk()?);
-    let index = size.checked_sub(u64::from(offset) + u64::from(RECORD_OVERHEAD) + 4)?;
-    let fits = size <= MAX_PACK_BYTES && index <= (MAX_PACK_CHUNKS * ENTRY_BYTES) as u64;
+    let index_bytes = size.checked_sub(u64::from(offset) + u64::from(RECORD_OVERHEAD) + 4)?;
+    let fits =
+        size <= MAX_PACK_BYTES && index_bytes <= (MAX_PACK_CHUNKS * INDEX_ENTRY_BYTES) as u64;
     fits.then_some(offset)
 }
 

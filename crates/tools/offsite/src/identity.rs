@@ -14,9 +14,13 @@ use crate::repository::Repository;
 /// Fails if the key file has another key than the store. A backup with a mistyped key would pass
 /// its own checks, but could not be restored with the cluster secret, from which the correct key is
 /// derived.
-pub fn ensure_same_key(context: &Context, info: &StoreInfo, expected: &Expectations) -> Result<()> {
+pub fn ensure_same_key(
+    context: &Context,
+    info: &StoreInfo,
+    store_expectations: &Expectations,
+) -> Result<()> {
     ensure!(
-        ChunkId::of(context.keys[0].to_hex().as_bytes()) == expected.key_digest,
+        ChunkId::of(context.keys[0].to_hex().as_bytes()) == store_expectations.key_digest,
         AdminError::Invalid(format!(
             "the key file is damaged: its field `key` differs from the key of the store. Copy the \
              file again, or get a new one with `kvfs backup remove {0}` and `kvfs backup add {0}`. \
@@ -77,11 +81,11 @@ pub async fn open_target(
 }
 
 pub fn ensure_same_store(key: &TargetKey, info: &StoreInfo) -> Result<()> {
-    let found = format!("{:032x}", info.cluster_id);
+    let store_id = format!("{:032x}", info.cluster_id);
     ensure!(
-        found == key.cluster_id,
+        store_id == key.cluster_id,
         AdminError::Conflict(format!(
-            "the target belongs to the store {}, but the store to back up is {found}: give each \
+            "the target belongs to the store {}, but the store to back up is {store_id}: give each \
              store its own target",
             key.cluster_id
         ))
@@ -124,7 +128,7 @@ mod tests {
     use simio::sim_disk::SimDisk;
 
     use super::*;
-    use crate::target::Directory;
+    use crate::target::DirectoryTarget;
 
     #[tokio::test]
     async fn only_a_confirmed_key_replaces_its_mistyped_copy() {
@@ -132,7 +136,7 @@ mod tests {
         let disk = Arc::new(SimDisk::new(0));
         let key = |last_digit: &u8| BackupKey::from_hex(&format!("{last_digit:080}")).unwrap();
         let with = |keys: &[u8]| Context {
-            target: Arc::new(Directory {
+            target: Arc::new(DirectoryTarget {
                 disk: disk.clone(),
                 root: "/backup".into(),
             }),

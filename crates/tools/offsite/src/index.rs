@@ -80,7 +80,7 @@ impl Index {
         self.marks
             .resize_with(serial as usize / 64 + 1, AtomicU64::default);
 
-        let list = &mut self.recent[list_of(&id)];
+        let list = &mut self.recent[recent_list_index(&id)];
         if list.len() == list.capacity() {
             list.reserve_exact(list.len() / 8 + 2);
         }
@@ -96,13 +96,14 @@ impl Index {
         self.recent_count += 1;
 
         if self.recent_count >= self.recent_limit {
-            let mut merged = self.recent_count;
-            let mut kept = self.runs.len();
-            while kept > 0 && self.runs[kept - 1].count() <= merged {
-                kept -= 1;
-                merged += self.runs[kept].count();
+            let mut merged_entries = self.recent_count;
+            let mut first_merged_run = self.runs.len();
+            while first_merged_run > 0 && self.runs[first_merged_run - 1].count() <= merged_entries
+            {
+                first_merged_run -= 1;
+                merged_entries += self.runs[first_merged_run].count();
             }
-            self.merge_from(kept);
+            self.merge_from(first_merged_run);
         }
     }
 
@@ -155,7 +156,7 @@ impl Index {
             if let Some(writer) = &mut writer {
                 return writer.push(&entry);
             }
-            new.recent[list_of(&entry.id)].push(entry);
+            new.recent[recent_list_index(&entry.id)].push(entry);
             new.recent_count += 1;
             Ok(())
         })?;
@@ -167,7 +168,7 @@ impl Index {
     /// Returns the copies of a chunk, oldest first.
     pub fn copies(&self, id: &ChunkId) -> Result<Vec<Entry>> {
         let mut copies = self.copies_in_runs(id).context(READ_FAILED)?;
-        let list = &self.recent[list_of(id)];
+        let list = &self.recent[recent_list_index(id)];
         let from = &list[list.partition_point(|entry| entry.id < *id)..];
         copies.extend(from.iter().take_while(|entry| entry.id == *id));
         Ok(copies)
@@ -242,11 +243,11 @@ impl Index {
         Ok(copies)
     }
 
-    /// Replaces the recent entries, and the runs from the position `first` on, by one run.
-    fn merge_from(&mut self, first: usize) {
-        match self.write_run(first) {
+    /// Replaces the recent entries, and the runs from the position `first_run` on, by one run.
+    fn merge_from(&mut self, first_run: usize) {
+        match self.write_run(first_run) {
             Ok(run) => {
-                self.runs.truncate(first);
+                self.runs.truncate(first_run);
                 self.runs.push(run);
                 self.recent.fill_with(Vec::new);
                 self.recent_count = 0;
@@ -262,21 +263,21 @@ impl Index {
         }
     }
 
-    fn write_run(&self, first: usize) -> io::Result<Run> {
-        let in_runs: usize = self.runs[first..].iter().map(Run::count).sum();
+    fn write_run(&self, first_run: usize) -> io::Result<Run> {
+        let in_runs: usize = self.runs[first_run..].iter().map(Run::count).sum();
         let mut writer = RunWriter::new(self.context.scratch_file()?, in_runs + self.recent_count);
-        self.visit_from(first, |entry| writer.push(&entry))?;
+        self.visit_from(first_run, |entry| writer.push(&entry))?;
         writer.finish()
     }
 
-    /// Visits the recent entries, and those of the runs from the position `first` on, in order.
+    /// Visits the recent entries, and those of the runs from the position `first_run` on, in order.
     fn visit_from(
         &self,
-        first: usize,
+        first_run: usize,
         mut visit: impl FnMut(Entry) -> io::Result<()>,
     ) -> io::Result<()> {
         let mut sources = Vec::<Box<dyn Iterator<Item = io::Result<Entry>> + '_>>::new();
-        for run in &self.runs[first..] {
+        for run in &self.runs[first_run..] {
             sources.push(Box::new(run.entries()));
         }
         sources.push(Box::new(self.recent.iter().flatten().copied().map(Ok)));
@@ -298,7 +299,7 @@ impl Index {
     }
 }
 
-fn list_of(id: &ChunkId) -> usize {
+fn recent_list_index(id: &ChunkId) -> usize {
     u16::from_be_bytes([id.as_bytes()[0], id.as_bytes()[1]]).into()
 }
 
@@ -312,12 +313,12 @@ mod tests {
     use simio::sim_disk::SimDisk;
 
     use super::*;
-    use crate::target::Directory;
+    use crate::target::DirectoryTarget;
 
     /// Returns an index that keeps up to 512 entries in memory.
     fn index_on(disk: Arc<SimDisk>) -> Index {
         Index::new(Context {
-            target: Arc::new(Directory {
+            target: Arc::new(DirectoryTarget {
                 disk: disk.clone(),
                 root: "/backup".into(),
             }),

@@ -13,14 +13,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
 use crate::format::{
-    self, Cipher, FIRST_VERSION, KEYS, MAX_RECORD_BYTES, POINTS, Point, VERSION, unhex,
+    self, Cipher, FIRST_FORMAT, KEYS_FOLDER, LATEST_FORMAT, MAX_RECORD_BYTES, POINTS_FOLDER, Point,
+    unhex,
 };
 use crate::reserve;
 
 const MAX_FILE_BYTES: u64 = 4096;
 
 /// Number of restore points that are decrypted to test a derived key.
-const TRIED_POINTS: usize = 8;
+const MAX_POINTS_TO_TRY: usize = 8;
 
 /// The key of a target.
 #[derive(Clone)]
@@ -59,32 +60,32 @@ impl TargetKey {
     /// Finds the key of the target. Returns `None` if the target has neither keys nor points.
     pub async fn find(context: &Context) -> Result<Option<Self>> {
         let mut files = list(context).await?;
-        if files.is_empty() && context.ensure_present().await.is_ok() {
+        if files.is_empty() && context.ensure_reachable().await.is_ok() {
             // No key file was listed, but the target is reachable now. It may have been unreachable
             // for a moment, so list again before concluding that the files are lost.
             files = list(context).await?;
         }
-        let mut found = None;
+        let mut target_key = None;
         for backup_key in &context.keys {
             if let Some(file) = files.iter().find(|file| file.0 == path(&backup_key.id()))
                 && let Some(key) = read(context, backup_key, file).await?
             {
-                found
+                target_key
                     .get_or_insert(key)
                     .stored_key_ids
                     .push(backup_key.id());
             }
         }
-        if found.is_some() {
-            return Ok(found);
+        if target_key.is_some() {
+            return Ok(target_key);
         }
 
-        let mut points = context.target.list(POINTS).await?;
+        let mut points = context.target.list(POINTS_FOLDER).await?;
         points.retain(|(path, _)| format::FileName::of_path(path).is_some());
         let readable = points
             .iter()
             .filter(|(_, size)| (1..=MAX_RECORD_BYTES).contains(size));
-        for (path, size) in readable.take(TRIED_POINTS) {
+        for (path, size) in readable.take(MAX_POINTS_TO_TRY) {
             let file = context.read(path, 0..*size).await?.unwrap_or_default();
             for backup_key in &context.keys {
                 let cipher = Self::derive(backup_key, String::new()).cipher(path);
@@ -96,9 +97,9 @@ impl TargetKey {
         if files.is_empty() && points.is_empty() {
             return Ok(None);
         }
-        let known = Vec::from_iter(files.into_iter().map(|file| file.0)).join(", ");
+        let key_file_names = Vec::from_iter(files.into_iter().map(|file| file.0)).join(", ");
         bail!(AdminError::Refused(format!(
-            "no given key opens the target ({known}): the cluster secret or the key file may be \
+            "no given key opens the target ({key_file_names}): the cluster secret or the key file may be \
             mistyped, or belong to another store. If the cluster secret has changed, also give \
             KVFS_OLD_CLUSTER_SECRET, or the old --key if you use key files"
         )))
@@ -116,7 +117,7 @@ impl TargetKey {
         };
         let sealed = hex(&Cipher::new(backup_key.expose(), &path(&salt)).seal_document(&content));
         let file = serde_json::to_vec(&KeyFile {
-            format: FIRST_VERSION,
+            format: FIRST_FORMAT,
             salt,
             sealed,
         })?;
@@ -141,8 +142,8 @@ pub async fn raise_format(context: &Context) -> Result<()> {
         // backup run with its key replaces it.
         let json = read_json(context, &path, size).await?;
         if let Ok(mut file) = serde_json::from_value::<KeyFile>(json) {
-            if file.format < VERSION {
-                file.format = VERSION;
+            if file.format < LATEST_FORMAT {
+                file.format = LATEST_FORMAT;
                 reserve::put_record(context, &path, serde_json::to_vec(&file)?.into()).await?;
             }
             is_raised = true;
@@ -154,11 +155,11 @@ pub async fn raise_format(context: &Context) -> Result<()> {
 }
 
 pub fn path(id: &str) -> String {
-    format!("{KEYS}/{id}")
+    format!("{KEYS_FOLDER}/{id}")
 }
 
 async fn list(context: &Context) -> Result<Vec<(String, u64)>> {
-    let mut files = context.target.list(KEYS).await?;
+    let mut files = context.target.list(KEYS_FOLDER).await?;
     files.retain(|(path, _)| path.rsplit('/').next().and_then(unhex).is_some());
     Ok(files)
 }
@@ -171,8 +172,8 @@ async fn read(
     let json = read_json(context, name, *size).await?;
     let version = json["format"].as_u64().unwrap_or(0);
     ensure!(
-        version <= VERSION.into(),
-        "{name} has format {version}, and this version of kvfs knows format {VERSION}: upgrade \
+        version <= LATEST_FORMAT.into(),
+        "{name} has format {version}, and this version of kvfs knows format {LATEST_FORMAT}: upgrade \
          this program"
     );
     let open = || {

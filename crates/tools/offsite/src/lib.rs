@@ -58,20 +58,22 @@ mod turns;
 
 pub use backup_run::BackupRunReport;
 pub use calendar::Calendar;
-pub use catalog::{Catalog, Change, Difference, Item, Selection, UnreadableObject, Version};
+pub use catalog::{Catalog, Change, Difference, Item, ListMode, UnreadableObject, Version};
 pub use check::{CheckDepth, CheckReport, check, check_point, newest_complete};
 pub use context::Context;
 pub use data_restore::{DataRestoreReport, restore_data};
-pub use expiry::Policy;
-pub use format::{FileName, KEYS, Point};
-pub use manual::{Decision, PointToForget, PrunePlan, RetainedPoint};
+pub use expiry::RetentionPolicy;
+pub use format::{FileName, KEYS_FOLDER, Point};
+pub use manual::{PointToForget, PrunePlan, RetainedPoint, RetentionDecision};
 pub use online_restore::{OnlineRestore, OnlineRestoreReport, RestoreOutcome};
 pub use prune::PruneReport;
 pub use repository::Repository;
 pub use restore::{OfflineRestoreReport, restore};
 pub use resume::{cancels_kept_rollback, pending_rollback, resume};
 pub use retention::Reason;
-pub use runner::{Options, Outcome, Runner};
-pub use selection::{PointId, Selector, State};
+pub use runner::{Runner, RunnerOptions, StepReport};
+pub use selection::{PointId, PointSelector, PointState};
 pub use source::StoreClient;
-pub use target::{BackupTarget, Deletion, Directory, Lock, TargetFull, UnreadableFile};
+pub use target::{
+    BackupTarget, DeleteOutcome, DirectoryTarget, TargetFull, TargetLock, UnreadableFile,
+};

@@ -14,27 +14,27 @@ use futures_util::future::{Either, LocalBoxFuture, MaybeDone, maybe_done, select
 use tokio::time::Instant;
 
 use crate::check::{CheckDepth, CheckReport, UnrecordedCheck, newest_complete, run_check};
-use crate::expiry::{Expiry, Policy};
+use crate::expiry::{ExpiryPlan, RetentionPolicy};
 use crate::format::CheckRecord;
 use crate::packs::Packs;
 use crate::prune::{PruneReport, Urgency, prune};
 use crate::repository::Repository;
-use crate::selection::State;
+use crate::selection::PointState;
 use crate::turns::WriteTurns;
 
 /// The work of one maintenance.
 #[derive(Clone, Copy)]
 pub struct Maintenance {
     pub depth: CheckDepth,
-    pub policy: Policy,
+    pub policy: RetentionPolicy,
     /// Whether the target is full.
-    pub is_full: bool,
+    pub is_target_full: bool,
 }
 
 pub struct MaintenanceReport {
     pub checked: Result<CheckReport>,
     /// The duration of the check.
-    pub took: Duration,
+    pub check_duration: Duration,
     /// `None` if no pruning was due.
     pub pruned: Option<Result<PruneReport>>,
 }
@@ -50,19 +50,19 @@ impl Maintenance {
     /// Checks the target, and prunes it after a daily check that has passed.
     pub async fn run(self, repository: &mut Repository) -> MaintenanceReport {
         let started_at = Instant::now();
-        let pending_check = check(repository, self.depth).await;
-        let took = started_at.elapsed();
+        let unrecorded_check = check(repository, self.depth).await;
+        let check_duration = started_at.elapsed();
         let UnrecordedCheck {
             checked,
             record,
             packs,
-        } = match pending_check {
-            Ok(pending_check) => pending_check,
-            Err(error) => return MaintenanceReport::failed(error, took),
+        } = match unrecorded_check {
+            Ok(unrecorded_check) => unrecorded_check,
+            Err(error) => return MaintenanceReport::failed(error, check_duration),
         };
 
         let has_passed = repository.points.contains_key(&checked.point)
-            && repository.state(checked.point) == State::Checked;
+            && repository.state(checked.point) == PointState::Checked;
         let is_daily = matches!(self.depth, CheckDepth::Daily(_));
         let mut pruned = None;
         if has_passed && is_daily && self.policy.keep.is_some() {
@@ -71,7 +71,7 @@ impl Maintenance {
         }
         MaintenanceReport {
             checked: Ok(checked),
-            took,
+            check_duration,
             pruned,
         }
     }
@@ -84,10 +84,10 @@ impl Maintenance {
         let work = async move {
             let started_at = Instant::now();
             match opening.await {
-                Ok(mut own_view) => {
-                    own_view.turns = turns;
-                    let report = self.run(&mut own_view).await;
-                    (report, Some(own_view))
+                Ok(mut own_repository) => {
+                    own_repository.turns = turns;
+                    let report = self.run(&mut own_repository).await;
+                    (report, Some(own_repository))
                 }
                 Err(error) => (MaintenanceReport::failed(error, started_at.elapsed()), None),
             }
@@ -101,11 +101,11 @@ impl Maintenance {
         check: &CheckRecord,
         packs: Packs,
     ) -> Result<PruneReport> {
-        let mut expiry = Expiry::plan(repository, check, self.policy, false);
+        let mut expiry = ExpiryPlan::plan(repository, check, self.policy, false);
         repository.set_calendar(expiry.rules.calendar).await?;
         let mut urgency = Urgency::Routine;
-        if self.is_full {
-            expiry.release_bases(repository, &packs).await?;
+        if self.is_target_full {
+            expiry.expire_base_only_points(repository, &packs).await?;
             urgency = Urgency::Full;
         }
         prune(repository, packs, &expiry, urgency).await
@@ -113,10 +113,10 @@ impl Maintenance {
 }
 
 impl MaintenanceReport {
-    fn failed(error: anyhow::Error, took: Duration) -> Self {
+    fn failed(error: anyhow::Error, check_duration: Duration) -> Self {
         Self {
             checked: Err(error),
-            took,
+            check_duration,
             pruned: None,
         }
     }
@@ -133,31 +133,31 @@ impl RunningMaintenance {
 /// Does `work` while the maintenance continues, if one is running. If the maintenance were
 /// suspended instead, its open requests would time out, and long backup runs would starve it.
 pub async fn run_alongside<T>(
-    running: Option<&mut RunningMaintenance>,
+    running_maintenance: Option<&mut RunningMaintenance>,
     work: impl Future<Output = T>,
 ) -> T {
-    let Some(running) = running else {
+    let Some(running_maintenance) = running_maintenance else {
         return work.await;
     };
     let work = pin!(work);
-    match select(work, &mut running.0).await {
+    match select(work, &mut running_maintenance.0).await {
         Either::Left((result, _)) => result,
         Either::Right(((), work)) => work.await,
     }
 }
 
 async fn check(repository: &mut Repository, depth: CheckDepth) -> Result<UnrecordedCheck> {
-    let mut pending_check = run_check(repository, newest_complete(repository)?, depth).await?;
+    let mut unrecorded_check = run_check(repository, newest_complete(repository)?, depth).await?;
     // The check's own record replaces its progress, which must not be stored after that record.
     repository.turns.take_progress();
     // A check can take hours. Meanwhile, points were added, and an operator may have forgotten a
     // point or changed the calendar. Pruning must not act on the earlier state.
     if repository.refresh().await? {
-        drop(pending_check.packs);
-        pending_check.packs = repository.packs().await?;
+        drop(unrecorded_check.packs);
+        unrecorded_check.packs = repository.packs().await?;
     }
     repository
-        .add_check_record(pending_check.record.clone())
+        .add_check_record(unrecorded_check.record.clone())
         .await?;
-    Ok(pending_check)
+    Ok(unrecorded_check)
 }

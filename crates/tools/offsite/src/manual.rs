@@ -16,26 +16,26 @@ use api::AdminError;
 use crate::calendar::Calendar;
 use crate::check::{CheckDepth, UnrecordedCheck, newest_complete, run_check};
 use crate::compat;
-use crate::expiry::{Expiry, Policy};
+use crate::expiry::{ExpiryPlan, RetentionPolicy};
 use crate::format::FileName;
 use crate::prune::{PruneReport, Urgency, prune};
 use crate::repository::{Repository, forget_advice};
 use crate::retention::{Reason, calendar_points};
-use crate::selection::{PointId, State};
-use crate::target::Lock;
+use crate::selection::{PointId, PointState};
+use crate::target::TargetLock;
 
 /// What a pruning will do.
 pub struct PrunePlan {
     repository: Repository,
-    pending_check: UnrecordedCheck,
-    expiry: Expiry,
+    unrecorded_check: UnrecordedCheck,
+    expiry: ExpiryPlan,
     is_immediate: bool,
 }
 
 /// The fate of one restore point in a [`PrunePlan`].
 #[derive(Clone, Debug)]
 #[expect(missing_docs)]
-pub struct Decision {
+pub struct RetentionDecision {
     pub point: FileName,
     pub time_ms: u64,
     /// Why the point stays. It expires if there is no reason.
@@ -69,16 +69,20 @@ pub enum PointToForget {
 impl PrunePlan {
     /// Checks the target, and decides which points stay. If the pruning `is_immediate`, it frees
     /// as much space as it can, and does not wait a day before it deletes a pack.
-    pub async fn new(repository: Repository, policy: Policy, is_immediate: bool) -> Result<Self> {
+    pub async fn new(
+        repository: Repository,
+        policy: RetentionPolicy,
+        is_immediate: bool,
+    ) -> Result<Self> {
         if is_immediate {
             // An immediate pruning needs the target's lock. Try it now, so that a target without
             // locking is refused before the long check, and also in a dry run.
             drop(require_lock(&repository).await?);
         }
         let point = newest_complete(&repository)?;
-        let pending_check = run_check(&repository, point, CheckDepth::Index).await?;
-        if repository.state_after(Some(&pending_check.record), point) != State::Checked {
-            let why = pending_check
+        let unrecorded_check = run_check(&repository, point, CheckDepth::Index).await?;
+        if repository.state_after(Some(&unrecorded_check.record), point) != PointState::Checked {
+            let why = unrecorded_check
                 .checked
                 .failure
                 .as_deref()
@@ -89,15 +93,15 @@ impl PrunePlan {
                 forget_advice(&point.id())
             )));
         }
-        let mut expiry = Expiry::plan(&repository, &pending_check.record, policy, true);
+        let mut expiry = ExpiryPlan::plan(&repository, &unrecorded_check.record, policy, true);
         if is_immediate {
             expiry
-                .release_bases(&repository, &pending_check.packs)
+                .expire_base_only_points(&repository, &unrecorded_check.packs)
                 .await?;
         }
         Ok(Self {
             repository,
-            pending_check,
+            unrecorded_check,
             expiry,
             is_immediate,
         })
@@ -110,21 +114,32 @@ impl PrunePlan {
     }
 
     /// Returns the fate of each restore point, in the order in which they were added.
-    pub fn decisions(&self) -> Vec<Decision> {
-        let stored = self.repository.next_check_record().calendar;
-        let earlier = calendar_points(&self.expiry.points, stored, self.expiry.rules.now_ms);
+    pub fn decisions(&self) -> Vec<RetentionDecision> {
+        let stored_calendar = self.repository.next_check_record().calendar;
+        let earlier = calendar_points(
+            &self.expiry.points,
+            stored_calendar,
+            self.expiry.rules.now_ms,
+        );
         let points = self.repository.points.iter();
-        Vec::from_iter(points.map(|(name, point)| Decision {
-            point: *name,
-            time_ms: point.time_ms,
-            reasons: self.expiry.kept.get(name).cloned().unwrap_or_default(),
-            earlier_reasons: earlier.get(name).cloned().unwrap_or_default(),
+        Vec::from_iter(points.map(|(name, point)| {
+            RetentionDecision {
+                point: *name,
+                time_ms: point.time_ms,
+                reasons: self
+                    .expiry
+                    .kept_points
+                    .get(name)
+                    .cloned()
+                    .unwrap_or_default(),
+                earlier_reasons: earlier.get(name).cloned().unwrap_or_default(),
+            }
         }))
     }
 
     /// Returns the forgotten points whose data this pruning cannot delete.
     pub fn retained_points(&self) -> Vec<RetainedPoint> {
-        let stays = |name: &FileName| self.expiry.kept.contains_key(name);
+        let stays = |name: &FileName| self.expiry.kept_points.contains_key(name);
         let forgotten = self.repository.forgotten.keys().copied().filter(stays);
         Vec::from_iter(forgotten.filter_map(|name| retained_point(&self.repository, name, stays)))
     }
@@ -133,7 +148,7 @@ impl PrunePlan {
     pub async fn apply(self) -> Result<PruneReport> {
         let Self {
             mut repository,
-            pending_check,
+            unrecorded_check,
             expiry,
             is_immediate,
         } = self;
@@ -148,9 +163,9 @@ impl PrunePlan {
         if is_immediate {
             compat::exclude_writers_without_lock(&repository.context).await?;
         }
-        repository.add_check_record(pending_check.record).await?;
+        repository.add_check_record(unrecorded_check.record).await?;
         repository.set_calendar(expiry.rules.calendar).await?;
-        prune(&mut repository, pending_check.packs, &expiry, urgency).await
+        prune(&mut repository, unrecorded_check.packs, &expiry, urgency).await
     }
 }
 
@@ -160,13 +175,16 @@ impl PointToForget {
         let Some(name) = id.find(repository.expected_point_files().iter())? else {
             let mut gaps = repository.missing_points().into_iter();
             let gap = gaps.find(|gap| gap.contains(&id.number));
-            let none = "the target has no restore point with this id; see `kvfs backup list`";
-            return Ok(Self::Missing(gap.ok_or(AdminError::NotFound(none.into()))?));
+            let not_found_message =
+                "the target has no restore point with this id; see `kvfs backup list`";
+            return Ok(Self::Missing(
+                gap.ok_or(AdminError::NotFound(not_found_message.into()))?,
+            ));
         };
         if repository.points.contains_key(&name) {
             let mut others = repository.points.keys().filter(|other| **other != name);
             ensure!(
-                others.any(|other| repository.state(*other) == State::Checked),
+                others.any(|other| repository.state(*other) == PointState::Checked),
                 AdminError::Conflict(format!(
                     "{} must stay, because no other restore point has passed a check. First add a \
                      restore point with `kvfs backup run`, or test another one with `kvfs backup \
@@ -210,26 +228,26 @@ fn retained_point(
 ) -> Option<RetainedPoint> {
     // A base has a lower number than the points that build on it, so one pass finds whole chains.
     let all = BTreeMap::from_iter(repository.points.iter().chain(&repository.forgotten));
-    let mut later = BTreeSet::<FileName>::new();
+    let mut dependent_points = BTreeSet::<FileName>::new();
     for (name, other) in all {
         if other
             .base
-            .is_some_and(|base| base == point || later.contains(&base))
+            .is_some_and(|base| base == point || dependent_points.contains(&base))
         {
-            later.insert(*name);
+            dependent_points.insert(*name);
         }
     }
-    later.retain(|name| repository.points.contains_key(name) && stays(name));
-    let last = *later.last()?;
+    dependent_points.retain(|name| repository.points.contains_key(name) && stays(name));
+    let last = *dependent_points.last()?;
     Some(RetainedPoint {
         point,
-        dependents: later.len(),
+        dependents: dependent_points.len(),
         last,
         last_time_ms: repository.points[&last].time_ms,
     })
 }
 
-async fn require_lock(repository: &Repository) -> Result<Lock> {
+async fn require_lock(repository: &Repository) -> Result<TargetLock> {
     let why = "--now needs a target on a local file system, where a lock can keep other backup \
         runs out. Nothing was changed: prune without --now, and again in a day";
     Ok(repository

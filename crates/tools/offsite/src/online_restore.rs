@@ -137,20 +137,21 @@ impl OnlineRestore<'_> {
 
         match self.wait_until_stable(prover, RESPONSE_TIMEOUT).await? {
             StableSituation::New { cluster_id } => {
-                let is_other = cluster_id.is_some_and(|id| id != self.repository.key.cluster_id);
+                let is_other_store =
+                    cluster_id.is_some_and(|id| id != self.repository.key.cluster_id);
                 let why = "the target is the backup of another store than the one on these \
                     servers, so nothing was changed. For a restore on new machines, start the \
                     servers with empty directories and KVFS_AWAIT_RESTORE=true";
-                ensure!(!is_other, AdminError::Conflict(why.into()));
+                ensure!(!is_other_store, AdminError::Conflict(why.into()));
                 Box::pin(self.begin(prover, review)).await
             }
             StableSituation::Incomplete(record) => {
-                let restored =
+                let report =
                     OnlineRestoreReport::new(RestoreOutcome::Unfinished, record.point.clone());
                 if self.options.dry_run {
-                    return Ok(restored);
+                    return Ok(report);
                 }
-                let completed = Box::pin(self.complete(prover, &record, restored)).await;
+                let completed = Box::pin(self.complete(prover, &record, report)).await;
                 completed.context(UNFINISHED_MESSAGE)
             }
             StableSituation::Complete(record) => self.already_restored(record).await,
@@ -163,10 +164,10 @@ impl OnlineRestore<'_> {
         prover: &Prover,
         review: impl FnOnce(&OnlineRestoreReport) -> Result<()>,
     ) -> Result<OnlineRestoreReport> {
-        let (job, restored) = self.plan(prover).await?;
-        review(&restored)?;
-        if self.options.dry_run || restored.outcome == RestoreOutcome::Refused {
-            return Ok(restored);
+        let (job, report) = self.plan(prover).await?;
+        review(&report)?;
+        if self.options.dry_run || report.outcome == RestoreOutcome::Refused {
+            return Ok(report);
         }
 
         let admin = &(self.connect)()?;
@@ -181,7 +182,7 @@ impl OnlineRestore<'_> {
                     .into()
             )),
             StableSituation::Incomplete(record) => {
-                let completed = self.complete(prover, &record, restored).await;
+                let completed = self.complete(prover, &record, report).await;
                 completed.context(UNFINISHED_MESSAGE)
             }
             // Another operator has run the same command at the same time.
@@ -236,13 +237,13 @@ impl OnlineRestore<'_> {
         &self,
         prover: &Prover,
         record: &RestoreRecord,
-        restored: OnlineRestoreReport,
+        report: OnlineRestoreReport,
     ) -> Result<OnlineRestoreReport> {
         // Wait for all servers first, so that the data is spread over their disks, and so that
         // nothing is copied that one of them still has.
         let mut servers = record.servers.clone();
         servers.retain(|name| !self.options.lost.contains(name));
-        disks::accept(&self.repository.context, self.connect, &servers).await?;
+        disks::accept_disks(&self.repository.context, self.connect, &servers).await?;
 
         let store = StoreClient((self.connect)()?);
         // This request can be repeated, and leaves a key alone that the servers have got since.
@@ -264,7 +265,7 @@ impl OnlineRestore<'_> {
             data: Some(data),
             unready_servers: self.until_ready(&servers).await,
             is_paused: true,
-            ..restored
+            ..report
         })
     }
 

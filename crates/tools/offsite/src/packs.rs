@@ -21,8 +21,8 @@ use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use crate::cache::{Cache, MAX_ENTRY_BYTES};
 use crate::context::Context;
 use crate::format::{
-    self, CHUNK, FileName, MAX_PACK_BYTES, MAX_PACK_CHUNKS, PACK_BYTES, PACKS, PackWriter,
-    RECORD_OVERHEAD,
+    self, CHUNK_AAD, FileName, MAX_PACK_BYTES, MAX_PACK_CHUNKS, PACK_BYTES, PACKS_FOLDER,
+    PackWriter, RECORD_OVERHEAD,
 };
 use crate::index::{ChunkLocation, Entry, Index};
 use crate::keys::TargetKey;
@@ -53,7 +53,7 @@ pub struct Pack {
     /// Number of its chunks that are in the index.
     pub chunks: usize,
     /// The time of the check record that has marked the pack for deletion.
-    pub marked_ms: Option<u64>,
+    pub marked_for_deletion_ms: Option<u64>,
     /// Whether the pack's index could be read. If not, the pack may contain unknown chunks.
     pub has_index: bool,
     pub is_damaged: bool,
@@ -118,13 +118,13 @@ pub struct Packs {
     /// Whether `index` covers all packs, and not only those that this process has written.
     pub is_indexed: bool,
     findings: Mutex<ReadFindings>,
-    is_marking: AtomicBool,
+    marks_used_chunks: AtomicBool,
 }
 
 impl Pack {
     /// Returns whether a new restore point may rely on this pack.
     pub fn is_usable(&self) -> bool {
-        self.marked_ms.is_none() && !self.is_damaged
+        self.marked_for_deletion_ms.is_none() && !self.is_damaged
     }
 }
 
@@ -149,7 +149,7 @@ impl PackFiles {
             number,
             random: self.context.entropy.u128(),
         };
-        let mut writer = PackWriter::new(self.key.cipher(&name.path(PACKS)), planned);
+        let mut writer = PackWriter::new(self.key.cipher(&name.path(PACKS_FOLDER)), planned);
         let mut batches = std::pin::pin!(batches);
         while let Some(batch) = batches.try_next().await? {
             batch.iter().for_each(|(id, bytes)| writer.push(*id, bytes));
@@ -159,12 +159,15 @@ impl PackFiles {
             return Ok(None);
         }
         let size = file.len() as u64;
-        self.context.target.put(&name.path(PACKS), file).await?;
+        self.context
+            .target
+            .put(&name.path(PACKS_FOLDER), file)
+            .await?;
         Ok(Some(WrittenPack { name, size, chunks }))
     }
 
     async fn index(&self, name: FileName, size: u64) -> Result<Option<Vec<Chunk>>> {
-        let path = name.path(PACKS);
+        let path = name.path(PACKS_FOLDER);
         let cipher = self.key.cipher(&path);
         let open = |end: Vec<u8>| cipher.open_index(format::index_offset(size, &end)?, &end);
         let cached = self.cache.as_ref().and_then(|cache| cache.get(&path, size));
@@ -197,7 +200,7 @@ impl PackFiles {
     /// Recovers the chunks of a pack whose index is lost, by reading its records up to the first
     /// damage.
     async fn salvage(&self, name: FileName, size: u64) -> Result<Vec<Chunk>> {
-        let path = name.path(PACKS);
+        let path = name.path(PACKS_FOLDER);
         let size = size.min(MAX_PACK_BYTES);
         // One bad sector fails a whole read. So halve the length after each failure, to get
         // everything before that sector.
@@ -224,7 +227,7 @@ impl PackFiles {
         if bytes.is_none() && failing.is_none() {
             let exists = self
                 .context
-                .list(PACKS)
+                .list(PACKS_FOLDER)
                 .await?
                 .iter()
                 .any(|file| file.0 == path);
@@ -247,7 +250,7 @@ impl Packs {
             files,
             all: Vec::new(),
             findings: Mutex::default(),
-            is_marking: AtomicBool::new(false),
+            marks_used_chunks: AtomicBool::new(false),
         }
     }
 
@@ -256,7 +259,7 @@ impl Packs {
         files: PackFiles,
         marked_for_deletion: &BTreeMap<FileName, u64>,
     ) -> Result<Self> {
-        let names = list(&files.context, PACKS).await?;
+        let names = list(&files.context, PACKS_FOLDER).await?;
         let mut packs = Self::empty(files);
         packs.read_indexes(&names).await?;
         packs.index.compact();
@@ -265,7 +268,7 @@ impl Packs {
     }
 
     async fn read_indexes(&mut self, names: &BTreeMap<FileName, u64>) -> Result<()> {
-        let (files, known) = (self.files.clone(), self.all.len());
+        let (files, old_pack_count) = (self.files.clone(), self.all.len());
         let indexes = stream::iter(names).map(|(name, size)| files.index(*name, *size));
         let mut indexes = indexes
             .buffered(CONCURRENT_SMALL_READS)
@@ -279,11 +282,11 @@ impl Packs {
             pack.has_index = has_index;
             pack.is_damaged = !has_index;
             if !has_index {
-                self.suspect(self.all.len() - 1);
+                self.mark_suspect(self.all.len() - 1);
             }
             files.context.show_progress(format!(
                 "reading the index: {} of {} packs",
-                self.all.len() - known,
+                self.all.len() - old_pack_count,
                 names.len()
             ));
         }
@@ -297,24 +300,24 @@ impl Packs {
         marked_for_deletion: &BTreeMap<FileName, u64>,
     ) -> Result<IndexUpdate> {
         assert!(self.is_indexed, "only a complete index can be updated");
-        let mut new = list(&self.files.context, PACKS).await?;
+        let mut new_packs = list(&self.files.context, PACKS_FOLDER).await?;
         self.findings = Mutex::default();
         self.files.failing = Arc::default();
 
-        let mut gone = BTreeSet::new();
+        let mut removed_positions = BTreeSet::new();
         let mut has_fewer_usable = false;
         for (nth, pack) in self.all.iter_mut().enumerate() {
             let was_usable = pack.is_usable();
-            pack.marked_ms = marked_for_deletion.get(&pack.name).copied();
-            if !pack.is_damaged && new.get(&pack.name) == Some(&pack.size) {
-                new.remove(&pack.name);
+            pack.marked_for_deletion_ms = marked_for_deletion.get(&pack.name).copied();
+            if !pack.is_damaged && new_packs.get(&pack.name) == Some(&pack.size) {
+                new_packs.remove(&pack.name);
             } else {
                 pack.is_damaged = true;
-                gone.insert(nth);
+                removed_positions.insert(nth);
             }
             has_fewer_usable |= was_usable && !pack.is_usable();
         }
-        self.read_indexes(&new).await?;
+        self.read_indexes(&new_packs).await?;
         self.set_marked_for_deletion(marked_for_deletion);
 
         // Search before the removal, which also removes the mark of a chunk that has no copy left.
@@ -329,10 +332,10 @@ impl Packs {
                 }
             })?;
         }
-        if !gone.is_empty() {
+        if !removed_positions.is_empty() {
             let mut positions = Vec::new();
             for (nth, pack) in std::mem::take(&mut self.all).into_iter().enumerate() {
-                if gone.contains(&nth) {
+                if removed_positions.contains(&nth) {
                     positions.push(None);
                 } else {
                     positions.push(Some(self.all.len() as u32));
@@ -353,7 +356,7 @@ impl Packs {
         files: PackFiles,
         marked_for_deletion: &BTreeMap<FileName, u64>,
     ) -> Result<Self> {
-        let names = list(&files.context, PACKS).await?;
+        let names = list(&files.context, PACKS_FOLDER).await?;
         let mut packs = Self::empty(files);
         packs.is_indexed = false;
         for (name, size) in names {
@@ -374,7 +377,7 @@ impl Packs {
     /// Updates the times at which packs were marked for deletion.
     pub fn set_marked_for_deletion(&mut self, marked_for_deletion: &BTreeMap<FileName, u64>) {
         for pack in &mut self.all {
-            pack.marked_ms = marked_for_deletion.get(&pack.name).copied();
+            pack.marked_for_deletion_ms = marked_for_deletion.get(&pack.name).copied();
         }
     }
 
@@ -395,7 +398,7 @@ impl Packs {
         {
             if context
                 .target
-                .find(PACKS, &pack.name.to_string())
+                .find(PACKS_FOLDER, &pack.name.to_string())
                 .await?
                 .is_empty()
             {
@@ -406,7 +409,7 @@ impl Packs {
     }
 
     /// Notes that the pack at this position may be damaged.
-    pub fn suspect(&self, nth: usize) {
+    pub fn mark_suspect(&self, nth: usize) {
         self.findings.lock().suspects.insert(nth);
     }
 
@@ -421,23 +424,24 @@ impl Packs {
 
     /// Sets whether each chunk that a restore test reads or looks for is marked as needed in the
     /// index. Pruning uses this to find the chunks of a point whose chunk lists are lost.
-    pub fn set_marking(&self, is_marking: bool) {
-        self.is_marking.store(is_marking, Ordering::Relaxed);
+    pub fn set_marks_used_chunks(&self, marks_used_chunks: bool) {
+        self.marks_used_chunks
+            .store(marks_used_chunks, Ordering::Relaxed);
     }
 
-    fn note_use(&self, id: &ChunkId) -> Result<()> {
-        if self.is_marking.load(Ordering::Relaxed) {
+    fn mark_used_chunk(&self, id: &ChunkId) -> Result<()> {
+        if self.marks_used_chunks.load(Ordering::Relaxed) {
             self.index.mark_needed(id)?;
         }
         Ok(())
     }
 
-    /// Like [`Self::read_any`], for a chunk list that may be needed again soon.
+    /// Like [`Self::read_any_copy`], for a chunk list that may be needed again soon.
     pub async fn read_list(&self, id: &ChunkId) -> Result<Option<Bytes>> {
         if let Some(list) = self.findings.lock().lists.get(id) {
             return Ok(Some(list.clone()));
         }
-        let list = self.read_any(id).await?;
+        let list = self.read_any_copy(id).await?;
         let mut findings = self.findings.lock();
         if let Some(list) = &list
             && findings.list_bytes + list.len() <= CACHED_LIST_BYTES
@@ -456,7 +460,7 @@ impl Packs {
             name,
             size,
             chunks: chunks.len(),
-            marked_ms: None,
+            marked_for_deletion_ms: None,
             has_index: true,
             is_damaged: false,
         })
@@ -469,40 +473,43 @@ impl Packs {
     /// Returns the newest copy of a chunk in a pack that is neither damaged nor marked for
     /// deletion, or else any copy.
     pub fn find(&self, id: &ChunkId) -> Result<Option<ChunkLocation>> {
-        Ok(self.best(&self.index.copies(id)?))
+        Ok(self.best_copy(&self.index.copies(id)?))
     }
 
     /// Returns the one of a chunk's copies that [`Self::find`] chooses.
-    pub fn best(&self, copies: &[Entry]) -> Option<ChunkLocation> {
+    pub fn best_copy(&self, copies: &[Entry]) -> Option<ChunkLocation> {
         let locations = copies.iter().map(|entry| entry.location);
         locations.max_by_key(|location| self.pack(*location).is_usable())
     }
 
     pub fn has_usable_copy(&self, id: &ChunkId) -> Result<bool> {
-        let best = self.find(id)?;
-        Ok(best.is_some_and(|location| self.pack(location).is_usable()))
+        let best_copy = self.find(id)?;
+        Ok(best_copy.is_some_and(|location| self.pack(location).is_usable()))
     }
 
     /// Returns whether a restore would find a chunk. Reads the chunk only if all its packs are
     /// damaged or marked for deletion.
-    pub async fn has(&self, id: &ChunkId) -> Result<bool> {
-        self.note_use(id)?;
-        Ok(self.has_usable_copy(id)? || self.read_any(id).await?.is_some())
+    pub async fn is_restorable(&self, id: &ChunkId) -> Result<bool> {
+        self.mark_used_chunk(id)?;
+        Ok(self.has_usable_copy(id)? || self.read_any_copy(id).await?.is_some())
     }
 
     /// Returns the chunks that can be read, in order. Chunks that lie close together in a pack
     /// share a request.
     pub async fn read(&self, ids: &[ChunkId]) -> Result<Vec<(ChunkId, Bytes)>> {
-        let mut known = Vec::new();
+        let mut located_chunks = Vec::new();
         for id in ids {
-            known.extend(self.find(id)?.map(|location| (*id, location)));
+            located_chunks.extend(self.find(id)?.map(|location| (*id, location)));
         }
         let mut chunks = Vec::new();
-        for ((id, _), read) in known.iter().zip(self.read_at(&known).await?) {
+        for ((id, _), read) in located_chunks
+            .iter()
+            .zip(self.read_at(&located_chunks).await?)
+        {
             let bytes = if read.is_some() {
                 read
             } else {
-                self.read_any(id).await?
+                self.read_any_copy(id).await?
             };
             chunks.extend(bytes.map(|bytes| (*id, bytes)));
         }
@@ -510,7 +517,7 @@ impl Packs {
     }
 
     /// Reads a chunk, trying each of its copies in turn.
-    pub async fn read_any(&self, id: &ChunkId) -> Result<Option<Bytes>> {
+    pub async fn read_any_copy(&self, id: &ChunkId) -> Result<Option<Bytes>> {
         for entry in self.index.copies(id)?.into_iter().rev() {
             if let Some(bytes) = self
                 .read_at(&[(*id, entry.location)])
@@ -520,33 +527,33 @@ impl Packs {
             {
                 return Ok(Some(bytes));
             }
-            self.suspect(entry.location.pack as usize);
+            self.mark_suspect(entry.location.pack as usize);
         }
         Ok(None)
     }
 
-    /// Like [`Self::read_any`], for a chunk of the metadata, which may be in the cache.
+    /// Like [`Self::read_any_copy`], for a chunk of the metadata, which may be in the cache.
     async fn read_metadata(&self, id: &ChunkId) -> Result<Option<Bytes>> {
-        self.note_use(id)?;
+        self.mark_used_chunk(id)?;
         if let Some(cache) = &self.files.cache
             && let Some(location) = self.find(id)?
             && u64::from(location.length + RECORD_OVERHEAD) <= MAX_ENTRY_BYTES
         {
-            let path = self.pack(location).name.path(PACKS);
+            let path = self.pack(location).name.path(PACKS_FOLDER);
             let cipher = self.files.key.cipher(&path);
             let start = u64::from(location.offset);
             let cached = cache.get(&path, start).unwrap_or_default();
-            if let Some(bytes) = cipher.open(CHUNK, location.offset, &cached) {
+            if let Some(bytes) = cipher.open(CHUNK_AAD, location.offset, &cached) {
                 return Ok(Some(bytes));
             }
             let end = start + u64::from(location.length + RECORD_OVERHEAD);
             let record = self.files.read(&path, start, end).await?;
-            if let Some(bytes) = cipher.open(CHUNK, location.offset, &record) {
+            if let Some(bytes) = cipher.open(CHUNK_AAD, location.offset, &record) {
                 cache.put(&path, start, &record);
                 return Ok(Some(bytes));
             }
         }
-        self.read_any(id).await
+        self.read_any_copy(id).await
     }
 
     /// Reads the pack at this position, and compares each chunk with its id.
@@ -556,12 +563,12 @@ impl Packs {
             return Ok(false);
         };
         let all: Vec<_> = locations(nth, &chunks).collect();
-        for batch in groups(&all, (PACK_BYTES, BATCH_CHUNKS), |(_, location)| {
+        for batch in split_into_groups(&all, (PACK_BYTES, BATCH_CHUNKS), |(_, location)| {
             location.length.into()
         }) {
             let read = batch.iter().zip(self.read_at(batch).await?);
             let read = read.filter_map(|((id, _), bytes)| Some((*id, bytes?)));
-            if verified(read.collect()).await.len() < batch.len() {
+            if keep_verified(read.collect()).await.len() < batch.len() {
                 return Ok(false);
             }
         }
@@ -580,7 +587,7 @@ impl Packs {
                     && end(next) <= first.offset + MAX_READ_BYTES
             };
             let last = rest.windows(2).take_while(follows).count();
-            let path = self.pack(first).name.path(PACKS);
+            let path = self.pack(first).name.path(PACKS_FOLDER);
             let span = self
                 .files
                 .read(&path, first.offset.into(), end(rest[last].1).into())
@@ -589,7 +596,7 @@ impl Packs {
             chunks.extend(rest[..=last].iter().map(|(_, location)| {
                 let from = (location.offset - first.offset) as usize;
                 let record = span.get(from..(end(*location) - first.offset) as usize)?;
-                cipher.open(CHUNK, location.offset, record)
+                cipher.open(CHUNK_AAD, location.offset, record)
             }));
             rest = &rest[last + 1..];
         }
@@ -628,7 +635,7 @@ pub async fn list(context: &Context, folder: &str) -> Result<BTreeMap<FileName, 
 }
 
 /// Returns the chunks that match their ids.
-pub async fn verified(mut chunks: Vec<(ChunkId, Bytes)>) -> Vec<(ChunkId, Bytes)> {
+pub async fn keep_verified(mut chunks: Vec<(ChunkId, Bytes)>) -> Vec<(ChunkId, Bytes)> {
     let hashes = chunks
         .iter()
         .map(|(_, bytes)| compute::describe(bytes.clone(), None));
@@ -637,12 +644,12 @@ pub async fn verified(mut chunks: Vec<(ChunkId, Bytes)>) -> Vec<(ChunkId, Bytes)
     chunks
 }
 
-/// The limits of [`groups`] for a pack, and for a request.
+/// The limits of [`split_into_groups`] for a pack, and for a request.
 pub const PACK_LIMITS: (u64, usize) = (PACK_BYTES, MAX_PACK_CHUNKS);
 pub const BATCH_LIMITS: (u64, usize) = (BATCH_BYTES, BATCH_CHUNKS);
 
 /// Splits items into groups within a limit of bytes and of items. A longer item is its own group.
-pub fn groups<T>(
+pub fn split_into_groups<T>(
     mut items: &[T],
     (bytes, count): (u64, usize),
     length: impl Fn(&T) -> u64,

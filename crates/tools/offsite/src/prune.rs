@@ -23,19 +23,19 @@ use futures_util::{StreamExt, stream};
 use serde::Serialize;
 
 use crate::compaction::{self, PackCondition, PackUsage};
-use crate::expiry::Expiry;
+use crate::expiry::ExpiryPlan;
 use crate::format::{
-    CHECK_RECORDS, CheckRecord, FileName, MAX_PACKS_PER_LIST, PACK_BYTES, PACKS, POINTS,
-    RECORD_OVERHEAD,
+    CHECK_RECORDS_FOLDER, CheckRecord, FileName, MAX_PACKS_PER_LIST, PACK_BYTES, PACKS_FOLDER,
+    POINTS_FOLDER, RECORD_OVERHEAD,
 };
 use crate::index::ChunkLocation;
-use crate::packs::{BATCH_LIMITS, PACK_LIMITS, Packs, groups};
+use crate::packs::{BATCH_LIMITS, PACK_LIMITS, Packs, split_into_groups};
 use crate::repository::Repository;
 use crate::reserve;
 use crate::restore_test::{MAX_RESTORE_TESTS, mark_from_metadata};
 use crate::retention::RetentionRules;
 use crate::schedule::MIN_DAILY_INTERVAL_MS;
-use crate::target::{Deletion, Lock, TargetFull};
+use crate::target::{DeleteOutcome, TargetFull, TargetLock};
 
 /// Maximum number of passes of an immediate pruning. Each pass enlarges the free space by at least
 /// a tenth, so this many grow it from the small reserve that a full target keeps to about a
@@ -77,7 +77,7 @@ pub(crate) enum Urgency {
     Full,
     /// Like [`Self::Full`], and without the day's wait. The lock keeps out new restore points.
     Immediate {
-        _lock: Lock,
+        _lock: TargetLock,
     },
 }
 
@@ -87,7 +87,7 @@ struct Pruning<'a> {
     packs: Packs,
     urgency: Urgency,
     rules: RetentionRules,
-    pruned: PruneReport,
+    report: PruneReport,
 }
 
 /// Each chunk comes with the location from which it is copied.
@@ -97,7 +97,7 @@ type ChunksToCopy = Vec<(ChunkLocation, ChunkId)>;
 pub(crate) async fn prune(
     repository: &mut Repository,
     packs: Packs,
-    expiry: &Expiry,
+    expiry: &ExpiryPlan,
     urgency: Urgency,
 ) -> Result<PruneReport> {
     // Record the expiry before deleting anything. Otherwise a crash would leave deleted points that
@@ -108,12 +108,12 @@ pub(crate) async fn prune(
         packs,
         urgency,
         rules: expiry.rules,
-        pruned: PruneReport {
+        report: PruneReport {
             points: expiry
                 .expiring_points()
                 .filter(|point| point.state.is_some())
                 .count(),
-            backlog_days: expiry.backlog(),
+            backlog_days: expiry.overdue_point_count(),
             ..PruneReport::default()
         },
     };
@@ -132,35 +132,36 @@ pub(crate) async fn prune(
         }
         pruning.reload_packs().await?;
     }
-    Ok(pruning.pruned)
+    Ok(pruning.report)
 }
 
 impl Pruning<'_> {
     /// Deletes the files of expired points and records, and the temporary files of killed runs.
-    async fn delete_expired(&mut self, expiry: &Expiry) -> Result<()> {
+    async fn delete_expired(&mut self, expiry: &ExpiryPlan) -> Result<()> {
         let repository = &*self.repository;
-        let state = repository.next_check_record();
+        let decisions = repository.next_check_record();
         let points = repository.point_files.keys().filter(|name| {
-            let is_forgotten = state.forgotten.contains(name) && !expiry.kept.contains_key(name);
-            is_forgotten || state.has_expired(name.number)
+            let is_forgotten =
+                decisions.forgotten.contains(name) && !expiry.kept_points.contains_key(name);
+            is_forgotten || decisions.has_expired(name.number)
         });
         let records = repository
             .check_record_files
             .keys()
-            .filter(|name| name.number < state.first_check_record);
+            .filter(|name| name.number < decisions.first_check_record);
         // Only the newest record is sure to repeat all decisions of the records that are deleted.
         let newest = repository.records.keys().next_back();
         api::invariant!(
             records.clone().all(|name| Some(name) < newest),
             "a check record must be deleted only if a later one is readable"
         )?;
-        let mut paths = Vec::from_iter(points.map(|name| name.path(POINTS)));
-        paths.extend(records.map(|name| name.path(CHECK_RECORDS)));
+        let mut paths = Vec::from_iter(points.map(|name| name.path(POINTS_FOLDER)));
+        paths.extend(records.map(|name| name.path(CHECK_RECORDS_FOLDER)));
 
         // Find the temporary files of packs. One of them may belong to a running process, but
         // deleting it is harmless: that write fails and is repeated.
         let next_point = repository.next_point_number();
-        for (path, _) in repository.context.target.list(PACKS).await? {
+        for (path, _) in repository.context.target.list(PACKS_FOLDER).await? {
             let name = path.strip_suffix(".new").and_then(FileName::of_path);
             if name.is_some_and(|name| name.number < next_point || self.is_urgent()) {
                 paths.push(path);
@@ -188,25 +189,27 @@ impl Pruning<'_> {
     async fn prune_packs(&mut self) -> Result<bool> {
         self.packs
             .set_marked_for_deletion(&self.repository.marked_for_deletion());
-        self.pruned.marked_bytes = 0;
-        self.pruned.lacking_bytes = 0;
+        self.report.marked_bytes = 0;
+        self.report.lacking_bytes = 0;
         let Some(has_losses) = self.mark_needed_chunks().await? else {
-            self.pruned.is_uncertain = true;
+            self.report.is_uncertain = true;
             return Ok(false);
         };
         self.delete_marked_packs(has_losses).await?;
 
         let usage = self.usage()?;
-        let choice = compaction::choose(&usage, self.is_urgent());
+        let plan = compaction::plan_compaction(&usage, self.is_urgent());
         // Mark the wholly unneeded packs in a record of their own, so that they are deleted even if
         // copying chunks out of the other packs fails.
-        self.mark_for_deletion(&choice.unneeded, Vec::new()).await?;
-        let (count, written) = self.rewrite(&choice.rewrites, &usage).await?;
-        let (done, left) = choice.rewrites.split_at(count);
-        self.pruned.lacking_bytes = left.first().map_or(0, |nth| usage[*nth].needed);
+        self.mark_for_deletion(&plan.unneeded, Vec::new()).await?;
+        let (count, written) = self.rewrite(&plan.rewrites, &usage).await?;
+        let (rewritten_packs, remaining_packs) = plan.rewrites.split_at(count);
+        self.report.lacking_bytes = remaining_packs
+            .first()
+            .map_or(0, |nth| usage[*nth].needed_bytes);
         let has_copied = !written.is_empty();
-        self.mark_for_deletion(done, written).await?;
-        Ok(has_copied || self.pruned.marked_bytes > 0)
+        self.mark_for_deletion(rewritten_packs, written).await?;
+        Ok(has_copied || self.report.marked_bytes > 0)
     }
 
     /// Marks each chunk that a point needs, and returns whether some of them are lost. Returns
@@ -214,7 +217,7 @@ impl Pruning<'_> {
     async fn mark_needed_chunks(&mut self) -> Result<Option<bool>> {
         let repository = &*self.repository;
         let mut points = Vec::from_iter(repository.points.keys().copied());
-        let mut uncertainty = repository.lost_points().pop();
+        let mut uncertainty = repository.describe_lost_points().pop();
         if points.is_empty() {
             uncertainty =
                 Some("the target has no restore point; `kvfs backup run` creates one".into());
@@ -237,7 +240,7 @@ impl Pruning<'_> {
             ));
         }
         if let Some(uncertainty) = uncertainty {
-            self.pruned.problem = Some(format!("pruning keeps all packs, because {uncertainty}"));
+            self.report.problem = Some(format!("pruning keeps all packs, because {uncertainty}"));
             return Ok(None);
         }
         Ok(Some(states.values().any(|state| state.has_losses())))
@@ -255,64 +258,70 @@ impl Pruning<'_> {
         // Find each pack whose wait is over, and the replacement packs from which a restore would
         // read its needed chunks.
         let packs = &mut self.packs;
-        let mut due = BTreeMap::<usize, BTreeSet<usize>>::new();
+        let mut due_packs = BTreeMap::<usize, BTreeSet<usize>>::new();
         for (nth, pack) in packs.all.iter().enumerate() {
             let has_waited = pack
-                .marked_ms
+                .marked_for_deletion_ms
                 .is_some_and(|since| since.abs_diff(now_ms) >= wait_ms);
             // While chunks are lost, keep the packs without an index. They may hold those chunks,
             // and may become readable again.
             if has_waited && (pack.has_index || !has_losses) {
-                due.insert(nth, BTreeSet::new());
+                due_packs.insert(nth, BTreeSet::new());
             }
         }
         packs.index.for_each_needed(|copies| {
             for copy in copies {
-                if let Some(replacement_packs) = due.get_mut(&(copy.location.pack as usize)) {
-                    replacement_packs.extend(packs.best(copies).map(|best| best.pack as usize));
+                if let Some(replacement_packs) = due_packs.get_mut(&(copy.location.pack as usize)) {
+                    replacement_packs.extend(
+                        packs
+                            .best_copy(copies)
+                            .map(|best_copy| best_copy.pack as usize),
+                    );
                 }
             }
         })?;
 
-        for &replacement in BTreeSet::from_iter(due.values().flatten()) {
+        for &replacement in BTreeSet::from_iter(due_packs.values().flatten()) {
             context.show_progress("verifying rewritten packs");
             if packs.all[replacement].is_usable() {
                 packs.all[replacement].is_damaged = !packs.is_intact(replacement).await?;
             }
         }
-        due.retain(|_, replacement_packs| {
+        due_packs.retain(|_, replacement_packs| {
             replacement_packs
                 .iter()
                 .all(|replacement| packs.all[*replacement].is_usable())
         });
 
         let usage = self.usage()?;
-        for nth in due.into_keys() {
+        for nth in due_packs.into_keys() {
             api::invariant!(
-                usage[nth].needed == 0,
+                usage[nth].needed_bytes == 0,
                 "a pack with the best copy of a needed chunk must stay"
             )?;
             context.show_progress("deleting packs");
-            let path = self.packs.all[nth].name.path(PACKS);
+            let path = self.packs.all[nth].name.path(PACKS_FOLDER);
             let waited_ms = self.packs.all[nth]
-                .marked_ms
+                .marked_for_deletion_ms
                 .map_or(0, |since| now_ms.saturating_sub(since));
             let is_overdue = self
                 .rules
                 .keep_ms
                 .is_some_and(|keep_ms| waited_ms.saturating_sub(wait_ms) > keep_ms);
             match self.delete(&path).await? {
-                Deletion::Done | Deletion::Hidden => self.pruned.deleted_bytes += usage[nth].size,
+                DeleteOutcome::Done | DeleteOutcome::Hidden => {
+                    self.report.deleted_bytes += usage[nth].size
+                }
                 // A refusal is normal while the bucket's object lock lasts. Report it only once the
                 // pack has waited longer than the retention, because any lock shorter than the
                 // retention has ended by then.
-                Deletion::Refused(why) if is_overdue => {
-                    self.pruned.problem = Some(format!(
+                DeleteOutcome::Refused(why) if is_overdue => {
+                    self.report.problem = Some(format!(
                         "the target has refused a delete for longer than --keep. Allow deletes, \
                          or make --keep as long as the bucket's lock: {why}"
                     ));
                 }
-                Deletion::Refused(_) => {}
+                DeleteOutcome::Refused(_) => {}
             }
         }
         Ok(())
@@ -322,8 +331,8 @@ impl Pruning<'_> {
         let next_point = self.repository.next_point_number();
         let mut usage = Vec::from_iter(self.packs.all.iter().map(|pack| PackUsage {
             size: pack.size,
-            needed: 0,
-            condition: match pack.marked_ms {
+            needed_bytes: 0,
+            condition: match pack.marked_for_deletion_ms {
                 Some(_) => PackCondition::MarkedForDeletion,
                 None if pack.is_damaged => PackCondition::Damaged,
                 None if pack.name.number >= next_point => PackCondition::Pending,
@@ -331,10 +340,10 @@ impl Pruning<'_> {
             },
         }));
         self.packs.index.for_each_needed(|copies| {
-            if let Some(location) = self.packs.best(copies) {
+            if let Some(location) = self.packs.best_copy(copies) {
                 // Also count the chunk's encryption overhead and its entry in the pack's index.
                 // Otherwise a pack of tiny chunks would look like mostly garbage.
-                usage[location.pack as usize].needed +=
+                usage[location.pack as usize].needed_bytes +=
                     u64::from(location.length + 3 * RECORD_OVERHEAD);
             }
         })?;
@@ -350,12 +359,12 @@ impl Pruning<'_> {
     ) -> Result<BTreeMap<usize, ChunksToCopy>> {
         let limit = self.repository.context.chunks_in_memory() as u64;
         let chunks = |nth: &usize| self.packs.all[*nth].chunks as u64;
-        let mut fitting = groups(obsolete, (limit, usize::MAX), chunks);
+        let mut fitting = split_into_groups(obsolete, (limit, usize::MAX), chunks);
         let count = count.max(fitting.next().map_or(0, <[usize]>::len));
         let chosen = obsolete[..count].iter();
         let mut to_copy = BTreeMap::from_iter(chosen.map(|nth| (*nth, ChunksToCopy::new())));
         self.packs.index.for_each_needed(|copies| {
-            if let Some(location) = self.packs.best(copies)
+            if let Some(location) = self.packs.best_copy(copies)
                 && let Some(chunks) = to_copy.get_mut(&(location.pack as usize))
             {
                 chunks.push((location, copies[0].id));
@@ -384,10 +393,11 @@ impl Pruning<'_> {
         let mut to_copy = BTreeMap::<usize, ChunksToCopy>::new();
         let mut done = 0;
         let mut max_group_len = obsolete.len();
-        while let Some(group) = groups(&obsolete[done..], (PACK_BYTES, max_group_len), |nth| {
-            usage[*nth].needed
-        })
-        .next()
+        while let Some(group) =
+            split_into_groups(&obsolete[done..], (PACK_BYTES, max_group_len), |nth| {
+                usage[*nth].needed_bytes
+            })
+            .next()
         {
             context.show_progress(format!("rewriting packs: {done} of {}", obsolete.len()));
             if group.iter().any(|nth| !to_copy.contains_key(nth)) {
@@ -416,12 +426,15 @@ impl Pruning<'_> {
         written: &mut Vec<FileName>,
     ) -> Result<()> {
         let number = self.repository.next_point_number();
-        for group in groups(chunks, PACK_LIMITS, |(location, _)| location.length.into()) {
+        for group in split_into_groups(chunks, PACK_LIMITS, |(location, _)| location.length.into())
+        {
             let planned = Vec::from_iter(group.iter().map(|(location, id)| Chunk {
                 id: *id,
                 length: location.length,
             }));
-            let batches = stream::iter(groups(&planned, BATCH_LIMITS, |chunk| chunk.length.into()));
+            let batches = stream::iter(split_into_groups(&planned, BATCH_LIMITS, |chunk| {
+                chunk.length.into()
+            }));
             let batches = batches.then(async |batch| {
                 let ids = Vec::from_iter(batch.iter().map(|chunk| chunk.id));
                 self.packs.read(&ids).await
@@ -438,8 +451,8 @@ impl Pruning<'_> {
         mut written: Vec<FileName>,
     ) -> Result<()> {
         let packs = obsolete.iter().map(|nth| &self.packs.all[*nth]);
-        let packs = packs.filter(|pack| pack.marked_ms.is_none());
-        self.pruned.marked_bytes += packs.clone().map(|pack| pack.size).sum::<u64>();
+        let packs = packs.filter(|pack| pack.marked_for_deletion_ms.is_none());
+        self.report.marked_bytes += packs.clone().map(|pack| pack.size).sum::<u64>();
         let marked_for_deletion = Vec::from_iter(packs.map(|pack| pack.name));
         if marked_for_deletion.is_empty() && written.is_empty() {
             return Ok(());
@@ -455,14 +468,14 @@ impl Pruning<'_> {
 
     /// Deletes a file. A refusal is only counted, because it usually comes from an object lock,
     /// which expires by itself.
-    async fn delete(&mut self, path: &str) -> Result<Deletion> {
+    async fn delete(&mut self, path: &str) -> Result<DeleteOutcome> {
         let deletion = self.repository.context.target.delete(path).await?;
         match &deletion {
-            Deletion::Done => {}
-            Deletion::Hidden => self.pruned.hidden_files += 1,
-            Deletion::Refused(why) => {
-                self.pruned.refused_files += 1;
-                self.pruned.refusal = Some(why.clone());
+            DeleteOutcome::Done => {}
+            DeleteOutcome::Hidden => self.report.hidden_files += 1,
+            DeleteOutcome::Refused(why) => {
+                self.report.refused_files += 1;
+                self.report.refusal = Some(why.clone());
             }
         }
         Ok(deletion)

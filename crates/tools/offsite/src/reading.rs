@@ -14,7 +14,7 @@ use api::AdminError;
 use bytes::Bytes;
 
 use crate::context::Context;
-use crate::format::{CHECK_RECORDS, KEYS, POINTS};
+use crate::format::{CHECK_RECORDS_FOLDER, KEYS_FOLDER, POINTS_FOLDER};
 use crate::target::UnreadableFile;
 
 /// The pause before the last attempt to read a file that was thought to be intact.
@@ -52,13 +52,13 @@ impl Context {
             if !files.is_empty() {
                 return Ok(files);
             }
-            self.ensure_present().await?;
+            self.ensure_reachable().await?;
         }
         Ok(Vec::new())
     }
 
     /// Fails unless some file of the target can be read.
-    pub(crate) async fn ensure_present(&self) -> Result<()> {
+    pub(crate) async fn ensure_reachable(&self) -> Result<()> {
         if self.can_read_any().await? {
             Ok(())
         } else {
@@ -80,7 +80,7 @@ impl Context {
     }
 
     async fn can_read_any(&self) -> Result<bool> {
-        for folder in [KEYS, CHECK_RECORDS, POINTS] {
+        for folder in [KEYS_FOLDER, CHECK_RECORDS_FOLDER, POINTS_FOLDER] {
             for (path, _) in self.target.list(folder).await?.iter().take(PROBED_FILES) {
                 if let Ok(Some(_)) = self.target.get(path, 0..1).await {
                     return Ok(true);

@@ -25,14 +25,14 @@ use crate::calendar::Calendar;
 use crate::compat;
 use crate::context::Context;
 use crate::format::{
-    CHECK_RECORDS, CheckRecord, DOCUMENT, FileName, MAX_RECORD_BYTES, PACKS, POINTS, Point,
-    listed_ids,
+    CHECK_RECORDS_FOLDER, CheckRecord, DOCUMENT_AAD, FileName, MAX_RECORD_BYTES, PACKS_FOLDER,
+    POINTS_FOLDER, Point, listed_ids,
 };
 use crate::keys::{self, TargetKey};
 use crate::numbers::NumberSet;
 use crate::packs::{self, CONCURRENT_SMALL_READS, PackFiles, Packs};
 use crate::reserve;
-use crate::target::Lock;
+use crate::target::TargetLock;
 use crate::turns::WriteTurns;
 
 /// Maximum wait for the lock of the target. A backup run holds the lock only while it writes one
@@ -42,7 +42,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(100);
 
 /// Upper limit for a point number that the store reports. One point a minute reaches it after 1,900
 /// years.
-const MAX_EXPECTED_POINT: u64 = 1_000_000_000;
+const MAX_REPORTED_POINT_NUMBER: u64 = 1_000_000_000;
 
 /// Maximum number of ranges of missing files that are named.
 const MAX_NAMED_GAPS: usize = 100;
@@ -71,7 +71,7 @@ pub struct Repository {
     pub(crate) point_files: BTreeMap<FileName, u64>,
     pub(crate) check_record_files: BTreeMap<FileName, u64>,
     /// The number of the newest point, according to the store.
-    expected_point: u64,
+    last_point_seen_by_store: u64,
     /// A maintenance shares this with the backup runs beside it. Otherwise it has no effect.
     pub(crate) turns: Arc<WriteTurns>,
 }
@@ -126,16 +126,16 @@ impl Repository {
     pub async fn open_with_cache(context: Context, cache: Option<PathBuf>) -> Result<Self> {
         let empty = || AdminError::NotFound("the target has no backup; is it mounted?".into());
         let key = TargetKey::find(&context).await?.ok_or_else(empty)?;
-        let mut opened = None;
+        let mut opened_cache = None;
         if let Some(dir) = cache
-            && context.list(POINTS).await?.len() >= MIN_POINTS_FOR_CACHE
+            && context.list(POINTS_FOLDER).await?.len() >= MIN_POINTS_FOR_CACHE
         {
             // Without the cache, the command only takes longer.
-            opened = Cache::open(context.disk.clone(), dir, CACHE_BYTES)
+            opened_cache = Cache::open(context.disk.clone(), dir, CACHE_BYTES)
                 .ok()
                 .map(Arc::new);
         }
-        Self::load(context, key, opened).await
+        Self::load(context, key, opened_cache).await
     }
 
     pub(crate) async fn with_key(context: Context, key: TargetKey) -> Result<Self> {
@@ -152,7 +152,7 @@ impl Repository {
             records: BTreeMap::new(),
             point_files: BTreeMap::new(),
             check_record_files: BTreeMap::new(),
-            expected_point: 0,
+            last_point_seen_by_store: 0,
             turns: Arc::default(),
         };
         repository.refresh().await?;
@@ -163,10 +163,10 @@ impl Repository {
     /// again.
     pub(crate) fn open_again(&self) -> impl Future<Output = Result<Self>> + use<> {
         let context = self.context.clone();
-        let expected_point = self.expected_point;
+        let last_point_seen_by_store = self.last_point_seen_by_store;
         async move {
             Ok(Self {
-                expected_point,
+                last_point_seen_by_store,
                 ..Self::open(context).await?
             })
         }
@@ -176,46 +176,50 @@ impl Repository {
     pub(crate) async fn refresh(&mut self) -> Result<bool> {
         // List the records before the points, so that each point that a record names is in the list
         // of points.
-        let check_record_files = packs::list(&self.context, CHECK_RECORDS).await?;
-        let point_files = packs::list(&self.context, POINTS).await?;
+        let check_record_files = packs::list(&self.context, CHECK_RECORDS_FOLDER).await?;
+        let point_files = packs::list(&self.context, POINTS_FOLDER).await?;
 
         let mut new_check_records = check_record_files.clone();
         new_check_records.retain(|name, _| !self.check_record_files.contains_key(name));
         let records = self
-            .read_all(CHECK_RECORDS, &new_check_records, |record: CheckRecord| {
-                record
-            })
+            .read_all(
+                CHECK_RECORDS_FOLDER,
+                &new_check_records,
+                |record: CheckRecord| record,
+            )
             .await?;
         self.records.extend(records);
         self.records
             .retain(|name, _| check_record_files.contains_key(name));
         self.check_record_files = check_record_files;
 
-        let state = self.next_check_record();
+        let decisions = self.next_check_record();
         let mut new_points = point_files.clone();
         new_points.retain(|name, _| {
-            !self.point_files.contains_key(name) && !state.has_expired(name.number)
+            !self.point_files.contains_key(name) && !decisions.has_expired(name.number)
         });
         let without_backup = |point| Point {
             backup: String::new(),
             ..point
         };
-        let points = self.read_all(POINTS, &new_points, without_backup).await?;
+        let points = self
+            .read_all(POINTS_FOLDER, &new_points, without_backup)
+            .await?;
         self.points.extend(points);
         self.point_files = point_files;
-        self.hide_points();
+        self.remove_unavailable_points();
         Ok(!new_check_records.is_empty() || !new_points.is_empty())
     }
 
     /// Removes the points from [`Self::points`] that have expired, were forgotten or have no file.
-    fn hide_points(&mut self) {
-        let state = self.next_check_record();
-        for name in &state.forgotten {
+    fn remove_unavailable_points(&mut self) {
+        let decisions = self.next_check_record();
+        for name in &decisions.forgotten {
             self.forgotten.extend(self.points.remove_entry(name));
         }
         for points in [&mut self.points, &mut self.forgotten] {
             points.retain(|name, _| {
-                !state.has_expired(name.number) && self.point_files.contains_key(name)
+                !decisions.has_expired(name.number) && self.point_files.contains_key(name)
             });
         }
     }
@@ -225,22 +229,26 @@ impl Repository {
     pub(crate) fn expect_point(&mut self, number: u64) -> bool {
         let is_unknown = number >= self.next_point_number();
         // A compromised store must not be able to exhaust the point numbers.
-        self.expected_point = number.min(MAX_EXPECTED_POINT);
+        self.last_point_seen_by_store = number.min(MAX_REPORTED_POINT_NUMBER);
         is_unknown
     }
 
     /// Takes the lock of the target, if it has one.
-    pub(crate) async fn lock(&self) -> Result<Option<Lock>> {
+    pub(crate) async fn lock(&self) -> Result<Option<TargetLock>> {
         let attempt = || self.context.target.lock();
         retry(attempt, |error, failures| {
-            let is_early = failures.elapsed < LOCK_TIMEOUT;
-            if is_early { Ok(LOCK_PAUSE) } else { Err(error) }
+            let is_within_timeout = failures.elapsed < LOCK_TIMEOUT;
+            if is_within_timeout {
+                Ok(LOCK_PAUSE)
+            } else {
+                Err(error)
+            }
         })
         .await
     }
 
     /// Returns whether the last check of a point has passed. `None` if it had none.
-    pub(crate) fn has_passed(&self, point: FileName) -> Option<bool> {
+    pub(crate) fn has_passed_check(&self, point: FileName) -> Option<bool> {
         let last = self
             .records
             .values()
@@ -261,25 +269,28 @@ impl Repository {
 
     /// Returns the bytes of all packs.
     pub async fn size(&self) -> Result<u64> {
-        Ok(packs::list(&self.context, PACKS).await?.values().sum())
+        Ok(packs::list(&self.context, PACKS_FOLDER)
+            .await?
+            .values()
+            .sum())
     }
 
     /// Names the files of keys, points and check records that are damaged or missing.
     pub fn problems(&self) -> Vec<String> {
-        let mut problems = self.newly_lost_check_records();
-        let used: BTreeSet<_> = self.points.values().map(|point| &point.key_id).collect();
-        let given: BTreeSet<_> = self.context.keys.iter().map(|key| key.id()).collect();
-        let bad = given
+        let mut problems = self.describe_newly_lost_check_records();
+        let used_key_ids: BTreeSet<_> = self.points.values().map(|point| &point.key_id).collect();
+        let given_key_ids: BTreeSet<_> = self.context.keys.iter().map(|key| key.id()).collect();
+        let bad_key_ids = given_key_ids
             .iter()
-            .filter(|id| used.contains(id) && !self.key.stored_key_ids.contains(id));
-        problems.extend(bad.map(|id| format!("{} is missing or damaged", keys::path(id))));
-        problems.extend(self.lost_points());
+            .filter(|id| used_key_ids.contains(id) && !self.key.stored_key_ids.contains(id));
+        problems.extend(bad_key_ids.map(|id| format!("{} is missing or damaged", keys::path(id))));
+        problems.extend(self.describe_lost_points());
         problems
     }
 
     /// Names the check records that were lost since the last check. Each record repeats the
     /// decisions of the earlier ones, so such a loss needs no action, and is reported only once.
-    fn newly_lost_check_records(&self) -> Vec<String> {
+    fn describe_newly_lost_check_records(&self) -> Vec<String> {
         let reported = self
             .last_check()
             .map(|record| record.lost_check_records.clone())
@@ -287,7 +298,7 @@ impl Repository {
         let lost = self.lost_check_records();
         let new = lost.ranges().flat_map(|range| reported.gaps(range));
         new.take(MAX_NAMED_GAPS)
-            .map(|gap| describe_gap(CHECK_RECORDS, &gap) + " or damaged")
+            .map(|gap| describe_gap(CHECK_RECORDS_FOLDER, &gap) + " or damaged")
             .collect()
     }
 
@@ -301,14 +312,18 @@ impl Repository {
     }
 
     /// Names the points whose files are damaged or missing.
-    pub(crate) fn lost_points(&self) -> Vec<String> {
+    pub(crate) fn describe_lost_points(&self) -> Vec<String> {
         let mut damaged = self.expected_point_files();
         damaged.retain(|name| !self.points.contains_key(name));
-        let damaged = damaged
-            .iter()
-            .map(|name| (format!("{} is damaged", name.path(POINTS)), name.id()));
+        let damaged = damaged.iter().map(|name| {
+            (
+                format!("{} is damaged", name.path(POINTS_FOLDER)),
+                name.id(),
+            )
+        });
         let missing = self.missing_points().into_iter().take(MAX_NAMED_GAPS);
-        let missing = missing.map(|gap| (describe_gap(POINTS, &gap), format!("p{}", gap.start)));
+        let missing =
+            missing.map(|gap| (describe_gap(POINTS_FOLDER, &gap), format!("p{}", gap.start)));
         let lost = damaged.chain(missing);
         lost.map(|(text, id)| format!("{text}. {}", forget_advice(&id)))
             .collect()
@@ -316,18 +331,20 @@ impl Repository {
 
     /// Returns the files of the points that have neither expired nor been forgotten.
     pub(crate) fn expected_point_files(&self) -> Vec<FileName> {
-        let state = self.next_check_record();
+        let decisions = self.next_check_record();
         let mut names = Vec::from_iter(self.point_files.keys().copied());
-        names.retain(|name| !state.has_expired(name.number) && !state.forgotten.contains(name));
+        names.retain(|name| {
+            !decisions.has_expired(name.number) && !decisions.forgotten.contains(name)
+        });
         names
     }
 
     /// Returns the numbers of the points whose files have vanished.
     pub(crate) fn missing_points(&self) -> Vec<Range<u64>> {
-        let state = self.next_check_record();
-        let known = self.point_files.keys().chain(&state.forgotten);
-        let known = NumberSet::of(known.map(|name| name.number)).with(state.expired.ranges());
-        known.gaps(state.first_point..self.next_point_number())
+        let decisions = self.next_check_record();
+        let known = self.point_files.keys().chain(&decisions.forgotten);
+        let known = NumberSet::of(known.map(|name| name.number)).with(decisions.expired.ranges());
+        known.gaps(decisions.first_point..self.next_point_number())
     }
 
     /// Returns the packs that are marked for deletion, each with the time of its mark.
@@ -353,7 +370,7 @@ impl Repository {
         let Some((&name, newest)) = self.points.last_key_value() else {
             return Ok(None);
         };
-        let oldest = self.any_point(&self.chain(name)[0]);
+        let oldest = self.point_or_forgotten(&self.chain(name)[0]);
         if oldest.is_none_or(|point| point.base.is_some()) {
             return Ok(None);
         }
@@ -375,14 +392,18 @@ impl Repository {
             return Ok(false);
         }
         let next = format!("{:010}-", self.next_point_number());
-        let foreign = self.context.target.find(POINTS, &next).await?;
+        let foreign = self.context.target.find(POINTS_FOLDER, &next).await?;
         let has_foreign = foreign.iter().any(|path| FileName::of_path(path).is_some());
         Ok(!has_foreign && self.has_same_check_records().await?)
     }
 
     /// Returns whether the target's path still leads to the known keys and the newest known point.
     pub(crate) async fn is_same_target(&self) -> Result<bool> {
-        let newest = self.points.keys().next_back().map(|name| name.path(POINTS));
+        let newest = self
+            .points
+            .keys()
+            .next_back()
+            .map(|name| name.path(POINTS_FOLDER));
         for path in self
             .key
             .stored_key_ids
@@ -399,7 +420,7 @@ impl Repository {
 
     /// Returns `false` if another process has checked, pruned or forgotten something.
     pub(crate) async fn has_same_check_records(&self) -> Result<bool> {
-        Ok(packs::list(&self.context, CHECK_RECORDS).await? == self.check_record_files)
+        Ok(packs::list(&self.context, CHECK_RECORDS_FOLDER).await? == self.check_record_files)
     }
 
     pub(crate) fn next_point_number(&self) -> u64 {
@@ -414,7 +435,7 @@ impl Repository {
         let listed = self.point_files.keys().next_back().map(|name| name.number);
         recorded
             .chain(listed)
-            .fold(self.expected_point, u64::max)
+            .fold(self.last_point_seen_by_store, u64::max)
             .saturating_add(1)
     }
 
@@ -467,11 +488,15 @@ impl Repository {
         let _turn = turns.take().await;
         compat::raise_format_before_record(&self.context, &record).await?;
         let (name, size) = self
-            .write(CHECK_RECORDS, self.next_check_record_number(), &record)
+            .write(
+                CHECK_RECORDS_FOLDER,
+                self.next_check_record_number(),
+                &record,
+            )
             .await?;
         self.check_record_files.insert(name, size);
         self.records.insert(name, record);
-        self.hide_points();
+        self.remove_unavailable_points();
         Ok(())
     }
 
@@ -487,7 +512,9 @@ impl Repository {
     }
 
     pub(crate) async fn add_point(&mut self, mut point: Point) -> Result<FileName> {
-        let (name, size) = self.write(POINTS, self.next_point_number(), &point).await?;
+        let (name, size) = self
+            .write(POINTS_FOLDER, self.next_point_number(), &point)
+            .await?;
         point.backup = String::new();
         self.point_files.insert(name, size);
         self.points.insert(name, point);
@@ -495,32 +522,32 @@ impl Repository {
     }
 
     /// Reads all fields of a point.
-    pub(crate) async fn whole_point(&self, name: FileName) -> Result<Point> {
+    pub(crate) async fn read_full_point(&self, name: FileName) -> Result<Point> {
         let size = self.point_files.get(&name).copied().unwrap_or(0);
-        let point = self.read::<Point>(&name.path(POINTS), size).await?;
-        let point = point.ok_or_else(|| DamagedFile(name.path(POINTS)))?;
+        let point = self.read::<Point>(&name.path(POINTS_FOLDER), size).await?;
+        let point = point.ok_or_else(|| DamagedFile(name.path(POINTS_FOLDER)))?;
         ensure!(
             point.level <= LEVEL && point.backup().is_some(),
-            newer_release_error(&name.path(POINTS))
+            newer_release_error(&name.path(POINTS_FOLDER))
         );
         Ok(point)
     }
 
     /// Returns a point, also if it is forgotten and only serves as a base.
-    fn any_point(&self, name: &FileName) -> Option<&Point> {
+    fn point_or_forgotten(&self, name: &FileName) -> Option<&Point> {
         self.points.get(name).or_else(|| self.forgotten.get(name))
     }
 
     /// Returns a point and its bases as far as they exist, oldest first.
     pub(crate) fn chain(&self, newest: FileName) -> Vec<FileName> {
-        self.with_bases(&[newest]).into_keys().collect()
+        self.points_with_bases(&[newest]).into_keys().collect()
     }
 
-    pub(crate) fn with_bases(&self, names: &[FileName]) -> BTreeMap<FileName, &Point> {
+    pub(crate) fn points_with_bases(&self, names: &[FileName]) -> BTreeMap<FileName, &Point> {
         let mut points = BTreeMap::new();
         let mut pending = names.to_vec();
         while let Some(name) = pending.pop() {
-            if let Some(point) = self.any_point(&name)
+            if let Some(point) = self.point_or_forgotten(&name)
                 && points.insert(name, point).is_none()
             {
                 pending.extend(point.base);
@@ -536,7 +563,7 @@ impl Repository {
         names: &[FileName],
     ) -> Result<BTreeMap<FileName, ChunkListState>> {
         packs.index.clear_marks();
-        let points = self.with_bases(names);
+        let points = self.points_with_bases(names);
         let own_states = stream::iter(points.values()).map(|point| mark_lists(packs, point));
         let mut own_states = own_states
             .buffered(CONCURRENT_SMALL_READS)
@@ -575,7 +602,7 @@ impl Repository {
         let size = file.len() as u64;
         let is_valid = size <= MAX_RECORD_BYTES && FileName::of_path(&path).is_some();
         ensure!(is_valid, "{path} would exceed the limits of the format");
-        if folder == CHECK_RECORDS {
+        if folder == CHECK_RECORDS_FOLDER {
             reserve::put_record(&self.context, &path, file).await?;
         } else {
             self.context.target.put(&path, file).await?;
@@ -589,11 +616,11 @@ impl Repository {
         }
         let cipher = self.key.cipher(path);
         let cached = self.cache.as_ref().and_then(|cache| cache.get(path, size));
-        let mut json = cached.and_then(|file| cipher.open(DOCUMENT, 0, &file));
+        let mut json = cached.and_then(|file| cipher.open(DOCUMENT_AAD, 0, &file));
         if json.is_none()
             && let Some(file) = self.context.read(path, 0..size).await?
         {
-            json = cipher.open(DOCUMENT, 0, &file);
+            json = cipher.open(DOCUMENT_AAD, 0, &file);
             if let Some(cache) = self.cache.as_ref().filter(|_| json.is_some()) {
                 cache.put(path, size, &file);
             }
@@ -608,13 +635,13 @@ impl Repository {
         &self,
         folder: &str,
         files: &BTreeMap<FileName, u64>,
-        keep: fn(T) -> T,
+        trim_fields: fn(T) -> T,
     ) -> Result<BTreeMap<FileName, T>> {
         let reads = stream::iter(files.iter().enumerate()).map(async |(nth, (name, size))| {
             self.context
                 .show_progress(format!("reading {folder}: {nth} of {}", files.len()));
             let read = self.read(&name.path(folder), *size).await?;
-            anyhow::Ok(read.map(|value| (*name, keep(value))))
+            anyhow::Ok(read.map(|value| (*name, trim_fields(value))))
         });
         let all: Vec<_> = reads.buffered(CONCURRENT_SMALL_READS).try_collect().await?;
         Ok(all.into_iter().flatten().collect())
@@ -644,7 +671,7 @@ async fn mark_lists(packs: &Packs, point: &Point) -> Result<ChunkListState> {
         for id in listed_ids(&list).chain([list_id]) {
             packs.index.mark_needed(&id)?;
             if !state.has_losses() && !packs.has_usable_copy(&id)? {
-                let is_readable = packs.has(&id).await?;
+                let is_readable = packs.is_restorable(&id).await?;
                 state = state.and(if is_readable {
                     ChunkListState::AtRisk
                 } else {

@@ -9,14 +9,14 @@ use anyhow::{Context as _, Result};
 
 use crate::context::Context;
 use crate::format::PACK_BYTES;
-use crate::target::{Deletion, TargetFull};
+use crate::target::{DeleteOutcome, TargetFull};
 
 const RESERVE_FOLDER: &str = "reserve";
 
 /// The filler file that is deleted only to make space for records, never for packs. Its space is
 /// enough for about 60 records on a disk with blocks of 4 KiB.
 const RECORDS_FILLER: &str = "reserve/records";
-const RECORDS_BYTES: u64 = 256 << 10;
+const RECORDS_FILLER_BYTES: u64 = 256 << 10;
 
 /// The reserve is the total size of all packs divided by this number, within a minimum and a
 /// maximum.
@@ -26,28 +26,28 @@ const RESERVE_DIVISOR: u64 = 32;
 pub async fn fill(context: &Context, pack_bytes: u64) -> Result<()> {
     fill_to(
         context,
-        (pack_bytes / RESERVE_DIVISOR).clamp(2 * RECORDS_BYTES, PACK_BYTES),
+        (pack_bytes / RESERVE_DIVISOR).clamp(2 * RECORDS_FILLER_BYTES, PACK_BYTES),
     )
     .await
 }
 
 /// Sets only the space for records aside.
 pub async fn fill_for_records(context: &Context) -> Result<()> {
-    fill_to(context, RECORDS_BYTES).await
+    fill_to(context, RECORDS_FILLER_BYTES).await
 }
 
 async fn fill_to(context: &Context, limit: u64) -> Result<()> {
     // Each file doubles the total size. So the reserve can grow with the target by adding files,
     // and no file has to be replaced.
-    let mut wanted = vec![(RECORDS_FILLER.to_string(), RECORDS_BYTES)];
-    let mut size = RECORDS_BYTES;
+    let mut filler_files = vec![(RECORDS_FILLER.to_string(), RECORDS_FILLER_BYTES)];
+    let mut size = RECORDS_FILLER_BYTES;
     while 2 * size <= limit {
-        wanted.push((format!("{RESERVE_FOLDER}/{size}"), size));
+        filler_files.push((format!("{RESERVE_FOLDER}/{size}"), size));
         size *= 2;
     }
 
     let present = context.target.list(RESERVE_FOLDER).await?;
-    for (path, size) in wanted.iter().filter(|file| !present.contains(file)) {
+    for (path, size) in filler_files.iter().filter(|file| !present.contains(file)) {
         // Fill the file with random bytes, because zeros would take no space on a file system that
         // compresses.
         let mut bytes = vec![0; *size as usize];
@@ -64,7 +64,7 @@ pub async fn release_for_packs(context: &Context) -> Result<bool> {
     for (path, _) in context.target.list(RESERVE_FOLDER).await? {
         let name = path.rsplit('/').next().unwrap_or_default();
         if name.parse::<u64>().is_ok() {
-            has_freed |= context.target.delete(&path).await? == Deletion::Done;
+            has_freed |= context.target.delete(&path).await? == DeleteOutcome::Done;
         }
     }
     Ok(has_freed)

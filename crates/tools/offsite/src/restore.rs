@@ -17,12 +17,12 @@ use domain::backup::Succession;
 use domain::plural::counted_as;
 use domain::timestamp::rfc3339;
 use meta::{Table, Tables, TablesMut, query};
-use recovery::{Backups, Candidate, DataNode, Workspace, losses};
+use recovery::{BackupSource, Backups, Candidate, Workspace, losses};
 use serde::{Deserialize, Serialize};
 
 use crate::compat;
 use crate::context::Context;
-use crate::format::{FileName, PACKS};
+use crate::format::{FileName, PACKS_FOLDER};
 use crate::packs::{self, Packs, ReadFailure};
 use crate::repository::{ChunkListState, DamagedFile, Repository};
 
@@ -37,7 +37,7 @@ pub(crate) struct LoadedPoint {
     /// Number of chunks that the metadata needs, but that the caller has not marked as needed in
     /// the index of the packs. A check marks all chunks in the point's chunk lists, and so learns
     /// whether those lists are incomplete.
-    pub unmarked: u64,
+    pub unmarked_chunks: u64,
     /// The bytes of all chunks that are in use, without copies and parity.
     data_bytes: u64,
     space: SpaceNeeded,
@@ -122,7 +122,7 @@ pub async fn restore(
         let progress =
             |done| context.show_progress(format!("writing the metadata: {done} of {rows} rows"));
         let backup = candidate.backup(time_ms)?;
-        let done =
+        let restore_result =
             consensus::restore_rows(&settings, &context.disk, &params, backup, progress, change)?;
         Ok(OfflineRestoreReport {
             objects: tables.count(Table::Objects)?,
@@ -131,7 +131,7 @@ pub async fn restore(
             lost_objects: lost.0,
             lost_names: lost.1,
             is_in_place,
-            kept: done.old_files_dir,
+            kept: restore_result.old_files_dir,
         })
     };
     disk::run(&*repository.context.disk, move || Ok({ write }())).await?
@@ -151,7 +151,7 @@ pub(crate) async fn load_restorable(
     let packs = repository.packs().await?;
     let error = match load(repository, &packs, point).await {
         Ok(loaded) if loaded.lost.0 == 0 => return Ok(loaded),
-        Ok(loaded) if accepts_loss => return ensure_present(&packs).await.map(|()| loaded),
+        Ok(loaded) if accepts_loss => return ensure_packs_present(&packs).await.map(|()| loaded),
         Ok(loaded) => AdminError::Conflict(format!(
             "{}. Choose another restore point with --at, or pass --force to restore without these \
              objects",
@@ -268,12 +268,12 @@ pub(crate) async fn suggest_other_point(
         }
         _ => return error,
     };
-    if let Err(gone) = ensure_present(packs).await {
+    if let Err(gone) = ensure_packs_present(packs).await {
         return gone;
     }
-    let all = Vec::from_iter(repository.points.keys().copied());
+    let all_points = Vec::from_iter(repository.points.keys().copied());
     // If the lists cannot be read either, the first error is the best explanation.
-    let Ok(states) = repository.mark_needed(packs, &all).await else {
+    let Ok(states) = repository.mark_needed(packs, &all_points).await else {
         return error;
     };
     let is_intact = |name: &FileName| {
@@ -286,9 +286,9 @@ pub(crate) async fn suggest_other_point(
 
     // Prefer an earlier point, because the operator may have chosen this point to go back to before
     // an attack.
-    let whole = || all.iter().copied().filter(is_intact);
-    let earlier = whole().rfind(|name| *name < point);
-    let advice = match earlier.or_else(|| whole().next()) {
+    let intact_points = || all_points.iter().copied().filter(is_intact);
+    let earlier = intact_points().rfind(|name| *name < point);
+    let advice = match earlier.or_else(|| intact_points().next()) {
         Some(name) => format!(
             "The nearest restore point that has all its packs is that of {}: pass --at {}",
             rfc3339(repository.points[&name].time_ms),
@@ -308,10 +308,10 @@ pub(crate) async fn suggest_other_point(
 
 /// Fails unless the target is still reachable, with all packs whose indexes were read. Only then
 /// does a chunk that could not be read prove a loss.
-pub(crate) async fn ensure_present(packs: &Packs) -> Result<()> {
+pub(crate) async fn ensure_packs_present(packs: &Packs) -> Result<()> {
     let context = &packs.files.context;
-    context.ensure_present().await?;
-    let present = packs::list(context, PACKS).await?;
+    context.ensure_reachable().await?;
+    let present = packs::list(context, PACKS_FOLDER).await?;
     let has_packs = packs
         .all
         .iter()
@@ -334,7 +334,7 @@ pub(crate) async fn read_metadata(
     scratch: &Path,
 ) -> Result<Candidate> {
     let context = &repository.context;
-    let point = repository.whole_point(name).await?;
+    let point = repository.read_full_point(name).await?;
     let backup = point
         .backup()
         .context("a later version of kvfs has written this restore point; upgrade this program")?;
@@ -348,9 +348,9 @@ pub(crate) async fn read_metadata(
         progress: &ReadProgress(context, AtomicU64::new(0)),
         buffer_bytes: context.buffer_bytes,
     };
-    let backups = Backups::find(vec![DataNode::Archive(packs, backup)]).await?;
+    let backups = Backups::find(vec![BackupSource::Archive(packs, backup)]).await?;
     let read = backups.read(&context.keys, &workspace).await;
-    let is_complete = read.as_ref().is_ok_and(|read| !read.lacks_changes);
+    let is_complete = read.as_ref().is_ok_and(|read| !read.has_unreadable_changes);
     if compat::lacks_key_of_point(context, &point.key_id, is_complete) {
         bail!(AdminError::Refused(format!(
             "this restore point needs the cluster secret of its time ({}): set \
@@ -360,9 +360,9 @@ pub(crate) async fn read_metadata(
     }
     let mut read = read.context("the metadata of the restore point cannot be read")?;
     ensure!(
-        !read.lacks_changes,
+        !read.has_unreadable_changes,
         "the metadata of the restore point lacks {}",
-        read.skipped.join("; ")
+        read.skip_reasons.join("; ")
     );
 
     let level = query::level(&read.candidate.tables()?)?;
@@ -386,7 +386,7 @@ pub(crate) async fn load(
     let mut data_bytes = 0;
     let mut space = SpaceNeeded::default();
     let mut lost = BTreeSet::new();
-    let mut unmarked = 0;
+    let mut unmarked_chunks = 0;
     let mut done = 0;
     let mut next = Some(Vec::new());
     while let Some(after) = next.filter(|_| lost.len() < MAX_LOST_UNITS) {
@@ -395,10 +395,10 @@ pub(crate) async fn load(
             data_bytes += row.data_bytes();
             space += SpaceNeeded::of(row, row.files.len(), disks);
             for file in row.files.iter().take(row.data()) {
-                if !packs.has(&file.id).await? {
+                if !packs.is_restorable(&file.id).await? {
                     lost.insert(*at);
                 } else if !packs.index.is_needed(&file.id)? {
-                    unmarked += 1;
+                    unmarked_chunks += 1;
                 }
             }
         }
@@ -408,13 +408,13 @@ pub(crate) async fn load(
         // Nothing above waits for the target, and the service's backup runs share this task.
         tokio::task::yield_now().await;
     }
-    let lost = losses::objects_with(&tables, &lost).await?;
+    let lost = losses::objects_using_units(&tables, &lost).await?;
     Ok(LoadedPoint {
         candidate,
         data_bytes,
         space,
         lost,
-        unmarked,
+        unmarked_chunks,
     })
 }
 

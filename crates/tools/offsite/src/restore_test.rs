@@ -14,9 +14,9 @@ use crate::restore::{describe_loss, load};
 pub const MAX_RESTORE_TESTS: usize = 16;
 
 pub enum TestResult {
-    /// The backup has all chunks of the point. `unmarked` counts those that the caller had not
+    /// The backup has all chunks of the point. `unmarked_chunks` counts those that the caller had not
     /// marked as needed in the index, for example because the point's chunk lists omit them.
-    Passed { unmarked: u64 },
+    Passed { unmarked_chunks: u64 },
     /// The backup is reachable, but lacks something that the point needs.
     Failed(String),
 }
@@ -28,7 +28,7 @@ pub async fn test(repository: &Repository, packs: &Packs, point: FileName) -> Re
         (_, Some(ReadFailure::Target(error))) => Err(error),
         (Ok(loaded), _) if loaded.lost.0 > 0 => Ok(TestResult::Failed(describe_loss(&loaded.lost))),
         (Ok(loaded), _) => Ok(TestResult::Passed {
-            unmarked: loaded.unmarked,
+            unmarked_chunks: loaded.unmarked_chunks,
         }),
         (Err(error), _) if error.is::<AdminError>() => Err(error),
         (Err(error), _) if error.is::<DamagedFile>() => Ok(TestResult::Failed(error.to_string())),
@@ -66,10 +66,13 @@ pub async fn mark_from_metadata(
     points: &[FileName],
 ) -> Result<bool> {
     for point in points {
-        packs.set_marking(true);
+        packs.set_marks_used_chunks(true);
         let test_result = test_if_possible(repository, packs, *point).await;
-        packs.set_marking(false);
-        if !matches!(test_result?, Some(TestResult::Passed { unmarked: 0 })) {
+        packs.set_marks_used_chunks(false);
+        if !matches!(
+            test_result?,
+            Some(TestResult::Passed { unmarked_chunks: 0 })
+        ) {
             return Ok(false);
         }
     }

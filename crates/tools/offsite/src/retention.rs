@@ -23,7 +23,7 @@ use serde::Serialize;
 
 use crate::calendar::{Calendar, Period};
 use crate::format::FileName;
-use crate::selection::State;
+use crate::selection::PointState;
 
 /// Maximum number of points with a daily check by which one automatic pruning advances the
 /// boundary. If the clock jumps ahead by years, all points look old. The operator then loses one
@@ -64,7 +64,7 @@ pub struct PointFacts {
     pub time_ms: u64,
     pub base: Option<FileName>,
     /// `None` for a forgotten point, which only stays as the base of other points.
-    pub state: Option<State>,
+    pub state: Option<PointState>,
     pub has_daily_check: bool,
 }
 
@@ -79,26 +79,26 @@ pub struct RetentionRules {
     pub is_manual: bool,
 }
 
-/// Returns the number of the point that is the new retention boundary. `before` is the previous
+/// Returns the number of the point that is the new retention boundary. `previous_boundary` is the previous
 /// boundary.
-pub fn next_boundary(points: &[PointFacts], rules: &RetentionRules, before: u64) -> u64 {
+pub fn next_boundary(points: &[PointFacts], rules: &RetentionRules, previous_boundary: u64) -> u64 {
     let Some(keep_ms) = rules.keep_ms else {
-        return before;
+        return previous_boundary;
     };
     // A point only counts as old if all earlier points are old too. Otherwise a point that was
     // added while the clock was behind would make its recent predecessors expire. A point whose
     // time is in the future has no known age, and is skipped.
     let with_known_age = points
         .iter()
-        .filter(|point| point.time_ms <= rules.now_ms && point.name.number >= before);
+        .filter(|point| point.time_ms <= rules.now_ms && point.name.number >= previous_boundary);
     let last_old = with_known_age
         .take_while(|point| rules.now_ms - point.time_ms >= keep_ms)
         .last();
-    let old = before + 1..=last_old.map_or(0, |point| point.name.number);
+    let old_numbers = previous_boundary + 1..=last_old.map_or(0, |point| point.name.number);
 
     let candidates = points.iter().filter(|point| {
-        old.contains(&point.name.number)
-            && point.state == Some(State::Checked)
+        old_numbers.contains(&point.name.number)
+            && point.state == Some(PointState::Checked)
             && (point.has_daily_check || rules.is_manual)
     });
     let steps = if rules.is_manual {
@@ -109,21 +109,25 @@ pub fn next_boundary(points: &[PointFacts], rules: &RetentionRules, before: u64)
     candidates
         .take(steps)
         .last()
-        .map_or(before, |point| point.name.number)
+        .map_or(previous_boundary, |point| point.name.number)
 }
 
-/// Returns the counts for an automatic pruning, on the way from the `stored` to the `wanted` ones.
+/// Returns the counts for an automatic pruning, on the way from the `stored_calendar` to the `wanted_calendar` ones.
 ///
 /// A lower count may be a typing error, so it costs at most one point in each pruning. If the
 /// target has fewer periods than it may keep, the first step only goes down to their number.
-pub fn next_calendar(points: &[PointFacts], stored: Calendar, wanted: Calendar) -> Calendar {
+pub fn next_calendar(
+    points: &[PointFacts],
+    stored_calendar: Calendar,
+    wanted_calendar: Calendar,
+) -> Calendar {
     let lowest = |period: Period| {
         let listed = points.iter().filter(|point| point.state.is_some());
-        let present = BTreeSet::from_iter(listed.map(|point| period.containing(point.time_ms)));
-        let present = u32::try_from(present.len()).unwrap_or(u32::MAX);
-        present.min(stored.count(period).saturating_sub(1))
+        let period_count = BTreeSet::from_iter(listed.map(|point| period.number_at(point.time_ms)));
+        let period_count = u32::try_from(period_count.len()).unwrap_or(u32::MAX);
+        period_count.min(stored_calendar.count(period).saturating_sub(1))
     };
-    wanted.at_least(Calendar {
+    wanted_calendar.at_least(Calendar {
         daily: lowest(Period::Day),
         weekly: lowest(Period::Week),
         monthly: lowest(Period::Month),
@@ -132,7 +136,7 @@ pub fn next_calendar(points: &[PointFacts], stored: Calendar, wanted: Calendar) 
 
 /// Returns the daily, weekly and monthly points of a calendar.
 pub fn calendar_points(points: &[PointFacts], calendar: Calendar, now_ms: u64) -> KeptPoints {
-    let mut kept = KeptPoints::new();
+    let mut kept_points = KeptPoints::new();
     for (period, count) in calendar.periods() {
         let reason = match period {
             Period::Day => Reason::Daily,
@@ -140,16 +144,20 @@ pub fn calendar_points(points: &[PointFacts], calendar: Calendar, now_ms: u64) -
             Period::Month => Reason::Monthly,
         };
         for name in representatives(points, period, count, now_ms) {
-            kept.entry(name).or_default().insert(reason);
+            kept_points.entry(name).or_default().insert(reason);
         }
     }
-    kept
+    kept_points
 }
 
 /// Returns the points that the policy keeps, without the bases that they depend on.
-pub fn choose(points: &[PointFacts], rules: &RetentionRules, boundary: u64) -> KeptPoints {
-    let mut kept = calendar_points(points, rules.calendar, rules.now_ms);
-    let mut keep = |name: FileName, reason| kept.entry(name).or_default().insert(reason);
+pub fn choose_kept_points(
+    points: &[PointFacts],
+    rules: &RetentionRules,
+    boundary: u64,
+) -> KeptPoints {
+    let mut kept_points = calendar_points(points, rules.calendar, rules.now_ms);
+    let mut keep = |name: FileName, reason| kept_points.entry(name).or_default().insert(reason);
     for point in points.iter().filter(|point| point.state.is_some()) {
         let age_ms = rules.now_ms.checked_sub(point.time_ms);
         let reason = match (rules.keep_ms, point.name.number) {
@@ -164,14 +172,14 @@ pub fn choose(points: &[PointFacts], rules: &RetentionRules, boundary: u64) -> K
     }
     if let Some(point) = points
         .iter()
-        .rfind(|point| point.state == Some(State::Checked))
+        .rfind(|point| point.state == Some(PointState::Checked))
     {
         keep(point.name, Reason::LastChecked);
     }
-    kept
+    kept_points
 }
 
-/// Adds to `kept` the points that must stay with them: their bases if `keeps_bases` is set, and the
+/// Adds to `kept_points` the points that must stay with them: their bases if `keeps_bases` is set, and the
 /// points whose expiry the target could not record separately.
 ///
 /// The target records expiry by number, so two points with the same number stay together. Without a
@@ -179,11 +187,11 @@ pub fn choose(points: &[PointFacts], rules: &RetentionRules, boundary: u64) -> K
 /// that number then stay too.
 pub fn with_dependencies(
     points: &[PointFacts],
-    mut kept: KeptPoints,
+    mut kept_points: KeptPoints,
     rules: &RetentionRules,
     keeps_bases: bool,
 ) -> KeptPoints {
-    let mut numbers = BTreeSet::from_iter(kept.keys().map(|name| name.number));
+    let mut numbers = BTreeSet::from_iter(kept_points.keys().map(|name| name.number));
     let mut bases = BTreeSet::new();
     // A base has a lower number than the points that build on it, so one pass finds whole chains.
     for point in points.iter().rev() {
@@ -194,14 +202,15 @@ pub fn with_dependencies(
         if !expires_with_kept_point && !bases.contains(&point.name) {
             continue;
         }
-        kept.entry(point.name)
+        kept_points
+            .entry(point.name)
             .or_insert_with(|| [Reason::Base].into());
         if let Some(base) = point.base.filter(|_| keeps_bases) {
             bases.insert(base);
             numbers.insert(base.number);
         }
     }
-    kept
+    kept_points
 }
 
 /// Returns whether `--keep` allows a point to expire, whatever the boundary, the calendar and the
@@ -229,7 +238,7 @@ fn representatives(
     for point in points {
         let Some(state) = point.state else { continue };
         let (_, intact) = periods
-            .entry(period.containing(point.time_ms))
+            .entry(period.number_at(point.time_ms))
             .or_insert((point.name, None));
         if state.is_intact() {
             intact.get_or_insert(point.name);
@@ -243,7 +252,7 @@ fn representatives(
         }
         names.push(first);
         names.extend(intact);
-        if intact.is_some() && number <= period.containing(now_ms) {
+        if intact.is_some() && number <= period.number_at(now_ms) {
             count -= 1;
         }
     }
@@ -285,10 +294,10 @@ mod tests {
                 * DAY_MS,
             base: word.contains('+').then(|| name(number - 1)),
             state: match word.chars().last() {
-                Some('?') => Some(State::Complete),
-                Some('!') => Some(State::Failed),
+                Some('?') => Some(PointState::Complete),
+                Some('!') => Some(PointState::Failed),
                 Some('x') => None,
-                _ => Some(State::Checked),
+                _ => Some(PointState::Checked),
             },
             has_daily_check: !word.contains('?'),
         };
@@ -309,9 +318,11 @@ mod tests {
             is_manual,
         };
         let points = points(text);
-        let chosen = choose(&points, &rules, next_boundary(&points, &rules, 0));
-        let kept = with_dependencies(&points, chosen, &rules, true);
-        let staying = points.iter().filter(|point| kept.contains_key(&point.name));
+        let chosen = choose_kept_points(&points, &rules, next_boundary(&points, &rules, 0));
+        let kept_points = with_dependencies(&points, chosen, &rules, true);
+        let staying = points
+            .iter()
+            .filter(|point| kept_points.contains_key(&point.name));
         Vec::from_iter(staying.map(|point| (point.time_ms / DAY_MS).to_string())).join(" ")
     }
 

@@ -26,7 +26,7 @@ use crate::backup_run::{BackupRun, BackupRunReport, NeedsIndex, RunSettings};
 use crate::chain::Chain;
 use crate::check::{CheckDepth, CheckReport};
 use crate::context::Context;
-use crate::expiry::Policy;
+use crate::expiry::RetentionPolicy;
 use crate::format::CheckRecord;
 use crate::maintenance::{Maintenance, MaintenanceReport, RunningMaintenance, run_alongside};
 use crate::prune::PruneReport;
@@ -39,9 +39,9 @@ use crate::{identity, reserve};
 
 /// The settings of a backup.
 #[derive(Clone, Copy, Debug)]
-pub struct Options {
-    /// Without [`Policy::keep`], nothing is deleted.
-    pub policy: Policy,
+pub struct RunnerOptions {
+    /// Without [`RetentionPolicy::keep`], nothing is deleted.
+    pub policy: RetentionPolicy,
     /// Limit for the download from the store, in bytes per second.
     pub rate: Option<u64>,
     /// The time between two backup runs, if the operator has set one with `--interval`.
@@ -55,7 +55,7 @@ pub struct Options {
 /// The work of one step.
 #[derive(Clone, Debug, Default, Serialize)]
 #[expect(missing_docs)]
-pub struct Outcome {
+pub struct StepReport {
     #[serde(rename = "round")]
     pub backup_run: Option<BackupRunReport>,
     pub check: Option<CheckReport>,
@@ -68,7 +68,7 @@ pub struct Outcome {
 pub struct Runner {
     context: Context,
     store: StoreClient,
-    options: Options,
+    options: RunnerOptions,
     /// `None` until a step has read the target, and after a step has failed.
     repository: Option<Repository>,
     /// The loaded packs of `repository`. They are discarded whenever `repository` is.
@@ -83,9 +83,9 @@ pub struct Runner {
     retention_warning: Option<String>,
     step_result: StepResult,
     /// The part of the pause that the last step has already spent on the maintenance.
-    paused: Duration,
+    elapsed_pause: Duration,
     /// The maintenance that continues in the next step. During a step, that step holds it.
-    running: Option<RunningMaintenance>,
+    running_maintenance: Option<RunningMaintenance>,
     stage: MaintenanceStage,
     turns: Arc<WriteTurns>,
 }
@@ -97,7 +97,7 @@ enum MaintenanceStage {
     Running {
         started_at: Instant,
         /// When the progress of its check was last stored.
-        saved: Instant,
+        progress_saved_at: Instant,
     },
     /// The runner has taken over the maintenance's view of the target, which may lack new points.
     Ended,
@@ -107,13 +107,13 @@ enum MaintenanceStage {
 #[derive(Default)]
 struct CheckHistory {
     last: Option<CheckRecord>,
-    passed_ms: Option<u64>,
+    last_passed_ms: Option<u64>,
     /// Whether this process has noticed missing chunks or points since the last check. This causes
     /// a backup run and an extra check.
     suspects_loss: bool,
     /// Number of checks in a row that have failed or were not possible.
     failures: u32,
-    not_before: Option<Instant>,
+    next_check_at: Option<Instant>,
     /// Why the last check was not possible.
     error: Option<String>,
     /// The problem of the last pruning.
@@ -122,7 +122,7 @@ struct CheckHistory {
 
 impl Runner {
     /// Returns a backup that has not contacted the store or the target yet.
-    pub fn new(context: Context, store: StoreClient, options: Options) -> Self {
+    pub fn new(context: Context, store: StoreClient, options: RunnerOptions) -> Self {
         Self {
             context,
             store,
@@ -134,8 +134,8 @@ impl Runner {
             target_warning: None,
             retention_warning: None,
             step_result: StepResult::Done(Duration::ZERO),
-            paused: Duration::ZERO,
-            running: None,
+            elapsed_pause: Duration::ZERO,
+            running_maintenance: None,
             stage: MaintenanceStage::Idle,
             turns: Arc::default(),
         }
@@ -143,80 +143,88 @@ impl Runner {
 
     /// Returns the time until the next step.
     pub fn pause(&self) -> Duration {
-        schedule::pause_after(self.step_result, self.options.interval).saturating_sub(self.paused)
+        schedule::pause_after(self.step_result, self.options.interval)
+            .saturating_sub(self.elapsed_pause)
     }
 
     /// Does what is due, and reports the result to the store. After an error, `outcome` still
     /// describes the work that was done before it.
-    pub async fn step(&mut self, outcome: &mut Outcome) -> Result<()> {
-        let was_working = matches!(self.step_result, StepResult::Done(_));
-        let mut running = self.running.take();
-        if running.is_none() && matches!(self.stage, MaintenanceStage::Running { .. }) {
+    pub async fn step(&mut self, outcome: &mut StepReport) -> Result<()> {
+        let last_step_succeeded = matches!(self.step_result, StepResult::Done(_));
+        let mut running_maintenance = self.running_maintenance.take();
+        if running_maintenance.is_none() && matches!(self.stage, MaintenanceStage::Running { .. }) {
             // The last step was cancelled, and has dropped the maintenance.
             self.stage = MaintenanceStage::Idle;
         }
-        let mut done = run_alongside(running.as_mut(), Box::pin(self.work(outcome))).await;
-        running = running.or(self.running.take());
-        self.step_result = step_result(&done, outcome);
-        self.paused = Duration::ZERO;
+        let mut result =
+            run_alongside(running_maintenance.as_mut(), Box::pin(self.work(outcome))).await;
+        running_maintenance = running_maintenance.or(self.running_maintenance.take());
+        self.step_result = step_result(&result, outcome);
+        self.elapsed_pause = Duration::ZERO;
 
         // Spend the pause on the maintenance. A short one thus ends in the step that has begun it.
-        if let Some(maintenance) = &mut running {
+        if let Some(maintenance) = &mut running_maintenance {
             let started_at = Instant::now();
             let finished = maintenance.work_for(self.pause()).await;
             if let Some((report, repository)) = finished {
-                running = None;
-                let ended = self.checks.finish(repository.as_ref(), report, outcome);
+                running_maintenance = None;
+                let maintenance_result = self.checks.finish(repository.as_ref(), report, outcome);
                 self.stage = MaintenanceStage::Ended;
-                self.repository = repository.filter(|_| ended.is_ok());
+                self.repository = repository.filter(|_| maintenance_result.is_ok());
                 if let Some(repository) = &mut self.repository {
                     // A step writes records during its own turn, and must not wait for another.
                     repository.turns = Arc::default();
-                    let stored = repository.next_check_record().calendar;
-                    self.retention_warning = self.options.policy.lower_counts_warning(stored);
+                    let stored_calendar = repository.next_check_record().calendar;
+                    self.retention_warning =
+                        self.options.policy.lower_counts_warning(stored_calendar);
                 }
-                done = done.and(ended);
-                self.step_result = step_result(&done, outcome);
+                result = result.and(maintenance_result);
+                self.step_result = step_result(&result, outcome);
             }
-            self.paused = started_at.elapsed();
+            self.elapsed_pause = started_at.elapsed();
         }
         outcome.warnings.extend(self.retention_warning.clone());
 
-        let report = self.report(done, was_working, outcome);
-        let reported = run_alongside(running.as_mut(), Box::pin(report)).await;
-        self.running = running;
+        let report = self.report(result, last_step_succeeded, outcome);
+        let reported = run_alongside(running_maintenance.as_mut(), Box::pin(report)).await;
+        self.running_maintenance = running_maintenance;
         reported
     }
 
     /// Sends the result of a step to the store, and returns the first error of the two.
-    async fn report(&self, done: Result<()>, was_working: bool, outcome: &Outcome) -> Result<()> {
-        let error = done.as_ref().err();
+    async fn report(
+        &self,
+        result: Result<()>,
+        last_step_succeeded: bool,
+        outcome: &StepReport,
+    ) -> Result<()> {
+        let error = result.as_ref().err();
         // Do not report the first step that finds the store or the target unavailable. That happens
         // during any election, and the report would raise a warning in the store's status.
         let cause = error.and_then(|error| error.downcast_ref());
         if self.options.is_continuous
-            && was_working
+            && last_step_succeeded
             && matches!(cause, Some(AdminError::Unavailable(_)))
         {
-            return done;
+            return result;
         }
 
         let now_ms = self.context.clock.wall_ms();
-        let passed_ms = self
+        let last_passed_ms = self
             .checks
-            .passed_ms
+            .last_passed_ms
             .filter(|_| self.target_warning.is_none());
         let report = Pull::Report {
-            check_age_ms: passed_ms.map(|then_ms| now_ms.abs_diff(then_ms)),
+            check_age_ms: last_passed_ms.map(|then_ms| now_ms.abs_diff(then_ms)),
             problem: self.problem(error, outcome),
             is_continuous: self.options.is_continuous,
         };
         let reported = self.store.pull(&report).await;
-        done.and(reported.map_err(Into::into))
+        result.and(reported.map_err(Into::into))
     }
 
     /// Returns the problem that the operator must solve first, because the status shows only one.
-    fn problem(&self, error: Option<&anyhow::Error>, outcome: &Outcome) -> Option<String> {
+    fn problem(&self, error: Option<&anyhow::Error>, outcome: &StepReport) -> Option<String> {
         if let Some(error) = error {
             return Some(match (self.step_result, &self.checks.prune_problem) {
                 // The usual advice for a full target is to shorten the retention. That does not
@@ -245,7 +253,7 @@ impl Runner {
         warning.or_else(|| self.checks.problem())
     }
 
-    async fn work(&mut self, outcome: &mut Outcome) -> Result<()> {
+    async fn work(&mut self, outcome: &mut StepReport) -> Result<()> {
         let turns = self.turns.clone();
         let _turn = turns.take().await;
 
@@ -253,26 +261,30 @@ impl Runner {
         // point in between, which the store would know and which would seem to be missing from the
         // target.
         let info: StoreInfo = self.store.pull(&Pull::Describe).await?;
-        let expected = self.store.expectations().await?;
-        if let Some(expected) = &expected {
-            identity::ensure_same_key(&self.context, &info, expected)?;
+        let store_expectations = self.store.expectations().await?;
+        if let Some(store_expectations) = &store_expectations {
+            identity::ensure_same_key(&self.context, &info, store_expectations)?;
         }
         let cached = self.take_if_current().await?;
         let is_cached = cached.is_some();
         let mut repository = match cached {
             Some(repository) => repository,
-            None => identity::open_target(&self.context, &info, expected.is_some()).await?,
+            None => {
+                identity::open_target(&self.context, &info, store_expectations.is_some()).await?
+            }
         };
         identity::ensure_same_store(&repository.key, &info)?;
         self.checks.read(&repository);
 
-        let record = expected.as_ref().and_then(|expected| expected.target);
+        let record = store_expectations
+            .as_ref()
+            .and_then(|store_expectations| store_expectations.target);
         let settings = RunSettings {
             rate: self.options.rate,
             keep_ms: self.options.policy.keep_ms(),
             uses_reserve: false,
             target_id: identity::target_id(&repository, record),
-            level: expected.map_or(0, |expected| expected.level),
+            level: store_expectations.map_or(0, |store_expectations| store_expectations.level),
         };
         self.target_warning = None;
         match record {
@@ -283,18 +295,22 @@ impl Runner {
             None => {}
         }
         // A higher count applies at once. Only a pruning lowers a count, step by step.
-        let stored = repository.next_check_record().calendar;
-        let wanted = stored.changed_by(self.options.policy.calendar);
-        repository.set_calendar(wanted.at_least(stored)).await?;
+        let stored_calendar = repository.next_check_record().calendar;
+        let wanted_calendar = stored_calendar.with_overrides(self.options.policy.calendar);
+        repository
+            .set_calendar(wanted_calendar.at_least(stored_calendar))
+            .await?;
         self.save_progress(&mut repository).await?;
 
         // A full target must still be checked and pruned, because nothing else frees space.
-        let mut added = self
+        let mut add_result = self
             .add_point_if_due(&mut repository, &info, settings, outcome)
             .await;
-        let is_full = added.as_ref().is_err_and(|error| error.is::<TargetFull>());
-        if added.is_err() && !is_full {
-            return added;
+        let is_target_full = add_result
+            .as_ref()
+            .is_err_and(|error| error.is::<TargetFull>());
+        if add_result.is_err() && !is_target_full {
+            return add_result;
         }
         if let Some(due) = self.due_check(&repository, outcome) {
             self.checks.suspects_loss = false;
@@ -304,11 +320,11 @@ impl Runner {
                     DueCheck::Extra => CheckDepth::Index,
                 },
                 policy: self.options.policy,
-                is_full,
+                is_target_full,
             };
             // A full target takes no point before it is pruned, so nothing is lost by waiting.
-            if self.options.is_continuous && !is_full {
-                self.begin(maintenance, &repository);
+            if self.options.is_continuous && !is_target_full {
+                self.begin_maintenance(maintenance, &repository);
             } else {
                 self.chain = None;
                 if is_cached {
@@ -317,29 +333,31 @@ impl Runner {
                     repository = repository.open_again().await?;
                 }
                 let report = maintenance.run(&mut repository).await;
-                let ended = self.checks.finish(Some(&repository), report, outcome);
-                if is_full && let Some(settings) = second_attempt(&repository, outcome, settings) {
-                    added = self
+                let maintenance_result = self.checks.finish(Some(&repository), report, outcome);
+                if is_target_full
+                    && let Some(settings) = retry_settings(&repository, outcome, settings)
+                {
+                    add_result = self
                         .add_point_if_due(&mut repository, &info, settings, outcome)
                         .await;
                 }
-                added = added.and(ended);
+                add_result = add_result.and(maintenance_result);
             }
         }
-        let stored = repository.next_check_record().calendar;
-        self.retention_warning = self.options.policy.lower_counts_warning(stored);
-        added?;
+        let stored_calendar = repository.next_check_record().calendar;
+        self.retention_warning = self.options.policy.lower_counts_warning(stored_calendar);
+        add_result?;
         self.repository = Some(repository);
         Ok(())
     }
 
-    fn begin(&mut self, maintenance: Maintenance, repository: &Repository) {
+    fn begin_maintenance(&mut self, maintenance: Maintenance, repository: &Repository) {
         // New turns hold no progress of an earlier check.
         self.turns = Arc::default();
-        self.running = Some(maintenance.begin(repository, self.turns.clone()));
+        self.running_maintenance = Some(maintenance.begin(repository, self.turns.clone()));
         self.stage = MaintenanceStage::Running {
             started_at: Instant::now(),
-            saved: Instant::now(),
+            progress_saved_at: Instant::now(),
         };
     }
 
@@ -347,13 +365,17 @@ impl Runner {
     /// check does not write this record itself, because each of its records makes the next backup
     /// run list the packs again.
     async fn save_progress(&mut self, repository: &mut Repository) -> Result<()> {
-        let MaintenanceStage::Running { started_at, saved } = &mut self.stage else {
+        let MaintenanceStage::Running {
+            started_at,
+            progress_saved_at,
+        } = &mut self.stage
+        else {
             return Ok(());
         };
-        if schedule::is_progress_due(saved.elapsed(), started_at.elapsed())
+        if schedule::is_progress_due(progress_saved_at.elapsed(), started_at.elapsed())
             && let Some(position) = self.turns.take_progress()
         {
-            *saved = Instant::now();
+            *progress_saved_at = Instant::now();
             let record = CheckRecord {
                 read_until: Some(position),
                 ..repository.next_check_record()
@@ -402,7 +424,7 @@ impl Runner {
         repository: &mut Repository,
         info: &StoreInfo,
         settings: RunSettings,
-        outcome: &mut Outcome,
+        outcome: &mut StepReport,
     ) -> Result<()> {
         // A failed run marks chunks in the index that no stored list names, and the next point
         // would leave them out of its lists. So take the chain, and put it back only after a
@@ -516,9 +538,9 @@ impl Runner {
         warnings
     }
 
-    fn due_check(&self, repository: &Repository, outcome: &Outcome) -> Option<DueCheck> {
-        let not_before = self.checks.not_before;
-        let is_pausing = not_before.is_some_and(|time| Instant::now() < time);
+    fn due_check(&self, repository: &Repository, outcome: &StepReport) -> Option<DueCheck> {
+        let next_check_at = self.checks.next_check_at;
+        let is_pausing = next_check_at.is_some_and(|time| Instant::now() < time);
         if is_pausing || matches!(self.stage, MaintenanceStage::Running { .. }) {
             return None;
         }
@@ -545,20 +567,20 @@ impl Runner {
     }
 }
 
-fn step_result(done: &Result<()>, outcome: &Outcome) -> StepResult {
-    match (done, &outcome.backup_run) {
+fn step_result(result: &Result<()>, outcome: &StepReport) -> StepResult {
+    match (result, &outcome.backup_run) {
         (Err(error), _) if error.is::<TargetFull>() => StepResult::TargetFull,
         (Err(_), _) => StepResult::Failed,
-        (Ok(()), Some(backup_run)) => StepResult::Done(backup_run.scanned_for),
+        (Ok(()), Some(backup_run)) => StepResult::Done(backup_run.scan_duration),
         (Ok(()), None) => StepResult::Done(Duration::ZERO),
     }
 }
 
 /// Returns the settings for a second backup run after a full target was pruned. Returns `None` if
 /// that run could not succeed either.
-fn second_attempt(
+fn retry_settings(
     repository: &Repository,
-    outcome: &Outcome,
+    outcome: &StepReport,
     settings: RunSettings,
 ) -> Option<RunSettings> {
     let pruned = outcome.pruned.as_ref()?;
@@ -591,7 +613,7 @@ impl CheckHistory {
         self.last = last.cloned();
         let mut records = repository.records.values();
         let passed = records.rfind(|record| record.checked.is_some() && record.failure.is_none());
-        self.passed_ms = passed.map(|record| record.time_ms);
+        self.last_passed_ms = passed.map(|record| record.time_ms);
     }
 
     /// Notes the result of a maintenance, here and in `outcome`. Returns its error.
@@ -599,11 +621,11 @@ impl CheckHistory {
         &mut self,
         repository: Option<&Repository>,
         report: MaintenanceReport,
-        outcome: &mut Outcome,
+        outcome: &mut StepReport,
     ) -> Result<()> {
         let MaintenanceReport {
             checked,
-            took,
+            check_duration,
             pruned,
         } = report;
         if let Some(repository) = repository {
@@ -613,7 +635,8 @@ impl CheckHistory {
             .as_ref()
             .is_ok_and(|checked| checked.failure.is_none());
         self.failures = if has_passed { 0 } else { self.failures + 1 };
-        self.not_before = Some(Instant::now() + schedule::pause_after_check(self.failures, took));
+        self.next_check_at =
+            Some(Instant::now() + schedule::pause_after_check(self.failures, check_duration));
         self.error = checked.as_ref().err().map(|error| format!("{error:#}"));
         outcome.check = Some(checked?);
 

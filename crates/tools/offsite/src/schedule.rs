@@ -76,7 +76,7 @@ pub fn begins_chain(begun_ms: u64, now_ms: u64, keep_ms: Option<u64>, calendar: 
     let longest_ms = keep_ms.map_or(MAX_CHAIN_MS, |keep_ms| MAX_CHAIN_MS.min(keep_ms / 4));
     let mut periods = calendar.periods();
     begun_ms.abs_diff(now_ms) >= longest_ms
-        || periods.any(|(period, _)| period.containing(begun_ms) != period.containing(now_ms))
+        || periods.any(|(period, _)| period.number_at(begun_ms) != period.number_at(now_ms))
 }
 
 /// Returns the check that is due. `daily_age_ms` is the age of the last daily check that has
@@ -89,13 +89,13 @@ pub fn due_check(daily_age_ms: Option<u64>, is_outdated: bool) -> Option<DueChec
 }
 
 /// Returns the pause before the next check, after `failures` checks have failed in a row.
-pub fn pause_after_check(failures: u32, took: Duration) -> Duration {
+pub fn pause_after_check(failures: u32, check_duration: Duration) -> Duration {
     match failures {
         0 => Duration::ZERO,
         // The first failure is usually damage, which the next backup run repairs. So check again
         // soon.
-        1 => took * PAUSE_RATIO,
-        _ => Duration::from_millis(HOUR_MS).max(took * PAUSE_RATIO),
+        1 => check_duration * PAUSE_RATIO,
+        _ => Duration::from_millis(HOUR_MS).max(check_duration * PAUSE_RATIO),
     }
 }
 
@@ -107,8 +107,8 @@ pub fn is_progress_due(unsaved: Duration, total: Duration) -> bool {
 }
 
 /// Returns the pause until the next step.
-pub fn pause_after(ending: StepResult, interval: Option<Duration>) -> Duration {
-    match ending {
+pub fn pause_after(step_result: StepResult, interval: Option<Duration>) -> Duration {
+    match step_result {
         StepResult::Done(scan) => interval
             .unwrap_or_default()
             .max(MIN_PAUSE)

@@ -12,7 +12,7 @@ use crate::repository::Repository;
 
 /// A way to name a restore point.
 #[derive(Clone, Debug)]
-pub enum Selector {
+pub enum PointSelector {
     /// The point that was added last, whatever the clock said.
     Newest,
     /// The point with the latest time up to this one, in Unix milliseconds.
@@ -32,7 +32,7 @@ pub struct PointId {
 /// What the checks have found out about a restore point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(into = "&str")]
-pub enum State {
+pub enum PointState {
     /// The store could not read all chunks when the point was added.
     Incomplete,
     /// The last check has shown that the point cannot be restored completely.
@@ -49,14 +49,15 @@ impl FromStr for PointId {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let wrong = "expected the id of a restore point from `kvfs backup list`, such as p12-3fa9";
+        let parse_error =
+            "expected the id of a restore point from `kvfs backup list`, such as p12-3fa9";
         let text = text.trim().to_ascii_lowercase();
         let text = FileName::of_path(&text).map_or(text, |name| format!("p{name}"));
-        let rest = text.strip_prefix('p').ok_or(wrong)?;
+        let rest = text.strip_prefix('p').ok_or(parse_error)?;
         let (number, digits) = rest.split_once('-').unwrap_or((rest, ""));
         let is_hex = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
         Ok(Self {
-            number: number.parse().ok().filter(|_| is_hex).ok_or(wrong)?,
+            number: number.parse().ok().filter(|_| is_hex).ok_or(parse_error)?,
             digits: digits.into(),
         })
     }
@@ -80,35 +81,35 @@ impl PointId {
     }
 }
 
-impl State {
+impl PointState {
     /// Returns whether the point is not known or suspected to be damaged or incomplete.
     pub fn is_intact(self) -> bool {
         matches!(self, Self::Checked | Self::Complete)
     }
 }
 
-impl From<State> for &str {
-    fn from(state: State) -> Self {
+impl From<PointState> for &str {
+    fn from(state: PointState) -> Self {
         match state {
-            State::Incomplete => "incomplete",
-            State::Failed => "failed",
-            State::Doubtful => "doubtful",
-            State::Checked => "checked",
-            State::Complete => "complete",
+            PointState::Incomplete => "incomplete",
+            PointState::Failed => "failed",
+            PointState::Doubtful => "doubtful",
+            PointState::Checked => "checked",
+            PointState::Complete => "complete",
         }
     }
 }
 
 impl Repository {
     /// Returns the restore point that `selector` names.
-    pub fn select(&self, selector: &Selector) -> Result<FileName> {
-        let (found, wanted) = match selector {
-            Selector::Newest => (self.newest(), "that can be read"),
-            Selector::Id(id) => (
+    pub fn select(&self, selector: &PointSelector) -> Result<FileName> {
+        let (found, criterion) = match selector {
+            PointSelector::Newest => (self.newest(), "that can be read"),
+            PointSelector::Id(id) => (
                 id.find(self.points.keys())?,
                 "with this id that can be read",
             ),
-            Selector::Until(time_ms) => {
+            PointSelector::Until(time_ms) => {
                 // The latest time wins, not the highest number. Otherwise a point that was added
                 // while the clock was years behind would be chosen instead of all points with lower
                 // numbers.
@@ -120,42 +121,47 @@ impl Repository {
                 (latest.map(|(name, _)| *name), "until then")
             }
         };
-        let none = format!("the target has no restore point {wanted}; see `kvfs backup list`");
-        Ok(found.ok_or(AdminError::NotFound(none))?)
+        let not_found_message =
+            format!("the target has no restore point {criterion}; see `kvfs backup list`");
+        Ok(found.ok_or(AdminError::NotFound(not_found_message))?)
     }
 
     /// Returns what the recorded checks say about a restore point.
-    pub fn state(&self, name: FileName) -> State {
+    pub fn state(&self, name: FileName) -> PointState {
         self.state_after(self.last_check(), name)
     }
 
-    /// Returns the state of a restore point if `last` is the newest check.
-    pub(crate) fn state_after(&self, last: Option<&CheckRecord>, name: FileName) -> State {
+    /// Returns the state of a restore point if `last_check` is the newest check.
+    pub(crate) fn state_after(
+        &self,
+        last_check: Option<&CheckRecord>,
+        name: FileName,
+    ) -> PointState {
         if self.points[&name].missing > 0 {
-            return State::Incomplete;
+            return PointState::Incomplete;
         }
-        let Some(last) = last else {
-            return State::Complete;
+        let Some(last_check) = last_check else {
+            return PointState::Complete;
         };
-        let is_doubtful = match &last.doubtful {
+        let is_doubtful = match &last_check.doubtful {
             Some(numbers) => numbers.contains(name.number),
-            None => compat::is_doubtful_without_list(last, name),
+            None => compat::is_doubtful_without_list(last_check, name),
         };
-        if last.checked == Some(name) {
-            if last.failure.is_none() {
-                State::Checked
+        if last_check.checked == Some(name) {
+            if last_check.failure.is_none() {
+                PointState::Checked
             } else {
-                State::Failed
+                PointState::Failed
             }
-        } else if last.failed.contains(&name) {
-            State::Failed
+        } else if last_check.failed.contains(&name) {
+            PointState::Failed
         } else if is_doubtful {
-            State::Doubtful
+            PointState::Doubtful
         } else {
-            match self.has_passed(name) {
-                Some(true) => State::Checked,
-                Some(false) if compat::skips_failed_points(last) => State::Failed,
-                _ => State::Complete,
+            match self.has_passed_check(name) {
+                Some(true) => PointState::Checked,
+                Some(false) if compat::skips_failed_points(last_check) => PointState::Failed,
+                _ => PointState::Complete,
             }
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::AdminError;
 use api::endpoints::requests::Nothing;
 use api::endpoints::{Endpoint, Route};
-use api::offsite::{self, ORDER, Order, PULL, Pull};
+use api::offsite::{self, ORDER_ROUTE, Order, PULL_ROUTE, Pull};
 use api::retry::retry;
 use bytes::Bytes;
 use client::HttpAdmin;
@@ -27,12 +27,18 @@ type AdminResult<T> = Result<T, AdminError>;
 impl StoreClient {
     /// Sends a request of a backup run.
     pub async fn pull<T: DeserializeOwned>(&self, request: &Pull) -> AdminResult<T> {
-        Ok(self.send(&PULL, offsite::encode(request, &[])).await?.0)
+        Ok(self
+            .send(&PULL_ROUTE, offsite::encode(request, &[]))
+            .await?
+            .0)
     }
 
     /// Sends a request of an operator.
     pub async fn order<T: DeserializeOwned>(&self, order: &Order) -> AdminResult<T> {
-        Ok(self.send(&ORDER, offsite::encode(order, &[])).await?.0)
+        Ok(self
+            .send(&ORDER_ROUTE, offsite::encode(order, &[]))
+            .await?
+            .0)
     }
 
     /// Repeats a message while the store is unavailable. Returns the decoded response, and the

@@ -34,21 +34,21 @@ pub trait BackupTarget: Send + Sync {
         Ok(paths.filter(|path| path.starts_with(&start)).collect())
     }
     /// Deletes a file durably, if it exists.
-    async fn delete(&self, path: &str) -> Result<Deletion>;
+    async fn delete(&self, path: &str) -> Result<DeleteOutcome>;
     /// Locks the target, or fails if another process holds the lock. Returns `None` if the target
     /// cannot guarantee that a lock is released when its holder dies, as with a bucket or a network
     /// file system.
-    async fn lock(&self) -> Result<Option<Lock>> {
+    async fn lock(&self) -> Result<Option<TargetLock>> {
         Ok(None)
     }
 }
 
 /// Holds the lock of a target until it is dropped.
-pub type Lock = Box<dyn Send + Sync>;
+pub type TargetLock = Box<dyn Send + Sync>;
 
 /// The result of a request to delete a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Deletion {
+pub enum DeleteOutcome {
     /// The file is gone, and its space is free.
     Done,
     /// The bucket has versioning and has only added a delete marker, so the file still takes space.
@@ -83,12 +83,12 @@ impl TargetFull {
 
 /// A target in a directory.
 #[expect(missing_docs)]
-pub struct Directory {
+pub struct DirectoryTarget {
     pub disk: Arc<dyn Disk>,
     pub root: PathBuf,
 }
 
-impl Directory {
+impl DirectoryTarget {
     async fn run<T: Send + 'static>(
         &self,
         action: &str,
@@ -103,7 +103,7 @@ impl Directory {
 }
 
 #[async_trait]
-impl BackupTarget for Directory {
+impl BackupTarget for DirectoryTarget {
     async fn put(&self, path: &str, bytes: Bytes) -> Result<()> {
         let is_key = path.starts_with("keys/");
         let length = bytes.len() as u64;
@@ -144,7 +144,7 @@ impl BackupTarget for Directory {
             }) {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(None),
                 Err(error) if error.raw_os_error() == BAD_SECTOR_ERRNO => Ok(None),
-                read => unless_missing(read),
+                read => none_if_missing(read),
             }
         };
         self.run("reading", path, read).await
@@ -154,8 +154,8 @@ impl BackupTarget for Directory {
         let prefix = format!("{folder}/");
         let list = move |files: &dyn Disk, path: &Path| {
             let mut found = Vec::new();
-            for name in unless_missing(files.list(path))?.unwrap_or_default() {
-                let size = unless_missing(files.len(&path.join(&name)))?;
+            for name in none_if_missing(files.list(path))?.unwrap_or_default() {
+                let size = none_if_missing(files.len(&path.join(&name)))?;
                 found.extend(size.map(|size| (prefix.clone() + &name, size)));
             }
             Ok(found)
@@ -164,7 +164,7 @@ impl BackupTarget for Directory {
     }
 
     async fn find(&self, folder: &str, prefix: &str) -> Result<Vec<String>> {
-        let names = |files: &dyn Disk, path: &Path| unless_missing(files.list(path));
+        let names = |files: &dyn Disk, path: &Path| none_if_missing(files.list(path));
         let names = self
             .run("listing", folder, names)
             .await?
@@ -173,16 +173,16 @@ impl BackupTarget for Directory {
         Ok(found.map(|name| format!("{folder}/{name}")).collect())
     }
 
-    async fn delete(&self, path: &str) -> Result<Deletion> {
+    async fn delete(&self, path: &str) -> Result<DeleteOutcome> {
         let delete = |files: &dyn Disk, path: &Path| {
-            unless_missing(files.remove(path))?;
+            none_if_missing(files.remove(path))?;
             files.sync_dir(path.parent().unwrap_or(path))
         };
         self.run("deleting", path, delete).await?;
-        Ok(Deletion::Done)
+        Ok(DeleteOutcome::Done)
     }
 
-    async fn lock(&self) -> Result<Option<Lock>> {
+    async fn lock(&self) -> Result<Option<TargetLock>> {
         let lock = |files: &dyn Disk, root: &Path| {
             files.is_local(root).then(|| files.lock(root)).transpose()
         };
@@ -193,7 +193,7 @@ impl BackupTarget for Directory {
     }
 }
 
-fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn none_if_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),

@@ -69,10 +69,10 @@ impl Group {
     /// Does the same as [`Self::applied_entries`] for entries that need not be committed.
     pub fn entries(
         &self,
-        wanted: RangeInclusive<u64>,
+        indexes: RangeInclusive<u64>,
     ) -> BoxFuture<'_, io::Result<Vec<LoggedEntry>>> {
         let log = self.inner.log.clone();
-        let (from, to) = wanted.into_inner();
+        let (from, to) = indexes.into_inner();
         let read = move || {
             let entries = log.read(from, to + 1, MAX_ENTRY_BYTES)?;
             if from <= to && entries.first().is_none_or(|first| first.at.index != from) {
@@ -84,7 +84,7 @@ impl Group {
                 bytes += entry.body.len() + 24;
                 entry.at.index == from || bytes <= MAX_ENTRY_BYTES
             };
-            let logged = |entry: LogEntry| LoggedEntry {
+            let to_logged_entry = |entry: LogEntry| LoggedEntry {
                 term: entry.at.term,
                 index: entry.at.index,
                 commands: match entry.kind {
@@ -92,7 +92,11 @@ impl Group {
                     Kind::Blank | Kind::Members => Vec::new(),
                 },
             };
-            Ok(entries.into_iter().take_while(fits).map(logged).collect())
+            Ok(entries
+                .into_iter()
+                .take_while(fits)
+                .map(to_logged_entry)
+                .collect())
         };
         Box::pin(disk::run(&*self.inner.disk, read))
     }

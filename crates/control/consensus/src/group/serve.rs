@@ -103,7 +103,10 @@ impl Group {
             }
             MemberRequest::Regressed(had) => {
                 let inner = &self.inner;
-                let reply = inner.regression.on_notice(had, inner.log.as_ref()).await;
+                let reply = inner
+                    .regression
+                    .on_regression_notice(had, inner.log.as_ref())
+                    .await;
                 raft.runtime_config()
                     .elect(inner.regression.why().is_none());
                 reply

@@ -274,7 +274,9 @@ impl Group {
         let regression = &self.inner.regression;
         if has_changes {
             let store = &self.inner.store;
-            regression.save_changes(store, self.is_only_voter()).await
+            regression
+                .withdraw_and_save_changes(store, self.is_only_voter())
+                .await
         } else {
             regression.withdraw_as_diverged().await
         }

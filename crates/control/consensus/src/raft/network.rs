@@ -87,7 +87,7 @@ impl Connection {
     /// Sends entries or a heartbeat. The timeout is `ttl`, or longer for entries to a member with
     /// slow syncs.
     async fn send(&mut self, append: Append, ttl: Duration) -> Result<PeerResponse, Unreachable> {
-        self.peer.followers.note_commit(append.commit);
+        self.peer.followers.record_sent_commit_index(append.commit);
         let is_heartbeat = append.is_empty();
         if self.previous.map(|known| known.id) != append.previous {
             self.previous = append.previous.map(|id| self.log.fingerprint(id));

@@ -36,10 +36,10 @@ use crate::tables::Store;
 use crate::wire::{Append, Appended, PeerResponse};
 
 /// Name of the backup that a member writes into its directory if the group has lost changes.
-pub const LOST_CHANGES: &str = "lost-changes.kvfs";
+pub const LOST_CHANGES_FILE: &str = "lost-changes.kvfs";
 
 /// Name of the marker file.
-const MARKER: &str = "rolled-back";
+const MARKER_FILE: &str = "rolled-back";
 
 /// The stored form of [`RegressionCause::OldCopy`] for a member whose log differs.
 const DIVERGED_REASON: &str = "the log of this coordinator differs from that of the others: it \
@@ -50,7 +50,7 @@ const DIVERGED_REASON: &str = "the log of this coordinator differs from that of 
 pub enum RegressionCause {
     /// The member's own directory is an old copy, and has no changes that the others lack.
     OldCopy,
-    /// The group has lost changes, which the member saves in [`LOST_CHANGES`].
+    /// The group has lost changes, which the member saves in [`LOST_CHANGES_FILE`].
     LostChanges,
 }
 
@@ -60,7 +60,7 @@ impl RegressionCause {
     /// Marker files and responses contain only that sentence, in all releases. So the cause is
     /// recognized by whether the sentence names the backup file.
     pub(crate) fn parse_stored(reason: &str) -> Self {
-        if reason.contains(LOST_CHANGES) {
+        if reason.contains(LOST_CHANGES_FILE) {
             Self::LostChanges
         } else {
             Self::OldCopy
@@ -74,11 +74,11 @@ pub(crate) struct Followers {
     /// For each member, the leader's vote and the last entry that the member acknowledged.
     acknowledged: Mutex<BTreeMap<u64, (StoredVote, EntryId)>>,
     /// Members that reported a regression, and their reasons.
-    regressed: Mutex<BTreeMap<u64, String>>,
+    regression_reasons: Mutex<BTreeMap<u64, String>>,
     /// Those of them that were set back to a time when they were the only voter.
-    only_voters: Mutex<BTreeSet<u64>>,
+    former_sole_voters: Mutex<BTreeSet<u64>>,
     /// Members whose history differs from that of the leader with this vote.
-    diverged: Mutex<BTreeMap<u64, StoredVote>>,
+    diverged_members: Mutex<BTreeMap<u64, StoredVote>>,
     new_divergence: Notify,
     pub(super) old: OldMembers,
     /// The command level of each member: a number that says which commands the member's release can
@@ -97,8 +97,8 @@ impl Followers {
     /// detect a regression, call this before the request is sent. Otherwise a delayed response
     /// could seem to lack entries that were acknowledged in the meantime.
     pub(crate) fn acknowledged(&self, node: u64, ballot: StoredVote) -> Option<EntryId> {
-        let known = self.acknowledged.lock().get(&node).copied();
-        known
+        let last_acknowledged = self.acknowledged.lock().get(&node).copied();
+        last_acknowledged
             .filter(|(vote, _)| *vote == ballot)
             .map(|(_, upto)| upto)
     }
@@ -107,11 +107,11 @@ impl Followers {
     pub(crate) fn note_response(&self, node: u64, ballot: StoredVote, upto: Option<EntryId>) {
         *self.responses.lock().entry(node).or_default() += 1;
         let Some(upto) = upto else { return };
-        self.regressed.lock().remove(&node);
+        self.regression_reasons.lock().remove(&node);
         let mut acknowledged = self.acknowledged.lock();
-        let known = acknowledged.entry(node).or_insert((ballot, upto));
-        *known = if known.0 == ballot {
-            (ballot, known.1.max(upto))
+        let last_acknowledged = acknowledged.entry(node).or_insert((ballot, upto));
+        *last_acknowledged = if last_acknowledged.0 == ballot {
+            (ballot, last_acknowledged.1.max(upto))
         } else {
             (ballot, upto)
         };
@@ -123,8 +123,8 @@ impl Followers {
     }
 
     /// Records how long `node` has taken to respond, or that it has not responded.
-    pub(crate) fn set_round_trip(&self, node: u64, took: Option<Duration>) {
-        self.round_trips.lock().insert(node, took);
+    pub(crate) fn set_round_trip(&self, node: u64, round_trip_time: Option<Duration>) {
+        self.round_trips.lock().insert(node, round_trip_time);
     }
 
     /// Returns how long `node` takes to respond, if it does.
@@ -134,7 +134,7 @@ impl Followers {
 
     /// Records the commit index of a request. Must be called before the request is sent, so that no
     /// follower can apply an entry above the recorded index.
-    pub(crate) fn note_commit(&self, commit: Option<EntryId>) {
+    pub(crate) fn record_sent_commit_index(&self, commit: Option<EntryId>) {
         self.commit
             .fetch_max(commit.map_or(0, |commit| commit.index), Ordering::SeqCst);
     }
@@ -146,7 +146,12 @@ impl Followers {
 
     /// Records that `node` has regressed.
     pub(crate) fn note_regression(&self, node: u64, why: String) {
-        if self.regressed.lock().insert(node, why.clone()).is_none() {
+        if self
+            .regression_reasons
+            .lock()
+            .insert(node, why.clone())
+            .is_none()
+        {
             tracing::error!(
                 node,
                 why,
@@ -158,17 +163,17 @@ impl Followers {
 
     /// Records that `node` was set back to a time when it was the only voter.
     pub(crate) fn note_only_voter(&self, node: u64) {
-        self.only_voters.lock().insert(node);
+        self.former_sole_voters.lock().insert(node);
     }
 
     /// Returns whether `node` has said that it was set back to a time when it was the only voter.
     pub(crate) fn was_only_voter(&self, node: u64) -> bool {
-        self.only_voters.lock().contains(&node)
+        self.former_sole_voters.lock().contains(&node)
     }
 
     /// Records that the history of `node` differs from that of the leader with the vote `ballot`.
     pub(crate) fn note_divergence(&self, node: u64, ballot: StoredVote) {
-        if self.diverged.lock().insert(node, ballot) != Some(ballot) {
+        if self.diverged_members.lock().insert(node, ballot) != Some(ballot) {
             tracing::warn!(
                 node,
                 "the log of another coordinator differs from this leader's, so one of the two was \
@@ -179,20 +184,20 @@ impl Followers {
     }
 
     pub(crate) fn has_diverged(&self, node: u64, ballot: StoredVote) -> bool {
-        self.diverged.lock().get(&node) == Some(&ballot)
+        self.diverged_members.lock().get(&node) == Some(&ballot)
     }
 
     pub(crate) fn forget_divergence(&self, node: u64) {
-        self.diverged.lock().remove(&node);
+        self.diverged_members.lock().remove(&node);
     }
 
     /// Waits until the history of any member differs. Returns those members, each with the vote of
     /// the leader that has noticed it.
     pub(crate) async fn until_diverged(&self) -> BTreeMap<u64, StoredVote> {
         loop {
-            let diverged = self.diverged.lock().clone();
-            if !diverged.is_empty() {
-                return diverged;
+            let diverged_members = self.diverged_members.lock().clone();
+            if !diverged_members.is_empty() {
+                return diverged_members;
             }
             self.new_divergence.notified().await;
         }
@@ -212,7 +217,7 @@ impl Followers {
 
     /// Returns the reason if `node` has regressed.
     pub(crate) fn regression_reason(&self, node: u64) -> Option<String> {
-        self.regressed.lock().get(&node).cloned()
+        self.regression_reasons.lock().get(&node).cloned()
     }
 }
 
@@ -247,9 +252,15 @@ impl SentAppend {
     }
 
     /// Returns `true` if the response shows that the follower lacks an entry that it had
-    /// acknowledged `before` the request.
-    pub(crate) fn contradicts(&self, response: &Appended, before: Option<EntryId>) -> bool {
-        matches!(response, Appended::Conflict) && before.is_some() && self.previous <= before
+    /// acknowledged `acknowledged_before` the request.
+    pub(crate) fn contradicts(
+        &self,
+        response: &Appended,
+        acknowledged_before: Option<EntryId>,
+    ) -> bool {
+        matches!(response, Appended::Conflict)
+            && acknowledged_before.is_some()
+            && self.previous <= acknowledged_before
     }
 }
 
@@ -267,7 +278,7 @@ pub(crate) struct RegressionMarker {
 impl RegressionMarker {
     /// Reads the marker in `dir`.
     pub(crate) fn read(disk: Arc<dyn Disk>, clock: Arc<dyn Clock>, dir: &Path) -> Self {
-        let why = Marker::named(dir, MARKER).read(&*disk);
+        let why = Marker::named(dir, MARKER_FILE).read(&*disk);
         Self {
             disk,
             clock,
@@ -290,7 +301,11 @@ impl RegressionMarker {
 
     /// Handles the leader's message that this member once acknowledged the entry
     /// `acknowledged_entry`.
-    pub(crate) async fn on_notice(&self, acknowledged_entry: EntryId, log: &Log) -> PeerResponse {
+    pub(crate) async fn on_regression_notice(
+        &self,
+        acknowledged_entry: EntryId,
+        log: &Log,
+    ) -> PeerResponse {
         let bounds = log.bounds();
         let last = bounds.last.max(bounds.purged);
         if last >= Some(acknowledged_entry) {
@@ -322,12 +337,12 @@ impl RegressionMarker {
 
     /// Withdraws this member because it has applied changes that the leader lacks. Saves its tables
     /// as a backup, so that an operator can restore those changes.
-    pub(crate) async fn save_changes(
+    pub(crate) async fn withdraw_and_save_changes(
         &self,
         store: &Arc<Store>,
         is_only_voter: bool,
     ) -> PeerResponse {
-        let path = self.dir.join(LOST_CHANGES);
+        let path = self.dir.join(LOST_CHANGES_FILE);
         let why = lost_changes_reason(store.applied().index(), &path, is_only_voter);
         let store = store.clone();
         let now_ms = self.clock.wall_ms();
@@ -351,9 +366,9 @@ impl RegressionMarker {
         save: impl FnOnce(&dyn Disk) -> io::Result<()> + Send + 'static,
     ) -> PeerResponse {
         self.stop_acknowledging();
-        let is_first = self.why.send_if_modified(|known| {
-            let is_first = known.is_none();
-            known.get_or_insert_with(|| why.clone());
+        let is_first = self.why.send_if_modified(|stored_reason| {
+            let is_first = stored_reason.is_none();
+            stored_reason.get_or_insert_with(|| why.clone());
             is_first
         });
         if is_first {
@@ -362,11 +377,12 @@ impl RegressionMarker {
                 "this coordinator no longer participates in the replication of the metadata; \
                  `kvfs status` shows the next step"
             );
-            let marker = Marker::named(&self.dir, MARKER);
-            let files = self.disk.clone();
+            let marker = Marker::named(&self.dir, MARKER_FILE);
+            let job_disk = self.disk.clone();
             let text = why.clone();
-            let record = move || save(&*files).and_then(|()| marker.leave(&*files, &text));
-            match disk::run(&*self.disk, record).await {
+            let save_and_write_marker =
+                move || save(&*job_disk).and_then(|()| marker.leave(&*job_disk, &text));
+            match disk::run(&*self.disk, save_and_write_marker).await {
                 Ok(()) => self.is_recorded.store(true, Ordering::Release),
                 Err(error) => {
                     tracing::error!(%error, "failed to record the rollback; a restart retries it")
@@ -416,7 +432,7 @@ mod tests {
 
     #[test]
     fn stored_reasons_keep_their_cause() {
-        let backup = Path::new("meta").join(LOST_CHANGES);
+        let backup = Path::new("meta").join(LOST_CHANGES_FILE);
         for (reason, cause) in [
             (old_copy_reason(9, 7), RegressionCause::OldCopy),
             (DIVERGED_REASON.into(), RegressionCause::OldCopy),

@@ -19,7 +19,7 @@ use crate::tables::{NEW_FILE, Snapshot};
 const MAX_FILTER_BYTES: usize = 128 << 20;
 
 /// Temporary tables for a merge. They are removed when this is dropped. All methods block.
-pub struct Merge {
+pub struct BackupMerge {
     stage: Option<Stage>,
     path: PathBuf,
     buffer_bytes: usize,
@@ -31,16 +31,17 @@ enum Stage {
     ReplayingLog(Box<ReplayedTables>),
 }
 
-impl Merge {
+impl BackupMerge {
     /// Begins a merge in `dir`, which needs enough free space for the tables. Changed rows stay in
     /// memory until they take `buffer_bytes`.
     pub fn begin(dir: &Path, disk: Arc<dyn Disk>, buffer_bytes: usize) -> io::Result<Self> {
         let path = dir.join(format!("{NEW_FILE}.merge"));
-        let failure = Failure::new(dir, disk.clone());
+        let failure_state = Failure::new(dir, disk.clone());
         // Applying the log entries looks up random rows, so the cache should hold the inner pages
         // of the B-trees.
         let cache_bytes = spare::CACHE_BYTES.max(buffer_bytes / 8);
-        let installer = Installer::begin_at(path.clone(), cache_bytes, disk.clone(), failure)?;
+        let installer =
+            Installer::begin_at(path.clone(), cache_bytes, disk.clone(), failure_state)?;
         let filter = KeyFilter::new(MAX_FILTER_BYTES.min(buffer_bytes / 16));
         Ok(Self {
             stage: Some(Stage::LoadingBackup(Box::new(installer), filter)),
@@ -103,8 +104,8 @@ impl Merge {
     fn loaded_tables(&mut self) -> io::Result<&mut ReplayedTables> {
         let is_loading = |stage: &mut Stage| matches!(stage, Stage::LoadingBackup(..));
         if let Some(Stage::LoadingBackup(installer, filter)) = self.stage.take_if(is_loading) {
-            let spare = installer.into_spare()?;
-            let tables = ReplayedTables::new(spare, filter, self.buffer_bytes);
+            let spare_tables = installer.into_spare()?;
+            let tables = ReplayedTables::new(spare_tables, filter, self.buffer_bytes);
             self.stage = Some(Stage::ReplayingLog(Box::new(tables)));
         }
         match &mut self.stage {
@@ -114,7 +115,7 @@ impl Merge {
     }
 }
 
-impl Drop for Merge {
+impl Drop for BackupMerge {
     fn drop(&mut self) {
         // Drop the tables in a blocking section, because freeing a large write buffer takes a
         // second.

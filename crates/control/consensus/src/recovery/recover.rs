@@ -32,7 +32,7 @@ use crate::legacy::old_log;
 use crate::log::{self, Log, salvage};
 use crate::record::damaged;
 use crate::recovery::restore::{
-    RestoreError, RestoreParams, RestoreReport, restore, temporary_backup,
+    RestoreError, RestoreParams, RestoreReport, restore, temporary_backup_path,
 };
 use crate::settings::Settings;
 use crate::snapshot::{Summary, Writer};
@@ -45,27 +45,28 @@ const REPLAY_BYTES: usize = 8 << 20;
 /// `own_address` is the member's address, or `None` for a coordinator without a group. The old
 /// files are moved to a subdirectory.
 ///
-/// `reason` creates the text that tells operators why deletes are on hold. Blocks, and must be
+/// `hold_reason` creates the text that tells operators why deletes are on hold. Blocks, and must be
 /// called inside a tokio runtime. Can be repeated after an error.
 pub fn recover(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     own_address: Option<&str>,
     now_ms: u64,
-    reason: impl FnOnce(&Summary) -> String,
+    hold_reason: impl FnOnce(&Summary) -> String,
 ) -> Result<RestoreReport, RestoreError> {
     let dir = &settings.dir;
     let failure = Failure::new(dir, disk.clone());
     failure.check_marker()?;
     let storage_error =
         |action: &str| ConsensusError::storage(format!("{action} {}", dir.display()));
-    let backup_path = temporary_backup(dir);
+    let backup_path = temporary_backup_path(dir);
     // Skip writing the temporary backup if an earlier call was interrupted while restoring it. That
     // backup is then complete, and the survivor's files may already have been moved away.
     if ensure_no_unfinished_restore(dir, disk.as_ref()).is_ok() {
-        let written = back_up_survivor(settings, disk, &failure, &backup_path, now_ms, own_address);
+        let write_result =
+            back_up_survivor(settings, disk, &failure, &backup_path, now_ms, own_address);
         failure.check_poisoned()?;
-        written.map_err(storage_error("reading the survivor in"))?;
+        write_result.map_err(storage_error("reading the survivor in"))?;
     }
 
     let params = RestoreParams {
@@ -75,10 +76,10 @@ pub fn recover(
         own_address: own_address.map(Into::into),
     };
 
-    let restored = restore(settings, disk, &params, reason)?;
+    let report = restore(settings, disk, &params, hold_reason)?;
     disk.remove(&backup_path)
         .map_err(storage_error("clearing up after recovering"))?;
-    Ok(restored)
+    Ok(report)
 }
 
 /// Applies all entries of the survivor's log, and writes the tables as a backup to the file
@@ -114,12 +115,12 @@ fn back_up_survivor(
         }
         opened => opened?,
     };
-    let written = replay(log.as_ref(), &store)
+    let write_result = apply_remaining_entries(log.as_ref(), &store)
         .and_then(|()| write_backup(&store, disk.as_ref(), backup_path, now_ms));
     log.close();
     store.close();
     drop(lock);
-    written
+    write_result
 }
 
 /// Opens the tables beside a damaged log, and applies the entries that can still be read. Returns
@@ -135,8 +136,8 @@ fn open_with_damaged_log(
     if disk.len(&dir.join(FILE)).is_err() || old_log::is_in(&log_dir, disk.as_ref()) {
         return Ok(None);
     }
-    if let Ok(intact) = log::open(settings, disk) {
-        intact.close();
+    if let Ok(intact_log) = log::open(settings, disk) {
+        intact_log.close();
         return Ok(None);
     }
 
@@ -145,15 +146,17 @@ fn open_with_damaged_log(
     store.apply(&entries)?;
     let last = store.applied().index();
     if highest_index > last {
-        let lost = highest_index - last;
-        tracing::warn!("the log is damaged after entry {last}: at least {lost} entries are lost");
+        let lost_entries = highest_index - last;
+        tracing::warn!(
+            "the log is damaged after entry {last}: at least {lost_entries} entries are lost"
+        );
     }
     store.checkpoint()?;
     Ok(Some(store))
 }
 
 /// Applies the entries that the tables lack.
-fn replay(log: &Log, store: &Store) -> io::Result<()> {
+fn apply_remaining_entries(log: &Log, store: &Store) -> io::Result<()> {
     let last = log.bounds().last.map_or(0, |last| last.index);
     while store.applied().index() < last {
         let next = store.applied().index() + 1;

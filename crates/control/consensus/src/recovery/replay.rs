@@ -25,7 +25,7 @@ const REPLAY_ENTRIES: usize = 256;
 
 /// The result of a replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Replayed {
+pub struct ReplayReport {
     /// Index of the last applied entry.
     pub index: u64,
     /// Number of applied entries from the change log.
@@ -43,21 +43,21 @@ pub fn replay(
     from: Option<&Path>,
     scratch: &Path,
     disk: &Arc<dyn Disk>,
-) -> io::Result<Replayed> {
+) -> io::Result<ReplayReport> {
     let failure = Failure::new(scratch, disk.clone());
     if let Some(backup) = from {
         let mut installer = Installer::begin(scratch, disk.clone(), failure.clone())?;
         for_each_block(disk.as_ref(), backup, &mut |block| {
             installer.push(block).map_err(io::Error::from)
         })?;
-        let (ready, _) = installer.finish()?;
-        disk.rename(&ready.path, &scratch.join(FILE))?;
+        let (installed_tables, _) = installer.finish()?;
+        disk.rename(&installed_tables.path, &scratch.join(FILE))?;
     }
 
     let store = Store::open(scratch, None, 64 << 20, disk.as_ref(), failure)?;
     let mut entries = 0;
     let mut batch = Vec::new();
-    let mut next = match store.applied().index() {
+    let mut next_index = match store.applied().index() {
         0 => None,
         index => Some(index + 1),
     };
@@ -67,23 +67,23 @@ pub fn replay(
         // Parse only the index at first. Lines that the backup already covers are skipped, and may
         // contain commands in the old format 1, which would not parse.
         let line: Head = serde_json::from_slice(text).map_err(invalid)?;
-        let expected = next.unwrap_or(if entries == 0 && batch.is_empty() {
+        let expected_index = next_index.unwrap_or(if entries == 0 && batch.is_empty() {
             expected_first_index(line.seq)
         } else {
             line.seq
         });
-        if line.seq < expected {
+        if line.seq < expected_index {
             return Ok(());
         }
-        if line.seq > expected {
+        if line.seq > expected_index {
             return Err(damaged(format!(
-                "line {number} is entry {}, and entry {expected} comes next: entries are missing; \
+                "line {number} is entry {}, and entry {expected_index} comes next: entries are missing; \
                 begin with a backup of entry {} (--from)",
                 line.seq,
                 line.seq - 1
             )));
         }
-        next = Some(line.seq + 1);
+        next_index = Some(line.seq + 1);
         let line: Line = serde_json::from_slice(text).map_err(|error| {
             damaged(format!(
                 "line {number}: {error}; if it was written before `kvfs migrate`, begin with a \
@@ -101,7 +101,7 @@ pub fn replay(
     if !batch.is_empty() {
         store.apply(&batch)?;
     }
-    Ok(Replayed {
+    Ok(ReplayReport {
         index: store.applied().index(),
         entries,
         hash: state_hash(&store.snapshot()?)?,
@@ -120,17 +120,20 @@ fn for_each_line(
     path: &Path,
     visit: &mut dyn FnMut(u64, &[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (mut rest, mut number) = (Vec::new(), 0);
+    let (mut pending_bytes, mut number) = (Vec::new(), 0);
     for_each_block(disk, path, &mut |block| {
-        rest.extend_from_slice(block);
-        let mut begin = 0;
-        while let Some(size) = rest[begin..].iter().position(|byte| *byte == b'\n') {
+        pending_bytes.extend_from_slice(block);
+        let mut line_start = 0;
+        while let Some(size) = pending_bytes[line_start..]
+            .iter()
+            .position(|byte| *byte == b'\n')
+        {
             number += 1;
-            visit(number, &rest[begin..begin + size])?;
-            begin += size + 1;
+            visit(number, &pending_bytes[line_start..line_start + size])?;
+            line_start += size + 1;
         }
-        rest.drain(..begin);
-        if rest.len() > MAX_LINE_BYTES {
+        pending_bytes.drain(..line_start);
+        if pending_bytes.len() > MAX_LINE_BYTES {
             Err(damaged(format!(
                 "line {} is longer than any entry",
                 number + 1

@@ -61,7 +61,7 @@ const MAX_INDEX: u64 = u64::MAX >> 16;
 
 /// Id of the only voter. Members of earlier generations had the same id, but their messages are
 /// refused.
-const VOTER: u64 = 1;
+const SOLE_VOTER_ID: u64 = 1;
 
 /// Number of bytes that are read from the backup at once.
 const READ_BYTES: u64 = 1 << 20;
@@ -108,7 +108,7 @@ pub enum RestoreError {
         "{} already holds metadata: choose another directory, or have it moved aside (--force)",
         dir.display()
     )]
-    Occupied {
+    DirectoryNotEmpty {
         /// The directory.
         dir: PathBuf,
     },
@@ -119,7 +119,7 @@ pub enum RestoreError {
 }
 
 /// Restores a backup into the directory of `settings`. Deletes are put on hold, because the data
-/// nodes may have chunks that the backup does not know, which would be deleted as orphans. `reason`
+/// nodes may have chunks that the backup does not know, which would be deleted as orphans. `hold_reason`
 /// creates the text that explains this hold to operators. Blocks.
 ///
 /// Must be called inside a tokio runtime. Can be repeated after an error.
@@ -127,21 +127,23 @@ pub fn restore(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     params: &RestoreParams,
-    reason: impl FnOnce(&Summary) -> String,
+    hold_reason: impl FnOnce(&Summary) -> String,
 ) -> Result<RestoreReport, RestoreError> {
-    restore_with(settings, disk, params, |summary, _| Ok(reason(summary)))
+    restore_with(settings, disk, params, |summary, _| {
+        Ok(hold_reason(summary))
+    })
 }
 
-/// Does the same as [`restore`], but `change` can also change the restored tables. `change` returns
+/// Does the same as [`restore`], but `edit_tables` can also change the restored tables. `edit_tables` returns
 /// the text that explains why deletes are on hold.
 pub fn restore_with(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     params: &RestoreParams,
-    change: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
+    edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
 ) -> Result<RestoreReport, RestoreError> {
-    let push = |installer: &mut Installer| push_file(installer, &**disk, &params.from);
-    restore_stream(settings, disk, params, push, change)
+    let load_backup = |installer: &mut Installer| push_file(installer, &**disk, &params.from);
+    restore_stream(settings, disk, params, load_backup, edit_tables)
 }
 
 /// Does the same as [`restore_with`], but reads the rows from `backup` instead of a file.
@@ -153,18 +155,18 @@ pub fn restore_rows(
     params: &RestoreParams,
     backup: Writer,
     progress: impl Fn(u64),
-    change: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
+    edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
 ) -> Result<RestoreReport, RestoreError> {
-    let push = |installer: &mut Installer| installer.copy(backup, progress);
-    restore_stream(settings, disk, params, push, change)
+    let load_backup = |installer: &mut Installer| installer.copy(backup, progress);
+    restore_stream(settings, disk, params, load_backup, edit_tables)
 }
 
 fn restore_stream(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     params: &RestoreParams,
-    push: impl FnOnce(&mut Installer) -> Result<(), SnapshotError>,
-    change: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
+    load_backup: impl FnOnce(&mut Installer) -> Result<(), SnapshotError>,
+    edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
 ) -> Result<RestoreReport, RestoreError> {
     let dir = &settings.dir;
     let failure = Failure::new(dir, disk.clone());
@@ -173,18 +175,21 @@ fn restore_stream(
         |action: &str| ConsensusError::storage(format!("{action} {}", dir.display()));
     let _lock = create_and_lock(dir, disk.as_ref()).map_err(storage_error("preparing"))?;
     refuse_unfinished_migration(dir, disk.as_ref()).map_err(storage_error("looking into"))?;
-    let names = existing_files(dir, disk.as_ref()).map_err(storage_error("looking into"))?;
-    let unfinished = is_unfinished(dir, disk.as_ref()).map_err(storage_error("looking into"))?;
-    if !names.is_empty() && !params.force && !unfinished {
-        return Err(RestoreError::Occupied { dir: dir.clone() });
+    let old_file_names =
+        existing_files(dir, disk.as_ref()).map_err(storage_error("looking into"))?;
+    let has_unfinished_restore =
+        is_unfinished(dir, disk.as_ref()).map_err(storage_error("looking into"))?;
+    if !old_file_names.is_empty() && !params.force && !has_unfinished_restore {
+        return Err(RestoreError::DirectoryNotEmpty { dir: dir.clone() });
     }
-    let backup = |source| RestoreError::Backup {
+    let backup_error = |source| RestoreError::Backup {
         file: params.from.clone(),
         source,
     };
 
     let (summary, tables, applied) =
-        build_new_tables(dir, disk, failure, params, push, change).map_err(backup)?;
+        build_new_tables(dir, disk, failure, params, load_backup, edit_tables)
+            .map_err(backup_error)?;
     // Without the hold, the chunks that the backup does not know would be deleted as orphans.
     // Without a later generation and index, old members and leases would count as current.
     api::invariant!(
@@ -200,7 +205,7 @@ fn restore_stream(
         generation: tables.cluster.generation,
     };
 
-    let old_files_dir = replace_files(settings, disk, params, &names, (&applied, key))
+    let old_files_dir = replace_files(settings, disk, params, &old_file_names, (&applied, key))
         .map_err(storage_error("restoring into"))?;
     Ok(RestoreReport {
         summary,
@@ -213,7 +218,7 @@ fn restore_stream(
 /// Returns a path for a backup that is about to be restored into `dir`. The path is inside `dir`,
 /// because the parent directory may be read-only. A restore does not count this file as existing
 /// metadata, and the next start removes it.
-pub fn temporary_backup(dir: &Path) -> PathBuf {
+pub fn temporary_backup_path(dir: &Path) -> PathBuf {
     dir.join(format!("{NEW_FILE}.backup"))
 }
 
@@ -258,37 +263,38 @@ fn push_file(installer: &mut Installer, disk: &dyn Disk, path: &Path) -> Result<
     Ok(())
 }
 
-/// Creates `tables.new` from the backup that `push` supplies.
+/// Creates `tables.new` from the backup that `load_backup` supplies.
 fn build_new_tables(
     dir: &Path,
     disk: &Arc<dyn Disk>,
     failure: Failure,
     params: &RestoreParams,
-    push: impl FnOnce(&mut Installer) -> Result<(), SnapshotError>,
-    change: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
+    load_backup: impl FnOnce(&mut Installer) -> Result<(), SnapshotError>,
+    edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
 ) -> Result<(Summary, meta::NewGeneration, Applied), SnapshotError> {
     let mut installer = Installer::begin(dir, disk.clone(), failure)?;
-    push(&mut installer)?;
+    load_backup(&mut installer)?;
 
-    let mut restored = None;
-    let (ready, summary) = installer.finish_with(|summary, rows| {
+    let mut new_generation = None;
+    let (installed_tables, summary) = installer.finish_with(|summary, rows| {
         let applied = restore_position(summary, params)?;
-        let reason = change(summary, rows)?;
+        let hold_reason = edit_tables(summary, rows)?;
         meta::add_ancestor(rows, summary.header.generation, summary.header.index())
             .map_err(io::Error::other)?;
-        restored = Some(begin_generation(rows, &applied, reason)?);
+        new_generation = Some(begin_generation(rows, &applied, hold_reason)?);
         Ok(applied)
     })?;
-    let restored = restored.ok_or_else(|| io::Error::other("the tables were not changed"))?;
-    Ok((summary, restored, ready.applied))
+    let new_generation =
+        new_generation.ok_or_else(|| io::Error::other("the tables were not changed"))?;
+    Ok((summary, new_generation, installed_tables.applied))
 }
 
 fn begin_generation(
     rows: &mut dyn TablesMut,
     applied: &Applied,
-    reason: String,
+    hold_reason: String,
 ) -> io::Result<meta::NewGeneration> {
-    meta::restore(rows, applied.index(), reason).map_err(|error| damaged(error.to_string()))
+    meta::restore(rows, applied.index(), hold_reason).map_err(|error| damaged(error.to_string()))
 }
 
 /// Returns the log position of the restored tables: a new entry by the only voter.
@@ -307,15 +313,18 @@ fn restore_position(summary: &Summary, params: &RestoreParams) -> io::Result<App
         ));
     }
 
-    let at = EntryId {
+    let entry_id = EntryId {
         term: summary.header.term() + 1,
         index,
     };
 
     Ok(Applied {
-        last: Some(at),
-        members_at: Some(at),
-        members: Members::alone(VOTER, params.own_address.as_deref().unwrap_or_default()),
+        last: Some(entry_id),
+        members_at: Some(entry_id),
+        members: Members::alone(
+            SOLE_VOTER_ID,
+            params.own_address.as_deref().unwrap_or_default(),
+        ),
     })
 }
 
@@ -324,37 +333,42 @@ fn replace_files(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     params: &RestoreParams,
-    names: &[String],
+    old_file_names: &[String],
     (applied, key): (&Applied, ClusterKey),
 ) -> io::Result<Option<PathBuf>> {
-    let (dir, files) = (&settings.dir, disk.as_ref());
-    if !is_unfinished(dir, files)? {
-        files.create(&dir.join(RESTORING))?.sync_data()?;
+    let (dir, file_system) = (&settings.dir, disk.as_ref());
+    if !is_unfinished(dir, file_system)? {
+        file_system.create(&dir.join(RESTORING))?.sync_data()?;
     }
-    files.sync_dir(dir)?;
-    let old_files_dir = match names {
+    file_system.sync_dir(dir)?;
+    let old_files_dir = match old_file_names {
         [] => None,
-        names => Some(move_aside(dir, files, params.now_ms, names)?),
+        old_file_names => Some(move_aside(dir, file_system, params.now_ms, old_file_names)?),
     };
 
     begin_log(settings, disk, applied)?;
     if params.own_address.is_some() {
         Identity {
             key,
-            node: VOTER,
+            node: SOLE_VOTER_ID,
             initial_members: Vec::new(),
         }
-        .write(files, dir)?;
+        .write(file_system, dir)?;
     }
 
-    tables::rename(files, &dir.join(NEW_FILE), &dir.join(FILE))?;
-    files.sync_dir(dir)?;
-    files.remove(&dir.join(RESTORING))?;
-    files.sync_dir(dir)?;
+    tables::rename(file_system, &dir.join(NEW_FILE), &dir.join(FILE))?;
+    file_system.sync_dir(dir)?;
+    file_system.remove(&dir.join(RESTORING))?;
+    file_system.sync_dir(dir)?;
     Ok(old_files_dir)
 }
 
-fn move_aside(dir: &Path, disk: &dyn Disk, now_ms: u64, names: &[String]) -> io::Result<PathBuf> {
+fn move_aside(
+    dir: &Path,
+    disk: &dyn Disk,
+    now_ms: u64,
+    old_file_names: &[String],
+) -> io::Result<PathBuf> {
     let existing_names = disk.list(dir)?;
     let stamp = timestamp::stamp(now_ms);
     let candidate_names = (0_u32..).map(|n| {
@@ -371,7 +385,7 @@ fn move_aside(dir: &Path, disk: &dyn Disk, now_ms: u64, names: &[String]) -> io:
         .unwrap_or_default();
     let old_files_dir = dir.join(name);
     disk.create_dir_all(&old_files_dir)?;
-    for name in names {
+    for name in old_file_names {
         disk.rename(&dir.join(name), &old_files_dir.join(name))?;
     }
     disk.sync_dir(&old_files_dir)?;
@@ -381,21 +395,21 @@ fn move_aside(dir: &Path, disk: &dyn Disk, now_ms: u64, names: &[String]) -> io:
 
 /// Creates an empty log that continues after `applied`.
 fn begin_log(settings: &Settings, disk: &Arc<dyn Disk>, applied: &Applied) -> io::Result<()> {
-    let Some(at) = applied.last else {
+    let Some(entry_id) = applied.last else {
         return Ok(());
     };
     let log = log::open(settings, disk)?;
-    let begun = durably(|done| {
+    let result = durably(|done| {
         log.save_vote(
             StoredVote {
-                term: at.term,
+                term: entry_id.term,
                 granted: true,
-                node: VOTER,
+                node: SOLE_VOTER_ID,
             },
             done,
         )
     })
-    .and_then(|()| durably(|done| log.purge(at, done)));
+    .and_then(|()| durably(|done| log.purge(entry_id, done)));
     log.close();
-    begun
+    result
 }

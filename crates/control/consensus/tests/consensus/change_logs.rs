@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use api::disk::Disk;
 use consensus::snapshot::state_hash;
-use consensus::{Group, Replayed, Settings};
+use consensus::{Group, ReplayReport, Settings};
 use meta::Command;
 use testkit::sim_disk::SimDisk;
 
@@ -21,7 +21,7 @@ fn settings() -> Settings {
     }
 }
 
-fn replay(disk: &SimDisk, from: Option<&Path>, scratch: &str) -> std::io::Result<Replayed> {
+fn replay(disk: &SimDisk, from: Option<&Path>, scratch: &str) -> std::io::Result<ReplayReport> {
     let seam: Arc<dyn Disk> = Arc::new(disk.clone());
     seam.create_dir_all(scratch.as_ref())?;
     consensus::replay(Path::new(LOG), from, scratch.as_ref(), &seam)

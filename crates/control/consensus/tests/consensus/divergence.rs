@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use consensus::snapshot::Reader;
-use consensus::{Group, LOST_CHANGES, RegressionCause};
+use consensus::{Group, LOST_CHANGES_FILE, RegressionCause};
 use testkit::sim_disk::SimDisk;
 
 use crate::common::*;
@@ -154,7 +154,7 @@ async fn lose_entries(later: usize, loses_election: bool) {
             leading.members()[former_leader]
                 .rolled_back
                 .as_ref()
-                .is_some_and(|why| why.contains(LOST_CHANGES))
+                .is_some_and(|why| why.contains(LOST_CHANGES_FILE))
         })
         .await;
         let cause = leading.members()[former_leader].regression_cause();
@@ -171,7 +171,7 @@ async fn lose_entries(later: usize, loses_election: bool) {
 
 /// Verifies the backup, and returns its last entry.
 fn saved_index(disk: &SimDisk) -> u64 {
-    let bytes = api::disk::read(disk, &Path::new(HOME).join(LOST_CHANGES)).unwrap();
+    let bytes = api::disk::read(disk, &Path::new(HOME).join(LOST_CHANGES_FILE)).unwrap();
     let mut reader = Reader::new();
     reader.push(&bytes, &mut |_| Ok(())).unwrap();
     reader.finish().unwrap().header.index()

@@ -76,7 +76,7 @@ fn restored_group_uses_new_numbers() {
     let last = lived(&disk);
     let occupied = restore_sim(&disk, false).unwrap_err();
     assert!(
-        matches!(&occupied, RestoreError::Occupied { .. }),
+        matches!(&occupied, RestoreError::DirectoryNotEmpty { .. }),
         "{occupied}"
     );
     assert!(occupied.to_string().contains("--force"));

@@ -74,7 +74,7 @@ async fn history(coordinator: Coordinator, _: String, _: Bytes) -> Response {
 impl Coordinator {
     /// Starts a backup. It contains all changes that were acknowledged before.
     pub async fn backup(&self) -> Result<Backup, AdminError> {
-        let reservation = self.reservation()?;
+        let acquire_backup_permit = self.acquire_backup_permit()?;
         let stream = self.core.group.backup(self.core.clock.wall_ms()).await;
         let stream = stream.map_err(|error| AdminError::Unavailable(error.to_string()))?;
         tracing::info!(
@@ -116,7 +116,7 @@ impl Coordinator {
 
     /// Returns a hash of all metadata, including every acknowledged change. This reads all rows.
     pub async fn state_hash(&self) -> Result<StateHash, AdminError> {
-        let _reservation = self.reservation()?;
+        let _reservation = self.acquire_backup_permit()?;
         let rows = self
             .core
             .group
@@ -134,8 +134,8 @@ impl Coordinator {
         })
     }
 
-    fn reservation(&self) -> Result<OwnedSemaphorePermit, AdminError> {
-        let reservation = self.core.backups.reservation.clone().try_acquire_owned();
+    fn acquire_backup_permit(&self) -> Result<OwnedSemaphorePermit, AdminError> {
+        let backup_permits = self.core.backups.backup_permits.clone().try_acquire_owned();
         reservation.map_err(|_| {
             AdminError::Conflict(format!(
                 "{BACKUPS_AT_A_TIME} reads of all metadata are in progress; try again when one of \

@@ -210,7 +210,7 @@ async fn segments_of_backups(core: &Core, nodes: impl Iterator<Item = &NodeId>) 
     for store in nodes.filter_map(|node| core.store(*node)) {
         // If the list cannot be read, the chunks of the backups count as orphans. That errs on the
         // safe side, because the hold cannot be released without `force` while there are orphans.
-        for backup in lists::listed(&*store).await.unwrap_or_default() {
+        for backup in lists::read_node_list(&*store).await.unwrap_or_default() {
             segments.extend(backup.chunks.iter().map(|chunk| chunk.id));
             segments.extend(backup.log.iter().map(|segment| segment.chunk.id));
             // A long backup lists its chunks in an index chunk, which can be read from any node

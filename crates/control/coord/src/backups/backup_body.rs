@@ -62,14 +62,14 @@ use crate::lease::open_lease;
 pub(super) const SEGMENT_BYTES: usize = (8 << 20) - OVERHEAD_BYTES;
 
 /// The share of the time in which a long backup stores segments. It pauses for the rest.
-const SHARE: Share = Share::percent(20);
+const WORK_TIME_SHARE: Share = Share::percent(20);
 
 /// Number of segments before the first pause, so that the backup of a small store never pauses.
-const SEGMENTS_WITHOUT_REST: u32 = 8;
+const SEGMENTS_BEFORE_FIRST_PAUSE: u32 = 8;
 
 /// Maximum pause between two segments. The lease is renewed only when a segment is recorded, so it
 /// could expire during a long pause.
-const MAX_REST: Duration = Duration::from_secs(5);
+const MAX_PAUSE: Duration = Duration::from_secs(5);
 
 /// Version of this program, as recorded in backups.
 pub(crate) const PROGRAM_VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -79,7 +79,7 @@ const COPIES: u8 = 3;
 
 /// A full backup of up to this many bytes is cheap, so a new one is written in each interval, even
 /// if little has changed.
-pub(super) const SMALL_BYTES: u64 = 1 << 20;
+pub(super) const SMALL_BACKUP_BYTES: u64 = 1 << 20;
 
 /// Returns the number of copies of each backup segment. `None` if too few nodes accept chunks right
 /// now.
@@ -120,11 +120,11 @@ fn write_quorum(copies: usize) -> u8 {
 
 /// Maximum number of late responses that wait to be recorded with the next segment. A put returns
 /// as soon as it has its write quorum, and the slower nodes respond after that.
-const LATE_RESPONSES: usize = 16;
+const MAX_LATE_RESPONSES: usize = 16;
 
 /// How long the end of a backup waits for the remaining late responses. It exceeds the 2 s after
 /// which a put without progress fails.
-const LATE_WITHIN: Duration = Duration::from_secs(5);
+const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Writes a backup with `copies` copies of each segment. Returns its body.
 pub(crate) async fn write(core: &Core, copies: u8) -> Result<LogPosition, MetaError> {
@@ -193,9 +193,9 @@ impl Segments {
 }
 
 /// A connector that lets backups use the reserved space of the disks, which uploads may not use.
-struct ForBackups(Arc<dyn Connect>);
+struct BackupConnector(Arc<dyn Connect>);
 
-impl Connect for ForBackups {
+impl Connect for BackupConnector {
     fn connect(&self, node: &NodeView) -> Arc<dyn ChunkStore> {
         self.0.connect_for_backups(node)
     }
@@ -226,12 +226,12 @@ impl<'a> Upload<'a> {
         drop(tables);
 
         let (view, views) = watch::channel(core.view.get());
-        let (late_sender, late) = mpsc::channel(LATE_RESPONSES);
+        let (late_sender, late) = mpsc::channel(MAX_LATE_RESPONSES);
         Ok(Self {
             core,
             copies,
             is_on_hold,
-            nodes: Nodes::new(views, Arc::new(ForBackups(core.connect.clone()))),
+            nodes: Nodes::new(views, Arc::new(BackupConnector(core.connect.clone()))),
             view,
             lease: open_lease(core).await?,
             request: 0,
@@ -249,7 +249,7 @@ impl<'a> Upload<'a> {
         mut begun: Duration,
     ) -> Result<LogPosition, MetaError> {
         let has_chunk_list = query::level(&self.core.read().await?)? >= SCALE_LEVEL;
-        let (mut body, mut size, mut stored) = (None, 0, Vec::new());
+        let (mut body, mut size, mut stored_chunks) = (None, 0, Vec::new());
         let mut index: Option<Vec<u8>> = None;
         for number in 0.. {
             let step_begun = self.core.clock.monotonic();
@@ -261,11 +261,13 @@ impl<'a> Upload<'a> {
                     let (segment, is_last) = segments.next().await?;
                     info.bytes += segment.len() as u64;
                     let cluster_id = self.core.view.get().cluster_id;
-                    let place = BackupSegmentId::new(cluster_id, &info, number, is_last);
-                    let written = self.store(segment, key.clone().zip(Some(place))).await?;
-                    stored.push(written.chunk);
+                    let segment_id = BackupSegmentId::new(cluster_id, &info, number, is_last);
+                    let written = self
+                        .store(segment, key.clone().zip(Some(segment_id)))
+                        .await?;
+                    stored_chunks.push(written.chunk);
                     if is_last && has_chunk_list && number > 0 {
-                        index = Some(codec::encode(&stored));
+                        index = Some(codec::encode(&stored_chunks));
                     }
                     (written, is_last && index.is_none())
                 }
@@ -286,14 +288,15 @@ impl<'a> Upload<'a> {
                     None => NewBody::Whole { class, units },
                 };
                 let put = PutBackup { info, body, size };
-                return self.body_of(Change::PutBackup(put)).await;
+                return self.commit_body_change(Change::PutBackup(put)).await;
             }
 
             let id = match body {
                 Some(id) => id,
                 None => {
                     let (class, kind) = (ClassId::default(), BodyKind::Chunks);
-                    self.body_of(Change::BeginBody { class, kind }).await?
+                    self.commit_body_change(Change::BeginBody { class, kind })
+                        .await?
                 }
             };
             body = Some(id);
@@ -304,13 +307,13 @@ impl<'a> Upload<'a> {
             };
             self.change(append).await?;
 
-            if number >= SEGMENTS_WITHOUT_REST {
-                let worked = self.core.clock.monotonic().saturating_sub(step_begun);
-                let rest = SHARE.rest_after(worked).min(MAX_REST);
-                tokio::time::sleep(rest).await;
+            if number >= SEGMENTS_BEFORE_FIRST_PAUSE {
+                let work_time = self.core.clock.monotonic().saturating_sub(step_begun);
+                let pause = WORK_TIME_SHARE.rest_after(work_time).min(MAX_PAUSE);
+                tokio::time::sleep(pause).await;
                 // Exclude the pause from the backup's duration, which determines the time until the
                 // next backup.
-                begun += rest;
+                begun += pause;
             }
         }
         Err(failed("the backup has too many segments"))
@@ -328,7 +331,7 @@ impl<'a> Upload<'a> {
         // not serve requests.
         let prepare = move || {
             let bytes = match sealing {
-                Some((key, place)) => key.seal(&*entropy, place, &segment).into(),
+                Some((key, segment_id)) => key.seal(&*entropy, segment_id, &segment).into(),
                 None => segment,
             };
             let chunk = ChunkRef {
@@ -373,7 +376,10 @@ impl<'a> Upload<'a> {
     }
 
     /// Makes a change that begins or completes a body, and returns the body.
-    pub(super) async fn body_of(&mut self, change: Change) -> Result<LogPosition, MetaError> {
+    pub(super) async fn commit_body_change(
+        &mut self,
+        change: Change,
+    ) -> Result<LogPosition, MetaError> {
         match self.change(change).await? {
             Outcome::Body(body) => Ok(body),
             other => Err(failed(format!("unexpected response to a body: {other:?}"))),
@@ -449,7 +455,7 @@ impl<'a> Upload<'a> {
             }
         };
         // After a timeout, repair creates the copies that are still missing.
-        let _ = tokio::time::timeout(LATE_WITHIN, responses).await;
+        let _ = tokio::time::timeout(LATE_RESPONSE_TIMEOUT, responses).await;
 
         let lease = self.lease;
         let confirm = self.request(Change::Confirm { late });

@@ -29,9 +29,10 @@ impl Dependencies {
         let key = core.settings.backup_key.clone();
         let id = key.as_ref().map(BackupKey::id);
         let mut rows = query::plain_config(tables)?;
-        let named = rows.iter().find(|(path, _)| path == UNCONFIRMED_SECRET);
-        let named = named.and_then(|(_, row)| serde_json::from_slice(&row.value.document).ok());
-        let is_secret_unconfirmed = id.is_some() && named == id;
+        let unconfirmed_key_id = rows.iter().find(|(path, _)| path == UNCONFIRMED_SECRET);
+        let unconfirmed_key_id = unconfirmed_key_id
+            .and_then(|(_, row)| serde_json::from_slice(&row.value.document).ok());
+        let is_secret_unconfirmed = id.is_some() && unconfirmed_key_id == id;
 
         // Keep only the rows of KMS key versions, because the other rows of the configuration
         // contain no wrapped keys.
@@ -60,10 +61,10 @@ impl Dependencies {
 /// backups with backups that the right secret cannot decrypt.
 pub(super) fn check_secret(core: &Core, tables: &dyn Tables) -> Result<(), MetaError> {
     let keys = query::url_keys(tables)?;
-    let is_right = keys
+    let is_secret_correct = keys
         .iter()
         .any(|(_, row)| core.settings.sealer.is_current(&row.secret));
-    if is_right || keys.is_empty() || core.settings.backup_key.is_none() {
+    if is_secret_correct || keys.is_empty() || core.settings.backup_key.is_none() {
         return Ok(());
     }
     let reason = "the keys in the metadata have another cluster secret; set \

@@ -16,21 +16,21 @@ use crate::core::Core;
 
 /// Maximum number of backups of earlier generations in a list. That is enough for four restores in
 /// a row.
-const KEPT_EARLIER: usize = 4 * KEPT_BACKUPS;
+const MAX_EARLIER_BACKUPS: usize = 4 * KEPT_BACKUPS;
 /// Time limit for a node to store its list. It only has to write and sync a small file.
-const LIST_WITHIN: Duration = Duration::from_secs(10);
+const STORE_LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Stores the list of backups on all nodes that are up, and returns the number of nodes that have
 /// stored it. Fails if they are fewer than the write quorum of a backup's chunks.
 pub(super) async fn publish(core: &Core) -> Result<u32, MetaError> {
-    let _turn = core.backups.publishing.lock().await;
+    let _guard = core.backups.publish_lock.lock().await;
     let tables = core.read().await?;
     let cluster = query::cluster(&tables)?;
     let cluster_id = cluster.as_ref().map_or(0, |cluster| cluster.cluster_id);
     let on_hold = cluster.filter(|cluster| cluster.hold_deletes.is_some());
-    let held_generation = on_hold.map(|cluster| cluster.generation);
+    let generation_on_hold = on_hold.map(|cluster| cluster.generation);
     let newest = backups::list(&tables)?.into_iter().take(KEPT_BACKUPS);
-    let newest = newest.map(|backup| reference(&tables, cluster_id, backup));
+    let newest = newest.map(|backup| backup_ref(&tables, cluster_id, backup));
     let list = newest.collect::<Result<Vec<_>, _>>()?;
     let needed = needed_nodes(&query::nodes(&tables)?).unwrap_or(1);
     drop(tables);
@@ -44,9 +44,10 @@ pub(super) async fn publish(core: &Core) -> Result<u32, MetaError> {
         let list = list.clone();
         async move {
             let store = core.store(node).ok_or("it has no directory")?;
-            let stored = store_list(&*store, list, held_generation);
-            let stored = tokio::time::timeout(LIST_WITHIN, stored).await;
-            let stored = stored.map_err(|_| format!("no response within {LIST_WITHIN:?}"))?;
+            let stored = store_list(&*store, list, generation_on_hold);
+            let stored = tokio::time::timeout(STORE_LIST_TIMEOUT, stored).await;
+            let stored =
+                stored.map_err(|_| format!("no response within {STORE_LIST_TIMEOUT:?}"))?;
             stored.map_err(|error| error.to_string())
         }
     };
@@ -73,18 +74,18 @@ async fn store_list(
     generation: Option<u64>,
 ) -> Result<(), ChunkError> {
     if let Some(generation) = generation {
-        let mut earlier = listed(store).await?;
+        let mut earlier = read_node_list(store).await?;
         earlier.retain(|backup| backup.info.generation != generation && !list.contains(backup));
         // If there are too many, keep those of the oldest generation. They are from before the
         // first restore, and may have changes that every later generation lacks.
         earlier.sort_by_key(|backup| (backup.info.generation, !backup.info.index));
-        list.extend(earlier.into_iter().take(KEPT_EARLIER));
+        list.extend(earlier.into_iter().take(MAX_EARLIER_BACKUPS));
     }
     store.set_backups(encode_list(&list).into()).await
 }
 
 /// Returns the backups that a node lists. A damaged list has none.
-pub(crate) async fn listed(store: &dyn ChunkStore) -> Result<Vec<BackupRef>, ChunkError> {
+pub(crate) async fn read_node_list(store: &dyn ChunkStore) -> Result<Vec<BackupRef>, ChunkError> {
     let list = store.backups().await?;
     Ok(list
         .and_then(|list| decode_list(&list).ok())
@@ -92,7 +93,7 @@ pub(crate) async fn listed(store: &dyn ChunkStore) -> Result<Vec<BackupRef>, Chu
 }
 
 /// Returns the list item for a backup: the ids of its chunks, and the log backups that continue it.
-pub(crate) fn reference(
+pub(crate) fn backup_ref(
     tables: &dyn Tables,
     cluster_id: u128,
     backup: BackupRow,

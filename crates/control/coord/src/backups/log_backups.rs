@@ -23,14 +23,14 @@ use domain::level::SCALE_LEVEL;
 use domain::{ClassId, codec};
 use meta::{Batch, Command, Tables, backups, query};
 
-use super::backup_body::{SMALL_BYTES, Upload, copies, failed};
+use super::backup_body::{SMALL_BACKUP_BYTES, Upload, copies, failed};
 use super::dependencies::Dependencies;
 use super::lists;
 use crate::core::Core;
 
 /// Interval between two backups of the log. Including the time to write one, this keeps the
 /// possible loss below 30 s.
-pub(crate) const EVERY: Duration = Duration::from_secs(10);
+pub(crate) const LOG_BACKUP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Sends the log to the nodes until it is dropped, if the settings ask for backups there.
 pub(crate) async fn run(core: Arc<Core>) {
@@ -41,9 +41,9 @@ pub(crate) async fn run(core: Arc<Core>) {
     let mut begun = core.clock.monotonic();
     loop {
         let took = core.clock.monotonic().saturating_sub(begun);
-        tokio::time::sleep(EVERY.saturating_sub(took)).await;
+        tokio::time::sleep(LOG_BACKUP_INTERVAL.saturating_sub(took)).await;
         begun = core.clock.monotonic();
-        let error = round(&core, &hold, false).await.err();
+        let error = back_up_new_entries(&core, &hold, false).await.err();
         if let Some(error) = &error {
             tracing::warn!(%error, "the log could not be backed up to the disks, will retry");
         }
@@ -55,7 +55,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 /// would continue a backup.
 pub(super) fn next_entry(core: &Core, tables: &dyn Tables) -> Result<Option<u64>, MetaError> {
     let generation = query::cluster(tables)?.map_or(0, |row| row.generation);
-    let sent = backups::log::head(tables)?
+    let last_backed_up_index = backups::log::head(tables)?
         .newest
         .first()
         .map_or(0, |segment| segment.last);
@@ -64,30 +64,30 @@ pub(super) fn next_entry(core: &Core, tables: &dyn Tables) -> Result<Option<u64>
     let listed = backups::list(tables)?.into_iter().rev();
     let listed = listed.filter(|backup| backup.info.generation == generation);
     let ends = listed.map(|backup| backup.info.index);
-    let mut firsts = ends
+    let mut start_indexes = ends
         .chain(*core.backups.last_begun_index.lock())
-        .map(|end| end.max(sent) + 1);
-    Ok(firsts.find(|first| *first >= core.group.first_entry()))
+        .map(|end| end.max(last_backed_up_index) + 1);
+    Ok(start_indexes.find(|first| *first >= core.group.first_entry()))
 }
 
 /// Immediately backs up the log entries that the data nodes lack.
 pub(crate) async fn flush(core: &Core) -> Result<(), MetaError> {
-    round(core, &core.group.hold_log(), true).await
+    back_up_new_entries(core, &core.group.hold_log(), true).await
 }
 
-async fn round(core: &Core, hold: &LogHold, is_last: bool) -> Result<(), MetaError> {
-    let _turn = core.backups.writing_log.lock().await;
+async fn back_up_new_entries(core: &Core, hold: &LogHold, is_flush: bool) -> Result<(), MetaError> {
+    let _guard = core.backups.log_backup_lock.lock().await;
     let tables = core.read().await?;
     let cluster = query::cluster(&tables)?.filter(|row| row.outdated.is_none());
     let restorable = backups::newest_restorable(&tables)?;
     // A small store needs no backups of the log if its full backups are set to be at least as
     // frequent.
-    let is_needless = core.settings.node_backups_every <= EVERY
+    let is_needless = core.settings.node_backups_every <= LOG_BACKUP_INTERVAL
         && restorable
             .as_ref()
-            .is_some_and(|backup| backup.bytes <= SMALL_BYTES);
-    let is_on = query::level(&tables)? >= SCALE_LEVEL && (is_last || !is_needless);
-    let first = next_entry(core, &tables)?.filter(|_| is_on);
+            .is_some_and(|backup| backup.bytes <= SMALL_BACKUP_BYTES);
+    let is_log_backup_enabled = query::level(&tables)? >= SCALE_LEVEL && (is_flush || !is_needless);
+    let first = next_entry(core, &tables)?.filter(|_| is_log_backup_enabled);
     let (Some(cluster), Some(first)) = (cluster, first) else {
         hold.keep_from(tables.index());
         return Ok(());
@@ -98,22 +98,24 @@ async fn round(core: &Core, hold: &LogHold, is_last: bool) -> Result<(), MetaErr
 
     let age_ms = |written_ms| core.clock.wall_ms().checked_sub(written_ms);
     let idle_ms = core.settings.node_backups_every.as_millis() as u64;
-    let fresh =
+    let recent_backup =
         restorable.filter(|backup| age_ms(backup.written_ms).is_some_and(|age| age < idle_ms));
-    let is_due = match fresh {
-        Some(fresh) => {
-            let unsaved = first.max(fresh.index + 1);
-            find(core, unsaved, last, |command| !command.is_routine())
-                .await?
-                .is_some()
+    let is_due = match recent_backup {
+        Some(recent_backup) => {
+            let first_unsaved_index = first.max(recent_backup.index + 1);
+            find_entry_with_command(core, first_unsaved_index, last, |command| {
+                !command.is_routine()
+            })
+            .await?
+            .is_some()
         }
         None => true,
     };
     if is_due && first <= last {
         let copies = copies.ok_or_else(|| failed("too few disks accept chunks"))?;
         let mut upload = Upload::begin(core, copies).await?;
-        let place = (cluster.cluster_id, cluster.generation);
-        let written = write(core, &mut upload, place, first..=last).await;
+        let cluster_and_generation = (cluster.cluster_id, cluster.generation);
+        let written = write(core, &mut upload, cluster_and_generation, first..=last).await;
         hold.keep_from(upload.end(written).await? + 1);
     }
     publish(core).await
@@ -121,7 +123,7 @@ async fn round(core: &Core, hold: &LogHold, is_last: bool) -> Result<(), MetaErr
 
 /// Returns the first entry that has a command of the wanted kind. Reads from `first` to at least
 /// `last`.
-pub(crate) async fn find(
+pub(crate) async fn find_entry_with_command(
     core: &Core,
     mut first: u64,
     last: u64,
@@ -171,13 +173,15 @@ async fn write(
         let entries = entries(core, first).await?;
         let last = first + entries.len() as u64 - 1;
         let content = codec::encode(&LogContent { earlier, entries });
-        let place = BackupSegmentId::of_log(cluster_id, generation, last);
+        let segment_id = BackupSegmentId::of_log(cluster_id, generation, last);
         // Read the key after the entries. Backups are encrypted only once the operator has
         // confirmed a copy of the cluster secret, and an entry that was committed after that
         // confirmation could otherwise be stored unencrypted.
         let key = Dependencies::read(core, &core.read().await?)?.key;
         let encrypted = key.is_some();
-        let written = upload.store(content.into(), key.zip(Some(place))).await?;
+        let written = upload
+            .store(content.into(), key.zip(Some(segment_id)))
+            .await?;
         let segment = LogSegment {
             generation,
             first,
@@ -191,7 +195,7 @@ async fn write(
             units: WrittenUnits::Chunks(vec![written]),
         };
         upload
-            .body_of(Change::PutBackupLog { segment, body })
+            .commit_body_change(Change::PutBackupLog { segment, body })
             .await?;
         first = last + 1;
     }

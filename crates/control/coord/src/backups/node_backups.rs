@@ -57,23 +57,23 @@ use domain::level::SCALE_LEVEL;
 use domain::{ClassId, LogPosition, timestamp};
 use meta::{Command, Reply, Tables, backups, query};
 
-use crate::backups::backup_body::{self, PROGRAM_VERSION, SMALL_BYTES, copies};
+use crate::backups::backup_body::{self, PROGRAM_VERSION, SMALL_BACKUP_BYTES, copies};
 use crate::backups::dependencies::Dependencies;
 use crate::backups::{lists, log_backups};
 use crate::core::Core;
 
-/// Full backups may run for at most `1 / SHARE` of the time.
-const SHARE: u32 = 10;
+/// Full backups may run for at most `1 / PAUSE_FACTOR` of the time.
+const PAUSE_FACTOR: u32 = 10;
 
 /// Pause while too few nodes accept chunks, as in the first second of a new cluster.
-const NOT_READY: Duration = Duration::from_secs(1);
+const NOT_READY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Interval in which a waiting leader looks for new nodes. It only reads its own tables.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The pause after failures doubles up to this limit, or up to ten times the duration of an
 /// attempt.
-const RETRY: Duration = Duration::from_secs(10);
+const MAX_RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// Writes backups until it is dropped, if the settings ask for them.
 pub(crate) async fn run(core: Arc<Core>) {
@@ -81,15 +81,15 @@ pub(crate) async fn run(core: Arc<Core>) {
         return;
     }
     *core.backups.last_begun_index.lock() = None;
-    let mut backoff = Backoff::new(NOT_READY, RETRY);
+    let mut backoff = Backoff::new(NOT_READY_PAUSE, MAX_RETRY_PAUSE);
     loop {
         let begun = core.clock.monotonic();
-        let pause = match step(&core).await {
+        let pause = match back_up_if_due(&core).await {
             Ok(pause) => {
                 backoff.reset();
                 // Wait until the next backup is due. End the wait early if new nodes allow more
                 // copies, or if the secrets change.
-                let pause = pause.min(log_backups::EVERY);
+                let pause = pause.min(log_backups::LOG_BACKUP_INTERVAL);
                 tokio::time::timeout(pause, until_outdated(&core))
                     .await
                     .ok();
@@ -98,9 +98,9 @@ pub(crate) async fn run(core: Arc<Core>) {
             Err(error) => {
                 tracing::warn!(%error, "the metadata could not be backed up to the disks, \
                 will retry");
-                *core.backups.node_error.lock() = Some(error.to_string());
+                *core.backups.full_backup_error.lock() = Some(error.to_string());
                 let took = core.clock.monotonic().saturating_sub(begun);
-                backoff.set_limit(RETRY.max(took * SHARE));
+                backoff.set_limit(MAX_RETRY_PAUSE.max(took * PAUSE_FACTOR));
                 backoff.grow()
             }
         };
@@ -122,27 +122,27 @@ pub(crate) async fn flush(core: &Core) -> Result<(), MetaError> {
     let is_current = backups::newest_confirmed(&tables)?.is_some_and(|backup| {
         backup.info.generation == generation && backup.info.keys_digest() == Some(&digest)
     });
-    let is_continued = log_backups::next_entry(core, &tables)?.is_some();
+    let log_continues_backup = log_backups::next_entry(core, &tables)?.is_some();
     drop(tables);
-    if !is_current || !is_continued {
-        step(core).await?;
+    if !is_current || !log_continues_backup {
+        back_up_if_due(core).await?;
     }
     log_backups::flush(core).await
 }
 
 /// Completes or writes a backup if one is due. Returns the time until the next step.
-async fn step(core: &Core) -> Result<Duration, MetaError> {
-    let _turn = core.backups.writing_full.lock().await;
+async fn back_up_if_due(core: &Core) -> Result<Duration, MetaError> {
+    let _guard = core.backups.full_backup_lock.lock().await;
     let tables = core.read().await?;
     let cluster = query::cluster(&tables)?.filter(|cluster| cluster.outdated.is_none());
     let Some(cluster) = cluster else {
-        return Ok(NOT_READY);
+        return Ok(NOT_READY_PAUSE);
     };
     let newest = backups::list(&tables)?.into_iter().next();
     let copies = copies(&tables)?;
     let has_old_keys = Dependencies::read(core, &tables)?.have_changed(&tables)?;
     let every = match &newest {
-        Some(newest) if !is_outgrown(&tables)? => interval(core, &tables, &newest.info)?,
+        Some(newest) if !could_have_more_copies(&tables)? => interval(core, &tables, &newest.info)?,
         _ => Duration::ZERO,
     };
     drop(tables);
@@ -164,10 +164,10 @@ async fn step(core: &Core) -> Result<Duration, MetaError> {
     match copies {
         _ if !wait.is_zero() => {
             // The newest backup is recent enough, so an earlier failure no longer matters.
-            *core.backups.node_error.lock() = None;
+            *core.backups.full_backup_error.lock() = None;
             Ok(wait)
         }
-        None => Ok(NOT_READY),
+        None => Ok(NOT_READY_PAUSE),
         Some(copies) => {
             let body = backup_body::write(core, copies).await?;
             publish(core, body).await?;
@@ -181,7 +181,7 @@ fn interval(core: &Core, tables: &dyn Tables, last: &BackupInfo) -> Result<Durat
     if query::level(tables)? < SCALE_LEVEL {
         return Ok(core.settings.node_backups_every);
     }
-    let is_continued = log_backups::next_entry(core, tables)?.is_some_and(|next| {
+    let log_continues_backup = log_backups::next_entry(core, tables)?.is_some_and(|next| {
         next <= last.index + 1
             || backups::log::head(tables).is_ok_and(|head| {
                 head.continues(last)
@@ -196,11 +196,11 @@ fn interval(core: &Core, tables: &dyn Tables, last: &BackupInfo) -> Result<Durat
     let is_distrusted = backups::list(tables)?
         .iter()
         .any(|backup| backup.info.index < first_trusted_index);
-    Ok(if !is_continued || is_distrusted {
+    Ok(if !log_continues_backup || is_distrusted {
         Duration::ZERO
     } else if core.backups.is_damaged(tables)? {
-        log_backups::EVERY.min(core.settings.node_backups_every)
-    } else if has_long_log || last.bytes <= SMALL_BYTES {
+        log_backups::LOG_BACKUP_INTERVAL.min(core.settings.node_backups_every)
+    } else if has_long_log || last.bytes <= SMALL_BACKUP_BYTES {
         core.settings.node_backups_every
     } else {
         Duration::MAX
@@ -208,13 +208,13 @@ fn interval(core: &Core, tables: &dyn Tables, last: &BackupInfo) -> Result<Durat
 }
 
 /// Returns whether a listed backup or its log has fewer copies than a new one would get.
-fn is_outgrown(tables: &dyn Tables) -> Result<bool, MetaError> {
+fn could_have_more_copies(tables: &dyn Tables) -> Result<bool, MetaError> {
     lacks_copies(tables, usize::MAX)
 }
 
-/// Like [`is_outgrown`], but treats `enough` copies as sufficient.
+/// Like [`could_have_more_copies`], but treats `enough` copies as sufficient.
 pub(crate) fn lacks_copies(tables: &dyn Tables, enough: usize) -> Result<bool, MetaError> {
-    let possible = copies(tables)?.map_or(0, usize::from).min(enough);
+    let possible_copies = copies(tables)?.map_or(0, usize::from).min(enough);
     let listed = backups::list(tables)?;
     let oldest = listed.last().map_or(u64::MAX, |backup| backup.info.index);
     // Check the newest log backups too. They may have been written with fewer copies than the full
@@ -231,24 +231,24 @@ pub(crate) fn lacks_copies(tables: &dyn Tables, enough: usize) -> Result<bool, M
     }
     for segment in segments {
         let row = query::chunk(tables, ClassId::default(), &segment.id)?;
-        if row.is_some_and(|row| usize::from(row.copies) < possible) {
+        if row.is_some_and(|row| usize::from(row.copies) < possible_copies) {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-/// Waits until [`is_outgrown`] holds, or the secrets have changed.
+/// Waits until [`could_have_more_copies`] holds, or the secrets have changed.
 async fn until_outdated(core: &Core) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        // Ignore errors here, because the next call of `step` reports them.
+        tokio::time::sleep(POLL_INTERVAL).await;
+        // Ignore errors here, because the next call of `back_up_if_due` reports them.
         let Ok(tables) = core.group.stale_read() else {
             continue;
         };
         let has_old_keys = Dependencies::read(core, &tables)
             .and_then(|dependencies| dependencies.have_changed(&tables));
-        if has_old_keys.unwrap_or(false) || is_outgrown(&tables).unwrap_or(false) {
+        if has_old_keys.unwrap_or(false) || could_have_more_copies(&tables).unwrap_or(false) {
             return;
         }
     }
@@ -261,7 +261,7 @@ fn until_due(last: Option<&BackupInfo>, now_ms: u64, every: Duration) -> Duratio
     let Some(last) = last.filter(|last| last.version() == PROGRAM_VERSION) else {
         return Duration::ZERO;
     };
-    let interval = every.max(Duration::from_millis(last.took_ms) * SHARE);
+    let interval = every.max(Duration::from_millis(last.took_ms) * PAUSE_FACTOR);
     // If the last backup is dated in the future, the clock was set back, so write a new backup now.
     // Waiting for the clock to catch up would stop backups, and also the deletes that wait for
     // them.
@@ -277,10 +277,11 @@ async fn publish(core: &Core, body: LogPosition) -> Result<(), MetaError> {
     // If the tables cannot be read, the next step reports the error.
     let listed = core.group.stale_read().ok();
     let listed = listed.and_then(|tables| backups::list(&tables).ok());
-    let ends = listed.into_iter().flatten();
-    let ends = Vec::from_iter(ends.map(|backup| (backup.info.generation, backup.info.index)));
+    let backup_positions = listed.into_iter().flatten();
+    let backup_positions =
+        Vec::from_iter(backup_positions.map(|backup| (backup.info.generation, backup.info.index)));
     api::invariant!(
-        keeps_newest(&ends),
+        keeps_newest(&backup_positions),
         "the newest metadata backup must not be dropped"
     )
     .map_err(|violation| MetaError::Failed {
@@ -298,14 +299,14 @@ async fn publish(core: &Core, body: LogPosition) -> Result<(), MetaError> {
         }
     }
     tracing::info!(nodes, "the metadata is backed up to the disks");
-    *core.backups.node_error.lock() = None;
+    *core.backups.full_backup_error.lock() = None;
     Ok(())
 }
 
 /// Returns whether the newest backup survives a confirmation, which drops backups by their position
-/// in the list. `ends` has the generation and the last log index of each listed backup.
-fn keeps_newest(ends: &[(u64, u64)]) -> bool {
-    ends.iter().take(KEPT_BACKUPS).max() == ends.iter().max()
+/// in the list. `backup_positions` has the generation and the last log index of each listed backup.
+fn keeps_newest(backup_positions: &[(u64, u64)]) -> bool {
+    backup_positions.iter().take(KEPT_BACKUPS).max() == backup_positions.iter().max()
 }
 
 /// Returns the last log index whose garbage can be deleted, at most `limit`. Chunks that became

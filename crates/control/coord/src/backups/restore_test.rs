@@ -34,8 +34,8 @@ use domain::sizing::restore_test_bytes;
 use domain::view::Health;
 use meta::passes::{self, RestoreTestRow};
 use meta::{Command, backups, query};
-use recovery::losses::locked_secrets;
-use recovery::{Backups, DataNode, Progress, RecoveryError, Workspace};
+use recovery::losses::undecryptable_secrets;
+use recovery::{BackupSource, Backups, Progress, RecoveryError, Workspace};
 
 use super::backup_body::PROGRAM_VERSION;
 use super::dependencies::Dependencies;
@@ -43,17 +43,17 @@ use crate::core::restore_job::{TestFailure, TestRequest, TestResult};
 use crate::core::{Core, RestoreTest};
 
 /// Interval between restore tests if nothing changes.
-const EVERY: Duration = Duration::from_secs(24 * 3600);
+const TEST_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// Interval between checks of whether a restore test is due.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The first pause after a failed test. It gives a small store enough time to replace the bad
 /// backups. The pause doubles up to an hour.
-const RETRY: Duration = Duration::from_secs(10);
+const FIRST_RETRY_PAUSE: Duration = Duration::from_secs(10);
 
 /// The share of the time in which a restore test works. It pauses for the rest.
-const SHARE: Share = Share::percent(10);
+const WORK_TIME_SHARE: Share = Share::percent(10);
 
 /// After this time, a test works at [`HURRIED_SHARE`]. The alert about restore tests allows a test
 /// one day, in which a test can then do more than nine hours of work.
@@ -67,7 +67,7 @@ const TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// A new access key or setting usually triggers a restore test at once. If the last test took
 /// longer than this, the next one waits. Otherwise a large store with frequent changes would run
 /// tests all the time.
-const LONG: Duration = Duration::from_secs(60);
+const LONG_TEST_DURATION: Duration = Duration::from_secs(60);
 
 /// Runs restore tests until the future is dropped, if the settings ask for backups on the nodes.
 pub(crate) async fn run(core: Arc<Core>) {
@@ -75,16 +75,16 @@ pub(crate) async fn run(core: Arc<Core>) {
         return;
     }
     *core.backups.restore_test.lock() = RestoreTest::default();
-    let mut tested = None;
-    let mut backoff = Backoff::new(RETRY, EVERY / 24);
+    let mut last_passed_test = None;
+    let mut backoff = Backoff::new(FIRST_RETRY_PAUSE, TEST_INTERVAL / 24);
     loop {
         // Retry without logging the error. The loop that writes the backups already reports why the
         // tables cannot be read.
-        let Ok(state) = until_due(&core, &mut tested).await else {
+        let Ok(current_row) = until_due(&core, &mut last_passed_test).await else {
             continue;
         };
-        let result = next_result(&core, state).await;
-        note_findings(&core, &result);
+        let result = next_result(&core, current_row).await;
+        record_findings(&core, &result);
         if let Some(TestFailure { problem, .. }) = result.failure {
             tracing::warn!(
                 problem,
@@ -97,8 +97,8 @@ pub(crate) async fn run(core: Arc<Core>) {
             tracing::info!("the backup on the data nodes can be restored");
             let age_ms = core.clock.wall_ms().saturating_sub(result.row.worked_ms);
             save(&core, Some(result.row.clone())).await;
-            note_success(&core, Duration::from_millis(age_ms));
-            tested = Some(result.row);
+            record_success(&core, Duration::from_millis(age_ms));
+            last_passed_test = Some(result.row);
             backoff.reset();
         }
     }
@@ -106,7 +106,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 
 /// Does the work of the tests that [`run`] requests, also after this coordinator has lost the
 /// leadership. Returns on shutdown.
-pub(crate) async fn work(core: Arc<Core>) {
+pub(crate) async fn run_requested_tests(core: Arc<Core>) {
     let mut leadership = core.group.watch_leadership();
     // The channel closes when the group shuts down.
     let shut_down = async { leadership.wait_for(|_| false).await.is_err() };
@@ -128,7 +128,7 @@ pub(crate) async fn work(core: Arc<Core>) {
 pub(crate) fn age(core: &Core) -> Option<Duration> {
     core.term().ok()?;
     let last = core.backups.restore_test.lock();
-    Some(core.clock.monotonic().saturating_sub(last.worked_at?) + last.inherited_age)
+    Some(core.clock.monotonic().saturating_sub(last.passed_at?) + last.inherited_age)
 }
 
 /// Waits for the result of a test. A test whose backup was replaced meanwhile says nothing about
@@ -169,7 +169,7 @@ async fn next_result(core: &Core, row: RestoreTestRow) -> TestResult {
     }
 }
 
-fn note_findings(core: &Core, result: &TestResult) {
+fn record_findings(core: &Core, result: &TestResult) {
     let mut last = core.backups.restore_test.lock();
     let failure = result.failure.as_ref();
     last.problem = failure.map(|failure| failure.problem.clone());
@@ -181,9 +181,9 @@ fn note_findings(core: &Core, result: &TestResult) {
     }
 }
 
-fn note_success(core: &Core, age: Duration) {
+fn record_success(core: &Core, age: Duration) {
     let mut last = core.backups.restore_test.lock();
-    last.worked_at = Some(core.clock.monotonic());
+    last.passed_at = Some(core.clock.monotonic());
     last.inherited_age = age;
 }
 
@@ -211,9 +211,9 @@ fn valid_for(last: &RestoreTestRow, current: &RestoreTestRow) -> Duration {
     if last.setup != current.setup {
         Duration::ZERO
     } else if last.keys_revision == current.keys_revision {
-        EVERY
-    } else if took > LONG {
-        SHARE.rest_after(took).min(EVERY)
+        TEST_INTERVAL
+    } else if took > LONG_TEST_DURATION {
+        WORK_TIME_SHARE.rest_after(took).min(TEST_INTERVAL)
     } else {
         Duration::ZERO
     }
@@ -222,17 +222,17 @@ fn valid_for(last: &RestoreTestRow, current: &RestoreTestRow) -> Duration {
 /// Waits until a restore test is due, and the nodes have a backup with the current keys.
 async fn until_due(
     core: &Core,
-    tested: &mut Option<RestoreTestRow>,
+    last_passed_test: &mut Option<RestoreTestRow>,
 ) -> Result<RestoreTestRow, MetaError> {
     let mut due = None;
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let tables = core.read().await?;
         let Some(cluster) = query::cluster(&tables)? else {
             continue;
         };
         let dependencies = Dependencies::read(core, &tables)?;
-        let state = RestoreTestRow {
+        let current_row = RestoreTestRow {
             worked_ms: 0,
             took_ms: 0,
             setup: format!(
@@ -245,20 +245,20 @@ async fn until_due(
         // Adopt the result of an earlier leader, except while deletes are on hold, as after a
         // restore. Each leader must then run its own test, to find the changes that the restore has
         // left out.
-        if tested.is_none()
+        if last_passed_test.is_none()
             && !has_failed
             && cluster.hold_deletes.is_none()
             && let Some(stored) = passes::restore_test(&tables)?
-            && stored.setup == state.setup
+            && stored.setup == current_row.setup
             && let Some(age_ms) = core.clock.wall_ms().checked_sub(stored.worked_ms)
         {
-            note_success(core, Duration::from_millis(age_ms));
-            *tested = Some(stored);
+            record_success(core, Duration::from_millis(age_ms));
+            *last_passed_test = Some(stored);
         }
-        let last = tested.as_ref();
+        let last = last_passed_test.as_ref();
         if last
             .zip(age(core))
-            .is_some_and(|(last, age)| age < valid_for(last, &state))
+            .is_some_and(|(last, age)| age < valid_for(last, &current_row))
         {
             continue;
         }
@@ -266,9 +266,10 @@ async fn until_due(
         // If only access keys or settings have changed, wait for the next backup of the log. Before
         // that, the backup on the nodes lacks the change that is to be tested.
         let now = core.clock.monotonic();
-        let is_in_log = last.is_some_and(|last| last.setup == state.setup);
-        let (state, since) = due.get_or_insert((state, now));
-        let is_sent = !is_in_log || now.saturating_sub(*since) > super::log_backups::EVERY;
+        let has_same_setup = last.is_some_and(|last| last.setup == current_row.setup);
+        let (current_row, since) = due.get_or_insert((current_row, now));
+        let is_change_backed_up =
+            !has_same_setup || now.saturating_sub(*since) > super::log_backups::LOG_BACKUP_INTERVAL;
         let newest = backups::newest_confirmed(&tables)?;
         let has_backup = newest.is_some_and(|backup| backup.info.generation == cluster.generation);
         // Wait for the probes. While servers start, it is not yet known whether their disks are up.
@@ -278,8 +279,8 @@ async fn until_due(
             .nodes
             .iter()
             .all(|node| node.health != Health::Suspect);
-        if is_sent && has_backup && is_probed && !dependencies.have_changed(&tables)? {
-            return Ok(state.clone());
+        if is_change_backed_up && has_backup && is_probed && !dependencies.have_changed(&tables)? {
+            return Ok(current_row.clone());
         }
     }
 }
@@ -291,7 +292,7 @@ async fn attempt(core: &Core, request: TestRequest) -> TestResult {
     let test = test_restore(core, request.is_hurried, &mut left_out);
     let failure = match tokio::time::timeout(TIMEOUT, test).await {
         Ok(ended) => ended.err(),
-        Err(_) => Some(text("it has not ended within a day").into()),
+        Err(_) => Some(error_text("it has not ended within a day").into()),
     };
     let row = RestoreTestRow {
         worked_ms: core.clock.wall_ms(),
@@ -312,19 +313,20 @@ async fn test_restore(
     is_hurried: bool,
     left_out: &mut Option<Vec<BackupRef>>,
 ) -> Result<(), TestFailure> {
-    let tables = core.read().await.map_err(text)?;
-    let dependencies = Dependencies::read(core, &tables).map_err(text)?;
-    let promised = backups::newest_restorable(&tables)
-        .map_err(text)?
+    let tables = core.read().await.map_err(error_text)?;
+    let dependencies = Dependencies::read(core, &tables).map_err(error_text)?;
+    let expected_position = backups::newest_restorable(&tables)
+        .map_err(error_text)?
         .map(|state| state.position());
     let sealer = core.settings.sealer.without_old_keys();
-    let locked_anyway = locked_secrets(&tables, &core.settings.sealer).map_err(text)?;
-    let in_log_replicas = core.log_replicas.synced();
-    let begun_at = tables.index();
-    let newest = backups::newest_confirmed(&tables).map_err(text)?;
+    let already_undecryptable =
+        undecryptable_secrets(&tables, &core.settings.sealer).map_err(error_text)?;
+    let replicated_index = core.log_replicas.synced();
+    let start_index = tables.index();
+    let newest = backups::newest_confirmed(&tables).map_err(error_text)?;
     let bytes = match &newest {
         Some(full) => {
-            full.info.bytes + backups::log::bytes_after(&tables, &full.info).map_err(text)?
+            full.info.bytes + backups::log::bytes_after(&tables, &full.info).map_err(error_text)?
         }
         None => 0,
     };
@@ -338,14 +340,14 @@ async fn test_restore(
             pass: core.group.passes().begin(PassKind::RestoreTest, "", bytes),
             is_hurried,
             begun: core.clock.monotonic(),
-            works_since: Mutex::new(core.clock.monotonic()),
+            last_pause_end: Mutex::new(core.clock.monotonic()),
             step: Mutex::new(None),
         };
         let workspace = Workspace {
             disk: core.group.disk().clone(),
             dir: core.group.dir(),
             progress: &throttle,
-            buffer_bytes: Workspace::USUAL_BUFFER_BYTES,
+            buffer_bytes: Workspace::DEFAULT_BUFFER_BYTES,
         };
         let mut loaded = backups
             .read(dependencies.key.as_slice(), &workspace)
@@ -353,17 +355,19 @@ async fn test_restore(
         let restored = loaded.candidate.tables()?;
         *left_out = Some(backups.with_omitted_changes(&restored)?);
 
-        let mut problems = loaded.skipped;
-        let lacks_log_replica = loaded.proof.is_ok() && Some(loaded.info.index) < in_log_replicas;
-        if Some(loaded.info.position()) < promised || lacks_log_replica {
+        let mut problems = loaded.skip_reasons;
+        let lacks_log_replica = loaded.proof.is_ok() && Some(loaded.info.index) < replicated_index;
+        if Some(loaded.info.position()) < expected_position || lacks_log_replica {
             problems.push("the newest changes are missing".into());
         }
-        let locked = locked_secrets(&restored, &sealer)?;
-        let locked = locked.difference(&locked_anyway).next();
-        problems.extend(locked.map(|name| format!("{name} needs an earlier secret")));
+        let undecryptable = undecryptable_secrets(&restored, &sealer)?;
+        let undecryptable = undecryptable.difference(&already_undecryptable).next();
+        problems.extend(undecryptable.map(|name| format!("{name} needs an earlier secret")));
         Ok::<_, RecoveryError>(problems)
     };
-    let problems = restore.await.unwrap_or_else(|error| vec![text(error)]);
+    let problems = restore
+        .await
+        .unwrap_or_else(|error| vec![error_text(error)]);
     if problems.is_empty() {
         return Ok(());
     }
@@ -376,14 +380,14 @@ async fn test_restore(
         .is_some_and(|(tested, listed)| listed.iter().all(|backup| backup.body != tested.body));
     Err(TestFailure {
         problem: problems.join("; "),
-        first_trusted_index: begun_at,
+        first_trusted_index: start_index,
         is_overtaken,
     })
 }
 
 /// Fails unless the data directory has space to restore a backup of this length, with its log.
 async fn ensure_space(core: &Core, backup_bytes: u64) -> Result<(), String> {
-    let free = core.group.disk_space().await.map_err(text)?.free;
+    let free = core.group.disk_space().await.map_err(error_text)?.free;
     // A log that overwrites the same rows is long, but does not make the tables larger.
     let limit = 2 * core.group.file_sizes().await.table_bytes;
     let needed = restore_test_bytes(backup_bytes).min(limit) + core.settings.reserve_bytes;
@@ -397,11 +401,11 @@ async fn ensure_space(core: &Core, backup_bytes: u64) -> Result<(), String> {
 }
 
 /// Returns the nodes that respond.
-fn nodes(core: &Core) -> Vec<DataNode<'static>> {
+fn nodes(core: &Core) -> Vec<BackupSource<'static>> {
     let nodes = core.view.get().nodes.clone();
     let up = nodes.into_iter().filter(|node| node.health == Health::Up);
     up.filter_map(|node| {
-        Some(DataNode::Running(
+        Some(BackupSource::Running(
             core.background_store(node.id)?,
             node.addr,
         ))
@@ -409,17 +413,19 @@ fn nodes(core: &Core) -> Vec<DataNode<'static>> {
     .collect()
 }
 
-fn text(error: impl ToString) -> String {
+fn error_text(error: impl ToString) -> String {
     error.to_string()
 }
 
 /// Returns the pause after a step of a test that has run for `elapsed`.
-fn rest_after(worked: Duration, elapsed: Duration, is_hurried: bool) -> Duration {
+fn pause_after_step(worked: Duration, elapsed: Duration, is_hurried: bool) -> Duration {
     if is_hurried || elapsed >= HURRY_AFTER {
         HURRIED_SHARE.rest_after(worked)
     } else {
         // A very long step must not postpone the higher pace.
-        let rest = SHARE.rest_after(worked).min(HURRY_AFTER - elapsed);
+        let rest = WORK_TIME_SHARE
+            .rest_after(worked)
+            .min(HURRY_AFTER - elapsed);
         rest.max(HURRIED_SHARE.rest_after(worked))
     }
 }
@@ -429,7 +435,7 @@ struct Throttle<'a> {
     pass: Arc<RunningPass>,
     is_hurried: bool,
     begun: Duration,
-    works_since: Mutex<Duration>,
+    last_pause_end: Mutex<Duration>,
     /// Charges the work since the last pause to the budget of background work.
     step: Mutex<Option<Step<'a>>>,
 }
@@ -441,13 +447,13 @@ impl Progress for Throttle<'_> {
         let step = self.step.lock().take();
         drop(step);
         let now = self.core.clock.monotonic();
-        let worked = now.saturating_sub(*self.works_since.lock());
+        let worked = now.saturating_sub(*self.last_pause_end.lock());
         let elapsed = now.saturating_sub(self.begun);
-        tokio::time::sleep(rest_after(worked, elapsed, self.is_hurried)).await;
+        tokio::time::sleep(pause_after_step(worked, elapsed, self.is_hurried)).await;
 
         let step = self.core.budget.step().await;
         *self.step.lock() = Some(step);
-        *self.works_since.lock() = self.core.clock.monotonic();
+        *self.last_pause_end.lock() = self.core.clock.monotonic();
     }
 }
 
@@ -469,7 +475,7 @@ mod tests {
             let mut elapsed = Duration::ZERO;
             for _ in 0..work_minutes * 60 {
                 elapsed += step;
-                elapsed += rest_after(step, elapsed, is_hurried);
+                elapsed += pause_after_step(step, elapsed, is_hurried);
             }
             assert_eq!(elapsed.as_secs(), expected_minutes * 60, "{work_minutes}");
             assert!(elapsed < TIMEOUT);

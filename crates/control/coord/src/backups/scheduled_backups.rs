@@ -27,7 +27,7 @@ const PREFIX: &str = "kvfs-meta-snap-";
 const SUFFIX: &str = ".kvfs";
 
 /// Bytes read back at a time.
-const PIECE_BYTES: u64 = 256 << 10;
+const VERIFY_READ_BYTES: u64 = 256 << 10;
 
 /// Writes backups until it is dropped, if the settings ask for them.
 pub(crate) async fn run(core: Arc<Core>) {
@@ -35,60 +35,64 @@ pub(crate) async fn run(core: Arc<Core>) {
         return;
     };
     loop {
-        once(&core, &schedule).await;
+        run_one_backup(&core, &schedule).await;
         tokio::time::sleep(schedule.every).await;
     }
 }
 
-async fn once(core: &Core, schedule: &BackupSchedule) {
+async fn run_one_backup(core: &Core, schedule: &BackupSchedule) {
     let now_ms = core.clock.wall_ms();
     let written = write(&core.group, schedule, now_ms).await;
 
-    let mut runs = core.backups.runs.lock();
-    runs.total += 1;
-    runs.last_run_ms = Some(now_ms);
+    let mut scheduled_stats = core.backups.scheduled_stats.lock();
+    scheduled_stats.total += 1;
+    scheduled_stats.last_run_ms = Some(now_ms);
     match written {
         Ok((name, bytes)) => {
             tracing::info!(name, bytes, "the metadata is backed up");
-            (runs.last_bytes, runs.last_error) = (Some(bytes), None);
-            runs.last_good_ms = Some(now_ms);
+            (scheduled_stats.last_bytes, scheduled_stats.last_error) = (Some(bytes), None);
+            scheduled_stats.last_good_ms = Some(now_ms);
         }
         Err(error) => {
             tracing::error!(%error, dir = %schedule.dir.display(),
                 "the metadata could not be backed up to the backup directory; check that the \
                  directory is writable and has free space");
-            runs.errors += 1;
-            runs.last_error = Some(error.to_string());
+            scheduled_stats.errors += 1;
+            scheduled_stats.last_error = Some(error.to_string());
         }
     }
 }
 
 /// Writes and verifies a backup, and removes surplus ones. Returns its name and length.
-async fn write(group: &Group, plan: &BackupSchedule, now_ms: u64) -> io::Result<(String, u64)> {
+async fn write(group: &Group, schedule: &BackupSchedule, now_ms: u64) -> io::Result<(String, u64)> {
     let stream = group.spooled_backup(now_ms)?;
     let name = format!(
         "{PREFIX}{}-{}{SUFFIX}",
         timestamp::stamp(now_ms),
         stream.header().index()
     );
-    let temporary = plan.dir.join(format!("{name}.tmp"));
+    let temporary = schedule.dir.join(format!("{name}.tmp"));
     let begin = {
-        let (disk, dir, path) = (group.disk().clone(), plan.dir.clone(), temporary.clone());
+        let (disk, dir, path) = (
+            group.disk().clone(),
+            schedule.dir.clone(),
+            temporary.clone(),
+        );
         move || prepare(&*disk, &dir).and_then(|()| disk.create(&path))
     };
     let file = disk::run(&**group.disk(), begin).await?;
-    let filled = fill(&**group.disk(), file.into(), stream).await;
+    let write_result = write_stream(&**group.disk(), file.into(), stream).await;
 
-    let (disk, plan) = (group.disk().clone(), plan.clone());
+    let (disk, schedule) = (group.disk().clone(), schedule.clone());
     let finish = move || {
-        let written = filled.and_then(|()| verify(&*disk, &temporary));
+        let written = write_result.and_then(|()| verify(&*disk, &temporary));
         if written.is_err() {
             let _ = disk.remove(&temporary); // The next run removes it otherwise.
         }
         let bytes = written?;
-        disk.rename(&temporary, &plan.dir.join(&name))?;
-        disk.sync_dir(&plan.dir)?;
-        prune(&*disk, &plan)?;
+        disk.rename(&temporary, &schedule.dir.join(&name))?;
+        disk.sync_dir(&schedule.dir)?;
+        prune(&*disk, &schedule)?;
         Ok((name, bytes))
     };
     disk::run(&**group.disk(), finish).await
@@ -98,14 +102,14 @@ async fn write(group: &Group, plan: &BackupSchedule, now_ms: u64) -> io::Result<
 fn prepare(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     api::disk::make_dir(disk, dir)?;
     for name in disk.list(dir)? {
-        if name.strip_suffix(".tmp").is_some_and(is_ours) {
+        if name.strip_suffix(".tmp").is_some_and(is_backup_name) {
             disk.remove(&dir.join(name))?;
         }
     }
     Ok(())
 }
 
-async fn fill(
+async fn write_stream(
     disk: &dyn Disk,
     file: Arc<dyn DiskFile>,
     mut stream: SpooledStream,
@@ -127,46 +131,49 @@ fn verify(disk: &dyn Disk, path: &Path) -> io::Result<u64> {
     let (length, mut piece) = (file.len()?, Vec::new());
     let mut offset = 0;
     while offset < length {
-        piece.resize(PIECE_BYTES.min(length - offset) as usize, 0);
+        piece.resize(VERIFY_READ_BYTES.min(length - offset) as usize, 0);
         file.read_at(&mut piece, offset)?;
         reader.push(&piece, &mut |_| Ok(()))?;
         offset += piece.len() as u64;
     }
-    let wrong = |error: SnapshotError| {
+    let verification_error = |error: SnapshotError| {
         io::Error::other(format!("verification after writing failed: {error}"))
     };
-    reader.finish().map(|summary| summary.bytes).map_err(wrong)
+    reader
+        .finish()
+        .map(|summary| summary.bytes)
+        .map_err(verification_error)
 }
 
-fn prune(disk: &dyn Disk, plan: &BackupSchedule) -> io::Result<()> {
-    for old in ours(disk, &plan.dir)?
+fn prune(disk: &dyn Disk, schedule: &BackupSchedule) -> io::Result<()> {
+    for old in list_backup_names(disk, &schedule.dir)?
         .into_iter()
-        .skip(plan.keep.max(1) as usize)
+        .skip(schedule.keep.max(1) as usize)
     {
-        disk.remove(&plan.dir.join(old))?;
+        disk.remove(&schedule.dir.join(old))?;
     }
-    disk.sync_dir(&plan.dir)
+    disk.sync_dir(&schedule.dir)
 }
 
 /// Returns the names of backups in `dir`, newest first: by log index, since clocks may jump.
-fn ours(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<String>> {
+fn list_backup_names(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<String>> {
     let mut names: Vec<_> = disk
         .list(dir)?
         .into_iter()
-        .filter(|name| is_ours(name))
+        .filter(|name| is_backup_name(name))
         .collect();
     names.sort_unstable_by_key(|name| {
-        std::cmp::Reverse(parts(name).map(|(time, index)| (index, time.to_string())))
+        std::cmp::Reverse(parse_backup_name(name).map(|(time, index)| (index, time.to_string())))
     });
     Ok(names)
 }
 
-fn is_ours(name: &str) -> bool {
-    parts(name).is_some()
+fn is_backup_name(name: &str) -> bool {
+    parse_backup_name(name).is_some()
 }
 
 /// Returns the time and the log index in the name of a backup.
-fn parts(name: &str) -> Option<(&str, u64)> {
+fn parse_backup_name(name: &str) -> Option<(&str, u64)> {
     let (time, index) = name
         .strip_prefix(PREFIX)?
         .strip_suffix(SUFFIX)?
@@ -180,31 +187,31 @@ fn parts(name: &str) -> Option<(&str, u64)> {
 
 /// Returns the known backups and the results of the last ones.
 pub(crate) async fn history(core: &Core) -> Result<BackupHistory, AdminError> {
-    let Some(plan) = core.settings.backups.clone() else {
+    let Some(schedule) = core.settings.backups.clone() else {
         return Ok(BackupHistory::default());
     };
-    let runs = core.backups.runs.lock().clone();
-    let (disk, dir) = (core.group.disk().clone(), plan.dir.clone());
+    let scheduled_stats = core.backups.scheduled_stats.lock().clone();
+    let (disk, dir) = (core.group.disk().clone(), schedule.dir.clone());
     let files = disk::run(&**core.group.disk(), move || files(&*disk, &dir)).await;
     let files = files
-        .map_err(|error| AdminError::Unavailable(format!("{}: {error}", plan.dir.display())))?;
+        .map_err(|error| AdminError::Unavailable(format!("{}: {error}", schedule.dir.display())))?;
     Ok(BackupHistory {
         enabled: true,
-        dir: Some(plan.dir.display().to_string()),
-        interval: Some(durations::show(plan.every)),
-        keep: Some(plan.keep),
-        last_run: runs.last_run_ms.map(timestamp::rfc3339),
-        last_size_bytes: runs.last_bytes,
-        last_err: runs.last_error,
-        total_runs: runs.total,
-        total_errors: runs.errors,
+        dir: Some(schedule.dir.display().to_string()),
+        interval: Some(durations::show(schedule.every)),
+        keep: Some(schedule.keep),
+        last_run: scheduled_stats.last_run_ms.map(timestamp::rfc3339),
+        last_size_bytes: scheduled_stats.last_bytes,
+        last_err: scheduled_stats.last_error,
+        total_runs: scheduled_stats.total,
+        total_errors: scheduled_stats.errors,
         history: files,
         on_nodes: None,
     })
 }
 
 fn files(disk: &dyn Disk, dir: &Path) -> io::Result<Vec<BackupFile>> {
-    let names = match ours(disk, dir) {
+    let names = match list_backup_names(disk, dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         names => names?,
     };
@@ -224,7 +231,7 @@ fn file(disk: &dyn Disk, dir: &Path, name: String) -> io::Result<Option<BackupFi
         length => length?,
     };
 
-    let time = parts(&name).map_or("", |(time, _)| time);
+    let time = parse_backup_name(&name).map_or("", |(time, _)| time);
     let digits = |from: usize, to: usize| time.get(from..to).unwrap_or_default();
     let mod_time = format!(
         "{}-{}-{}T{}:{}:{}Z",
@@ -293,7 +300,7 @@ mod tests {
             ("notes.txt", None),
         ];
         for (name, expected) in table {
-            assert_eq!(parts(name), expected, "{name}");
+            assert_eq!(parse_backup_name(name), expected, "{name}");
         }
     }
 
@@ -305,7 +312,7 @@ mod tests {
             group.propose(vec![Command::Barrier]).await.unwrap();
             write(&group, &plan(3), hour * 3_600_000).await.unwrap();
         }
-        let names = ours(&disk, &plan(3).dir).unwrap();
+        let names = list_backup_names(&disk, &plan(3).dir).unwrap();
         let hours = names
             .iter()
             .map(|name| &name[PREFIX.len() + 9..PREFIX.len() + 11]);
@@ -321,7 +328,7 @@ mod tests {
             write(&group, &plan(3), hour * 3_600_000).await.unwrap();
         }
 
-        let names = ours(&disk, &plan(3).dir).unwrap();
+        let names = list_backup_names(&disk, &plan(3).dir).unwrap();
         let hours: Vec<_> = names
             .iter()
             .map(|name| &name[PREFIX.len() + 9..PREFIX.len() + 11])
@@ -342,7 +349,7 @@ mod tests {
         // The files are synced and renamed, so a power cut loses none of them.
         disk.crash();
         disk.restart();
-        assert_eq!(ours(&disk, &plan(3).dir).unwrap(), names);
+        assert_eq!(list_backup_names(&disk, &plan(3).dir).unwrap(), names);
         for name in &names {
             verify(&disk, &plan(3).dir.join(name)).unwrap();
         }
@@ -366,6 +373,6 @@ mod tests {
         write(&group, &plan(3), 3_600_000).await.unwrap_err();
         assert_eq!(disk.list(&plan(3).dir).unwrap().len(), 1);
         write(&group, &plan(3), 7_200_000).await.unwrap();
-        assert_eq!(ours(&disk, &plan(3).dir).unwrap().len(), 2);
+        assert_eq!(list_backup_names(&disk, &plan(3).dir).unwrap().len(), 2);
     }
 }

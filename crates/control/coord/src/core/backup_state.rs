@@ -23,11 +23,11 @@ const MAX_OWN_SEGMENTS: usize = 1 << 16;
 /// The state of the metadata backups, and of the check that ends a hold on deletes.
 pub(crate) struct Backups {
     /// Limits the number of backups that run at the same time.
-    pub reservation: Arc<Semaphore>,
+    pub backup_permits: Arc<Semaphore>,
     /// Results of the scheduled backups.
-    pub runs: Mutex<Runs>,
+    pub scheduled_stats: Mutex<ScheduledBackupStats>,
     /// The error of the last backup to the data nodes, if it failed.
-    pub node_error: Mutex<Option<String>>,
+    pub full_backup_error: Mutex<Option<String>>,
     /// The error of the last backup of the log, if it failed.
     pub log_error: Mutex<Option<String>>,
     /// The ids of the backups that have lost a chunk.
@@ -35,12 +35,12 @@ pub(crate) struct Backups {
     /// The log index of the full backup that this leader has begun last.
     pub last_begun_index: Mutex<Option<u64>>,
     /// Held while a full backup is written.
-    pub writing_full: tokio::sync::Mutex<()>,
+    pub full_backup_lock: tokio::sync::Mutex<()>,
     /// Held while recent log entries are backed up to the data nodes.
-    pub writing_log: tokio::sync::Mutex<()>,
+    pub log_backup_lock: tokio::sync::Mutex<()>,
     /// Held while the list of backups is sent to the data nodes, so that an older list cannot
     /// overwrite a newer one.
-    pub publishing: tokio::sync::Mutex<()>,
+    pub publish_lock: tokio::sync::Mutex<()>,
     pub restore_test: Mutex<RestoreTest>,
     pub restore_job: RestoreJob,
     /// The comparison of all disks with the metadata that is required before an operator can let
@@ -52,7 +52,7 @@ pub(crate) struct Backups {
 impl Backups {
     /// Returns the error of the last backup to the data nodes, full or not, if it failed.
     pub fn error_on_nodes(&self) -> Option<String> {
-        let full = self.node_error.lock().clone();
+        let full = self.full_backup_error.lock().clone();
         full.or_else(|| self.log_error.lock().clone())
     }
 
@@ -69,15 +69,15 @@ impl Backups {
 impl Default for Backups {
     fn default() -> Self {
         Self {
-            reservation: Arc::new(Semaphore::new(BACKUPS_AT_A_TIME)),
-            runs: Default::default(),
-            node_error: Default::default(),
+            backup_permits: Arc::new(Semaphore::new(BACKUPS_AT_A_TIME)),
+            scheduled_stats: Default::default(),
+            full_backup_error: Default::default(),
             log_error: Default::default(),
             damaged: Default::default(),
             last_begun_index: Default::default(),
-            writing_full: Default::default(),
-            writing_log: Default::default(),
-            publishing: Default::default(),
+            full_backup_lock: Default::default(),
+            log_backup_lock: Default::default(),
+            publish_lock: Default::default(),
             restore_test: Default::default(),
             restore_job: Default::default(),
             inventory_check: Default::default(),
@@ -110,7 +110,7 @@ impl OwnSegments {
 
 /// Results of the scheduled backups.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Runs {
+pub(crate) struct ScheduledBackupStats {
     pub last_run_ms: Option<u64>,
     /// Wall clock time of the last successful backup, in milliseconds.
     pub last_good_ms: Option<u64>,
@@ -126,9 +126,9 @@ pub(crate) struct Runs {
 pub(crate) struct RestoreTest {
     /// Monotonic time of the last successful test, or the time at which this leader learned of an
     /// earlier leader's test.
-    pub worked_at: Option<Duration>,
+    pub passed_at: Option<Duration>,
     /// If an earlier leader ran the last successful test, how old that test already was at
-    /// `worked_at`.
+    /// `passed_at`.
     pub inherited_age: Duration,
     /// Why the last test has failed.
     pub problem: Option<String>,

@@ -16,12 +16,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 /// Time for which responses wait for disks that may be spinning up. A disk that has woken needs a
 /// moment more, to pass a health probe and to store a record.
-const WAKE_WITHIN: Duration = api::disk::SPIN_UP.saturating_add(Duration::from_secs(2));
+const SPIN_UP_TIMEOUT: Duration = api::disk::SPIN_UP.saturating_add(Duration::from_secs(2));
 
 /// Time after which a waiting request fails. It is long enough for the log replicas to move to
 /// other disks, or for the store to enter degraded mode. Callers wait even longer, for
 /// [`api::metadata::RESPONSE_WITHIN`].
-const MAX_WAIT: Duration = WAKE_WITHIN.saturating_add(Duration::from_secs(2));
+const MAX_WAIT: Duration = SPIN_UP_TIMEOUT.saturating_add(Duration::from_secs(2));
 
 /// What a response has to wait for.
 ///
@@ -41,13 +41,13 @@ pub(crate) enum GateState {
     ///
     /// A put has written chunks, so some disk works again. Therefore a put waits for one more
     /// attempt to record the degraded mode. Such an attempt has been made for the entries up to
-    /// `asked`. Other changes do not wait, because an operator must be able to revoke an access key
+    /// `attempted_index`. Other changes do not wait, because an operator must be able to revoke an access key
     /// while all disks hang.
     ///
     /// Disks that spin up look like disks that hang. But they do so every day, and soon take the
     /// record. So while that is possible, no response passes before `not_before`.
     Unrecorded {
-        asked: u64,
+        attempted_index: u64,
         not_before: Option<Instant>,
     },
     /// No response waits.
@@ -68,7 +68,7 @@ impl GateState {
 pub(crate) struct LogReplicaGate {
     pub state: watch::Sender<GateState>,
     /// The highest log index that a request has waited for.
-    pub wanted: watch::Sender<u64>,
+    pub awaited_index: watch::Sender<u64>,
     /// The log index of the request that was the first to wait since the replicas last caught up
     /// with such a request, and the time at which it began to wait.
     pub first_waiter: watch::Sender<Option<(u64, Instant)>>,
@@ -84,7 +84,7 @@ impl Default for LogReplicaGate {
     fn default() -> Self {
         Self {
             state: watch::Sender::new(GateState::Open),
-            wanted: watch::Sender::new(0),
+            awaited_index: watch::Sender::new(0),
             first_waiter: watch::Sender::new(None),
             report: watch::Sender::new(None),
             records: AtomicU64::new(0),
@@ -95,15 +95,21 @@ impl Default for LogReplicaGate {
 
 impl LogReplicaGate {
     /// Waits until the applied entry `index` and all earlier entries may be acknowledged.
-    pub async fn pass(&self, index: u64) -> Result<(), MetaError> {
-        self.pass_change(index, false).await
+    pub async fn wait_for_replica(&self, index: u64) -> Result<(), MetaError> {
+        self.wait_for_replica_of_change(index, false).await
     }
 
-    /// Does the same as [`Self::pass`] for an entry that may be a put.
-    pub async fn pass_change(&self, index: u64, is_put: bool) -> Result<(), MetaError> {
+    /// Does the same as [`Self::wait_for_replica`] for an entry that may be a put.
+    pub async fn wait_for_replica_of_change(
+        &self,
+        index: u64,
+        is_put: bool,
+    ) -> Result<(), MetaError> {
         let may_pass = |state: &GateState| match *state {
             GateState::Replicated { synced } => synced >= index,
-            GateState::Unrecorded { asked, .. } => !is_put || asked >= index,
+            GateState::Unrecorded {
+                attempted_index, ..
+            } => !is_put || attempted_index >= index,
             GateState::Open => true,
         };
         let current = self.state.get();
@@ -119,7 +125,8 @@ impl LogReplicaGate {
                 is_first
             });
         }
-        self.wanted.send_if_modified(|wanted| raise(wanted, index));
+        self.awaited_index
+            .send_if_modified(|awaited_index| raise_to(awaited_index, index));
         let mut state = self.state.subscribe();
         let wait = async {
             while let Some(end) = state.wait_for(may_pass).await.ok()?.held_until() {
@@ -142,7 +149,7 @@ impl LogReplicaGate {
     /// Returns the time by which sleeping disks have woken, if the first waiting request woke them.
     pub fn end_of_spin_up(&self) -> Option<Instant> {
         let (_, since) = self.first_waiter.get()?;
-        Some(since + WAKE_WITHIN)
+        Some(since + SPIN_UP_TIMEOUT)
     }
 
     /// Returns the last entry that a log replica has. `None` if responses do not wait for one.
@@ -156,7 +163,7 @@ impl LogReplicaGate {
     /// Returns whether a request waits for a log replica, or has given up waiting.
     pub fn has_waiters(&self) -> bool {
         self.synced()
-            .is_some_and(|synced| self.wanted.get() > synced)
+            .is_some_and(|synced| self.awaited_index.get() > synced)
     }
 
     /// Returns the state of the log replicas for `kvfs status`.
@@ -169,6 +176,6 @@ impl LogReplicaGate {
 }
 
 /// Makes `value` at least `to`, and returns whether it has changed.
-pub(crate) fn raise(value: &mut u64, to: u64) -> bool {
+pub(crate) fn raise_to(value: &mut u64, to: u64) -> bool {
     std::mem::replace(value, to.max(*value)) < to
 }

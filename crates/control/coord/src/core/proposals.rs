@@ -70,7 +70,7 @@ impl Core {
         let is_promise = self.has_begun_term();
         let (index, reply) = self.propose(command).await?;
         if is_promise && !matches!(reply, Reply::Refused(_)) {
-            self.log_replicas.pass(index).await?;
+            self.log_replicas.wait_for_replica(index).await?;
         }
         match reply {
             Reply::Refused(reason) => Err(AdminError::Conflict(reason)),
@@ -107,7 +107,7 @@ impl Core {
             self.last_user_change
                 .fetch_max(proposed.index, Ordering::Relaxed);
             self.log_replicas
-                .pass_change(proposed.index, is_put)
+                .wait_for_replica_of_change(proposed.index, is_put)
                 .await?;
         }
         Ok(proposed)

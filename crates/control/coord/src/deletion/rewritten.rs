@@ -40,7 +40,13 @@ impl UnsavedRewrites {
         }
         drop(tables);
 
-        let found = log_backups::find(core, self.next.max(oldest), last, replaces_copies).await?;
+        let found = log_backups::find_entry_with_command(
+            core,
+            self.next.max(oldest),
+            last,
+            replaces_copies,
+        )
+        .await?;
         self.next = found.unwrap_or(last + 1);
         Ok(self.next)
     }

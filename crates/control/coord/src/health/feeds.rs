@@ -6,7 +6,7 @@
 
 use api::history::CursorInfo;
 use api::warning::{Step, Warning, WarningCode};
-use domain::feed::replication::WantedFailures;
+use domain::feed::replication::FailureQuery;
 use domain::feed::{FeedRow, Now, Reader};
 use domain::record::StorageError;
 use domain::timestamp::rfc3339;
@@ -53,7 +53,7 @@ pub(crate) fn info(
     };
     let (mut failed, mut problem) = (None, row.problem.clone());
     if *reader == Reader::Replication {
-        let state = feed::rule_state(tables, bucket, name, &WantedFailures::After(None))?;
+        let state = feed::rule_state(tables, bucket, name, &FailureQuery::After(None))?;
         let example = state
             .failures
             .first()

@@ -53,7 +53,7 @@ pub(crate) fn report(
         ));
         warnings.push(Warning::new(Code::DataRestoreNeeded, "", text).then(step));
     } else if let Some(rollback) = rollback.as_ref().filter(|_| has_choice) {
-        warnings.push(of_rollback(rollback, resume));
+        warnings.push(rollback_warning(rollback, resume));
     } else if row.is_paused {
         let mut text =
             String::from("notifications and lifecycle rules are paused since the restore");
@@ -102,7 +102,7 @@ pub(crate) fn report(
 
 /// Returns the warning for a restored store that has other sites. Its operator has yet to
 /// choose between catching up with the other sites and keeping the rollback.
-fn of_rollback(rollback: &RollbackRow, resume: &str) -> Warning {
+fn rollback_warning(rollback: &RollbackRow, resume: &str) -> Warning {
     let choice = format!(
         "if you are only testing the restore, leave the store paused. To return the other sites \
          to the restore point too, run `{resume} --keep-rollback`. To take their later changes and \
@@ -140,7 +140,12 @@ fn of_rollback(rollback: &RollbackRow, resume: &str) -> Warning {
     Warning::new(Code::RulesPaused, "", text).then(step)
 }
 
-fn problem(info: &OffsiteInfo, site: &Site, own_age: u64, interval: Option<u64>) -> Option<String> {
+fn problem(
+    info: &OffsiteInfo,
+    site: &Site,
+    site_age: u64,
+    interval: Option<u64>,
+) -> Option<String> {
     let limit = match interval {
         // Allow a run to be late by a quarter of its interval, the same share that `DAILY_OVERDUE`
         // allows.
@@ -151,8 +156,8 @@ fn problem(info: &OffsiteInfo, site: &Site, own_age: u64, interval: Option<u64>)
     // Allow one more day for checks than for restore points, because a check happens only during a
     // run, and at most once a day.
     let check_limit = limit.saturating_add(24 * HOUR).max(CHECK_OVERDUE);
-    let point_age = info.point_age_seconds.unwrap_or(own_age);
-    let check_age = info.check_age_seconds.unwrap_or(own_age);
+    let point_age = info.point_age_seconds.unwrap_or(site_age);
+    let check_age = info.check_age_seconds.unwrap_or(site_age);
     Some(match &info.problem {
         Some(problem) => format!("reports a problem ({problem})"),
         None if point_age > limit => {

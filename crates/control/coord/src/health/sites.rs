@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::replication::{ReplicationReport, SiteReport};
 use domain::BucketName;
 use domain::feed::Reader;
-use domain::feed::replication::{RuleState, WantedFailures};
+use domain::feed::replication::{FailureQuery, RuleState};
 use domain::record::StorageError;
 use meta::bucket_settings::replication_in;
 use meta::{Table, Tables, feed, query};
@@ -15,7 +15,7 @@ use super::feeds;
 
 /// Returns the state of all replication rules. `wall_ms` is the current time.
 pub(crate) fn report(tables: &dyn Tables, wall_ms: u64) -> Result<ReplicationReport, StorageError> {
-    let rules = feed::rule_states(tables, None, &WantedFailures::Nothing)?;
+    let rules = feed::rule_states(tables, None, &FailureQuery::Nothing)?;
 
     // Targets that name different buckets at the same address belong to one site.
     let addresses: BTreeMap<&str, &str> = rules.iter().filter_map(target_and_address).collect();

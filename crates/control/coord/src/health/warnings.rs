@@ -133,7 +133,7 @@ pub(crate) fn coordinators_may_fail(core: &Core) -> u32 {
 /// if its time is ahead of the clock.
 pub(crate) fn backup_age(core: &Core, tables: &dyn Tables) -> Result<Option<Duration>, MetaError> {
     let on_nodes = backups::newest_restorable(tables)?.map(|state| state.written_ms);
-    let newest = on_nodes.max(core.backups.runs.lock().last_good_ms);
+    let newest = on_nodes.max(core.backups.scheduled_stats.lock().last_good_ms);
     let age_ms = newest.and_then(|newest| core.clock.wall_ms().checked_sub(newest));
     Ok(age_ms.map(Duration::from_millis))
 }
@@ -222,7 +222,7 @@ fn of_backups(
     nodes: &[(NodeId, NodeRow)],
     deployment: &Deployment,
 ) -> Result<Option<String>, MetaError> {
-    let to_files = core.backups.runs.lock().last_error.clone();
+    let to_files = core.backups.scheduled_stats.lock().last_error.clone();
     if let Some(error) = core.backups.error_on_nodes().or(to_files) {
         let error = deployment.quote_write_error(&error, nodes);
         return Ok(Some(format!(
@@ -310,7 +310,7 @@ fn of_restores(
     {
         let text = format!(
             "the last restore left out changes that the disks still have, up to {}",
-            deployment.quote(&recovery::describe(backup))
+            deployment.quote(&recovery::describe_backup(backup))
         );
         let advice = match cluster.hold_deletes.as_deref().map(HoldCause::parse) {
             Some(HoldCause::BackupRestore) if meta::offsite::row(tables)?.needs_data_restore => {

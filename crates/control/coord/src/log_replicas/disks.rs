@@ -33,12 +33,12 @@ const REPLICAS: usize = 2;
 
 /// A disk that is up.
 #[derive(Clone)]
-pub(super) struct Target {
+pub(super) struct CandidateDisk {
     pub node: NodeView,
     pub location: Location,
     device: Option<u64>,
     store: Arc<dyn ChunkStore>,
-    pub stored: Stored,
+    pub stored: StoredRecord,
 }
 
 /// Where a disk is, as seen from the data directory of the leader.
@@ -52,7 +52,7 @@ pub(super) enum Location {
 
 /// The replica set record that a disk has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stored {
+pub(super) enum StoredRecord {
     Nothing,
     /// A record that names replica disks. A recovery would rely on them.
     Replicas(ReplicaSetId),
@@ -60,7 +60,7 @@ pub(super) enum Stored {
     Degraded(ReplicaSetId),
 }
 
-impl Stored {
+impl StoredRecord {
     fn of(record: &ReplicaSetRecord) -> Self {
         if record.replica_disks.is_empty() {
             Self::Degraded(record.id)
@@ -72,7 +72,7 @@ impl Stored {
 
 /// The reason why a request has failed.
 #[derive(Clone)]
-pub(super) struct Failure {
+pub(super) struct DiskFailure {
     pub text: String,
     /// Whether the disk did not respond at all. Such a disk gets no replica set records for now,
     /// because each would wait for the timeout. A disk that only refuses log entries still gets
@@ -80,7 +80,7 @@ pub(super) struct Failure {
     pub is_silent: bool,
 }
 
-impl From<MetaError> for Failure {
+impl From<MetaError> for DiskFailure {
     fn from(error: MetaError) -> Self {
         Self {
             text: error.to_string(),
@@ -89,14 +89,17 @@ impl From<MetaError> for Failure {
     }
 }
 
-impl Target {
-    pub async fn send(&self, request: LogReplicaRequest) -> Result<LogReplicaContents, Failure> {
+impl CandidateDisk {
+    pub async fn send(
+        &self,
+        request: LogReplicaRequest,
+    ) -> Result<LogReplicaContents, DiskFailure> {
         let response = tokio::time::timeout(TIMEOUT, self.store.log_replica(request)).await;
         let response = response.unwrap_or_else(|_| {
             let reason = format!("it took more than {TIMEOUT:?}");
             Err(ChunkError::Unreachable { reason })
         });
-        response.map_err(|error| Failure {
+        response.map_err(|error| DiskFailure {
             text: format!("{}: {error}", self.node.addr),
             is_silent: matches!(error, ChunkError::Unreachable { .. }),
         })
@@ -107,20 +110,20 @@ impl Target {
 #[derive(Default)]
 pub(super) struct Disks {
     /// The disks that respond, and that have described their log replicas.
-    pub known: BTreeMap<Incarnation, Target>,
+    pub known: BTreeMap<Incarnation, CandidateDisk>,
     /// The disks that have failed recently, and get no log replica for now.
-    pub failed: BTreeMap<Incarnation, (Instant, Failure)>,
+    pub failed: BTreeMap<Incarnation, (Instant, DiskFailure)>,
     /// Whether the store may have a second device, even if that is down.
     pub has_other_device: bool,
     /// Whether the store may have a second server, even if that is down.
     pub has_other_server: bool,
     /// The address of a disk whose log replica has entries that this log lacks.
-    pub ahead: Option<String>,
+    pub disk_ahead_of_log: Option<String>,
     /// Number of disks in the store, including those that are down.
-    registered: usize,
+    registered_count: usize,
     /// The disks of this server that have been seen on other devices than the data directory,
     /// including those that are down.
-    local: Vec<Incarnation>,
+    local_disks: Vec<Incarnation>,
     own_device: Option<u64>,
 }
 
@@ -131,11 +134,11 @@ impl Disks {
             let space = core.group.disk_space().await.map_err(failed)?;
             self.own_device = Some(device_of(space.device));
         }
-        let new = self.follow_view(core);
-        let asked = new
+        let new = self.update_from_view(core);
+        let requests = new
             .values()
             .map(|disk| disk.send(LogReplicaRequest::Describe));
-        let responses = join_all(Vec::from_iter(asked)).await;
+        let responses = join_all(Vec::from_iter(requests)).await;
 
         for ((id, mut disk), response) in new.into_iter().zip(responses) {
             match response {
@@ -145,9 +148,11 @@ impl Disks {
                     if let Some(end) = end.filter(|end| end.generation == disk.node.generation)
                         && !is_in_log(core, end).await
                     {
-                        self.ahead = Some(disk.node.addr.clone());
+                        self.disk_ahead_of_log = Some(disk.node.addr.clone());
                     }
-                    disk.stored = replica_set.as_ref().map_or(Stored::Nothing, Stored::of);
+                    disk.stored = replica_set
+                        .as_ref()
+                        .map_or(StoredRecord::Nothing, StoredRecord::of);
                     self.known.insert(id, disk);
                 }
                 Err(failure) => self.fail(id, failure),
@@ -159,8 +164,12 @@ impl Disks {
     /// Stops all changes if a log replica is ahead of this log. Otherwise an old copy of the data
     /// directory would overwrite the newer replica.
     pub async fn fence(&self, core: &Core, term: u64) -> Result<(), MetaError> {
-        let is_known = core.view.get().outdated.is_some();
-        let Some(addr) = self.ahead.as_ref().filter(|_| !is_known) else {
+        let is_marked_outdated = core.view.get().outdated.is_some();
+        let Some(addr) = self
+            .disk_ahead_of_log
+            .as_ref()
+            .filter(|_| !is_marked_outdated)
+        else {
             return Ok(());
         };
         tracing::error!(
@@ -178,7 +187,7 @@ impl Disks {
         core.refresh_view().await
     }
 
-    pub fn fail(&mut self, id: Incarnation, failure: Failure) {
+    pub fn fail(&mut self, id: Incarnation, failure: DiskFailure) {
         if failure.is_silent {
             self.known.remove(&id);
         }
@@ -186,8 +195,8 @@ impl Disks {
     }
 
     /// Returns the best disks for the log replicas, on different devices. Prefers the disks for
-    /// which `have_one` says that they already have a replica.
-    pub fn choose(&self, have_one: impl Fn(&Incarnation) -> bool) -> BTreeSet<Incarnation> {
+    /// which `has_replica` says that they already have a replica.
+    pub fn choose(&self, has_replica: impl Fn(&Incarnation) -> bool) -> BTreeSet<Incarnation> {
         let mut usable = Vec::from_iter(self.on_other_devices());
         usable.retain(|(id, _)| !self.failed.contains_key(id));
         if usable
@@ -197,10 +206,10 @@ impl Disks {
             usable.retain(|(_, disk)| disk.location == Location::OtherServer);
         }
         // The smallest disks get the fewest chunks, so their syncs wait the least.
-        usable.sort_by_key(|(id, Target { node, .. })| {
+        usable.sort_by_key(|(id, CandidateDisk { node, .. })| {
             (
                 node.state != NodeState::In,
-                !have_one(id),
+                !has_replica(id),
                 node.weight,
                 node.id,
             )
@@ -217,14 +226,14 @@ impl Disks {
     /// Returns whether a disk of this server that could take a record is silent, and so may be
     /// spinning up. A disk that responds with an error is awake.
     pub fn may_spin_up(&self) -> bool {
-        self.local.iter().any(|id| {
+        self.local_disks.iter().any(|id| {
             let failure = self.failed.get(id);
             !self.known.contains_key(id) && failure.is_none_or(|(_, failure)| failure.is_silent)
         })
     }
 
     /// Returns the known disks that would survive the loss of the data directory.
-    pub fn on_other_devices(&self) -> impl Iterator<Item = (&Incarnation, &Target)> {
+    pub fn on_other_devices(&self) -> impl Iterator<Item = (&Incarnation, &CandidateDisk)> {
         self.known
             .iter()
             .filter(|(_, disk)| disk.location != Location::SameDevice)
@@ -236,9 +245,9 @@ impl Disks {
     /// old one, from before the data directory was moved to its device. It then gets the new record
     /// too, because a recovery could otherwise trust the old one.
     pub async fn record_replicas(&mut self, record: &ReplicaSetRecord) -> bool {
-        let is_needed = |disk: &Target| {
-            disk.stored != Stored::Replicas(record.id)
-                && (disk.location != Location::SameDevice || disk.stored != Stored::Nothing)
+        let is_needed = |disk: &CandidateDisk| {
+            disk.stored != StoredRecord::Replicas(record.id)
+                && (disk.location != Location::SameDevice || disk.stored != StoredRecord::Nothing)
         };
         self.send_record(record, is_needed).await
     }
@@ -252,20 +261,20 @@ impl Disks {
     ) -> bool {
         // An absent disk may still have a record that names replica disks. The other disks then
         // need a newer record, so that a recovery does not trust the old one.
-        let must_contradict = is_sole_voter && self.known.len() < self.registered;
-        let current = Stored::Degraded(record.id);
-        let is_needed = |disk: &Target| match disk.stored {
-            Stored::Replicas(_) => true,
-            stored => must_contradict && stored != current,
+        let must_supersede_old_record = is_sole_voter && self.known.len() < self.registered_count;
+        let current = StoredRecord::Degraded(record.id);
+        let is_needed = |disk: &CandidateDisk| match disk.stored {
+            StoredRecord::Replicas(_) => true,
+            stored => must_supersede_old_record && stored != current,
         };
         self.send_record(record, is_needed).await;
         debug_assert!(
             self.known
                 .values()
-                .all(|disk| !matches!(disk.stored, Stored::Replicas(_))),
+                .all(|disk| !matches!(disk.stored, StoredRecord::Replicas(_))),
             "no disk that responds may keep naming replica disks"
         );
-        self.known.len() == self.registered
+        self.known.len() == self.registered_count
             || self
                 .on_other_devices()
                 .any(|(_, disk)| disk.stored == current)
@@ -275,7 +284,7 @@ impl Disks {
     async fn send_record(
         &mut self,
         replica_set: &ReplicaSetRecord,
-        is_needed: impl Fn(&Target) -> bool,
+        is_needed: impl Fn(&CandidateDisk) -> bool,
     ) -> bool {
         let mut ids = Vec::from_iter(self.known.keys().copied());
         ids.retain(|id| is_needed(&self.known[id]));
@@ -289,7 +298,7 @@ impl Disks {
                 self.known.remove(&id);
                 self.fail(id, failure);
             } else if let Some(disk) = self.known.get_mut(&id) {
-                disk.stored = Stored::of(replica_set);
+                disk.stored = StoredRecord::of(replica_set);
             }
         }
         is_complete
@@ -297,15 +306,15 @@ impl Disks {
 
     /// Forgets the disks that are no longer up. Returns the disks that are up, and were not asked
     /// about their log replicas yet.
-    fn follow_view(&mut self, core: &Core) -> BTreeMap<Incarnation, Target> {
+    fn update_from_view(&mut self, core: &Core) -> BTreeMap<Incarnation, CandidateDisk> {
         let leader = core.group.leadership().leader.unwrap_or_default().1;
         let mut up = BTreeSet::new();
         let mut new = BTreeMap::new();
         self.has_other_device = false;
         self.has_other_server = false;
-        self.local.clear();
+        self.local_disks.clear();
         let view = core.view.get();
-        self.registered = view.nodes.len();
+        self.registered_count = view.nodes.len();
         for node in &view.nodes {
             let server = names::server(&node.addr);
             let is_remote = server.is_some() && server != names::server(&leader);
@@ -321,7 +330,7 @@ impl Disks {
             self.has_other_device |= location != Location::SameDevice;
             self.has_other_server |= is_remote;
             if location == Location::OtherDevice && device.is_some() {
-                self.local.extend(node.incarnation);
+                self.local_disks.extend(node.incarnation);
             }
 
             let Some(id) = node.incarnation.filter(|_| node.health == Health::Up) else {
@@ -332,12 +341,12 @@ impl Disks {
                 known.node.clone_from(node);
                 known.location = location;
             } else if !self.failed.contains_key(&id) {
-                let disk = Target {
+                let disk = CandidateDisk {
                     node: node.clone(),
                     store: core.connect.connect(node),
                     location,
                     device,
-                    stored: Stored::Nothing,
+                    stored: StoredRecord::Nothing,
                 };
                 new.insert(id, disk);
             }

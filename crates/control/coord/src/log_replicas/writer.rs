@@ -13,36 +13,39 @@ use domain::backup::LogContent;
 use domain::codec;
 use tokio::task::AbortHandle;
 
-use super::disks::{Failure, Target};
+use super::disks::{CandidateDisk, DiskFailure};
 use crate::backups::backup_body::failed;
 use crate::backups::dependencies::Dependencies;
 use crate::backups::log_backups;
 use crate::core::Core;
-use crate::core::log_replica_gate::{GateState, raise};
+use crate::core::log_replica_gate::{GateState, raise_to};
 
 /// A task that writes until this is dropped, or until its first error.
 pub(super) struct Writer {
-    shared: Arc<Shared>,
+    shared: Arc<WriterState>,
     task: AbortHandle,
 }
 
 #[derive(Default)]
-struct Shared {
+struct WriterState {
     /// The last entry in the log replica. 0 until the writer has caught up.
     synced: AtomicU64,
-    is_counted: AtomicBool,
-    failure: Mutex<Option<Failure>>,
+    releases_responses: AtomicBool,
+    failure: Mutex<Option<DiskFailure>>,
 }
 
 impl Writer {
-    /// Starts to copy the log to `target`. The copy begins after entry `saved`, the last entry in
+    /// Starts to copy the log to `target`. The copy begins after entry `backed_up_index`, the last entry in
     /// the metadata backup on the disks.
-    pub fn start(core: Arc<Core>, target: Target, saved: Arc<AtomicU64>) -> Self {
-        let shared = Arc::new(Shared::default());
-        let own = shared.clone();
+    pub fn start(core: Arc<Core>, target: CandidateDisk, backed_up_index: Arc<AtomicU64>) -> Self {
+        let shared = Arc::new(WriterState::default());
+        let task_shared = shared.clone();
         let task = tokio::spawn(async move {
-            let failure = own.follow(&core, &target, &saved).await.err();
-            *own.failure.lock() = failure;
+            let failure = task_shared
+                .replicate_log(&core, &target, &backed_up_index)
+                .await
+                .err();
+            *task_shared.failure.lock() = failure;
             core.log_replicas.writer_changed.notify_one();
         });
         let task = task.abort_handle();
@@ -53,41 +56,46 @@ impl Writer {
         self.shared.synced.load(SeqCst) > 0
     }
 
-    pub fn failure(&self) -> Option<Failure> {
+    pub fn failure(&self) -> Option<DiskFailure> {
         self.shared.failure.lock().clone()
     }
 
     /// From now on, each sync of this writer lets the responses pass that wait for the synced
     /// entries.
-    pub fn count(&self, core: &Core) {
+    pub fn start_releasing_responses(&self, core: &Core) {
         debug_assert!(
             self.has_caught_up(),
             "a replica with a gap must release no response"
         );
-        self.shared.is_counted.store(true, SeqCst);
-        self.shared.release(core);
+        self.shared.releases_responses.store(true, SeqCst);
+        self.shared.release_responses(core);
     }
 }
 
 impl Drop for Writer {
     fn drop(&mut self) {
-        self.shared.is_counted.store(false, SeqCst);
+        self.shared.releases_responses.store(false, SeqCst);
         self.task.abort();
     }
 }
 
-impl Shared {
-    async fn follow(&self, core: &Core, target: &Target, saved: &AtomicU64) -> Result<(), Failure> {
-        let mut wanted = core.log_replicas.wanted.subscribe();
-        let mut sealer = Sealer::default();
-        let mut goal = core.group.status().applied;
+impl WriterState {
+    async fn replicate_log(
+        &self,
+        core: &Core,
+        target: &CandidateDisk,
+        backed_up_index: &AtomicU64,
+    ) -> Result<(), DiskFailure> {
+        let mut awaited_index = core.log_replicas.awaited_index.subscribe();
+        let mut builder = RecordBuilder::default();
+        let mut goal_index = core.group.status().applied;
         let mut last = 0;
         loop {
             // Skip the entries that the backup already has. The replica is written only when a
             // response waits, so in an idle store the backup gets ahead of it.
-            last = last.max(saved.load(SeqCst).min(goal - 1));
-            while last < goal {
-                let record = sealer.record(core, last + 1).await?;
+            last = last.max(backed_up_index.load(SeqCst).min(goal_index - 1));
+            while last < goal_index {
+                let record = builder.record(core, last + 1).await?;
                 debug_assert!(record.end.index > last, "each record must continue the log");
                 last = record.end.index;
                 target.send(LogReplicaRequest::Append(record)).await?;
@@ -96,24 +104,27 @@ impl Shared {
             if self.synced.swap(last, SeqCst) == 0 {
                 core.log_replicas.writer_changed.notify_one();
             }
-            self.release(core);
+            self.release_responses(core);
 
-            match wanted.wait_for(|wanted| *wanted > last).await {
-                Ok(index) => goal = index,
+            match awaited_index
+                .wait_for(|awaited_index| *awaited_index > last)
+                .await
+            {
+                Ok(index) => goal_index = index,
                 Err(_) => return Ok(()),
             }
         }
     }
 
-    fn release(&self, core: &Core) {
-        // Check `is_counted` while holding the lock of the shared state. Otherwise a writer that
+    fn release_responses(&self, core: &Core) {
+        // Check `releases_responses` while holding the lock of the shared state. Otherwise a writer that
         // was just dropped could let a response pass. The change would then be only on this disk,
         // which the next record no longer names as a replica disk, so a recovery would miss it.
         core.log_replicas
             .state
             .send_if_modified(|state| match state {
-                GateState::Replicated { synced } if self.is_counted.load(SeqCst) => {
-                    raise(synced, self.synced.load(SeqCst))
+                GateState::Replicated { synced } if self.releases_responses.load(SeqCst) => {
+                    raise_to(synced, self.synced.load(SeqCst))
                 }
                 _ => false,
             });
@@ -123,12 +134,12 @@ impl Shared {
 /// Builds and encrypts the records of a log replica. It caches the backup key until the store's
 /// keys change.
 #[derive(Default)]
-struct Sealer {
+struct RecordBuilder {
     revision: Option<u64>,
     key: Option<BackupKey>,
 }
 
-impl Sealer {
+impl RecordBuilder {
     /// Returns a record with applied entries from `first` on.
     async fn record(&mut self, core: &Core, first: u64) -> Result<LogReplicaRecord, MetaError> {
         let entries = log_backups::entries(core, first).await?;
@@ -145,8 +156,8 @@ impl Sealer {
         let earlier = Vec::new();
         let mut content = codec::encode(&LogContent { earlier, entries });
         if let Some(key) = &self.key {
-            let place = BackupSegmentId::of_log(cluster.cluster_id, end.generation, end.index);
-            content = key.seal(&*core.entropy, place, &content);
+            let segment_id = BackupSegmentId::of_log(cluster.cluster_id, end.generation, end.index);
+            content = key.seal(&*core.entropy, segment_id, &content);
         }
         Ok(LogReplicaRecord {
             end,

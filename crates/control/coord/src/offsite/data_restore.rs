@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::chunk_store::HUNG_DISK;
-use api::offsite::{BATCH_CHUNKS, Lacking, Page, SpaceNeeded};
+use api::offsite::{BATCH_CHUNKS, MissingUnit, Page, SpaceNeeded};
 use api::pages::Gathered;
 use api::{AdminError, ChunkError, MetaError};
 use bytes::Bytes;
@@ -31,7 +31,7 @@ use crate::lease::{change_and_close, open_lease};
 
 /// Number of units of one request that are written at the same time. It is high, so that small
 /// units can share a sync.
-const WRITES: usize = 128;
+const CONCURRENT_WRITES: usize = 128;
 
 /// The pause after a disk was busy.
 const BUSY_PAUSE: Duration = Duration::from_millis(20);
@@ -40,10 +40,10 @@ type Outcome<T> = Result<T, AdminError>;
 
 /// Returns units that are in use, and have too few files on the disks that respond. Also returns
 /// the space that the missing files of each unit will take.
-pub(super) async fn lacking(
+pub(super) async fn list_lacking_units(
     core: &Core,
     after: Vec<u8>,
-) -> Outcome<(Page<Lacking>, Vec<SpaceNeeded>)> {
+) -> Outcome<(Page<MissingUnit>, Vec<SpaceNeeded>)> {
     let tables = core.read().await?;
     let layout = working_layout(core, &tables)?;
     let nodes = &core.view.get().nodes;
@@ -51,17 +51,17 @@ pub(super) async fn lacking(
         .iter()
         .filter(|node| node.health != Health::Down)
         .count();
-    let add = |at, row: UnitRow, units: &mut Vec<(Lacking, SpaceNeeded)>| {
-        let held = row
+    let add = |at, row: UnitRow, units: &mut Vec<(MissingUnit, SpaceNeeded)>| {
+        let available_files = row
             .files
             .iter()
-            .filter(|file| is_held(file, &layout))
+            .filter(|file| has_counted_replica(file, &layout))
             .count();
-        if row.count > 0 && held < row.data() {
+        if row.count > 0 && available_files < row.data() {
             let shards = row.files.iter().take(row.scheme.map_or(0, Scheme::data));
             let shards = shards.map(|file| file.id).collect();
-            let space = SpaceNeeded::of(&row, row.files.len() - held, disks);
-            units.push((Lacking { at, shards }, space));
+            let space = SpaceNeeded::of(&row, row.files.len() - available_files, disks);
+            units.push((MissingUnit { at, shards }, space));
         }
     };
     let mut page = scan::page(&tables, after, add).await?;
@@ -69,11 +69,12 @@ pub(super) async fn lacking(
     // backup at the other site is too old to have them, and the store replaces damaged metadata
     // backups by itself.
     if !page.items.is_empty() && !meta::offsite::row(&tables)?.needs_data_restore {
-        let mut own = BTreeSet::new();
+        let mut backup_units = BTreeSet::new();
         for body in meta::backups::bodies(&tables)? {
-            own.extend(query::units_of_body(&tables, body)?);
+            backup_units.extend(query::units_of_body(&tables, body)?);
         }
-        page.items.retain(|(unit, _)| !own.contains(&unit.at));
+        page.items
+            .retain(|(unit, _)| !backup_units.contains(&unit.at));
     }
     let (items, space) = page.items.into_iter().unzip();
     Ok((
@@ -114,7 +115,7 @@ pub(super) async fn store(
         let files = verified_files(at, &row, data).await?;
         write(core, layout, at, row, &files).await
     });
-    let written: Vec<_> = writes.buffer_unordered(WRITES).collect().await;
+    let written: Vec<_> = writes.buffer_unordered(CONCURRENT_WRITES).collect().await;
     let late: Vec<_> = written.iter().flatten().flatten().cloned().collect();
     let confirm = |late: &[LateReplica]| Change::Confirm {
         late: late.to_vec(),
@@ -132,7 +133,7 @@ fn working_layout(core: &Core, tables: &dyn meta::Tables) -> Result<Layout, Meta
         .only(&working.map(|node| node.id).collect()))
 }
 
-fn is_held(file: &ShardRow, layout: &Layout) -> bool {
+fn has_counted_replica(file: &ShardRow, layout: &Layout) -> bool {
     file.replicas.iter().any(|replica| layout.counts(replica))
 }
 
@@ -225,7 +226,11 @@ async fn write(
             }
         }
     }
-    if row.files.iter().all(|file| is_held(file, layout)) {
+    if row
+        .files
+        .iter()
+        .all(|file| has_counted_replica(file, layout))
+    {
         return Ok(late);
     }
     Err(AdminError::Unavailable(format!(
@@ -242,9 +247,9 @@ fn places(row: &UnitRow, layout: &Layout, order: &[NodeId]) -> Vec<(u8, NodeId)>
     };
     let mut nodes = order.to_vec();
     if row.scheme.is_none() {
-        let holders: BTreeSet<_> = counted().map(|(.., replica)| replica.node).collect();
-        nodes.retain(|node| !holders.contains(node));
-        nodes.truncate(row.copies().saturating_sub(holders.len()));
+        let nodes_with_replica: BTreeSet<_> = counted().map(|(.., replica)| replica.node).collect();
+        nodes.retain(|node| !nodes_with_replica.contains(node));
+        nodes.truncate(row.copies().saturating_sub(nodes_with_replica.len()));
         return nodes.into_iter().map(|node| (0, node)).collect();
     }
     nodes.sort_by_key(|node| {
@@ -254,7 +259,7 @@ fn places(row: &UnitRow, layout: &Layout, order: &[NodeId]) -> Vec<(u8, NodeId)>
     });
     let missing = (0..=u8::MAX)
         .zip(&row.files)
-        .filter(|(_, file)| !is_held(file, layout));
+        .filter(|(_, file)| !has_counted_replica(file, layout));
     missing
         .map(|(index, _)| index)
         .zip(nodes.into_iter().cycle())

@@ -10,7 +10,8 @@ use std::sync::atomic::Ordering;
 
 use api::chunk_store::fetch::FETCH_WITHIN;
 use api::offsite::{
-    BATCH_BYTES, BATCH_CHUNKS, Chunk, Expectations, Found, Moment, Page, Pull, StoreInfo, encode,
+    BATCH_BYTES, BATCH_CHUNKS, Chunk, ChunkReadResult, Expectations, Page, PinnedState, Pull,
+    StoreInfo, encode,
 };
 use api::{AdminError, frames};
 use bootstrap::BackupKey;
@@ -24,7 +25,7 @@ use domain::stripe::{ClassUnit, Unit};
 use domain::view::Health;
 use domain::{ChunkId, ClassId};
 use futures_util::{StreamExt, stream};
-use meta::offsite::{Pin, RUN_IS_OVER, Report, Site, Step};
+use meta::offsite::{Pin, RUN_ENDED_MESSAGE, Report, Site, Step};
 use meta::{Command, Table, Tables, backups, query};
 use tokio::time::timeout;
 
@@ -37,13 +38,13 @@ use crate::repair::copy::{first_source, order_for};
 use crate::verify::verify;
 
 /// Number of chunks that one request reads at the same time.
-const READS: usize = 8;
+const CONCURRENT_READS: usize = 8;
 
-/// Maximum number of records that a [`Search`] reads ahead.
-const MAX_AHEAD: usize = 128;
+/// Maximum number of records that a [`RecordFinder`] reads ahead.
+const MAX_READ_AHEAD: usize = 128;
 
 /// Maximum number of characters of a reported problem.
-const MAX_PROBLEM: usize = 400;
+const MAX_PROBLEM_CHARS: usize = 400;
 
 type Outcome<T> = Result<T, AdminError>;
 
@@ -56,16 +57,16 @@ type Records = Arc<[(ClassUnit, UnitRow)]>;
 /// previous one, or in the next stripe. Trying these first replaces a random lookup in the table of
 /// the shards by a sequential read.
 #[derive(Default)]
-struct Search {
+struct RecordFinder {
     last: Option<Records>,
     /// The records that follow `last`.
-    ahead: VecDeque<(ClassUnit, UnitRow)>,
+    read_ahead: VecDeque<(ClassUnit, UnitRow)>,
     /// Number of right guesses in a row. No more than that are read ahead, so that a request for
     /// scattered chunks wastes little.
-    streak: usize,
+    consecutive_hits: usize,
 }
 
-impl Search {
+impl RecordFinder {
     fn find(&mut self, tables: &dyn Tables, chunk: Chunk) -> Outcome<Records> {
         // A record without a margin may be unreadable, while another one has the same bytes.
         let has_chunk = |row: &UnitRow| {
@@ -79,22 +80,25 @@ impl Search {
             if has_chunk(row) {
                 return Ok(last.clone());
             }
-            if self.ahead.is_empty() && row.scheme.is_some() {
+            if self.read_ahead.is_empty() && row.scheme.is_some() {
                 let after = query::unit_position(*at);
-                let count = self.streak.clamp(1, MAX_AHEAD);
+                let count = self.consecutive_hits.clamp(1, MAX_READ_AHEAD);
                 let page = query::unit_page(tables, Some(&after[..]), count)?;
-                self.ahead.extend(page.rows);
+                self.read_ahead.extend(page.rows);
             }
         }
-        let records: Records =
-            if let Some(next) = self.ahead.pop_front().filter(|(_, row)| has_chunk(row)) {
-                self.streak += 1;
-                Arc::new([next])
-            } else {
-                self.streak = 0;
-                self.ahead.clear();
-                records_with(tables, chunk)?.into()
-            };
+        let records: Records = if let Some(next) = self
+            .read_ahead
+            .pop_front()
+            .filter(|(_, row)| has_chunk(row))
+        {
+            self.consecutive_hits += 1;
+            Arc::new([next])
+        } else {
+            self.consecutive_hits = 0;
+            self.read_ahead.clear();
+            records_with(tables, chunk)?.into()
+        };
         self.last = Some(records.clone());
         Ok(records)
     }
@@ -119,8 +123,8 @@ pub(super) async fn serve(core: &Core, token_hash: &str, request: Pull) -> Outco
             since,
             after,
         } => {
-            let known = site.complete.filter(|last| Some(last.backup_run) == since);
-            let page = list(&tables, intact_pin(&site, backup_run)?, known, after).await?;
+            let previous_pin = site.complete.filter(|last| Some(last.backup_run) == since);
+            let page = list(&tables, intact_pin(&site, backup_run)?, previous_pin, after).await?;
             return Ok(encode(&page, &[]));
         }
         Pull::Read(chunks) => return read_all(core, tables, chunks).await,
@@ -147,7 +151,7 @@ pub(super) async fn serve(core: &Core, token_hash: &str, request: Pull) -> Outco
             is_continuous,
         } => Step::Report(Report {
             checked_ms: check_age_ms.and_then(|age| core.clock.wall_ms().checked_sub(age)),
-            problem: problem.map(|text| text.chars().take(MAX_PROBLEM).collect()),
+            problem: problem.map(|text| text.chars().take(MAX_PROBLEM_CHARS).collect()),
             is_continuous,
         }),
     };
@@ -207,14 +211,19 @@ fn intact_pin(site: &Site, backup_run: u64) -> Outcome<Pin> {
             "the store has deleted garbage that this backup run may need, because it is nearly \
              full or somebody ran `kvfs gc`; run the backup again"
         }
-        None => RUN_IS_OVER,
+        None => RUN_ENDED_MESSAGE,
     };
     Err(AdminError::Unavailable(why.into()))
 }
 
 /// Starts a backup run by setting its pin. Returns a backup of the metadata that is at least as new
 /// as the pinned log index.
-async fn begin(core: &Core, name: String, token_hash: &str, backup_run: u64) -> Outcome<Moment> {
+async fn begin(
+    core: &Core,
+    name: String,
+    token_hash: &str,
+    backup_run: u64,
+) -> Outcome<PinnedState> {
     let step = Step::Begin(backup_run);
     core.decide(Command::Offsite { name, step }).await?;
     node_backups::flush(core).await?;
@@ -224,13 +233,13 @@ async fn begin(core: &Core, name: String, token_hash: &str, backup_run: u64) -> 
     let cluster_id = query::cluster(&tables)?.map_or(0, |row| row.cluster_id);
     let newest = backups::newest_confirmed(&tables)?;
     let backup = newest
-        .map(|row| lists::reference(&tables, cluster_id, row))
+        .map(|row| lists::backup_ref(&tables, cluster_id, row))
         .transpose()?;
     let Some(backup) = backup.filter(|backup| backup.newest().index >= pin.index) else {
         let why = "the store cannot back up its metadata right now; see `kvfs status` there";
         return Err(AdminError::Unavailable(why.into()));
     };
-    Ok(Moment {
+    Ok(PinnedState {
         log: backup.log.clone(),
         backup,
         objects: tables.count(Table::Objects)?,
@@ -252,14 +261,14 @@ fn master_key_digest(tables: &dyn Tables) -> Outcome<Option<String>> {
 }
 
 /// Returns a page of the chunks that the pinned state needs. Skips records that have not changed
-/// since the `known` backup run began, because that run has already listed them.
+/// since the `previous_pin` backup run began, because that run has already listed them.
 async fn list(
     tables: &Snapshot,
     pin: Pin,
-    known: Option<Pin>,
+    previous_pin: Option<Pin>,
     after: Vec<u8>,
 ) -> Outcome<Page<Chunk>> {
-    let since = known.map_or(0, |known| known.index);
+    let since = previous_pin.map_or(0, |previous_pin| previous_pin.index);
     let add = |_, row: UnitRow, chunks: &mut Vec<Chunk>| {
         if pin.covers(&row) && row.replicas_changed_at.index() >= since {
             let length = row.file_bytes;
@@ -281,7 +290,7 @@ async fn read_all(core: &Core, tables: Snapshot, chunks: Vec<Chunk>) -> Outcome<
     let layout = core.layout(&tables)?;
     let seen = tables.index();
     let mut wanted = Vec::with_capacity(chunks.len());
-    let mut search = Search::default();
+    let mut search = RecordFinder::default();
     for chunk in chunks {
         wanted.push((chunk.id, search.find(&tables, chunk)?));
         tokio::task::consume_budget().await;
@@ -292,18 +301,18 @@ async fn read_all(core: &Core, tables: Snapshot, chunks: Vec<Chunk>) -> Outcome<
     let reads = stream::iter(wanted).map(|(id, records)| async move {
         for (_, row) in &*records {
             if let Some(bytes) = read(core, layout, row, id).await {
-                return (Found::Sent, bytes);
+                return (ChunkReadResult::Sent, bytes);
             }
         }
         report_bad_copies(core, layout, &records, seen).await;
         let why = if records.is_empty() {
-            Found::Deleted
+            ChunkReadResult::Deleted
         } else {
-            Found::Unreadable
+            ChunkReadResult::Unreadable
         };
         (why, Bytes::new())
     });
-    let (found, data): (Vec<_>, Vec<_>) = reads.buffered(READS).unzip().await;
+    let (found, data): (Vec<_>, Vec<_>) = reads.buffered(CONCURRENT_READS).unzip().await;
     Ok(encode(&found, &data))
 }
 
@@ -340,8 +349,8 @@ fn records_with(tables: &dyn Tables, chunk: Chunk) -> Outcome<Vec<(ClassUnit, Un
     // Try the record of a plain chunk first, because the search for stripes takes one lookup for
     // each disk.
     let at = (ClassId::default(), Unit::Chunk(chunk.id));
-    let usual = query::unit(tables, at)?.filter(|row| row.chunk_health.margin > 0);
-    let mut rows = Vec::from_iter(usual.map(|row| (at, row)));
+    let plain_chunk_row = query::unit(tables, at)?.filter(|row| row.chunk_health.margin > 0);
+    let mut rows = Vec::from_iter(plain_chunk_row.map(|row| (at, row)));
     if rows.is_empty() {
         rows.extend(query::records_with(tables, &chunk.id)?);
     }

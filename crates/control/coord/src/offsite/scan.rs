@@ -9,10 +9,10 @@ use domain::record::UnitRow;
 use meta::{ClassUnit, query};
 
 /// Records that are read before other tasks get their turn.
-const STEP: usize = 512;
+const RECORDS_PER_YIELD: usize = 512;
 
 /// A page ends after the records of this many chunks and data shards.
-const PAGE: usize = 16 << 10;
+const FILES_PER_PAGE: usize = 16 << 10;
 
 /// Does the same as [`page`], but may skip the records that no entry from the log index `since` on
 /// has written. The positions of both functions can be mixed.
@@ -38,7 +38,7 @@ pub(super) async fn page_since<T>(
             files += row.data();
             add(at, row, &mut items);
         }
-        if files >= PAGE {
+        if files >= FILES_PER_PAGE {
             let next = Some(position);
             return Ok(Page { items, next });
         }
@@ -57,8 +57,8 @@ pub(super) async fn page<T>(
     let mut items = Vec::new();
     let mut next = Some(after);
     let mut files = 0;
-    while next.is_some() && files < PAGE {
-        let step = query::unit_page(tables, next.as_deref(), STEP)?;
+    while next.is_some() && files < FILES_PER_PAGE {
+        let step = query::unit_page(tables, next.as_deref(), RECORDS_PER_YIELD)?;
         for (at, row) in step.rows {
             files += row.data();
             add(at, row, &mut items);

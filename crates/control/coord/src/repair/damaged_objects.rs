@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use api::MetaError;
 use api::meta_admin::DamagedObject;
-use domain::feed::replication::WantedFailures;
+use domain::feed::replication::FailureQuery;
 use domain::repair::Rank;
 use domain::stripe::ClassUnit;
 use domain::{BucketName, LogPosition};
@@ -140,7 +140,7 @@ pub(crate) fn healable(
     let mut buckets = Vec::new();
     for bucket in &candidates {
         if query::arrivals(tables, bucket)? > 0
-            || !feed::rule_states(tables, Some(bucket), &WantedFailures::Nothing)?.is_empty()
+            || !feed::rule_states(tables, Some(bucket), &FailureQuery::Nothing)?.is_empty()
         {
             buckets.push(bucket.to_string());
         }

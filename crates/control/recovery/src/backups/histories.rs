@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::log_replica::LogEntryFingerprint;
 use bootstrap::BackupKey;
 
-use super::{Backups, merge};
+use super::{Backups, merge_backup_lists};
 use crate::Result;
-use crate::divergence::{Divergence, Origin};
+use crate::divergence::{Divergence, SampleOrigin};
 
 impl Backups<'_> {
     /// Collects entries that identify each disk's history: the last entry of its backup, the last
@@ -24,21 +24,21 @@ impl Backups<'_> {
         keys: &[BackupKey],
     ) -> Divergence {
         let mut divergence = Divergence::default();
-        if let Some(change) = self.survivor_change {
-            divergence.add_sample(Origin::Survivor, change);
+        if let Some(change) = self.survivor_last_change {
+            divergence.add_sample(SampleOrigin::Survivor, change);
         }
         for (name, replica) in &self.log_replicas.disks {
             for sample in [replica.end(), replica.entry_at(backup_end, keys)]
                 .into_iter()
                 .flatten()
             {
-                divergence.add_sample(Origin::Disk(name.clone()), sample);
+                divergence.add_sample(SampleOrigin::Disk(name.clone()), sample);
             }
         }
 
         // Most disks list the same last chunk of the backed-up log, so read each such chunk only
         // once.
-        let mut ends = BTreeMap::new();
+        let mut last_entry_by_segment = BTreeMap::new();
         for (name, list) in &self.lists {
             // Skip the storage of `kvfs backup` at another site. It is not a disk, and has only one
             // history.
@@ -51,7 +51,7 @@ impl Backups<'_> {
             let Some(segment) = backup.log.first() else {
                 continue;
             };
-            let end = match ends.get(&segment.chunk.id) {
+            let end = match last_entry_by_segment.get(&segment.chunk.id) {
                 Some(end) => *end,
                 None => {
                     // Ignore an unreadable segment. A disk that was unreachable can list a segment
@@ -61,9 +61,9 @@ impl Backups<'_> {
                     last.map(|entry| LogEntryFingerprint::of(segment.generation, &entry))
                 }
             };
-            ends.insert(segment.chunk.id, end);
+            last_entry_by_segment.insert(segment.chunk.id, end);
             if let Some(end) = end {
-                divergence.add_sample(Origin::Disk(name.clone()), end);
+                divergence.add_sample(SampleOrigin::Disk(name.clone()), end);
             }
         }
         divergence
@@ -72,11 +72,13 @@ impl Backups<'_> {
     /// Returns the index of the newest entry that any of these disks has.
     pub(crate) fn last_entry_on(&self, disks: &BTreeSet<String>) -> Option<u64> {
         let lists = disks.iter().filter_map(|name| self.lists.get(name));
-        let of_backups = lists.flatten().map(|backup| backup.newest().position());
-        let replicas = disks
+        let backup_ends = lists.flatten().map(|backup| backup.newest().position());
+        let replica_ends = disks
             .iter()
             .filter_map(|name| self.log_replicas.disks.get(name)?.end());
-        let (_, index) = of_backups.chain(replicas.map(|end| end.position())).max()?;
+        let (_, index) = backup_ends
+            .chain(replica_ends.map(|end| end.position()))
+            .max()?;
         Some(index)
     }
 
@@ -85,7 +87,7 @@ impl Backups<'_> {
     /// their split.
     pub(crate) fn keep_history_of(&mut self, is_kept: impl Fn(&str) -> bool) -> Result<()> {
         self.lists.retain(|name, _| is_kept(name));
-        self.backups = merge(&self.lists)?;
+        self.backups = merge_backup_lists(&self.lists)?;
         for (name, replica) in &mut self.log_replicas.disks {
             if !is_kept(name) {
                 replica.records.clear();

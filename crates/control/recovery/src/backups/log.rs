@@ -16,19 +16,19 @@ use crate::{RecoveryError, Result, error_context};
 
 impl Backups<'_> {
     /// Reads a backup, and applies its log. If only a part of the log can be applied, adds the
-    /// reason to `skipped`.
+    /// reason to `skip_reasons`.
     pub(super) async fn read_with_log(
         &self,
         backup: &BackupRef,
         keys: &[BackupKey],
         workspace: &Workspace<'_>,
-        skipped: &mut Vec<String>,
+        skip_reasons: &mut Vec<String>,
         divergence: &mut Divergence,
     ) -> Result<(Candidate, BackupInfo)> {
         workspace.check_space(backup.info.bytes)?;
         workspace
             .progress
-            .reach("loading the backup", 0, backup.info.bytes);
+            .set_progress("loading the backup", 0, backup.info.bytes);
         let mut candidate = self.read_full(backup, keys, workspace).await?;
 
         let segments = self.log_segments(backup, keys).await;
@@ -37,41 +37,41 @@ impl Backups<'_> {
             .map(|segment| u64::from(segment.chunk.length));
         workspace
             .progress
-            .reach("replaying the log", 0, bytes.sum());
+            .set_progress("replaying the log", 0, bytes.sum());
         let mut info = backup.info.clone();
         // Each segment is read and decrypted while the entries of the previous one are applied.
-        let mut previous = Vec::new();
+        let mut previous_entries = Vec::new();
         for segment in &segments {
-            let next = info.index + 1;
+            let next_index = info.index + 1;
             let reading = async {
-                if segment.first > next {
+                if segment.first > next_index {
                     return Err(RecoveryError::Unreadable(format!(
-                        "no readable backup segment has entry {next}"
+                        "no readable backup segment has entry {next_index}"
                     )));
                 }
                 self.content(backup, segment, keys).await
             };
-            let applying = candidate.apply(std::mem::take(&mut previous));
+            let applying = candidate.apply(std::mem::take(&mut previous_entries));
             let (applied, content) = join(applying, reading).await;
             candidate = applied?;
             match content {
                 Ok(content) => {
                     divergence.compare_entries(segment.generation, &content.entries);
-                    previous = content.entries;
+                    previous_entries = content.entries;
                 }
                 Err(error) => {
                     let time = timestamp::rfc3339(info.written_ms);
-                    skipped.push(format!("the log after {time}: {error}"));
+                    skip_reasons.push(format!("the log after {time}: {error}"));
                     break;
                 }
             }
-            info = info.continued(Some(segment));
+            info = info.after_replay(Some(segment));
             workspace
                 .progress
                 .advance(segment.chunk.length.into())
                 .await;
         }
-        Ok((candidate.apply(previous).await?, info))
+        Ok((candidate.apply(previous_entries).await?, info))
     }
 
     /// Returns the segments of the log after a backup, as far as they can be found, oldest first.
@@ -80,17 +80,18 @@ impl Backups<'_> {
         backup: &BackupRef,
         keys: &[BackupKey],
     ) -> Vec<LogSegment> {
-        let mut found: BTreeMap<u64, LogSegment> = BTreeMap::new();
+        let mut segments_by_last_index: BTreeMap<u64, LogSegment> = BTreeMap::new();
         let mut referenced = backup.log.clone();
         loop {
-            let known = found.len();
+            let count_before = segments_by_last_index.len();
             referenced.retain(|segment| segment.last > backup.info.index);
-            found.extend(referenced.iter().map(|segment| (segment.last, *segment)));
+            segments_by_last_index
+                .extend(referenced.iter().map(|segment| (segment.last, *segment)));
             let is_complete = referenced
                 .iter()
                 .any(|segment| segment.first <= backup.info.index + 1);
-            if is_complete || found.len() == known {
-                return found.into_values().collect();
+            if is_complete || segments_by_last_index.len() == count_before {
+                return segments_by_last_index.into_values().collect();
             }
             // Each segment names earlier segments, so the oldest readable one leads furthest back.
             // Errors are reported later, if the unreadable segment is needed.
@@ -112,7 +113,7 @@ impl Backups<'_> {
         let segment_id =
             BackupSegmentId::of_log(backup.cluster_id, segment.generation, segment.last);
         let bytes = self
-            .open(
+            .read_segment(
                 &segment.chunk,
                 segment.encrypted.then_some(keys),
                 segment_id,

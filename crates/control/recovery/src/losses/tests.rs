@@ -208,7 +208,7 @@ async fn search_equals_asking_every_disk_about_every_file() {
         assert!(!unknown.is_empty());
         assert_eq!(found.unwrap().unknown_chunks, unknown.len() as u64);
 
-        let mut locator = Locator::new(&disks);
+        let mut locator = FileLocator::new(&disks);
         for first in 0..=u8::MAX {
             locator.list(first).await.unwrap();
         }
@@ -286,7 +286,7 @@ async fn search_finds_records_beyond_the_first_page() {
 async fn search_fails_if_a_disk_stops_responding() {
     let store = disordered_store(2).await;
     let disks = store.stores();
-    let mut locator = Locator::new(&disks);
+    let mut locator = FileLocator::new(&disks);
     for first in 0..=u8::MAX {
         locator.list(first).await.unwrap();
     }

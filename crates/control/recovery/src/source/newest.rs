@@ -35,7 +35,7 @@ impl SourceReader<'_> {
             .keys()
             .any(|name| survey.has_given_up_changes(name))
         {
-            return self.newest_of_all(survivor).await;
+            return self.newest_of_all_histories(survivor).await;
         }
 
         let is_given_up =
@@ -47,7 +47,7 @@ impl SourceReader<'_> {
                 .filter(|disk| is_given_up(disk))
                 .cloned(),
         );
-        let given_up = DivergedHistory {
+        let given_up_history = DivergedHistory {
             entry: self.backups.last_entry_on(&disks).unwrap_or(0),
             disks: Some(disks),
             is_given_up: true,
@@ -57,9 +57,9 @@ impl SourceReader<'_> {
             // This metadata is outdated only relative to the history whose loss the operator has
             // accepted, so it can be used.
             Some(survivor) if survivor.has_regressed => self.read_survivor(survivor).await?,
-            survivor => self.newest_of_all(survivor).await?,
+            survivor => self.newest_of_all_histories(survivor).await?,
         };
-        source.other_history = Some(given_up);
+        source.other_history = Some(given_up_history);
         Ok(source)
     }
 
@@ -86,7 +86,10 @@ impl SourceReader<'_> {
         self.backups.read(&self.survey.keys, self.workspace).await
     }
 
-    async fn newest_of_all(&mut self, survivor: Option<Survivor<'_>>) -> Result<MetadataSource> {
+    async fn newest_of_all_histories(
+        &mut self,
+        survivor: Option<Survivor<'_>>,
+    ) -> Result<MetadataSource> {
         let Some(survivor) = survivor else {
             let names = Vec::from_iter(self.survey.servers.keys().cloned()).join(", ");
             let action = format!("reading the disks of {names} (start all servers that are left)");
@@ -103,21 +106,21 @@ impl SourceReader<'_> {
             .list()
             .next()
             .map(|backup| backup.newest().position());
-        let mut problem = None;
+        let mut disk_read_failure = None;
         if survivor.has_regressed || newest > Some((generation, group.status().applied)) {
             match self.read_disks_and_compare(survivor).await {
                 Ok((source, true)) => return Ok(source),
-                Ok((source, false)) => problem = source.read_failure,
-                Err(error) => problem = Some(error.to_string()),
+                Ok((source, false)) => disk_read_failure = source.read_failure,
+                Err(error) => disk_read_failure = Some(error.to_string()),
             }
         }
 
         let mut source = self.read_survivor(survivor).await?;
         let is_behind =
             survivor.has_regressed || newest > Some((generation, source.tables.index()));
-        if is_behind && problem.is_some() {
-            source.read_failure = problem;
-            source.proof = Some(Err(PossibleLoss::Gap));
+        if is_behind && disk_read_failure.is_some() {
+            source.read_failure = disk_read_failure;
+            source.proof = Some(Err(PossibleLoss::ReplicaGap));
         }
         Ok(source)
     }
@@ -135,59 +138,66 @@ impl SourceReader<'_> {
         let change = changes::last_accepted_change(group, has_regressed).await?;
         if let Some(EntryTime { index, .. }) = change {
             let entries = group.entries(index..=index).await?;
-            self.backups.survivor_change = entries
+            self.backups.survivor_last_change = entries
                 .first()
                 .map(|entry| LogEntryFingerprint::of(generation, entry));
         }
 
         let mut loaded = self.load().await?;
         if has_regressed {
-            let ahead = self.disks_ahead_of(group).await?;
-            if !loaded.divergence.disks.is_disjoint(&ahead) {
+            let disks_ahead = self.disks_ahead_of(group).await?;
+            if !loaded.divergence.disks.is_disjoint(&disks_ahead) {
                 // The longest backup was written by the old data directory itself, and contradicts
                 // the disks that are ahead. Read the history of those disks instead.
-                let others = std::mem::take(&mut loaded.divergence.disks);
+                let diverged_disks = std::mem::take(&mut loaded.divergence.disks);
                 drop(loaded);
-                self.backups.keep_history_of(|disk| others.contains(disk))?;
+                self.backups
+                    .keep_history_of(|disk| diverged_disks.contains(disk))?;
                 loaded = self.load().await?;
             }
             // The survivor was set back to a snapshot. A replica disk that knows no more than the
             // survivor may have been set back with it, however briefly, so it cannot prove that
             // nothing is missing.
             let mut replicas = proof::replica_disks(&self.backups.log_replicas);
-            if let Some(disk) = replicas.find(|disk| !ahead.contains(*disk)) {
+            if let Some(disk) = replicas.find(|disk| !disks_ahead.contains(*disk)) {
                 loaded.proof = loaded.proof.and(Err(PossibleLoss::Regressed(disk.clone())));
             }
             // Disks that are not ahead only have a copy of the survivor's history, which
-            // `own_change` below accounts for. Do not report them as a separate history.
+            // `survivor_only_change` below accounts for. Do not report them as a separate history.
             if change.is_some() {
-                loaded.divergence.disks.retain(|disk| ahead.contains(disk));
+                loaded
+                    .divergence
+                    .disks
+                    .retain(|disk| disks_ahead.contains(disk));
             }
         }
 
         // Find out whether the backup lacks the survivor's last change. A full backup contains no
         // log entries, so the entries at that index cannot always be compared. But a backup that
         // ends before that index, or was written before the change, cannot contain it.
-        let own_change = change.filter(|change| {
+        let survivor_only_change = change.filter(|change| {
             let is_later = (generation, change.index) > loaded.info.position()
                 || change.wall_ms > loaded.info.written_ms;
-            loaded.divergence.includes_survivor || (has_regressed && is_later)
+            loaded.divergence.has_survivor_diverged || (has_regressed && is_later)
         });
         let (term, index) = group.end_of_log();
-        let end = (
+        let backup_end = (
             loaded.info.generation,
             loaded.candidate.term()?,
             loaded.info.index,
         );
         let mut source = self.source_of(loaded)?;
-        if let Some(change) = own_change {
+        if let Some(change) = survivor_only_change {
             source.other_history = Some(DivergedHistory {
                 disks: None,
                 entry: change.index,
                 is_given_up: false,
             });
         }
-        Ok((source, has_regressed || end > (generation, term, index)))
+        Ok((
+            source,
+            has_regressed || backup_end > (generation, term, index),
+        ))
     }
 
     /// Copies the metadata of the recovering server, and continues it with the log replicas.
@@ -246,16 +256,16 @@ impl SourceReader<'_> {
         let tables = group
             .stale_read()
             .map_err(error_context("reading the local metadata"))?;
-        let mut ahead = divergence.disks;
+        let mut disks_ahead = divergence.disks;
         for (id, row) in meta::query::nodes(&tables)? {
             if let Some((_, header)) = self.survey.disks.get(&row.addr)
                 && let Recognition::AheadOfMetadata(_) =
                     registry::compare(header.cluster_id, id, &row, Some(header.disk_header()))
             {
-                ahead.insert(row.addr);
+                disks_ahead.insert(row.addr);
             }
         }
-        Ok(ahead)
+        Ok(disks_ahead)
     }
 
     fn source_of(&self, mut loaded: LoadedBackup) -> Result<MetadataSource> {

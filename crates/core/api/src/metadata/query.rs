@@ -12,7 +12,7 @@ use domain::change::{Forecast, Refusal};
 use domain::compression::Encoding;
 use domain::config::Config;
 use domain::encryption::{BucketEncryption, Envelope};
-use domain::feed::replication::{RuleState, WantedFailures};
+use domain::feed::replication::{FailureQuery, RuleState};
 use domain::feed::sites::{Inbound, RuleDetails};
 use domain::feed::{Cursor, KeptChange, Page, PageQuery, Reversal, Waiting};
 use domain::record::ObjectName;
@@ -191,7 +191,7 @@ queries! {
         Read::Waiting, Waiting(found) => found;
 
     /// Reads the progress of the replication rules of one bucket, or of all buckets.
-    replication(bucket: Option<BucketName>, failures: WantedFailures) -> Vec<RuleState>:
+    replication(bucket: Option<BucketName>, failures: FailureQuery) -> Vec<RuleState>:
         Read::Replication(bucket, failures), Replication(found) => found;
 
     /// Reads the effect that a restore of these keys would have.

@@ -2,7 +2,7 @@
 //! gateway, the rule's *worker*, does the copying.
 //!
 //! A rule has a *cursor*, which is its position in the bucket's numbered list of changes (its
-//! *feed*). It also has a [`ProgressRow`], and a [`Failure`] for each key that could not be copied.
+//! *feed*). It also has a [`ProgressRow`], and a [`FailedKey`] for each key that could not be copied.
 //! No version stores whether it was replicated, because that would cost a second commit for each
 //! put. [`RuleState::status`] computes the status instead.
 //!
@@ -69,7 +69,7 @@ impl Peer {
 /// What a comparison (a pass over all keys) copies to the target. Each variant includes the earlier
 /// ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Depth {
+pub enum ComparisonDepth {
     /// The versions that clients have written at this site.
     Own,
     /// Also the versions that came from other sites, because the target is new, or one of the sites
@@ -104,8 +104,8 @@ pub struct ProgressRow {
     /// The comparison that is in progress.
     pub comparison: Option<Comparison>,
     /// The depth of the latest comparison.
-    pub depth: Depth,
-    /// The number of keys that have a [`Failure`].
+    pub depth: ComparisonDepth,
+    /// The number of keys that have a [`FailedKey`].
     pub failed: u64,
     /// The number of failures beyond [`MAX_FAILURES`]. Their keys are not recorded, so only a
     /// comparison finds them again.
@@ -126,7 +126,7 @@ impl ProgressRow {
 
 /// A key that could not be copied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Failure {
+pub struct FailedKey {
     /// The key.
     pub key: ObjectKey,
     /// The error of the last attempt.
@@ -146,7 +146,7 @@ pub enum RuleStep {
     /// Begins a comparison on the request of an operator. Any gateway can take this step.
     Resync,
     /// Begins a comparison with this bucket.
-    Compare(Peer, Depth),
+    Compare(Peer, ComparisonDepth),
     /// Records why the worker makes no progress.
     Report(String),
     /// Records finished work.
@@ -156,9 +156,9 @@ pub enum RuleStep {
         /// The number of received changes that the target has reported after this work.
         peer_position: u64,
         /// The work.
-        work: Work,
+        work: FinishedWork,
         /// The keys that have failed in it.
-        failures: Vec<Failure>,
+        failures: Vec<FailedKey>,
     },
     /// Records that a gateway has contacted the target and could not confirm the recorded progress,
     /// with the reason. The worker then checks the target at once. Any gateway can take this step.
@@ -170,7 +170,7 @@ impl RuleStep {
     pub fn level(&self) -> u32 {
         match self {
             Self::Advance {
-                work: Work::Verified(..) | Work::RolledBack(..),
+                work: FinishedWork::Verified(..) | FinishedWork::RolledBack(..),
                 ..
             }
             | Self::Unconfirmed(_) => SITES_LEVEL,
@@ -181,7 +181,7 @@ impl RuleStep {
 
 /// A finished piece of work.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Work {
+pub enum FinishedWork {
     /// The changes up to this number were sent.
     Followed(u64),
     /// The keys up to this key were compared. `None` ends the comparison.
@@ -197,7 +197,7 @@ pub enum Work {
 
 /// The failures that a read returns with each rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum WantedFailures {
+pub enum FailureQuery {
     /// No failures.
     Nothing,
     /// The failure of this key, if it has one.
@@ -230,12 +230,12 @@ pub struct RuleState {
     /// The progress.
     pub progress: ProgressRow,
     /// The failures that the read has asked for.
-    pub failures: Vec<Failure>,
+    pub failures: Vec<FailedKey>,
 }
 
 /// The replication status of a version. With several rules, the greatest status counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Status {
+pub enum ReplicationStatus {
     /// The target has the version.
     Completed,
     /// The target is not known to have the version.
@@ -246,18 +246,18 @@ pub enum Status {
 
 impl RuleState {
     /// Returns the status of a version that was last changed at `changed_at`. If the rule has
-    /// failed keys, the state must have been read with [`WantedFailures::Of`] this key.
-    pub fn status(&self, key: &[u8], changed_at: LogPosition) -> Status {
+    /// failed keys, the state must have been read with [`FailureQuery::Of`] this key.
+    pub fn status(&self, key: &[u8], changed_at: LogPosition) -> ReplicationStatus {
         if self
             .failures
             .iter()
             .any(|failure| failure.key.as_bytes() == key)
         {
-            Status::Failed
+            ReplicationStatus::Failed
         } else if self.is_lost || self.progress.reached < changed_at {
-            Status::Pending
+            ReplicationStatus::Pending
         } else {
-            Status::Completed
+            ReplicationStatus::Completed
         }
     }
 

@@ -104,7 +104,7 @@ pub struct RuleDetails {
     /// reset when a comparison starts.
     pub delivered: LogPosition,
     /// Identifies the target bucket for which `delivered` holds, by its
-    /// [lineage](super::replication::Peer::lineage), which survives a restore of that bucket.
+    /// [lineage](super::replication::PeerBucket::lineage), which survives a restore of that bucket.
     pub delivered_to: Option<String>,
     /// When the rule's current problem began, in Unix milliseconds.
     pub problem_since_ms: Option<u64>,

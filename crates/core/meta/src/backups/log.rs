@@ -5,7 +5,7 @@
 //! oldest retained backup contains all entries of the segment.
 
 use domain::LogPosition;
-use domain::backup::{BackupInfo, LogHead, LogSegment, NAMED_SEGMENTS};
+use domain::backup::{BackupInfo, LINKED_SEGMENTS, LogHead, LogSegment};
 use domain::change::{NewBody, Outcome, Refusal};
 use serde::{Deserialize, Serialize};
 
@@ -19,7 +19,7 @@ use crate::{backups, keys};
 /// not accumulate them without limit.
 const MIN_COST_BYTES: u64 = 16 << 10;
 /// Maximum number of log segments that one command drops.
-const TRIMMED: usize = 1024;
+const MAX_TRIMMED_SEGMENTS: usize = 1024;
 
 #[derive(Serialize, Deserialize)]
 struct SegmentRow {
@@ -78,7 +78,7 @@ impl Machine<'_> {
             (head.newest, head.since, head.confirmed) = (Vec::new(), segment.first, None);
         }
         head.newest.insert(0, *segment);
-        head.newest.truncate(NAMED_SEGMENTS);
+        head.newest.truncate(LINKED_SEGMENTS);
         head.bytes += length.max(MIN_COST_BYTES);
         self.put(Table::Cluster, keys::LOG_HEAD, &head)?;
         Ok(Outcome::Body(row.body))
@@ -103,9 +103,12 @@ impl Machine<'_> {
             return Ok(());
         };
         let end = keys::log_segment(oldest.info.index.saturating_add(1));
-        let rows = self
-            .tables
-            .scan(Table::Cluster, keys::LOG_SEGMENTS, &end, TRIMMED)?;
+        let rows = self.tables.scan(
+            Table::Cluster,
+            keys::LOG_SEGMENTS,
+            &end,
+            MAX_TRIMMED_SEGMENTS,
+        )?;
         for (key, value) in rows {
             let row: SegmentRow = decode(Table::Cluster, &value)?;
             self.delete(Table::Cluster, &key)?;

@@ -65,7 +65,7 @@ impl Machine<'_> {
         for (reader, name) in unwanted {
             self.remove_cursor(bucket, reader, &name)?;
         }
-        self.follow_rules(bucket, rules)
+        self.sync_progress_with_rules(bucket, rules)
     }
 
     /// Removes a cursor. Records an event if its target still had undelivered changes.

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use domain::change::{Outcome, Refusal};
 use domain::feed::prefixes::Prefixes;
 use domain::feed::replication::{
-    Comparison, Depth, FAILURES_IN_PAGE, Failure, MAX_FAILURES, ProgressRow, RuleScope, RuleState,
-    RuleStep, WantedFailures, Work,
+    Comparison, ComparisonDepth, FAILURES_IN_PAGE, FailedKey, FailureQuery, FinishedWork,
+    MAX_FAILURES, ProgressRow, RuleScope, RuleState, RuleStep,
 };
 use domain::feed::sites::{Differences, RuleDetails};
 use domain::feed::{ChangeKind, ChangeRow, Cursor, CursorRow, FeedRow, MAX_CHANGES, Reader};
@@ -35,7 +35,7 @@ use crate::tables::{StorageError, Table, Tables};
 pub fn rule_states(
     tables: &dyn Tables,
     bucket: Option<&BucketName>,
-    wanted: &WantedFailures,
+    wanted_failures: &FailureQuery,
 ) -> Result<Vec<RuleState>, StorageError> {
     let prefix = match bucket {
         Some(bucket) => keys::replication(bucket, ""),
@@ -46,7 +46,7 @@ pub fn rule_states(
         let names = String::from_utf8_lossy(&key[keys::REPLICATION.len()..]);
         let (bucket, target) = names.split_once('/').unwrap_or_default();
         let bucket = BucketName::parse(bucket).map_err(|_| damaged_key(Table::Cluster))?;
-        states.push(rule_state(tables, &bucket, target, wanted)?);
+        states.push(rule_state(tables, &bucket, target, wanted_failures)?);
     }
     Ok(states)
 }
@@ -56,33 +56,34 @@ pub fn rule_state(
     tables: &dyn Tables,
     bucket: &BucketName,
     target: &str,
-    wanted: &WantedFailures,
+    wanted_failures: &FailureQuery,
 ) -> Result<RuleState, StorageError> {
-    let Rows {
+    let RuleRows {
         feed,
         cursor,
         progress,
         ..
-    } = Rows::read(tables, bucket, target)?.ok_or_else(|| {
+    } = RuleRows::read(tables, bucket, target)?.ok_or_else(|| {
         StorageError(format!(
             "a row of the replication of {bucket} to {target} is missing"
         ))
     })?;
-    let key_of = |key: &[u8]| keys::replication_failure(bucket, target, key);
-    let mut failures: Vec<Failure> = Vec::new();
-    match wanted {
-        WantedFailures::Nothing => {}
-        WantedFailures::Of(key) => {
-            failures.extend(machine::get::<Failure>(
+    let failure_row_key = |key: &[u8]| keys::replication_failure(bucket, target, key);
+    let mut failures: Vec<FailedKey> = Vec::new();
+    match wanted_failures {
+        FailureQuery::Nothing => {}
+        FailureQuery::Of(key) => {
+            failures.extend(machine::get::<FailedKey>(
                 tables,
                 Table::Cluster,
-                &key_of(key.as_bytes()),
+                &failure_row_key(key.as_bytes()),
             )?);
         }
-        WantedFailures::After(key) => {
-            let mut from = key_of(key.as_ref().map(|key| key.as_bytes()).unwrap_or_default());
+        FailureQuery::After(key) => {
+            let mut from =
+                failure_row_key(key.as_ref().map(|key| key.as_bytes()).unwrap_or_default());
             from.push(0);
-            let to = keys::after_prefix(&key_of(&[]));
+            let to = keys::after_prefix(&failure_row_key(&[]));
             for (_, value) in tables.scan(Table::Cluster, &from, &to, FAILURES_IN_PAGE)? {
                 failures.push(decode(Table::Cluster, &value)?);
             }
@@ -109,14 +110,14 @@ pub fn rule_state(
 }
 
 /// The rows that describe a rule.
-struct Rows {
+struct RuleRows {
     feed: FeedRow,
     cursor: CursorRow,
     progress: ProgressRow,
     details: RuleDetails,
 }
 
-impl Rows {
+impl RuleRows {
     fn read(
         tables: &dyn Tables,
         bucket: &BucketName,
@@ -128,8 +129,8 @@ impl Rows {
         let progress: Option<ProgressRow> = machine::get(tables, Table::Cluster, &key)?;
         let key = keys::rule_details(bucket, target);
         let details: Option<RuleDetails> = machine::get(tables, Table::Cluster, &key)?;
-        let all = of_bucket(tables, bucket)?.zip(cursor).zip(progress);
-        Ok(all.map(|((feed, cursor), progress)| Self {
+        let required_rows = of_bucket(tables, bucket)?.zip(cursor).zip(progress);
+        Ok(required_rows.map(|((feed, cursor), progress)| Self {
             feed,
             cursor,
             progress,
@@ -154,7 +155,7 @@ impl Rows {
 
     /// Starts a comparison of all keys with the target. No version is reported as replicated until
     /// the comparison has ended.
-    fn begin_comparison(&mut self, depth: Depth, now_ms: u64) {
+    fn begin_comparison(&mut self, depth: ComparisonDepth, now_ms: u64) {
         let progress = &mut self.progress;
         // If an earlier comparison is unfinished, or more keys have failed than could be recorded,
         // the new comparison must be at least as thorough as the earlier one.
@@ -175,44 +176,47 @@ impl Rows {
 impl Machine<'_> {
     /// Adjusts the progress of each target to the bucket's new rules. At this point the bucket
     /// still has its old settings, but each target already has its cursor.
-    pub(super) fn follow_rules(
+    pub(super) fn sync_progress_with_rules(
         &mut self,
         bucket: &BucketName,
         rules: Vec<RuleScope>,
     ) -> Result<(), CommandError> {
         if rules.is_empty() || !self.has_level(SITES_LEVEL)? {
             let mut rules = rules.into_iter();
-            return rules.try_for_each(|rule| self.follow_rule(bucket, rule, false));
+            return rules.try_for_each(|rule| self.sync_progress_with_scope(bucket, rule, false));
         }
 
-        let old: Option<Vec<u8>> = self.get(Table::Settings, &keys::bucket_attributes(bucket))?;
-        let old_rules = replication_in(&old.unwrap_or_default());
-        let mut merged: BTreeMap<&str, RuleScope> = BTreeMap::new();
+        let old_attributes: Option<Vec<u8>> =
+            self.get(Table::Settings, &keys::bucket_attributes(bucket))?;
+        let old_rules = replication_in(&old_attributes.unwrap_or_default());
+        let mut scope_by_target: BTreeMap<&str, RuleScope> = BTreeMap::new();
         for rule in &rules {
-            let scope = merged.entry(&rule.target).or_insert_with(|| rule.clone());
+            let scope = scope_by_target
+                .entry(&rule.target)
+                .or_insert_with(|| rule.clone());
             scope.is_disabled &= rule.is_disabled;
         }
-        for (target, mut scope) in merged {
+        for (target, mut scope) in scope_by_target {
             let prefixes = prefixes_for(&rules, target);
             scope.prefix = prefixes.common();
             let has_more_keys = !prefixes_for(&old_rules, target).includes(&prefixes);
-            self.follow_rule(bucket, scope, has_more_keys)?;
+            self.sync_progress_with_scope(bucket, scope, has_more_keys)?;
         }
         Ok(())
     }
 
     /// Adjusts the progress of one target to its new scope. `has_more_keys` is `true` if the rules
     /// cover additional keys, which can happen even if their common prefix is unchanged.
-    fn follow_rule(
+    fn sync_progress_with_scope(
         &mut self,
         bucket: &BucketName,
         scope: RuleScope,
         has_more_keys: bool,
     ) -> Result<(), CommandError> {
-        let Some(mut rows) = Rows::read(&*self.tables, bucket, &scope.target)? else {
+        let Some(mut rows) = RuleRows::read(&*self.tables, bucket, &scope.target)? else {
             self.use_clock_numbers(bucket)?;
             let cursor = self.cursor(bucket, Reader::Replication, &scope.target)?;
-            let rows = Rows {
+            let rows = RuleRows {
                 feed: self.open_feed(bucket)?,
                 cursor: cursor.unwrap_or_default(),
                 progress: ProgressRow {
@@ -222,7 +226,7 @@ impl Machine<'_> {
                     peer_position: 0,
                     reached: LogPosition(0),
                     comparison: Some(Comparison { after: None }),
-                    depth: Depth::WithReplicas,
+                    depth: ComparisonDepth::WithReplicas,
                     failed: 0,
                     unlisted: 0,
                     last_revival: 0,
@@ -231,17 +235,17 @@ impl Machine<'_> {
             };
             return self.put_rule_rows(bucket, rows);
         };
-        let old = &rows.progress.scope;
-        if *old == scope && !has_more_keys {
+        let old_scope = &rows.progress.scope;
+        if *old_scope == scope && !has_more_keys {
             return Ok(());
         }
         // The cursor has already skipped the changes that the old rules excluded, so only a
         // comparison can find those objects.
         if has_more_keys
-            || !scope.prefix.starts_with(&old.prefix)
-            || old.skips_markers && !scope.skips_markers
+            || !scope.prefix.starts_with(&old_scope.prefix)
+            || old_scope.skips_markers && !scope.skips_markers
         {
-            rows.begin_comparison(Depth::WithReplicas, self.now_ms);
+            rows.begin_comparison(ComparisonDepth::WithReplicas, self.now_ms);
             rows.details.delivered = LogPosition(0);
         }
         rows.progress.scope = scope;
@@ -290,14 +294,14 @@ impl Machine<'_> {
     }
 
     /// Executes a step of a rule for the gateway that holds `lease`.
-    pub(super) fn step_rule(
+    pub(super) fn apply_rule_step(
         &mut self,
         lease: LogPosition,
         bucket: &BucketName,
         target: &str,
         step: &RuleStep,
     ) -> Result<Outcome, CommandError> {
-        let rows = Rows::read(&*self.tables, bucket, target)?;
+        let rows = RuleRows::read(&*self.tables, bucket, target)?;
         let mut rows = rows.ok_or_else(|| no_cursor(bucket, Reader::Replication, target))?;
         if !matches!(step, RuleStep::Resync | RuleStep::Unconfirmed(_)) {
             if !self.may_take_over(rows.cursor.worker, lease)? {
@@ -311,12 +315,12 @@ impl Machine<'_> {
             .cursor
             .is_lost(Reader::Replication, &rows.feed, generation);
         if is_lost {
-            rows.begin_comparison(Depth::Own, self.now_ms);
+            rows.begin_comparison(ComparisonDepth::Own, self.now_ms);
             if rows.cursor.generation != generation {
                 // The metadata was restored, so the target may have newer data than this site.
                 // Overwrite the depth, because a resync from before the restore must not continue:
                 // it could replace that newer data.
-                rows.progress.depth = Depth::WithReplicas;
+                rows.progress.depth = ComparisonDepth::WithReplicas;
             }
             rows.cursor.generation = generation;
             rows.cursor.after = rows.feed.newest;
@@ -328,7 +332,7 @@ impl Machine<'_> {
                 rows.progress.peer = None;
                 rows.cursor.problem = None;
                 rows.details.rollback_result = Differences::default();
-                rows.begin_comparison(Depth::Resync, self.now_ms);
+                rows.begin_comparison(ComparisonDepth::Resync, self.now_ms);
             }
             RuleStep::Compare(peer, depth) => {
                 rows.progress.peer = Some(peer.clone());
@@ -359,11 +363,11 @@ impl Machine<'_> {
     fn advance_rule(
         &mut self,
         bucket: &BucketName,
-        rows: &mut Rows,
-        work: &Work,
-        failures: &[Failure],
+        rows: &mut RuleRows,
+        work: &FinishedWork,
+        failures: &[FailedKey],
     ) -> Result<(), CommandError> {
-        let Rows {
+        let RuleRows {
             feed,
             cursor,
             progress,
@@ -371,21 +375,23 @@ impl Machine<'_> {
         } = rows;
         within("failed keys", failures.len(), MAX_FAILURES as usize)?;
         match work {
-            Work::Followed(to) if (cursor.after..=feed.newest).contains(to) => cursor.after = *to,
-            Work::Compared(last) if progress.comparison.is_some() => {
+            FinishedWork::Followed(to) if (cursor.after..=feed.newest).contains(to) => {
+                cursor.after = *to
+            }
+            FinishedWork::Compared(last) if progress.comparison.is_some() => {
                 progress.comparison = last.clone().map(|key| Comparison { after: Some(key) });
             }
-            Work::Verified(last, differences) if progress.comparison.is_some() => {
+            FinishedWork::Verified(last, differences) if progress.comparison.is_some() => {
                 progress.comparison = last.clone().map(|key| Comparison { after: Some(key) });
                 details.differences.add(differences);
             }
-            Work::RolledBack(last, differences) => {
+            FinishedWork::RolledBack(last, differences) => {
                 let mut pass = details.rollback.take().ok_or(Refusal::Changed)?;
                 pass.after.clone_from(last);
                 details.rollback = last.is_some().then_some(pass);
                 details.rollback_result.add(differences);
             }
-            Work::Retried(copied) => {
+            FinishedWork::Retried(copied) => {
                 within("copied keys", copied.len(), MAX_CHANGES)?;
                 for key in copied {
                     let key =
@@ -396,7 +402,7 @@ impl Machine<'_> {
                     }
                 }
             }
-            Work::Followed(_) | Work::Compared(_) | Work::Verified(..) => {
+            FinishedWork::Followed(_) | FinishedWork::Compared(_) | FinishedWork::Verified(..) => {
                 return Err(Refusal::Changed.into());
             }
         }
@@ -426,14 +432,14 @@ impl Machine<'_> {
         &mut self,
         bucket: &BucketName,
         progress: &mut ProgressRow,
-        new: &Failure,
+        new: &FailedKey,
     ) -> Result<(), CommandError> {
         let key = keys::replication_failure(bucket, &progress.scope.target, new.key.as_bytes());
-        let mut failure = match self.get::<Failure>(Table::Cluster, &key)? {
-            Some(known) => known,
+        let mut failure = match self.get::<FailedKey>(Table::Cluster, &key)? {
+            Some(stored_failure) => stored_failure,
             None if progress.failed < MAX_FAILURES => {
                 progress.failed += 1;
-                Failure {
+                FailedKey {
                     changes: Vec::new(),
                     ..new.clone()
                 }
@@ -456,7 +462,11 @@ impl Machine<'_> {
         self.put(Table::Cluster, &key, &failure)
     }
 
-    fn put_rule_rows(&mut self, bucket: &BucketName, mut rows: Rows) -> Result<(), CommandError> {
+    fn put_rule_rows(
+        &mut self,
+        bucket: &BucketName,
+        mut rows: RuleRows,
+    ) -> Result<(), CommandError> {
         rows.progress.changed_at = self.at;
         rows.cursor.is_comparing = rows.progress.comparison.is_some();
         debug_assert!(

@@ -11,7 +11,7 @@ use std::time::Duration;
 use api::broker::{Broker, Publisher};
 use api::history::{NewTarget, Target};
 use domain::BucketName;
-use domain::feed::replication::{RuleState, RuleStep, WantedFailures};
+use domain::feed::replication::{FailureQuery, RuleState, RuleStep};
 use domain::level::SITES_LEVEL;
 use futures_util::future::BoxFuture;
 
@@ -187,7 +187,9 @@ impl Cluster {
         if state.waiting == 0 && self.has_level(SITES_LEVEL).await? {
             let step = RuleStep::Unconfirmed(problem.clone());
             // If this fails, that gateway still notices the problem, only later.
-            self.step_rule(&state.bucket, &rule.target, step).await.ok();
+            self.apply_rule_step(&state.bucket, &rule.target, step)
+                .await
+                .ok();
         }
         Ok(Some(problem))
     }
@@ -200,9 +202,7 @@ impl Cluster {
         bucket: &Bucket,
         rule: Rule,
     ) -> Result<CatchUp> {
-        let states = self
-            .rule_states(Some(name), WantedFailures::Nothing)
-            .await?;
+        let states = self.rule_states(Some(name), FailureQuery::Nothing).await?;
         let state = states
             .iter()
             .find(|state| state.progress.scope.target == rule.target);
@@ -255,7 +255,7 @@ impl Cluster {
         if !directory.has_sites() {
             return Ok(Vec::new());
         }
-        let states = self.rule_states(None, WantedFailures::Nothing).await?;
+        let states = self.rule_states(None, FailureQuery::Nothing).await?;
         let routes = states.into_iter().filter_map(|state| {
             let target = state.progress.scope.target;
             Some(Route {
@@ -328,7 +328,8 @@ impl Cluster {
         let named = address.and_then(|address| address.bucket);
         let mut rules = bucket.replication.iter();
         named.is_some()
-            && rules.any(|rule| rule.target == target && rule.named_bucket() == named.as_deref())
+            && rules
+                .any(|rule| rule.target == target && rule.destination_bucket() == named.as_deref())
     }
 }
 

@@ -27,14 +27,14 @@ use crate::wire::error::{Code, Result, S3Error};
 /// The prefix of a replica's sender mark. A replica has no client request id, so the field for that
 /// id stores this prefix and the first characters of the sending site's id. Those characters are
 /// enough to tell a few sites apart.
-const SENDER_MARK: &str = "-site-";
-const SENDER_CHARS: usize = 8;
+const SENDER_MARK_PREFIX: &str = "-site-";
+const SENDER_ID_CHARS: usize = 8;
 
 /// The id that stands for a site which has sent no id. No real site has an id this short.
 const UNKNOWN_SITE: &str = "0";
 
 /// The number of versions and delete markers that [`Cluster::newest_versions`] reads.
-const NEWEST_ENTRIES: usize = 16;
+const ENTRIES_PER_READ: usize = 16;
 
 /// A version or a delete marker of this store, as replication sees it.
 pub struct LocalVersion {
@@ -70,7 +70,8 @@ impl LocalVersion {
         if origin.is_replica {
             lock.retention = StoredAttributes::of(&row)?.shared_retention();
         }
-        let is_sender = |mark: &String| origin.is_replica && mark.starts_with(SENDER_MARK);
+        let is_sender_mark =
+            |mark: &String| origin.is_replica && mark.starts_with(SENDER_MARK_PREFIX);
         let is_received_expiry = row.info.is_marker && object.attributes.tags == expiry_tags();
         let version = Version {
             replica,
@@ -89,7 +90,7 @@ impl LocalVersion {
             origin,
             version: (!row.info.is_marker).then_some(version),
             retention: object.attributes.lock.retention,
-            sender: object.attributes.request.filter(is_sender),
+            sender: object.attributes.request.filter(is_sender_mark),
             is_received_expiry,
             row,
         })
@@ -105,25 +106,28 @@ impl LocalVersion {
     /// request that forwards the replica names that site, so that the next site knows it too.
     pub fn author(&self) -> Option<&str> {
         let mark = self.sender.as_deref();
-        let id = mark.and_then(|mark| mark.strip_prefix(SENDER_MARK));
+        let id = mark.and_then(|mark| mark.strip_prefix(SENDER_MARK_PREFIX));
         let id = id.filter(|id| !id.is_empty()).unwrap_or(UNKNOWN_SITE);
         self.origin.is_replica.then_some(id)
     }
 
     /// Returns whether an id comes from [`Self::author`], which has only the start of a site's id.
-    pub(crate) fn is_author_id(id: &str) -> bool {
-        id.len() <= SENDER_CHARS
+    pub(crate) fn is_shortened_site_id(id: &str) -> bool {
+        id.len() <= SENDER_ID_CHARS
     }
 
     /// Returns whether this is a replica that the site with this id has written.
     pub fn is_from(&self, site: &str) -> bool {
-        self.sender == Some(Self::mark_of(site))
+        self.sender == Some(Self::sender_mark_of(site))
     }
 
     /// Returns the text with which a replica remembers the site that has sent it.
-    pub(crate) fn mark_of(site: &str) -> String {
+    pub(crate) fn sender_mark_of(site: &str) -> String {
         let id = site.chars().filter(char::is_ascii_hexdigit);
-        SENDER_MARK.chars().chain(id.take(SENDER_CHARS)).collect()
+        SENDER_MARK_PREFIX
+            .chars()
+            .chain(id.take(SENDER_ID_CHARS))
+            .collect()
     }
 }
 
@@ -195,12 +199,12 @@ impl Cluster {
             delimiter: Vec::new(),
             after: below.map_or_else(Vec::new, |_| key.to_vec()),
             after_place: below.map(VersionNumber::position),
-            limit: NEWEST_ENTRIES,
+            limit: ENTRIES_PER_READ,
         };
         let (mut versions, has_more) = self.local_versions(&name.bucket, &request).await?;
-        let ends_in_key = versions.last().is_some_and(|last| last.key == name.key);
+        let page_ends_at_key = versions.last().is_some_and(|last| last.key == name.key);
         versions.retain(|local| local.key == name.key);
-        Ok((versions, has_more && ends_in_key))
+        Ok((versions, has_more && page_ends_at_key))
     }
 
     /// Fails while a coordinator is too old to store replicas.
@@ -227,7 +231,7 @@ impl Cluster {
             settings: bucket.changed_at,
             attributes: attributes::of_replica_marker(
                 &bucket.acl.owner,
-                sender.map(LocalVersion::mark_of),
+                sender.map(LocalVersion::sender_mark_of),
                 if is_expiry {
                     expiry_tags()
                 } else {

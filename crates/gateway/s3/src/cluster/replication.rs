@@ -8,7 +8,7 @@ use std::time::Duration;
 use api::Query;
 use api::sync::Mutex;
 use domain::feed::Step;
-use domain::feed::replication::{RuleState, RuleStep, Status, WantedFailures};
+use domain::feed::replication::{FailureQuery, ReplicationStatus, RuleState, RuleStep};
 use domain::record::ObjectName;
 use domain::{BucketName, LogPosition, ObjectKey};
 use tokio::time::Instant;
@@ -20,14 +20,14 @@ use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::replication::Rule;
 
 /// The time for which a gateway reuses the progress of a bucket's rules.
-const REUSE_FOR: Duration = Duration::from_millis(200);
+const CACHE_TTL: Duration = Duration::from_millis(200);
 
-/// A cache of the rules' progress, by bucket. An entry is valid for [`REUSE_FOR`].
+/// A cache of the rules' progress, by bucket. An entry is valid for [`CACHE_TTL`].
 #[derive(Default)]
-pub(super) struct RecentStates(Mutex<HashMap<BucketName, Recent>>);
+pub(super) struct RuleStateCache(Mutex<HashMap<BucketName, CachedRuleStates>>);
 
 #[derive(Clone)]
-struct Recent {
+struct CachedRuleStates {
     read_at: Instant,
     settings: DecidedAt,
     states: Arc<Vec<RuleState>>,
@@ -38,7 +38,7 @@ impl Cluster {
     pub async fn rule_states(
         &self,
         bucket: Option<&BucketName>,
-        failures: WantedFailures,
+        failures: FailureQuery,
     ) -> Result<Vec<RuleState>> {
         self.query(Query::replication(bucket.cloned(), failures))
             .await
@@ -46,7 +46,12 @@ impl Cluster {
 
     /// Changes the progress of a rule. Fails with `OperationAborted` if another gateway works on
     /// the rule, or if the step is outdated.
-    pub async fn step_rule(&self, bucket: &BucketName, target: &str, step: RuleStep) -> Result<()> {
+    pub async fn apply_rule_step(
+        &self,
+        bucket: &BucketName,
+        target: &str,
+        step: RuleStep,
+    ) -> Result<()> {
         let step = Step::Replicate(target.into(), Box::new(step));
         self.step(bucket, step, None).await?;
         self.rule_states.0.lock().remove(bucket);
@@ -72,7 +77,7 @@ impl Cluster {
         if !self.fresh_directory().await?.has_sites() {
             return Ok(());
         }
-        let states = self.rule_states(None, WantedFailures::Nothing).await?;
+        let states = self.rule_states(None, FailureQuery::Nothing).await?;
         let Some(RuleState { bucket, .. }) = states
             .iter()
             .find(|state| state.progress.scope.target == target)
@@ -99,8 +104,8 @@ impl Cluster {
         }
         let states = self.states_for_key(name, bucket, key).await;
         !states.is_ok_and(|states| {
-            covering(&states, bucket, key)
-                .all(|state| state.status(key, changed_at) == Status::Completed)
+            states_covering_key(&states, bucket, key)
+                .all(|state| state.status(key, changed_at) == ReplicationStatus::Completed)
         })
     }
 
@@ -118,10 +123,10 @@ impl Cluster {
             return None;
         }
         let status = self.status_of(name, bucket, object, is_current).await;
-        Some(match status.unwrap_or(Some(Status::Pending))? {
-            Status::Completed => "COMPLETED",
-            Status::Pending => "PENDING",
-            Status::Failed => "FAILED",
+        Some(match status.unwrap_or(Some(ReplicationStatus::Pending))? {
+            ReplicationStatus::Completed => "COMPLETED",
+            ReplicationStatus::Pending => "PENDING",
+            ReplicationStatus::Failed => "FAILED",
         })
     }
 
@@ -131,16 +136,16 @@ impl Cluster {
         bucket: &Bucket,
         object: &Object,
         mut is_current: bool,
-    ) -> Result<Option<Status>> {
+    ) -> Result<Option<ReplicationStatus>> {
         let key = name.key.as_bytes();
         let states = self.states_for_key(&name.bucket, bucket, key).await?;
         if !is_current && states.iter().any(gets_only_current) {
-            let (_, found) = self.find_with(name, None, false).await?;
-            if let ObjectLookup::Object(current) = found {
+            let (_, lookup) = self.find_with(name, None, false).await?;
+            if let ObjectLookup::Object(current) = lookup {
                 is_current = current.object.number == object.number;
             }
         }
-        Ok(covering(&states, bucket, key)
+        Ok(states_covering_key(&states, bucket, key)
             .filter(|state| is_current || !gets_only_current(state))
             .map(|state| state.status(key, object.origin.changed_at))
             .max())
@@ -154,20 +159,17 @@ impl Cluster {
         bucket: &Bucket,
         key: &[u8],
     ) -> Result<Arc<Vec<RuleState>>> {
-        let recent = self.rule_states.0.lock().get(name).cloned();
-        if let Some(recent) = recent
-            && recent.settings == bucket.changed_at
-            && recent.read_at.elapsed() < REUSE_FOR
+        let cached = self.rule_states.0.lock().get(name).cloned();
+        if let Some(cached) = cached
+            && cached.settings == bucket.changed_at
+            && cached.read_at.elapsed() < CACHE_TTL
         {
-            return Ok(recent.states);
+            return Ok(cached.states);
         }
 
         let read_at = Instant::now();
         let key = ObjectKey::parse(key).map_err(|_| Code::InternalError)?;
-        let states = Arc::new(
-            self.rule_states(Some(name), WantedFailures::Of(key))
-                .await?,
-        );
+        let states = Arc::new(self.rule_states(Some(name), FailureQuery::Of(key)).await?);
         // Cache the states only if they are valid for all object keys. They are not in two cases:
         //
         // - A rule has failed to copy some keys. The query above has fetched only the failure of
@@ -178,11 +180,11 @@ impl Cluster {
             .iter()
             .all(|state| state.progress.failed == 0 && !gets_only_current(state))
         {
-            let mut all = self.rule_states.0.lock();
-            all.retain(|_, recent| recent.read_at.elapsed() < REUSE_FOR);
-            all.insert(
+            let mut cache = self.rule_states.0.lock();
+            cache.retain(|_, cached| cached.read_at.elapsed() < CACHE_TTL);
+            cache.insert(
                 name.clone(),
-                Recent {
+                CachedRuleStates {
                     read_at,
                     settings: bucket.changed_at,
                     states: states.clone(),
@@ -195,7 +197,7 @@ impl Cluster {
 
 /// Returns the states of the targets to which a key is replicated. A state knows only the common
 /// prefix of all rules for its target, so the exact prefixes are taken from the bucket's settings.
-fn covering<'a>(
+fn states_covering_key<'a>(
     states: &'a [RuleState],
     bucket: &'a Bucket,
     key: &'a [u8],

@@ -5,7 +5,7 @@
 //! all sites. A *tombstone* records that the target has removed an entry.
 //!
 //! Release 0.7 does not know these records, so a sender uses them only if the XML document in which
-//! the target describes itself has the element [`FEATURES`].
+//! the target describes itself has the element [`LEVEL_ELEMENT`].
 
 use domain::change::replica::Replica;
 use domain::codec;
@@ -18,17 +18,17 @@ use super::Version;
 
 /// The element of the target's document with its [level](domain::level), the number that says which
 /// features its release supports.
-pub const FEATURES: &str = "Level";
+pub const LEVEL_ELEMENT: &str = "Level";
 
 /// The element of the target's document that says why the target accepts no replicated entries.
-pub const SUSPENSION: &str = "Suspension";
+pub const SUSPENSION_ELEMENT: &str = "Suspension";
 
 /// The header with the id of the sender's store. If the request forwards versions that a third site
 /// has written, the header names that site instead. Senders of release 0.7 leave it out.
 pub const SITE_HEADER: &str = "x-kvfs-site";
 
 /// The header of a request that only tests a target, and so does not make its site a sender.
-pub const TRIAL_HEADER: &str = "x-kvfs-trial";
+pub const TEST_ONLY_HEADER: &str = "x-kvfs-trial";
 
 /// Maximum number of a key's entries that a site searches after it was rolled back to a backup. The
 /// site looks for the newest entry that the rollback does not undo, to make that entry current
@@ -41,12 +41,12 @@ pub struct Offer {
     /// The version or the delete marker.
     pub entry: OfferedEntry,
     /// Why the sender compares.
-    pub purpose: Purpose,
+    pub purpose: ComparisonPurpose,
     /// Whether the sender knows that the target once had the entry.
     pub was_delivered: bool,
     /// When the entry stopped being current at the sender. `None` if it is still the newest of its
     /// key there.
-    pub replaced: Option<Replaced>,
+    pub replaced: Option<NoncurrentInfo>,
 }
 
 /// The subject of an [`Offer`].
@@ -70,7 +70,7 @@ impl OfferedEntry {
 
 /// The reason for an [`Offer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Purpose {
+pub enum ComparisonPurpose {
     /// The sender has begun the comparison without an operator's request.
     Automatic,
     /// An earlier attempt to replicate the key has failed.
@@ -81,7 +81,7 @@ pub enum Purpose {
 
 /// The facts that a lifecycle rule needs to decide whether a noncurrent version has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Replaced {
+pub struct NoncurrentInfo {
     /// The time of the next newer version, in Unix milliseconds.
     pub at_ms: u64,
     /// The number of newer versions, including the current one.
@@ -104,7 +104,7 @@ pub struct Removal {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeyState {
     /// The newest entry that a client has written, at any site.
-    pub newest: Option<Newest>,
+    pub newest: Option<EntrySummary>,
     /// The entries that are older than `newest`. They are listed only if `newest` is newer than the
     /// entry that the sender asks about.
     pub earlier: EntryPage,
@@ -118,14 +118,14 @@ pub struct KeyState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EntryPage {
     /// The entries, including the delete markers of lifecycle rules.
-    pub entries: Vec<Newest>,
+    pub entries: Vec<EntrySummary>,
     /// Whether the key may have older entries.
     pub has_more: bool,
 }
 
 /// The newest version or delete marker of a key, or an entry in an [`EntryPage`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Newest {
+pub struct EntrySummary {
     /// Its number and its time.
     pub replica: Replica,
     /// Whether it is a delete marker.
@@ -133,7 +133,7 @@ pub struct Newest {
     /// Whether it is a delete marker that a lifecycle rule of the target has written.
     pub is_expiry: bool,
     /// The site that has written it.
-    pub source: Source,
+    pub source: EntryOrigin,
     /// The [fingerprint](tags_fingerprint) of its tags.
     pub tags: u64,
     /// Whether a client of the target has changed its tags or its lock.
@@ -149,7 +149,7 @@ pub fn tags_fingerprint(version: Option<&Version>) -> u64 {
 
 /// The site from which the target has an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Source {
+pub enum EntryOrigin {
     /// The sender of this request.
     Sender,
     /// A client of the target, or a third site.

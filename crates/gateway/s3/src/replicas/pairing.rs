@@ -28,20 +28,20 @@ use super::digest;
 pub use crate::store::{SiteLink, SiteLinks};
 
 /// The query parameter that marks a request as one about pairing.
-pub const PAIRING: &str = "kvfs-pairing";
+pub const PAIRING_PARAMETER: &str = "kvfs-pairing";
 
 /// The header of a response that says that an operator's request has changed a pairing.
 pub const PAIRED_HEADER: &str = "x-kvfs-paired";
 
 /// The parameter with the id of the sender's bucket. Only requests to a whole site have it.
-pub const COPY_OF: &str = "copy-of";
+pub const COPY_OF_PARAMETER: &str = "copy-of";
 
 /// A condition key of policies. It is true for a request that replicates into a bucket that is
 /// paired with the sender's, and for a request to create such a bucket.
-pub const PAIRED_KEY: &str = "kvfs:pairedbucket";
+pub const PAIRED_CONDITION_KEY: &str = "kvfs:pairedbucket";
 
 /// The name of the inline policy with the text of [`site_policy`].
-pub const SITE_POLICY: &str = "kvfs-replicate-site";
+pub const SITE_POLICY_NAME: &str = "kvfs-replicate-site";
 
 /// The JSON body of `POST /BUCKET?kvfs-pairing&copy-of=ID`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -98,16 +98,19 @@ impl SiteLinks {
     /// Returns a proof for each secret that this bucket may share with its counterpart at `target`.
     /// `key_id` is the access key that signs the requests to that target.
     pub fn proofs(&self, target: &str, key_id: &str) -> Vec<String> {
-        let own = self.targets.get(target).map(|link| &link.secret);
-        let secrets = self.inherited.iter().chain(own);
+        let target_secret = self.targets.get(target).map(|link| &link.secret);
+        let secrets = self.inherited.iter().chain(target_secret);
         secrets.map(|secret| proof(secret, key_id)).collect()
     }
 
     /// Returns whether the holder of the access key `key_id` has proved that it knows one of this
     /// bucket's secrets. The secrets of targets that have reported a conflict do not count.
     pub fn accepts(&self, proofs: &[String], key_id: &str) -> bool {
-        let open = self.targets.values().filter(|link| !link.had_conflict);
-        let mut secrets = self.inherited.iter().chain(open.map(|link| &link.secret));
+        let conflict_free_links = self.targets.values().filter(|link| !link.had_conflict);
+        let mut secrets = self
+            .inherited
+            .iter()
+            .chain(conflict_free_links.map(|link| &link.secret));
         secrets.any(|secret| {
             let expected = proof(secret, key_id);
             let is_expected = |given: &String| given.as_bytes().ct_eq(expected.as_bytes()).into();

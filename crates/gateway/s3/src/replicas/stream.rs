@@ -31,25 +31,25 @@ pub fn with_checksum(content: Body) -> Body {
 }
 
 /// Reads a body in sections of known lengths.
-pub struct Sections {
+pub struct SectionReader {
     body: Body,
     /// Bytes that were received and not returned yet.
-    rest: Bytes,
+    buffered: Bytes,
 }
 
-impl Sections {
+impl SectionReader {
     /// Starts at the beginning of a body.
     pub fn new(body: Body) -> Self {
-        let rest = Bytes::new();
-        Self { body, rest }
+        let buffered = Bytes::new();
+        Self { body, buffered }
     }
 
     /// Returns the next `length` bytes.
     pub async fn read(&mut self, length: usize) -> Result<Vec<u8>, String> {
         let mut bytes = Vec::with_capacity(length);
         while bytes.len() < length {
-            let missing = length - bytes.len();
-            bytes.extend_from_slice(&self.next_frame(missing as u64).await?);
+            let missing_bytes = length - bytes.len();
+            bytes.extend_from_slice(&self.next_frame(missing_bytes as u64).await?);
         }
         Ok(bytes)
     }
@@ -57,16 +57,19 @@ impl Sections {
     /// Returns the next `length` bytes as a stream, which fails unless their checksum follows.
     pub fn into_checked(self, length: u64) -> Body {
         let start = (self, Hasher::new(Algorithm::Crc32c), length);
-        let frames = try_unfold(start, |(mut sections, mut hasher, left)| async move {
-            if left == 0 {
-                sections.finish(hasher).await?;
-                return Ok::<_, String>(None);
-            }
-            let frame = sections.next_frame(left).await?;
-            hasher.update(&frame);
-            let left = left - frame.len() as u64;
-            Ok(Some((frame, (sections, hasher, left))))
-        });
+        let frames = try_unfold(
+            start,
+            |(mut sections, mut hasher, remaining_bytes)| async move {
+                if remaining_bytes == 0 {
+                    sections.finish(hasher).await?;
+                    return Ok::<_, String>(None);
+                }
+                let frame = sections.next_frame(remaining_bytes).await?;
+                hasher.update(&frame);
+                let remaining_bytes = remaining_bytes - frame.len() as u64;
+                Ok(Some((frame, (sections, hasher, remaining_bytes))))
+            },
+        );
         frames.boxed()
     }
 
@@ -84,11 +87,11 @@ impl Sections {
 
     /// Returns at least one byte, and at most `limit` bytes.
     async fn next_frame(&mut self, limit: u64) -> Result<Bytes, String> {
-        while self.rest.is_empty() {
+        while self.buffered.is_empty() {
             let frame = self.body.try_next().await?;
-            self.rest = frame.ok_or("the replica is shorter than announced")?;
+            self.buffered = frame.ok_or("the replica is shorter than announced")?;
         }
-        let length = limit.min(self.rest.len() as u64);
-        Ok(self.rest.split_to(length as usize))
+        let length = limit.min(self.buffered.len() as u64);
+        Ok(self.buffered.split_to(length as usize))
     }
 }

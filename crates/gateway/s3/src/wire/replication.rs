@@ -22,9 +22,9 @@ use super::xml::{Element, NAMESPACE, XmlWriter, malformed};
 pub(crate) const MAX_RULES: usize = 16;
 
 /// Maximum length of an id, a prefix, an ARN or a role, in bytes.
-const MAX_TEXT: usize = 1024;
+const MAX_TEXT_BYTES: usize = 1024;
 
-const ROOT: &str = "ReplicationConfiguration";
+const ROOT_ELEMENT: &str = "ReplicationConfiguration";
 
 /// A replication rule. The metadata's state machine reads some fields as a
 /// [`domain::feed::replication::RuleScope`].
@@ -55,14 +55,14 @@ pub struct Rule {
     #[serde(skip)]
     pub merged_prefixes: Option<Prefixes>,
     /// How the client has written the rule.
-    pub spelling: Spelling,
+    pub spelling: EchoedFields,
 }
 
 /// The parts of a rule that have no effect. They are stored because Terraform reads them back, and
 /// compares them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Spelling {
+pub struct EchoedFields {
     role: String,
     arn: Option<String>,
     priority: Option<u32>,
@@ -71,7 +71,7 @@ pub struct Spelling {
     names_storage_class: bool,
     names_existing_objects: bool,
     names_replica_changes: bool,
-    #[serde(skip_serializing_if = "Extras::is_empty")]
+    #[serde(skip_serializing_if = "EchoedAwsElements::is_empty")]
     extras: Extras,
 }
 
@@ -155,7 +155,7 @@ pub fn arn_of(target: &str) -> String {
 }
 
 /// Returns the name of the target in an ARN.
-pub fn target_in(arn: &str) -> Result<&str> {
+pub fn target_name_in_arn(arn: &str) -> Result<&str> {
     let without_bucket = arn.split_once('/').map_or(arn, |(target, _)| target);
     match without_bucket.split(':').collect::<Vec<_>>()[..] {
         ["arn", _, "s3", "", "", name] | ["arn", "minio", "replication", _, name, _]
@@ -171,9 +171,9 @@ pub fn target_in(arn: &str) -> Result<&str> {
 
 /// Parses the rules of a bucket.
 pub fn parse(document: &[u8]) -> Result<Vec<Rule>> {
-    let root = Element::parse(document, ROOT)?;
+    let root = Element::parse(document, ROOT_ELEMENT)?;
     root.only(&["Role", "Rule"])?;
-    let role = short_text(&root, "Role")?;
+    let role = bounded_text(&root, "Role")?;
     let rules = root.all("Rule").map(|rule| Rule::parse(rule, &role));
     let mut rules = rules.collect::<Result<Vec<Rule>>>()?;
     if !(1..=MAX_RULES).contains(&rules.len()) {
@@ -186,7 +186,7 @@ pub fn parse(document: &[u8]) -> Result<Vec<Rule>> {
 
 /// Writes the rules of a bucket.
 pub fn document(rules: &[Rule]) -> String {
-    XmlWriter::document(ROOT, NAMESPACE, |xml| {
+    XmlWriter::document(ROOT_ELEMENT, NAMESPACE, |xml| {
         xml.text(
             "Role",
             rules.first().map_or("", |rule| rule.spelling.role.as_str()),
@@ -200,7 +200,7 @@ pub fn document(rules: &[Rule]) -> String {
 impl Rule {
     /// Returns a copy without the id and the priority, which no two rules should share.
     #[must_use]
-    pub fn unnamed(&self) -> Self {
+    pub fn without_id_and_priority(&self) -> Self {
         let mut rule = self.clone();
         rule.id.clear();
         rule.spelling.priority = None;
@@ -216,7 +216,7 @@ impl Rule {
     }
 
     /// Returns the bucket at the target that the rule's ARN names, if it names one.
-    pub fn named_bucket(&self) -> Option<&str> {
+    pub fn destination_bucket(&self) -> Option<&str> {
         let arn = self.spelling.arn.as_deref()?.trim();
         let separator = if arn.starts_with("arn:minio:replication:") {
             ':'
@@ -227,7 +227,7 @@ impl Rule {
     }
 
     /// Returns the rule with an ARN that names this bucket at the target.
-    pub fn naming(mut self, bucket: &str) -> Self {
+    pub fn with_destination_bucket(mut self, bucket: &str) -> Self {
         self.spelling.arn = Some(format!("{}/{bucket}", arn_of(&self.target)));
         self
     }
@@ -257,16 +257,16 @@ impl Rule {
             "Metrics",
             "ReplicationTime",
         ])?;
-        let arn = short_text(destination, "Bucket")?;
-        let target = target_in(arn.trim())?.to_string();
-        let class = short_text(destination, "StorageClass")?;
+        let arn = bounded_text(destination, "Bucket")?;
+        let target = target_name_in_arn(arn.trim())?.to_string();
+        let class = bounded_text(destination, "StorageClass")?;
         if !matches!(class.as_str(), "" | "STANDARD") {
             return Err(unsupported(
                 "A replication rule cannot change the storage class.",
             ));
         }
 
-        let existing = switch(rule, "ExistingObjectReplication")?;
+        let copies_existing = switch(rule, "ExistingObjectReplication")?;
         let mut replica_changes = None;
         let criteria = rule.child("SourceSelectionCriteria")?;
         if let Some(criteria) = criteria {
@@ -284,16 +284,16 @@ impl Rule {
             .text_of("Priority")?
             .map(|text| text.trim().parse::<u32>());
         Ok(Self {
-            id: short_text(rule, "ID")?,
+            id: bounded_text(rule, "ID")?,
             target,
             prefix: prefix_in(rule)?,
             is_disabled: !is_enabled(rule)?,
             skips_markers: switch(rule, "DeleteMarkerReplication")? == Some(false),
             deletes_versions: switch(rule, "DeleteReplication")? == Some(true),
             skips_tags: switch(rule, "TagReplication")? == Some(false),
-            skips_existing: existing == Some(false),
+            skips_existing: copies_existing == Some(false),
             merged_prefixes: None,
-            spelling: Spelling {
+            spelling: EchoedFields {
                 role: role.into(),
                 arn: Some(arn),
                 priority: priority
@@ -301,7 +301,7 @@ impl Rule {
                     .map_err(|_| malformed("Priority is not a number"))?,
                 lacks_filter: rule.child("Filter")?.is_none(),
                 names_storage_class: !class.is_empty(),
-                names_existing_objects: existing.is_some(),
+                names_existing_objects: copies_existing.is_some(),
                 names_replica_changes: replica_changes.is_some(),
                 extras: Extras::parse(destination, criteria)?,
             },
@@ -356,23 +356,23 @@ impl Rule {
 /// Returns the prefix of a rule. It can appear in three places, and `mc` sends the unused places as
 /// empty elements.
 fn prefix_in(rule: &Element<'_>) -> Result<String> {
-    let mut places = vec![rule];
+    let mut prefix_parents = vec![rule];
     if let Some(filter) = rule.child("Filter")? {
         filter.only(&["Prefix", "And", "Tag"])?;
-        places.push(filter);
+        prefix_parents.push(filter);
         if let Some(and) = filter.child("And")? {
             and.only(&["Prefix", "Tag"])?;
-            places.push(and);
+            prefix_parents.push(and);
         }
     }
     let mut prefixes = Vec::new();
-    for place in places {
-        if place.all("Tag").any(|tag| tag.only(&[]).is_err()) {
+    for parent in prefix_parents {
+        if parent.all("Tag").any(|tag| tag.only(&[]).is_err()) {
             return Err(unsupported(
                 "A replication rule can filter by a prefix, but not by tags.",
             ));
         }
-        prefixes.push(short_text(place, "Prefix")?);
+        prefixes.push(bounded_text(parent, "Prefix")?);
     }
     prefixes.retain(|prefix| !prefix.is_empty());
     prefixes.dedup();
@@ -388,7 +388,7 @@ fn switch(parent: &Element<'_>, name: &str) -> Result<Option<bool>> {
         return Ok(None);
     };
     feature.only(&["Status"])?;
-    if short_text(feature, "Status")?.is_empty() {
+    if bounded_text(feature, "Status")?.is_empty() {
         return Ok(None);
     }
     is_enabled(feature).map(Some)
@@ -406,10 +406,12 @@ fn is_enabled(element: &Element<'_>) -> Result<bool> {
     }
 }
 
-fn short_text(parent: &Element<'_>, name: &str) -> Result<String> {
+fn bounded_text(parent: &Element<'_>, name: &str) -> Result<String> {
     let text = parent.text_of(name)?.unwrap_or_default();
-    if text.len() > MAX_TEXT {
-        return Err(malformed(format!("{name} is longer than {MAX_TEXT} bytes")));
+    if text.len() > MAX_TEXT_BYTES {
+        return Err(malformed(format!(
+            "{name} is longer than {MAX_TEXT_BYTES} bytes"
+        )));
     }
     Ok(text.into())
 }

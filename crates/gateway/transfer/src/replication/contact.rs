@@ -8,14 +8,16 @@
 
 use api::history::NewTarget;
 use domain::BucketName;
-use domain::feed::replication::{Depth, Peer, RuleState, RuleStep};
+use domain::feed::replication::{ComparisonDepth, Peer, RuleState, RuleStep};
 use domain::feed::sites::Suspension;
 use futures_util::future::BoxFuture;
 use http::Method;
 use s3::cluster::{FoundObjects, TargetClient, TargetInspection};
 use s3::iam::targets::Site;
-use s3::replicas::pairing::{COPY_OF, NewCopy, PAIRING, PairingReply, PairingRequest};
-use s3::replicas::{TARGET_DOCUMENT, describe_suspension};
+use s3::replicas::pairing::{
+    COPY_OF_PARAMETER, NewCopy, PAIRING_PARAMETER, PairingReply, PairingRequest,
+};
+use s3::replicas::{TARGET_ROOT_ELEMENT, describe_suspension};
 use s3::store::Bucket;
 use s3::wire::replication::{CatchUp, Rule};
 use s3::wire::xml::Element;
@@ -83,8 +85,8 @@ pub(super) async fn pair(link: &RuleLink, site: &Site, state: Option<&RuleState>
         && let Some(peer) = &progress.peer
         && progress.comparison.is_none()
     {
-        let step = RuleStep::Compare(peer.clone(), Depth::WithReplicas);
-        store.step_rule(&link.bucket, target, step).await?;
+        let step = RuleStep::Compare(peer.clone(), ComparisonDepth::WithReplicas);
+        store.apply_rule_step(&link.bucket, target, step).await?;
     }
     Err(TransferError::Invalid(reason))
 }
@@ -115,10 +117,10 @@ pub(super) fn is_progress_valid(state: &RuleState, peer: &Peer, position: u64) -
 impl TargetClient for Replicator {
     fn test<'a>(
         &'a self,
-        new: &'a NewTarget,
+        new_target: &'a NewTarget,
         ca: Option<String>,
     ) -> BoxFuture<'a, std::result::Result<(), String>> {
-        Box::pin(self.test_target(new, ca))
+        Box::pin(self.test_target(new_target, ca))
     }
 
     fn inspect<'a>(
@@ -128,8 +130,8 @@ impl TargetClient for Replicator {
         prefix: &'a str,
     ) -> BoxFuture<'a, std::result::Result<TargetInspection, String>> {
         Box::pin(async move {
-            let contact = self.inspect_target(site, source, prefix).await;
-            contact.map_err(|error| error.to_string())
+            let inspection = self.inspect_target(site, source, prefix).await;
+            inspection.map_err(|error| error.to_string())
         })
     }
 
@@ -171,8 +173,10 @@ impl Replicator {
         if link.source_bucket_id.is_some() {
             pair(&link, site, None).await?;
         }
-        let found = versions::probe(&link).await?;
-        if found.and_then(|found| found.suspension) != Some(Suspension::Undecided) {
+        let target_state = versions::probe(&link).await?;
+        if target_state.and_then(|target_state| target_state.suspension)
+            != Some(Suspension::Undecided)
+        {
             return Ok(CatchUp::Needless);
         }
         versions::ask_to_catch_up(&link).await?;
@@ -185,15 +189,24 @@ impl Replicator {
         let link = self.link(&store, &state.bucket, &settings, rule.clone(), site);
         let link = link.await?;
         recognition::set_kind_from_progress(&link, state.progress.peer.as_ref());
-        let found = versions::probe(&link).await?;
+        let target_state = versions::probe(&link).await?;
 
-        if let Some(suspension) = found.as_ref().and_then(|found| found.suspension) {
+        if let Some(suspension) = target_state
+            .as_ref()
+            .and_then(|target_state| target_state.suspension)
+        {
             return Err(TransferError::Invalid(
                 describe_suspension(suspension).into(),
             ));
         }
-        let position = found.as_ref().map_or(0, |found| found.arrivals);
-        let peer = peer_of(&link, site, found.map(|found| found.identity));
+        let position = target_state
+            .as_ref()
+            .map_or(0, |target_state| target_state.arrivals);
+        let peer = peer_of(
+            &link,
+            site,
+            target_state.map(|target_state| target_state.identity),
+        );
         if !is_progress_valid(state, &peer, position) {
             return Err(TransferError::Invalid(TARGET_CHANGED_MESSAGE.into()));
         }
@@ -237,19 +250,19 @@ impl Replicator {
         // reported as an unreachable target although the target has just responded.
         let response = link.target().exchange(&request, b"").await;
         let (_, body) = response.unwrap_or_default();
-        let has = |root, name| {
+        let has_element = |root, name| {
             Element::parse(&body, root).is_ok_and(|root| root.all(name).next().is_some())
         };
-        let objects = if has(TARGET_DOCUMENT, "HasOwnObjects") {
+        let objects = if has_element(TARGET_ROOT_ELEMENT, "HasOwnObjects") {
             FoundObjects::OwnVersions
-        } else if has("ListBucketResult", "Contents") {
+        } else if has_element("ListBucketResult", "Contents") {
             FoundObjects::ListedObjects
         } else {
             FoundObjects::Nothing
         };
         Ok(TargetInspection {
             objects,
-            refuses_deletes: has(TARGET_DOCUMENT, "RefusesDeletes"),
+            refuses_deletes: has_element(TARGET_ROOT_ELEMENT, "RefusesDeletes"),
         })
     }
 }
@@ -291,8 +304,11 @@ async fn send_pairing_request(link: &RuleLink, pairing: &PairingRequest) -> Resu
     let request = link
         .job
         .request(Method::POST, "")
-        .with(PAIRING, "")
-        .with(COPY_OF, link.source_bucket_id.clone().unwrap_or_default())
+        .with(PAIRING_PARAMETER, "")
+        .with(
+            COPY_OF_PARAMETER,
+            link.source_bucket_id.clone().unwrap_or_default(),
+        )
         .with("prefix", &link.rule.prefixes()[0]);
     let document = serde_json::to_vec(pairing).expect("it consists of texts and flags");
     let target = link.target();
@@ -302,14 +318,14 @@ async fn send_pairing_request(link: &RuleLink, pairing: &PairingRequest) -> Resu
         .await
     {
         Ok((_, body)) => serde_json::from_slice(&body).map_err(|_| cannot_pair()),
-        Err(error) if lacks_operation(&error) => Err(cannot_pair()),
+        Err(error) if is_unknown_operation(&error) => Err(cannot_pair()),
         Err(error) => Err(error),
     }
 }
 
 /// Returns whether a store has refused a request as one that it does not know. Other stores take a
 /// POST to a bucket for an upload from a form, and find it malformed.
-fn lacks_operation(error: &TransferError) -> bool {
+fn is_unknown_operation(error: &TransferError) -> bool {
     let code = |name: &str| client::ErrorCode::Other(name.into());
     error.is_unsupported()
         || matches!(

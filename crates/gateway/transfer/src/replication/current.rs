@@ -154,7 +154,7 @@ impl CurrentObjectSender {
         link: &RuleLink,
         keys: &[KeyTask],
     ) -> Result<Vec<(ObjectKey, String)>> {
-        let mut failed = Vec::new();
+        let mut failed_keys = Vec::new();
         for keys in keys.chunks(KEYS_PER_GROUP) {
             let mut tasks = Vec::new();
             let mut deletes: Vec<(ObjectKey, Task)> = Vec::new();
@@ -164,7 +164,7 @@ impl CurrentObjectSender {
                     (false, true) => tasks.push(task),
                     (false, false) if is_expired_only_here(link, &key.key).await? => {}
                     (false, false) => deletes.push((key.key.clone(), task)),
-                    (true, true) => failed.push((key.key.clone(), UNNAMED.to_string())),
+                    (true, true) => failed_keys.push((key.key.clone(), UNNAMED.to_string())),
                     (true, false) => {}
                 }
             }
@@ -175,7 +175,8 @@ impl CurrentObjectSender {
                     Err(error) if error.is_transient() => return Err(error),
                     Err(error) => {
                         let reason = format!("{UNKNOWN_VERSIONING_MESSAGE}: {error}");
-                        failed.extend(deletes.into_iter().map(|(key, _)| (key, reason.clone())));
+                        failed_keys
+                            .extend(deletes.into_iter().map(|(key, _)| (key, reason.clone())));
                     }
                 }
             }
@@ -188,7 +189,7 @@ impl CurrentObjectSender {
             });
             for (tasks, jobs) in groups(tasks, CONCURRENT_COPIES) {
                 for (key, reason) in self.run_all(tasks, jobs).await? {
-                    failed.extend(
+                    failed_keys.extend(
                         ObjectKey::parse(key.as_bytes())
                             .ok()
                             .map(|key| (key, reason)),
@@ -196,7 +197,7 @@ impl CurrentObjectSender {
                 }
             }
         }
-        Ok(failed)
+        Ok(failed_keys)
     }
 
     async fn copy_task(&self, link: &RuleLink, task: &KeyTask) -> Result<Task> {
@@ -272,17 +273,17 @@ impl CurrentObjectSender {
         let mut tasks = tasks.into_iter();
         let outcomes = batch.run(&mut tasks, self.check_target()).await?;
 
-        let mut failed = Vec::new();
+        let mut failed_keys = Vec::new();
         for Outcome { task, done, hidden } in outcomes {
             if task.known.is_altered && self.altered_by_target.lock().len() < MAX_KEYS {
                 self.altered_by_target.lock().insert(task.key.clone());
             }
-            failed.extend(hidden.into_iter().map(|key| (key, HIDDEN.to_string())));
+            failed_keys.extend(hidden.into_iter().map(|key| (key, HIDDEN.to_string())));
             if let Err(error) = done {
-                failed.push((task.key, error.to_string()));
+                failed_keys.push((task.key, error.to_string()));
             }
         }
-        Ok(failed)
+        Ok(failed_keys)
     }
 }
 

@@ -8,9 +8,9 @@ use s3::iam::targets::Site;
 use super::Replicator;
 
 /// The source bucket of the rule that the test pretends to add. It need not exist at either site.
-const SOURCE: &str = "kvfs-test-of-a-new-target";
+const TEST_SOURCE_BUCKET: &str = "kvfs-test-of-a-new-target";
 
-const CANNOT_CREATE: &str = "the access key is valid, but may not create buckets, so only buckets \
+const CANNOT_CREATE_MESSAGE: &str = "the access key is valid, but may not create buckets, so only buckets \
     that are paired by name can be replicated. `kvfs user add NAME --replicate-site` at the other \
     site gives it that permission";
 
@@ -18,28 +18,28 @@ impl Replicator {
     /// Implements [`s3::cluster::TargetClient::test`].
     pub(super) async fn test_target(
         &self,
-        new: &NewTarget,
+        new_target: &NewTarget,
         ca: Option<String>,
     ) -> Result<(), String> {
-        let url = &new.target.url;
+        let url = &new_target.target.url;
         self.try_connection(url, ca.as_deref()).await?;
         // Send no request to a webhook, because it may act on any request, whatever its method.
-        if new.target.kind().gets_events() {
+        if new_target.target.kind().gets_events() {
             return Ok(());
         }
 
         let site = Site {
             ca,
-            ..Site::parse(url, new.token.as_deref())?
+            ..Site::parse(url, new_target.token.as_deref())?
         };
-        let source = BucketName::parse(SOURCE).expect("the name is valid");
+        let source = BucketName::parse(TEST_SOURCE_BUCKET).expect("the name is valid");
         let Err(error) = self.inspect_target(&site, &source, "").await else {
             return Ok(());
         };
         let is_whole_site = site.address.bucket.is_none();
         Err(
             if is_whole_site && error.is_one_of(&[ErrorCode::NoSuchBucket]) {
-                CANNOT_CREATE.into()
+                CANNOT_CREATE_MESSAGE.into()
             } else if error.is_one_of(&[ErrorCode::AccessDenied]) {
                 format!(
                     "{error} (this is expected if the key is limited to some buckets or prefixes)"

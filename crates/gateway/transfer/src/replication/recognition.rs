@@ -28,12 +28,12 @@ pub(super) fn set_kind_from_progress(link: &RuleLink, peer: Option<&Peer>) {
 
 /// Returns the response to a request that only kvfs understands, or `None` if the target is another
 /// store.
-pub(super) async fn ask_kvfs(
+pub(super) async fn send_if_kvfs(
     link: &RuleLink,
     request: &Request<'_>,
 ) -> Result<Option<(HeaderMap, Bytes)>> {
     let target = link.target();
-    let mut refusal = None;
+    let mut list_error = None;
     if !target.is_kvfs() {
         let list = link
             .job
@@ -48,14 +48,14 @@ pub(super) async fn ask_kvfs(
             // Go on, because an access key from `kvfs user add --replicate` has no permission to
             // list the bucket. Any other kind of store needs that permission to be a target, so the
             // kvfs request below cannot break a working rule.
-            Err(error) => refusal = Some(error),
+            Err(error) => list_error = Some(error),
         }
     }
 
     match target.retrying(|| target.exchange(request, b"")).await {
         Err(error) if error.is_unsupported() => {
             target.set_kvfs(false);
-            refusal.map_or(Ok(None), Err)
+            list_error.map_or(Ok(None), Err)
         }
         Err(error) => Err(error),
         Ok((headers, body)) => {

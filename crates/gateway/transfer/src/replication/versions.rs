@@ -72,7 +72,7 @@ pub(super) struct Sender<'a> {
     /// the versions that they have removed), and support actions such as `Compare` and `Inspect`.
     pub has_tombstones: bool,
     /// When an expired key travels with its delete marker.
-    pub expiries: ExpiryForwarding,
+    pub expiry_forwarding: ExpiryForwarding,
     /// The id of the target's store.
     pub site_id: String,
     /// A position in this store's metadata log. The target once had all versions that clients wrote
@@ -147,8 +147,8 @@ impl Sender<'_> {
             }
         }
         self.send_expiries(tasks).await?;
-        let wanted: Vec<WantedVersion> = tasks.iter().flat_map(changed_versions).collect();
-        copy(self.link, &wanted, &mut report.failures).await?;
+        let wanted_versions: Vec<WantedVersion> = tasks.iter().flat_map(changed_versions).collect();
+        copy(self.link, &wanted_versions, &mut report.failures).await?;
         streams::heal_all(self.link, tasks, report).await
     }
 
@@ -164,13 +164,15 @@ impl Sender<'_> {
     /// a target that accepts no delete markers must still get the versions.
     async fn send_expiries(&self, tasks: &[KeyTask]) -> Result<()> {
         let link = self.link;
-        let is_due_only = self.expiries == ExpiryForwarding::IfDue;
-        if !(is_due_only || self.expiries == ExpiryForwarding::Always) || link.rule.skips_markers {
+        let only_if_due = self.expiry_forwarding == ExpiryForwarding::IfDue;
+        if !(only_if_due || self.expiry_forwarding == ExpiryForwarding::Always)
+            || link.rule.skips_markers
+        {
             return Ok(());
         }
         let mut lookups = Vec::new();
         for task in tasks.iter().filter(|task| !task.changes.is_empty()) {
-            lookups.push(expiry_of(link, &task.key, is_due_only).boxed());
+            lookups.push(expiry_of(link, &task.key, only_if_due).boxed());
         }
         let markers = run_limited(lookups, MAX_ITEMS).await?.into_iter().flatten();
         send_batches(link, markers.collect()).await.map(drop)
@@ -181,7 +183,7 @@ impl Sender<'_> {
 async fn expiry_of(
     link: &RuleLink,
     key: &ObjectKey,
-    is_due_only: bool,
+    only_if_due: bool,
 ) -> Result<Option<OutgoingItem>> {
     let request = list_request(key.as_bytes(), 2);
     let (newest, _) = link.store.local_versions(&link.bucket, &request).await?;
@@ -192,9 +194,10 @@ async fn expiry_of(
     else {
         return Ok(None);
     };
-    let action = if is_due_only {
-        let hidden = entries.next().and_then(|local| local.version);
-        hidden.map(|hidden| Action::ExpiryIfDue(marker.replica, Box::new(hidden)))
+    let action = if only_if_due {
+        let hidden_version = entries.next().and_then(|local| local.version);
+        hidden_version
+            .map(|hidden_version| Action::ExpiryIfDue(marker.replica, Box::new(hidden_version)))
     } else {
         Some(Action::Expiry(marker.replica))
     };
@@ -241,25 +244,29 @@ fn changed_versions(task: &KeyTask) -> Vec<WantedVersion> {
 }
 
 /// Runs the first two phases for these versions.
-async fn copy(link: &RuleLink, wanted: &[WantedVersion], failures: &mut Failures) -> Result<()> {
+async fn copy(
+    link: &RuleLink,
+    wanted_versions: &[WantedVersion],
+    failures: &mut Failures,
+) -> Result<()> {
     let mut batches = Vec::new();
-    for batch in wanted.chunks(MAX_ITEMS) {
+    for batch in wanted_versions.chunks(MAX_ITEMS) {
         batches.push(read_and_send(link, batch).boxed());
     }
 
-    let mut missing = Vec::new();
+    let mut missing_versions = Vec::new();
     for (item, reply) in run_limited(batches, CONCURRENT_BATCHES)
         .await?
         .into_iter()
         .flatten()
     {
         if let (Reply::Missing, Some(id)) = (&reply, item.action.version_id()) {
-            missing.push((item.key, id));
+            missing_versions.push((item.key, id));
         } else if let Err(error) = requests::expect_done(reply) {
             failures.entry(item.key).or_insert(error.to_string());
         }
     }
-    for (key, reason) in streams::copy_all(link, missing).await? {
+    for (key, reason) in streams::copy_all(link, missing_versions).await? {
         failures.entry(key).or_insert(reason);
     }
     Ok(())
@@ -270,8 +277,9 @@ async fn read_and_send(link: &RuleLink, batch: &[WantedVersion]) -> Result<Vec<(
     for wanted in batch {
         reads.push(read(link, wanted).boxed());
     }
-    let found = try_join_all(reads).await?;
-    let (outgoing, may_copy): (Vec<OutgoingItem>, Vec<bool>) = found.into_iter().flatten().unzip();
+    let read_results = try_join_all(reads).await?;
+    let (outgoing, may_copy): (Vec<OutgoingItem>, Vec<bool>) =
+        read_results.into_iter().flatten().unzip();
     let replies = send_batches(link, outgoing)
         .await?
         .into_iter()
@@ -285,27 +293,28 @@ async fn read_and_send(link: &RuleLink, batch: &[WantedVersion]) -> Result<Vec<(
 /// Returns the item for a version, unless there is nothing to send. Also returns whether its
 /// content may be copied.
 async fn read(link: &RuleLink, wanted: &WantedVersion) -> Result<Option<(OutgoingItem, bool)>> {
-    let found = streams::open(link, &wanted.key, wanted.id).await?;
-    if found.is_none() && wanted.is_new {
+    let version_and_content = streams::open(link, &wanted.key, wanted.id).await?;
+    if version_and_content.is_none() && wanted.is_new {
         // The version is gone, but an earlier attempt may have left some of its parts at the
         // target. Tell the target to abort that upload.
         let abandon = OutgoingItem::new(wanted.key.clone(), Action::Abandon(wanted.id));
         return Ok(Some((abandon, false)));
     }
-    let found = found.filter(|(local, _)| should_send(link, local, wanted.with_replicas));
-    let Some((local, content)) = found else {
+    let version_and_content =
+        version_and_content.filter(|(local, _)| should_send(link, local, wanted.with_replicas));
+    let Some((local, content)) = version_and_content else {
         return Ok(None);
     };
 
     // Offer a replica's attributes, but do not copy its content. Otherwise, tagging a replica here
     // could bring the version back at the site that wrote it and has since deleted it.
     let may_copy = wanted.with_replicas || !local.origin.is_replica;
-    let mut outgoing = without_content(link, &local);
+    let mut outgoing = item_without_content(link, &local);
     if let Action::Offer(version) = &outgoing.item.action
         && wanted.is_new
         && may_copy
         && link.target().space().may_fit(version.size)
-        && let Some(bytes) = short_content(&content, version.size).await
+        && let Some(bytes) = batchable_content(&content, version.size).await
     {
         outgoing.item.action = Action::Put(version.clone());
         outgoing.content = bytes;
@@ -315,7 +324,7 @@ async fn read(link: &RuleLink, wanted: &WantedVersion) -> Result<Option<(Outgoin
 
 /// Returns the bytes of a version that can travel in a batch. After an error, the version is
 /// streamed instead, which reports the error for its key alone.
-async fn short_content(content: &Reader, size: u64) -> Option<Vec<u8>> {
+async fn batchable_content(content: &Reader, size: u64) -> Option<Vec<u8>> {
     if size > MAX_BATCHED_BYTES || !content.parts().await.ok()?.is_empty() {
         return None;
     }
@@ -340,7 +349,7 @@ fn is_local_only_marker(link: &RuleLink, local: &LocalVersion) -> bool {
     is_skipped_marker || local.is_expiry() && !is_forwarded
 }
 
-fn without_content(link: &RuleLink, local: &LocalVersion) -> OutgoingItem {
+fn item_without_content(link: &RuleLink, local: &LocalVersion) -> OutgoingItem {
     let action = match &local.version {
         None => Action::Marker(local.replica),
         Some(version) => Action::Offer(Version {

@@ -13,7 +13,8 @@ use std::time::Duration;
 use api::retry::Backoff;
 use client::ErrorCode;
 use domain::feed::replication::{
-    Depth, FAILURES_IN_PAGE, Failure, MAX_FAILURES, Peer, RuleState, RuleStep, WantedFailures, Work,
+    ComparisonDepth, FAILURES_IN_PAGE, FailedKey, FailureQuery, FinishedWork, MAX_FAILURES, Peer,
+    RuleState, RuleStep,
 };
 use domain::feed::sites::{Differences, RollbackPass, RuleDetails};
 use domain::feed::{MAX_CHANGES, MAX_PROBLEM_CHARS, Page, PageQuery, Start};
@@ -22,7 +23,7 @@ use domain::version::VersionId;
 use domain::{LogPosition, ObjectKey};
 use s3::iam::Identities;
 use s3::iam::targets::Site;
-use s3::replicas::comparison::Purpose;
+use s3::replicas::comparison::ComparisonPurpose;
 use s3::replicas::describe_suspension;
 use s3::wire::replication::Rule;
 use tokio::time::Instant;
@@ -46,8 +47,8 @@ const PROBE_VALID_FOR: Duration = Duration::from_secs(2);
 const MAX_COMPARISON_TIME: Duration = Duration::from_secs(5);
 
 /// The pause before failed keys are tried again. It doubles up to the limit.
-const FIRST_PAUSE: Duration = Duration::from_secs(5);
-const MAX_PAUSE: Duration = Duration::from_secs(300);
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(5);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(300);
 
 /// A round takes no further key once it has reached this many bytes and a minimum of keys. So the
 /// cursor also moves while many large objects are sent, and a failover repeats little.
@@ -95,7 +96,7 @@ impl Worker {
             peer_level: 0,
             details: RuleDetails::default(),
             next_retry: Instant::now(),
-            backoff: Backoff::new(FIRST_PAUSE, MAX_PAUSE),
+            backoff: Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY),
             retried_up_to: None,
         }
     }
@@ -105,7 +106,7 @@ impl Worker {
     }
 
     /// Returns whether the worker was created with these settings.
-    pub fn is_for(&self, rule: &Rule, site: &Site, timeline: &str) -> bool {
+    pub fn matches_settings(&self, rule: &Rule, site: &Site, timeline: &str) -> bool {
         self.link.rule == *rule && self.site == *site && self.timeline == timeline
     }
 
@@ -142,8 +143,8 @@ impl Worker {
 
         // Probe the target first. While it is down, the round then fails here, before it reads any
         // object.
-        let is_uncertain = state.problem.is_some() || state.progress.peer.is_none();
-        if is_uncertain
+        let is_target_unconfirmed = state.problem.is_some() || state.progress.peer.is_none();
+        if is_target_unconfirmed
             || self
                 .probed_at
                 .is_none_or(|at| at.elapsed() >= PROBE_VALID_FOR)
@@ -152,7 +153,7 @@ impl Worker {
         }
         if state.progress.failed + state.progress.unlisted == 0 {
             self.backoff.reset();
-            self.next_retry = Instant::now() + FIRST_PAUSE;
+            self.next_retry = Instant::now() + FIRST_RETRY_DELAY;
             self.link.target().space().forget();
         }
 
@@ -162,8 +163,8 @@ impl Worker {
         }
 
         let mut has_more = false;
-        let is_full = self.link.target().space().problem().is_some();
-        if state.waiting > 0 || state.problem.is_some() && !is_full {
+        let is_target_full = self.link.target().space().problem().is_some();
+        if state.waiting > 0 || state.problem.is_some() && !is_target_full {
             has_more |= self.send_changes(&state).await?;
         }
         if state.progress.comparison.is_some() {
@@ -185,7 +186,7 @@ impl Worker {
     async fn probe(&mut self, state: &RuleState) -> RoundResult<()> {
         recognition::set_kind_from_progress(&self.link, state.progress.peer.as_ref());
         let recorded_peer = state.progress.peer.as_ref();
-        let found = match (versions::probe(&self.link).await, recorded_peer) {
+        let target_state = match (versions::probe(&self.link).await, recorded_peer) {
             // The target's bucket was deleted, and all copies with it. Begin a comparison, so that
             // no version is still reported as replicated.
             (Err(error), Some(recorded_peer))
@@ -194,17 +195,23 @@ impl Worker {
             {
                 self.step(RuleStep::Compare(
                     recorded_peer.clone(),
-                    Depth::WithReplicas,
+                    ComparisonDepth::WithReplicas,
                 ))
                 .await?;
                 return Err(error.into());
             }
-            (found, _) => found?,
+            (target_state, _) => target_state?,
         };
-        self.peer_position = found.as_ref().map_or(0, |found| found.arrivals);
-        self.peer_level = found.as_ref().map_or(0, |found| found.level);
-        let suspension = found.as_ref().and_then(|found| found.suspension);
-        let identity = found.map(|found| found.identity);
+        self.peer_position = target_state
+            .as_ref()
+            .map_or(0, |target_state| target_state.arrivals);
+        self.peer_level = target_state
+            .as_ref()
+            .map_or(0, |target_state| target_state.level);
+        let suspension = target_state
+            .as_ref()
+            .and_then(|target_state| target_state.suspension);
+        let identity = target_state.map(|target_state| target_state.identity);
         if identity.is_none() {
             // A faulty proxy can make a kvfs look like another kind of store. Falling back to plain
             // copies would then add a second version of each object.
@@ -220,7 +227,7 @@ impl Worker {
         if !contact::is_progress_valid(state, &peer, self.peer_position)
             || self.peer_position < previous_arrivals
         {
-            self.step(RuleStep::Compare(peer, Depth::WithReplicas))
+            self.step(RuleStep::Compare(peer, ComparisonDepth::WithReplicas))
                 .await?;
             return Err(RoundError::Outdated);
         }
@@ -235,7 +242,7 @@ impl Worker {
 
     /// Makes the target follow the rollback of this store, for the next keys.
     async fn keep_rollback(&mut self, pass: &RollbackPass) -> RoundResult<()> {
-        let state = self.state(WantedFailures::Nothing).await?;
+        let state = self.state(FailureQuery::Nothing).await?;
         let sender = self.sender(&state);
         let (differences, last) = if !state.progress.has_versions() {
             // A target that keeps only current objects never replicates back to this store, and a
@@ -247,16 +254,20 @@ impl Worker {
             return Err(RoundError::Failed(OLD_TARGET_MESSAGE.into()));
         };
         self.probe(&state).await?;
-        self.save(&state, Work::RolledBack(last, differences), Vec::new())
-            .await
+        self.save_progress(
+            &state,
+            FinishedWork::RolledBack(last, differences),
+            Vec::new(),
+        )
+        .await
     }
 
     fn sender(&self, state: &RuleState) -> Sender<'_> {
         let progress = &state.progress;
         let peer = progress.peer.as_ref();
         let is_first_copy = self.details.delivered == LogPosition(0);
-        let is_resync = progress.comparison.is_some() && progress.depth == Depth::Resync;
-        let expiries = if self.peer_level < SENT_EXPIRY_LEVEL {
+        let is_resync = progress.comparison.is_some() && progress.depth == ComparisonDepth::Resync;
+        let expiry_forwarding = if self.peer_level < SENT_EXPIRY_LEVEL {
             ExpiryForwarding::Unsupported
         } else if is_first_copy || is_resync {
             ExpiryForwarding::Always
@@ -268,7 +279,7 @@ impl Worker {
         Sender {
             link: &self.link,
             has_tombstones: self.peer_level >= SITES_LEVEL && self.link.site_id.is_some(),
-            expiries,
+            expiry_forwarding,
             site_id: peer.and_then(Peer::site_id).unwrap_or_default().into(),
             delivered: self.details.delivered,
         }
@@ -285,30 +296,31 @@ impl Worker {
         let mut page = self.link.store.changes(&self.link.bucket, &query).await?;
         page.changes
             .retain(|change| self.link.rule.covers(change.row.key.as_bytes()));
-        self.check_rule().await?;
-        let (tasks, to) = tasks_in(&page);
+        self.check_rule_unchanged().await?;
+        let (tasks, last_change_number) = tasks_for_page(&page);
         debug_assert!(
             page.changes
                 .iter()
-                .take_while(|change| change.number <= to)
+                .take_while(|change| change.number <= last_change_number)
                 .all(|change| tasks.iter().any(|task| task.key == change.row.key)),
             "the cursor passes only changes whose keys are sent"
         );
         let (failures, _) = self.send(state, &tasks).await?;
         debug_assert!(
             failures.iter().all(|failure| {
-                let mut own = tasks.iter().filter(|task| task.key == failure.key);
-                own.all(|task| task.changes == failure.changes)
+                let mut tasks_of_key = tasks.iter().filter(|task| task.key == failure.key);
+                tasks_of_key.all(|task| task.changes == failure.changes)
             }),
             "a failed key keeps all changes that the cursor passes"
         );
-        self.save(state, Work::Followed(to), failures).await?;
-        Ok(to < page.newest)
+        self.save_progress(state, FinishedWork::Followed(last_change_number), failures)
+            .await?;
+        Ok(last_change_number < page.newest)
     }
 
     /// Compares the next keys. Returns whether more keys follow.
     async fn compare(&mut self) -> RoundResult<bool> {
-        let state = self.state(WantedFailures::Nothing).await?;
+        let state = self.state(FailureQuery::Nothing).await?;
         let progress = &state.progress;
         let after = progress
             .comparison
@@ -317,16 +329,21 @@ impl Worker {
             .after
             .as_ref();
         let (tasks, mut last) = if progress.has_versions() {
-            let purpose = if progress.depth == Depth::Resync {
-                Purpose::Resync
+            let purpose = if progress.depth == ComparisonDepth::Resync {
+                ComparisonPurpose::Resync
             } else {
-                Purpose::Automatic
+                ComparisonPurpose::Automatic
             };
-            let with_replicas = progress.depth >= Depth::WithReplicas;
+            let with_replicas = progress.depth >= ComparisonDepth::WithReplicas;
             let sender = self.sender(&state);
             sender.compare(after, with_replicas, purpose).await?
         } else {
-            CurrentObjectSender::compare(&self.link, after, progress.depth == Depth::Resync).await?
+            CurrentObjectSender::compare(
+                &self.link,
+                after,
+                progress.depth == ComparisonDepth::Resync,
+            )
+            .await?
         };
 
         // The sizes of the objects are not known here. So the first group of keys is small, and
@@ -334,29 +351,30 @@ impl Worker {
         let started_at = Instant::now();
         let mut failures = Vec::new();
         let mut differences = Differences::default();
-        let mut done = 0;
-        while done < tasks.len() {
-            if done > 0 && started_at.elapsed() >= MAX_COMPARISON_TIME {
-                last = Some(tasks[done - 1].key.clone());
+        let mut sent_tasks = 0;
+        while sent_tasks < tasks.len() {
+            if sent_tasks > 0 && started_at.elapsed() >= MAX_COMPARISON_TIME {
+                last = Some(tasks[sent_tasks - 1].key.clone());
                 break;
             }
-            let end = tasks.len().min(MIN_ROUND_KEYS.max(6 * done));
-            let (failed, found) = self.send(&state, &tasks[done..end]).await?;
-            failures.extend(failed);
-            differences.add(&found);
-            done = end;
+            let end = tasks.len().min(MIN_ROUND_KEYS.max(6 * sent_tasks));
+            let (group_failures, group_differences) =
+                self.send(&state, &tasks[sent_tasks..end]).await?;
+            failures.extend(group_failures);
+            differences.add(&group_differences);
+            sent_tasks = end;
         }
         debug_assert!(
-            done == tasks.len() || last.is_some(),
+            sent_tasks == tasks.len() || last.is_some(),
             "a comparison ends only after all of its keys were sent"
         );
         let has_more = last.is_some();
         let work = if differences == Differences::default() {
-            Work::Compared(last)
+            FinishedWork::Compared(last)
         } else {
-            Work::Verified(last, differences)
+            FinishedWork::Verified(last, differences)
         };
-        self.save(&state, work, failures).await?;
+        self.save_progress(&state, work, failures).await?;
         if !has_more {
             // Retry now, because the comparison may have copied keys that are still recorded as
             // failed.
@@ -373,9 +391,9 @@ impl Worker {
         if self.retried_up_to.is_none() {
             self.link.target().space().begin_pass();
         }
-        let was_full = self.link.target().space().problem().is_some();
+        let was_target_full = self.link.target().space().problem().is_some();
         let state = self
-            .state(WantedFailures::After(self.retried_up_to.clone()))
+            .state(FailureQuery::After(self.retried_up_to.clone()))
             .await?;
         let mut keys = Vec::new();
         let mut tasks = Vec::new();
@@ -388,8 +406,8 @@ impl Worker {
                     compares: true,
                     with_replicas: failure.with_replicas,
                     comparison: ComparisonWork {
-                        purpose: Purpose::Retry,
-                        verifies: true,
+                        purpose: ComparisonPurpose::Retry,
+                        verifies_current_object: true,
                         ..ComparisonWork::default()
                     },
                 });
@@ -397,7 +415,7 @@ impl Worker {
         }
         self.retried_up_to = keys.get(FAILURES_IN_PAGE - 1).cloned();
         let (mut failures, _) = self.send(&state, &tasks).await?;
-        if was_full && self.link.target().space().problem().is_none() {
+        if was_target_full && self.link.target().space().problem().is_none() {
             self.backoff.reset();
         }
         keys.retain(|key| failures.iter().all(|failure| failure.key != *key));
@@ -405,7 +423,8 @@ impl Worker {
         // record is still correct.
         failures.retain(|failure| !state.failures.contains(failure));
         if !keys.is_empty() || !failures.is_empty() {
-            self.save(&state, Work::Retried(keys), failures).await?;
+            self.save_progress(&state, FinishedWork::Retried(keys), failures)
+                .await?;
         }
 
         self.next_retry = Instant::now();
@@ -420,7 +439,8 @@ impl Worker {
             && progress.failed < MAX_FAILURES / 2
             && let Some(peer) = progress.peer.clone()
         {
-            self.step(RuleStep::Compare(peer, Depth::Own)).await?;
+            self.step(RuleStep::Compare(peer, ComparisonDepth::Own))
+                .await?;
         }
         Ok(())
     }
@@ -431,7 +451,7 @@ impl Worker {
         &mut self,
         state: &RuleState,
         tasks: &[KeyTask],
-    ) -> RoundResult<(Vec<Failure>, Differences)> {
+    ) -> RoundResult<(Vec<FailedKey>, Differences)> {
         let mut report = versions::SendReport::default();
         if tasks.is_empty() {
             return Ok((Vec::new(), report.differences));
@@ -447,7 +467,7 @@ impl Worker {
 
         let failure = |(key, reason): (ObjectKey, String)| {
             let task = tasks.iter().find(|task| task.key == key);
-            Failure {
+            FailedKey {
                 changes: task.map(|task| task.changes.clone()).unwrap_or_default(),
                 with_replicas: task.is_some_and(|task| task.with_replicas),
                 reason: reason.chars().take(MAX_PROBLEM_CHARS).collect(),
@@ -459,10 +479,10 @@ impl Worker {
     }
 
     /// Reads the rule's state again, before the next step of a round.
-    async fn state(&self, failures: WantedFailures) -> RoundResult<RuleState> {
+    async fn state(&self, failures: FailureQuery) -> RoundResult<RuleState> {
         let link = &self.link;
         let state = read_state(&link.store, &link.bucket, &link.rule.target, failures).await?;
-        self.check_rule().await?;
+        self.check_rule_unchanged().await?;
         if state.is_lost || state.progress.peer.is_none() {
             return Err(RoundError::Outdated);
         }
@@ -472,7 +492,7 @@ impl Worker {
     /// Ends the round if the rule has changed. Call this after reading the changes to send.
     /// Otherwise, a delete could be passed on although the operator had switched off the
     /// replication of deletes before it happened.
-    async fn check_rule(&self) -> RoundResult<()> {
+    async fn check_rule_unchanged(&self) -> RoundResult<()> {
         let settings = self.link.store.bucket(&self.link.bucket).await?;
         Rule::merged(&settings.replication, &self.link.rule.target)
             .filter(|rule| *rule == self.link.rule)
@@ -480,14 +500,19 @@ impl Worker {
             .ok_or(RoundError::Outdated)
     }
 
-    async fn save(&self, state: &RuleState, work: Work, failures: Vec<Failure>) -> RoundResult<()> {
+    async fn save_progress(
+        &self,
+        state: &RuleState,
+        work: FinishedWork,
+        failures: Vec<FailedKey>,
+    ) -> RoundResult<()> {
         debug_assert!(
             self.probed_at.is_some(),
             "progress is saved only for a target that was recognized"
         );
         debug_assert!(
             match &work {
-                Work::Retried(copied) =>
+                FinishedWork::Retried(copied) =>
                     failures.iter().all(|failed| !copied.contains(&failed.key)),
                 _ => true,
             },
@@ -507,13 +532,13 @@ impl Worker {
         let link = &self.link;
         Ok(link
             .store
-            .step_rule(&link.bucket, &link.rule.target, step)
+            .apply_rule_step(&link.bucket, &link.rule.target, step)
             .await?)
     }
 }
 
 /// Groups the first changes of a page by key. Also returns the number of the last change taken.
-fn tasks_in(page: &Page) -> (Vec<KeyTask>, u64) {
+fn tasks_for_page(page: &Page) -> (Vec<KeyTask>, u64) {
     let mut tasks: BTreeMap<&ObjectKey, KeyTask> = BTreeMap::new();
     let mut bytes = 0;
     for change in &page.changes {

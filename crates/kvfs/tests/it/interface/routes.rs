@@ -52,7 +52,10 @@ fn paths() -> BTreeSet<&'static str> {
     paths.extend(["/minio/health/cluster", "/minio/health/cluster/read"]);
     paths.extend(edge::ROUTES.iter().map(|(path, _)| *path));
     paths.extend([membership::gossip::PATH, "/v1/servers/call"]);
-    paths.extend([api::offsite::PULL.path, api::offsite::ORDER.path]);
+    paths.extend([
+        api::offsite::PULL_ROUTE.path,
+        api::offsite::ORDER_ROUTE.path,
+    ]);
     paths.extend(coord::http::ROUTES);
     paths.extend(api::endpoints::ALL.iter().map(|route| route.path));
     paths.extend(dn::http::ENDPOINTS.iter().map(|endpoint| endpoint.path));

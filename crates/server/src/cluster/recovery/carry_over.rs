@@ -16,17 +16,17 @@ pub fn carry_over(
 ) -> Result<()> {
     // Record which generation the operator has given up, and until when. A server that was declared
     // lost and returns then joins by itself, unless it has served clients since.
-    let own = state.network.gossiper.lineage();
+    let own_lineage = state.network.gossiper.lineage();
     let cluster = current.map(query::cluster).transpose()?.flatten();
-    let replaced = cluster.map_or(own.generation, |row| row.generation);
+    let replaced_generation = cluster.map_or(own_lineage.generation, |row| row.generation);
     let succession = Succession {
         cutoff_ms: state.platform.clock.wall_ms(),
-        disks: own.disks,
+        disks: own_lineage.disks,
     };
     // The restore point may descend from this generation by a restore on new machines. That record
     // must stay.
-    if !meta::successions(&*restored)?.contains_key(&replaced) {
-        meta::add_succession(restored, replaced, succession)?;
+    if !meta::successions(&*restored)?.contains_key(&replaced_generation) {
+        meta::add_succession(restored, replaced_generation, succession)?;
     }
     Ok(())
 }

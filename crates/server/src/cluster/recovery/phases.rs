@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 /// The phases of one job.
 #[derive(Default)]
-pub struct Phases(Mutex<PhaseState>);
+pub struct PhaseProgress(Mutex<PhaseState>);
 
 #[derive(Default)]
 struct PhaseState {
@@ -24,9 +24,9 @@ struct PhaseState {
     bytes: u64,
 }
 
-impl Phases {
+impl PhaseProgress {
     /// Says what the current phase is waiting for.
-    pub fn explain(&self, detail: &str) {
+    pub fn set_detail(&self, detail: &str) {
         self.0.lock().detail = Some(detail.into());
     }
 
@@ -37,7 +37,7 @@ impl Phases {
 
     /// Writes the progress to `state`, as the name of the phase, followed by a colon and any
     /// details.
-    pub fn show_in(&self, state: &mut RecoveryState) {
+    pub fn write_progress_to(&self, state: &mut RecoveryState) {
         let current = self.0.lock();
         state.bytes = current.bytes;
         let Some((name, _)) = current.phase else {
@@ -53,14 +53,14 @@ impl Phases {
 }
 
 #[async_trait]
-impl Progress for Phases {
+impl Progress for PhaseProgress {
     async fn advance(&self, bytes: u64) {
         let mut current = self.0.lock();
         current.bytes += bytes;
         current.done += bytes;
     }
 
-    fn reach(&self, phase: &'static str, done: u64, total: u64) {
+    fn set_progress(&self, phase: &'static str, done: u64, total: u64) {
         let mut current = self.0.lock();
         if current.phase.is_none_or(|(name, _)| name != phase) {
             current.end();
@@ -74,8 +74,8 @@ impl Progress for Phases {
 impl PhaseState {
     fn end(&mut self) {
         self.detail = None;
-        if let Some((phase, begun)) = self.phase.take() {
-            let took_ms = begun.elapsed().as_millis() as u64;
+        if let Some((phase, started_at)) = self.phase.take() {
+            let took_ms = started_at.elapsed().as_millis() as u64;
             tracing::info!(phase, took_ms, "a phase of the recovery has ended");
         }
     }

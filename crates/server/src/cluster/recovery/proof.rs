@@ -26,8 +26,8 @@ pub fn read(data_dir: &DataDir) -> Option<ReplicaSetId> {
 /// Waits for the leader of `generation`, which this server has joined, and stores the leader's
 /// proof if it has one.
 pub async fn copy_from_leader(state: Arc<State>, generation: u64) {
-    let own = &state.network.gossiper.report;
-    if own.lock().proven_replica_set.is_some() {
+    let own_report = &state.network.gossiper.report;
+    if own_report.lock().proven_replica_set.is_some() {
         return;
     }
     let leads = |report: &Report| {
@@ -45,7 +45,7 @@ pub async fn copy_from_leader(state: Arc<State>, generation: u64) {
     let Some(proof) = proof else { return };
     let data_dir = &state.data_dir;
     match data_dir.write(&path(data_dir), &codec::encode(&proof)) {
-        Ok(()) => own.lock().proven_replica_set = Some(proof),
+        Ok(()) => own_report.lock().proven_replica_set = Some(proof),
         Err(error) => tracing::warn!(
             "failed to record that the last recovery was complete; the next start tries again: \
              {error:#}"

@@ -23,8 +23,8 @@ use api::workers::blocking;
 use axum::body::Bytes;
 use bootstrap::sizes::human;
 
-use super::phases::Phases;
-use super::switch::{self, Switch};
+use super::phases::PhaseProgress;
+use super::switch::{self, GenerationSwitch};
 use super::{restore_plan, situation};
 use crate::cluster::state::State;
 
@@ -40,7 +40,7 @@ pub struct RestoreService {
 struct Job {
     status: RestoreState,
     stage: Stage,
-    phases: Arc<Phases>,
+    phases: Arc<PhaseProgress>,
     options: RestoreOptions,
     point: RestorePoint,
 }
@@ -53,7 +53,7 @@ enum Stage {
     /// The file has this number of bytes.
     Uploading(u64),
     Planning,
-    Planned(Box<Switch>),
+    Planned(Box<GenerationSwitch>),
     Switching,
 }
 
@@ -85,7 +85,7 @@ impl RestoreService {
         let (mut status, phases) =
             self.with_job(&id, |job| Ok((job.status.clone(), job.phases.clone())))?;
         let mut progress = RecoveryState::default();
-        phases.show_in(&mut progress);
+        phases.write_progress_to(&mut progress);
         if !progress.step.is_empty() {
             status.step = progress.step;
         }
@@ -98,14 +98,14 @@ impl RestoreService {
         let RestoreRequest::Apply { job: id } = request else {
             return None;
         };
-        let described = self.with_job(id, |job| {
+        let subject = self.with_job(id, |job| {
             let plan = job.status.plan.as_ref();
             let is_rollback = plan.is_some_and(|plan| plan.is_rollback);
             let kind = if is_rollback { "rollback" } else { "restore" };
             let force = if job.options.force { ", force" } else { "" };
             Ok(format!("{kind}, {}{force}", job.point.name))
         });
-        described.ok()
+        subject.ok()
     }
 
     /// Writes a part of the metadata. It need not be durable, because a crash ends the job.
@@ -140,7 +140,7 @@ impl RestoreService {
         })?;
         written.map_err(|error| {
             self.remove_scratch();
-            self.cannot_write(&error)
+            self.write_error(&error)
         })
     }
 
@@ -153,7 +153,7 @@ impl RestoreService {
                  a restore point"
             )));
         }
-        self.ensure_new(&options).await?;
+        self.ensure_restore_not_begun(&options).await?;
 
         let id = format!("{:016x}", self.state.platform.entropy.u64());
         {
@@ -180,7 +180,7 @@ impl RestoreService {
             disk.create_dir_all(&self.scratch())?;
             disk.create(&self.file(&id)).map(drop)
         })
-        .map_err(|error| self.cannot_write(&error))?;
+        .map_err(|error| self.write_error(&error))?;
         Ok(id)
     }
 
@@ -207,22 +207,22 @@ impl RestoreService {
             let scratch = restore.scratch();
             let result =
                 restore_plan::make(&restore.state, &options, &scratch, &file, &phases).await;
-            let planned = match result {
-                Ok(planned) => planned,
+            let prepared_plan = match result {
+                Ok(prepared_plan) => prepared_plan,
                 Err(error) => return restore.fail(&error),
             };
 
-            let plan = planned.plan;
+            let plan = prepared_plan.plan;
             let stage = if options.dry_run || !plan.is_allowed(options.force) {
                 restore.remove_scratch();
                 Stage::Ended
             } else {
-                Stage::Planned(Box::new(Switch {
+                Stage::Planned(Box::new(GenerationSwitch {
                     job: id,
                     file,
                     scratch,
-                    keeps_disks: planned.keeps_disks,
-                    secret_fingerprint: planned.secret_fingerprint,
+                    keeps_disks: prepared_plan.keeps_disks,
+                    secret_fingerprint: prepared_plan.secret_fingerprint,
                     record: RestoreRecord {
                         target: options.target,
                         at: options.at,
@@ -244,11 +244,11 @@ impl RestoreService {
     async fn apply(self: &Arc<Self>, id: &str) -> AdminResult<()> {
         // Another operator may have completed the same restore since the plan was made.
         let options = self.with_job(id, |job| Ok(job.options.clone()))?;
-        self.ensure_new(&options).await?;
+        self.ensure_restore_not_begun(&options).await?;
 
-        let (planned, phases) = self.with_job(id, |job| {
+        let (planned_switch, phases) = self.with_job(id, |job| {
             match std::mem::replace(&mut job.stage, Stage::Switching) {
-                Stage::Planned(planned) => Ok((planned, job.phases.clone())),
+                Stage::Planned(planned_switch) => Ok((planned_switch, job.phases.clone())),
                 other => {
                     job.stage = other;
                     let why = "this restore has no plan that may be applied";
@@ -256,19 +256,19 @@ impl RestoreService {
                 }
             }
         })?;
-        switch::announce(&self.state, Some(id));
+        switch::announce_switching_job(&self.state, Some(id));
         let restore = self.clone();
         self.state.process.loops.spawn("restore", async move {
-            if let Err(error) = planned.run(&restore.state, &phases).await {
+            if let Err(error) = planned_switch.run(&restore.state, &phases).await {
                 tracing::warn!("the restore was given up, and nothing was changed: {error:#}");
-                switch::announce(&restore.state, None);
+                switch::announce_switching_job(&restore.state, None);
                 restore.fail(&error);
             }
         });
         Ok(())
     }
 
-    async fn ensure_new(&self, options: &RestoreOptions) -> AdminResult<()> {
+    async fn ensure_restore_not_begun(&self, options: &RestoreOptions) -> AdminResult<()> {
         match situation::describe(&self.state, options).await? {
             Situation::New { .. } => Ok(()),
             Situation::Switching { server } => Err(AdminError::Unavailable(format!(
@@ -305,7 +305,7 @@ impl RestoreService {
         action(&mut job)
     }
 
-    fn cannot_write(&self, error: &io::Error) -> AdminError {
+    fn write_error(&self, error: &io::Error) -> AdminError {
         let directory = self.scratch();
         AdminError::Conflict(format!("writing into {}: {error}", directory.display()))
     }

@@ -22,7 +22,7 @@ use membership::{command_key, names};
 use meta::{Table, Tables, query};
 use s3::iam::rows::UserKey;
 
-use super::phases::Phases;
+use super::phases::PhaseProgress;
 use super::{FIRST_PHASE, situation, survey};
 use crate::cluster::calls::{self, Request};
 use crate::cluster::state::State;
@@ -48,13 +48,13 @@ pub async fn make(
     options: &RestoreOptions,
     scratch: &Path,
     file: &Path,
-    phases: &Phases,
+    phases: &PhaseProgress,
 ) -> Result<PreparedPlan> {
     let workspace = Workspace {
         disk: state.platform.disk.clone(),
         dir: scratch,
         progress: phases,
-        buffer_bytes: Workspace::USUAL_BUFFER_BYTES,
+        buffer_bytes: Workspace::DEFAULT_BUFFER_BYTES,
     };
     let unreadable = "the uploaded metadata cannot be read";
     let mut candidate = Candidate::of_file(file, &workspace)
@@ -66,46 +66,47 @@ pub async fn make(
         "a later release of kvfs has written this restore point; upgrade the servers"
     );
 
-    phases.reach(FIRST_PHASE, 0, 0);
-    let survey = survey(state, |detail| phases.explain(detail)).await;
+    phases.set_progress(FIRST_PHASE, 0, 0);
+    let survey = survey(state, |detail| phases.set_detail(detail)).await;
     let current = situation::current(state).await;
     let current = current.as_ref().map(|current| &current.tables);
-    let keeps_disks = has_disk_of(&survey, &tables)?;
+    let keeps_disks = has_disk_of_restore_point(&survey, &tables)?;
     let servers = servers(state, &survey, &tables, current, keeps_disks)?;
-    let others = generation::non_peer_servers(state).into_iter();
-    let others = BTreeMap::from_iter(others.map(|(address, other)| (other.profile.name, address)));
+    let non_peers = generation::non_peer_servers(state).into_iter();
+    let non_peers =
+        BTreeMap::from_iter(non_peers.map(|(address, other)| (other.profile.name, address)));
     let describe = |(name, address)| format!("{name} at {address}");
     let mut plan = RestorePlan {
         is_rollback: servers.has_store,
         servers: survey.servers.keys().cloned().collect(),
         absent_servers: servers.absent.iter().cloned().collect(),
-        other_servers: others.into_iter().map(describe).collect(),
+        other_servers: non_peers.into_iter().map(describe).collect(),
         objects: tables.count(Table::Objects)?,
         blockers: restore_rules::blockers(&servers, options),
         ..RestorePlan::default()
     };
 
     if let Some(current) = current.filter(|_| !servers.is_other_store) {
-        phases.reach("looking for later changes", 0, 0);
+        phases.set_progress("looking for later changes", 0, 0);
         add_losses(&mut plan, state, &tables, current).await?;
     }
     // A server of an older release cannot report its free space, and blocks the plan anyway.
     if !servers.is_other_store && servers.outdated_releases.is_empty() {
         add_lost_keys(&mut plan, state, &tables).await?;
-        add_space(&mut plan, state, &survey, &tables, phases).await?;
+        add_space_requirement(&mut plan, state, &survey, &tables, phases).await?;
     }
-    let form = fingerprint_for(state, &tables)?;
+    let form_fingerprint = secret_form_fingerprint(state, &tables)?;
     Ok(PreparedPlan {
         plan,
         keeps_disks,
-        secret_fingerprint: (!servers.has_store).then_some(form),
+        secret_fingerprint: (!servers.has_store).then_some(form_fingerprint),
     })
 }
 
 /// Returns the fingerprint of the form of the cluster secret that the restore point uses, which
 /// can be a passphrase without key stretching. The key of its backup is derived from that form. If
 /// the point has another secret, this server keeps its current form.
-fn fingerprint_for(state: &State, point: &Snapshot) -> Result<String> {
+fn secret_form_fingerprint(state: &State, point: &Snapshot) -> Result<String> {
     let keys = query::url_keys(point)?.into_iter();
     let evidence = Evidence::Keys(keys.map(|(_, row)| row.secret).collect());
     let mut forms = state.keys.given.forms.iter();
@@ -133,16 +134,16 @@ pub async fn free_space(state: &State) -> Vec<u64> {
 }
 
 /// Returns whether a responding server has a disk that the restore point lists.
-fn has_disk_of(survey: &Survey, point: &Snapshot) -> Result<bool> {
+fn has_disk_of_restore_point(survey: &Survey, point: &Snapshot) -> Result<bool> {
     let reports = survey
         .servers
         .values()
         .filter_map(|(_, report)| report.as_ref());
     let lineages = reports.filter_map(|report| report.lineage.as_ref());
-    let own = Vec::from_iter(lineages.flat_map(|lineage| lineage.disks.iter().copied()));
+    let server_disks = Vec::from_iter(lineages.flat_map(|lineage| lineage.disks.iter().copied()));
     let nodes = query::nodes(point)?;
-    let mut of_point = nodes.iter().filter_map(|(_, node)| node.incarnation);
-    Ok(of_point.any(|disk| own.contains(&disk)))
+    let mut point_disks = nodes.iter().filter_map(|(_, node)| node.incarnation);
+    Ok(point_disks.any(|disk| server_disks.contains(&disk)))
 }
 
 fn servers(
@@ -152,21 +153,21 @@ fn servers(
     current: Option<&Snapshot>,
     keeps_disks: bool,
 ) -> Result<PlannedServers> {
-    let own_id = situation::cluster_id(state);
-    let of_point = query::cluster(point)?.map(|row| format!("{:032x}", row.cluster_id));
+    let own_cluster_id = situation::cluster_id(state);
+    let point_cluster_id = query::cluster(point)?.map(|row| format!("{:032x}", row.cluster_id));
     let mut servers = PlannedServers {
-        has_store: own_id.is_some(),
-        is_other_store: own_id.is_some() && own_id != of_point,
+        has_store: own_cluster_id.is_some(),
+        is_other_store: own_cluster_id.is_some() && own_cluster_id != point_cluster_id,
         ..PlannedServers::default()
     };
 
-    let mut expected = BTreeSet::new();
+    let mut expected_servers = BTreeSet::new();
     for (name, (_, report)) in &survey.servers {
         match report {
             Some(report) if report.can_restore => {
                 let members = report.members.iter();
                 let members = members.filter_map(|member| names::server(&member.addr));
-                expected.extend(members.map(String::from));
+                expected_servers.extend(members.map(String::from));
             }
             _ => {
                 servers.outdated_releases.insert(name.clone());
@@ -175,16 +176,16 @@ fn servers(
     }
     if let Some(tables) = current.or(keeps_disks.then_some(point)) {
         for (_, node) in query::nodes(tables)? {
-            expected.extend(names::server(&node.addr).map(String::from));
+            expected_servers.extend(names::server(&node.addr).map(String::from));
         }
     }
     // Without the current metadata, only the address book knows the servers that have joined after
     // the restore point.
     if current.is_none() && servers.has_store {
-        expected.extend(state.network.address_book.addresses().into_keys());
+        expected_servers.extend(state.network.address_book.addresses().into_keys());
     }
-    expected.retain(|name| !survey.servers.contains_key(name));
-    servers.absent = expected;
+    expected_servers.retain(|name| !survey.servers.contains_key(name));
+    servers.absent = expected_servers;
 
     let responses = state.network.responses.get();
     let strangers = state.network.gossiper.strangers();
@@ -222,10 +223,10 @@ async fn add_losses(
 /// Returns the ids of the access keys that the servers remove from the restore point before they
 /// serve it, because the point lacks their last rotation of the credentials.
 fn revoked_keys(state: &State, point: &Snapshot) -> Result<Vec<String>> {
-    let own = state.keys.given.rotation.as_ref();
+    let own_rotation = state.keys.given.rotation.as_ref();
     let record = read_row(state, point, &RotationRecord::path())?;
-    let applied = record.rotation.as_ref().filter(|_| record.is_applied);
-    if own <= applied {
+    let applied_rotation = record.rotation.as_ref().filter(|_| record.is_applied);
+    if own_rotation <= applied_rotation {
         return Ok(Vec::new());
     }
     let key = read_row(state, point, &CommandKey::path())?;
@@ -236,7 +237,7 @@ fn revoked_keys(state: &State, point: &Snapshot) -> Result<Vec<String>> {
 /// Reads a row of the restore point. A secret that this server cannot decrypt is left out.
 fn read_row<T: RowType>(state: &State, point: &Snapshot, path: &RowPath<T>) -> Result<T> {
     let mut rows = query::config(point)?.into_iter();
-    let Some((path, row)) = rows.find(|(found, _)| found.as_str() == path.as_str()) else {
+    let Some((path, row)) = rows.find(|(row_path, _)| row_path.as_str() == path.as_str()) else {
         return Ok(T::load(None));
     };
     let sealer = state.keys.sealer();
@@ -266,9 +267,9 @@ fn active_keys(tables: &Snapshot) -> Result<BTreeSet<String>> {
 }
 
 async fn add_lost_keys(plan: &mut RestorePlan, state: &State, point: &Snapshot) -> Result<()> {
-    let mut locked = losses::locked_secrets(point, &state.keys.sealer())?;
-    locked.retain(|name| !name.starts_with(membership::rows::PREFIX));
-    if !locked.is_empty() {
+    let mut undecryptable = losses::undecryptable_secrets(point, &state.keys.sealer())?;
+    undecryptable.retain(|name| !name.starts_with(membership::rows::PREFIX));
+    if !undecryptable.is_empty() {
         plan.blockers.push(forceable_blocker(
             "the cluster secret of the servers does not decrypt all keys of this restore point, so \
              their clients and encrypted objects would be locked out. Start the servers with the \
@@ -276,7 +277,7 @@ async fn add_lost_keys(plan: &mut RestorePlan, state: &State, point: &Snapshot) 
                 .into(),
         ));
     }
-    plan.lost_keys.extend(locked);
+    plan.lost_keys.extend(undecryptable);
 
     let locked_kms_keys = master_keys::missing_in(state, point).await?;
     plan.lacks_master_key = !locked_kms_keys.is_empty();
@@ -293,12 +294,12 @@ async fn add_lost_keys(plan: &mut RestorePlan, state: &State, point: &Snapshot) 
     Ok(())
 }
 
-async fn add_space(
+async fn add_space_requirement(
     plan: &mut RestorePlan,
     state: &State,
     survey: &Survey,
     point: &Snapshot,
-    phases: &Phases,
+    phases: &PhaseProgress,
 ) -> Result<()> {
     let mut free = Vec::new();
     let mut disks = 0;

@@ -4,7 +4,7 @@
 use api::AdminError;
 use api::endpoints::requests::Force;
 use api::endpoints::{HOLD, RELEASE_HOLD, STATUS};
-use api::offsite::{self, ORDER, Order};
+use api::offsite::{self, ORDER_ROUTE, Order};
 use api::restore::{Resume, Resumed};
 use api::warning::WarningCode;
 use client::HttpAdmin;
@@ -19,14 +19,14 @@ type AdminResult<T> = Result<T, AdminError>;
 struct ResumeFacts {
     lacks_data: bool,
     /// Whether the store was rolled back, replicates with another site, and has not chosen yet.
-    needs_choice: bool,
+    needs_rollback_choice: bool,
     /// Whether deletes are on hold because of a restore. The other fields describe the comparison
     /// of the disks that must precede the end of that hold.
     has_hold: bool,
     has_compared_disks: bool,
     damaged_objects: u64,
     /// The disks that were not compared, apart from those that are known to be lost.
-    silent_disks: Vec<String>,
+    uncompared_disks: Vec<String>,
 }
 
 /// Ends the pause. Changes nothing if it refuses, and can be repeated after an interruption.
@@ -37,22 +37,22 @@ pub async fn resume(leader: &HttpAdmin, request: Resume) -> AdminResult<Resumed>
 
     let has_warning = |code| status.warnings.iter().any(|warning| warning.code == code);
     let is_paused = has_warning(WarningCode::RulesPaused);
-    let mut silent_disks = inventory.silent_nodes.clone();
+    let mut uncompared_disks = inventory.silent_nodes.clone();
     for node in status.nodes.iter().filter(|node| node.lost) {
-        silent_disks.retain(|silent| !silent.starts_with(&node.addr));
+        uncompared_disks.retain(|silent| !silent.starts_with(&node.addr));
     }
     let facts = ResumeFacts {
         lacks_data: has_warning(WarningCode::DataRestoreNeeded),
-        needs_choice: rollback.is_some_and(|rollback| rollback.has_sites),
+        needs_rollback_choice: rollback.is_some_and(|rollback| rollback.has_sites),
         has_hold: matches!(
             inventory.hold.as_deref().map(HoldCause::parse),
             Some(HoldCause::ClusterRestore | HoldCause::BackupRestore)
         ),
         has_compared_disks: inventory.is_current(),
         damaged_objects: inventory.objects_hurt,
-        silent_disks,
+        uncompared_disks,
     };
-    check(&facts, request)?;
+    ensure_may_resume(&facts, request)?;
 
     // After the pause, the choice to catch up gives up a rollback that the rules are still sending.
     if is_paused || request.choice == Some(RollbackChoice::CatchUp) {
@@ -72,7 +72,7 @@ pub async fn resume(leader: &HttpAdmin, request: Resume) -> AdminResult<Resumed>
     })
 }
 
-fn check(facts: &ResumeFacts, request: Resume) -> AdminResult<()> {
+fn ensure_may_resume(facts: &ResumeFacts, request: Resume) -> AdminResult<()> {
     let refuse = |why: String| Err(AdminError::Conflict(why));
     if facts.lacks_data {
         return refuse(
@@ -81,7 +81,7 @@ fn check(facts: &ResumeFacts, request: Resume) -> AdminResult<()> {
                 .into(),
         );
     }
-    if facts.needs_choice && request.choice.is_none() {
+    if facts.needs_rollback_choice && request.choice.is_none() {
         return refuse(
             "the store was rolled back, and replicates with another site. To take the later \
              changes from that site, add --catch-up. To return that site to the restore point too, \
@@ -103,11 +103,11 @@ fn check(facts: &ResumeFacts, request: Resume) -> AdminResult<()> {
             counted_as(facts.damaged_objects, "object lacks", "objects lack")
         ));
     }
-    if !facts.silent_disks.is_empty() {
+    if !facts.uncompared_disks.is_empty() {
         return refuse(format!(
             "some disks could not be compared with the metadata ({}). Bring them back, or add \
              --force",
-            facts.silent_disks.join("; ")
+            facts.uncompared_disks.join("; ")
         ));
     }
     Ok(())
@@ -115,7 +115,7 @@ fn check(facts: &ResumeFacts, request: Resume) -> AdminResult<()> {
 
 async fn order<T: DeserializeOwned>(leader: &HttpAdmin, order: Order) -> AdminResult<T> {
     let message = offsite::encode(&order, &[]);
-    let response = leader.forward(&ORDER, "", message).await?;
+    let response = leader.forward(&ORDER_ROUTE, "", message).await?;
     Ok(offsite::decode(&response)?.0)
 }
 
@@ -145,17 +145,19 @@ mod tests {
             let has = |word: &str| words.contains(word);
             let facts = ResumeFacts {
                 lacks_data: has("lacking"),
-                needs_choice: has("sites"),
+                needs_rollback_choice: has("sites"),
                 has_hold: has("hold"),
                 has_compared_disks: has("compared"),
                 damaged_objects: has("hurt").into(),
-                silent_disks: Vec::from_iter(has("silent").then(String::new)),
+                uncompared_disks: Vec::from_iter(has("silent").then(String::new)),
             };
             let request = Resume {
                 choice: (flags == "choice").then_some(RollbackChoice::Keep),
                 force: flags == "force",
             };
-            let found = check(&facts, request).err().map(|error| error.kind());
+            let found = ensure_may_resume(&facts, request)
+                .err()
+                .map(|error| error.kind());
             assert_eq!(found, expected, "{case}");
         }
     }

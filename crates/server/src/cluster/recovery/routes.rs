@@ -25,11 +25,11 @@ use crate::routing::paths::PathRouter;
 
 type SharedService = Arc<RestoreService>;
 
-/// Adds the routes to the router of the S3 port. `audited` adds the audit log to a router.
+/// Adds the routes to the router of the S3 port. `with_audit_log` adds the audit log to a router.
 pub fn add(
     router: PathRouter,
     state: &Arc<State>,
-    audited: &dyn Fn(Router) -> Router,
+    with_audit_log: &dyn Fn(Router) -> Router,
 ) -> PathRouter {
     let routes = Routes::<SharedService>::default()
         .raw(&CHALLENGE, |restore: SharedService, _, _| async move {
@@ -46,17 +46,17 @@ pub fn add(
                 respond(resumed, subject)
             },
         );
-    let routes = with_proof(routes, &DESCRIBE, |restore, body| async move {
+    let routes = add_route_with_secret_proof(routes, &DESCRIBE, |restore, body| async move {
         let options: RestoreOptions = parse(&body)?;
         let situation = situation::describe(&restore.state, &options).await;
         Ok(respond(situation, None))
     });
-    let routes = with_proof(routes, &RESTORE, |restore, body| async move {
+    let routes = add_route_with_secret_proof(routes, &RESTORE, |restore, body| async move {
         let request: RestoreRequest = parse(&body)?;
         let subject = restore.audit_subject(&request);
         Ok(respond(restore.step(request).await, subject))
     });
-    let routes = with_proof(routes, &UPLOAD, |restore, body| async move {
+    let routes = add_route_with_secret_proof(routes, &UPLOAD, |restore, body| async move {
         let ((job, offset), bytes) = api::offsite::decode::<(String, u64)>(&body)?;
         Ok(respond(restore.upload(&job, offset, bytes).await, None))
     });
@@ -66,13 +66,13 @@ pub fn add(
     let restore_router = routes
         .bind(move |_| restore.clone())
         .guard((&state.keys.admin).into());
-    let restore_router = audited(restore_router);
+    let restore_router = with_audit_log(restore_router);
     let add = |router: PathRouter, path| router.with(path, restore_router.clone());
     paths.into_iter().fold(router, add)
 }
 
 /// Serves a route whose handler runs only for a request that proves the cluster secret.
-fn with_proof<F>(
+fn add_route_with_secret_proof<F>(
     routes: Routes<SharedService>,
     route: &'static Route,
     handler: fn(SharedService, Bytes) -> F,

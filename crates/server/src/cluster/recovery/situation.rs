@@ -20,7 +20,7 @@ pub struct CurrentMetadata {
 /// Returns what a command has to do with its options.
 pub async fn describe(state: &State, options: &RestoreOptions) -> Result<Situation, AdminError> {
     let current = current(state).await;
-    let store = facts(state, current.as_ref())
+    let store = store_facts(state, current.as_ref())
         .map_err(|error| AdminError::Unavailable(error.to_string()))?;
     Ok(restore_rules::situation(store, options))
 }
@@ -47,11 +47,11 @@ pub fn cluster_id(state: &State) -> Option<String> {
     servers.find_map(|server| server.profile.cluster)
 }
 
-fn facts(
+fn store_facts(
     state: &State,
     current: Option<&CurrentMetadata>,
 ) -> Result<StoreFacts, meta::StorageError> {
-    let own = state.network.gossiper.lineage();
+    let own_lineage = state.network.gossiper.lineage();
     let reports = state.reports();
     let own_log = reports.get(&state.name).and_then(|report| report.log);
     let newer_server = reports.iter().find(|(_, report)| match current {
@@ -66,25 +66,26 @@ fn facts(
         .find(|(_, report)| report.switching.is_some());
 
     let promise = state.layout.lock().generations.promise.clone();
-    let awaited = promise
+    let awaited_promise = promise
         .clone()
-        .filter(|promise| promise.binds(own.generation));
-    let joined =
-        promise.filter(|promise| promise.generation == own.generation && !own.has_metadata);
-    let has_later = generation::non_peer_servers(state)
+        .filter(|promise| promise.binds(own_lineage.generation));
+    let joined_promise = promise.filter(|promise| {
+        promise.generation == own_lineage.generation && !own_lineage.has_metadata
+    });
+    let has_later_non_peer = generation::non_peer_servers(state)
         .iter()
         .any(|(_, other)| {
             let other = Lineage::of(other);
-            other.is_after(&own) && !own.runs_beside(&other)
+            other.is_after(&own_lineage) && !own_lineage.runs_beside(&other)
         });
 
     let mut store = StoreFacts {
         cluster_id: cluster_id(state),
-        awaits_restore: own.awaits_restore,
+        awaits_restore: own_lineage.awaits_restore,
         switching_server: switching.map(|(name, _)| name.clone()),
-        awaited_server: awaited.map(|promise| promise.server),
-        joined_server: joined.map(|promise| promise.server),
-        has_later_generation: has_later || own.rival.is_some(),
+        awaited_server: awaited_promise.map(|promise| promise.server),
+        joined_server: joined_promise.map(|promise| promise.server),
+        has_later_generation: has_later_non_peer || own_lineage.rival.is_some(),
         server_with_newer_metadata: newer_server.map(|(name, _)| name.clone()),
         ..StoreFacts::default()
     };

@@ -15,15 +15,18 @@ pub fn of_new_generation(state: &State, last_index: u64) -> u64 {
     // The real store counts too, because the servers of a drill would join a later generation.
     let others = generation::non_peer_servers(state).into_iter();
     let others = others.map(|(_, other)| Lineage::of(&other).generation);
-    let mut latest = others.fold(last_index >> 16, u64::max);
+    let mut latest_generation = others.fold(last_index >> 16, u64::max);
     for report in state.reports().into_values() {
-        let used = [
+        let used_generations = [
             report.lineage.map(|lineage| lineage.generation),
             report.stopped_for.map(|promise| promise.generation),
             report.log.map(|log| log.index >> 16),
         ];
-        latest = used.into_iter().flatten().fold(latest, u64::max);
+        latest_generation = used_generations
+            .into_iter()
+            .flatten()
+            .fold(latest_generation, u64::max);
     }
-    let earliest_ms = consensus::restored_at_ms(latest + 1);
+    let earliest_ms = consensus::restored_at_ms(latest_generation + 1);
     state.platform.clock.wall_ms().max(earliest_ms)
 }

@@ -25,7 +25,7 @@ use meta::{Tables, TablesMut};
 use tokio::time::{Instant, timeout};
 
 use super::carry_over::carry_over;
-use super::phases::Phases;
+use super::phases::PhaseProgress;
 use super::{situation, start_time};
 use crate::cluster::calls::{self, Request};
 use crate::cluster::state::State;
@@ -33,11 +33,11 @@ use crate::cluster::{next_metadata, promise};
 
 /// Time in which all other servers must stop. It allows for their running requests to end, and for
 /// the checks of a start.
-const STOP_WITHIN: Duration = Duration::from_secs(120);
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A plan that may be applied.
 #[derive(Clone)]
-pub struct Switch {
+pub struct GenerationSwitch {
     /// The id of the job.
     pub job: String,
     /// The uploaded metadata.
@@ -53,15 +53,15 @@ pub struct Switch {
 }
 
 /// Tells the other servers through gossip which job may still commit. Call this with the job before
-/// [`Switch::run`], and with `None` only after that has failed.
-pub fn announce(state: &State, job: Option<&str>) {
+/// [`GenerationSwitch::run`], and with `None` only after that has failed.
+pub fn announce_switching_job(state: &State, job: Option<&str>) {
     state.network.gossiper.report.lock().switching = job.map(String::from);
 }
 
-impl Switch {
+impl GenerationSwitch {
     /// Switches all servers to the restored metadata, and restarts this one. After an error, the
     /// restore has not committed.
-    pub async fn run(&self, state: &Arc<State>, phases: &Arc<Phases>) -> Result<()> {
+    pub async fn run(&self, state: &Arc<State>, phases: &Arc<PhaseProgress>) -> Result<()> {
         let promise = Promise {
             server: state.name.clone(),
             job: self.job.clone(),
@@ -73,7 +73,7 @@ impl Switch {
             "a restore must begin a later generation than the one that it replaces"
         )?;
         promise::save_cluster_addresses(state)?;
-        phases.reach("stopping the other servers", 0, 0);
+        phases.set_progress("stopping the other servers", 0, 0);
         self.stop_others(state, &promise, phases).await?;
         ensure!(
             !state.restart.is_cancelled(),
@@ -88,10 +88,10 @@ impl Switch {
 
         tracing::warn!(record = ?self.record,
             "this server restarts to continue with the restored metadata");
-        phases.reach("restarting", 0, 0);
+        phases.set_progress("restarting", 0, 0);
         // A failure can leave the directory renamed, so it does not prove that nothing has changed.
         // Restart in either case, and let the next start find out.
-        if let Err(error) = next_metadata::prepare(&state.data_dir, Some(&self.meta())) {
+        if let Err(error) = next_metadata::prepare(&state.data_dir, Some(&self.meta_dir())) {
             tracing::error!("the restored metadata may not have been installed: {error:#}");
         }
         state.restart.cancel();
@@ -99,7 +99,7 @@ impl Switch {
     }
 
     /// Writes the new metadata into the scratch directory, and returns its generation.
-    async fn stage(&self, state: &Arc<State>, phases: &Arc<Phases>) -> Result<u64> {
+    async fn stage(&self, state: &Arc<State>, phases: &Arc<PhaseProgress>) -> Result<u64> {
         let params = consensus::RestoreParams {
             from: self.file.clone(),
             force: false,
@@ -107,23 +107,23 @@ impl Switch {
             own_address: Some(names::of_server(&state.name)),
         };
         let settings = consensus::Settings {
-            dir: self.meta(),
+            dir: self.meta_dir(),
             change_log: None,
             ..state.process.coordinator_config()?.group.clone()
         };
 
-        phases.reach("writing the metadata", 0, 0);
+        phases.set_progress("writing the metadata", 0, 0);
         let disk = state.data_dir.disk.clone();
         let switch = self.clone();
         let state = state.clone();
         let phases = phases.clone();
         let restore = move || {
-            let change = |summary: &Summary, tables: &mut dyn TablesMut| {
-                let changed = switch.change(&state, summary, tables, &phases);
+            let prepare_tables = |summary: &Summary, tables: &mut dyn TablesMut| {
+                let changed = switch.prepare_tables(&state, summary, tables, &phases);
                 changed.map_err(|error| io::Error::other(format!("{error:#}")))
             };
             let restored =
-                consensus::restore_with(&settings, &state.platform.disk, &params, change);
+                consensus::restore_with(&settings, &state.platform.disk, &params, prepare_tables);
             Ok(restored)
         };
         let restored = api::disk::run(&*disk, restore).await??;
@@ -131,12 +131,12 @@ impl Switch {
     }
 
     /// Prepares the tables of the restore point, and returns the reason for their hold on deletes.
-    fn change(
+    fn prepare_tables(
         &self,
         state: &State,
         summary: &Summary,
         tables: &mut dyn TablesMut,
-        phases: &Phases,
+        phases: &PhaseProgress,
     ) -> Result<String> {
         let now_ms = state.platform.clock.wall_ms();
         let point = &self.record.point;
@@ -146,9 +146,10 @@ impl Switch {
             is_in_place: self.record.is_rollback,
             keeps_disks: self.keeps_disks,
         };
-        let at = (summary.header.index(), now_ms);
-        let progress = |done| phases.explain(&format!("giving up the old disks in {done} records"));
-        meta::offsite::prepare_data_restore(tables, at, facts, &progress)?;
+        let index_and_time = (summary.header.index(), now_ms);
+        let progress =
+            |done| phases.set_detail(&format!("giving up the old disks in {done} records"));
+        meta::offsite::prepare_data_restore(tables, index_and_time, facts, &progress)?;
         lost_keys::give_up(tables, &state.keys.sealer(), &*state.platform.entropy)?;
 
         if self.record.is_rollback {
@@ -163,8 +164,8 @@ impl Switch {
         if !self.keeps_disks {
             // The servers of the restore point may still exist. This record tells them to ignore
             // the restored store. It comes last, because it must replace any other succession.
-            let replaced = summary.header.generation;
-            meta::add_succession(tables, replaced, Succession::ON_NEW_MACHINES)?;
+            let replaced_generation = summary.header.generation;
+            meta::add_succession(tables, replaced_generation, Succession::ON_NEW_MACHINES)?;
         }
         restore_record::write(tables, &self.record, now_ms)?;
         Ok(domain::hold::cluster_restore_reason(&rfc3339(
@@ -173,13 +174,18 @@ impl Switch {
     }
 
     /// Waits until all other servers of the plan report that they have stopped for `promise`.
-    async fn stop_others(&self, state: &State, promise: &Promise, phases: &Phases) -> Result<()> {
-        let deadline = Instant::now() + STOP_WITHIN;
-        let mut problem = String::new();
+    async fn stop_others(
+        &self,
+        state: &State,
+        promise: &Promise,
+        phases: &PhaseProgress,
+    ) -> Result<()> {
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        let mut last_error_suffix = String::new();
         loop {
             let reports = state.reports();
-            let planned = &self.record.servers;
-            if let Some(name) = reports.keys().find(|name| !planned.contains(name)) {
+            let planned_servers = &self.record.servers;
+            if let Some(name) = reports.keys().find(|name| !planned_servers.contains(name)) {
                 bail!(Unavailable(format!(
                     "the plan does not name {name}, which responds now"
                 )));
@@ -188,29 +194,29 @@ impl Switch {
                 let report = reports.get(name);
                 report.is_some_and(|report| report.stopped_for.as_ref() == Some(promise))
             };
-            let mut serving = Vec::from_iter(planned.iter().map(String::as_str));
-            serving.retain(|name| *name != state.name && !has_stopped(name));
-            if serving.is_empty() {
+            let mut still_serving = Vec::from_iter(planned_servers.iter().map(String::as_str));
+            still_serving.retain(|name| *name != state.name && !has_stopped(name));
+            if still_serving.is_empty() {
                 return Ok(());
             }
-            let names = serving.join(", ");
+            let names = still_serving.join(", ");
             ensure!(
                 Instant::now() < deadline,
                 Unavailable(format!(
-                    "{names} did not stop within {STOP_WITHIN:?}{problem}"
+                    "{names} did not stop within {STOP_TIMEOUT:?}{last_error_suffix}"
                 ))
             );
-            phases.explain(&format!("waiting for {names}"));
+            phases.set_detail(&format!("waiting for {names}"));
 
             // A call fails while its server restarts, so only the gossip counts.
             let mut requests = Vec::new();
-            for name in serving {
+            for name in still_serving {
                 let call = calls::send::<()>(state, name, Request::Promise(promise.clone()));
                 requests.push(timeout(calls::SHORT_TIMEOUT, call));
             }
             for response in join_all(requests).await {
                 if let Ok(Err(error)) = response {
-                    problem = format!(" ({error:#})");
+                    last_error_suffix = format!(" ({error:#})");
                 }
             }
             state.network.membership_changed.notify_one();
@@ -218,7 +224,7 @@ impl Switch {
         }
     }
 
-    fn meta(&self) -> PathBuf {
+    fn meta_dir(&self) -> PathBuf {
         self.scratch.join("meta")
     }
 }

@@ -18,19 +18,21 @@ impl FilesStore {
     pub fn set_backups(&self, generation: Option<u64>, list: &[u8]) -> Result<(), ChunkError> {
         // Hold the lock under which the generation is raised. Otherwise the generation could rise
         // between the check and the write, and an outdated caller would overwrite the list.
-        let one_at_a_time = self.formatting.lock();
+        let guard = self.formatting.lock();
         self.obey(generation)?;
         self.poison.check()?;
         self.layout
             .write_backups(list)
-            .map_err(|trouble| self.poison_if_sync_failed(trouble))?;
-        drop(one_at_a_time);
+            .map_err(|error| self.poison_if_sync_failed(error))?;
+        drop(guard);
 
-        let own = self.identity()?.incarnation;
+        let own_incarnation = self.identity()?.incarnation;
         let backups = decode_list(list).unwrap_or_default();
-        if let Err(error) = self
-            .with_log_replica(|log_replica| log_replica.cut(&backups, own).map_err(DiskError::Io))
-        {
+        if let Err(error) = self.with_log_replica(|log_replica| {
+            log_replica
+                .remove_backed_up_files(&backups, own_incarnation)
+                .map_err(DiskError::Io)
+        }) {
             tracing::warn!(%error,
                 "failed to remove old entries from the log replica on this disk, will retry");
         }
@@ -92,10 +94,10 @@ impl FilesStore {
         self.identity()?;
         let result = match &mut *self.log_replica.lock() {
             Some(log_replica) => work(log_replica),
-            unread => LogReplica::load(self.disk.clone(), self.layout.root())
+            empty_slot => LogReplica::load(self.disk.clone(), self.layout.root())
                 .map_err(DiskError::Io)
-                .and_then(|log_replica| work(unread.insert(log_replica))),
+                .and_then(|log_replica| work(empty_slot.insert(log_replica))),
         };
-        result.map_err(|trouble| self.poison_if_sync_failed(trouble))
+        result.map_err(|error| self.poison_if_sync_failed(error))
     }
 }

@@ -103,7 +103,7 @@ impl Run<'_> {
         for server in self.site.machines.keys() {
             let files = self.site.files(*server);
             for path in files.files() {
-                if path.ends_with(consensus::LOST_CHANGES) {
+                if path.ends_with(consensus::LOST_CHANGES_FILE) {
                     files.remove(&path).expect("the file exists");
                     files
                         .sync_dir(path.parent().unwrap_or(&path))

@@ -8,7 +8,7 @@ use api::Disk;
 use api::admin::ClusterStatus;
 use api::data_health::HealthCode;
 use api::warning::WarningCode;
-use consensus::LOST_CHANGES;
+use consensus::LOST_CHANGES_FILE;
 use consensus::snapshot::{Reader, state_hash};
 use sim::process_id::ProcessId::Server;
 use simio::sim_disk::SimDisk;
@@ -428,7 +428,7 @@ impl Run<'_> {
         let disks = self.site.machines.keys().map(|nth| self.site.files(*nth));
         disks
             .flat_map(|disk| disk.files().into_iter().map(move |path| (disk, path)))
-            .filter(|(_, path)| path.ends_with(LOST_CHANGES))
+            .filter(|(_, path)| path.ends_with(LOST_CHANGES_FILE))
             .collect()
     }
 

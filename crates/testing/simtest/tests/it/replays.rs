@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::Disk;
 use bytes::Bytes;
 use consensus::snapshot::state_hash;
-use consensus::{Group, Merge, Settings};
+use consensus::{BackupMerge, Group, Settings};
 use domain::backup::LoggedEntry;
 use domain::change::guarded::BucketChange;
 use domain::change::{Change, NewBody, Precondition, PutObject, Session, WrittenUnits};
@@ -69,8 +69,8 @@ fn replay_refuses_a_gap() {
     }
 }
 
-fn load(recorded: &Recorded, disk: &SimDisk, buffer_bytes: usize) -> Merge {
-    let mut merge = Merge::begin("/".as_ref(), Arc::new(disk.clone()), buffer_bytes).unwrap();
+fn load(recorded: &Recorded, disk: &SimDisk, buffer_bytes: usize) -> BackupMerge {
+    let mut merge = BackupMerge::begin("/".as_ref(), Arc::new(disk.clone()), buffer_bytes).unwrap();
     for block in &recorded.backup {
         merge.push(block).unwrap();
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use api::Disk;
 use api::endpoints::STATUS;
 use api::warning::WarningCode;
-use consensus::{Group, LOST_CHANGES};
+use consensus::{Group, LOST_CHANGES_FILE};
 use http::Method;
 use sim::agreement::Expected;
 use sim::cluster::{Cluster, on_one_thread};
@@ -63,7 +63,7 @@ fn status_warns_of_lost_changes_until_their_backup_is_removed() {
         let file = disk
             .files()
             .into_iter()
-            .find(|path| path.ends_with(LOST_CHANGES))
+            .find(|path| path.ends_with(LOST_CHANGES_FILE))
             .unwrap();
         let client = ServerClient::new(&cluster, off);
         let status = async || client.admin().fetch(&STATUS).await.unwrap();

@@ -6,7 +6,7 @@
 
 use anyhow::Result;
 use s3::iam::DISABLED;
-use s3::replicas::pairing::{SITE_POLICY, site_policy};
+use s3::replicas::pairing::{SITE_POLICY_NAME, site_policy};
 
 use super::file::{Entity, File};
 use crate::identities::iam::Iam;
@@ -136,15 +136,15 @@ async fn set_site_policy(iam: &mut Iam, user: Holder<'_>, wanted: &Entity) -> Re
     let Some(is_allowed) = wanted.replicate_site else {
         return Ok(());
     };
-    let old = user.inline(iam, SITE_POLICY).await?;
+    let old = user.inline(iam, SITE_POLICY_NAME).await?;
     let new = site_policy(wanted.delete_versions);
     if is_allowed && old.as_ref() != Some(&new) {
         let deletes = deletes(wanted);
         let what = format!("let the {user} create and replicate copies of buckets, {deletes}");
-        put_policy(iam, user, what, (SITE_POLICY, &new)).await?;
+        put_policy(iam, user, what, (SITE_POLICY_NAME, &new)).await?;
     } else if !is_allowed && old.is_some() {
         let what = format!("stop the {user} from replicating a whole site");
-        let pairs = [user.pair(), ("PolicyName", SITE_POLICY)];
+        let pairs = [user.pair(), ("PolicyName", SITE_POLICY_NAME)];
         iam.change(what, "DeleteUserPolicy", &pairs).await?;
     }
     Ok(())

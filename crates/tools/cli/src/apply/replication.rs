@@ -19,9 +19,9 @@ pub(super) fn rules_after(wanted: &[WantedRule], old: &[Rule]) -> Vec<Rule> {
         let mut of_target = old.iter().filter(|rule| rule.target == target);
         of_target.any(Rule::is_from_site_rule) && !is_named(target)
     };
-    let kept = old.iter().filter(|rule| is_inherited(&rule.target));
-    let kept: Vec<_> = kept.cloned().collect();
-    rules.extend(kept);
+    let inherited = old.iter().filter(|rule| is_inherited(&rule.target));
+    let inherited: Vec<_> = inherited.cloned().collect();
+    rules.extend(inherited);
     rules
 }
 
@@ -50,7 +50,10 @@ pub(super) async fn plan(
     for rule in added {
         let route = route(bucket, rule, targets);
         let tags = if rule.skips_tags { ", and no tags" } else { "" };
-        lines.push(format!("{start} copy {route}, {}{tags}", deletes(rule)));
+        lines.push(format!(
+            "{start} copy {route}, {}{tags}",
+            describe_deletes(rule)
+        ));
         if rule.deletes_versions {
             loss = Some(format!(
                 "let deletes in {bucket} destroy data at the target"
@@ -67,9 +70,9 @@ pub(super) async fn plan(
     if is_dry_run && !lines.is_empty() {
         // Let the server check only the rules whose targets are unchanged. In a dry run, it has not
         // received the new or changed targets of the file.
-        let mut known = new.clone();
-        known.retain(|rule| !targets.changes(&rule.target));
-        for warning in settings.check_replication(&known).await? {
+        let mut checkable_rules = new.clone();
+        checkable_rules.retain(|rule| !targets.changes(&rule.target));
+        for warning in settings.check_replication(&checkable_rules).await? {
             eprintln!("warning: {}", OneLine(&warning.message));
         }
     }
@@ -87,11 +90,11 @@ fn has_same_keys(one: &Rule, other: &Rule) -> bool {
 /// Describes the keys of a rule and their destination, as in `photos/2026/* to site-b (URL)`.
 fn route(bucket: &str, rule: &Rule, targets: &Targets) -> String {
     let url = targets.get(&rule.target).map(|target| &target.url);
-    let place = url.map(|url| format!(" ({url})")).unwrap_or_default();
-    format!("{bucket}/{}* to {}{place}", rule.prefix, rule.target)
+    let url_suffix = url.map(|url| format!(" ({url})")).unwrap_or_default();
+    format!("{bucket}/{}* to {}{url_suffix}", rule.prefix, rule.target)
 }
 
-fn deletes(rule: &Rule) -> &'static str {
+fn describe_deletes(rule: &Rule) -> &'static str {
     match (rule.skips_markers, rule.deletes_versions) {
         (false, false) => "with delete markers, but without deletes of versions",
         (false, true) => "with delete markers and with deletes of versions",

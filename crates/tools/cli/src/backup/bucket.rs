@@ -6,7 +6,7 @@ use std::ops::Range;
 use anyhow::{Context, Result};
 use async_trait::async_trait;
 use bytes::Bytes;
-use offsite::{BackupTarget, Deletion, TargetFull, UnreadableFile};
+use offsite::{BackupTarget, DeleteOutcome, TargetFull, UnreadableFile};
 use transfer::TransferError;
 use transfer::remote::{Ranged, Remote};
 
@@ -64,11 +64,11 @@ impl BackupTarget for BucketTarget {
         Ok(found.into_iter().map(|(path, _)| path).collect())
     }
 
-    async fn delete(&self, path: &str) -> Result<Deletion> {
+    async fn delete(&self, path: &str) -> Result<DeleteOutcome> {
         match self.remote.remove(&self.name, &self.key(path)).await {
-            Ok(false) => Ok(Deletion::Done),
-            Ok(true) => Ok(Deletion::Hidden),
-            Err(error) if is_refusal(&error) => Ok(Deletion::Refused(error.to_string())),
+            Ok(false) => Ok(DeleteOutcome::Done),
+            Ok(true) => Ok(DeleteOutcome::Hidden),
+            Err(error) if is_refusal(&error) => Ok(DeleteOutcome::Refused(error.to_string())),
             Err(error) => Err(error).with_context(|| format!("deleting {path}")),
         }
     }

@@ -123,12 +123,12 @@ impl Get {
         let bucket = BucketName::parse(&path.bucket)?;
         let file = self.file.as_deref().filter(|file| *file != Path::new("-"));
         let usage = "expected BUCKET/KEY, or --recursive with a folder and a directory to write";
-        let is_complete = if self.recursive {
+        let has_required_args = if self.recursive {
             file.is_some()
         } else {
             !path.key.is_empty()
         };
-        ensure!(is_complete, WrongUsage(usage.into()));
+        ensure!(has_required_args, WrongUsage(usage.into()));
         let destination = Destination::new(session, file, self.force)?;
         let given_keys = self.keys.read(session).await?;
 
@@ -166,7 +166,7 @@ impl Get {
         let report = copier.report;
         source.progress.end();
         if report.lost > 0 {
-            source.catalog.ensure_present().await?;
+            source.catalog.ensure_packs_present().await?;
         }
 
         if let Destination::Local(file) = destination {

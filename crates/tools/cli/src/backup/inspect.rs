@@ -68,7 +68,7 @@ impl List {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let progress = Progress::of_text().delayed();
         let (context, _) = self.target_args.open(session, &progress).await?;
-        let given = Vec::from_iter(context.keys.iter().map(|key| key.id()));
+        let given_key_ids = Vec::from_iter(context.keys.iter().map(|key| key.id()));
         let repository = Repository::open(context).await?;
         let bytes = repository.size().await?;
         progress.end();
@@ -82,7 +82,7 @@ impl List {
             state: repository.state(*name).into(),
             generation: point.generation,
             secret: point.key_id.clone(),
-            has_secret: given.contains(&point.key_id),
+            has_secret: given_key_ids.contains(&point.key_id),
             master_key_since: point
                 .master_key
                 .as_ref()
@@ -222,13 +222,13 @@ fn show_points(out: &mut dyn Write, rows: &[Row]) -> io::Result<()> {
     ];
     let mut table = Table::new(&columns);
     for (nth, row) in rows.iter().enumerate() {
-        let is_like = |next: &Row| {
+        let is_similar = |next: &Row| {
             (&next.time[..10], next.state, &next.secret)
                 == (&row.time[..10], row.state, &row.secret)
                 && next.generation == row.generation
                 && next.objects >= row.objects / 2
         };
-        if nth > 0 && nth + SHOWN_POINTS < rows.len() && is_like(&rows[nth + 1]) {
+        if nth > 0 && nth + SHOWN_POINTS < rows.len() && is_similar(&rows[nth + 1]) {
             continue;
         }
         let secret = format!(

@@ -13,22 +13,22 @@ use crate::secrets::read_key_file;
 /// authorizes pulling it from the store.
 pub(super) fn read(path: &Path) -> Result<(BackupKey, String)> {
     let bytes = read_key_file(path)?;
-    let wrong = |why| {
+    let usage_error = |why| {
         WrongUsage(format!(
             "{} is not the output of `kvfs backup add`: {why}",
             path.display()
         ))
     };
-    Ok(parse(&String::from_utf8_lossy(&bytes)).map_err(wrong)?)
+    Ok(parse(&String::from_utf8_lossy(&bytes)).map_err(usage_error)?)
 }
 
 /// Parses a key file. The errors never quote the text, because it contains secrets.
 fn parse(text: &str) -> Result<(BackupKey, String), String> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    let whole: Option<KeyFile> = toml::from_str(&text)
+    let parsed_file: Option<KeyFile> = toml::from_str(&text)
         .ok()
         .or_else(|| serde_json::from_str(&text).ok());
-    let (key, token) = match whole {
+    let (key, token) = match parsed_file {
         Some(file) => (file.key, file.token),
         // The file may contain other text. If the output was captured through a terminal, as with
         // `ssh -t`, it includes the hints that the command prints on stderr.

@@ -6,7 +6,7 @@ use anyhow::Result;
 use clap::Args;
 use domain::BucketName;
 use domain::timestamp::rfc3339;
-use offsite::{Catalog, Change, Difference, FileName, Item, Repository, Selection, Version};
+use offsite::{Catalog, Change, Difference, FileName, Item, ListMode, Repository, Version};
 use serde_json::json;
 use transfer::files::Listed;
 
@@ -92,11 +92,11 @@ impl Ls {
         let bucket = BucketName::parse(&path.bucket)?;
         catalog.ensure_bucket(&bucket)?;
         let selection = if self.versions {
-            Selection::Versions
+            ListMode::Versions
         } else if self.folders {
-            Selection::OneLevel
+            ListMode::OneLevel
         } else {
-            Selection::Objects
+            ListMode::Objects
         };
         let mut items = catalog.list(&bucket, &path.key, selection).peekable();
         if items.peek().is_none() {

@@ -12,7 +12,7 @@ use api::{Clock, Disk};
 use bootstrap::text::variable;
 use bootstrap::{BackupKey, RealDisk, SystemClock, SystemEntropy};
 use clap::Args;
-use offsite::{BackupTarget, Context, Directory, FileName, Repository, Selector};
+use offsite::{BackupTarget, Context, DirectoryTarget, FileName, PointSelector, Repository};
 use recovery::Workspace;
 use transfer::remote::Credentials;
 
@@ -72,7 +72,7 @@ pub(crate) fn context(
         entropy: Arc::new(SystemEntropy),
         disk: Arc::new(RealDisk),
         scratch: PathBuf::new(),
-        buffer_bytes: Workspace::USUAL_BUFFER_BYTES,
+        buffer_bytes: Workspace::DEFAULT_BUFFER_BYTES,
         progress: Arc::new(move |text| progress.show(text)),
     }
 }
@@ -84,7 +84,7 @@ pub(crate) async fn open_target(
     other: &OtherStore,
     key: Option<Credentials>,
 ) -> Result<Arc<dyn BackupTarget>> {
-    let wrong = || {
+    let usage_error = || {
         WrongUsage(format!(
             "{location:?}: expected a directory, or a URL such as https://s3.example.org/bucket"
         ))
@@ -93,17 +93,17 @@ pub(crate) async fn open_target(
     // local directories.
     let first = location.split('/').next().unwrap_or_default();
     if !first.contains(':') {
-        ensure!(!location.is_empty() && first != "~", wrong());
-        return Ok(Arc::new(Directory {
+        ensure!(!location.is_empty() && first != "~", usage_error());
+        return Ok(Arc::new(DirectoryTarget {
             disk: Arc::new(RealDisk),
             root: location.into(),
         }));
     }
-    let (endpoint, path) = split_url(location).ok_or_else(wrong)?;
+    let (endpoint, path) = split_url(location).ok_or_else(usage_error)?;
     let Keys {
         bucket: name,
         mut prefix,
-    } = Keys::parse(path).with_context(wrong)?;
+    } = Keys::parse(path).with_context(usage_error)?;
     if !prefix.is_empty() && !prefix.ends_with('/') {
         prefix.push('/');
     }
@@ -184,8 +184,8 @@ pub(crate) fn time(ms: u64) -> String {
 /// that may be a shortened copy of the time of a later point.
 pub(crate) fn select(repository: &Repository, at: Option<&str>) -> Result<FileName> {
     let selector = match at.map(|text| (text, text.parse())) {
-        None => Selector::Newest,
-        Some((_, Ok(id))) => Selector::Id(id),
+        None => PointSelector::Newest,
+        Some((_, Ok(id))) => PointSelector::Id(id),
         Some((text, Err(_))) => {
             let moment = Moment::parse(text, &time(SystemClock::new().wall_ms()));
             let moment = moment.context("--at takes a time, or an id such as p12-3fa9")?;
@@ -198,7 +198,7 @@ pub(crate) fn select(repository: &Repository, at: Option<&str>) -> Result<FileNa
             if let Some(note) = note {
                 eprintln!("note: {note}");
             }
-            Selector::Until(moment.ms)
+            PointSelector::Until(moment.ms)
         }
     };
     repository.select(&selector)

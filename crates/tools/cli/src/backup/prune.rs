@@ -8,8 +8,8 @@ use anyhow::{Result, ensure};
 use bootstrap::durations;
 use clap::Args;
 use offsite::{
-    Calendar, PointId, PointToForget, Policy, PrunePlan, PruneReport, Reason, Repository,
-    RetainedPoint,
+    Calendar, PointId, PointToForget, PrunePlan, PruneReport, Reason, Repository, RetainedPoint,
+    RetentionPolicy,
 };
 use serde::Serialize;
 use serde_json::json;
@@ -31,7 +31,7 @@ const MAX_PRINTED_SERIES: usize = 4;
 #[derive(Args)]
 pub(super) struct Retention {
     /// Keep every restore point for at least this long, such as 30d. By default, no point expires.
-    #[arg(long, env = "KVFS_BACKUP_KEEP", value_name = "DURATION", value_parser = keep)]
+    #[arg(long, env = "KVFS_BACKUP_KEEP", value_name = "DURATION", value_parser = parse_keep)]
     keep: Option<Duration>,
     /// Also keep the first point of each of the last N days that have one. The target remembers
     /// this count and the next two until you give another, such as 0. `run` lowers a count by one
@@ -132,8 +132,8 @@ impl From<RetainedPoint> for RetainedBase {
 }
 
 impl Retention {
-    pub fn policy(&self) -> Policy {
-        Policy {
+    pub fn policy(&self) -> RetentionPolicy {
+        RetentionPolicy {
             keep: self.keep,
             calendar: Calendar {
                 daily: self.keep_daily,
@@ -201,7 +201,8 @@ impl Prune {
                 Some(pruned) => show_pruned(out, pruned)?,
                 None => writeln!(out, "would {what}")?,
             }
-            held.iter().try_for_each(|held| show_held(out, held))
+            held.iter()
+                .try_for_each(|held| show_retained_base(out, held))
         })?;
         ensure!(
             pruned.is_none_or(|pruned| !pruned.is_uncertain),
@@ -219,8 +220,8 @@ impl Forget {
         let mut repository = Repository::open(context).await?;
         progress.end();
 
-        let found = PointToForget::find(&repository, &self.at)?;
-        let (id, count, what) = match &found {
+        let point_to_forget = PointToForget::find(&repository, &self.at)?;
+        let (id, count, what) = match &point_to_forget {
             PointToForget::Point(name) => {
                 let what = match repository.points.get(name) {
                     Some(point) => {
@@ -240,13 +241,13 @@ impl Forget {
                 (id, count, what)
             }
         };
-        let held = Vec::from_iter(found.held(&repository).map(RetainedBase::from));
+        let held = Vec::from_iter(point_to_forget.held(&repository).map(RetainedBase::from));
         let mut loss = Loss::of(format!("give up {what} permanently"));
         loss.store = Some(self.target_args.target.clone());
         loss.confirm(session, self.consent.ask())?;
         let is_forgotten = !self.consent.dry_run;
         if is_forgotten {
-            found.forget(&mut repository).await?;
+            point_to_forget.forget(&mut repository).await?;
         }
 
         let value = json!({
@@ -266,7 +267,8 @@ impl Forget {
             } else {
                 writeln!(out, "forgot {what}")?;
             }
-            held.iter().try_for_each(|held| show_held(out, held))
+            held.iter()
+                .try_for_each(|held| show_retained_base(out, held))
         })
     }
 }
@@ -330,7 +332,7 @@ fn lower_counts_warning(rows: &[Row]) -> Option<String> {
     ))
 }
 
-fn show_held(out: &mut dyn Write, held: &RetainedBase) -> io::Result<()> {
+fn show_retained_base(out: &mut dyn Write, held: &RetainedBase) -> io::Result<()> {
     writeln!(
         out,
         "note      the data of {} stays in the target, because it is the base of {}. Pruning \
@@ -393,11 +395,11 @@ fn show_plan(out: &mut dyn Write, rows: &[Row], calendar: Calendar) -> io::Resul
 
 /// Parses the value of `--keep`. Refuses `6m` and `1y6m`, whose `m` would be read as minutes but
 /// usually means months.
-fn keep(text: &str) -> Result<Duration, &'static str> {
-    let found = durations::parse(text)
+fn parse_keep(text: &str) -> Result<Duration, &'static str> {
+    let parsed = durations::parse(text)
         .ok()
         .filter(|keep| keep.as_secs() >= 86_400 && !durations::may_mean_months(text));
-    found.ok_or(if text.contains(['m', 'M']) {
+    parsed.ok_or(if text.contains(['m', 'M']) {
         "expected at least one day, and no months, because the unit m means minutes. Give months \
          as days, such as 180d, or keep one restore point for each month with --keep-monthly"
     } else {
@@ -412,10 +414,13 @@ mod tests {
     #[test]
     fn months_are_never_read_as_minutes() {
         for text in ["6m", "6M", "6 months", "1y6m", "2y5m7d3h"] {
-            assert!(keep(text).unwrap_err().contains("--keep-monthly"), "{text}");
+            assert!(
+                parse_keep(text).unwrap_err().contains("--keep-monthly"),
+                "{text}"
+            );
         }
         for (text, days) in [("30d", 30), ("1y", 365), ("2880m", 2), ("720h0m0s", 30)] {
-            assert_eq!(keep(text).unwrap().as_secs(), days * 86_400, "{text}");
+            assert_eq!(parse_keep(text).unwrap().as_secs(), days * 86_400, "{text}");
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::errors::{BackupFault, Incomplete, WrongUsage};
 use crate::output::human;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
-use crate::recovery::{REVOKE_AGAIN, node_backups, offline};
+use crate::recovery::{REVOKE_AGAIN_WARNING, node_backups, offline};
 use crate::session::Session;
 
 /// The arguments of `restore`.
@@ -80,7 +80,7 @@ impl BackupRestore {
         ensure!(!secrets.is_empty(), WrongUsage(missing.into()));
         let progress = Progress::of_text().delayed();
         let (mut context, _) = self.target_args.open(session, &progress).await?;
-        offline::keep_private();
+        offline::set_private_umask();
         let scratch = data_dir.join("meta.restoring");
         // Decrypt only with the cluster secrets. With the key file from `kvfs backup add`, a wrong
         // secret would go unnoticed until the server starts.
@@ -159,7 +159,7 @@ impl BackupRestore {
         if let Some(kept) = &restored.kept {
             writeln!(out, "kept      the former metadata, in {}", kept.display())?;
         }
-        writeln!(out, "note      {REVOKE_AGAIN}")?;
+        writeln!(out, "note      {REVOKE_AGAIN_WARNING}")?;
         let keys = if point.master_key.is_some() {
             "secret and its master key"
         } else {
@@ -265,7 +265,7 @@ fn show_data_restore(out: &mut dyn Write, data_restore: &DataRestoreReport) -> i
             out,
             "next      replication, notifications and lifecycle rules wait for `kvfs cluster \
              resume`, which also allows deletes again. {}",
-            super::resume::SITES_CHOICE
+            super::resume::ROLLBACK_CHOICE_ADVICE
         )?;
     }
     Ok(())

@@ -16,7 +16,7 @@ use crate::confirmation::{Ask, confirm};
 use crate::session::Session;
 
 /// The advice that follows a restore, for a store that may have other sites.
-pub(crate) const SITES_CHOICE: &str = "If another site replicates to this store, add \
+pub(crate) const ROLLBACK_CHOICE_ADVICE: &str = "If another site replicates to this store, add \
     --keep-rollback to return that site to the restore point too, or --catch-up to take its later \
     changes and deletes";
 
@@ -76,7 +76,7 @@ impl Resume {
         let choice = chosen
             .filter(|_| pending.is_some() || cancels_rollback)
             .or(needs_choice.then_some(RollbackChoice::CatchUp));
-        let value = json!({ "resumed": true, "rollback": choice.map(name_of) });
+        let value = json!({ "resumed": true, "rollback": choice.map(choice_name) });
         session.show(&value, |out, _| {
             writeln!(out, "replication, notifications and lifecycle rules run")?;
             show_choice(out, choice)
@@ -144,7 +144,7 @@ pub(crate) fn warn_about_resyncs(pending: Option<&RollbackRow>) {
 }
 
 /// Returns the name of a choice in JSON.
-pub(crate) fn name_of(choice: RollbackChoice) -> &'static str {
+pub(crate) fn choice_name(choice: RollbackChoice) -> &'static str {
     match choice {
         RollbackChoice::CatchUp => "catch-up",
         RollbackChoice::Keep => "keep",

@@ -11,7 +11,7 @@ use api::AdminError;
 use bootstrap::{SystemClock, durations, shutdown, sizes};
 use clap::Args;
 use client::{Http, HttpAdmin};
-use offsite::{Calendar, Options, Outcome, PruneReport, Runner, StoreClient, TargetFull};
+use offsite::{Calendar, PruneReport, Runner, RunnerOptions, StepReport, StoreClient, TargetFull};
 
 use super::inspect::{ensure_passed, show_check};
 use super::place::{TargetArgs, add_scratch, time};
@@ -25,7 +25,7 @@ use crate::remotes::{backup_connector, split_url};
 use crate::session::Session;
 
 /// The exit code for a store that is unavailable.
-const UNAVAILABLE: u8 = 5;
+const EXIT_UNAVAILABLE: u8 = 5;
 
 /// Maximum number of backup runs that `--once` attempts while the store responds but aborts each
 /// run.
@@ -91,13 +91,15 @@ impl Run {
             loss.store = Some(self.from.clone());
             loss.confirm(session, Ask::Never)?;
         }
-        if self.target_args.key.len() > 1 && context.target.list(offsite::KEYS).await?.is_empty() {
+        if self.target_args.key.len() > 1
+            && context.target.list(offsite::KEYS_FOLDER).await?.is_empty()
+        {
             let why = "the target is empty, although a second --key suggests that it has earlier \
                  backups: mount the target, or correct its name. A new target needs no old key";
             bail!(AdminError::Conflict(why.into()));
         }
         let _scratch = add_scratch(&mut context)?;
-        let options = Options {
+        let options = RunnerOptions {
             policy,
             interval: self.interval,
             check_days: self.check_days,
@@ -121,16 +123,18 @@ impl Run {
         let mut has_begun = false;
         let mut attempts = 0;
         loop {
-            let mut outcome = Outcome::default();
-            let done = runner.step(&mut outcome).await;
+            let mut outcome = StepReport::default();
+            let step_result = runner.step(&mut outcome).await;
             progress.clone().only_on_terminal().show("");
             if outcome.backup_run.is_some() || outcome.check.is_some() {
                 has_begun = true;
                 progress.suspend(|| session.show_line(&outcome, show))?;
             }
             // A full target must not end the process, because its daily pruning frees space there.
-            has_begun |= done.as_ref().is_err_and(|error| error.is::<TargetFull>());
-            match done {
+            has_begun |= step_result
+                .as_ref()
+                .is_err_and(|error| error.is::<TargetFull>());
+            match step_result {
                 Ok(()) if self.once => {
                     ensure!(
                         outcome
@@ -143,7 +147,9 @@ impl Run {
                 Ok(()) => {}
                 // An error before the first success points to a wrong key file or target, so exit,
                 // unless the store is merely unavailable. Later errors may be temporary.
-                Err(error) if !has_begun && exit_code(&error) != UNAVAILABLE => return Err(error),
+                Err(error) if !has_begun && exit_code(&error) != EXIT_UNAVAILABLE => {
+                    return Err(error);
+                }
                 Err(error) if self.once => {
                     attempts += 1;
                     if has_begun || attempts == ATTEMPTS {
@@ -161,7 +167,7 @@ impl Run {
     }
 
     fn store(&self, token: String) -> Result<StoreClient> {
-        let wrong = || {
+        let usage_error = || {
             WrongUsage(
                 "--from: expected URLs such as https://a:9000, with one scheme and no bucket"
                     .into(),
@@ -173,12 +179,12 @@ impl Run {
             .split(',')
             .map(parse)
             .collect::<Option<_>>()
-            .ok_or_else(wrong)?;
+            .ok_or_else(usage_error)?;
         ensure!(
             servers
                 .iter()
                 .all(|server| server.is_tls == servers[0].is_tls),
-            wrong()
+            usage_error()
         );
         let connector = backup_connector(&servers, self.from_ca.as_deref())?;
         let connector = connector.with_ca_option("--from-ca FILE");
@@ -190,23 +196,23 @@ impl Run {
 
 fn interval(text: &str) -> Result<Duration, &'static str> {
     let allowed = 60..=366 * 86_400;
-    let found = durations::parse(text)
+    let parsed = durations::parse(text)
         .ok()
         .filter(|interval| allowed.contains(&interval.as_secs()));
-    found.ok_or("expected a time between a minute and a year, such as 1h or 7d")
+    parsed.ok_or("expected a time between a minute and a year, such as 1h or 7d")
 }
 
 fn rate(text: &str) -> Result<u64, &'static str> {
     if let Some(warning) = sizes::bits_warning(text) {
         eprintln!("warning: {warning}");
     }
-    let found = sizes::parse_rate(text)
+    let parsed = sizes::parse_rate(text)
         .ok()
         .filter(|rate| *rate >= 16 << 10);
-    found.ok_or("expected at least 16KiB, such as 10MiB")
+    parsed.ok_or("expected at least 16KiB, such as 10MiB")
 }
 
-fn show(out: &mut dyn Write, outcome: &Outcome) -> io::Result<()> {
+fn show(out: &mut dyn Write, outcome: &StepReport) -> io::Result<()> {
     if let Some(backup_run) = &outcome.backup_run {
         let objects = counted(backup_run.objects, "object");
         write!(

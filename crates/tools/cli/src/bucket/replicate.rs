@@ -26,11 +26,11 @@ use crate::output::terminal::OneLine;
 use crate::session::Session;
 
 /// The interval between two polls of the progress.
-pub(super) const LOOK_EVERY: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The time for which the command waits for the first response of a new target, so that it can
 /// show a wrong address or key at once.
-pub(super) const FIRST_CONTACT: Duration = Duration::from_secs(3);
+pub(super) const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Show how a bucket is replicated to other sites. With options, change it.
 #[derive(Args)]
@@ -118,7 +118,9 @@ impl WantedRule {
                 Some(at) => unused.remove(at).clone(),
                 None => {
                     let sibling = old.iter().find(|rule| has_target(rule));
-                    sibling.map(Rule::unnamed).unwrap_or_default()
+                    sibling
+                        .map(Rule::without_id_and_priority)
+                        .unwrap_or_default()
                 }
             };
             rules.push(new.applied_to(base));
@@ -142,7 +144,7 @@ impl WantedRule {
             ..old
         };
         match self.to.split_once('/') {
-            Some((_, destination)) => rule.naming(destination),
+            Some((_, destination)) => rule.with_destination_bucket(destination),
             None => rule,
         }
     }
@@ -176,12 +178,12 @@ impl Replicate {
         let progress = Progress::of_text().delayed().unless_json(session.output);
         // Wait only for the changes that exist at the first poll. A busy bucket always has later
         // changes pending, so the wait would never end.
-        let mut newest = None;
+        let mut last_awaited_change = None;
         let mut is_comparing = false;
-        let mut contact = None;
+        let mut target_to_contact = None;
         let (rules, is_done) = loop {
             let document = Settings::of(&s3, bucket)
-                .replication_status(contact)
+                .replication_status(target_to_contact)
                 .await?;
             let report: Report = serde_json::from_slice(&document)
                 .context("this server does not support replication; upgrade it")?;
@@ -190,28 +192,28 @@ impl Replicate {
             // reading the newest change again after the comparison.
             let was_comparing = is_comparing;
             is_comparing = report.rules.iter().any(|rule| rule.is_comparing);
-            newest = newest.filter(|_| !was_comparing).or(report
+            last_awaited_change = last_awaited_change.filter(|_| !was_comparing).or(report
                 .rules
                 .first()
                 .map(|rule| rule.position + rule.waiting));
-            let open = report
+            let pending_rule = report
                 .rules
                 .iter()
-                .find(|rule| self.waits_for(rule, newest.unwrap_or(0)));
+                .find(|rule| self.waits_for(rule, last_awaited_change.unwrap_or(0)));
             // An idle rule may not have contacted its target for a minute, so ask the target to
             // confirm the progress.
-            if self.wait.is_some() && open.is_none() && contact.is_none() {
-                contact = Some(self.to.as_deref().map_or("", target_of));
+            if self.wait.is_some() && pending_rule.is_none() && target_to_contact.is_none() {
+                target_to_contact = Some(self.to.as_deref().map_or("", target_of));
                 continue;
             }
-            contact = None;
-            match open.map(state) {
-                Some(state) if begun.elapsed() < self.wait.unwrap_or(FIRST_CONTACT) => {
+            target_to_contact = None;
+            match pending_rule.map(state) {
+                Some(state) if begun.elapsed() < self.wait.unwrap_or(FIRST_CONTACT_TIMEOUT) => {
                     progress.show(state)
                 }
-                open => break (report.rules, open.is_none()),
+                pending_rule => break (report.rules, pending_rule.is_none()),
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         };
         progress.end();
 
@@ -253,10 +255,10 @@ impl Replicate {
         }
     }
 
-    fn waits_for(&self, rule: &RuleReport, newest: u64) -> bool {
+    fn waits_for(&self, rule: &RuleReport, last_awaited_change: u64) -> bool {
         let is_named = self.to.as_deref().map(target_of) == Some(rule.target.as_str());
         match self.wait {
-            Some(_) => (is_named || self.to.is_none()) && !has_copied(rule, newest),
+            Some(_) => (is_named || self.to.is_none()) && !has_caught_up(rule, last_awaited_change),
             None => is_named && rule.has_versions.is_none() && rule.problem.is_none(),
         }
     }
@@ -290,9 +292,13 @@ impl Replicate {
         let report = settings.get("replication-status").await.ok().flatten();
         let report: Report =
             serde_json::from_slice(&report.unwrap_or_default()).unwrap_or_default();
-        let lasting = Vec::from_iter(report.rules.iter().flat_map(|rule| &rule.warnings));
+        let persistent_warnings =
+            Vec::from_iter(report.rules.iter().flat_map(|rule| &rule.warnings));
         for warning in warnings {
-            if lasting.iter().all(|shown| shown.message != warning) {
+            if persistent_warnings
+                .iter()
+                .all(|shown| shown.message != warning)
+            {
                 eprintln!("warning: {}", OneLine(&warning));
             }
         }
@@ -398,7 +404,7 @@ fn side_effects(bucket: &str, target: &str, old: &[Rule], new: &[Rule]) -> Vec<S
     notes
 }
 
-pub(super) fn has_copied(rule: &RuleReport, change: u64) -> bool {
+pub(super) fn has_caught_up(rule: &RuleReport, change: u64) -> bool {
     !rule.is_comparing && rule.position >= change && rule.failed == 0 && rule.problem.is_none()
 }
 
@@ -434,7 +440,7 @@ pub(super) fn state(rule: &RuleReport) -> String {
 }
 
 /// Describes what a rule sends to its target.
-fn sends(rule: &RuleReport) -> &'static str {
+fn describe_what_is_sent(rule: &RuleReport) -> &'static str {
     let Some(has_versions) = rule.has_versions else {
         return "nothing until the target responds";
     };
@@ -471,7 +477,7 @@ fn show(out: &mut dyn Write, bucket: &str, rule: &RuleReport) -> io::Result<()> 
         OneLine(&rule.target),
         destination.unwrap_or_default()
     )?;
-    writeln!(out, "sends     {}", sends(rule))?;
+    writeln!(out, "sends     {}", describe_what_is_sent(rule))?;
     writeln!(out, "state     {}", state(rule))?;
     if let Some(problem) = &rule.problem {
         writeln!(out, "problem   {}", OneLine(problem))?;

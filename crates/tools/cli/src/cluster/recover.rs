@@ -40,10 +40,10 @@ use crate::output::terminal::OneLine;
 use crate::session::Session;
 
 /// Interval between requests for the progress.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Timeout for the servers to restart with the restored metadata and to accept their disks.
-const START_WITHIN: Duration = Duration::from_secs(300);
+const RESTART_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Maximum number of names of objects or keys in the text.
 const SHOWN_NAMES: usize = 10;
@@ -108,10 +108,10 @@ impl Recover {
             force,
             ..
         } = self;
-        if let Some(kept) = history.filter(|_| !dry_run) {
+        if let Some(kept_history) = history.filter(|_| !dry_run) {
             let what = format!(
                 "give up all changes that only the {} history has",
-                kept.other()
+                kept_history.other()
             );
             Loss::of(what).confirm(session, Ask::IfSeen.unless(force))?;
         }
@@ -135,19 +135,19 @@ impl Recover {
         )
         .await?;
         let is_refused = !plan.blockers.is_empty() && !force;
-        let goes_on = !dry_run && !is_refused && plan.source != RecoverySource::None;
-        if goes_on {
+        let should_apply = !dry_run && !is_refused && plan.source != RecoverySource::None;
+        if should_apply {
             if plan.first_index > 0 {
                 call(session, RecoveryRequest::Apply(job.clone())).await?;
             }
-            let completed = complete(session, &mut plan, force, Progress::of_text()).await;
+            let completed = complete_recovery(session, &mut plan, force, Progress::of_text()).await;
             completed.context(
                 "the metadata is restored, and deletes are still on hold; run this command again",
             )?;
         }
 
-        let value = json!({ "recovered": goes_on, "server": job.server, "plan": plan });
-        session.show(&value, |out, _| show(out, &plan, &job.server, goes_on))?;
+        let value = json!({ "recovered": should_apply, "server": job.server, "plan": plan });
+        session.show(&value, |out, _| show(out, &plan, &job.server, should_apply))?;
         if is_refused {
             session.out.flush()?;
             bail!(AdminError::Conflict(
@@ -185,7 +185,7 @@ async fn plan(
             return Ok((state.job, plan));
         }
         progress.phase(&state.step);
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         state = call(session, RecoveryRequest::Show(state.job)).await?;
     }
 }
@@ -199,7 +199,7 @@ pub(super) async fn call(session: &Session<'_>, request: RecoveryRequest) -> Res
 }
 
 /// Brings the disks into the restored cluster, and ends the hold on deletes.
-async fn complete(
+async fn complete_recovery(
     session: &Session<'_>,
     plan: &mut RecoveryPlan,
     force: bool,
@@ -210,7 +210,7 @@ async fn complete(
         let accepted = accept_disks(session, plan).await;
         accepted.inspect_err(|why| progress.phase(format!("waiting for the servers: {why:#}")))
     };
-    let mut working = retry(accept).await?;
+    let mut working_disks = retry(accept).await?;
     if plan.lacks_master_key {
         session
             .admin()?
@@ -225,13 +225,14 @@ async fn complete(
         let status = retry(async || Ok(session.admin()?.fetch(&STATUS).await?)).await?;
         let passes = status.data.passes.iter();
         let listings = passes.filter(|pass| pass.kind == PassKind::Listing);
-        let is_silent = |node: &NodeInfo| node.health != Health::Up && working.contains(&node.addr);
+        let is_silent =
+            |node: &NodeInfo| node.health != Health::Up && working_disks.contains(&node.addr);
         match listings.map(|pass| pass.percent).min() {
             Some(percent) => progress.phase(format!("listing the files of the disks: {percent} %")),
-            None if status.nodes.iter().any(is_silent) => working = retry(accept).await?,
+            None if status.nodes.iter().any(is_silent) => working_disks = retry(accept).await?,
             None => break,
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 
     // Run the inventory check, which also records where the copies are that have moved since the
@@ -245,8 +246,8 @@ async fn complete(
                 .iter()
                 .any(|silent| silent.starts_with(disk))
         };
-        let is_complete =
-            !working.iter().any(is_silent) && inventory.objects_hurt <= plan.unreadable_objects;
+        let is_complete = !working_disks.iter().any(is_silent)
+            && inventory.objects_hurt <= plan.unreadable_objects;
         match inventory.state {
             InventoryCheckState::Running => {}
             InventoryCheckState::Done if is_complete || (force && attempts > 0) => break,
@@ -259,7 +260,7 @@ async fn complete(
                 );
                 // The check can disagree with the plan because a disk has begun to hang meanwhile.
                 // So find the working disks again, and repeat the check.
-                working = retry(accept).await?;
+                working_disks = retry(accept).await?;
                 retry(async || Ok(session.admin()?.fetch(&AUDIT_HOLD).await?)).await?;
             }
         }
@@ -267,7 +268,7 @@ async fn complete(
             "comparing the disks: {} of {} chunks",
             inventory.chunks_done, inventory.chunks
         ));
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         inventory = retry(async || Ok(session.admin()?.fetch(&HOLD).await?)).await?;
     }
     progress.end_phase();
@@ -324,8 +325,8 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<Vec<
         faulty.extend(mounts.map(|mount| names::of_disk(&server.name, mount.slot)));
     }
     let works = |address: &&String| !faulty.contains(address);
-    let working: Vec<_> = plan.disks.iter().filter(works).cloned().collect();
-    for address in &working {
+    let working_disks: Vec<_> = plan.disks.iter().filter(works).cloned().collect();
+    for address in &working_disks {
         let node = find(address).with_context(|| format!("{address} is not registered"))?;
         if node.lost && node.directory.is_some() {
             // The disk was set back to an older state. Accept it, so that its files are verified
@@ -359,7 +360,7 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<Vec<
             .send(&LOSE_NODE, &NodeLoss::new(&node.addr, false))
             .await?;
     }
-    Ok(working)
+    Ok(working_disks)
 }
 
 /// Declares the disks lost that have failed or begun to hang since the plan was made, and records
@@ -390,8 +391,12 @@ async fn give_up_failed_disks(admin: &client::HttpAdmin, plan: &mut RecoveryPlan
 /// Repeats a request while the servers are starting.
 async fn retry<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
     api::retry::retry(attempt, |error, failures| {
-        let is_early = failures.elapsed < START_WITHIN;
-        if is_early { Ok(LOOK_EVERY) } else { Err(error) }
+        let is_before_timeout = failures.elapsed < RESTART_TIMEOUT;
+        if is_before_timeout {
+            Ok(POLL_INTERVAL)
+        } else {
+            Err(error)
+        }
     })
     .await
 }
@@ -426,7 +431,7 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
         counted(plan.objects, "object"),
         counted(plan.disks.len(), "disk")
     )?;
-    list(
+    show_names(
         out,
         "disks     faulty, to be replaced afterwards:",
         &plan.faulty_disks,
@@ -442,19 +447,19 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
     } else {
         &plan.new_disk_names
     };
-    list(out, "disks     empty, to be filled again:", &by_slot(empty))?;
-    list(
+    show_names(out, "disks     empty, to be filled again:", &by_slot(empty))?;
+    show_names(
         out,
         "disks     missing, to be given up:",
         &by_slot(&plan.missing_disks),
     )?;
-    list(
+    show_names(
         out,
         &format!("lost      {} objects:", plan.unreadable_objects),
         &plan.unreadable_names,
     )?;
     show_histories(out, plan)?;
-    list(
+    show_names(
         out,
         &format!("lost      {} keys:", plan.lost_keys.len()),
         &plan.lost_keys,
@@ -496,11 +501,11 @@ fn show_histories(out: &mut dyn Write, plan: &RecoveryPlan) -> io::Result<()> {
             "lost      {} objects that only the other history has:",
             plan.dropped_objects
         );
-        return list(out, &title, &plan.dropped_names);
+        return show_names(out, &title, &plan.dropped_names);
     }
     let is_chosen = plan.histories.iter().any(|history| history.is_kept);
     for history in &plan.histories {
-        let age = match history.name {
+        let description = match history.name {
             HistoryName::Current => "in use since the rollback",
             HistoryName::Earlier => "set aside after the rollback",
         };
@@ -510,19 +515,19 @@ fn show_histories(out: &mut dyn Write, plan: &RecoveryPlan) -> io::Result<()> {
             (true, false) => " is given up, and",
         };
         let title = format!(
-            "history   {} ({age}){fate} has {} of its own",
+            "history   {} ({description}){fate} has {} of its own",
             history.name,
             counted(history.own_objects, "object")
         );
         if history.own_names.is_empty() {
             writeln!(out, "{title}")?;
         }
-        list(out, &format!("{title}:"), &history.own_names)?;
+        show_names(out, &format!("{title}:"), &history.own_names)?;
     }
     Ok(())
 }
 
-fn list(out: &mut dyn Write, title: &str, names: &[String]) -> io::Result<()> {
+fn show_names(out: &mut dyn Write, title: &str, names: &[String]) -> io::Result<()> {
     if !names.is_empty() {
         writeln!(out, "{title}")?;
     }

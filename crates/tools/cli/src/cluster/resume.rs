@@ -8,7 +8,7 @@ use api::restore::Resumed;
 use clap::Args;
 use offsite::StoreClient;
 
-use crate::backup::resume::{RollbackFlags, name_of, show_choice, warn_about_resyncs};
+use crate::backup::resume::{RollbackFlags, choice_name, show_choice, warn_about_resyncs};
 use crate::confirmation::{Ask, Loss, counted};
 use crate::output::progress::Progress;
 use crate::session::Session;
@@ -75,7 +75,7 @@ impl Resume {
             .choice
             .filter(|_| pending.is_some() || cancels_rollback);
         let mut value = serde_json::to_value(resumed)?;
-        value["rollback"] = choice.map(name_of).into();
+        value["rollback"] = choice.map(choice_name).into();
         session.show(&value, |out, _| {
             show(out, resumed, cancels_rollback)?;
             show_choice(out, choice)

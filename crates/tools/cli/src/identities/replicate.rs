@@ -10,7 +10,7 @@ use client::S3;
 use client::s3::S3Path;
 use domain::BucketName;
 use http::{HeaderMap, Method};
-use s3::replicas::pairing::{PAIRED_HEADER, PAIRING, SITE_POLICY, site_policy};
+use s3::replicas::pairing::{PAIRED_HEADER, PAIRING_PARAMETER, SITE_POLICY_NAME, site_policy};
 use serde_json::json;
 
 /// The arguments of `kvfs user add` that concern replication.
@@ -41,7 +41,7 @@ impl ReplicationPermissions {
 
         let mut policies = Vec::new();
         if self.replicate_site {
-            policies.push((SITE_POLICY.into(), site_policy(self.delete_versions)));
+            policies.push((SITE_POLICY_NAME.into(), site_policy(self.delete_versions)));
         }
         for bucket in self.buckets()? {
             let statement = json!({
@@ -63,7 +63,7 @@ impl ReplicationPermissions {
             let path = S3Path {
                 bucket: bucket.as_str(),
                 key: b"",
-                query: &[(PAIRING, ""), ("user", user)],
+                query: &[(PAIRING_PARAMETER, ""), ("user", user)],
             };
             match s3
                 .send_request(Method::POST, path, HeaderMap::new(), "")

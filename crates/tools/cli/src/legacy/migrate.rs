@@ -19,7 +19,7 @@ use clap::Args;
 use consensus::legacy::migration::{Converted, Step};
 use serde::Serialize;
 
-use crate::recovery::offline::keep_private;
+use crate::recovery::offline::set_private_umask;
 use crate::session::Session;
 
 /// Interval between lines about the progress.
@@ -84,7 +84,7 @@ struct Report {
 impl Migrate {
     /// Runs the command.
     pub fn run(self, session: &mut Session<'_>) -> Result<()> {
-        keep_private();
+        set_private_umask();
         let mut prepared = Vec::new();
         for (kind, path) in parts(&self.path)? {
             let part = prepare(kind, &path);

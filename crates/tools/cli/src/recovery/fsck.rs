@@ -12,7 +12,7 @@ use clap::Args;
 use domain::plural::{counted, counted_as};
 use domain::timestamp;
 use fsck::{Nodes, Records, RecordsReader, Report, Verdict};
-use recovery::{Backups, DataNode};
+use recovery::{BackupSource, Backups};
 
 use crate::errors::{Incomplete, WrongUsage};
 use crate::objects::target::looks_remote;
@@ -83,7 +83,7 @@ struct OpenedStore {
     nodes: Nodes,
     /// Whether the disks list a backup of later metadata changes that cannot be read, so that
     /// `records` lacks those changes.
-    lacks_changes: bool,
+    has_unreadable_changes: bool,
     _locks: Vec<Box<dyn Send + Sync>>,
 }
 
@@ -99,7 +99,7 @@ impl StoppedStoreArgs {
             directories.push((name, dn::directory::open(disk.clone(), path)?));
         }
 
-        let (records, lacks_changes) = self.records(session, &directories).await?;
+        let (records, has_unreadable_changes) = self.records(session, &directories).await?;
         let mut nodes = Nodes::new();
         for (name, directory) in directories {
             let node = records.owner(&*directory, &name)?;
@@ -110,7 +110,7 @@ impl StoppedStoreArgs {
         Ok(OpenedStore {
             records,
             nodes,
-            lacks_changes,
+            has_unreadable_changes,
             _locks: locks,
         })
     }
@@ -123,9 +123,9 @@ impl StoppedStoreArgs {
         directories: &[(String, Box<dyn NodeDirectory>)],
     ) -> Result<(Records, bool)> {
         let keys = node_backups::keys(session)?;
-        let mut lacks_changes = false;
+        let mut has_unreadable_changes = false;
         let nodes = directories.iter();
-        let nodes = nodes.map(|(name, open)| DataNode::Directory(&**open, name.clone()));
+        let nodes = nodes.map(|(name, open)| BackupSource::Directory(&**open, name.clone()));
         let backups = Backups::find(nodes.collect()).await?;
         let mut records = match &self.meta {
             Some(path) => {
@@ -135,14 +135,20 @@ impl StoppedStoreArgs {
             }
             None => {
                 let scratch = tempfile::tempdir().context("making a temporary directory")?;
-                let mut found = node_backups::read(&backups, &keys, scratch.path()).await?;
-                lacks_changes = found.lacks_changes;
-                for skipped in found.skipped.iter().chain(&found.silent_nodes) {
-                    eprintln!("not used: {skipped}");
+                let mut loaded_backup = node_backups::read(&backups, &keys, scratch.path()).await?;
+                has_unreadable_changes = loaded_backup.has_unreadable_changes;
+                for skip_reasons in loaded_backup
+                    .skip_reasons
+                    .iter()
+                    .chain(&loaded_backup.node_errors)
+                {
+                    eprintln!("not used: {skip_reasons}");
                 }
-                let written = timestamp::rfc3339(found.info.written_ms);
+                let written = timestamp::rfc3339(loaded_backup.info.written_ms);
                 eprintln!("using the backup of {written} in these directories");
-                let mut backup = found.candidate.backup(found.info.written_ms)?;
+                let mut backup = loaded_backup
+                    .candidate
+                    .backup(loaded_backup.info.written_ms)?;
                 let mut records = RecordsReader::default();
                 while let Some(block) = backup.next_block()? {
                     records.push(&block)?;
@@ -151,7 +157,7 @@ impl StoppedStoreArgs {
             }
         };
         records.add_backups(backups.files(&keys).await);
-        Ok((records, lacks_changes))
+        Ok((records, has_unreadable_changes))
     }
 }
 
@@ -160,7 +166,7 @@ impl Fsck {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let store = self.store.open(session).await?;
         let mut report = fsck::check(&store.records, &store.nodes)?;
-        if store.lacks_changes {
+        if store.has_unreadable_changes {
             report.verdict = Verdict::Unreadable;
             let problem = "the newest backup is incomplete, so later objects were not checked";
             report.problems.insert(0, problem.into());
@@ -249,7 +255,8 @@ impl Recover {
             }
             Ok(())
         })?;
-        if recovered.lost.is_empty() && recovered.locked.is_empty() && !store.lacks_changes {
+        if recovered.lost.is_empty() && recovered.locked.is_empty() && !store.has_unreadable_changes
+        {
             Ok(())
         } else {
             Err(Incomplete(Verdict::Unreadable).into())

@@ -20,8 +20,8 @@ pub fn secrets(session: &Session<'_>) -> Result<Vec<Secret>> {
     const OLD: &str = "KVFS_OLD_CLUSTER_SECRET";
     let old = bootstrap::text::variable(OLD).map(|text| Secret::new(&text));
     let given = [
-        or_file(session.cluster_secret()?, "KVFS_CLUSTER_SECRET_FILE")?,
-        or_file(
+        secret_or_from_file(session.cluster_secret()?, "KVFS_CLUSTER_SECRET_FILE")?,
+        secret_or_from_file(
             old.transpose().context(OLD)?,
             "KVFS_OLD_CLUSTER_SECRET_FILE",
         )?,
@@ -30,7 +30,7 @@ pub fn secrets(session: &Session<'_>) -> Result<Vec<Secret>> {
 }
 
 /// Returns `known`, or else the secret in the file that the variable names.
-fn or_file(known: Option<Secret>, variable: &'static str) -> Result<Option<Secret>> {
+fn secret_or_from_file(known: Option<Secret>, variable: &'static str) -> Result<Option<Secret>> {
     let (None, Some(path)) = (&known, bootstrap::text::variable(variable)) else {
         return Ok(known);
     };
@@ -53,7 +53,7 @@ pub async fn read(backups: &Backups<'_>, keys: &[BackupKey], dir: &Path) -> Resu
         progress: &progress,
         // Use half of a server's default buffer, because a server may be running at the same time.
         buffer_bytes: bootstrap::system::usable_memory()
-            .map_or(Workspace::USUAL_BUFFER_BYTES, |bytes| {
+            .map_or(Workspace::DEFAULT_BUFFER_BYTES, |bytes| {
                 (bytes / 16).min(2 << 30) as usize
             }),
     };

@@ -158,15 +158,14 @@ pub fn replay(session: &mut Session<'_>, file: &Path, from: Option<&Path>) -> Re
 }
 
 /// Prepares a directory so that its coordinator starts a new Raft group as the only member.
-pub fn init(session: &mut Session<'_>, dir: &Path, own: &str) -> Result<()> {
-    keep_private();
-    let key = consensus::init(dir, &RealDisk, own, &SystemEntropy)?;
-    let value =
-        json!({ "data_dir": dir, "self_url": own, "cluster_id": format!("{:032x}", key.cluster) });
+pub fn init(session: &mut Session<'_>, dir: &Path, own_address: &str) -> Result<()> {
+    set_private_umask();
+    let key = consensus::init(dir, &RealDisk, own_address, &SystemEntropy)?;
+    let value = json!({ "data_dir": dir, "self_url": own_address, "cluster_id": format!("{:032x}", key.cluster) });
     session.show(&value, |out, _| {
         writeln!(
             out,
-            "{} is ready for cluster {:032x}: start the coordinator on it as {own}",
+            "{} is ready for cluster {:032x}: start the coordinator on it as {own_address}",
             dir.display(),
             key.cluster
         )
@@ -177,10 +176,10 @@ pub fn init(session: &mut Session<'_>, dir: &Path, own: &str) -> Result<()> {
 pub fn recover(
     session: &mut Session<'_>,
     dir: &Path,
-    own: Option<String>,
-    accepted: bool,
+    own_address: Option<String>,
+    is_loss_accepted: bool,
 ) -> Result<()> {
-    if !accepted {
+    if !is_loss_accepted {
         let loss_warning = "acknowledged changes that did not reach this coordinator are lost, and \
             so are those after damage in its log";
         return Err(
@@ -191,16 +190,22 @@ pub fn recover(
     loss.store = Some(dir.display().to_string());
     loss.confirm(session, Ask::Never)?;
 
-    keep_private();
+    set_private_umask();
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let now_ms = SystemClock::new().wall_ms();
-    let recovered = consensus::recover(&Settings::new(dir), &disk, own.as_deref(), now_ms, |_| {
-        let when = timestamp::rfc3339(now_ms);
-        format!(
-            "recovered {when} from one coordinator: `kvfs meta release-hold` looks for every copy, \
+    let recovered = consensus::recover(
+        &Settings::new(dir),
+        &disk,
+        own_address.as_deref(),
+        now_ms,
+        |_| {
+            let when = timestamp::rfc3339(now_ms);
+            format!(
+                "recovered {when} from one coordinator: `kvfs meta release-hold` looks for every copy, \
             and then allows deletes again"
-        )
-    })?;
+            )
+        },
+    )?;
     let cluster = &recovered.tables.cluster;
     let value = json!({
         "data_dir": dir,
@@ -221,12 +226,16 @@ pub fn recover(
         if let Some(kept) = &recovered.old_files_dir {
             writeln!(out, "the former metadata was moved to {}", kept.display())?;
         }
-        if own.as_deref().and_then(membership::names::server).is_some() {
+        if own_address
+            .as_deref()
+            .and_then(membership::names::server)
+            .is_some()
+        {
             writeln!(
                 out,
                 "next: start all servers as they are, and run `kvfs cluster recover`"
             )?;
-        } else if own.is_some() {
+        } else if own_address.is_some() {
             writeln!(
                 out,
                 "next: start it, move the others' metadata directories away, and add them: \
@@ -241,7 +250,7 @@ pub fn recover(
 }
 
 /// Makes the files that this process creates from now on unreadable for other users.
-pub(crate) fn keep_private() {
+pub(crate) fn set_private_umask() {
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
 }
 

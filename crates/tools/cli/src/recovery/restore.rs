@@ -18,13 +18,13 @@ use domain::secret::Sealed;
 use domain::timestamp;
 use futures_util::future::join_all;
 use meta::lost_secrets::{self, SecretKind};
-use recovery::{Backups, DataNode, LoadedBackup};
+use recovery::{BackupSource, Backups, LoadedBackup};
 use serde_json::{Value, json};
 
 use crate::errors::ChangesDropped;
 use crate::output::human;
 use crate::recovery::node_backups;
-use crate::recovery::offline::{host_port, keep_private};
+use crate::recovery::offline::{host_port, set_private_umask};
 use crate::session::Session;
 
 /// Restore a backup into a directory of metadata. Its server must not be running.
@@ -97,17 +97,17 @@ impl MetaRestore {
             );
         }
 
-        keep_private();
+        set_private_umask();
         let now_ms = SystemClock::new().wall_ms();
         let Some(from) = &self.from else {
             return self.restore_from_nodes(session, now_ms).await;
         };
         let result = self.restore(from, now_ms, None)?;
-        let others = self.later_backups(session, &result).await;
-        let value = json!({ "from": from, "other_backups": last_indexes(&others) });
+        let other_backups = self.later_backups(session, &result).await;
+        let value = json!({ "from": from, "other_backups": last_indexes(&other_backups) });
         session.show(&self.describe(&result, value), |out, _| {
             self.show(out, &result)?;
-            show_other_backups(out, &others, &result)
+            show_other_backups(out, &other_backups, &result)
         })
     }
 
@@ -126,7 +126,7 @@ impl MetaRestore {
         let directories: Vec<_> = local_nodes.filter_map(|entry| open(entry.path())).collect();
         let stopped = directories
             .iter()
-            .map(|directory| DataNode::Directory(&**directory, String::new()));
+            .map(|directory| BackupSource::Directory(&**directory, String::new()));
         let running = result.nodes.iter().filter(|addr| addr.contains(':'));
         let running = running.filter_map(|addr| running_node(session, addr).ok());
 
@@ -155,9 +155,10 @@ impl MetaRestore {
         let secrets = node_backups::secrets(session)?;
         let dir = &self.data_dir;
         std::fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
-        let temporary = consensus::temporary_backup(dir);
+        let temporary = consensus::temporary_backup_path(dir);
         let directories = self.directories()?;
-        let (mut found, others) = self.fetch(session, &directories, &secrets).await?;
+        let (mut loaded_backup, other_backups) =
+            self.fetch(session, &directories, &secrets).await?;
         // The restore drops the stored keys that `sealer` cannot decrypt. That is needed if the
         // backup is not encrypted: the coordinator then had no cluster secret, and encrypted its
         // URL signing keys with a key file in its directory, which may be lost.
@@ -165,50 +166,53 @@ impl MetaRestore {
         let sealer = Sealer::new(secrets.iter().chain(&key_file).map(Secret::expose));
         // Drop no keys from the backup of a `kvfs server`. It may be given its cluster secret at
         // the next start, and can then decrypt them.
-        let is_server_backup = meta::query::plain_config(&found.candidate.tables()?)?
+        let is_server_backup = meta::query::plain_config(&loaded_backup.candidate.tables()?)?
             .iter()
             .any(|(path, _)| path == domain::config::UNCONFIRMED_SECRET);
-        let sealer = Some(&sealer).filter(|_| !found.info.encrypted && !is_server_backup);
+        let sealer = Some(&sealer).filter(|_| !loaded_backup.info.encrypted && !is_server_backup);
 
         // An interrupted restore may have left the file.
         std::fs::remove_file(&temporary).ok();
-        let saved = found
+        let saved = loaded_backup
             .candidate
-            .save(temporary.clone(), found.info.written_ms)
+            .save(temporary.clone(), loaded_backup.info.written_ms)
             .await;
         let saved = saved.with_context(|| format!("writing {}", temporary.display()));
         // The new generation derives from the time, and must be later than that of any backup.
-        let indexes = others.iter().map(|backup| backup.newest().index);
-        let last_index = indexes.fold(found.info.index, u64::max);
+        let indexes = other_backups.iter().map(|backup| backup.newest().index);
+        let last_index = indexes.fold(loaded_backup.info.index, u64::max);
         let start_ms = now_ms.max(consensus::restored_at_ms((last_index >> 16) + 1));
         let result = saved.and_then(|()| self.restore(&temporary, start_ms, sealer));
         let removed = std::fs::remove_file(&temporary);
         let result = result?;
         removed.with_context(|| format!("removing {}", temporary.display()))?;
 
-        let (info, not_asked) = (
-            &found.info,
-            result.nodes.len().saturating_sub(found.responses),
+        let (info, unasked_node_count) = (
+            &loaded_backup.info,
+            result
+                .nodes
+                .len()
+                .saturating_sub(loaded_backup.responding_node_count),
         );
         let age = Duration::from_millis(now_ms.saturating_sub(info.written_ms));
         let value = json!({
-            "from_nodes": found.nodes, "age_seconds": age.as_secs(), "entry": info.index,
-            "skipped": found.skipped, "lost_keys": result.lost_keys,
-            "other_backups": last_indexes(&others), "silent_nodes": found.silent_nodes,
-            "nodes_not_asked": not_asked,
+            "from_nodes": loaded_backup.nodes, "age_seconds": age.as_secs(), "entry": info.index,
+            "skipped": loaded_backup.skip_reasons, "lost_keys": result.lost_keys,
+            "other_backups": last_indexes(&other_backups), "silent_nodes": loaded_backup.node_errors,
+            "nodes_not_asked": unasked_node_count,
         });
         let value = self.describe(&result, value);
         session.show(&value, |out, _| {
-            for skipped in &found.skipped {
-                writeln!(out, "not used: {skipped}")?;
+            for skip_reasons in &loaded_backup.skip_reasons {
+                writeln!(out, "not used: {skip_reasons}")?;
             }
-            for silent in &found.silent_nodes {
+            for silent in &loaded_backup.node_errors {
                 writeln!(out, "no response: {silent}")?;
             }
-            if not_asked > 0 {
+            if unasked_node_count > 0 {
                 writeln!(
                     out,
-                    "warning: {not_asked} of the {} data nodes were not asked, or have not \
+                    "warning: {unasked_node_count} of the {} data nodes were not asked, or have not \
                     responded. They may have a later backup: if they still exist, restore again \
                     with all of them and --force",
                     result.nodes.len()
@@ -223,7 +227,7 @@ impl MetaRestore {
                 )
             };
             let which = self.entry.map_or("newest", |_| "chosen");
-            let (nodes, size) = (found.nodes, human(info.bytes));
+            let (nodes, size) = (loaded_backup.nodes, human(info.bytes));
             writeln!(
                 out,
                 "the {which} backup on the nodes is {age}; {nodes} nodes know it, and it has \
@@ -231,9 +235,9 @@ impl MetaRestore {
             )?;
             self.show(out, &result)?;
             show_lost_keys(out, &result.lost_keys)?;
-            show_other_backups(out, &others, &result)
+            show_other_backups(out, &other_backups, &result)
         })?;
-        if found.lacks_changes {
+        if loaded_backup.has_unreadable_changes {
             return Err(ChangesDropped.into());
         }
         Ok(())
@@ -261,7 +265,7 @@ impl MetaRestore {
         secrets: &[Secret],
     ) -> Result<(LoadedBackup, Vec<BackupRef>)> {
         let stopped = directories.iter();
-        let stopped = stopped.map(|(open, path)| DataNode::Directory(&**open, path.clone()));
+        let stopped = stopped.map(|(open, path)| BackupSource::Directory(&**open, path.clone()));
         let mut nodes: Vec<_> = stopped.collect();
         for name in &self.from_nodes {
             if !Path::new(name).is_dir() {
@@ -270,20 +274,20 @@ impl MetaRestore {
         }
         let keys: Vec<_> = secrets.iter().map(BackupKey::derive).collect();
         let mut backups = Backups::find(nodes).await?;
-        let mut others: Vec<_> = backups.list().cloned().collect();
+        let mut other_backups: Vec<_> = backups.list().cloned().collect();
         if let Some(entry) = self.entry {
             backups.choose(entry)?;
         }
-        let found = node_backups::read(&backups, &keys, &self.data_dir).await?;
-        let (generation, index) = found.info.position();
+        let loaded_backup = node_backups::read(&backups, &keys, &self.data_dir).await?;
+        let (generation, index) = loaded_backup.info.position();
         // Do not offer a later backup that is known to be unreadable. Without `--entry`, all later
         // backups were tried and have failed. With it, only the chosen one was tried.
         let is_untried = |end| end > index && self.entry.is_some_and(|entry| entry != end);
-        others.retain(|backup| {
+        other_backups.retain(|backup| {
             backup.info.generation != generation || is_untried(backup.newest().index)
         });
-        others.dedup_by_key(|backup| backup.newest().position());
-        Ok((found, others))
+        other_backups.dedup_by_key(|backup| backup.newest().position());
+        Ok((loaded_backup, other_backups))
     }
 
     /// Returns the encryption key in the file `cluster.key` of the coordinator's directory, if that
@@ -376,7 +380,7 @@ impl MetaRestore {
             restored.tables.cluster.generation
         )?;
         writeln!(out, "changes after that time are lost")?;
-        writeln!(out, "{}", super::REVOKE_AGAIN)?;
+        writeln!(out, "{}", super::REVOKE_AGAIN_WARNING)?;
         if let Some(kept) = &restored.old_files_dir {
             writeln!(out, "the former metadata was moved to {}", kept.display())?;
         }
@@ -417,10 +421,10 @@ fn last_indexes(backups: &[BackupRef]) -> Vec<u64> {
 
 fn show_other_backups(
     out: &mut dyn Write,
-    others: &[BackupRef],
+    other_backups: &[BackupRef],
     result: &MetaRestoreResult,
 ) -> io::Result<()> {
-    if others.is_empty() {
+    if other_backups.is_empty() {
         return Ok(());
     }
     writeln!(
@@ -429,7 +433,7 @@ fn show_other_backups(
         and --force:"
     )?;
     let restored = result.restored.summary.header.generation;
-    for backup in others {
+    for backup in other_backups {
         let relation = match backup.info.generation.cmp(&restored) {
             Ordering::Equal => "a later backup of this metadata",
             Ordering::Less => {
@@ -443,7 +447,7 @@ fn show_other_backups(
         writeln!(
             out,
             "  {}, {relation} (--entry {entry})",
-            recovery::describe(backup)
+            recovery::describe_backup(backup)
         )?;
     }
     Ok(())
@@ -459,8 +463,8 @@ fn hold_reason(summary: &Summary, now_ms: u64) -> String {
 }
 
 /// Returns the running node at `address`.
-fn running_node(session: &Session<'_>, address: &str) -> Result<DataNode<'static>> {
-    Ok(DataNode::Running(
+fn running_node(session: &Session<'_>, address: &str) -> Result<BackupSource<'static>> {
+    Ok(BackupSource::Running(
         Arc::new(session.data_node(address)?),
         address.into(),
     ))

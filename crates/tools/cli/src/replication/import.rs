@@ -33,13 +33,13 @@ use crate::session::Session;
 
 /// A warning about objects that MinIO leaves out of every listing, even one with the prefix `k/` of
 /// the example. An import cannot detect them.
-const UNLISTED: &str = "MinIO with several drives does not list a key such as k/below while an \
+const UNLISTED_KEYS_WARNING: &str = "MinIO with several drives does not list a key such as k/below while an \
     object k exists. To find such keys, see \
     docs/operations/start/import-from-another-store.md#keys-that-minio-does-not-list";
 
 /// A warning that users can still grant access through ACLs, whatever the settings of an imported
 /// bucket are.
-const ACLS: &str = "Users can give permissions with ACLs, as in new buckets, unless the servers \
+const ACL_WARNING: &str = "Users can give permissions with ACLs, as in new buckets, unless the servers \
     have KVFS_IGNORE_ACL_HEADERS=true and KVFS_ACL_GRANTS=false";
 
 /// Copy buckets from another S3 store, such as MinIO, AWS, Garage or Ceph.
@@ -145,16 +145,16 @@ impl Import {
         }
 
         let is_text = session.output == Output::Text;
-        let is_whole = self.sources.iter().any(|url| url == "s3://");
+        let imports_all_buckets = self.sources.iter().any(|url| url == "s3://");
         let progress = Progress::of_text().delayed();
         if let Some(volume) = volume.clone() {
-            let only = (!is_whole).then(|| buckets.clone());
+            let only = (!imports_all_buckets).then(|| buckets.clone());
             scan(volume, only, is_text.then_some(&progress)).await?;
         }
         let extras = extras(session, &transfer, volume, &skips).await?;
-        let present: Vec<&str> = buckets.iter().map(|bucket| bucket.0.as_str()).collect();
+        let bucket_names: Vec<&str> = buckets.iter().map(|bucket| bucket.0.as_str()).collect();
         if let Some(extras) = &extras {
-            warn(extras, &transfer.source, &present, is_whole).await;
+            warn(extras, &transfer.source, &bucket_names, imports_all_buckets).await;
         }
         let kvfs = match &extras {
             Some(_) => None,
@@ -164,8 +164,10 @@ impl Import {
         // Copy the server-wide settings first, because the notification rules of buckets need their
         // webhooks.
         let of_server = match (&extras, &kvfs) {
-            (Some(extras), _) if is_whole => extras.of_server().await,
-            (_, Some(kvfs)) if is_whole => Some(kvfs.of_store(&present, &skips.words).await),
+            (Some(extras), _) if imports_all_buckets => extras.of_server().await,
+            (_, Some(kvfs)) if imports_all_buckets => {
+                Some(kvfs.of_store(&bucket_names, &skips.words).await)
+            }
             _ => None,
         };
 
@@ -195,8 +197,8 @@ impl Import {
         }
         estimating.shutdown().await;
         drop(progress);
-        if is_whole {
-            let surplus = transfer::surplus_buckets(&transfer, &present).await?;
+        if imports_all_buckets {
+            let surplus = transfer::surplus_buckets(&transfer, &bucket_names).await?;
             for report in surplus.into_iter().chain(of_server) {
                 if is_text {
                     show(session.out, &report, self.compare)?;
@@ -205,7 +207,7 @@ impl Import {
             }
         }
         session.show(&reports, |_, _| Ok(()))?;
-        outcome(&reports)
+        ensure_equal(&reports)
     }
 
     fn volume(&self, skips: &Skips) -> Result<Option<Arc<Volume>>> {
@@ -257,7 +259,7 @@ impl Import {
 }
 
 /// Fails unless both sides are equal.
-fn outcome(reports: &[Report]) -> Result<()> {
+fn ensure_equal(reports: &[Report]) -> Result<()> {
     let mut failures = reports
         .iter()
         .filter_map(|report| Some((&report.bucket, report.failure.clone()?)));
@@ -276,8 +278,8 @@ async fn scan(
     only: Option<Vec<(String, String)>>,
     progress: Option<&Progress>,
 ) -> Result<()> {
-    let seen = Arc::new(AtomicU64::new(0));
-    let counter = seen.clone();
+    let scanned_versions = Arc::new(AtomicU64::new(0));
+    let counter = scanned_versions.clone();
     let mut scanning = tokio::task::spawn_blocking(move || {
         volume.scan(Scan::default(), only.as_deref(), &counter)
     });
@@ -288,7 +290,7 @@ async fn scan(
         if let Some(progress) = progress {
             progress.show(format!(
                 "checking the volume: {} versions",
-                seen.load(Ordering::Relaxed)
+                scanned_versions.load(Ordering::Relaxed)
             ));
         }
     }
@@ -324,9 +326,9 @@ async fn extras(
 /// Warns about the differences that an import from MinIO cannot remove.
 async fn warn(extras: &Extras, source: &Remote, buckets: &[&str], has_users: bool) {
     if matches!(extras.source, Source::Running(_)) {
-        eprintln!("note: {UNLISTED}");
+        eprintln!("note: {UNLISTED_KEYS_WARNING}");
     }
-    eprintln!("note: {FOR_EVERYONE}. {ACLS}");
+    eprintln!("note: {FOR_EVERYONE}. {ACL_WARNING}");
     // No API reports whether the servers have `KVFS_TRUSTED_PROXIES`, so look for it in the
     // environment of this command instead.
     if variable("KVFS_TRUSTED_PROXIES").is_none()

@@ -26,9 +26,9 @@ use crate::session::{ClientOptions, Session};
 /// Interval between lines of progress, and the pause after an error.
 const PAUSE: Duration = Duration::from_secs(5);
 
-const UNLOCKED: &str = "the source has object lock, but retentions and legal holds are not \
+const OBJECT_LOCK_WARNING: &str = "the source has object lock, but retentions and legal holds are not \
     mirrored, and the target shows no default retention";
-const ONLY_CHANGES: &str = "only changes since the last run were checked; after a change in the \
+const ONLY_CHANGES_NOTE: &str = "only changes since the last run were checked; after a change in the \
     target, pass --compare";
 
 /// Keep a copy of a bucket in another S3 store.
@@ -100,8 +100,8 @@ impl Mirror {
         let (mut has_begun, mut was_caught_up) = (false, false);
         let mut has_compared = false;
         loop {
-            let waits = was_caught_up && !self.once;
-            let round = match with_progress(&mut mirror, waits, session.output).await {
+            let should_wait = was_caught_up && !self.once;
+            let round = match with_progress(&mut mirror, should_wait, session.output).await {
                 Ok(round) => round,
                 // A permanent error before the first success points to a wrong access key or bucket
                 // name, so exit. Later errors may be temporary.
@@ -117,19 +117,19 @@ impl Mirror {
             };
 
             if !has_begun && mirror.drops_locks().await {
-                eprintln!("warning: {UNLOCKED}");
+                eprintln!("warning: {OBJECT_LOCK_WARNING}");
             }
             has_compared |= round.is_comparison;
 
-            let has_worked =
+            let has_activity =
                 round.copied + round.updated + round.deleted > 0 || !round.problems.is_empty();
-            if has_worked || round.is_comparison || round.is_caught_up && !was_caught_up {
+            if has_activity || round.is_comparison || round.is_caught_up && !was_caught_up {
                 session.show_line(&round, show)?;
             }
             (has_begun, was_caught_up) = (true, round.is_caught_up);
             if self.once && round.is_caught_up {
                 if !has_compared && session.output == Output::Text {
-                    writeln!(session.out, "{ONLY_CHANGES}")?;
+                    writeln!(session.out, "{ONLY_CHANGES_NOTE}")?;
                 }
                 return if round.different == 0 {
                     Ok(())
@@ -141,9 +141,10 @@ impl Mirror {
     }
 
     async fn connect(&self, session: &Session<'_>) -> Result<transfer::Mirror> {
-        let wrong = "--to: expected the URL of a bucket, such as https://s3.example.org/photos";
-        let (to, bucket) = split_url(&self.to).context(wrong)?;
-        let bucket = Keys::parse(bucket).context(wrong)?;
+        let usage_error =
+            "--to: expected the URL of a bucket, such as https://s3.example.org/photos";
+        let (to, bucket) = split_url(&self.to).context(usage_error)?;
+        let bucket = Keys::parse(bucket).context(usage_error)?;
         ensure!(
             bucket.prefix.is_empty(),
             "--to: keys keep their names, so name only the bucket"
@@ -179,14 +180,15 @@ impl Mirror {
     }
 
     fn source(&self, session: &Session<'_>) -> Result<(Remote, Endpoint, Keys)> {
-        let wrong = "--from: expected BUCKET/PREFIX, or a URL such as https://site-a:9000/photos";
+        let usage_error =
+            "--from: expected BUCKET/PREFIX, or a URL such as https://site-a:9000/photos";
         let Some((endpoint, path)) = split_url(&self.from) else {
-            let keys = Keys::parse(&self.from).context(wrong)?;
+            let keys = Keys::parse(&self.from).context(usage_error)?;
             return Ok((own_store(session)?, own_endpoint(session)?, keys));
         };
         let connector = ExternalConnector::to(&endpoint, self.from_ca.as_deref())?;
         let connector = Arc::new(connector.with_ca_option("--from-ca FILE"));
-        let keys = Keys::parse(path).context(wrong)?;
+        let keys = Keys::parse(path).context(usage_error)?;
         // The URL names a store, so the key of the package's server must not sign for it.
         let store = &ClientOptions {
             has_other_store: true,
@@ -209,13 +211,13 @@ impl Mirror {
 /// takes long.
 async fn with_progress(
     mirror: &mut transfer::Mirror,
-    waits: bool,
+    should_wait: bool,
     output: Output,
 ) -> Result<Round, transfer::TransferError> {
     let progress = Progress::of_text().unless_json(output);
     let copied = mirror.progress();
     let before = copied();
-    let mut round = std::pin::pin!(mirror.round(waits));
+    let mut round = std::pin::pin!(mirror.round(should_wait));
     loop {
         if let Ok(done) = tokio::time::timeout(PAUSE, &mut round).await {
             return done;

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use axum::response::{IntoResponse, Response};
-use domain::feed::replication::{RuleState, WantedFailures};
+use domain::feed::replication::{FailureQuery, RuleState};
 use domain::feed::{ChangeKind, MAX_CHANGES, PageQuery, Start};
 use domain::version::{ListRequest, Listed};
 use s3::cluster::Cluster;
@@ -30,7 +30,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
     let buckets = call.store.buckets();
     let settings = buckets.bucket(&bucket).await?;
     let states = buckets
-        .rule_states(Some(&bucket), WantedFailures::After(None))
+        .rule_states(Some(&bucket), FailureQuery::After(None))
         .await?;
 
     let mut keys = BTreeSet::new();

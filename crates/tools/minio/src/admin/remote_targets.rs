@@ -9,12 +9,12 @@ use api::history::{NewTarget, Target, WhichTarget};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use domain::BucketName;
-use domain::feed::replication::WantedFailures;
+use domain::feed::replication::FailureQuery;
 use http::StatusCode;
 use s3::iam::Identities;
 use s3::iam::targets::Site;
 use s3::wire::error::Code;
-use s3::wire::replication::{Rule, target_in};
+use s3::wire::replication::{Rule, target_name_in_arn};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -56,7 +56,7 @@ pub(super) async fn set(call: &Call<'_>) -> Result<Response> {
     let mut url = format!("s3+{scheme}://{}/{remote_bucket}", text("/endpoint"));
     let is_update = call.optional("update") == "true";
     let name = if is_update {
-        target_in(&text("/arn"))?.to_string()
+        target_name_in_arn(&text("/arn"))?.to_string()
     } else {
         name_prefix(&bucket) + &short_hash(&url)
     };
@@ -147,7 +147,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
     let states = call
         .store
         .buckets()
-        .rule_states(Some(&bucket), WantedFailures::Nothing)
+        .rule_states(Some(&bucket), FailureQuery::Nothing)
         .await?;
     let mut listed = Vec::new();
     for Target { name, .. } in targets {
@@ -181,7 +181,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
 }
 
 pub(super) async fn remove(call: &Call<'_>) -> Result<Response> {
-    let name = target_in(&call.required("arn")?)?.to_string();
+    let name = target_name_in_arn(&call.required("arn")?)?.to_string();
     // `mc` removes the target whenever it removes a rule. Keep the target if another rule still
     // uses it, or if it came from `kvfs target add` and so does not belong to this bucket.
     if name.starts_with(&name_prefix(&bucket_of(call)?)) && !is_in_use(call, &name).await? {

@@ -17,12 +17,12 @@ pub struct Listing {
     context: Context,
     file: Option<Box<dyn DiskFile>>,
     file_bytes: u64,
-    full: VecDeque<Window>,
-    last: Vec<Chunk>,
+    full_windows: VecDeque<Window>,
+    open_window: Vec<Chunk>,
     /// Number of all chunks.
     pub count: usize,
     /// The bytes of the chunks that the target lacks. A chunk counts each time that it is listed.
-    pub wanted_bytes: u64,
+    pub bytes_to_fetch: u64,
 }
 
 enum Window {
@@ -36,40 +36,41 @@ impl Listing {
             context,
             file: None,
             file_bytes: 0,
-            full: VecDeque::new(),
-            last: Vec::new(),
+            full_windows: VecDeque::new(),
+            open_window: Vec::new(),
             count: 0,
-            wanted_bytes: 0,
+            bytes_to_fetch: 0,
         }
     }
 
-    /// Appends a chunk. `is_wanted` says that the target lacks it.
-    pub fn push(&mut self, chunk: Chunk, is_wanted: bool) {
-        self.last.push(chunk);
+    /// Appends a chunk. `needs_fetch` says that the target lacks it.
+    pub fn push(&mut self, chunk: Chunk, needs_fetch: bool) {
+        self.open_window.push(chunk);
         self.count += 1;
-        if is_wanted {
-            self.wanted_bytes += u64::from(chunk.length);
+        if needs_fetch {
+            self.bytes_to_fetch += u64::from(chunk.length);
         }
         // Use only half of the limit, because the run needs further memory for each chunk.
-        if self.last.len() >= self.context.chunks_in_memory() / 2 {
-            let chunks = std::mem::take(&mut self.last);
+        if self.open_window.len() >= self.context.chunks_in_memory() / 2 {
+            let chunks = std::mem::take(&mut self.open_window);
             // A lack of temporary space must not stop the backup.
             let window = self.write(&chunks).unwrap_or(Window::InMemory(chunks));
-            self.full.push_back(window);
+            self.full_windows.push_back(window);
         }
     }
 
     /// Removes the first window, and returns its chunks.
     pub fn pop(&mut self) -> Result<Option<Vec<Chunk>>> {
-        match self.full.pop_front() {
-            None => Ok(Some(std::mem::take(&mut self.last)).filter(|last| !last.is_empty())),
+        match self.full_windows.pop_front() {
+            None => Ok(Some(std::mem::take(&mut self.open_window))
+                .filter(|open_window| !open_window.is_empty())),
             Some(Window::InMemory(chunks)) => Ok(Some(chunks)),
             Some(Window::InFile { offset, bytes }) => {
-                let failed = "the temporary list of the chunks cannot be read; check TMPDIR";
+                let read_error = "the temporary list of the chunks cannot be read; check TMPDIR";
                 let mut encoded = vec![0; bytes];
-                let file = self.file.as_ref().context(failed)?;
-                file.read_at(&mut encoded, offset).context(failed)?;
-                decode_chunks(&encoded).context(failed).map(Some)
+                let file = self.file.as_ref().context(read_error)?;
+                file.read_at(&mut encoded, offset).context(read_error)?;
+                decode_chunks(&encoded).context(read_error).map(Some)
             }
         }
     }

@@ -17,7 +17,7 @@ use fsck::{DamagedFrame, Decompressor, Decryptor, ParentKeys};
 use meta::query;
 
 use super::Catalog;
-use crate::packs::verified;
+use crate::packs::keep_verified;
 
 /// Why one object cannot be read. Other objects of the restore point may still be readable.
 #[derive(Debug, thiserror::Error)]
@@ -28,7 +28,7 @@ pub enum UnreadableObject {
     /// The object has server-side encryption, and the caller has not supplied the key that the
     /// string describes.
     #[error("it is encrypted, and {0}")]
-    Locked(String),
+    MissingKey(String),
     /// The object is compressed, and cannot be decoded.
     #[error("{0}")]
     Undecodable(DamagedFrame),
@@ -99,7 +99,7 @@ impl Catalog {
         let mut decompressor = Decompressor::new(encoding.compressed);
         let mut decryptor = match encoding.envelope {
             Some(envelope) => {
-                let parent = keys(&envelope).map_err(UnreadableObject::Locked)?;
+                let parent = keys(&envelope).map_err(UnreadableObject::MissingKey)?;
                 Some(Decryptor::new(&parent, &envelope.salt))
             }
             None => None,
@@ -117,7 +117,7 @@ impl Catalog {
             let extent = query::extent(&self.tables, &layout, id, index)?;
             let extent = extent.with_context(|| format!("the body {id} lacks extent {index}"))?;
             for (chunk, length) in data_chunks(extent) {
-                let read = verified(self.packs.read(&[chunk]).await?).await.pop();
+                let read = keep_verified(self.packs.read(&[chunk]).await?).await.pop();
                 let (_, mut stored) = read.ok_or(UnreadableObject::Lost(chunk))?;
                 stored.truncate(length as usize);
                 decompress(&mut decompressor, decrypt(stored, false)?, write).await?;
@@ -148,10 +148,10 @@ async fn decompress(
 /// Returns the chunks or data shards of an extent (one piece of a body's list) in order, each with
 /// its length without padding.
 fn data_chunks(extent: LocatedExtent) -> Vec<(ChunkId, u32)> {
-    let mut found = Vec::new();
+    let mut chunk_lengths = Vec::new();
     match extent {
         LocatedExtent::Chunks(chunks) => {
-            found.extend(
+            chunk_lengths.extend(
                 chunks
                     .iter()
                     .map(|located| (located.chunk.id, located.chunk.length)),
@@ -159,14 +159,14 @@ fn data_chunks(extent: LocatedExtent) -> Vec<(ChunkId, u32)> {
         }
         LocatedExtent::Stripes(stripes) => {
             for located in stripes {
-                let mut left = located.stripe.length;
+                let mut remaining_bytes = located.stripe.length;
                 for shard in located.shards.iter().take(located.scheme.data()) {
-                    let length = left.min(located.shard_bytes);
-                    left -= length;
-                    found.extend((length > 0).then_some((shard.id, length)));
+                    let length = remaining_bytes.min(located.shard_bytes);
+                    remaining_bytes -= length;
+                    chunk_lengths.extend((length > 0).then_some((shard.id, length)));
                 }
             }
         }
     }
-    found
+    chunk_lengths
 }

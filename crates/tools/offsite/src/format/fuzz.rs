@@ -56,7 +56,7 @@ fn sealed_index(input: &[u8]) {
     let [offset, index @ ..] = input else { return };
     let mut pack = Gathered::new(0);
     pack.pad((*offset).into());
-    cipher().append(INDEX, index, &mut pack);
+    cipher().append(INDEX_AAD, index, &mut pack);
     pack.push(&u32::from(*offset).to_le_bytes());
     if let Some(chunks) = read_index(&pack.finish()) {
         let bytes: u32 = chunks.iter().map(|chunk| chunk.length + 20).sum();
@@ -74,14 +74,14 @@ fn sealed_document(input: &[u8]) {
     .to_string();
     let json = spell(input, &[before, "\"base\":", "\"", &name, "null", after]);
     let mut file = Gathered::new(0);
-    cipher().append(DOCUMENT, &json, &mut file);
+    cipher().append(DOCUMENT_AAD, &json, &mut file);
     let file = file.finish();
     assert!(cipher().open_document::<CheckRecord>(&file[1..]).is_none());
     if let Some(base) = cipher()
         .open_document(&file)
         .and_then(|point: Point| point.base)
     {
-        assert_eq!(FileName::of_path(&base.path(POINTS)), Some(base));
+        assert_eq!(FileName::of_path(&base.path(POINTS_FOLDER)), Some(base));
     }
 
     let list = [&domain::Crc32c::of(input).0.to_le_bytes(), input].concat();

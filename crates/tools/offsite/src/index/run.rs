@@ -30,7 +30,7 @@ pub struct Run {
     file: Box<dyn DiskFile>,
     bucket_bits: u32,
     /// The position of the first entry of each bucket, and then the number of all entries.
-    starts: Vec<u32>,
+    bucket_starts: Vec<u32>,
     /// The checksum of each block.
     checksums: Vec<u32>,
 }
@@ -44,13 +44,14 @@ pub struct RunWriter {
 
 impl Run {
     pub fn count(&self) -> usize {
-        self.starts.last().map_or(0, |count| *count as usize)
+        self.bucket_starts.last().map_or(0, |count| *count as usize)
     }
 
     /// Appends the entries with this id to `found`.
     pub fn find(&self, id: &ChunkId, found: &mut Vec<Entry>) -> io::Result<()> {
         let bucket = self.bucket(id);
-        let bytes = self.read(self.starts[bucket] as usize..self.starts[bucket + 1] as usize)?;
+        let bytes = self
+            .read(self.bucket_starts[bucket] as usize..self.bucket_starts[bucket + 1] as usize)?;
         let entries = bytes.as_chunks::<ENTRY_BYTES>().0.iter();
         let matching = entries.filter(|entry| entry.first_chunk::<32>() == Some(id.as_bytes()));
         found.extend(matching.map(decode));
@@ -100,12 +101,12 @@ impl RunWriter {
             .max(1)
             .ilog2()
             .min(MAX_BUCKET_BITS);
-        let starts = Vec::with_capacity((1 << bucket_bits) + 1);
+        let bucket_starts = Vec::with_capacity((1 << bucket_bits) + 1);
         Self {
             run: Run {
                 file,
                 bucket_bits,
-                starts,
+                bucket_starts,
                 checksums: Vec::new(),
             },
             block: Vec::with_capacity(BLOCK_ENTRIES * ENTRY_BYTES),
@@ -115,8 +116,11 @@ impl RunWriter {
 
     pub fn push(&mut self, entry: &Entry) -> io::Result<()> {
         let buckets = self.run.bucket(&entry.id) + 1;
-        assert!(buckets >= self.run.starts.len(), "entries must be sorted");
-        self.run.starts.resize(buckets, self.count);
+        assert!(
+            buckets >= self.run.bucket_starts.len(),
+            "entries must be sorted"
+        );
+        self.run.bucket_starts.resize(buckets, self.count);
 
         let location = entry.location;
         self.block.extend_from_slice(entry.id.as_bytes());
@@ -140,7 +144,7 @@ impl RunWriter {
             self.write_block()?;
         }
         self.run
-            .starts
+            .bucket_starts
             .resize((1 << self.run.bucket_bits) + 1, self.count);
         Ok(self.run)
     }

@@ -52,12 +52,12 @@ enum DiskAction {
     /// Use the disk that is at this path now. The store verifies its files, and keeps them.
     Accept,
     /// Declare the disk lost. The store uses it again if it returns.
-    GiveUp,
+    DeclareLost,
 }
 
 /// Waits until each of the `servers` has a working disk. Accepts their exchanged disks, and gives
 /// up the disks that are gone. It is safe to repeat.
-pub(super) async fn accept(
+pub(super) async fn accept_disks(
     context: &Context,
     connect: &dyn Fn() -> Result<HttpAdmin>,
     servers: &[String],
@@ -65,15 +65,15 @@ pub(super) async fn accept(
     let started_at = Instant::now();
     let mut joined_at = None;
     loop {
-        let pending = match connect() {
+        let waiting_for = match connect() {
             Ok(admin) => advance(&admin, servers, started_at.elapsed()).await,
             Err(error) => Ok(WaitingFor::Servers(format!("{error:#}"))),
         };
-        let pending = match pending {
+        let waiting_for = match waiting_for {
             Err(error) if is_restarting(&error) => WaitingFor::Servers(error.to_string()),
-            pending => pending?,
+            waiting_for => waiting_for?,
         };
-        match pending {
+        match waiting_for {
             WaitingFor::Nothing => return Ok(()),
             WaitingFor::Disks => {
                 if joined_at.get_or_insert_with(Instant::now).elapsed() >= DISK_TIMEOUT {
@@ -104,7 +104,7 @@ async fn advance(
         let mut named = servers.iter().filter(|server| server.name == *name);
         named.any(|server| server.is_up && server.disks.iter().any(works))
     };
-    let absent = planned_servers.iter().find(|name| !has_joined(name));
+    let absent_server = planned_servers.iter().find(|name| !has_joined(name));
 
     let mut is_done = true;
     for server in &servers {
@@ -124,11 +124,11 @@ async fn advance(
                     admin.send(&REPLACE_NODE, &node).await.map(drop)
                 }
                 // Until all servers have joined, a disk may only seem to be gone.
-                DiskAction::GiveUp if absent.is_none() => {
+                DiskAction::DeclareLost if absent_server.is_none() => {
                     let loss = NodeLoss::new(&disk.addr, false);
                     admin.send(&LOSE_NODE, &loss).await.map(drop)
                 }
-                DiskAction::GiveUp | DiskAction::Wait | DiskAction::Done => Ok(()),
+                DiskAction::DeclareLost | DiskAction::Wait | DiskAction::Done => Ok(()),
             };
             // A single disk must not stop the restore. Its server may have accepted it meanwhile,
             // and otherwise the next round tries again.
@@ -140,7 +140,7 @@ async fn advance(
         }
     }
 
-    Ok(match absent {
+    Ok(match absent_server {
         Some(name) => WaitingFor::Servers(describe_absence(name, waited)),
         None if is_done => WaitingFor::Nothing,
         None => WaitingFor::Disks,
@@ -188,7 +188,7 @@ fn next_action(disk: DiskFacts) -> DiskAction {
         _ if disk.is_present && disk.is_exchanged => DiskAction::Accept,
         _ if !disk.is_present && disk.is_lost => DiskAction::Done,
         Health::Up if !disk.is_lost => DiskAction::Done,
-        Health::Down if !disk.is_present => DiskAction::GiveUp,
+        Health::Down if !disk.is_present => DiskAction::DeclareLost,
         _ => DiskAction::Wait,
     }
 }
@@ -214,8 +214,8 @@ mod tests {
             ("starting",             true,   false,    false, Down,    Wait),
             ("back after an outage", true,   false,    true,  Down,    Wait),
             ("exchanged",            true,   true,     true,  Down,    Accept),
-            ("not mounted",          false,  true,     false, Down,    GiveUp),
-            ("its server is gone",   false,  false,    false, Down,    GiveUp),
+            ("not mounted",          false,  true,     false, Down,    DeclareLost),
+            ("its server is gone",   false,  false,    false, Down,    DeclareLost),
             ("not yet probed",       false,  false,    false, Suspect, Wait),
             ("already given up",     false,  false,    true,  Down,    Done),
             ("read-only",            false,  false,    false, Up,      Done),

@@ -9,7 +9,7 @@ use domain::timestamp::rfc3339;
 use super::{RequestContext, Resource};
 use crate::access::lock::{ObjectLock, Retention};
 use crate::access::policy::{CLIENT_ALGORITHM, ENCRYPTION, KMS_KEY, has_value};
-use crate::replicas::pairing::PAIRED_KEY;
+use crate::replicas::pairing::PAIRED_CONDITION_KEY;
 use crate::wire::address::parse_source;
 use crate::wire::lifecycle::DAY_MS;
 use crate::wire::notification::literal_prefix;
@@ -92,7 +92,7 @@ impl RequestContext<'_> {
         match name.strip_prefix("s3:") {
             Some(header) if header.starts_with("x-amz-") => Some(vec![self.header(header)?.into()]),
             Some("locationconstraint") => Some(vec![self.location.get()?.clone()]),
-            _ if name == PAIRED_KEY => Some(vec![self.is_paired().to_string()]),
+            _ if name == PAIRED_CONDITION_KEY => Some(vec![self.is_paired().to_string()]),
             _ => self.origin.value(self.s3_service, name, self.headers),
         }
     }

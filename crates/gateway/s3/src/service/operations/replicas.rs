@@ -24,15 +24,17 @@ use domain::{ObjectKey, codec};
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 
-use self::checks::{REPLICATE, Receiver};
+use self::checks::{REPLICATE_ACTION, Receiver};
 use crate::access::acl::Permission;
 use crate::cluster::LocalVersion;
-use crate::replicas::comparison::{FEATURES, SITE_HEADER, SUSPENSION, TRIAL_HEADER};
-use crate::replicas::pairing::COPY_OF;
-use crate::replicas::stream::Sections;
+use crate::replicas::comparison::{
+    LEVEL_ELEMENT, SITE_HEADER, SUSPENSION_ELEMENT, TEST_ONLY_HEADER,
+};
+use crate::replicas::pairing::COPY_OF_PARAMETER;
+use crate::replicas::stream::SectionReader;
 use crate::replicas::{
-    ARRIVALS_HEADER, FULL_HEADER, Item, MAX_BATCH_BYTES, MAX_ITEM_BYTES, Reply, TARGET_DOCUMENT,
-    describe_suspension, digest, parse_batch, parse_item,
+    ARRIVALS_HEADER, Item, MAX_BATCH_BYTES, MAX_ITEM_BYTES, NO_SPACE_HEADER, Reply,
+    TARGET_ROOT_ELEMENT, describe_suspension, digest, parse_batch, parse_item,
 };
 use crate::service::context::{RequestContext, Resource};
 use crate::service::{document, set};
@@ -45,19 +47,19 @@ use crate::wire::xml::{NAMESPACE, XmlWriter};
 /// copies current objects to it, as to any other S3 store.
 pub(in crate::service) async fn describe_target(call: &RequestContext<'_>) -> Result<Response> {
     let bucket = pairing::receiving_bucket(call).await?;
-    let read = Some((&bucket.acl, Permission::Read));
-    let key = key_under_prefix(call)?;
+    let read_grant = Some((&bucket.acl, Permission::Read));
+    let key = representative_key(call)?;
     let target = Resource {
         key: Some(&key),
         ..call.target()?
     };
-    let takes_copies = bucket.versioning == Versioning::Never
-        && call.parameter(COPY_OF).is_none()
-        && call.is_authorized(&bucket, "s3:ListBucket", read, target);
+    let acts_as_plain_s3 = bucket.versioning == Versioning::Never
+        && call.parameter(COPY_OF_PARAMETER).is_none()
+        && call.is_authorized(&bucket, "s3:ListBucket", read_grant, target);
 
-    let mut state = None;
-    if !takes_copies {
-        admit(call, &bucket).await?;
+    let mut replica_state = None;
+    if !acts_as_plain_s3 {
+        check_may_replicate(call, &bucket).await?;
         let name = call.bucket_name()?;
         let identity = call.store().bucket_identity(name, &bucket).await?;
         let inbound = call.store().inbound(name).await?;
@@ -66,32 +68,33 @@ pub(in crate::service) async fn describe_target(call: &RequestContext<'_>) -> Re
             compat::admit_outdated_sender(call, &inbound, is_upgraded).await?;
         }
         // The restore point may be older than the sender's rule, or than the record of senders.
-        if inbound.suspension == Some(Suspension::Undecided) && call.header(TRIAL_HEADER).is_none()
+        if inbound.suspension == Some(Suspension::Undecided)
+            && call.header(TEST_ONLY_HEADER).is_none()
         {
             note_sender(call, &bucket).await?;
         }
-        state = Some((identity, inbound, is_upgraded));
+        replica_state = Some((identity, inbound, is_upgraded));
     }
     let level = call.store().replica_level().await?;
-    let has_own_objects = !takes_copies && pairing::has_own_objects(call).await?;
-    let is_sample = !takes_copies && call.parameter("sample").is_some();
+    let has_own_objects = !acts_as_plain_s3 && pairing::has_own_objects(call).await?;
+    let is_sample = !acts_as_plain_s3 && call.parameter("sample").is_some();
     let refuses_deletes = is_sample && pairing::refuses_deletes(call, &bucket)?;
-    let text = XmlWriter::document(TARGET_DOCUMENT, NAMESPACE, |xml| {
+    let text = XmlWriter::document(TARGET_ROOT_ELEMENT, NAMESPACE, |xml| {
         if has_own_objects {
             xml.text("HasOwnObjects", true);
         }
         if refuses_deletes {
             xml.text("RefusesDeletes", true);
         }
-        if let Some((identity, inbound, is_upgraded)) = &state {
+        if let Some((identity, inbound, is_upgraded)) = &replica_state {
             xml.text("Identity", identity);
             xml.text("Arrivals", inbound.arrivals);
             if *is_upgraded {
-                xml.text(FEATURES, level);
+                xml.text(LEVEL_ELEMENT, level);
             }
             match inbound.suspension {
-                Some(Suspension::Undecided) => xml.text(SUSPENSION, "Undecided"),
-                Some(Suspension::Keeping) => xml.text(SUSPENSION, "Keeping"),
+                Some(Suspension::Undecided) => xml.text(SUSPENSION_ELEMENT, "Undecided"),
+                Some(Suspension::Keeping) => xml.text(SUSPENSION_ELEMENT, "Keeping"),
                 None => {}
             }
         }
@@ -102,7 +105,7 @@ pub(in crate::service) async fn describe_target(call: &RequestContext<'_>) -> Re
 /// Executes the items of a batch or a stream, and responds with a reply for each.
 pub(in crate::service) async fn receive(call: &RequestContext<'_>) -> Result<Response> {
     let bucket: Arc<Bucket> = pairing::receiving_bucket(call).await?;
-    admit(call, &bucket).await?;
+    check_may_replicate(call, &bucket).await?;
     let items = match call.number("length")? {
         Some(length) => vec![read_stream(call, length).await?],
         None => read_batch(call).await?,
@@ -112,26 +115,26 @@ pub(in crate::service) async fn receive(call: &RequestContext<'_>) -> Result<Res
     if let Some(suspension) = inbound.suspension
         && items
             .iter()
-            .any(|(item, _)| item.action.waits_during(suspension))
+            .any(|(item, _)| item.action.is_blocked_by(suspension))
     {
         check_accepts_replicas(&inbound)?;
     }
 
     // New replicas would raise the count again, and hide the loss from the sender.
-    let seen = call.header(ARRIVALS_HEADER);
-    if seen.and_then(|count| count.parse().ok()) > Some(inbound.arrivals) {
+    let expected_arrivals = call.header(ARRIVALS_HEADER);
+    if expected_arrivals.and_then(|count| count.parse().ok()) > Some(inbound.arrivals) {
         let message = "The bucket has lost changes that it had received. Compare it again.";
         return Err(S3Error::new(Code::InvalidBucketState, message));
     }
 
-    let is_change = |(item, _): &(Item, Body)| item.action.waits_during(Suspension::Undecided);
+    let is_change = |(item, _): &(Item, Body)| item.action.is_blocked_by(Suspension::Undecided);
     if items.iter().any(is_change) {
         note_sender(call, &bucket).await?;
     }
 
     // The items run at the same time, so that they share their disk syncs and their log entries.
     let mut keys = Vec::new();
-    let mut running = Vec::new();
+    let mut executions = Vec::new();
     for (Item { key, action }, content) in items {
         keys.push(NamedKey {
             key: key.to_string(),
@@ -148,20 +151,20 @@ pub(in crate::service) async fn receive(call: &RequestContext<'_>) -> Result<Res
                 key,
             },
         };
-        running.push(receiver.execute(action, content).boxed());
+        executions.push(receiver.execute(action, content).boxed());
     }
-    let results = join_all(running).await;
+    let results = join_all(executions).await;
 
     for (key, result) in keys.iter_mut().zip(&results) {
         key.error = result.as_ref().err().map(|error| error.code.name());
     }
     *call.audit.keys.lock() = keys;
-    let full = items_without_space(&results);
+    let no_space_indexes = items_without_space(&results);
     let replies = results.into_iter().map(reply).collect::<Result<Vec<_>>>()?;
     let mut response = Response::new(codec::encode(&replies).into());
     set(&mut response, "content-type", "application/octet-stream");
-    set(&mut response, FULL_HEADER, &full);
-    if seen.is_some() {
+    set(&mut response, NO_SPACE_HEADER, &no_space_indexes);
+    if expected_arrivals.is_some() {
         let arrivals = call.store().inbound(call.bucket_name()?).await?.arrivals;
         set(&mut response, ARRIVALS_HEADER, &arrivals.to_string());
     }
@@ -170,15 +173,15 @@ pub(in crate::service) async fn receive(call: &RequestContext<'_>) -> Result<Res
 
 /// Fails if the sender may not replicate into the bucket. This runs before the request's body is
 /// read. The permissions are checked again for the object key of each item.
-async fn admit(call: &RequestContext<'_>, bucket: &Bucket) -> Result<()> {
-    let key = key_under_prefix(call)?;
+async fn check_may_replicate(call: &RequestContext<'_>, bucket: &Bucket) -> Result<()> {
+    let key = representative_key(call)?;
     let target = Resource {
         key: Some(&key),
         ..call.target()?
     };
-    if !call.is_authorized(bucket, REPLICATE, None, target) {
+    if !call.is_authorized(bucket, REPLICATE_ACTION, None, target) {
         let message = format!(
-            "Replication needs the permission {REPLICATE}. Run `kvfs user add NAME --replicate {}` \
+            "Replication needs the permission {REPLICATE_ACTION}. Run `kvfs user add NAME --replicate {}` \
             at the target.",
             target.bucket
         );
@@ -206,7 +209,7 @@ fn check_accepts_replicas(inbound: &Inbound) -> Result<()> {
 async fn note_sender(call: &RequestContext<'_>, bucket: &Bucket) -> Result<()> {
     // A request that forwards replicas names their author, which may even be this site.
     let id = call.header(SITE_HEADER);
-    let id = id.filter(|id| !LocalVersion::is_author_id(id));
+    let id = id.filter(|id| !LocalVersion::is_shortened_site_id(id));
     match id.and_then(|id| u128::from_str_radix(id, 16).ok()) {
         Some(site) => {
             let name = call.bucket_name()?;
@@ -218,7 +221,7 @@ async fn note_sender(call: &RequestContext<'_>, bucket: &Bucket) -> Result<()> {
 
 /// Returns the object key that stands for all keys of the sender's rule in permission checks: the
 /// rule's prefix, or `*` if it has none.
-fn key_under_prefix(call: &RequestContext<'_>) -> Result<ObjectKey> {
+fn representative_key(call: &RequestContext<'_>) -> Result<ObjectKey> {
     let prefix = call.parameter("prefix").filter(|prefix| !prefix.is_empty());
     let key = prefix.unwrap_or("*");
     ObjectKey::parse(key.as_bytes()).map_err(|_| S3Error::long_key(key.len()))
@@ -240,7 +243,7 @@ async fn read_stream(call: &RequestContext<'_>, length: usize) -> Result<(Item, 
         return Err(Code::MaxMessageLengthExceeded.into());
     }
     let frames = call.take_frames().map_err(|error| error.to_string());
-    let mut sections = Sections::new(frames.boxed());
+    let mut sections = SectionReader::new(frames.boxed());
     let record = sections.read(length).await;
     let record = record.map_err(|why| S3Error::new(Code::IncompleteBody, why))?;
     check_digest(call, &record)?;
@@ -258,7 +261,7 @@ fn check_digest(call: &RequestContext<'_>, bytes: &[u8]) -> Result<()> {
     }
 }
 
-/// Returns the value of [`FULL_HEADER`]: the comma-separated indexes of the items that failed for
+/// Returns the value of [`NO_SPACE_HEADER`]: the comma-separated indexes of the items that failed for
 /// lack of space or quota.
 fn items_without_space(results: &[Result<Reply>]) -> String {
     let mut indexes = Vec::new();

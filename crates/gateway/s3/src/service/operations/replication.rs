@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use domain::feed::replication::{RuleState, WantedFailures};
+use domain::feed::replication::{FailureQuery, RuleState};
 use domain::feed::{PageQuery, Start};
 use futures_util::future::try_join_all;
 
@@ -25,18 +25,18 @@ use crate::wire::operation::Operation;
 use crate::wire::replication::{self, FailedObject, Report, Rule, RuleReport};
 use crate::wire::rule_warnings::{Checked, RuleWarning, add_headers};
 
-pub(super) const GET_RULES: &str = "s3:GetReplicationConfiguration";
-const PUT_RULES: &str = "s3:PutReplicationConfiguration";
+pub(super) const GET_RULES_ACTION: &str = "s3:GetReplicationConfiguration";
+const PUT_RULES_ACTION: &str = "s3:PutReplicationConfiguration";
 
 pub(in crate::service) async fn rules(call: &RequestContext<'_>) -> Result<Response> {
     if call.operation == Operation::GetBucketReplication {
-        let bucket = call.bucket(GET_RULES, None).await?;
+        let bucket = call.bucket(GET_RULES_ACTION, None).await?;
         if bucket.replication.is_empty() {
             return Err(Code::ReplicationConfigurationNotFoundError.into());
         }
         return Ok(document(replication::document(&bucket.replication)));
     }
-    let bucket = call.bucket(PUT_RULES, None).await?;
+    let bucket = call.bucket(PUT_RULES_ACTION, None).await?;
     if call.operation == Operation::DeleteBucketReplication {
         change(call, &bucket, Setting::Replication(Vec::new())).await?;
         // S3 responds with 204, but MinIO responds with 200, and its Go client expects that.
@@ -70,11 +70,12 @@ pub(in crate::service) async fn rules(call: &RequestContext<'_>) -> Result<Respo
 /// bucket.
 pub(in crate::service) async fn check(call: &RequestContext<'_>) -> Result<Response> {
     let name = call.bucket_name()?;
-    let bucket = match call.bucket(PUT_RULES, None).await {
+    let bucket = match call.bucket(PUT_RULES_ACTION, None).await {
         Err(error) if error.code == Code::NoSuchBucket => {
-            let may = |action| call.own_permission(action, name.as_str()).is_allowed();
+            let is_permitted = |action| call.own_permission(action, name.as_str()).is_allowed();
             let owner = call.caller.account();
-            let owner = owner.filter(|_| may("s3:CreateBucket") && may(PUT_RULES));
+            let owner =
+                owner.filter(|_| is_permitted("s3:CreateBucket") && is_permitted(PUT_RULES_ACTION));
             Arc::new(Bucket {
                 acl: Acl::private(owner.ok_or(error)?),
                 ..Bucket::default()
@@ -137,8 +138,9 @@ async fn check_existing_objects(
     bucket: &Bucket,
     rule: &Rule,
 ) -> Result<()> {
-    let is_known = |old: &Rule| old.target == rule.target && old.covers(rule.prefix.as_bytes());
-    if !rule.skips_existing || bucket.replication.iter().any(is_known) {
+    let already_covers_prefix =
+        |old: &Rule| old.target == rule.target && old.covers(rule.prefix.as_bytes());
+    if !rule.skips_existing || bucket.replication.iter().any(already_covers_prefix) {
         return Ok(());
     }
     let request = ListRequest {
@@ -160,13 +162,13 @@ async fn check_existing_objects(
 }
 
 pub(in crate::service) async fn resync(call: &RequestContext<'_>) -> Result<Response> {
-    let bucket = call.bucket(PUT_RULES, None).await?;
+    let bucket = call.bucket(PUT_RULES_ACTION, None).await?;
     if call.parameter("older-than").is_some() {
         let message = "A resync always compares all objects, so older-than is not supported.";
         return Err(S3Error::new(Code::NotImplemented, message));
     }
     let arn = call.parameter("arn").unwrap_or_default();
-    let target = replication::target_in(arn)?;
+    let target = replication::target_name_in_arn(arn)?;
     let rule = Rule::merged(&bucket.replication, target);
     let rule = rule.ok_or(Code::ReplicationConfigurationNotFoundError)?;
     let (store, name) = (call.store(), call.bucket_name()?);
@@ -180,7 +182,7 @@ pub(in crate::service) async fn resync(call: &RequestContext<'_>) -> Result<Resp
 /// also asks that target to confirm that it has what the rule has sent. An empty value stands for
 /// all targets.
 pub(in crate::service) async fn report(call: &RequestContext<'_>) -> Result<Response> {
-    let bucket = call.bucket(GET_RULES, None).await?;
+    let bucket = call.bucket(GET_RULES_ACTION, None).await?;
     // The report names keys, so it needs the permission to list them.
     if !call.is_authorized(&bucket, READ, None, call.target()?) {
         return Err(Code::AccessDenied.into());
@@ -188,13 +190,13 @@ pub(in crate::service) async fn report(call: &RequestContext<'_>) -> Result<Resp
     let mut report = Report::default();
     if !bucket.replication.is_empty() {
         let name = Some(call.bucket_name()?);
-        let states = call.store().rule_states(name, WantedFailures::After(None));
+        let states = call.store().rule_states(name, FailureQuery::After(None));
         let states = states.await?;
-        let mut described = Vec::new();
+        let mut rule_reports = Vec::new();
         for state in &states {
-            described.push(describe_and_contact(call, &bucket, state));
+            rule_reports.push(describe_and_contact(call, &bucket, state));
         }
-        report.rules = try_join_all(described).await?;
+        report.rules = try_join_all(rule_reports).await?;
     }
     json(&report)
 }
@@ -210,9 +212,9 @@ async fn describe_and_contact(
 ) -> Result<RuleReport> {
     let mut report = describe(call, bucket, state).await?;
     let target = state.progress.scope.target.as_str();
-    let is_wanted =
+    let is_contact_requested =
         matches!(call.parameter("contact"), Some(name) if name.is_empty() || name == target);
-    if !is_wanted || report.problem.is_some() {
+    if !is_contact_requested || report.problem.is_some() {
         return Ok(report);
     }
 
@@ -237,11 +239,11 @@ async fn describe_and_contact(
         // Check the target's permissions now, because rules for all buckets (`--all`) are stored
         // without that check, and the permissions of the target's access key can change at any
         // time.
-        let contact = store.contact_target(&site, &state.bucket, &rule.prefixes()[0]);
+        let inspection = store.contact_target(&site, &state.bucket, &rule.prefixes()[0]);
         // Only a warning depends on this contact, so do not report its failure as a problem of the
         // rule.
-        let contact = contact.await.unwrap_or_default();
-        report.warnings.extend(about_deletes(&rule, contact));
+        let inspection = inspection.await.unwrap_or_default();
+        report.warnings.extend(about_deletes(&rule, inspection));
     }
     Ok(report)
 }

@@ -4,30 +4,30 @@
 //! kvfs counts changes, and neither bytes nor rates. `mc` shows the fields that are missing as 0.
 
 use axum::response::Response;
-use domain::feed::replication::{RuleState, WantedFailures};
+use domain::feed::replication::{FailureQuery, RuleState};
 use serde_json::{Map, Value, json};
 
-use super::replication::GET_RULES;
+use super::replication::GET_RULES_ACTION;
 use crate::service;
 use crate::service::context::RequestContext;
 use crate::wire::error::{Code, Result};
-use crate::wire::replication::target_in;
+use crate::wire::replication::target_name_in_arn;
 
 /// Responds to `GET /BUCKET?replication-metrics`.
 pub(in crate::service) async fn metrics(call: &RequestContext<'_>) -> Result<Response> {
     let mut targets = Map::new();
-    let mut all = Counts::default();
+    let mut total_counts = ReplicationCounts::default();
     for (arn, state) in states(call).await? {
-        let counts = Counts::of(&state);
+        let counts = ReplicationCounts::of(&state);
         targets.insert(arn, counts.to_json());
-        all.replicated += counts.replicated;
-        all.waiting += counts.waiting;
-        all.failed += counts.failed;
+        total_counts.replicated += counts.replicated;
+        total_counts.waiting += counts.waiting;
+        total_counts.failed += counts.failed;
     }
 
-    let waiting = json!({ "count": all.waiting });
+    let waiting = json!({ "count": total_counts.waiting });
     let queue = json!({ "curr": waiting, "avg": waiting, "peak": waiting });
-    let mut totals = all.to_json();
+    let mut totals = total_counts.to_json();
     totals["Stats"] = targets.into();
     totals["queued"] = queue.clone();
     // Only `replication-metrics=2` selects the newer format. The older format consists of the
@@ -46,7 +46,7 @@ pub(in crate::service) async fn metrics(call: &RequestContext<'_>) -> Result<Res
 pub(in crate::service) async fn resync_status(call: &RequestContext<'_>) -> Result<Response> {
     let mut states = states(call).await?;
     if let Some(arn) = call.parameter("arn").filter(|arn| !arn.is_empty()) {
-        let target = target_in(arn)?;
+        let target = target_name_in_arn(arn)?;
         states.retain(|(_, state)| state.progress.scope.target == target);
         if states.is_empty() {
             return Err(Code::ReplicationConfigurationNotFoundError.into());
@@ -54,7 +54,7 @@ pub(in crate::service) async fn resync_status(call: &RequestContext<'_>) -> Resu
     }
 
     let describe = |(arn, state): &(String, RuleState)| {
-        let failed = Counts::of(state).failed;
+        let failed = ReplicationCounts::of(state).failed;
         let status = if state.progress.comparison.is_some() || state.is_lost {
             "Ongoing"
         } else if failed > 0 {
@@ -75,13 +75,13 @@ pub(in crate::service) async fn resync_status(call: &RequestContext<'_>) -> Resu
 
 /// Returns the ARN and the state of each target of the bucket.
 async fn states(call: &RequestContext<'_>) -> Result<Vec<(String, RuleState)>> {
-    let bucket = call.bucket(GET_RULES, None).await?;
+    let bucket = call.bucket(GET_RULES_ACTION, None).await?;
     if bucket.replication.is_empty() {
         return Err(Code::ReplicationConfigurationNotFoundError.into());
     }
     let states = call
         .store()
-        .rule_states(Some(call.bucket_name()?), WantedFailures::Nothing)
+        .rule_states(Some(call.bucket_name()?), FailureQuery::Nothing)
         .await?;
     let with_arn = |state: RuleState| {
         let mut rules = bucket.replication.iter();
@@ -93,7 +93,7 @@ async fn states(call: &RequestContext<'_>) -> Result<Vec<(String, RuleState)>> {
 
 /// The figures of one target, or of all targets.
 #[derive(Default)]
-struct Counts {
+struct ReplicationCounts {
     /// The number of changes that the target has received, if it is a kvfs bucket. Other targets do
     /// not count them, so for those this is the number of the bucket's changes that the rule has
     /// handled.
@@ -103,7 +103,7 @@ struct Counts {
     failed: u64,
 }
 
-impl Counts {
+impl ReplicationCounts {
     fn of(state: &RuleState) -> Self {
         let progress = &state.progress;
         Self {

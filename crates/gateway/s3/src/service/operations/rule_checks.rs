@@ -117,7 +117,9 @@ impl Checker<'_> {
         // An ARN of MinIO's form may name another bucket than the target does. Earlier releases
         // ignored that name, so keep accepting such rules.
         let is_ignored = address.bucket.is_some() && rule.arn().contains(":minio:");
-        if let Some(named) = rule.named_bucket().filter(|named| *named != destination)
+        if let Some(named) = rule
+            .destination_bucket()
+            .filter(|named| *named != destination)
             && !is_ignored
         {
             return Err(invalid(format!(
@@ -243,7 +245,7 @@ impl Checker<'_> {
     }
 
     fn names_destination(&self, rule: &Rule, address: &SiteAddress) -> bool {
-        address.bucket.is_some() && rule.named_bucket() == address.bucket.as_deref()
+        address.bucket.is_some() && rule.destination_bucket() == address.bucket.as_deref()
     }
 
     fn is_new(&self, rule: &Rule) -> bool {
@@ -303,7 +305,7 @@ fn has_same_effect(old: &Rule, new: &Rule) -> bool {
         spelling: old.spelling.clone(),
         ..new.clone()
     };
-    respelled == *old && old.named_bucket() == new.named_bucket()
+    respelled == *old && old.destination_bucket() == new.destination_bucket()
 }
 
 /// Adds the warnings that are not there yet. Several rules for one target can cause the same one.

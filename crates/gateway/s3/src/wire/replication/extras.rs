@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{is_enabled, short_text, switch, unsupported};
+use super::{bounded_text, is_enabled, switch, unsupported};
 use crate::wire::error::Result;
 use crate::wire::xml::{Element, XmlWriter, malformed};
 
@@ -34,7 +34,7 @@ impl Extras {
     pub fn parse(destination: &Element<'_>, criteria: Option<&Element<'_>>) -> Result<Self> {
         if let Some(encryption) = destination.child("EncryptionConfiguration")? {
             encryption.only(&["ReplicaKmsKeyID"])?;
-            if !short_text(encryption, "ReplicaKmsKeyID")?.is_empty() {
+            if !bounded_text(encryption, "ReplicaKmsKeyID")?.is_empty() {
                 return Err(unsupported(
                     "A replication rule cannot choose the KMS key of its replicas. Remove \
                      ReplicaKmsKeyID, and set the default encryption of the target's bucket.",
@@ -60,7 +60,7 @@ impl Extras {
             }
         }
         Ok(Self {
-            account: short_text(destination, "Account")?,
+            account: bounded_text(destination, "Account")?,
             names_owner: translation.is_some(),
             names_kms_objects: kms_objects.is_some(),
             metrics: TimedSwitch::parse(destination, "Metrics", "EventThreshold")?,

@@ -13,13 +13,13 @@ impl Rule {
     /// Returns one rule that copies what all rules for a target copy. Its `prefix` is their common
     /// prefix, so only [`Self::covers`] can tell whether it applies to a key.
     pub fn merged(rules: &[Self], target: &str) -> Option<Self> {
-        let of_target = || rules.iter().filter(|rule| rule.target == target);
-        let first = of_target().next()?;
-        let prefixes = of_target().map(|rule| (rule.prefix.as_str(), rule.is_disabled));
+        let rules_for_target = || rules.iter().filter(|rule| rule.target == target);
+        let first = rules_for_target().next()?;
+        let prefixes = rules_for_target().map(|rule| (rule.prefix.as_str(), rule.is_disabled));
         let prefixes = Prefixes::of_rules(prefixes);
         Some(Self {
             prefix: prefixes.common(),
-            is_disabled: of_target().all(|rule| rule.is_disabled),
+            is_disabled: rules_for_target().all(|rule| rule.is_disabled),
             merged_prefixes: Some(prefixes),
             ..first.clone()
         })
@@ -44,8 +44,10 @@ impl Rule {
 /// these rules. An older release would obey only one of the rules for a target, and would drop the
 /// elements that it does not know.
 pub fn level(rules: &[Rule]) -> Option<u32> {
-    let level_of = |(at, rule): (usize, &Rule)| {
-        let shares_target = rules[..at].iter().any(|other| other.target == rule.target);
+    let level_of = |(index, rule): (usize, &Rule)| {
+        let shares_target = rules[..index]
+            .iter()
+            .any(|other| other.target == rule.target);
         if shares_target
             || rule.skips_existing
             || rule.skips_tags
@@ -62,10 +64,10 @@ pub fn level(rules: &[Rule]) -> Option<u32> {
 /// Fails unless the rules for each target treat deletes and tags in the same way.
 pub(super) fn check_options(rules: &[Rule]) -> Result<()> {
     let options = |rule: &Rule| (rule.skips_markers, rule.deletes_versions, rule.skips_tags);
-    for (at, rule) in rules.iter().enumerate() {
+    for (index, rule) in rules.iter().enumerate() {
         let differs =
             |other: &&Rule| other.target == rule.target && options(other) != options(rule);
-        if let Some(other) = rules[..at].iter().find(differs) {
+        if let Some(other) = rules[..index].iter().find(differs) {
             let message = format!(
                 "The rules {:?} and {:?} have the same target, so they need the same \
                  DeleteMarkerReplication and DeleteReplication (with mc, the same --replicate), \
@@ -81,17 +83,20 @@ pub(super) fn check_options(rules: &[Rule]) -> Result<()> {
 
 /// Gives each rule without an id the name of its target, with a number if that name is taken.
 pub(super) fn assign_ids(rules: &mut [Rule]) -> Result<()> {
-    for at in 0..rules.len() {
-        if rules[at].id.is_empty() {
-            let target = &rules[at].target;
+    for index in 0..rules.len() {
+        if rules[index].id.is_empty() {
+            let target = &rules[index].target;
             let mut id = target.clone();
             let mut number = 1;
             while rules.iter().any(|other| other.id == id) {
                 number += 1;
                 id = format!("{target}-{number}");
             }
-            rules[at].id = id;
-        } else if rules[..at].iter().any(|other| other.id == rules[at].id) {
+            rules[index].id = id;
+        } else if rules[..index]
+            .iter()
+            .any(|other| other.id == rules[index].id)
+        {
             return Err(super::invalid(
                 "Each replication rule of a bucket needs its own ID.",
             ));

@@ -23,11 +23,13 @@ use domain::feed::ChangeKind;
 use domain::feed::sites::Difference;
 use domain::version::tombstone::{RemovedBy, RemovedKeys};
 use s3::cluster::LocalVersion;
-use s3::replicas::comparison::{Offer, OfferedEntry, Purpose, Removal, Replaced};
+use s3::replicas::comparison::{ComparisonPurpose, NoncurrentInfo, Offer, OfferedEntry, Removal};
 use s3::replicas::{Action, MAX_ITEMS, Reply};
 
 use super::requests::{OutgoingItem, send_batches};
-use super::{SendReport, Sender, is_local_only_marker, list_request, should_send, without_content};
+use super::{
+    SendReport, Sender, is_local_only_marker, item_without_content, list_request, should_send,
+};
 use crate::error::Result;
 use crate::replication::{ComparisonWork, KeyTask};
 
@@ -51,10 +53,10 @@ struct KeyPlan {
 struct VersionScan {
     /// The key of the last offered entry, and what to tell the target about that key's next older
     /// entry: when it was replaced, and how many newer versions it has.
-    offered: Option<(ObjectKey, Replaced)>,
+    previous_entry: Option<(ObjectKey, NoncurrentInfo)>,
     /// The delete markers that the target has removed, and that would hide the next older version.
     /// They are sent again only together with that version.
-    markers: Vec<Replica>,
+    removed_markers: Vec<Replica>,
     /// Whether the key's current version stays expired at the target. An older version must not be
     /// sent then, because it would become current.
     is_current_expired: bool,
@@ -68,7 +70,7 @@ impl Sender<'_> {
         &self,
         after: Option<&ObjectKey>,
         with_replicas: bool,
-        purpose: Purpose,
+        purpose: ComparisonPurpose,
     ) -> Result<(Vec<KeyTask>, Option<ObjectKey>)> {
         let link = self.link;
         let mut request = list_request(link.rule.prefix.as_bytes(), PAGE_VERSIONS);
@@ -81,34 +83,34 @@ impl Sender<'_> {
             let prefix = &link.rule.prefix;
             removed = link.store.removed_keys(&link.bucket, prefix, after).await?;
         }
-        let listed = versions.last().filter(|_| has_more);
-        let last = common_page_end(listed.map(|local| local.key.clone()), removed.last);
+        let last_listed = versions.last().filter(|_| has_more);
+        let last = common_page_end(last_listed.map(|local| local.key.clone()), removed.last);
 
         // The page can end within the versions of its last key, so that key is compared separately.
         let is_in_page = |key: &ObjectKey| {
             last.as_ref().is_none_or(|last| key < last) && link.rule.covers(key.as_bytes())
         };
         versions.retain(|local| is_in_page(&local.key));
-        let mut verified = removed.keys;
-        verified.retain(is_in_page);
-        if self.has_tombstones && purpose == Purpose::Resync {
-            verified.extend(versions.iter().map(|local| local.key.clone()));
+        let mut keys_to_verify = removed.keys;
+        keys_to_verify.retain(is_in_page);
+        if self.has_tombstones && purpose == ComparisonPurpose::Resync {
+            keys_to_verify.extend(versions.iter().map(|local| local.key.clone()));
         }
-        verified.sort();
-        verified.dedup();
+        keys_to_verify.sort();
+        keys_to_verify.dedup();
 
         let new_task =
             |key: &ObjectKey| KeyTask::for_comparison(key.clone(), with_replicas, purpose);
         let mut plans = self
             .offer(versions, &new_task, &mut VersionScan::default())
             .await?;
-        for key in verified {
-            let at = plans.partition_point(|plan| plan.task.key < key);
-            if plans.get(at).is_none_or(|plan| plan.task.key != key) {
+        for key in keys_to_verify {
+            let index = plans.partition_point(|plan| plan.task.key < key);
+            if plans.get(index).is_none_or(|plan| plan.task.key != key) {
                 let task = new_task(&key);
-                plans.insert(at, KeyPlan { task, bytes: 0 });
+                plans.insert(index, KeyPlan { task, bytes: 0 });
             }
-            plans[at].task.comparison.verifies = true;
+            plans[index].task.comparison.verifies_current_object = true;
         }
 
         let mut tasks = Vec::new();
@@ -124,7 +126,7 @@ impl Sender<'_> {
         if let Some(key) = last.as_ref().filter(|key| link.rule.covers(key.as_bytes())) {
             let mut task = new_task(key);
             task.compares = true;
-            task.comparison.verifies = true;
+            task.comparison.verifies_current_object = true;
             tasks.push(task);
         }
         Ok((tasks, last))
@@ -164,17 +166,17 @@ impl Sender<'_> {
     }
 
     /// Returns the offer of an entry.
-    pub(super) fn offer_of(&self, local: &LocalVersion, purpose: Purpose) -> Offer {
+    pub(super) fn offer_of(&self, local: &LocalVersion, purpose: ComparisonPurpose) -> Offer {
         // Normally, the target is known to have received each version that the rule's progress has
         // passed. That is not true of a key that is retried after a failure, so none of its
         // versions counts as delivered.
-        let was_delivered = purpose != Purpose::Retry
+        let was_delivered = purpose != ComparisonPurpose::Retry
             && if local.origin.is_replica {
                 local.is_from(&self.site_id)
             } else {
                 local.origin.written_at <= self.delivered
             };
-        let entry = match without_content(self.link, local).item.action {
+        let entry = match item_without_content(self.link, local).item.action {
             Action::Offer(version) => OfferedEntry::Version(version),
             _ => OfferedEntry::Marker(local.replica),
         };
@@ -211,7 +213,7 @@ impl Sender<'_> {
             outgoing.push(if self.has_tombstones {
                 OutgoingItem::of_entry(&local, Action::Compare(Box::new(offer.clone())))
             } else {
-                without_content(self.link, &local)
+                item_without_content(self.link, &local)
             });
             offers.push(offer);
         }
@@ -224,7 +226,7 @@ impl Sender<'_> {
         {
             if plans.last().is_none_or(|plan| plan.task.key != item.key) {
                 if !plans.is_empty() {
-                    scan.markers.clear();
+                    scan.removed_markers.clear();
                     scan.is_current_expired = false;
                 }
                 let task = new_task(&item.key);
@@ -240,40 +242,43 @@ impl Sender<'_> {
 impl VersionScan {
     /// Advances to `local`. Returns when it was replaced and how many newer versions it has, or
     /// `None` for the newest entry of a key.
-    fn advance(&mut self, local: &LocalVersion) -> Option<Replaced> {
-        let previous = self.offered.take().filter(|(key, _)| *key == local.key);
+    fn advance(&mut self, local: &LocalVersion) -> Option<NoncurrentInfo> {
+        let previous = self
+            .previous_entry
+            .take()
+            .filter(|(key, _)| *key == local.key);
         let replaced = previous.map(|(_, replaced)| replaced);
-        let next = Replaced {
+        let next = NoncurrentInfo {
             at_ms: local.replica.created_ms,
             newer: replaced.map_or(1, |replaced| replaced.newer.saturating_add(1)),
         };
-        self.offered = Some((local.key.clone(), next));
+        self.previous_entry = Some((local.key.clone(), next));
         replaced
     }
 
     /// Adds the work for one reply to the plan of its key.
     fn decide(&mut self, offer: &Offer, reply: &Reply, plan: &mut KeyPlan) {
         let replica = offer.entry.replica();
-        let is_resync = offer.purpose == Purpose::Resync;
+        let is_resync = offer.purpose == ComparisonPurpose::Resync;
         let KeyPlan { task, bytes } = plan;
         let version = match (&offer.entry, reply) {
             (OfferedEntry::Marker(_), Reply::Done) => return,
             (OfferedEntry::Marker(_), Reply::Removed(removal)) => {
                 let may_resend = is_resync || removal.by != Some(RemovedBy::Client);
-                if may_resend && self.markers.len() < MAX_ITEMS {
-                    self.markers.push(replica);
+                if may_resend && self.removed_markers.len() < MAX_ITEMS {
+                    self.removed_markers.push(replica);
                 }
                 return;
             }
-            (OfferedEntry::Version(_), Reply::Done) => return self.markers.clear(),
+            (OfferedEntry::Version(_), Reply::Done) => return self.removed_markers.clear(),
             (OfferedEntry::Version(version), Reply::Lost(_) | Reply::Unreadable(_)) => {
                 if matches!(reply, Reply::Lost(_)) {
                     *bytes += version.size;
                 }
                 task.comparison
-                    .unreadable
+                    .unreadable_versions
                     .push((replica.id(), reply.clone()));
-                return self.markers.clear();
+                return self.removed_markers.clear();
             }
             (OfferedEntry::Version(version), Reply::Missing) => version,
             (OfferedEntry::Version(version), Reply::Removed(removal)) => {
@@ -295,7 +300,7 @@ impl VersionScan {
             _ => return task.changes.push((replica.id(), ChangeKind::Put)),
         };
 
-        for marker in self.markers.drain(..) {
+        for marker in self.removed_markers.drain(..) {
             task.comparison.numbers_to_readmit.push(marker.number);
             task.changes.push((marker.id(), ChangeKind::Marker));
         }
@@ -322,7 +327,11 @@ pub(super) fn common_page_end(
 
 impl KeyTask {
     /// Returns a task of a comparison that has no work yet.
-    pub(super) fn for_comparison(key: ObjectKey, with_replicas: bool, purpose: Purpose) -> Self {
+    pub(super) fn for_comparison(
+        key: ObjectKey,
+        with_replicas: bool,
+        purpose: ComparisonPurpose,
+    ) -> Self {
         Self {
             key,
             changes: Vec::new(),
@@ -337,8 +346,8 @@ impl KeyTask {
 
     fn has_work(&self) -> bool {
         !self.changes.is_empty()
-            || !self.comparison.unreadable.is_empty()
-            || self.comparison.verifies
+            || !self.comparison.unreadable_versions.is_empty()
+            || self.comparison.verifies_current_object
             || !self.comparison.differences.is_empty()
     }
 }

@@ -25,7 +25,7 @@ use domain::version::tombstone::{RemovedBy, RemovedEntry, Tombstone};
 use domain::{LogPosition, ObjectKey};
 use futures_util::FutureExt;
 use s3::cluster::LocalVersion;
-use s3::replicas::comparison::Purpose;
+use s3::replicas::comparison::ComparisonPurpose;
 use s3::replicas::{Action, MAX_ITEMS, Reply};
 
 use super::requests::{OutgoingItem, expect_done, run_limited, send_batches};
@@ -95,7 +95,7 @@ impl Sender<'_> {
         if marker.entry == RemovedEntry::Version
             || marker.by != RemovedBy::Client
             || self.link.rule.skips_markers
-            || is_expiry && self.expiries == ExpiryForwarding::Unsupported
+            || is_expiry && self.expiry_forwarding == ExpiryForwarding::Unsupported
         {
             return Ok(None);
         }
@@ -184,14 +184,14 @@ impl Sender<'_> {
         let newly_current = run_limited(lookups, MAX_ITEMS).await?;
         let newly_current: Vec<LocalVersion> = newly_current.into_iter().flatten().collect();
         let offers = newly_current.iter().map(|local| {
-            let offer = self.offer_of(local, Purpose::Automatic);
+            let offer = self.offer_of(local, ComparisonPurpose::Automatic);
             OutgoingItem::new(local.key.clone(), Action::Compare(Box::new(offer)))
         });
 
-        let mut copies = Vec::new();
+        let mut copy_tasks = Vec::new();
         let replies = send_batches(self.link, offers.collect()).await?;
         for (local, (item, reply)) in newly_current.iter().zip(replies) {
-            let mut task = KeyTask::for_comparison(item.key, true, Purpose::Automatic);
+            let mut task = KeyTask::for_comparison(item.key, true, ComparisonPurpose::Automatic);
             match reply {
                 Reply::Removed(removal) if removal.by != Some(RemovedBy::Client) => {
                     task.comparison
@@ -203,9 +203,9 @@ impl Sender<'_> {
                 _ => {}
             }
             task.changes.push((local.replica.id(), ChangeKind::Put));
-            copies.push(task);
+            copy_tasks.push(task);
         }
-        self.copy_changed_versions(&copies, report).await
+        self.copy_changed_versions(&copy_tasks, report).await
     }
 
     /// Returns the current version of a key, if it may have become current because a newer entry

@@ -2,7 +2,7 @@
 //! space.
 
 use http::HeaderMap;
-use s3::replicas::{Action, FULL_HEADER, Item, Reply};
+use s3::replicas::{Action, Item, NO_SPACE_HEADER, Reply};
 
 use super::compat;
 use crate::remote::{Space, text};
@@ -19,7 +19,7 @@ pub(super) fn note_refusals(
         let Reply::Refused(reason) = reply else {
             continue;
         };
-        let is_full = match text(headers, FULL_HEADER) {
+        let is_full = match text(headers, NO_SPACE_HEADER) {
             Some(list) => list.split(',').any(|entry| entry.parse() == Ok(index)),
             None => compat::is_lack_of_space(reason),
         };

@@ -45,12 +45,12 @@ pub(super) async fn explain(
     let Some((local, content)) = link.store.local_version(&name, id).await? else {
         return Ok(format!("version {id}: {error}"));
     };
-    if has_client_key(&content) {
-        let start = format!(
+    if is_sse_c(&content) {
+        let sentence_start = format!(
             "version {id} has SSE-C and cannot be replicated, because only its client has the key. \
             If you no longer need it"
         );
-        return Ok(with_delete(&start, &name, &local));
+        return Ok(with_delete_command(&sentence_start, &name, &local));
     }
 
     // The state of the content only serves to improve the explanation. If it cannot be read, report
@@ -71,7 +71,7 @@ pub(super) async fn explain(
 }
 
 /// Returns whether a version is encrypted with a key that only its client has (SSE-C).
-pub(super) fn has_client_key(content: &Reader) -> bool {
+pub(super) fn is_sse_c(content: &Reader) -> bool {
     let parent = content.envelope().map(|envelope| &envelope.parent);
     matches!(parent, Some(Parent::Client { .. }))
 }
@@ -90,7 +90,7 @@ fn explain_loss(
         TargetCopy::Lost => "here and at the target",
     };
     let loss = format!("version {id} is lost {place}");
-    let resync = "If another site has it, a resync from there heals it";
+    let resync_hint = "If another site has it, a resync from there heals it";
 
     // A replicated delete could destroy a good copy at another target. If this target has the
     // version, it could also pass the delete on to its own targets.
@@ -100,7 +100,7 @@ fn explain_loss(
     };
     if let Some(rule) = rules.iter().find(may_destroy) {
         return format!(
-            "{loss}. {resync}. Do not delete the version before you have tried that, because the \
+            "{loss}. {resync_hint}. Do not delete the version before you have tried that, because the \
             rule for {} has --delete-versions, and would delete the other copies too",
             rule.target
         );
@@ -109,34 +109,37 @@ fn explain_loss(
     let has_other_target = rules.iter().any(|rule| rule.target != link.rule.target);
     let may_be_elsewhere =
         local.origin.is_replica || has_other_target || target_copy == TargetCopy::Lost;
-    let start = if may_be_elsewhere {
-        format!("{loss}. {resync}. If no site or backup has it")
+    let sentence_start = if may_be_elsewhere {
+        format!("{loss}. {resync_hint}. If no site or backup has it")
     } else {
         format!("{loss}. If no backup or old disk has it")
     };
-    with_delete(&start, name, local)
+    with_delete_command(&sentence_start, name, local)
 }
 
 /// Completes a sentence with the command that deletes a version.
-fn with_delete(start: &str, name: &ObjectName, local: &LocalVersion) -> String {
+fn with_delete_command(sentence_start: &str, name: &ObjectName, local: &LocalVersion) -> String {
     let id = local.replica.id();
     let has_hold = |version: &s3::replicas::Version| version.lock.legal_hold == Some(true);
     let is_locked = local.retention.is_some() || local.version.as_ref().is_some_and(has_hold);
-    let when = if is_locked {
+    let unlock_condition = if is_locked {
         " once it is unlocked"
     } else {
         ""
     };
-    let reason =
-        |path: &str| format!("{start}, `kvfs rm {path} --version {id}` ends this failure{when}");
+    let reason = |path: &str| {
+        format!(
+            "{sentence_start}, `kvfs rm {path} --version {id}` ends this failure{unlock_condition}"
+        )
+    };
 
     // Clients choose the keys, so put a key into the command only if it has no special meaning to a
     // shell.
     let path = format!("{}/{}", name.bucket, name.key);
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+,-./:=_".contains(&byte);
-    let complete = reason(&path);
-    if path.bytes().all(is_plain) && complete.len() <= MAX_REASON_CHARS {
-        complete
+    let is_shell_safe = |byte: u8| byte.is_ascii_alphanumeric() || b"+,-./:=_".contains(&byte);
+    let reason_with_key = reason(&path);
+    if path.bytes().all(is_shell_safe) && reason_with_key.len() <= MAX_REASON_CHARS {
+        reason_with_key
     } else {
         reason("BUCKET/KEY")
     }

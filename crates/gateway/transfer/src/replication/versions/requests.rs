@@ -16,12 +16,12 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderValue, Method};
 use s3::cluster::LocalVersion;
-use s3::replicas::comparison::{FEATURES, SITE_HEADER, SUSPENSION, TRIAL_HEADER};
-use s3::replicas::pairing::COPY_OF;
+use s3::replicas::comparison::{LEVEL_ELEMENT, SITE_HEADER, SUSPENSION_ELEMENT, TEST_ONLY_HEADER};
+use s3::replicas::pairing::COPY_OF_PARAMETER;
 use s3::replicas::stream::{CHECKSUM_BYTES, with_checksum};
 use s3::replicas::{
-    ARRIVALS_HEADER, Action, Item, MAX_BATCH_BYTES, MAX_ITEMS, Reply, SUBRESOURCE, TARGET_DOCUMENT,
-    digest,
+    ARRIVALS_HEADER, Action, Item, MAX_BATCH_BYTES, MAX_ITEMS, Reply, SUBRESOURCE,
+    TARGET_ROOT_ELEMENT, digest,
 };
 use s3::store::Body;
 use s3::wire::xml::{Element, malformed};
@@ -73,7 +73,7 @@ pub(in crate::replication) struct TargetState {
 pub(in crate::replication) async fn probe(link: &RuleLink) -> Result<Option<TargetState>> {
     let request = request(link, Method::GET).with("max-keys", "1");
     let target = &link.job.transfer.target;
-    let Some((headers, body)) = recognition::ask_kvfs(link, &request).await? else {
+    let Some((headers, body)) = recognition::send_if_kvfs(link, &request).await? else {
         return Ok(None);
     };
     if Element::parse(&body, "ListBucketResult").is_ok() {
@@ -89,8 +89,11 @@ pub(in crate::replication) async fn probe(link: &RuleLink) -> Result<Option<Targ
         target.broken("its response is not one of an S3 store: check the target's address".into())
     })?;
     let source = link.store.bucket(&link.bucket).await?;
-    let own = link.store.bucket_identity(&link.bucket, &source).await?;
-    if state.as_ref().is_some_and(|state| state.identity == own) {
+    let own_identity = link.store.bucket_identity(&link.bucket, &source).await?;
+    if state
+        .as_ref()
+        .is_some_and(|state| state.identity == own_identity)
+    {
         let why = "the target is the source bucket itself: check the target's address";
         return Err(TransferError::Invalid(why.into()));
     }
@@ -100,11 +103,11 @@ pub(in crate::replication) async fn probe(link: &RuleLink) -> Result<Option<Targ
 /// Sends items in as few batches as possible. Returns each item with its reply, in order.
 pub(super) async fn send_batches(
     link: &RuleLink,
-    all: Vec<OutgoingItem>,
+    outgoing_items: Vec<OutgoingItem>,
 ) -> Result<Vec<(Item, Reply)>> {
     // Group the items by author, because a request can name only one.
     let mut groups: BTreeMap<Option<String>, (Vec<usize>, Vec<OutgoingItem>)> = BTreeMap::new();
-    for (position, mut outgoing) in all.into_iter().enumerate() {
+    for (position, mut outgoing) in outgoing_items.into_iter().enumerate() {
         let (positions, group) = groups.entry(outgoing.author.take()).or_default();
         positions.push(position);
         group.push(outgoing);
@@ -121,15 +124,17 @@ pub(super) async fn send_batches(
 async fn send_group(
     link: &RuleLink,
     author: Option<&str>,
-    all: Vec<OutgoingItem>,
+    outgoing_items: Vec<OutgoingItem>,
 ) -> Result<Vec<(Item, Reply)>> {
-    let mut items = Vec::with_capacity(all.len());
-    let mut replies = Vec::with_capacity(all.len());
+    let mut items = Vec::with_capacity(outgoing_items.len());
+    let mut replies = Vec::with_capacity(outgoing_items.len());
     let mut batch = Vec::new();
-    for OutgoingItem { item, content, .. } in all {
+    for OutgoingItem { item, content, .. } in outgoing_items {
         let record = codec::encode(&item);
-        let count = items.len() - replies.len();
-        if count == MAX_ITEMS || batch.len() + record.len() + content.len() > MAX_BATCH_BYTES {
+        let items_in_batch = items.len() - replies.len();
+        if items_in_batch == MAX_ITEMS
+            || batch.len() + record.len() + content.len() > MAX_BATCH_BYTES
+        {
             replies.extend(send_batch(link, author, &batch, &items[replies.len()..]).await?);
             batch.clear();
         }
@@ -151,8 +156,9 @@ pub(super) async fn send_item(link: &RuleLink, author: Option<&str>, item: &Item
 
 /// Sends one item that asks about the keys below one of the rule's prefixes.
 pub(super) async fn send_query(link: &RuleLink, prefix: &str, item: &Item) -> Result<Reply> {
-    let request = request_below(link, Method::POST, prefix);
-    let replies = send_with(link, request, &codec::encode(item), slice::from_ref(item)).await;
+    let request = request_for_prefix(link, Method::POST, prefix);
+    let replies =
+        send_batch_request(link, request, &codec::encode(item), slice::from_ref(item)).await;
     Ok(replies?.remove(0))
 }
 
@@ -171,7 +177,9 @@ pub(super) async fn send_stream(
         .header("content-length", &length.to_string())?;
 
     let target = &link.job.transfer.target;
-    let (headers, body) = target.upload(&request, framed(record, content)).await?;
+    let (headers, body) = target
+        .upload(&request, stream_body(record, content))
+        .await?;
     Ok(parse_replies(link, &headers, &body, slice::from_ref(item))?.remove(0))
 }
 
@@ -216,7 +224,7 @@ async fn send_batch(
     batch: &[u8],
     items: &[Item],
 ) -> Result<Vec<Reply>> {
-    send_with(link, post(link, author), batch, items).await
+    send_batch_request(link, post(link, author), batch, items).await
 }
 
 /// Returns a request for items. If it forwards replicas, it names their `author` in place of this
@@ -232,7 +240,7 @@ fn post<'a>(link: &'a RuleLink, author: Option<&str>) -> Request<'a> {
     request
 }
 
-async fn send_with(
+async fn send_batch_request(
     link: &RuleLink,
     request: Request<'_>,
     batch: &[u8],
@@ -278,7 +286,7 @@ fn parse_replies(
     }
 }
 
-fn framed(record: Vec<u8>, content: Body) -> stream::BoxStream<'static, Result<Bytes>> {
+fn stream_body(record: Vec<u8>, content: Body) -> stream::BoxStream<'static, Result<Bytes>> {
     let unreadable = |why| TransferError::Invalid(format!("the version cannot be read: {why}"));
     let content = with_checksum(content).map_err(unreadable);
     stream::iter([Ok(Bytes::from(record))])
@@ -291,10 +299,10 @@ pub(in crate::replication) fn request(link: &RuleLink, method: Method) -> Reques
     // The target checks the permission for the prefix in the request. So name the rule's first
     // prefix. The access key may have no permission for the shorter prefix that all of the rule's
     // prefixes share.
-    request_below(link, method, &link.rule.prefixes()[0])
+    request_for_prefix(link, method, &link.rule.prefixes()[0])
 }
 
-fn request_below<'a>(link: &'a RuleLink, method: Method, prefix: &'a str) -> Request<'a> {
+fn request_for_prefix<'a>(link: &'a RuleLink, method: Method, prefix: &'a str) -> Request<'a> {
     // Some stores refuse an unknown parameter unless it has a value.
     let mut request = link.job.request(method, "").with(SUBRESOURCE, "1");
     // The id consists of hex digits, so it is a valid value.
@@ -303,17 +311,17 @@ fn request_below<'a>(link: &'a RuleLink, method: Method, prefix: &'a str) -> Req
     }
     if link.is_test_only {
         let value = HeaderValue::from_static("true");
-        request.headers.insert(TRIAL_HEADER, value);
+        request.headers.insert(TEST_ONLY_HEADER, value);
     }
     let request = request.with("prefix", prefix);
     match &link.source_bucket_id {
-        Some(source) => request.with(COPY_OF, source),
+        Some(source) => request.with(COPY_OF_PARAMETER, source),
         None => request,
     }
 }
 
 fn parse_target_state(document: &[u8]) -> s3::wire::error::Result<Option<TargetState>> {
-    let root = Element::parse(document, TARGET_DOCUMENT)?;
+    let root = Element::parse(document, TARGET_ROOT_ELEMENT)?;
     let Some(identity) = root.text_of("Identity")? else {
         return Ok(None);
     };
@@ -321,7 +329,7 @@ fn parse_target_state(document: &[u8]) -> s3::wire::error::Result<Option<TargetS
         .required("Arrivals")?
         .parse::<u64>()
         .map_err(malformed)?;
-    let suspension = root.text_of(SUSPENSION)?.map(|text| match text {
+    let suspension = root.text_of(SUSPENSION_ELEMENT)?.map(|text| match text {
         "Keeping" => Suspension::Keeping,
         _ => Suspension::Undecided,
     });
@@ -329,7 +337,7 @@ fn parse_target_state(document: &[u8]) -> s3::wire::error::Result<Option<TargetS
         identity: identity.into(),
         arrivals,
         level: root
-            .text_of(FEATURES)?
+            .text_of(LEVEL_ELEMENT)?
             .map_or(Ok(0), str::parse::<u32>)
             .map_err(malformed)?,
         suspension,

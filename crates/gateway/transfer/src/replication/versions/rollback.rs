@@ -29,7 +29,9 @@ use domain::version::number::VersionNumber;
 use domain::version::tombstone::{RemovedBy, TombstoneSummary};
 use futures_util::FutureExt;
 use s3::cluster::{LocalVersion, ObjectLookup};
-use s3::replicas::comparison::{KeyState, MAX_SEARCHED_ENTRIES, Newest, Source, tags_fingerprint};
+use s3::replicas::comparison::{
+    EntryOrigin, EntrySummary, KeyState, MAX_SEARCHED_ENTRIES, tags_fingerprint,
+};
 use s3::replicas::{Action, Item, MAX_ITEMS, Reply};
 use s3::store::{Attribute, Bucket};
 
@@ -60,7 +62,7 @@ struct RestorePointFacts<'a> {
 }
 
 /// The action for one key.
-enum Decision {
+enum RollbackDecision {
     /// The sites agree, or they already differed in this way at the restore point.
     NoChange,
     /// The sites differ, but a new write could hide what the target must keep. The key is only
@@ -77,7 +79,7 @@ enum Decision {
 /// point.
 enum EntryToKeep {
     Entry {
-        entry: Newest,
+        entry: EntrySummary,
         /// Whether a lifecycle rule of the target has expired the entry.
         is_expired: bool,
     },
@@ -96,13 +98,15 @@ impl Sender<'_> {
         let link = self.link;
         let bucket = link.store.bucket(&link.bucket).await?;
         let since_ms = pass.point_ms.saturating_sub(NUMBER_MARGIN_MS);
-        let point = RestorePointFacts {
+        let restore_point = RestorePointFacts {
             bucket: &bucket,
             point_ms: pass.point_ms,
             since_ms: since_ms.max(bucket.created_ms),
             tombstones: link.store.inbound(&link.bucket).await?.tombstones,
         };
-        let (keys, last) = self.keys_at_either_site(pass, point.since_ms).await?;
+        let (keys, last) = self
+            .keys_at_either_site(pass, restore_point.since_ms)
+            .await?;
         if link.rule.deletes_versions {
             self.renew_legal_holds(&bucket, pass.after.as_ref(), last.as_ref())
                 .await?;
@@ -115,7 +119,7 @@ impl Sender<'_> {
             let mut writes = Vec::new();
             for (source_state, target_state) in states.iter().zip(self.inspect(&states).await?) {
                 writes.push(
-                    self.roll_back_key(&point, source_state, target_state?)
+                    self.roll_back_key(&restore_point, source_state, target_state?)
                         .boxed(),
                 );
             }
@@ -225,7 +229,7 @@ impl Sender<'_> {
     /// Writes the state of a key again if the target needs that.
     async fn roll_back_key(
         &self,
-        point: &RestorePointFacts<'_>,
+        restore_point: &RestorePointFacts<'_>,
         source_state: &LocalKeyState,
         target_state: KeyState,
     ) -> Result<Option<(ObjectKey, Difference)>> {
@@ -236,30 +240,40 @@ impl Sender<'_> {
         let decision = match target_state.newest {
             Some(newest) if source_state.is_same(&newest) => {
                 if !has_later_tags(source_state, &newest) {
-                    Decision::NoChange
+                    RollbackDecision::NoChange
                 } else if newest.has_local_change {
-                    Decision::KeepTargetState
+                    RollbackDecision::KeepTargetState
                 } else {
-                    Decision::WriteAbove(source_state.greatest)
+                    RollbackDecision::WriteAbove(source_state.greatest_number)
                 }
             }
             Some(newest) if Some(newest.replica.number) > source_state.number() => {
-                self.decide_on_newer(point, source_state, newest, &target_state)
-                    .await?
+                self.decide_on_newer_target_entry(
+                    restore_point,
+                    source_state,
+                    newest,
+                    &target_state,
+                )
+                .await?
             }
-            _ => self.decide_on_missing(point, source_state, &target_state),
+            _ => self.decide_on_missing_entry(restore_point, source_state, &target_state),
         };
         let difference = match decision {
-            Decision::NoChange => return Ok(None),
-            Decision::KeepTargetState => Difference::Spared,
-            Decision::Reinstate(entry) => {
+            RollbackDecision::NoChange => return Ok(None),
+            RollbackDecision::KeepTargetState => Difference::Spared,
+            RollbackDecision::Reinstate(entry) => {
                 self.reinstate(key, entry).await?;
                 Difference::Spared
             }
-            Decision::WriteAbove(above) => {
+            RollbackDecision::WriteAbove(above) => {
                 let name = self.name(key);
                 let store = &self.link.store;
-                let written = store.supersede(&name, point.bucket, source_state.greatest, above);
+                let written = store.supersede(
+                    &name,
+                    restore_point.bucket,
+                    source_state.greatest_number,
+                    above,
+                );
                 written.await.map_err(|error| {
                     TransferError::Invalid(format!(
                         "the rollback cannot be kept for {key}, until you upload or delete that \
@@ -292,43 +306,43 @@ impl Sender<'_> {
     }
 
     /// Decides about a key whose newest entry at the target is newer than all of ours.
-    async fn decide_on_newer(
+    async fn decide_on_newer_target_entry(
         &self,
-        point: &RestorePointFacts<'_>,
+        restore_point: &RestorePointFacts<'_>,
         source_state: &LocalKeyState,
-        newest: Newest,
+        newest: EntrySummary,
         target_state: &KeyState,
-    ) -> Result<Decision> {
+    ) -> Result<RollbackDecision> {
         let key = &source_state.key;
         let is_absent_at_both = !source_state.has_object() && newest.is_marker;
         let keep_if_different = if is_absent_at_both {
-            Decision::NoChange
+            RollbackDecision::NoChange
         } else {
-            Decision::KeepTargetState
+            RollbackDecision::KeepTargetState
         };
-        if !is_written_by_this_site(point, &newest) {
+        if !is_written_by_this_site(restore_point, &newest) {
             return Ok(keep_if_different);
         }
         if !self
-            .is_after_point(point, key, newest.replica.number)
+            .is_after_restore_point(restore_point, key, newest.replica.number)
             .await?
         {
-            return Ok(Decision::NoChange);
+            return Ok(RollbackDecision::NoChange);
         }
-        let (to_keep, is_expired) = match self
-            .find_entry_to_keep(point, source_state, &newest, target_state)
+        let (entry_to_keep, is_expired) = match self
+            .find_entry_to_keep(restore_point, source_state, &newest, target_state)
             .await?
         {
             EntryToKeep::Entry { entry, is_expired } => (Some(entry), is_expired),
             EntryToKeep::Nothing => (None, false),
-            EntryToKeep::Unknown => return Ok(Decision::KeepTargetState),
+            EntryToKeep::Unknown => return Ok(RollbackDecision::KeepTargetState),
         };
 
         // Spare the key if another site wrote one of the earlier entries. Our restored state would
         // hide that write too, although only our own later write is to be undone.
-        let other_site_entry = to_keep.filter(|to_keep| {
-            Some(to_keep.replica.number) > source_state.number()
-                && !is_written_by_this_site(point, to_keep)
+        let other_site_entry = entry_to_keep.filter(|entry_to_keep| {
+            Some(entry_to_keep.replica.number) > source_state.number()
+                && !is_written_by_this_site(restore_point, entry_to_keep)
         });
         let is_removed_by_client = target_state
             .removal
@@ -337,19 +351,28 @@ impl Sender<'_> {
             // A rule without `deletes_versions` cannot have removed our restored version at the
             // target. So a client there has erased it, and a new copy would bring it back.
             let is_erased = is_removed_by_client && !self.link.rule.deletes_versions;
-            return Ok(match if is_erased { to_keep } else { other_site_entry } {
-                Some(to_keep) if to_keep.is_marker && newest.is_marker => Decision::KeepTargetState,
-                Some(to_keep) => Decision::Reinstate(to_keep.replica.id()),
-                None if is_erased => Decision::KeepTargetState,
-                None => Decision::WriteAbove(newest.replica.number),
-            });
+            return Ok(
+                match if is_erased {
+                    entry_to_keep
+                } else {
+                    other_site_entry
+                } {
+                    Some(entry_to_keep) if entry_to_keep.is_marker && newest.is_marker => {
+                        RollbackDecision::KeepTargetState
+                    }
+                    Some(entry_to_keep) => RollbackDecision::Reinstate(entry_to_keep.replica.id()),
+                    None if is_erased => RollbackDecision::KeepTargetState,
+                    None => RollbackDecision::WriteAbove(newest.replica.number),
+                },
+            );
         }
-        if let Some(to_keep) = other_site_entry.filter(|to_keep| !to_keep.is_marker)
+        if let Some(entry_to_keep) =
+            other_site_entry.filter(|entry_to_keep| !entry_to_keep.is_marker)
             && self
-                .is_after_point(point, key, to_keep.replica.number)
+                .is_after_restore_point(restore_point, key, entry_to_keep.replica.number)
                 .await?
         {
-            return Ok(Decision::Reinstate(to_keep.replica.id()));
+            return Ok(RollbackDecision::Reinstate(entry_to_keep.replica.id()));
         }
 
         // If we have no delete marker above the target's object, this site may have expired or
@@ -360,20 +383,25 @@ impl Sender<'_> {
             .as_ref()
             .filter(|local| local.version.is_none());
         let is_undeleted = is_removed_by_client;
-        let object = to_keep.filter(|to_keep| {
-            let is_above = |marker: &LocalVersion| marker.replica.number > to_keep.replica.number;
-            !to_keep.is_marker && (is_undeleted || !our_marker.is_some_and(is_above))
+        let object_to_keep = entry_to_keep.filter(|entry_to_keep| {
+            let is_above =
+                |marker: &LocalVersion| marker.replica.number > entry_to_keep.replica.number;
+            !entry_to_keep.is_marker && (is_undeleted || !our_marker.is_some_and(is_above))
         });
         // A new delete marker would be replicated to all targets, and another target may still
         // serve the object.
-        let has_other_targets = has_several_targets(point.bucket);
+        let has_other_targets = has_several_targets(restore_point.bucket);
         let has_hidden_version = source_state.newest.is_some() && our_marker.is_none();
-        Ok(match object {
-            Some(to_keep) if !is_expired => Decision::Reinstate(to_keep.replica.id()),
-            _ if is_absent_at_both => Decision::NoChange,
-            Some(to_keep) if has_other_targets => Decision::Reinstate(to_keep.replica.id()),
-            None if has_other_targets && has_hidden_version => Decision::KeepTargetState,
-            _ => Decision::WriteAbove(newest.replica.number),
+        Ok(match object_to_keep {
+            Some(entry_to_keep) if !is_expired => {
+                RollbackDecision::Reinstate(entry_to_keep.replica.id())
+            }
+            _ if is_absent_at_both => RollbackDecision::NoChange,
+            Some(entry_to_keep) if has_other_targets => {
+                RollbackDecision::Reinstate(entry_to_keep.replica.id())
+            }
+            None if has_other_targets && has_hidden_version => RollbackDecision::KeepTargetState,
+            _ => RollbackDecision::WriteAbove(newest.replica.number),
         })
     }
 
@@ -381,22 +409,24 @@ impl Sender<'_> {
     /// of lifecycle rules, and the entries that this site wrote after the restore point.
     async fn find_entry_to_keep(
         &self,
-        point: &RestorePointFacts<'_>,
+        restore_point: &RestorePointFacts<'_>,
         source_state: &LocalKeyState,
-        newest: &Newest,
+        newest: &EntrySummary,
         target_state: &KeyState,
     ) -> Result<EntryToKeep> {
         let mut page = target_state.earlier.clone();
         let mut below = newest.replica.number;
         let mut is_expired = false;
-        let mut searched = 0;
-        while searched < MAX_SEARCHED_ENTRIES {
+        let mut searched_entries = 0;
+        while searched_entries < MAX_SEARCHED_ENTRIES {
             for entry in page.entries.iter().copied() {
                 below = entry.replica.number;
                 let is_skipped = entry.is_expiry
                     || Some(below) > source_state.number()
-                        && is_written_by_this_site(point, &entry)
-                        && self.is_after_point(point, &source_state.key, below).await?;
+                        && is_written_by_this_site(restore_point, &entry)
+                        && self
+                            .is_after_restore_point(restore_point, &source_state.key, below)
+                            .await?;
                 if !is_skipped {
                     return Ok(EntryToKeep::Entry { entry, is_expired });
                 }
@@ -406,7 +436,7 @@ impl Sender<'_> {
                 return Ok(EntryToKeep::Nothing);
             }
             // An empty page counts too, so that a faulty target cannot keep the search running.
-            searched += page.entries.len().max(1);
+            searched_entries += page.entries.len().max(1);
             let item = Item {
                 key: source_state.key.clone(),
                 action: Action::ListEarlier(below),
@@ -422,40 +452,42 @@ impl Sender<'_> {
     /// Decides about a key whose newest entry here is missing at the target. Usually there is
     /// nothing to do, because a later comparison sends that entry. It does not if a client has
     /// removed the entry at the target.
-    fn decide_on_missing(
+    fn decide_on_missing_entry(
         &self,
-        point: &RestorePointFacts<'_>,
+        restore_point: &RestorePointFacts<'_>,
         source_state: &LocalKeyState,
         target_state: &KeyState,
-    ) -> Decision {
+    ) -> RollbackDecision {
         let is_removed_since = target_state.removal.is_some_and(|removal| {
             removal.by == Some(RemovedBy::Client)
-                && removal.removed_ms.saturating_add(CLOCK_MARGIN_MS) >= point.point_ms
+                && removal.removed_ms.saturating_add(CLOCK_MARGIN_MS) >= restore_point.point_ms
         });
-        let is_version = target_state.newest.is_some_and(|newest| !newest.is_marker);
-        if !is_removed_since || !source_state.has_object() && !is_version {
-            Decision::NoChange
+        let target_has_version = target_state.newest.is_some_and(|newest| !newest.is_marker);
+        if !is_removed_since || !source_state.has_object() && !target_has_version {
+            RollbackDecision::NoChange
         } else if source_state.has_object() && self.link.rule.deletes_versions {
-            Decision::WriteAbove(source_state.greatest)
+            RollbackDecision::WriteAbove(source_state.greatest_number)
         } else {
             // The removal may be the target's own choice. A rule without `deletes_versions` cannot
             // have removed a version there. A marker may have been removed at either site, and a
             // new marker could hide what a client of the target has undeleted.
-            Decision::KeepTargetState
+            RollbackDecision::KeepTargetState
         }
     }
 
     /// Returns whether an entry that only the target has was written after the restore point. It
     /// may instead be an older entry that this site had already removed or expired, and the target
     /// must keep those. A tombstone here, the record of such a removal, tells the two cases apart.
-    async fn is_after_point(
+    async fn is_after_restore_point(
         &self,
-        point: &RestorePointFacts<'_>,
+        restore_point: &RestorePointFacts<'_>,
         key: &ObjectKey,
         number: VersionNumber,
     ) -> Result<bool> {
         let is_forgotten = |summary: TombstoneSummary| summary.may_have_forgotten(number);
-        if number.clock_ms() < Some(point.since_ms) || point.tombstones.is_some_and(is_forgotten) {
+        if number.clock_ms() < Some(restore_point.since_ms)
+            || restore_point.tombstones.is_some_and(is_forgotten)
+        {
             return Ok(false);
         }
         let tombstones = self.link.store.tombstones(&self.name(key), number).await?;
@@ -468,24 +500,24 @@ impl Sender<'_> {
 /// Returns whether the target has newer tags on the current version than the restored site has.
 /// Replication would bring those tags back here, where they could change which lifecycle rules and
 /// policies apply.
-fn has_later_tags(source_state: &LocalKeyState, target_state: &Newest) -> bool {
+fn has_later_tags(source_state: &LocalKeyState, target_entry: &EntrySummary) -> bool {
     let current = source_state
         .newest
         .as_ref()
         .filter(|_| source_state.has_object());
     current.is_some_and(|local| {
-        target_state.replica.clocks.tags > local.replica.clocks.tags
-            && target_state.tags != tags_fingerprint(local.version.as_ref())
+        target_entry.replica.clocks.tags > local.replica.clocks.tags
+            && target_entry.tags != tags_fingerprint(local.version.as_ref())
     })
 }
 
-fn is_written_by_this_site(point: &RestorePointFacts<'_>, newest: &Newest) -> bool {
+fn is_written_by_this_site(restore_point: &RestorePointFacts<'_>, newest: &EntrySummary) -> bool {
     match newest.source {
-        Source::Sender => true,
-        Source::Other => false,
+        EntryOrigin::Sender => true,
+        EntryOrigin::Other => false,
         // The target does not know which site has written the entry. If this site has only one
         // target, assume that everything that was replicated to that target has come from here.
-        Source::Unknown => !has_several_targets(point.bucket),
+        EntryOrigin::Unknown => !has_several_targets(restore_point.bucket),
     }
 }
 

@@ -18,7 +18,7 @@ use s3::store::ObjectPart;
 use tokio::sync::Semaphore;
 
 pub(super) use self::healing::heal_all;
-use super::remedies::{TargetCopy, explain, has_client_key};
+use super::remedies::{TargetCopy, explain, is_sse_c};
 use super::requests::{expect_done, probe, refusal, run_limited, send_item, send_stream};
 use crate::error::{Result, TransferError};
 use crate::replication::RuleLink;
@@ -27,15 +27,15 @@ use crate::replication::RuleLink;
 /// least one.
 const STREAM_PERMITS: usize = 32;
 
-/// A stream takes one permit per this many bytes, but at most [`MAX_PERMITS`]. So many short
+/// A stream takes one permit per this many bytes, but at most [`MAX_PERMITS_PER_STREAM`]. So many short
 /// streams can run at once, which hides the round trip. Only four long streams can, because each
 /// one buffers several chunks in memory that the gateway's other readers need too.
-const PERMIT_BYTES: u64 = 512 << 10;
-const MAX_PERMITS: u64 = 8;
+const BYTES_PER_PERMIT: u64 = 512 << 10;
+const MAX_PERMITS_PER_STREAM: u64 = 8;
 
 struct VersionCopy<'a> {
     link: &'a RuleLink,
-    streams: &'a Semaphore,
+    stream_permits: &'a Semaphore,
     key: ObjectKey,
     /// The id of the store that has written the version. `None` if this store has written it, and
     /// until the version has been looked up.
@@ -47,10 +47,10 @@ pub(super) async fn copy_all(
     link: &RuleLink,
     versions: Vec<(ObjectKey, VersionId)>,
 ) -> Result<Vec<(ObjectKey, String)>> {
-    let streams = &Semaphore::new(STREAM_PERMITS);
+    let stream_permits = &Semaphore::new(STREAM_PERMITS);
     let mut copies = Vec::new();
     for (key, id) in versions {
-        copies.push(VersionCopy::new(link, streams, key).run(id).boxed());
+        copies.push(VersionCopy::new(link, stream_permits, key).run(id).boxed());
     }
     let failures = run_limited(copies, STREAM_PERMITS).await?;
     Ok(failures.into_iter().flatten().collect())
@@ -70,10 +70,10 @@ pub(super) async fn open(
 }
 
 impl<'a> VersionCopy<'a> {
-    fn new(link: &'a RuleLink, streams: &'a Semaphore, key: ObjectKey) -> Self {
+    fn new(link: &'a RuleLink, stream_permits: &'a Semaphore, key: ObjectKey) -> Self {
         Self {
             link,
-            streams,
+            stream_permits,
             key,
             author: None,
         }
@@ -103,15 +103,16 @@ impl<'a> VersionCopy<'a> {
     }
 
     async fn copy(&mut self, id: VersionId) -> Result<()> {
-        let found = open(self.link, &self.key, id).await?;
-        self.author = found
+        let version_and_content = open(self.link, &self.key, id).await?;
+        self.author = version_and_content
             .as_ref()
             .and_then(|(local, _)| local.author().map(String::from));
-        let found = found.and_then(|(local, content)| Some((local.version?, content)));
-        let Some((mut version, content)) = found else {
+        let version_and_content =
+            version_and_content.and_then(|(local, content)| Some((local.version?, content)));
+        let Some((mut version, content)) = version_and_content else {
             return Ok(());
         };
-        if has_client_key(&content) {
+        if is_sse_c(&content) {
             let why = "only its client has the key";
             return Err(TransferError::Invalid(why.into()));
         }
@@ -132,17 +133,18 @@ impl<'a> VersionCopy<'a> {
         parts: Vec<ObjectPart>,
     ) -> Result<()> {
         let begin = self.item(Action::BeginUpload(version.clone()));
-        let (upload, received) = match send_item(self.link, self.author.as_deref(), &begin).await? {
-            Reply::Upload(id, numbers) => (id, BTreeSet::from_iter(numbers)),
-            other => return Err(refusal(other)),
-        };
+        let (upload, received_parts) =
+            match send_item(self.link, self.author.as_deref(), &begin).await? {
+                Reply::Upload(id, numbers) => (id, BTreeSet::from_iter(numbers)),
+                other => return Err(refusal(other)),
+            };
 
         let mut sends = Vec::new();
         let mut offset = 0;
         for (number, part) in (1..=u16::MAX).zip(parts) {
             let start = offset;
             offset += part.size;
-            if !received.contains(&number) {
+            if !received_parts.contains(&number) {
                 let upload = upload.clone();
                 let action = Action::Part {
                     upload,
@@ -163,10 +165,10 @@ impl<'a> VersionCopy<'a> {
     /// Sends an item with its content, which begins at the byte `start` of the version. A
     /// refusal is an error, so that it ends the other streams of the version.
     async fn stream(&self, action: Action, content: &Reader, start: u64) -> Result<Reply> {
-        let permits = action.content_bytes().div_ceil(PERMIT_BYTES);
-        let permits = permits.clamp(1, MAX_PERMITS) as u32;
+        let permits = action.content_bytes().div_ceil(BYTES_PER_PERMIT);
+        let permits = permits.clamp(1, MAX_PERMITS_PER_STREAM) as u32;
         // The semaphore is never closed, so this cannot fail.
-        let _permit = self.streams.acquire_many(permits).await;
+        let _permit = self.stream_permits.acquire_many(permits).await;
         let item = self.item(action);
         let target = &self.link.job.transfer.target;
         let attempt = || self.attempt(&item, content, start).boxed();

@@ -18,7 +18,7 @@ use domain::version::tombstone::{RemovedBy, RemovedEntry};
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use s3::cluster::LocalVersion;
-use s3::replicas::comparison::{KeyState, Newest, Offer, OfferedEntry, Purpose};
+use s3::replicas::comparison::{ComparisonPurpose, EntrySummary, KeyState, Offer, OfferedEntry};
 use s3::replicas::{Action, MAX_ITEMS, Reply};
 
 use super::requests::{OutgoingItem, refusal, send_batches};
@@ -35,7 +35,7 @@ const STILL_DIFFERS_MESSAGE: &str = "the current object still differs at the tar
 pub(super) struct LocalKeyState {
     pub key: ObjectKey,
     /// The greatest version number of the key, or 0.
-    pub greatest: VersionNumber,
+    pub greatest_number: VersionNumber,
     /// The newest entry that the rule can send.
     pub newest: Option<LocalVersion>,
     /// Set if a delete marker that is never replicated hides `newest`, with the reason.
@@ -55,10 +55,9 @@ impl LocalKeyState {
 
     /// Returns whether the target's newest entry is the same as ours. Two versions `null` can have
     /// different numbers, and count as the same because an earlier step has compared their ETags.
-    pub fn is_same(&self, target_state: &Newest) -> bool {
-        let source_state = self.newest.as_ref();
-        source_state
-            .is_some_and(|source_state| source_state.replica.id() == target_state.replica.id())
+    pub fn is_same(&self, target_entry: &EntrySummary) -> bool {
+        let local_entry = self.newest.as_ref();
+        local_entry.is_some_and(|local_entry| local_entry.replica.id() == target_entry.replica.id())
     }
 }
 
@@ -76,12 +75,12 @@ enum KeyVerdict {
 impl Sender<'_> {
     /// Verifies the keys of the tasks that ask for it, unless they have failed.
     pub(super) async fn verify(&self, tasks: &[KeyTask], report: &mut SendReport) -> Result<()> {
-        let wanted = |task: &&KeyTask| {
+        let needs_verification = |task: &&KeyTask| {
             self.has_tombstones
-                && task.comparison.verifies
+                && task.comparison.verifies_current_object
                 && !report.failures.contains_key(&task.key)
         };
-        let tasks: Vec<&KeyTask> = tasks.iter().filter(wanted).collect();
+        let tasks: Vec<&KeyTask> = tasks.iter().filter(needs_verification).collect();
         for batch in tasks.chunks(MAX_ITEMS) {
             // Read our state only once. If it were read for each repair, a key that clients keep
             // writing would never match the target, and would fail.
@@ -128,7 +127,7 @@ impl Sender<'_> {
     async fn local_state(&self, key: &ObjectKey) -> Result<LocalKeyState> {
         let entries = self.link.store.newest_versions(&self.name(key)).await?;
         let first = entries.first();
-        let greatest = first.map(|local| local.replica.number).unwrap_or_default();
+        let greatest_number = first.map(|local| local.replica.number).unwrap_or_default();
         let hidden_by = first
             .filter(|local| is_local_only_marker(self.link, local))
             .map(|marker| {
@@ -141,7 +140,7 @@ impl Sender<'_> {
         let mut entries = entries.into_iter();
         Ok(LocalKeyState {
             key: key.clone(),
-            greatest,
+            greatest_number,
             newest: entries.find(|local| !is_local_only_marker(self.link, local)),
             hidden_by,
         })
@@ -170,14 +169,14 @@ impl Sender<'_> {
                         KeyVerdict::Differs(difference) => {
                             report.differences.count(&task.key, difference)
                         }
-                        KeyVerdict::Repair(action, counts_as) => {
+                        KeyVerdict::Repair(action, difference_to_count) => {
                             outgoing.push(match &source_state.newest {
                                 Some(local) if action.version_id() == Some(local.replica.id()) => {
                                     OutgoingItem::of_entry(local, action)
                                 }
                                 _ => OutgoingItem::new(task.key.clone(), action),
                             });
-                            repairs.push((task, source_state, counts_as));
+                            repairs.push((task, source_state, difference_to_count));
                         }
                     }
                 }
@@ -185,14 +184,16 @@ impl Sender<'_> {
         }
 
         let mut repaired = Vec::new();
-        let mut copies = Vec::new();
+        let mut copy_tasks = Vec::new();
         let replies = send_batches(self.link, outgoing).await?;
-        for ((task, source_state, counts_as), (item, reply)) in repairs.into_iter().zip(replies) {
-            let is_version = matches!(&item.action,
+        for ((task, source_state, difference_to_count), (item, reply)) in
+            repairs.into_iter().zip(replies)
+        {
+            let is_version_offer = matches!(&item.action,
                 Action::Compare(offer) if matches!(offer.entry, OfferedEntry::Version(_)));
             match (reply, item.action.version_id()) {
                 (Reply::Done, _) => {
-                    if let Some(difference) = counts_as {
+                    if let Some(difference) = difference_to_count {
                         report.differences.count(&task.key, difference);
                     }
                 }
@@ -205,11 +206,11 @@ impl Sender<'_> {
                     let purpose = task.comparison.purpose;
                     let mut copy = KeyTask::for_comparison(item.key, task.with_replicas, purpose);
                     copy.changes.push((id, ChangeKind::Put));
-                    copies.push(copy);
+                    copy_tasks.push(copy);
                 }
                 // The target has removed the version. The comparison before this check has already
                 // counted that difference.
-                (Reply::Removed(_), _) if is_version => continue,
+                (Reply::Removed(_), _) if is_version_offer => continue,
                 (Reply::Removed(_), _) => {
                     report.differences.count(&task.key, Difference::Removed);
                     continue;
@@ -218,7 +219,7 @@ impl Sender<'_> {
             }
             repaired.push((task, source_state));
         }
-        self.copy_changed_versions(&copies, report).await?;
+        self.copy_changed_versions(&copy_tasks, report).await?;
         repaired.retain(|(task, _)| !report.failures.contains_key(&task.key));
         Ok(repaired)
     }
@@ -229,8 +230,8 @@ impl Sender<'_> {
         source_state: &LocalKeyState,
         target_state: &KeyState,
     ) -> Result<KeyVerdict> {
-        let is_version = target_state.newest.is_some_and(|newest| !newest.is_marker);
-        if !source_state.has_object() && (!is_version || target_state.expiry.is_some()) {
+        let target_has_version = target_state.newest.is_some_and(|newest| !newest.is_marker);
+        if !source_state.has_object() && (!target_has_version || target_state.expiry.is_some()) {
             return Ok(KeyVerdict::Equal);
         }
         let purpose = task.comparison.purpose;
@@ -240,7 +241,7 @@ impl Sender<'_> {
                 match (target_state.expiry, source_state.hidden_by) {
                     // The target's lifecycle rule that has expired the object is gone or has been
                     // corrected, so the object may come back.
-                    (Some(expiry), _) if purpose == Purpose::Resync && !expiry.is_due => {
+                    (Some(expiry), _) if purpose == ComparisonPurpose::Resync && !expiry.is_due => {
                         KeyVerdict::Repair(
                             Action::Undelete(expiry.marker),
                             Some(Difference::Returned),
@@ -287,25 +288,28 @@ impl Sender<'_> {
     async fn explain_newer_entry(
         &self,
         key: &ObjectKey,
-        target_state: &Newest,
-        purpose: Purpose,
+        target_entry: &EntrySummary,
+        purpose: ComparisonPurpose,
     ) -> Result<KeyVerdict> {
-        let number = target_state.replica.number;
+        let number = target_entry.replica.number;
         let store = &self.link.store;
-        let all = store
+        let key_tombstones = store
             .tombstones(&self.name(key), VersionNumber(u64::MAX))
             .await?;
-        for (at, marker) in all.iter().enumerate() {
+        for (index, marker) in key_tombstones.iter().enumerate() {
             if marker.number < number || marker.entry == RemovedEntry::Version {
                 continue;
             }
-            match self.marker_action(key, marker, &all[at + 1..]).await? {
+            match self
+                .marker_action(key, marker, &key_tombstones[index + 1..])
+                .await?
+            {
                 Some(undelete @ Action::Undelete(_))
-                    if marker.number == number && target_state.replica.has_id =>
+                    if marker.number == number && target_entry.replica.has_id =>
                 {
                     return Ok(KeyVerdict::Repair(undelete, None));
                 }
-                Some(Action::Marker(replica)) if !target_state.is_marker => {
+                Some(Action::Marker(replica)) if !target_entry.is_marker => {
                     let offer = Offer {
                         entry: OfferedEntry::Marker(replica),
                         purpose,
@@ -318,7 +322,9 @@ impl Sender<'_> {
             }
         }
 
-        let tombstone = all.iter().find(|tombstone| tombstone.number == number);
+        let tombstone = key_tombstones
+            .iter()
+            .find(|tombstone| tombstone.number == number);
         Ok(KeyVerdict::Differs(
             match tombstone.map(|tombstone| tombstone.by) {
                 Some(RemovedBy::Client) => Difference::Removed,

@@ -279,7 +279,7 @@ fn advice_works_after_the_file_with_lost_changes_was_moved_away() {
                 .files(0)
                 .files()
                 .into_iter()
-                .find(|path| path.ends_with(consensus::LOST_CHANGES));
+                .find(|path| path.ends_with(consensus::LOST_CHANGES_FILE));
             site.files(0).remove(&file.unwrap()).unwrap();
             follow_next(&site, 1).await;
             site.clients[0].until_serving().await.unwrap();

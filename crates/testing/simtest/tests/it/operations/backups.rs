@@ -13,7 +13,7 @@ mod restores;
 mod retention;
 mod slow_target;
 
-use api::offsite::{Lacking, ORDER, Order, Page, encode};
+use api::offsite::{MissingUnit, ORDER_ROUTE, Order, Page, encode};
 use offsite::StoreClient;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
@@ -75,9 +75,12 @@ fn pin_keeps_garbage_unless_the_store_is_short_of_room() {
 #[test]
 fn list_is_refused_after_its_pin_broke() {
     on_one_thread(async {
-        use api::offsite::{Chunk, Moment, Pull};
+        use api::offsite::{Chunk, PinnedState, Pull};
         let (site, far) = start_backup(ONE).await;
-        far.store.pull::<Moment>(&Pull::Begin(7)).await.unwrap();
+        far.store
+            .pull::<PinnedState>(&Pull::Begin(7))
+            .await
+            .unwrap();
         let list = Pull::List {
             backup_run: 7,
             since: None,
@@ -253,13 +256,13 @@ fn restored_store_is_unready_and_takes_only_its_own_bytes() {
 
         let store = StoreClient(site.clients[0].admin());
         let list = Order::ListLacking(Vec::new());
-        let lacking: Page<Lacking> = store.order(&list).await.unwrap();
+        let lacking: Page<MissingUnit> = store.order(&list).await.unwrap();
         for unit in &lacking.items {
             let forged = encode(
                 &Order::StoreUnits(vec![(unit.at, 100)]),
                 &[vec![0; 100].into()],
             );
-            store.0.forward(&ORDER, "", forged).await.unwrap_err();
+            store.0.forward(&ORDER_ROUTE, "", forged).await.unwrap_err();
         }
         assert!(far.restore_data(&site).await.sent >= 5);
         assert_eq!(far.restore_data(&site).await.sent, 0);

@@ -25,7 +25,7 @@ fn recovery_keeps_the_history_that_the_operator_has_kept() {
             let site = two_histories().await;
             let file = Path::new(SERVER_DIR)
                 .join("meta")
-                .join(consensus::LOST_CHANGES);
+                .join(consensus::LOST_CHANGES_FILE);
             site.files(1).remove(&file).unwrap();
             pass(5 * SECOND).await;
             if loses_data_dir {
@@ -355,7 +355,7 @@ async fn has_not_settled(site: &Site, saver: usize) {
     until_warning(site, saver, WarningCode::ChangesLost).await;
     assert!(site.status(saver).await.unwrap().hold_deletes.is_some());
     let files = site.files(saver).files();
-    let name = consensus::LOST_CHANGES;
+    let name = consensus::LOST_CHANGES_FILE;
     assert!(files.iter().any(|path| path.ends_with(name)));
 }
 
@@ -369,5 +369,5 @@ async fn has_settled(site: &Site, saver: usize) {
     assert_eq!(status.hold_deletes, None);
     let files = site.files(saver).files();
     let has = |name: &str| files.iter().any(|path| path.ends_with(name));
-    assert!(has("settled-changes.kvfs") && !has(consensus::LOST_CHANGES));
+    assert!(has("settled-changes.kvfs") && !has(consensus::LOST_CHANGES_FILE));
 }

@@ -86,7 +86,7 @@ fn replicate(run: &Run) -> (Arc<AtomicBool>, JoinHandle<()>) {
         store: Arc::downgrade(&run.store),
         clock: run.clock.clone(),
         entropy: Arc::new(testkit::entropy::SeededEntropy::new(1)),
-        to_source: server::own_buckets(&run.service),
+        source_connector: server::local_source_connector(&run.service),
         to_sites: Some(Arc::new(InMemory(run.router.clone().layer(link)))),
         ca: None,
     };

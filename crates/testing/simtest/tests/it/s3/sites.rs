@@ -28,7 +28,7 @@ use api::Clock;
 use api::history::{NewTarget, Target};
 use axum::body::to_bytes;
 use domain::BucketName;
-use domain::feed::replication::{RuleState, WantedFailures};
+use domain::feed::replication::{FailureQuery, RuleState};
 use http::HeaderMap;
 use s3::store::{ListRequest, Listed};
 use s3::wire::replication::{Rule, document};
@@ -143,7 +143,7 @@ impl Sites {
             entropy: Arc::new(SeededEntropy::new(nth as u64)),
             to_sites: Some(connector.clone()),
             // Versions are read from the store itself, so this connector is never used.
-            to_source: Arc::new(move |_: &BucketName| connector.clone()),
+            source_connector: Arc::new(move |_: &BucketName| connector.clone()),
             ca: None,
         };
         Site {
@@ -314,7 +314,7 @@ impl Site {
         let states = self
             .run
             .store
-            .rule_states(Some(&bucket), WantedFailures::After(None));
+            .rule_states(Some(&bucket), FailureQuery::After(None));
         states.await.unwrap()
     }
 

@@ -22,7 +22,7 @@ use tokio::task::spawn_blocking;
 use transfer::files::{Directory, has_etag, is_md5};
 
 use super::names::escaped;
-use super::source::{PointReader, SaveOutcome, SkippedObject, left_out};
+use super::source::{PointReader, SaveOutcome, SkippedObject, to_skipped_object};
 
 /// A directory that receives objects.
 pub(super) struct DirectoryWriter<'a> {
@@ -114,7 +114,7 @@ impl<'a> DirectoryWriter<'a> {
     /// Saves an object as the file `name`, with the object's modification time.
     pub async fn save(&self, object: &ObjectRow, name: &[u8]) -> Result<SaveOutcome> {
         let directory = &self.directory;
-        let mut new = directory.create(name).map_err(left_out)?;
+        let mut new = directory.create(name).map_err(to_skipped_object)?;
         let is_stream = directory.is_stream(name);
         let path = directory.path_of(name);
         if !is_stream && path.symlink_metadata().is_ok() {
@@ -140,7 +140,9 @@ impl<'a> DirectoryWriter<'a> {
                 .ok();
             spawn_blocking(move || os::sync_all(&file)).await??;
         }
-        new.finish(self.may_replace).await.map_err(left_out)?;
+        new.finish(self.may_replace)
+            .await
+            .map_err(to_skipped_object)?;
         sync_name(directory, name)?;
         Ok(SaveOutcome::Written)
     }
@@ -150,7 +152,9 @@ impl<'a> DirectoryWriter<'a> {
             let name = name.strip_suffix(b"/").unwrap_or(name);
             let mut path = escaped(name, false).unwrap_or_else(|| name.to_vec());
             path.push(b'/');
-            self.directory.create_folder(&path).map_err(left_out)?;
+            self.directory
+                .create_folder(&path)
+                .map_err(to_skipped_object)?;
             sync_name(&self.directory, &path)?;
         }
         Ok(SaveOutcome::Written)
@@ -178,8 +182,8 @@ impl<'a> DirectoryWriter<'a> {
                 return Ok(is_equal);
             }
         }
-        let found = spawn_blocking(move || digest(&mut file)).await??;
-        Ok(found == self.source.digest(object).await?)
+        let file_digest = spawn_blocking(move || digest(&mut file)).await??;
+        Ok(file_digest == self.source.digest(object).await?)
     }
 }
 

@@ -16,17 +16,17 @@ use sha2::{Digest, Sha256};
 const MAX_SEGMENT: usize = 255;
 
 /// The bytes that a longer segment keeps, which leaves room for 32 digits of its hash.
-const KEPT_BYTES: usize = 200;
+const SHORTENED_PREFIX_BYTES: usize = 200;
 
-/// Returns the path for a key, or `None` if the key itself can be the path. `is_taken` says that a
+/// Returns the path for a key, or `None` if the key itself can be the path. `is_folder_name` says that a
 /// folder has this name.
-pub(super) fn escaped(key: &[u8], is_taken: bool) -> Option<Vec<u8>> {
+pub(super) fn escaped(key: &[u8], is_folder_name: bool) -> Option<Vec<u8>> {
     let segments = Vec::from_iter(key.split(|byte| *byte == b'/'));
-    if !is_taken && segments.iter().copied().all(is_valid) {
+    if !is_folder_name && segments.iter().copied().all(is_valid) {
         return None;
     }
     let mut escaped = Vec::from_iter(segments.into_iter().map(escape));
-    if is_taken {
+    if is_folder_name {
         escaped.last_mut()?.push(b'%');
     }
     Some(Vec::from_iter(escaped.into_iter().map(shorten)).join(&b'/'))
@@ -57,7 +57,9 @@ fn shorten(mut segment: Vec<u8>) -> Vec<u8> {
         let hash = hex(&Sha256::digest(&segment)[..16]);
         // Do not cut a character in two, because APFS refuses names that are not UTF-8.
         let text = std::str::from_utf8(&segment);
-        let end = text.map_or(KEPT_BYTES, |text| text.floor_char_boundary(KEPT_BYTES));
+        let end = text.map_or(SHORTENED_PREFIX_BYTES, |text| {
+            text.floor_char_boundary(SHORTENED_PREFIX_BYTES)
+        });
         segment.truncate(end);
         segment.extend(format!("%~{hash}").into_bytes());
     }

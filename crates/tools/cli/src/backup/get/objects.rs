@@ -25,7 +25,7 @@ use transfer::TransferError;
 use transfer::files::{Description, Likeness, Store, Uploader};
 use transfer::remote::Remote;
 
-use super::source::{PointReader, SaveOutcome, SkippedObject, left_out};
+use super::source::{PointReader, SaveOutcome, SkippedObject, to_skipped_object};
 use crate::confirmation::{Ask, Loss};
 use crate::objects::api::{note_new_bucket, provide_bucket};
 use crate::objects::target::RemotePath;
@@ -103,7 +103,7 @@ impl BucketWriter {
         ObjectKey::parse(key.as_bytes()).map_err(|error| SkippedObject(error.to_string()))?;
         let encryption = self.encryption(source, object)?;
         let is_encrypted = encryption.is_some();
-        let description = Description::of(row, encryption).map_err(left_out)?;
+        let description = Description::of(row, encryption).map_err(to_skipped_object)?;
 
         match self.compare(source, object, &description, key).await? {
             Likeness::Equal => return Ok(SaveOutcome::Equal),
@@ -113,7 +113,7 @@ impl BucketWriter {
             ))),
             _ => {}
         }
-        let mut headers = description.put_headers().map_err(left_out)?;
+        let mut headers = description.put_headers().map_err(to_skipped_object)?;
         if !self.may_replace {
             headers.insert(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
         }
@@ -143,7 +143,7 @@ impl BucketWriter {
             }
         );
         if error.status() == Some(StatusCode::BAD_REQUEST) || (is_encrypted && is_denied) {
-            return Err(left_out(error));
+            return Err(to_skipped_object(error));
         }
         Err(error.into())
     }
@@ -154,7 +154,7 @@ impl BucketWriter {
             return Ok(None);
         };
         let encryption = source.keys.encryption(&envelope);
-        let encryption = encryption.map_err(UnreadableObject::Locked)?;
+        let encryption = encryption.map_err(UnreadableObject::MissingKey)?;
         ensure!(
             self.is_secure_connection || !matches!(encryption, Encryption::Client(_)),
             SkippedObject(
@@ -180,7 +180,7 @@ impl BucketWriter {
             Likeness::Equal if self.may_replace => "*",
             _ => return Ok(likeness),
         };
-        let found = match description.digest_in(&self.store, bucket, key, etag).await {
+        let stored_digest = match description.digest_in(&self.store, bucket, key, etag).await {
             // A client has replaced or deleted the object since the comparison above, or the object
             // is unreadable and may be replaced.
             Err(error)
@@ -190,9 +190,9 @@ impl BucketWriter {
             {
                 None
             }
-            found => Some(found?),
+            stored_digest => Some(stored_digest?),
         };
-        if found.is_some() && found == Some(source.digest(object).await?) {
+        if stored_digest.is_some() && stored_digest == Some(source.digest(object).await?) {
             return Ok(Likeness::Equal);
         }
         Ok(Likeness::Different("content".into()))

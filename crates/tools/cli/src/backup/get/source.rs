@@ -77,6 +77,6 @@ impl PointReader {
 }
 
 /// Turns an error that concerns only one object into a [`SkippedObject`].
-pub(super) fn left_out(error: transfer::TransferError) -> anyhow::Error {
+pub(super) fn to_skipped_object(error: transfer::TransferError) -> anyhow::Error {
     SkippedObject(error.to_string()).into()
 }

@@ -17,7 +17,7 @@ use s3::wire::replication::{Report, RuleReport};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use super::{FIRST_CONTACT, LOOK_EVERY, begin_resync, has_copied, state};
+use super::{FIRST_CONTACT_TIMEOUT, POLL_INTERVAL, begin_resync, has_caught_up, state};
 use crate::bucket_settings::Settings;
 use crate::errors::NotFound;
 use crate::output::Column::Left;
@@ -27,7 +27,7 @@ use crate::output::terminal::OneLine;
 use crate::session::Session;
 
 /// The number of buckets whose reports are read at the same time.
-const AT_ONCE: usize = 16;
+const CONCURRENT_BUCKETS: usize = 16;
 
 /// What the command does with the rules of all buckets.
 pub(super) struct AllRules {
@@ -53,14 +53,14 @@ pub(super) enum SiteChange {
 struct Overview {
     /// The rules for all buckets. They are `None` if the caller may not read them.
     site_rules: Option<Vec<SiteRule>>,
-    buckets: Vec<Replicated>,
-    unprotected: Vec<Unprotected>,
+    buckets: Vec<ReplicatedBucket>,
+    unprotected: Vec<UnprotectedBucket>,
     /// The buckets whose rules the caller may not read.
     unknown: Vec<String>,
 }
 
 #[derive(Serialize)]
-struct Replicated {
+struct ReplicatedBucket {
     bucket: String,
     rules: Vec<RuleReport>,
     /// The newest change at the first poll, which is the last one to wait for. A busy bucket always
@@ -73,7 +73,7 @@ struct Replicated {
 }
 
 #[derive(Serialize)]
-struct Unprotected {
+struct UnprotectedBucket {
     bucket: String,
     reason: Reason,
 }
@@ -90,17 +90,19 @@ impl AllRules {
         let s3 = session.s3()?;
         let mut before = Overview::default();
         if matches!(self.change, Some(SiteChange::Set { .. })) && !self.resync {
-            before = self.look(&s3, &list_buckets(session).await?).await?;
+            before = self
+                .read_overview(&s3, &list_buckets(session).await?)
+                .await?;
         }
         let site_rules = self.change_site_rule(session).await?;
         let buckets = list_buckets(session).await?;
-        let mut overview = self.look(&s3, &buckets).await?;
+        let mut overview = self.read_overview(&s3, &buckets).await?;
         note_changed_options(&before, &overview);
         if self.resync {
             // Each request waits for its target, which may not respond.
-            for group in overview.buckets.chunks(AT_ONCE) {
+            for group in overview.buckets.chunks(CONCURRENT_BUCKETS) {
                 let mut resyncs = Vec::new();
-                for Replicated { bucket, rules, .. } in group {
+                for ReplicatedBucket { bucket, rules, .. } in group {
                     resyncs.extend(
                         rules
                             .iter()
@@ -109,11 +111,11 @@ impl AllRules {
                 }
                 try_join_all(resyncs).await?;
             }
-            overview = self.look(&s3, &buckets).await?;
+            overview = self.read_overview(&s3, &buckets).await?;
         }
         overview.site_rules = site_rules;
 
-        let open = self.wait_for(session, &s3, &mut overview.buckets).await?;
+        let pending_count = self.wait_for(session, &s3, &mut overview.buckets).await?;
         session.show(&overview, show)?;
         if self.wait.is_some() {
             ensure!(
@@ -121,9 +123,9 @@ impl AllRules {
                 NotFound("there is no replication rule to wait for".into())
             );
             ensure!(
-                open == 0,
+                pending_count == 0,
                 "the replication of {} has not caught up within the time of --wait",
-                counted(open, "bucket")
+                counted(pending_count, "bucket")
             );
         }
         Ok(())
@@ -176,9 +178,9 @@ impl AllRules {
     }
 
     /// Reads the rules of the buckets.
-    async fn look(&self, s3: &S3, buckets: &[BucketBrief]) -> Result<Overview> {
+    async fn read_overview(&self, s3: &S3, buckets: &[BucketBrief]) -> Result<Overview> {
         let mut overview = Overview::default();
-        for group in buckets.chunks(AT_ONCE) {
+        for group in buckets.chunks(CONCURRENT_BUCKETS) {
             let reads = group
                 .iter()
                 .map(|brief| self.rules_of(s3, &brief.name, false));
@@ -190,7 +192,7 @@ impl AllRules {
                 };
                 if let Some(first) = rules.first() {
                     let newest = first.position + first.waiting;
-                    overview.buckets.push(Replicated {
+                    overview.buckets.push(ReplicatedBucket {
                         bucket,
                         rules,
                         newest,
@@ -198,10 +200,14 @@ impl AllRules {
                     });
                 } else if brief.versioning == "enabled" {
                     let reason = Reason::NoRule;
-                    overview.unprotected.push(Unprotected { bucket, reason });
+                    overview
+                        .unprotected
+                        .push(UnprotectedBucket { bucket, reason });
                 } else {
                     let reason = Reason::NoVersioning;
-                    overview.unprotected.push(Unprotected { bucket, reason });
+                    overview
+                        .unprotected
+                        .push(UnprotectedBucket { bucket, reason });
                 }
             }
         }
@@ -213,9 +219,9 @@ impl AllRules {
         &self,
         s3: &S3,
         bucket: &str,
-        contacts: bool,
+        should_contact_targets: bool,
     ) -> Result<Option<Vec<RuleReport>>> {
-        let contact = contacts.then(|| self.target.as_deref().unwrap_or_default());
+        let contact = should_contact_targets.then(|| self.target.as_deref().unwrap_or_default());
         let document = match Settings::of(s3, bucket).replication_status(contact).await {
             Ok(document) => document,
             Err(error) => match error.code() {
@@ -237,7 +243,7 @@ impl AllRules {
         &self,
         session: &Session<'_>,
         s3: &S3,
-        buckets: &mut [Replicated],
+        buckets: &mut [ReplicatedBucket],
     ) -> Result<usize> {
         let begun = Instant::now();
         let progress = Progress::of_text().delayed().unless_json(session.output);
@@ -246,45 +252,45 @@ impl AllRules {
             // confirm the progress. The same contact finds out whether the target allows the
             // deletes of a new rule.
             if self.wait.is_some() || self.sets_deletes() {
-                let mut done: Vec<&mut Replicated> = buckets.iter_mut().collect();
-                done.retain(|bucket| !bucket.is_contacted && !self.is_open(bucket));
-                self.look_again(s3, &mut done, true).await?;
+                let mut done: Vec<&mut ReplicatedBucket> = buckets.iter_mut().collect();
+                done.retain(|bucket| !bucket.is_contacted && !self.has_pending_work(bucket));
+                self.refresh_reports(s3, &mut done, true).await?;
             }
 
-            let mut open: Vec<&mut Replicated> = buckets.iter_mut().collect();
-            open.retain(|bucket| self.is_open(bucket));
-            if open.is_empty() || begun.elapsed() >= self.wait.unwrap_or(FIRST_CONTACT) {
+            let mut pending: Vec<&mut ReplicatedBucket> = buckets.iter_mut().collect();
+            pending.retain(|bucket| self.has_pending_work(bucket));
+            if pending.is_empty() || begun.elapsed() >= self.wait.unwrap_or(FIRST_CONTACT_TIMEOUT) {
                 progress.end();
-                return Ok(open.len());
+                return Ok(pending.len());
             }
-            progress.show(format!("waiting for {}", counted(open.len(), "bucket")));
-            tokio::time::sleep(LOOK_EVERY).await;
-            self.look_again(s3, &mut open, false).await?;
+            progress.show(format!("waiting for {}", counted(pending.len(), "bucket")));
+            tokio::time::sleep(POLL_INTERVAL).await;
+            self.refresh_reports(s3, &mut pending, false).await?;
         }
     }
 
-    /// Reads the reports of these buckets again. `contacts` lets the server ask their targets.
-    async fn look_again(
+    /// Reads the reports of these buckets again. `should_contact_targets` lets the server ask their targets.
+    async fn refresh_reports(
         &self,
         s3: &S3,
-        buckets: &mut [&mut Replicated],
-        contacts: bool,
+        buckets: &mut [&mut ReplicatedBucket],
+        should_contact_targets: bool,
     ) -> Result<()> {
-        for group in buckets.chunks_mut(AT_ONCE) {
+        for group in buckets.chunks_mut(CONCURRENT_BUCKETS) {
             let reads = group
                 .iter()
-                .map(|open| self.rules_of(s3, &open.bucket, contacts));
+                .map(|replicated| self.rules_of(s3, &replicated.bucket, should_contact_targets));
             let reports = try_join_all(reads).await?;
-            for (open, rules) in group.iter_mut().zip(reports) {
-                let denied = || format!("the rules of {} can no longer be read", open.bucket);
-                let was_comparing = open.rules.iter().any(|rule| rule.is_comparing);
-                open.rules = rules.with_context(denied)?;
-                open.is_contacted = contacts;
+            for (replicated, rules) in group.iter_mut().zip(reports) {
+                let denied = || format!("the rules of {} can no longer be read", replicated.bucket);
+                let was_comparing = replicated.rules.iter().any(|rule| rule.is_comparing);
+                replicated.rules = rules.with_context(denied)?;
+                replicated.is_contacted = should_contact_targets;
                 // While a rule compares all objects with its target, it can write new versions into
                 // this bucket, for example to send a rollback to the other site. So wait for those
                 // changes too.
-                if let Some(first) = open.rules.first().filter(|_| was_comparing) {
-                    open.newest = first.position + first.waiting;
+                if let Some(first) = replicated.rules.first().filter(|_| was_comparing) {
+                    replicated.newest = first.position + first.waiting;
                 }
             }
         }
@@ -301,9 +307,9 @@ impl AllRules {
         )
     }
 
-    fn is_open(&self, bucket: &Replicated) -> bool {
+    fn has_pending_work(&self, bucket: &ReplicatedBucket) -> bool {
         bucket.rules.iter().any(|rule| match self.wait {
-            Some(_) => !has_copied(rule, bucket.newest),
+            Some(_) => !has_caught_up(rule, bucket.newest),
             None => self.change.is_some() && rule.has_versions.is_none() && rule.problem.is_none(),
         })
     }
@@ -311,7 +317,7 @@ impl AllRules {
 
 /// Names the buckets whose rule has got other options. Both overviews are for one target.
 fn note_changed_options(before: &Overview, after: &Overview) {
-    let deletes = |old: &Replicated| old.rules.iter().any(|rule| rule.deletes_versions);
+    let deletes = |old: &ReplicatedBucket| old.rules.iter().any(|rule| rule.deletes_versions);
     let had_deletes =
         BTreeMap::from_iter(before.buckets.iter().map(|old| (&old.bucket, deletes(old))));
     for (is_on, state) in [(true, "on"), (false, "off")] {
@@ -359,7 +365,7 @@ fn show(out: &mut dyn Write, overview: &Overview) -> io::Result<()> {
     }
 
     let mut table = Table::new(&[Left("BUCKET"), Left("TARGET"), Left("STATE")]);
-    for Replicated { bucket, rules, .. } in &overview.buckets {
+    for ReplicatedBucket { bucket, rules, .. } in &overview.buckets {
         for rule in rules {
             let keys = match rule.prefix.as_str() {
                 "" if rule.prefixes.len() <= 1 => bucket.clone(),
@@ -386,7 +392,7 @@ fn show(out: &mut dyn Write, overview: &Overview) -> io::Result<()> {
             }
         }
     }
-    for Unprotected { bucket, reason } in &overview.unprotected {
+    for UnprotectedBucket { bucket, reason } in &overview.unprotected {
         let state = match reason {
             Reason::NoVersioning => "unprotected, because it has no versioning",
             Reason::NoRule => "unprotected, because it has no rule",

@@ -12,7 +12,7 @@ use membership::automatic_recovery::{self, Action};
 use membership::gossip;
 use tokio::time::Instant;
 
-use super::{call, complete, plan};
+use super::{call, complete_recovery, plan};
 use crate::output::progress::Progress;
 use crate::session::{ClientOptions, Session};
 
@@ -42,21 +42,21 @@ pub async fn recover_if_complete(
     };
     // A plan reads all metadata, and replaces the plan of an operator. So a refused plan is made
     // again only after a server has started or stopped, which may have brought a missing disk.
-    let mut refused_with = None;
+    let mut servers_at_refusal = None;
     let mut failures = 0;
     let mut report_at = Some(Instant::now() + REPORT_AFTER);
     loop {
         tokio::time::sleep(gossip::EVERY).await;
         // The request fails while the server is starting.
         let Ok(status) = local_status(session).await else {
-            refused_with = None;
+            servers_at_refusal = None;
             continue;
         };
         let servers = Some(servers_of(&status));
-        refused_with = refused_with.filter(|known| Some(known) == servers.as_ref());
+        servers_at_refusal = servers_at_refusal.filter(|known| Some(known) == servers.as_ref());
         match automatic_recovery::next_action(&status, is_alone) {
             Action::Join => return Ok(false),
-            Action::Plan if refused_with.is_none() => report_at = None,
+            Action::Plan if servers_at_refusal.is_none() => report_at = None,
             Action::Plan => continue,
             Action::Wait => {
                 let is_voter = |server: &ServerState| server.role == ServerRole::Voter;
@@ -83,16 +83,16 @@ pub async fn recover_if_complete(
         if plan.source == RecoverySource::None {
             return Ok(false);
         }
-        if let Some(why) = automatic_recovery::refusal(&plan) {
+        if let Some(why) = automatic_recovery::refusal_reason(&plan) {
             report(&why);
-            refused_with = servers;
+            servers_at_refusal = servers;
             continue;
         }
         call(session, RecoveryRequest::Apply(job)).await?;
         // No operator has confirmed that the empty disks are new. So treat them as missing, and
         // leave their acceptance to their servers, which check that under stricter conditions.
         plan.missing_disks.append(&mut plan.new_disks);
-        complete(session, &mut plan, false, Progress::quiet()).await?;
+        complete_recovery(session, &mut plan, false, Progress::quiet()).await?;
         return Ok(true);
     }
 }

@@ -28,31 +28,31 @@ use crate::remotes::OtherStore;
 use crate::session::Session;
 
 /// Time to wait for the client file of a server that has just been started.
-const CLIENT_FILE_WITHIN: Duration = Duration::from_secs(10);
+const CLIENT_FILE_TIMEOUT: Duration = Duration::from_secs(10);
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The flags that choose among the metadata on the disks, and so do not fit a restore.
-const OF_DISKS: [&str; 2] = ["entry", "history"];
+const DISK_RECOVERY_FLAGS: [&str; 2] = ["entry", "history"];
 
 // The flags of a restore from a backup.
 #[derive(Args)]
 pub(super) struct FromTarget {
     /// Restore the backup in this target: a directory, or a URL such as
     /// https://s3.example.org/bucket/prefix. It needs no key file.
-    #[arg(long, value_name = "TARGET", conflicts_with_all = OF_DISKS)]
+    #[arg(long, value_name = "TARGET", conflicts_with_all = DISK_RECOVERY_FLAGS)]
     pub from: Option<String>,
     /// Use the restore point with this id, or the last one until a time such as "2h ago". The
     /// default is the newest point.
-    #[arg(long, value_name = "ID|TIME", requires = "from", conflicts_with_all = OF_DISKS)]
+    #[arg(long, value_name = "ID|TIME", requires = "from", conflicts_with_all = DISK_RECOVERY_FLAGS)]
     at: Option<String>,
     /// Let the restore replace an existing store, which gives up all changes after the restore
     /// point. --force does not imply this.
-    #[arg(long, requires = "from", conflicts_with_all = OF_DISKS)]
+    #[arg(long, requires = "from", conflicts_with_all = DISK_RECOVERY_FLAGS)]
     rollback: bool,
     /// Read AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, KVFS_CLUSTER_SECRET and
     /// KVFS_OLD_CLUSTER_SECRET from the NAME=VALUE lines of this file; `-` is standard input.
-    #[arg(long, value_name = "FILE", requires = "from", conflicts_with_all = OF_DISKS)]
+    #[arg(long, value_name = "FILE", requires = "from", conflicts_with_all = DISK_RECOVERY_FLAGS)]
     env_file: Option<PathBuf>,
     #[command(flatten)]
     other: OtherStore,
@@ -80,8 +80,12 @@ impl FromTarget {
         api::retry::retry(
             || std::future::ready(connect()),
             |error, failures| {
-                let is_early = failures.elapsed < CLIENT_FILE_WITHIN;
-                if is_early { Ok(LOOK_EVERY) } else { Err(error) }
+                let is_before_timeout = failures.elapsed < CLIENT_FILE_TIMEOUT;
+                if is_before_timeout {
+                    Ok(POLL_INTERVAL)
+                } else {
+                    Err(error)
+                }
             },
         )
         .await?;
@@ -93,7 +97,7 @@ impl FromTarget {
         let opened = open_target(target, &self.other, secrets.target_key).await?;
         let progress = Progress::of_text().delayed();
         let mut context = place::context(opened, keys, &progress);
-        offline::keep_private();
+        offline::set_private_umask();
         let _scratch = add_scratch(&mut context, store.client_path().as_deref())?;
         let repository = Repository::open(context).await?;
         for problem in repository.problems() {
@@ -101,7 +105,7 @@ impl FromTarget {
         }
 
         let select = || progress.suspend(|| place::select(&repository, self.at.as_deref()));
-        let goes_on = !options.dry_run;
+        let should_apply = !options.dry_run;
         let restore = OnlineRestore {
             repository: &repository,
             connect: &connect,
@@ -110,7 +114,7 @@ impl FromTarget {
             select: &select,
         };
         let restored = restore
-            .run(|planned| progress.suspend(|| review(session, planned, goes_on)))
+            .run(|planned| progress.suspend(|| review(session, planned, should_apply)))
             .await;
         progress.end();
         let restored = restored?;
@@ -137,7 +141,9 @@ impl FromTarget {
     fn new_rollback(&self, target: &str, repository: &Repository) -> String {
         // If the point has expired, the operator has to choose another one.
         let point = place::select(repository, self.at.as_deref()).ok();
-        let at = point.map_or("ID".into(), |name| other_text(name, self.at.as_deref()));
+        let at = point.map_or("ID".into(), |name| {
+            distinct_at_value(name, self.at.as_deref())
+        });
         let mut command = format!("kvfs cluster recover --from {} --at {at}", quoted(target));
         if let Some(file) = &self.env_file {
             command += &format!(" --env-file {}", quoted(&file.to_string_lossy()));
@@ -148,7 +154,7 @@ impl FromTarget {
 
 /// Returns a value of `--at` for a restore point that differs from the text `used`. The same text
 /// would count as a repetition of the last restore.
-fn other_text(point: FileName, used: Option<&str>) -> String {
+fn distinct_at_value(point: FileName, used: Option<&str>) -> String {
     let id = point.id();
     if used == Some(id.as_str()) {
         point.to_string()
@@ -170,7 +176,11 @@ fn add_scratch(context: &mut Context, client_file: Option<&Path>) -> Result<impl
 }
 
 /// Shows a plan, and asks on a terminal before a rollback.
-fn review(session: &mut Session<'_>, planned: &OnlineRestoreReport, goes_on: bool) -> Result<()> {
+fn review(
+    session: &mut Session<'_>,
+    planned: &OnlineRestoreReport,
+    should_apply: bool,
+) -> Result<()> {
     let Some(plan) = &planned.plan else {
         return Ok(());
     };
@@ -178,7 +188,7 @@ fn review(session: &mut Session<'_>, planned: &OnlineRestoreReport, goes_on: boo
         report::show_plan(session.out, planned, plan)?;
         session.out.flush()?;
     }
-    if goes_on && plan.is_rollback && planned.outcome == RestoreOutcome::Planned {
+    if should_apply && plan.is_rollback && planned.outcome == RestoreOutcome::Planned {
         let after = time(planned.point.time_ms);
         Loss::of(format!("give up all changes after {after}")).confirm(session, Ask::IfSeen)?;
     }
@@ -209,7 +219,7 @@ mod tests {
         };
         let file = point.to_string();
         for used in [None, Some("2h ago"), Some("p12-3fa9"), Some(file.as_str())] {
-            let text = other_text(point, used);
+            let text = distinct_at_value(point, used);
             assert_ne!(Some(text.as_str()), used);
             assert!(text.parse::<PointId>().is_ok(), "{text}");
         }

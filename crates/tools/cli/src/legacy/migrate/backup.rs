@@ -15,10 +15,10 @@ use super::{Outcome, Prepared};
 use crate::recovery::offline;
 
 /// The copy of the backup, in the scratch directory.
-const OLD: &str = "old";
+const ORIGINAL_FILE: &str = "old";
 
 /// The converted backup, in the scratch directory.
-const NEW: &str = "new";
+const CONVERTED_FILE: &str = "new";
 
 /// A locked backup.
 pub(super) struct Backup {
@@ -34,7 +34,10 @@ pub(super) fn prepare(file: &Path, progress: &mut dyn FnMut(Step)) -> Result<Bac
     let lock = File::open(file)?;
     ensure!(lock.try_lock().is_ok(), "another process is converting it");
     let scratch = Scratch::create(file.with_added_extension(SCRATCH))?;
-    let (old, new) = (scratch.path().join(OLD), scratch.path().join(NEW));
+    let (old, new) = (
+        scratch.path().join(ORIGINAL_FILE),
+        scratch.path().join(CONVERTED_FILE),
+    );
     files::copy(file, &old)?;
 
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
@@ -67,7 +70,7 @@ impl Prepared for Backup {
         }
 
         let kept = self.file.with_added_extension(KEPT);
-        for (name, to) in [(OLD, &kept), (NEW, &self.file)] {
+        for (name, to) in [(ORIGINAL_FILE, &kept), (CONVERTED_FILE, &self.file)] {
             let from = self.scratch.path().join(name);
             os::sync_all(&File::open(&from)?)?;
             files::rename(&from, to)?;

@@ -30,7 +30,7 @@ impl<'a> OtherKvfs<'a> {
         let query = [("bucket", bucket.as_str())];
         let found = tokio::try_join!(self.get(&USAGE, &query), self.get(&HISTORY, &query));
         let Ok((usage, history)) = found else {
-            return unknown(
+            return note_unreadable(
                 report,
                 &format!("{bucket}: its quota, history and snapshots"),
             );
@@ -49,7 +49,7 @@ impl<'a> OtherKvfs<'a> {
             .cursors
             .into_iter()
             .filter(|cursor| cursor.kind == "snapshot");
-        list(
+        note_not_imported(
             report,
             &format!("{bucket}: its snapshots"),
             snapshots.map(|cursor| cursor.name),
@@ -61,13 +61,13 @@ impl<'a> OtherKvfs<'a> {
         let mut report = Report::new(USERS);
         report.leave_behind("version ids, and the ACLs of objects");
         if self.other_buckets(&mut report, imported).await.is_err() {
-            unknown(&mut report, "buckets of other accounts");
+            note_unreadable(&mut report, "buckets of other accounts");
         }
         if !skipped.contains(&Skipped::Users) && self.identities(&mut report).await.is_err() {
-            unknown(&mut report, "users, their policies and access keys");
+            note_unreadable(&mut report, "users, their policies and access keys");
         }
         if self.services(&mut report).await.is_err() {
-            unknown(&mut report, "KMS keys, targets and OIDC issuers");
+            note_unreadable(&mut report, "KMS keys, targets and OIDC issuers");
         }
         report
     }
@@ -82,7 +82,7 @@ impl<'a> OtherKvfs<'a> {
             let Some(after) = page.next else { break };
             page = self.get(&USAGE, &[("after", &after)]).await?;
         }
-        list(report, "buckets of other accounts", names);
+        note_not_imported(report, "buckets of other accounts", names);
         Ok(())
     }
 
@@ -91,27 +91,27 @@ impl<'a> OtherKvfs<'a> {
         let mut others = Vec::new();
         for account in self.get(&ACCOUNTS, &[]).await? {
             if account.name == own {
-                list(report, "users", account.users);
-                list(report, "groups", account.groups);
-                list(report, "roles", account.roles);
-                list(report, "policies", account.policies);
+                note_not_imported(report, "users", account.users);
+                note_not_imported(report, "groups", account.groups);
+                note_not_imported(report, "roles", account.roles);
+                note_not_imported(report, "policies", account.policies);
             } else {
                 others.push(account.name);
             }
         }
-        list(report, "other accounts, with their users", others);
+        note_not_imported(report, "other accounts, with their users", others);
         let keys = self.get(&ALL_KEYS, &[]).await?.keys;
-        list(report, "access keys", keys.into_iter().map(|key| key.id));
+        note_not_imported(report, "access keys", keys.into_iter().map(|key| key.id));
         Ok(())
     }
 
     async fn services(&self, report: &mut Report) -> Result<()> {
         let keys = self.get(&NAMED_KEYS, &[]).await?.keys;
-        list(report, "KMS keys", keys.into_iter().map(|key| key.name));
+        note_not_imported(report, "KMS keys", keys.into_iter().map(|key| key.name));
         let targets = self.get(&TARGETS, &[]).await?.into_iter();
-        list(report, "targets", targets.map(|target| target.name));
+        note_not_imported(report, "targets", targets.map(|target| target.name));
         let issuers = self.get(&ISSUERS, &[]).await?.into_iter();
-        list(report, "OIDC issuers", issuers.map(|info| info.issuer.url));
+        note_not_imported(report, "OIDC issuers", issuers.map(|info| info.issuer.url));
         Ok(())
     }
 
@@ -129,7 +129,7 @@ impl<'a> OtherKvfs<'a> {
     }
 }
 
-fn list(report: &mut Report, what: &str, names: impl IntoIterator<Item = String>) {
+fn note_not_imported(report: &mut Report, what: &str, names: impl IntoIterator<Item = String>) {
     let mut names = names.into_iter().fuse();
     let shown = Vec::from_iter(names.by_ref().take(SHOWN_NAMES)).join(", ");
     match names.count() {
@@ -139,7 +139,7 @@ fn list(report: &mut Report, what: &str, names: impl IntoIterator<Item = String>
     }
 }
 
-fn unknown(report: &mut Report, what: &str) {
+fn note_unreadable(report: &mut Report, what: &str) {
     report.leave_behind(format!(
         "{what}, if any: they could not be read; try the root key"
     ));

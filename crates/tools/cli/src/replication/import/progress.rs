@@ -15,7 +15,7 @@ use crate::output::progress::Progress;
 const COUNT_AFTER: Duration = Duration::from_secs(2);
 
 /// Interval between estimates.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The fixed cost of the requests for one version, expressed as bytes that take equally long to
 /// copy. This is a guess.
@@ -40,16 +40,21 @@ pub async fn run(transfer: Transfer, buckets: Vec<(String, String)>, progress: P
     let show = async {
         let begun = Instant::now();
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let moved = *transfer.tally.moved.lock();
             let passed = *transfer.tally.passed.lock();
-            progress.show(line(moved, passed, *total.lock(), begun.elapsed()));
+            progress.show(progress_line(moved, passed, *total.lock(), begun.elapsed()));
         }
     };
     tokio::join!(count, show);
 }
 
-fn line(moved: Amount, passed: Amount, total: Option<Amount>, elapsed: Duration) -> String {
+fn progress_line(
+    moved: Amount,
+    passed: Amount,
+    total: Option<Amount>,
+    elapsed: Duration,
+) -> String {
     let (versions, bytes) = (moved.versions + passed.versions, moved.bytes + passed.bytes);
     let seconds = elapsed.as_secs_f64().max(0.001);
     let rate = human((moved.bytes as f64 / seconds) as u64);
@@ -88,7 +93,7 @@ mod tests {
             versions,
             bytes: versions << 20,
         };
-        let found = line(
+        let found = progress_line(
             amount(10),
             amount(50),
             Some(amount(100)),

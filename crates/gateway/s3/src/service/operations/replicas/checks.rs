@@ -30,7 +30,7 @@ use crate::store::{Attributes, Bucket, StoredChecksum, VersionId};
 use crate::wire::documents::check_tags;
 use crate::wire::error::{Code, Result, S3Error};
 
-pub(super) const REPLICATE: &str = "s3:ReplicateObject";
+pub(super) const REPLICATE_ACTION: &str = "s3:ReplicateObject";
 
 /// Maximum length of an ETag or a checksum. A SHA-512 with its number of parts has 94 characters.
 const MAX_DIGEST_CHARS: usize = 128;
@@ -57,7 +57,7 @@ impl Receiver<'_> {
     }
 
     /// Fails unless the sender may add this delete marker.
-    pub fn allow_marker(&self, replica: Replica) -> Result<()> {
+    pub fn authorize_marker(&self, replica: Replica) -> Result<()> {
         check_date(replica.created_ms)?;
         self.require("s3:ReplicateDelete")?;
         let action = "s3:DeleteObject";
@@ -71,7 +71,7 @@ impl Receiver<'_> {
     }
 
     /// Fails unless the sender may remove this delete marker.
-    pub fn allow_undelete(&self, id: VersionId) -> Result<()> {
+    pub fn authorize_undelete(&self, id: VersionId) -> Result<()> {
         self.require("s3:ReplicateDelete")?;
         let target = self.resource(Some(id));
         if self.call.is_denied(self.bucket, "s3:DeleteObject", target) {
@@ -81,7 +81,7 @@ impl Receiver<'_> {
     }
 
     /// Fails unless the sender may delete a version, or lift its legal hold.
-    pub fn allow_destruction(&self, id: VersionId) -> Result<()> {
+    pub fn authorize_version_delete(&self, id: VersionId) -> Result<()> {
         // The resource names a version, so `s3:DeleteObject` is checked as
         // `s3:DeleteObjectVersion`.
         let action = "s3:DeleteObject";
@@ -98,7 +98,7 @@ impl Receiver<'_> {
     }
 
     /// Returns the attributes of a new replica, if the sender may store it.
-    pub async fn allow_version(&self, version: &Version) -> Result<Attributes> {
+    pub async fn authorize_version(&self, version: &Version) -> Result<Attributes> {
         let attributes = self.attributes(version)?;
         let store = self.call.store();
         let envelope = store.new_envelope(attributes.encryption.as_ref()).await?;
@@ -114,10 +114,10 @@ impl Receiver<'_> {
     }
 
     /// Fails unless the sender may change the attributes of a version from `old` to `new`.
-    pub fn allow_merge(&self, old: &Version, new: &Version) -> Result<()> {
+    pub fn authorize_merge(&self, old: &Version, new: &Version) -> Result<()> {
         let id = old.replica.id();
         if ends_hold(old, new) {
-            self.allow_destruction(id)?;
+            self.authorize_version_delete(id)?;
         }
         let attributes = self.attributes(new)?;
         let changes_tags = old.tags != new.tags;
@@ -151,10 +151,11 @@ impl Receiver<'_> {
         };
         let no_headers = HeaderMap::new();
         for &(_, action) in actions.iter().filter(|(is_needed, _)| *is_needed) {
-            let passes = |put: RequestContext<'_>| !put.is_denied(self.bucket, action, target);
+            let is_not_denied =
+                |put: RequestContext<'_>| !put.is_denied(self.bucket, action, target);
             if !self
                 .call
-                .any_put_of(self.bucket, &no_headers, object, passes)?
+                .any_put_of(self.bucket, &no_headers, object, is_not_denied)?
             {
                 return Err(denied(action));
             }
@@ -166,7 +167,7 @@ impl Receiver<'_> {
     /// headers of a put.
     fn attributes(&self, version: &Version) -> Result<Attributes> {
         check_tags(&version.tags, MAX_TAGS)?;
-        check_text(&version.etag)?;
+        check_digest_text(&version.etag)?;
         check_content(version.size, version.checksum.as_ref())?;
         check_date(version.replica.created_ms)?;
         let lock = version.lock;
@@ -178,12 +179,13 @@ impl Receiver<'_> {
             return Err(S3Error::new(Code::InvalidRequest, message));
         }
 
-        let mut sent = HeaderMap::new();
+        let mut sent_headers = HeaderMap::new();
         for (name, value) in &version.headers {
             let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid("header"))?;
             let value = HeaderValue::from_bytes(&headers::bytes(value));
             let value = value.map_err(|_| invalid("header"))?;
-            sent.try_append(name, value)
+            sent_headers
+                .try_append(name, value)
                 .map_err(|_| invalid("header"))?;
         }
 
@@ -192,14 +194,14 @@ impl Receiver<'_> {
         let default = self.bucket.encryption.as_ref();
         let default = default.map(|setting| setting.encryption());
         Ok(Attributes {
-            headers: headers::stored(&sent)?,
+            headers: headers::stored(&sent_headers)?,
             tags: version.tags.clone(),
             acl: Acl::private(&self.bucket.acl.owner),
             lock,
             decided_at: self.bucket.changed_at,
             encryption: default.or(version.is_encrypted.then_some(Encryption::Managed)),
             replica: Some(Box::new(version.replica)),
-            request: self.sender.map(LocalVersion::mark_of),
+            request: self.sender.map(LocalVersion::sender_mark_of),
             ..Attributes::default()
         })
     }
@@ -219,10 +221,10 @@ pub(super) fn check_content(size: u64, checksum: Option<&StoredChecksum>) -> Res
     if size > MAX_OBJECT_BYTES {
         return Err(Code::EntityTooLarge.into());
     }
-    checksum.map_or(Ok(()), |checksum| check_text(&checksum.value))
+    checksum.map_or(Ok(()), |checksum| check_digest_text(&checksum.value))
 }
 
-fn check_text(digest: &str) -> Result<()> {
+fn check_digest_text(digest: &str) -> Result<()> {
     if digest.len() <= MAX_DIGEST_CHARS && digest.bytes().all(|byte| byte.is_ascii_graphic()) {
         Ok(())
     } else {

@@ -12,7 +12,7 @@ use crate::wire::error::Result;
 
 /// The interval at which the store records that a site of release 0.7 still sends to it. `kvfs
 /// status` warns for five minutes after each such record.
-const NOTE_OUTDATED_EVERY_MS: u64 = 120_000;
+const OUTDATED_SENDER_RECORD_INTERVAL_MS: u64 = 120_000;
 
 /// Refuses a sender without a site id if the bucket accepts no replicas, because that sender would
 /// overlook the element which says so. Otherwise records the contact, so that the status warns,
@@ -26,7 +26,7 @@ pub(super) async fn admit_outdated_sender(
 ) -> Result<()> {
     super::check_accepts_replicas(inbound)?;
     let now_ms = call.s3_service.clock.wall_ms();
-    let is_recent = |seen_ms: u64| now_ms.abs_diff(seen_ms) < NOTE_OUTDATED_EVERY_MS;
+    let is_recent = |seen_ms: u64| now_ms.abs_diff(seen_ms) < OUTDATED_SENDER_RECORD_INTERVAL_MS;
     if !is_upgraded || inbound.outdated_sender_ms.is_some_and(is_recent) {
         return Ok(());
     }

@@ -18,7 +18,7 @@ impl Receiver<'_> {
     /// Replies [`Reply::Done`] if clients can read the content of a version.
     pub(super) async fn check_content(&self, id: VersionId) -> Result<Reply> {
         match self.content(id).await? {
-            Some(content) => Ok(reply(id, content.state().await?)),
+            Some(content) => Ok(reply_for_content_state(id, content.state().await?)),
             // A client has just removed the version. Make the sender retry, because the next
             // attempt finds the record of that removal.
             None => Err(Code::OperationAborted.into()),
@@ -37,7 +37,7 @@ impl Receiver<'_> {
             return Ok(Reply::Missing);
         };
         match content.heal(range, bytes).await? {
-            Healing::Accepted(state) => Ok(reply(id, state)),
+            Healing::Accepted(state) => Ok(reply_for_content_state(id, state)),
             Healing::Differs => {
                 let message = "The content stays lost at the target, because the bytes from this \
                     site do not match the hashes that the target has stored. Keep this site's \
@@ -53,7 +53,7 @@ impl Receiver<'_> {
     }
 }
 
-fn reply(id: VersionId, state: ContentState) -> Reply {
+fn reply_for_content_state(id: VersionId, state: ContentState) -> Reply {
     match state {
         ContentState::Readable => Reply::Done,
         ContentState::Lost(range) => Reply::Lost(range),

@@ -10,8 +10,8 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use domain::level::SITES_LEVEL;
 
-use super::checks::REPLICATE;
-use super::{check_accepts_replicas, key_under_prefix};
+use super::checks::REPLICATE_ACTION;
+use super::{check_accepts_replicas, representative_key};
 use crate::access::acl::Acl;
 use crate::access::arn::account_number;
 use crate::access::lock::BucketLock;
@@ -19,7 +19,8 @@ use crate::access::{AccessRequest, Budget, Caller, Case, Scope, authorize};
 use crate::iam::pairings::Pairing;
 use crate::iam::{Directory, Identities, change, require_level};
 use crate::replicas::pairing::{
-    COPY_OF, NewCopy, PAIRED_HEADER, PAIRED_KEY, PairingReply, PairingRequest, SiteLinks,
+    COPY_OF_PARAMETER, NewCopy, PAIRED_CONDITION_KEY, PAIRED_HEADER, PairingReply, PairingRequest,
+    SiteLinks,
 };
 use crate::service::context::{RequestContext, Resource};
 use crate::service::{empty, json, set};
@@ -28,10 +29,10 @@ use crate::wire::address::problem_with_name;
 use crate::wire::error::{Code, Result, S3Error};
 
 /// Maximum size of a [`PairingRequest`], in bytes. A well-formed request has less than 300.
-const MAX_REQUEST: usize = 1024;
+const MAX_REQUEST_BYTES: usize = 1024;
 
 /// Maximum length of the id of a source, in bytes. A well-formed id has at most 49.
-const MAX_SOURCE: usize = 128;
+const MAX_SOURCE_ID_BYTES: usize = 128;
 
 /// The length of a secret: 32 bytes in hexadecimal.
 const SECRET_CHARS: usize = 64;
@@ -43,7 +44,7 @@ const ANY_OBJECT: &str = "*/*";
 /// Returns the bucket into which a request replicates, unless its pairing forbids that. The
 /// permissions must still be checked.
 pub(super) async fn receiving_bucket(call: &RequestContext<'_>) -> Result<Arc<Bucket>> {
-    let source = call.parameter(COPY_OF);
+    let source = call.parameter(COPY_OF_PARAMETER);
     let bucket = match call.any_bucket().await {
         Err(error) if error.code == Code::NoSuchBucket && source.is_some() => {
             return Err(Code::BucketNotPaired.into());
@@ -53,7 +54,7 @@ pub(super) async fn receiving_bucket(call: &RequestContext<'_>) -> Result<Arc<Bu
     let name = call.bucket_name()?;
     // A request without a source needs no pairing. But if its user has one, that pairing must be
     // for the current bucket, and not for a deleted bucket of the same name.
-    let admits = |pairing: &Option<Pairing>| match pairing {
+    let pairing_allows = |pairing: &Option<Pairing>| match pairing {
         Some(pairing) => {
             pairing.created_ms == bucket.created_ms
                 && (source.is_none() || source == pairing.source.as_deref())
@@ -61,12 +62,12 @@ pub(super) async fn receiving_bucket(call: &RequestContext<'_>) -> Result<Arc<Bu
         None => source.is_none(),
     };
     let mut pairing = call.store().directory().pairing(&call.caller, name);
-    if !admits(&pairing) {
+    if !pairing_allows(&pairing) {
         // Another gateway may have paired the bucket a moment ago.
         let directory = call.store().fresh_directory().await?;
         pairing = directory.pairing(&call.caller, name);
     }
-    if !admits(&pairing) {
+    if !pairing_allows(&pairing) {
         return Err(Code::BucketNotPaired.into());
     }
     call.set_paired(pairing.is_some_and(|pairing| !pairing.is_by_name));
@@ -86,7 +87,7 @@ pub(super) async fn has_own_objects(call: &RequestContext<'_>) -> Result<bool> {
 
 /// Returns whether the caller may not delete the versions below the sender's prefix.
 pub(super) fn refuses_deletes(call: &RequestContext<'_>, bucket: &Bucket) -> Result<bool> {
-    let key = key_under_prefix(call)?;
+    let key = representative_key(call)?;
     // The resource names a version, so `s3:DeleteObject` is checked as `s3:DeleteObjectVersion`.
     let version = Resource {
         key: Some(&key),
@@ -101,36 +102,37 @@ pub(in crate::service) async fn pair(call: &RequestContext<'_>) -> Result<Respon
     if let Some(user) = call.parameter("user") {
         return pair_by_name(call, user).await;
     }
-    let applicant = Applicant::of(call).await?;
-    let mut bucket = existing(call).await?;
+    let applicant = PairingRequester::of(call).await?;
+    let mut bucket = existing_bucket(call).await?;
     if bucket.is_none() {
         if let Some(reply) = applicant.create_copy().await? {
             return json(&reply);
         }
-        bucket = existing(call).await?;
+        bucket = existing_bucket(call).await?;
     }
     let bucket = bucket.ok_or(Code::OperationAborted)?;
     json(&applicant.pair_with(&bucket).await?)
 }
 
 /// A site that asks for a pairing.
-struct Applicant<'a> {
+struct PairingRequester<'a> {
     call: &'a RequestContext<'a>,
     source: &'a str,
     request: PairingRequest,
     /// Whether a policy of the site's user names the bucket. The bucket's own policy does not
     /// count, because the owner of any bucket could then attract another site's objects.
-    is_named: bool,
+    is_named_in_policy: bool,
 }
 
-impl<'a> Applicant<'a> {
+impl<'a> PairingRequester<'a> {
     /// Reads the request, if the caller may replicate into a paired bucket of this name.
     async fn of(call: &'a RequestContext<'a>) -> Result<Self> {
         let name = call.bucket_name()?;
-        let objects = format!("{name}/{}", key_under_prefix(call)?);
-        let may_replicate = |objects: &str| call.own_permission(REPLICATE, objects).is_allowed();
+        let objects = format!("{name}/{}", representative_key(call)?);
+        let may_replicate =
+            |objects: &str| call.own_permission(REPLICATE_ACTION, objects).is_allowed();
         call.set_paired(false);
-        let is_named = may_replicate(&objects) && !may_replicate(ANY_OBJECT);
+        let is_named_in_policy = may_replicate(&objects) && !may_replicate(ANY_OBJECT);
         call.set_paired(true);
         if call.caller.account().is_none() || !may_replicate(&objects) {
             let message = format!(
@@ -141,18 +143,18 @@ impl<'a> Applicant<'a> {
             return Err(S3Error::new(Code::AccessDenied, message));
         }
 
-        let source = call.parameter(COPY_OF).unwrap_or_default();
+        let source = call.parameter(COPY_OF_PARAMETER).unwrap_or_default();
         let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
-        if !(1..=MAX_SOURCE).contains(&source.len()) || !source.bytes().all(is_valid) {
+        if !(1..=MAX_SOURCE_ID_BYTES).contains(&source.len()) || !source.bytes().all(is_valid) {
             return Err(invalid("the id of its source is invalid"));
         }
-        let request = serde_json::from_slice(call.document(MAX_REQUEST).await?)
+        let request = serde_json::from_slice(call.document(MAX_REQUEST_BYTES).await?)
             .map_err(|error| invalid(&error.to_string()))?;
         Ok(Self {
             call,
             source,
             request,
-            is_named,
+            is_named_in_policy,
         })
     }
 
@@ -162,8 +164,8 @@ impl<'a> Applicant<'a> {
         let call = self.call;
         let name = call.bucket_name()?;
         let directory = call.store().fresh_directory().await?;
-        let earlier = directory.pairing(&call.caller, name);
-        if earlier.is_some_and(|pairing| self.is_source_of(&pairing)) {
+        let earlier_pairing = directory.pairing(&call.caller, name);
+        if earlier_pairing.is_some_and(|pairing| self.is_source_of(&pairing)) {
             return self.suspended().map(Some);
         }
         if !call
@@ -185,9 +187,11 @@ impl<'a> Applicant<'a> {
         // created after the backup. A sender must not create them again until the operator has
         // chosen to catch up with the other sites.
         check_accepts_replicas(&call.store().inbound(name).await?)?;
-        let wanted = self.request.create.as_ref();
-        let Some(NewCopy { secret, has_lock }) = wanted.filter(|_| !self.request.is_dry_run) else {
-            let objects = format!("{name}/{}", key_under_prefix(call)?);
+        let requested_copy = self.request.create.as_ref();
+        let Some(NewCopy { secret, has_lock }) =
+            requested_copy.filter(|_| !self.request.is_dry_run)
+        else {
+            let objects = format!("{name}/{}", representative_key(call)?);
             let may_delete = call.own_permission("s3:DeleteObjectVersion", &objects);
             return Ok(Some(PairingReply::Missing {
                 refuses_deletes: !may_delete.is_allowed(),
@@ -230,15 +234,15 @@ impl<'a> Applicant<'a> {
         };
 
         call.set_paired(!pairing.is_by_name);
-        let key = key_under_prefix(call)?;
+        let key = representative_key(call)?;
         let objects = Resource {
             key: Some(&key),
             ..call.target()?
         };
-        if !call.is_authorized(bucket, REPLICATE, None, objects) {
+        if !call.is_authorized(bucket, REPLICATE_ACTION, None, objects) {
             // The usual advice is to name the bucket in the user's policies. That cannot open a
             // fork or override a Deny, so give other advice in these cases.
-            if bucket.is_fork || call.is_denied(bucket, REPLICATE, objects) {
+            if bucket.is_fork || call.is_denied(bucket, REPLICATE_ACTION, objects) {
                 let reason = format!(
                     "the target's bucket is a fork, or a policy denies replication into it. Let \
                      its bucket policy allow s3:ReplicateObject and s3:ReplicateDelete for the \
@@ -284,23 +288,31 @@ impl<'a> Applicant<'a> {
         bucket: &Bucket,
     ) -> Result<std::result::Result<Pairing, PairingReply>> {
         let call = self.call;
-        let new = |is_by_name| Pairing {
+        let new_pairing = |is_by_name| Pairing {
             created_ms: bucket.created_ms,
             source: Some(self.source.into()),
             is_by_name,
         };
         let key_id = call.signer.as_ref().map_or("", |signer| signer.id.as_str());
         let is_proven = bucket.sites.accepts(&self.request.proofs, key_id);
-        let known = directory.pairing(&call.caller, call.bucket_name()?);
+        let stored_pairing = directory.pairing(&call.caller, call.bucket_name()?);
         let is_current = |pairing: &Pairing| pairing.created_ms == bucket.created_ms;
 
-        Ok(match known {
-            Some(known) if is_current(&known) && self.is_source_of(&known) => Ok(known),
-            Some(known) if is_current(&known) && known.source.is_none() => Ok(new(true)),
-            _ if is_proven => Ok(new(false)),
-            None if self.is_named => Ok(new(true)),
-            Some(known) if self.is_source_of(&known) => Err(self.suspended()?),
-            Some(known) if is_current(&known) => {
+        Ok(match stored_pairing {
+            Some(stored_pairing)
+                if is_current(&stored_pairing) && self.is_source_of(&stored_pairing) =>
+            {
+                Ok(stored_pairing)
+            }
+            Some(stored_pairing)
+                if is_current(&stored_pairing) && stored_pairing.source.is_none() =>
+            {
+                Ok(new_pairing(true))
+            }
+            _ if is_proven => Ok(new_pairing(false)),
+            None if self.is_named_in_policy => Ok(new_pairing(true)),
+            Some(stored_pairing) if self.is_source_of(&stored_pairing) => Err(self.suspended()?),
+            Some(stored_pairing) if is_current(&stored_pairing) => {
                 Err(self.conflict("belongs to an earlier bucket of that name")?)
             }
             _ => Err(self.conflict("only has the same name")?),
@@ -339,29 +351,32 @@ async fn pair_by_name(call: &RequestContext<'_>, user: &str) -> Result<Response>
     let account = call.caller.account().ok_or(Code::AccessDenied)?;
     let name = call.bucket_name()?;
     let directory = call.store().fresh_directory().await?;
-    let found = directory.user(account, user);
+    let found_user = directory.user(account, user);
 
     // Require the permission to change the user's policies. Whoever has it could give the user this
     // bucket anyway.
     let number = account_number(account);
-    let arn = found.as_ref().map_or_else(
+    let arn = found_user.as_ref().map_or_else(
         || format!("arn:aws:iam::{number}:user/{user}"),
         |user| user.arn_in(&number),
     );
-    let values = |key: &str, _| call.origin.value(call.s3_service, key, call.headers);
-    if !has_permission(&call.caller, "iam:PutUserPolicy", &arn, &values) {
+    let condition_values = |key: &str, _| call.origin.value(call.s3_service, key, call.headers);
+    if !has_permission(&call.caller, "iam:PutUserPolicy", &arn, &condition_values) {
         return Err(Code::AccessDenied.into());
     }
-    let user = found.ok_or(Code::NoSuchEntity)?;
+    let user = found_user.ok_or(Code::NoSuchEntity)?;
 
     // A user whose policies only name single buckets gets no pairing yet. A pairing holds for one
     // bucket only, so it would lock the user out if the bucket were deleted and created again. Such
     // a user is paired only when a sender first uses it with a target for this whole site.
-    let paired = |key: &str, _| (key == PAIRED_KEY).then(|| vec!["true".to_string()]);
-    let any = format!("arn:aws:s3:::{ANY_OBJECT}");
+    let values_if_paired =
+        |key: &str, _| (key == PAIRED_CONDITION_KEY).then(|| vec!["true".to_string()]);
+    let any_object_arn = format!("arn:aws:s3:::{ANY_OBJECT}");
     let mut response = empty(StatusCode::NO_CONTENT);
-    if directory.pairing(&user, name).is_some() || has_permission(&user, REPLICATE, &any, &paired) {
-        let pairing = existing(call).await?.map(|bucket| Pairing {
+    if directory.pairing(&user, name).is_some()
+        || has_permission(&user, REPLICATE_ACTION, &any_object_arn, &values_if_paired)
+    {
+        let pairing = existing_bucket(call).await?.map(|bucket| Pairing {
             created_ms: bucket.created_ms,
             source: None,
             is_by_name: true,
@@ -399,7 +414,7 @@ fn has_permission(
     authorize(Scope::Account, &access).is_allowed()
 }
 
-async fn existing(call: &RequestContext<'_>) -> Result<Option<Arc<Bucket>>> {
+async fn existing_bucket(call: &RequestContext<'_>) -> Result<Option<Arc<Bucket>>> {
     call.store().bucket_if_any(call.bucket_name()?).await
 }
 

@@ -9,11 +9,11 @@ use domain::record::ObjectName;
 use domain::version::number::VersionNumber;
 use domain::version::tombstone::Tombstone;
 
-use super::checks::{REPLICATE, Receiver};
+use super::checks::{REPLICATE_ACTION, Receiver};
 use crate::cluster::LocalVersion;
 use crate::replicas::comparison::{
-    EntryPage, Expiry, KeyState, Newest, Offer, OfferedEntry, Removal, Replaced, Source,
-    tags_fingerprint,
+    EntryOrigin, EntryPage, EntrySummary, Expiry, KeyState, NoncurrentInfo, Offer, OfferedEntry,
+    Removal, tags_fingerprint,
 };
 use crate::replicas::{Reply, Version};
 use crate::store::{ListRequest, Listed};
@@ -22,7 +22,7 @@ use crate::wire::lifecycle::{self, Seen};
 
 /// Maximum number of versions that one request scans when it lists keys. The limit ensures that
 /// their keys fit into one response.
-const LISTED_VERSIONS: usize = 500;
+const MAX_LISTED_VERSIONS: usize = 500;
 
 impl Receiver<'_> {
     /// Returns the tombstone of the entry with this number, if there is one.
@@ -57,20 +57,20 @@ impl Receiver<'_> {
         }))
     }
 
-    /// Describes the newest entry of the key, and the removal of the entry whose number is `asked`.
-    pub async fn inspect(&self, asked: Option<VersionNumber>) -> Result<Reply> {
+    /// Describes the newest entry of the key, and the removal of the entry whose number is `asked_number`.
+    pub async fn inspect(&self, asked_number: Option<VersionNumber>) -> Result<Reply> {
         let (entries, has_more) = self.call.store().versions_below(&self.name, None).await?;
         let newest = entries.iter().find(|local| !local.is_expiry());
-        let hidden = newest.and_then(|local| local.version.as_ref());
+        let newest_version = newest.and_then(|local| local.version.as_ref());
         let expiry = entries.first().filter(|local| local.is_expiry());
-        let tombstone = match asked {
+        let tombstone = match asked_number {
             Some(number) => self.tombstone(number).await?,
             None => None,
         };
         let mut earlier = EntryPage::default();
-        if newest.map(|local| local.replica.number) > asked {
-            let below = entries.iter().skip_while(|local| local.is_expiry()).skip(1);
-            earlier.entries = below.map(|local| self.describe(local)).collect();
+        if newest.map(|local| local.replica.number) > asked_number {
+            let older_entries = entries.iter().skip_while(|local| local.is_expiry()).skip(1);
+            earlier.entries = older_entries.map(|local| self.describe(local)).collect();
             earlier.has_more = has_more;
         }
         Ok(Reply::State(KeyState {
@@ -78,7 +78,7 @@ impl Receiver<'_> {
             earlier,
             expiry: expiry.map(|marker| Expiry {
                 marker: marker.replica.id(),
-                is_due: hidden.is_some_and(|version| self.would_expire(version, None)),
+                is_due: newest_version.is_some_and(|version| self.would_expire(version, None)),
             }),
             removal: tombstone.map(|tombstone| Removal {
                 by: Some(tombstone.by),
@@ -106,7 +106,7 @@ impl Receiver<'_> {
             delimiter: Vec::new(),
             after: after.map_or_else(Vec::new, |key| key.as_bytes().to_vec()),
             after_place: None,
-            limit: LISTED_VERSIONS,
+            limit: MAX_LISTED_VERSIONS,
         };
         let bucket = &self.name.bucket;
         let (entries, has_more) = self.call.store().local_versions(bucket, &request).await?;
@@ -116,25 +116,27 @@ impl Receiver<'_> {
         let mut keys = Vec::new();
         for local in entries {
             let is_recent = local.replica.number.clock_ms() >= Some(since_ms);
-            if !is_recent || self.source_of(&local) == Source::Other {
+            if !is_recent || self.source_of(&local) == EntryOrigin::Other {
                 continue;
             }
-            let of_key = Receiver {
+            let key_receiver = Receiver {
                 name: ObjectName {
                     bucket: bucket.clone(),
                     key: local.key,
                 },
                 ..*self
             };
-            if keys.last() != Some(&of_key.name.key) && of_key.require(REPLICATE).is_ok() {
-                keys.push(of_key.name.key);
+            if keys.last() != Some(&key_receiver.name.key)
+                && key_receiver.require(REPLICATE_ACTION).is_ok()
+            {
+                keys.push(key_receiver.name.key);
             }
         }
         Ok(Reply::Keys(keys, last))
     }
 
-    fn describe(&self, local: &LocalVersion) -> Newest {
-        Newest {
+    fn describe(&self, local: &LocalVersion) -> EntrySummary {
+        EntrySummary {
             replica: local.replica,
             is_marker: local.version.is_none(),
             is_expiry: local.is_expiry(),
@@ -145,22 +147,22 @@ impl Receiver<'_> {
     }
 
     /// Returns whether an entry has come from the sender of this request, or from elsewhere.
-    pub fn source_of(&self, local: &LocalVersion) -> Source {
+    pub fn source_of(&self, local: &LocalVersion) -> EntryOrigin {
         if !local.origin.is_replica {
-            Source::Other
+            EntryOrigin::Other
         } else if local.sender.is_none() {
-            Source::Unknown
+            EntryOrigin::Unknown
         } else if self.sender.is_some_and(|site| local.is_from(site)) {
-            Source::Sender
+            EntryOrigin::Sender
         } else {
-            Source::Other
+            EntryOrigin::Other
         }
     }
 
     /// Returns whether a lifecycle rule would have expired a version by now, had the version
     /// arrived when it was written.
-    pub fn would_expire(&self, version: &Version, replaced: Option<Replaced>) -> bool {
-        let seen = Seen {
+    pub fn would_expire(&self, version: &Version, replaced: Option<NoncurrentInfo>) -> bool {
+        let version_facts = Seen {
             modified_ms: version.replica.created_ms,
             size: Some(version.size),
             tags: &version.tags,
@@ -169,7 +171,7 @@ impl Receiver<'_> {
         let key = self.name.key.as_bytes();
         let now = self.call.store().lifecycle_now();
         let Some(replaced) = replaced else {
-            return !lifecycle::due(rules, key, &[seen], 0, now).is_empty();
+            return !lifecycle::due(rules, key, &[version_facts], 0, now).is_empty();
         };
         let successor = Seen {
             // Cap the sender's time at now. A huge value could overflow when a rule's days are
@@ -178,8 +180,14 @@ impl Receiver<'_> {
             size: None,
             tags: &[],
         };
-        let skipped = replaced.newer.saturating_sub(1) as usize;
-        let due = lifecycle::due(rules, key, &[successor, seen], skipped, now);
+        let skipped_versions = replaced.newer.saturating_sub(1) as usize;
+        let due = lifecycle::due(
+            rules,
+            key,
+            &[successor, version_facts],
+            skipped_versions,
+            now,
+        );
         due.contains(&lifecycle::Due::Version(1))
     }
 }

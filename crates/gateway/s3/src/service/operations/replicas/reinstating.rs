@@ -12,7 +12,7 @@ use domain::version::number::VersionNumber;
 
 use super::checks::Receiver;
 use crate::replicas::Reply;
-use crate::replicas::comparison::{MAX_SEARCHED_ENTRIES, Source};
+use crate::replicas::comparison::{EntryOrigin, MAX_SEARCHED_ENTRIES};
 use crate::store::VersionId;
 use crate::wire::error::{Code, Result, S3Error};
 
@@ -23,45 +23,53 @@ impl Receiver<'_> {
         let found = store.local_version(&self.name, id).await?;
         // Never copy a delete marker that a lifecycle rule has written. Such a marker must stay in
         // this store, but its copy would be an ordinary marker, which is replicated.
-        let wanted = found
+        let old_entry = found
             .map(|(local, _)| local)
             .filter(|local| !local.is_expiry())
             .ok_or(Code::NoSuchVersion)?;
-        if let Some(version) = &wanted.version {
-            self.allow_version(version).await?;
+        if let Some(version) = &old_entry.version {
+            self.authorize_version(version).await?;
         } else {
-            self.allow_marker(wanted.replica)?;
+            self.authorize_marker(old_entry.replica)?;
         }
-        if let Some(seen) = self.hidden_by_sender(wanted.replica.number).await? {
-            store.reinstate(&self.name, self.bucket, seen, id).await?;
+        if let Some(greatest_number) = self
+            .greatest_number_if_hidden_by_sender(old_entry.replica.number)
+            .await?
+        {
+            store
+                .reinstate(&self.name, self.bucket, greatest_number, id)
+                .await?;
         }
         Ok(Reply::Done)
     }
 
-    /// Returns the key's greatest version number if all entries that are newer than `wanted` came
-    /// from the sender. Returns `None` if the newest entry is `wanted` or is not from the sender.
+    /// Returns the key's greatest version number if all entries that are newer than `old_number` came
+    /// from the sender. Returns `None` if the newest entry is `old_number` or is not from the sender.
     /// That is the case for a repeated request, because the first request has written a copy.
-    async fn hidden_by_sender(&self, wanted: VersionNumber) -> Result<Option<VersionNumber>> {
+    async fn greatest_number_if_hidden_by_sender(
+        &self,
+        old_number: VersionNumber,
+    ) -> Result<Option<VersionNumber>> {
         let store = self.call.store();
-        let mut greatest = None;
+        let mut greatest_number = None;
         let mut below = None;
         let mut is_hidden = false;
-        let mut searched = 0;
+        let mut searched_entries = 0;
         // Search twice as far as the sender does, so that this search reaches any entry that the
         // sender has found.
-        while searched <= 2 * MAX_SEARCHED_ENTRIES {
+        while searched_entries <= 2 * MAX_SEARCHED_ENTRIES {
             let (entries, has_more) = store.versions_below(&self.name, below).await?;
             for local in &entries {
                 let number = local.replica.number;
-                greatest = greatest.or(Some(number));
+                greatest_number = greatest_number.or(Some(number));
                 below = Some(number);
-                if number <= wanted {
-                    return Ok(greatest.filter(|_| is_hidden));
+                if number <= old_number {
+                    return Ok(greatest_number.filter(|_| is_hidden));
                 }
                 if local.is_expiry() {
                     continue;
                 }
-                if self.source_of(local) == Source::Other {
+                if self.source_of(local) == EntryOrigin::Other {
                     return if is_hidden { Err(refusal()) } else { Ok(None) };
                 }
                 is_hidden = true;
@@ -69,7 +77,7 @@ impl Receiver<'_> {
             if !has_more {
                 break;
             }
-            searched += entries.len();
+            searched_entries += entries.len();
         }
         Err(refusal())
     }

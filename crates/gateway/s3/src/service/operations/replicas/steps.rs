@@ -10,10 +10,10 @@ use domain::change::site::SiteStep;
 use domain::encryption::Encryption;
 use domain::version::number::VersionNumber;
 
-use super::checks::{REPLICATE, Receiver, check_content, check_date};
+use super::checks::{REPLICATE_ACTION, Receiver, check_content, check_date};
 use crate::access::lock::ObjectLock;
 use crate::cluster::{Content, LocalVersion};
-use crate::replicas::comparison::{Offer, OfferedEntry, Purpose};
+use crate::replicas::comparison::{ComparisonPurpose, Offer, OfferedEntry};
 use crate::replicas::merge::{longer, merged};
 use crate::replicas::{Action, Reply, Version};
 use crate::store::{
@@ -25,15 +25,15 @@ use crate::wire::error::{Code, Result, S3Error};
 /// The ETag of each part of a replica, and the prefix of the initiator that is recorded for its
 /// multipart upload. No client's part or upload can have this text, so the two kinds of uploads
 /// never mix.
-const MARK: &str = "(replica)";
+const REPLICA_UPLOAD_MARK: &str = "(replica)";
 
 /// Maximum number of a key's unfinished uploads that are searched for an earlier attempt.
-const SEARCHED_UPLOADS: usize = 100;
+const MAX_SEARCHED_UPLOADS: usize = 100;
 
 impl Receiver<'_> {
     /// Executes a step. `content` has the bytes that follow its item.
     pub async fn execute(self, action: Action, content: Body) -> Result<Reply> {
-        self.require(REPLICATE)?;
+        self.require(REPLICATE_ACTION)?;
         let store = self.call.store();
         match action {
             Action::Marker(replica) => {
@@ -41,9 +41,9 @@ impl Receiver<'_> {
                 self.put_marker(replica, false).await
             }
             Action::Expiry(replica) => self.put_expiry(replica).await,
-            Action::ExpiryIfDue(replica, hidden) => {
-                check_date(hidden.replica.created_ms)?;
-                if !self.would_expire(&hidden, None) {
+            Action::ExpiryIfDue(replica, hidden_version) => {
+                check_date(hidden_version.replica.created_ms)?;
+                if !self.would_expire(&hidden_version, None) {
                     return Ok(Reply::Done);
                 }
                 self.put_expiry(replica).await
@@ -56,11 +56,13 @@ impl Receiver<'_> {
             },
             Action::Offer(version) => self.offer(&version).await,
             Action::Put(version) => {
-                let attributes = self.allow_version(&version).await?;
-                let content = incoming(content, version.size, summary(&version));
-                let stored = store.put(&self.name, attributes, content, Precondition::default());
-                let stored = stored.await.map(drop);
-                self.settle(stored, version.replica, Some(&version)).await
+                let attributes = self.authorize_version(&version).await?;
+                let content = replica_content(content, version.size, summary(&version));
+                let write_result =
+                    store.put(&self.name, attributes, content, Precondition::default());
+                let write_result = write_result.await.map(drop);
+                self.reply_for_write(write_result, version.replica, Some(&version))
+                    .await
             }
             Action::BeginUpload(version) => self.begin_upload(&version).await,
             Action::Part {
@@ -69,8 +71,9 @@ impl Receiver<'_> {
                 part,
             } => self.put_part(&upload, number, part, content).await,
             Action::Complete(version, upload) => {
-                let stored = self.complete(&version, &upload).await;
-                self.settle(stored, version.replica, Some(&version)).await
+                let write_result = self.complete(&version, &upload).await;
+                self.reply_for_write(write_result, version.replica, Some(&version))
+                    .await
             }
             Action::Abandon(id) => {
                 for upload in self.uploads_of(id).await? {
@@ -85,7 +88,7 @@ impl Receiver<'_> {
             Action::Heal(id, range) => self.heal(id, range, content).await,
             Action::Compare(offer) => self.compare(&offer).await,
             Action::Readmit(number) => self.readmit(number).await.map(|()| Reply::Done),
-            Action::Inspect(asked) => self.inspect(asked).await,
+            Action::Inspect(asked_number) => self.inspect(asked_number).await,
             Action::ListReceived { after, since_ms } => self.list_received(after, since_ms).await,
             Action::ListEarlier(below) => self.list_earlier(below).await,
             Action::Reinstate(id) => self.reinstate(id).await,
@@ -98,11 +101,12 @@ impl Receiver<'_> {
     }
 
     async fn put_marker(&self, replica: Replica, is_expiry: bool) -> Result<Reply> {
-        self.allow_marker(replica)?;
+        self.authorize_marker(replica)?;
         let store = self.call.store();
-        let stored =
+        let write_result =
             store.put_replica_marker(&self.name, self.bucket, replica, self.sender, is_expiry);
-        self.settle(stored.await, replica, None).await
+        self.reply_for_write(write_result.await, replica, None)
+            .await
     }
 
     /// Stores the sender's expiry, unless this site has anything of the key but replicated delete
@@ -145,7 +149,10 @@ impl Receiver<'_> {
             OfferedEntry::Marker(_) => None,
         };
         let reply = self.merge(replica, version).await?;
-        if reply == Reply::Done && version.is_some() && offer.purpose != Purpose::Automatic {
+        if reply == Reply::Done
+            && version.is_some()
+            && offer.purpose != ComparisonPurpose::Automatic
+        {
             return self.check_content(replica.id()).await;
         }
         if reply != Reply::Missing {
@@ -170,13 +177,13 @@ impl Receiver<'_> {
     /// Converts the result of a write. If the version number was already taken, the item is usually
     /// a duplicate, which can still bring newer attributes. A duplicate can also arrive after its
     /// version was removed.
-    async fn settle(
+    async fn reply_for_write(
         &self,
-        stored: Result<()>,
+        write_result: Result<()>,
         replica: Replica,
         theirs: Option<&Version>,
     ) -> Result<Reply> {
-        match stored {
+        match write_result {
             Err(error) if error.code == Code::PreconditionFailed => {
                 match self.merge(replica, theirs).await? {
                     Reply::Missing if self.tombstone(replica.number).await?.is_some() => {
@@ -188,7 +195,7 @@ impl Receiver<'_> {
                     reply => Ok(reply),
                 }
             }
-            stored => stored.map(|()| Reply::Done),
+            write_result => write_result.map(|()| Reply::Done),
         }
     }
 
@@ -210,23 +217,29 @@ impl Receiver<'_> {
         // The commit would fail as a whole if the merge replaced a `COMPLIANCE` retention with a
         // `GOVERNANCE` one. In that case, keep our retention, merge the other attributes, and then
         // report the difference to the sender.
-        let mut new = merged(ours, theirs);
+        let mut merged_version = merged(ours, theirs);
         let now_ms = self.call.s3_service.clock.wall_ms();
-        let in_force = ObjectLock {
+        let enforced_lock = ObjectLock {
             retention: local.retention,
             ..ours.lock
         };
-        let mut new_in_force = longer(local.retention, new.lock.retention);
-        let retention = in_force.allow_retention(new_in_force, now_ms, true);
+        let mut new_enforced_retention = longer(local.retention, merged_version.lock.retention);
+        let retention = enforced_lock.allow_retention(new_enforced_retention, now_ms, true);
         if retention.is_err() {
-            new.lock.retention = ours.lock.retention;
-            new_in_force = local.retention;
+            merged_version.lock.retention = ours.lock.retention;
+            new_enforced_retention = local.retention;
         }
-        if new != *ours {
-            self.allow_merge(ours, &new)?;
+        if merged_version != *ours {
+            self.authorize_merge(ours, &merged_version)?;
             let decided_at = self.bucket.changed_at;
-            let stored = store.store_merged(&self.name, &local, new, new_in_force, decided_at);
-            stored.await.map_err(explain_lock)?;
+            let stored = store.store_merged(
+                &self.name,
+                &local,
+                merged_version,
+                new_enforced_retention,
+                decided_at,
+            );
+            stored.await.map_err(explain_lock_denial)?;
         }
         if retention.is_err() {
             let message = "A GOVERNANCE retention cannot replace the COMPLIANCE retention that the \
@@ -240,7 +253,7 @@ impl Receiver<'_> {
     /// repeats the finished parts nor leaves them behind.
     async fn begin_upload(&self, version: &Version) -> Result<Reply> {
         let store = self.call.store();
-        let attributes = self.allow_version(version).await?;
+        let attributes = self.authorize_version(version).await?;
         let initiator = initiator(version);
         for upload in self.uploads_of(version.replica.id()).await? {
             if upload.initiator == initiator && encryption(&upload) == attributes.encryption {
@@ -267,19 +280,19 @@ impl Receiver<'_> {
             delimiter: Vec::new(),
             after: Vec::new(),
             after_place: None,
-            limit: SEARCHED_UPLOADS,
+            limit: MAX_SEARCHED_UPLOADS,
         };
         let page = self
             .call
             .store()
             .browse(&self.name.bucket, &request)
             .await?;
-        let start = format!("{MARK} {id} ");
+        let initiator_prefix = format!("{REPLICA_UPLOAD_MARK} {id} ");
         let mut uploads = Vec::new();
         for entry in page.entries {
             if let Entry::Upload { key, upload } = entry
                 && key == request.prefix
-                && upload.initiator.starts_with(&start)
+                && upload.initiator.starts_with(&initiator_prefix)
             {
                 uploads.push(*upload);
             }
@@ -297,15 +310,15 @@ impl Receiver<'_> {
         check_content(part.size, part.checksum.as_ref())?;
         let store = self.call.store();
         let upload = store.upload(&self.name, id).await?;
-        if !upload.initiator.starts_with(MARK) {
+        if !upload.initiator.starts_with(REPLICA_UPLOAD_MARK) {
             return Err(Code::NoSuchUpload.into());
         }
 
         let summary = Summary {
-            etag: MARK.into(),
+            etag: REPLICA_UPLOAD_MARK.into(),
             checksum: part.checksum,
         };
-        let content = incoming(content, part.size, summary);
+        let content = replica_content(content, part.size, summary);
         let encryption = encryption(&upload);
         let decided_at = self.bucket.changed_at;
         store
@@ -323,7 +336,7 @@ impl Receiver<'_> {
 
     async fn complete(&self, version: &Version, id: &str) -> Result<()> {
         let store = self.call.store();
-        let attributes = self.allow_version(version).await?;
+        let attributes = self.authorize_version(version).await?;
         if store.upload(&self.name, id).await?.initiator != initiator(version) {
             return Err(Code::NoSuchUpload.into());
         }
@@ -346,18 +359,18 @@ impl Receiver<'_> {
             when: Precondition::default(),
             decided_at: self.bucket.changed_at,
         };
-        let stored = store.complete(completion).await.map(drop);
-        if matches!(&stored, Err(error) if error.code == Code::PreconditionFailed) {
+        let write_result = store.complete(completion).await.map(drop);
+        if matches!(&write_result, Err(error) if error.code == Code::PreconditionFailed) {
             // Another sender has already stored the version, so no later attempt would finish this
             // upload.
             store.abort(&self.name, id, self.bucket.changed_at).await?;
         }
-        stored
+        write_result
     }
 
     async fn received_parts(&self, upload: &str) -> Result<Vec<Part>> {
         let mut parts = self.call.store().parts(&self.name, upload).await?;
-        parts.retain(|part| part.etag == MARK);
+        parts.retain(|part| part.etag == REPLICA_UPLOAD_MARK);
         Ok(parts)
     }
 
@@ -367,9 +380,9 @@ impl Receiver<'_> {
             return Ok(Reply::Done);
         };
         match local.version {
-            None => self.allow_undelete(id)?,
+            None => self.authorize_undelete(id)?,
             Some(_) if only_marker => return Ok(Reply::Done),
-            Some(_) => self.allow_destruction(id)?,
+            Some(_) => self.authorize_version_delete(id)?,
         }
         if id == VersionId::Null && !local.origin.is_replica {
             let message = "The target has written its version null itself, so that may not be the \
@@ -392,14 +405,14 @@ impl Receiver<'_> {
             decided_at,
         );
         for result in deleted.await? {
-            result.map_err(explain_lock)?;
+            result.map_err(explain_lock_denial)?;
         }
         Ok(Reply::Done)
     }
 }
 
 /// Returns content that keeps the ETag and the checksum of its original.
-fn incoming(bytes: Body, length: u64, summary: Summary) -> Content {
+fn replica_content(bytes: Body, length: u64, summary: Summary) -> Content {
     Content::New(Incoming {
         length: Some(length),
         algorithm: summary.checksum.as_ref().map(|checksum| checksum.algorithm),
@@ -419,7 +432,11 @@ fn summary(version: &Version) -> Summary {
 /// Returns the text that is stored as the initiator of a replica's upload. A later attempt finds
 /// the upload again by this text.
 fn initiator(version: &Version) -> String {
-    format!("{MARK} {} {}", version.replica.id(), version.etag)
+    format!(
+        "{REPLICA_UPLOAD_MARK} {} {}",
+        version.replica.id(),
+        version.etag
+    )
 }
 
 fn encryption(upload: &Upload) -> Option<Encryption> {
@@ -436,7 +453,7 @@ fn conflict(id: VersionId) -> S3Error {
 
 /// Explains an `AccessDenied` from a commit. The permissions were checked before, so only an object
 /// lock can be the cause.
-fn explain_lock(error: S3Error) -> S3Error {
+fn explain_lock_denial(error: S3Error) -> S3Error {
     if error.code != Code::AccessDenied {
         return error;
     }

@@ -24,13 +24,13 @@ pub(in crate::replication::versions) async fn heal_all(
     tasks: &[KeyTask],
     report: &mut SendReport,
 ) -> Result<()> {
-    let streams = &Semaphore::new(STREAM_PERMITS);
+    let stream_permits = &Semaphore::new(STREAM_PERMITS);
     let mut attempts = Vec::new();
     for task in tasks {
-        for (id, reply) in &task.comparison.unreadable {
+        for (id, reply) in &task.comparison.unreadable_versions {
             let key = task.key.clone();
-            let copying = VersionCopy::new(link, streams, key);
-            attempts.push(copying.run_healing(*id, reply.clone()).boxed());
+            let version_copy = VersionCopy::new(link, stream_permits, key);
+            attempts.push(version_copy.run_healing(*id, reply.clone()).boxed());
         }
     }
 
@@ -62,9 +62,10 @@ impl VersionCopy<'_> {
 
     /// Sends the ranges that the target asks for, beginning with its `reply` to the comparison.
     async fn heal(&self, id: VersionId, mut reply: Reply) -> Result<HealOutcome> {
-        let found = open(self.link, &self.key, id).await?;
-        let found = found.and_then(|(local, content)| Some((local.version?.size, content)));
-        let Some((size, content)) = found else {
+        let version_and_content = open(self.link, &self.key, id).await?;
+        let version_and_content =
+            version_and_content.and_then(|(local, content)| Some((local.version?.size, content)));
+        let Some((size, content)) = version_and_content else {
             return Ok(HealOutcome::Removed);
         };
 

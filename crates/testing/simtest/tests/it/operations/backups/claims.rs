@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::Disk;
-use offsite::{CheckDepth, FileName, Outcome, Selector, State};
+use offsite::{CheckDepth, FileName, PointSelector, PointState, StepReport};
 use sim::random::Random;
 use simio::sim_disk::SimDisk;
 
@@ -210,13 +210,13 @@ impl History {
     }
 
     /// Does the work of `kvfs backup run --once`, and records the objects of its restore point.
-    async fn run(&mut self) -> (Outcome, anyhow::Result<()>) {
+    async fn run(&mut self) -> (StepReport, anyhow::Result<()>) {
         let mut options = options(self.keep_days);
         // A damaged monthly restore point does not expire during the test, so the operator has to
         // remove it with `kvfs backup forget`.
         options.policy.calendar.monthly = (self.seed % 4 >= 2).then_some(3);
         let mut runner = self.far.runner_with(options);
-        let mut outcome = Outcome::default();
+        let mut outcome = StepReport::default();
         let result = Box::pin(runner.step(&mut outcome)).await;
         self.target.end_outage();
         let error = result.as_ref().err().map(|error| format!("{error:#}"));
@@ -249,8 +249,8 @@ impl History {
         let repository = self.far.open().await;
         for (&name, point) in &repository.points {
             let selectors = [
-                Selector::Until(point.time_ms),
-                Selector::Id(name.id().parse().unwrap()),
+                PointSelector::Until(point.time_ms),
+                PointSelector::Id(name.id().parse().unwrap()),
             ];
             if selectors
                 .iter()
@@ -263,7 +263,7 @@ impl History {
             let details = format!("the restore of {name} gives {truth:?}");
             // With so few restore points, all of them get tested, so none may remain `Doubtful`.
             let state = repository.state(name);
-            if state == State::Doubtful || state.is_intact() != truth.is_ok() {
+            if state == PointState::Doubtful || state.is_intact() != truth.is_ok() {
                 self.report(Violation::ListIsWrong, details.clone());
             }
             let own =

@@ -147,7 +147,7 @@ fn backup_and_restore_work_with_an_index_in_files() {
 #[test]
 fn single_run_reads_the_indexes_rather_than_copy_everything_again() {
     on_one_thread(async {
-        use api::offsite::{Moment, Pull};
+        use api::offsite::{PinnedState, Pull};
         let site = start(ONE).await;
         let large = content(9, 4 << 20).into();
         let sent = site.clients[0].send(Method::PUT, b"large", large).await;
@@ -159,7 +159,10 @@ fn single_run_reads_the_indexes_rather_than_copy_everything_again() {
         far.context.buffer_bytes = bytes as usize / 32;
 
         // After a run for another target, the store lists all its chunks as changed.
-        far.store.pull::<Moment>(&Pull::Begin(7)).await.unwrap();
+        far.store
+            .pull::<PinnedState>(&Pull::Begin(7))
+            .await
+            .unwrap();
         let end = Pull::End {
             backup_run: 7,
             is_complete: true,

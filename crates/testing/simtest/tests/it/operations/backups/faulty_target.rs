@@ -10,7 +10,7 @@ use anyhow::{Result, bail};
 use api::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
-use offsite::{BackupTarget, Deletion, Directory};
+use offsite::{BackupTarget, DeleteOutcome, DirectoryTarget};
 use simio::sim_disk::SimDisk;
 
 /// How a target behaves during an outage.
@@ -51,7 +51,7 @@ impl FaultyTarget {
     pub fn new(real: Arc<dyn BackupTarget>) -> Arc<Self> {
         Arc::new(Self {
             real,
-            mount_point: Arc::new(Directory {
+            mount_point: Arc::new(DirectoryTarget {
                 disk: Arc::new(SimDisk::new(0)),
                 root: "/backup".into(),
             }),
@@ -116,10 +116,10 @@ impl BackupTarget for FaultyTarget {
         target.list(folder).await
     }
 
-    async fn delete(&self, path: &str) -> Result<Deletion> {
+    async fn delete(&self, path: &str) -> Result<DeleteOutcome> {
         let target = self.route(false)?;
         if self.faults.lock().refuses_deletes {
-            return Ok(Deletion::Refused("the object is locked".into()));
+            return Ok(DeleteOutcome::Refused("the object is locked".into()));
         }
         target.delete(path).await
     }

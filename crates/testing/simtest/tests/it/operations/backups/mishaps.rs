@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bootstrap::BackupKey;
-use offsite::{CheckDepth, Options, Policy, Selector, State};
+use offsite::{CheckDepth, PointSelector, PointState, RetentionPolicy, RunnerOptions};
 use simio::sim_disk::SimDisk;
 
 use super::faulty_target::{FaultyTarget, Outage};
@@ -19,10 +19,12 @@ fn wrong_clock_gets_a_warning_and_hides_no_point() {
         let outcome = far.run_once().await.unwrap();
         assert!(outcome.warnings[0].contains("backwards"), "{outcome:?}");
         let repository = far.open().await;
-        assert_eq!(repository.select(&Selector::Newest).unwrap().number, 2);
+        assert_eq!(repository.select(&PointSelector::Newest).unwrap().number, 2);
         for (name, point) in &repository.points {
             assert_eq!(
-                repository.select(&Selector::Until(point.time_ms)).unwrap(),
+                repository
+                    .select(&PointSelector::Until(point.time_ms))
+                    .unwrap(),
                 *name
             );
         }
@@ -40,7 +42,10 @@ fn service_continues_after_the_points_of_manual_runs() {
         put(&site, 0, 5..6).await;
         let point = step(&mut service).await.unwrap().backup_run.unwrap().point;
         assert_eq!(point.number, 5);
-        assert_eq!(far.open().await.select(&Selector::Newest).unwrap(), point);
+        assert_eq!(
+            far.open().await.select(&PointSelector::Newest).unwrap(),
+            point
+        );
         assert_eq!(backup_warning(&site).await, None);
     })
 }
@@ -79,7 +84,7 @@ fn full_scratch_directory_is_no_damage() {
         );
         assert_eq!(
             far.open().await.state(far.points().await[1]),
-            State::Complete
+            PointState::Complete
         );
 
         scratch.set_capacity(1 << 40);
@@ -114,7 +119,7 @@ fn daily_run_reads_each_point_and_list_once() {
     on_one_thread(async {
         let (site, mut far) = start_backup(ONE).await;
         let target = make_faulty(&mut far);
-        let mut service = far.runner_with(Options {
+        let mut service = far.runner_with(RunnerOptions {
             check_days: 0,
             ..options(30)
         });
@@ -169,8 +174,8 @@ fn lost_points_warn_until_the_named_command_is_run() {
         on_one_thread(async {
             let (site, far) = start_backup(ONE).await;
             let image = far.disk.image();
-            let mut service = far.runner_with(Options {
-                policy: Policy::default(),
+            let mut service = far.runner_with(RunnerOptions {
+                policy: RetentionPolicy::default(),
                 ..options(1)
             });
             far.run_once().await.unwrap();
@@ -233,7 +238,7 @@ fn nobody_is_told_to_forget_a_point_that_the_next_run_repairs() {
 fn weekly_backup_warns_only_when_it_is_overdue() {
     on_one_thread(async {
         let (site, far) = start_backup(ONE).await;
-        let weekly = Options {
+        let weekly = RunnerOptions {
             interval: Some(7 * DAY),
             ..options(30)
         };

@@ -13,8 +13,8 @@ use bootstrap::BackupKey;
 use client::{Http, HttpAdmin};
 use futures_util::FutureExt;
 use offsite::{
-    CheckDepth, CheckReport, Context, Directory, FileName, Options, Outcome, Policy, Repository,
-    Runner, StoreClient,
+    CheckDepth, CheckReport, Context, DirectoryTarget, FileName, Repository, RetentionPolicy,
+    Runner, RunnerOptions, StepReport, StoreClient,
 };
 use sim::configs::SERVER_DIR;
 use sim::process_id::ProcessId::Server;
@@ -50,7 +50,7 @@ impl OtherSite {
         let is_listing = Arc::new(AtomicBool::new(false));
         let flag = is_listing.clone();
         let context = Context {
-            target: Arc::new(Directory {
+            target: Arc::new(DirectoryTarget {
                 disk: Arc::new(disk.clone()),
                 root: "/backup".into(),
             }),
@@ -78,11 +78,11 @@ impl OtherSite {
         self.runner_with(options(3))
     }
 
-    pub fn runner_with(&self, options: Options) -> Runner {
+    pub fn runner_with(&self, options: RunnerOptions) -> Runner {
         Runner::new(self.context.clone(), self.store.clone(), options)
     }
 
-    pub async fn run_once(&self) -> Result<Outcome> {
+    pub async fn run_once(&self) -> Result<StepReport> {
         step(&mut self.runner()).await
     }
 
@@ -92,7 +92,7 @@ impl OtherSite {
         &self,
         runner: &mut Runner,
         meanwhile: impl Future<Output = ()>,
-    ) -> Result<Outcome> {
+    ) -> Result<StepReport> {
         self.is_listing.store(false, Relaxed);
         let mut running = Box::pin(step(runner));
         while !self.is_listing.load(Relaxed) {
@@ -176,11 +176,11 @@ impl OtherSite {
 }
 
 /// Returns the options of `--once` with this `--keep`.
-pub fn options(keep_days: u32) -> Options {
-    Options {
-        policy: Policy {
+pub fn options(keep_days: u32) -> RunnerOptions {
+    RunnerOptions {
+        policy: RetentionPolicy {
             keep: Some(keep_days * DAY),
-            ..Policy::default()
+            ..RetentionPolicy::default()
         },
         rate: None,
         interval: None,
@@ -189,8 +189,8 @@ pub fn options(keep_days: u32) -> Options {
     }
 }
 
-pub async fn step(runner: &mut Runner) -> Result<Outcome> {
-    let mut outcome = Outcome::default();
+pub async fn step(runner: &mut Runner) -> Result<StepReport> {
+    let mut outcome = StepReport::default();
     Box::pin(runner.step(&mut outcome)).await?;
     Ok(outcome)
 }

@@ -4,7 +4,7 @@
 use super::*;
 
 /// Replaces a large object, and runs the backup of the next day.
-async fn next_day(site: &Site, far: &OtherSite, day: u64) -> offsite::Outcome {
+async fn next_day(site: &Site, far: &OtherSite, day: u64) -> offsite::StepReport {
     let body = content(100 + day, 400_000).into();
     site.clients[0]
         .send(Method::PUT, b"daily", body)

@@ -9,7 +9,7 @@ use anyhow::Result;
 use bytes::Bytes;
 use domain::BucketName;
 use offsite::{
-    BackupTarget, Catalog, Context, DataRestoreReport, Deletion, Item, Repository, Selection,
+    BackupTarget, Catalog, Context, DataRestoreReport, DeleteOutcome, Item, ListMode, Repository,
 };
 use simio::sim_disk::SimDisk;
 
@@ -317,7 +317,7 @@ fn object_costs_only_its_own_chunks_and_lists_span_pages() {
         let bucket = BucketName::parse("data").unwrap();
         let mut expected = Vec::from_iter((0..1100).map(|nth: u32| nth.to_string().into_bytes()));
         expected.sort();
-        for selection in [Selection::Objects, Selection::Versions, Selection::OneLevel] {
+        for selection in [ListMode::Objects, ListMode::Versions, ListMode::OneLevel] {
             let keys = catalog
                 .list(&bucket, b"", selection)
                 .map(|item| match item.unwrap() {
@@ -393,7 +393,7 @@ impl BackupTarget for Counting {
         self.0.list(folder).await
     }
 
-    async fn delete(&self, path: &str) -> Result<Deletion> {
+    async fn delete(&self, path: &str) -> Result<DeleteOutcome> {
         self.0.delete(path).await
     }
 }

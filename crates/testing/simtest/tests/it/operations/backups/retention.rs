@@ -6,7 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use domain::timestamp::rfc3339;
-use offsite::{Calendar, FileName, Options, PointToForget, Policy, PrunePlan, PruneReport, Reason};
+use offsite::{
+    Calendar, FileName, PointToForget, PrunePlan, PruneReport, Reason, RetentionPolicy,
+    RunnerOptions,
+};
 
 use super::*;
 
@@ -39,8 +42,8 @@ async fn run_for(days: u64, counts: [u32; 3]) {
         let mut named = None;
         if day % 7 == 6 || day + 1 == days {
             let image = far.disk.image();
-            let keeping_all = Options {
-                policy: Policy::default(),
+            let keeping_all = RunnerOptions {
+                policy: RetentionPolicy::default(),
                 ..options
             };
             step(&mut far.runner_with(keeping_all)).await.unwrap();
@@ -181,7 +184,8 @@ fn forget_and_prune_name_the_points_that_hold_forgotten_data() {
 
             // Only an immediate pruning reads the metadata of the later points, and only of a few.
             for (is_immediate, is_held) in [(false, true), (true, is_held)] {
-                let plan = PrunePlan::new(far.open().await, Policy::default(), is_immediate);
+                let plan =
+                    PrunePlan::new(far.open().await, RetentionPolicy::default(), is_immediate);
                 let held = Box::pin(plan).await.unwrap().retained_points();
                 let found = held.first().map(|held| (held.point.number, held.last));
                 assert_eq!(found, is_held.then_some((1, last)), "{later} later points");
@@ -220,7 +224,12 @@ fn operator_can_prune_after_a_long_chain_has_lost_its_base() {
             warning.contains("backup prune") && id_to_forget(&warning).is_none(),
             "{warning}"
         );
-        assert!(prune(&far, Policy::default(), true).await.deleted_bytes > 0);
+        assert!(
+            prune(&far, RetentionPolicy::default(), true)
+                .await
+                .deleted_bytes
+                > 0
+        );
         far.assert_whole().await;
     })
 }
@@ -231,7 +240,7 @@ fn immediate_pruning_deletes_a_damaged_pack_that_it_has_rewritten() {
         let (_site, far) = start_backup(ONE).await;
         let pack = largest_pack(&far).await;
         alter(&far, &pack, |bytes| *bytes.last_mut().unwrap() ^= 1);
-        prune(&far, Policy::default(), true).await;
+        prune(&far, RetentionPolicy::default(), true).await;
         assert!(!far.files("packs").await.contains_key(&pack));
         far.assert_whole().await;
     })
@@ -281,7 +290,7 @@ fn forgotten_point_stays_as_a_base_and_the_last_checked_one_is_refused() {
         forget(&far, "p2").await.unwrap_err();
         assert_eq!((numbers(&far).await, format_of(&far).await), (vec![2], 2));
         for _ in 0..2 {
-            prune(&far, Policy::default(), false).await;
+            prune(&far, RetentionPolicy::default(), false).await;
             far.skip_days(1);
         }
         assert_eq!(far.files("points").await.len(), 2);
@@ -353,7 +362,7 @@ fn target_that_its_only_point_has_filled_recovers_after_the_store_shrinks() {
 fn immediate_pruning_and_a_backup_run_exclude_each_other() {
     on_one_thread(async {
         let (site, far) = start_backup(ONE).await;
-        let plan = PrunePlan::new(far.open().await, Policy::default(), true).await;
+        let plan = PrunePlan::new(far.open().await, RetentionPolicy::default(), true).await;
         let lock = far.context.target.lock().await.unwrap();
         replace_object(&site, 1).await;
         far.run_once().await.unwrap_err();
@@ -362,7 +371,7 @@ fn immediate_pruning_and_a_backup_run_exclude_each_other() {
 
         // This run relies on the pack of the failed run, which the pruning deletes under it.
         let pruning = async {
-            let pruned = prune(&far, Policy::default(), true).await;
+            let pruned = prune(&far, RetentionPolicy::default(), true).await;
             assert!(pruned.deleted_bytes > OBJECT_BYTES as u64, "{pruned:?}");
         };
         far.step_around(&mut far.runner(), pruning)
@@ -413,7 +422,7 @@ fn power_can_fail_in_each_step_of_an_immediate_pruning() {
     })
 }
 
-fn with_calendar(keep_days: u32, counts: [u32; 3]) -> Options {
+fn with_calendar(keep_days: u32, counts: [u32; 3]) -> RunnerOptions {
     let [daily, weekly, monthly] = counts.map(Some);
     let mut options = options(keep_days);
     options.policy.calendar = Calendar {
@@ -434,7 +443,12 @@ async fn replace_object(site: &Site, day: u64) {
 }
 
 /// Returns the pruning of the last day.
-async fn run_days(site: &Site, far: &OtherSite, days: Range<u64>, options: Options) -> PruneReport {
+async fn run_days(
+    site: &Site,
+    far: &OtherSite,
+    days: Range<u64>,
+    options: RunnerOptions,
+) -> PruneReport {
     let mut pruned = None;
     for day in days {
         replace_object(site, day).await;
@@ -444,7 +458,7 @@ async fn run_days(site: &Site, far: &OtherSite, days: Range<u64>, options: Optio
     pruned.unwrap()
 }
 
-async fn dry_run(far: &OtherSite, policy: Policy) -> Vec<u64> {
+async fn dry_run(far: &OtherSite, policy: RetentionPolicy) -> Vec<u64> {
     let plan = PrunePlan::new(far.open().await, policy, false)
         .await
         .unwrap();
@@ -455,7 +469,7 @@ async fn dry_run(far: &OtherSite, policy: Policy) -> Vec<u64> {
     kept.map(|decision| decision.point.number).collect()
 }
 
-async fn prune(far: &OtherSite, policy: Policy, is_immediate: bool) -> PruneReport {
+async fn prune(far: &OtherSite, policy: RetentionPolicy, is_immediate: bool) -> PruneReport {
     let plan = Box::pin(PrunePlan::new(far.open().await, policy, is_immediate)).await;
     Box::pin(plan.unwrap().apply()).await.unwrap()
 }

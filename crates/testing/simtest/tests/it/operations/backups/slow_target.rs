@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use offsite::{Context, Options, Policy, Runner};
+use offsite::{Context, RetentionPolicy, Runner, RunnerOptions};
 
 use super::faulty_target::FaultyTarget;
 use super::*;
@@ -77,7 +77,7 @@ fn check_reads_all_its_packs_although_the_service_is_restarted_often() {
         let (_site, far, target) = start_slow_backup(40 * SECOND).await;
         let mut restarts = 0;
         let checked = 'lives: loop {
-            let mut runner = service(&far, &target, Policy::default());
+            let mut runner = service(&far, &target, RetentionPolicy::default());
             for _ in 0..3 {
                 if let Some(checked) = step(&mut runner).await.unwrap().check {
                     break 'lives checked;
@@ -151,12 +151,12 @@ async fn start_slow_backup(time: Duration) -> (Site, OtherSite, Arc<FaultyTarget
 }
 
 /// Returns a service whose daily check reads the whole target.
-fn service(far: &OtherSite, target: &Arc<FaultyTarget>, policy: Policy) -> Runner {
+fn service(far: &OtherSite, target: &Arc<FaultyTarget>, policy: RetentionPolicy) -> Runner {
     let context = Context {
         target: target.clone(),
         ..far.context.clone()
     };
-    let options = Options {
+    let options = RunnerOptions {
         policy,
         check_days: 1,
         is_continuous: true,

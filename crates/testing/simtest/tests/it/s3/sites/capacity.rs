@@ -4,7 +4,7 @@
 use api::history::NewTarget;
 use domain::BucketName;
 use domain::usage::Quota;
-use s3::replicas::FULL_HEADER;
+use s3::replicas::NO_SPACE_HEADER;
 use sim::cluster::on_one_thread;
 
 use super::links::Fault;
@@ -53,7 +53,7 @@ async fn until_full(site: &Site) {
 #[test]
 fn a_full_target_gets_one_upload_at_a_time_and_still_gets_deletes() {
     // A target of 0.7.0 sends no header about its space.
-    for fault in [None, Some(Fault::DropsHeader(FULL_HEADER))] {
+    for fault in [None, Some(Fault::DropsHeader(NO_SPACE_HEADER))] {
         on_one_thread(async {
             let sites = Sites::pair(true).await;
             let source = &sites.all[0];
@@ -91,7 +91,7 @@ fn a_full_target_gets_one_upload_at_a_time_and_still_gets_deletes() {
 
 #[test]
 fn short_objects_are_not_sent_to_a_target_with_full_disks() {
-    for fault in [None, Some(Fault::DropsHeader(FULL_HEADER))] {
+    for fault in [None, Some(Fault::DropsHeader(NO_SPACE_HEADER))] {
         on_one_thread(async {
             let sites = Sites::pair(false).await;
             let source = &sites.all[0];

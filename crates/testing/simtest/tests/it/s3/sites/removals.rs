@@ -2,7 +2,7 @@
 //! not send it again. A resync compares all keys, and tells where the sites differ.
 
 use api::warning::WarningCode;
-use domain::feed::replication::{Depth, RuleStep, Work};
+use domain::feed::replication::{ComparisonDepth, FinishedWork, RuleStep};
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey, codec};
 use s3::replicas::{Action, Item, Reply, digest};
@@ -32,10 +32,13 @@ impl Sites {
             .iter()
             .find(|rule| rule.progress.scope.target == target)
             .unwrap();
-        let step = RuleStep::Compare(rule.progress.peer.clone().unwrap(), Depth::WithReplicas);
+        let step = RuleStep::Compare(
+            rule.progress.peer.clone().unwrap(),
+            ComparisonDepth::WithReplicas,
+        );
         site.run
             .store
-            .step_rule(&rule.bucket, &target, step)
+            .apply_rule_step(&rule.bucket, &target, step)
             .await
             .unwrap();
         self.differences(from, to).await
@@ -302,24 +305,24 @@ fn a_site_that_has_forgotten_its_removals_gets_only_what_it_never_had() {
             .unwrap();
         assert!(summary.may_have_forgotten(unsent.replica.number));
         let peer = source.rules().await.remove(0).progress.peer.unwrap();
-        let compare = RuleStep::Compare(peer, Depth::WithReplicas);
+        let compare = RuleStep::Compare(peer, ComparisonDepth::WithReplicas);
         source
             .run
             .store
-            .step_rule(&docs, "site-1", compare)
+            .apply_rule_step(&docs, "site-1", compare)
             .await
             .unwrap();
         let rule = source.rules().await.remove(0);
         let skip = RuleStep::Advance {
             seen: rule.progress.changed_at,
             peer_position: rule.progress.peer_position,
-            work: Work::Followed(rule.cursor.after + rule.waiting),
+            work: FinishedWork::Followed(rule.cursor.after + rule.waiting),
             failures: Vec::new(),
         };
         source
             .run
             .store
-            .step_rule(&docs, "site-1", skip)
+            .apply_rule_step(&docs, "site-1", skip)
             .await
             .unwrap();
 

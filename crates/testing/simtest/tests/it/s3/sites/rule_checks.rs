@@ -83,7 +83,10 @@ fn a_second_bucket_is_merged_only_if_its_rule_names_the_destination() {
         for (wanted, reason) in [
             (to("site-b"), "would merge invoices with the bucket photos"),
             (to("twin"), "would merge invoices with the bucket photos"),
-            (to("site-b").naming("invoices"), "and not to invoices"),
+            (
+                to("site-b").with_destination_bucket("invoices"),
+                "and not to invoices",
+            ),
         ] {
             let text = document(&[wanted]);
             for head in [
@@ -103,7 +106,7 @@ fn a_second_bucket_is_merged_only_if_its_rule_names_the_destination() {
         catch_up().await;
         assert_eq!(sites.all[1].keys_in("photos").await.unwrap(), "2026/a");
 
-        let named = rule("").naming("photos");
+        let named = rule("").with_destination_bucket("photos");
         assert_eq!(a.warnings_for("invoices", named).await, []);
         catch_up().await;
         let keys = sites.all[1].keys_in("photos").await.unwrap();

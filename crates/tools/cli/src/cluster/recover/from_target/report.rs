@@ -7,12 +7,12 @@ use domain::plural::{counted, counted_as};
 use offsite::{DataRestoreReport, FileName, OnlineRestoreReport, RestoreOutcome};
 
 use crate::backup::place::time;
-use crate::backup::resume::SITES_CHOICE;
-use crate::cluster::recover::list;
+use crate::backup::resume::ROLLBACK_CHOICE_ADVICE;
+use crate::cluster::recover::show_names;
 use crate::confirmation::amount;
 use crate::output::human;
 use crate::output::terminal::OneLine;
-use crate::recovery::REVOKE_AGAIN;
+use crate::recovery::REVOKE_AGAIN_WARNING;
 
 /// Returns the id under which `kvfs backup list` shows a point.
 pub(super) fn id(point: &RestorePoint) -> String {
@@ -43,12 +43,12 @@ pub(super) fn show_plan(
             "plan      restore the store on the new {noun} {servers}"
         )?;
     }
-    list(
+    show_names(
         out,
         "absent    these servers do not respond:",
         &plan.absent_servers,
     )?;
-    list(
+    show_names(
         out,
         "others    these servers stay as they are:",
         &plan.other_servers,
@@ -76,23 +76,23 @@ pub(super) fn show_plan(
         }
     }
     let later = format!("          they include {}:", versions(plan.later_objects));
-    list(out, &later, &plan.later_names)?;
+    show_names(out, &later, &plan.later_names)?;
     let lacking = format!(
         "lost      {} that the target lacks:",
         versions(planned.lost_objects)
     );
-    list(out, &lacking, &planned.lost_names)?;
-    list(
+    show_names(out, &lacking, &planned.lost_names)?;
+    show_names(
         out,
         "lost      the keys that these servers cannot decrypt:",
         &plan.lost_keys,
     )?;
-    list(
+    show_names(
         out,
         "keys      these revoked access keys work again:",
         &plan.returning_keys,
     )?;
-    writeln!(out, "note      {REVOKE_AGAIN}")?;
+    writeln!(out, "note      {REVOKE_AGAIN_WARNING}")?;
 
     for blocker in &plan.blockers {
         writeln!(out, "obstacle  {}", OneLine(&blocker.text))?;
@@ -145,13 +145,13 @@ pub(super) fn show_result(
         )?;
     }
     let title = "unready   `kvfs status` says why these servers are not ready yet:";
-    list(out, title, &restored.unready_servers)?;
+    show_names(out, title, &restored.unready_servers)?;
     if restored.is_paused {
         writeln!(
             out,
             "next      check the store, and then run `kvfs cluster resume`, unless this is only a \
              test. Until then, replication, notifications, lifecycle rules and deletes on the \
-             disks are paused, and you can still choose another restore point. {SITES_CHOICE}"
+             disks are paused, and you can still choose another restore point. {ROLLBACK_CHOICE_ADVICE}"
         )?;
     }
     Ok(())
@@ -160,7 +160,7 @@ pub(super) fn show_result(
 fn show_data(out: &mut dyn Write, data: &DataRestoreReport) -> io::Result<()> {
     writeln!(out, "filled    {}", amount(data.sent, "chunk", data.bytes))?;
     let title = "down      `kvfs status` says what to do about these disks:";
-    list(out, title, &data.disks_down)
+    show_names(out, title, &data.disks_down)
 }
 
 fn describe(point: &RestorePoint) -> String {

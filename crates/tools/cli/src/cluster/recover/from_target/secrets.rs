@@ -33,7 +33,7 @@ pub(super) struct Secrets {
 
 /// The values in a file of variables.
 #[derive(Default)]
-struct Given {
+struct EnvFileSecrets {
     cluster: Option<Secret>,
     old_cluster: Option<Secret>,
     target_key: Option<Credentials>,
@@ -45,16 +45,16 @@ impl Secrets {
         let given = match file {
             Some(path) => parse(&read(path)?)
                 .map_err(|why| WrongUsage(format!("--env-file {}: {why:#}", path.display())))?,
-            None => Given::default(),
+            None => EnvFileSecrets::default(),
         };
-        let of_server = |name: &str| -> Result<Option<Secret>> {
+        let server_secret = |name: &str| -> Result<Option<Secret>> {
             let value = text::variable(name).map(|value| Secret::new(&value));
             let value = value.transpose().with_context(|| name.to_string())?;
             Ok(value.or_else(|| token::configured(session, name)))
         };
 
         // Like the server, use a generated secret only if the settings have none.
-        let cluster = given.cluster.or(of_server(SECRET)?);
+        let cluster = given.cluster.or(server_secret(SECRET)?);
         let missing = "a restore needs the cluster secret, and this command cannot find it. Set \
             KVFS_CLUSTER_SECRET to the value that the servers were started with, either in this \
             terminal or in --env-file";
@@ -62,7 +62,7 @@ impl Secrets {
             cluster: cluster
                 .or_else(|| token::secret(session).ok())
                 .ok_or_else(|| WrongUsage(missing.into()))?,
-            old_cluster: given.old_cluster.or(of_server(OLD_SECRET)?),
+            old_cluster: given.old_cluster.or(server_secret(OLD_SECRET)?),
             target_key: given.target_key,
         })
     }
@@ -80,7 +80,7 @@ fn read(path: &Path) -> Result<String> {
 }
 
 /// Parses a file of variables. The errors never quote the text, because it contains secrets.
-fn parse(text: &str) -> Result<Given> {
+fn parse(text: &str) -> Result<EnvFileSecrets> {
     let secret = |name: &'static str| {
         // The file can be the settings of a server, whose secret must be read as systemd reads it.
         let value = match env_file::value_of(text, name) {
@@ -92,7 +92,7 @@ fn parse(text: &str) -> Result<Given> {
     };
     let target_key = parse_access_key(text)?
         .map(|key| Credentials::fixed(key.id, key.secret).with_session_token(key.session_token));
-    let given = Given {
+    let given = EnvFileSecrets {
         cluster: secret(SECRET)?,
         old_cluster: secret(OLD_SECRET)?,
         target_key,

@@ -131,7 +131,7 @@ fn restore_waits_until_a_new_leader_knows_the_free_space() {
         let mut stopwatch = Stopwatch::default();
         let mut has_listed = false;
         let command = behind_proxy(&store, move |path, body| {
-            has_listed |= path == ORDER.path;
+            has_listed |= path == ORDER_ROUTE.path;
             if path != STATUS.route.path || !has_listed {
                 return Some(body);
             }
@@ -157,7 +157,7 @@ fn fill_ends_the_hold_although_every_other_response_is_lost() {
         let site = far.start_restored(1, far.points().await[0], &[1]).await;
         let mut has_just_failed = BTreeSet::new();
         let admin = through_proxy(&site, move |path, body| {
-            if path == ORDER.path || has_just_failed.remove(path) {
+            if path == ORDER_ROUTE.path || has_just_failed.remove(path) {
                 return Some(body);
             }
             has_just_failed.insert(path.to_string());

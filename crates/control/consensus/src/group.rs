@@ -511,7 +511,7 @@ impl Group {
     pub fn problem(&self) -> Option<String> {
         self.inner
             .regression
-            .why()
+            .reason()
             .or_else(|| self.hangs().then(|| HANGS.into()))
     }
 

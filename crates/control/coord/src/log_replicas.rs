@@ -42,7 +42,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::disks::{Disks, Location, StoredRecord};
 use self::writer::Writer;
-use crate::backups::backup_body::failed;
+use crate::backups::backup_body::to_meta_failure;
 use crate::backups::node_backups;
 use crate::core::Core;
 use crate::core::log_replica_gate::GateState;
@@ -50,13 +50,13 @@ use crate::core::log_replica_gate::GateState;
 /// Time for which responses wait for a new replica, before degraded mode begins.
 const DEGRADE_AFTER: Duration = Duration::from_secs(2);
 
-/// Pauses before a failed disk is tried again. `URGENT_DISK_RETRY_PAUSE` applies while the log replicas have a
-/// problem that the disk might solve, and `DISK_RETRY_PAUSE` otherwise.
+/// Pauses before a failed disk is tried again. `URGENT_DISK_RETRY_PAUSE` applies while the log
+/// replicas have a problem that the disk might solve, and `DISK_RETRY_PAUSE` otherwise.
 const URGENT_DISK_RETRY_PAUSE: Duration = Duration::from_secs(5);
 const DISK_RETRY_PAUSE: Duration = Duration::from_secs(300);
 
-/// Intervals between checks of the voters and the backups. `FAST_POLL_INTERVAL` applies while there is no
-/// log replica, and `POLL_INTERVAL` otherwise.
+/// Intervals between checks of the voters and the backups. `FAST_POLL_INTERVAL` applies while there
+/// is no log replica, and `POLL_INTERVAL` otherwise.
 const FAST_POLL_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -256,7 +256,7 @@ impl LogReplicas {
             return Ok(Some(report));
         }
 
-        let tables = core.group.stale_read().map_err(failed)?;
+        let tables = core.group.stale_read().map_err(to_meta_failure)?;
         let is_replicating = matches!(self.replica_set, ReplicaSet::Replicating(_));
         if let Some(backup) = backups::newest_restorable(&tables)?
             && backup.generation == self.last_id.generation
@@ -478,7 +478,9 @@ impl LogReplicas {
                 removed => removed.and_then(|()| files.sync_dir(&dir)),
             }
         };
-        disk::run(&**group.disk(), write).await.map_err(failed)
+        disk::run(&**group.disk(), write)
+            .await
+            .map_err(to_meta_failure)
     }
 
     fn report_of(&self, replica_disks: &[Incarnation]) -> LogReplicaReport {

@@ -8,7 +8,7 @@ mod data_restore;
 mod pull;
 mod scan;
 
-use api::offsite::{self, KeyFile, Order};
+use api::offsite::{self, KeyFile, OperatorRequest};
 use api::{AdminCode, AdminError};
 use bootstrap::Secret;
 use bytes::Bytes;
@@ -16,52 +16,58 @@ use domain::ChunkId;
 use domain::secret::is_key_name;
 use futures_util::future::BoxFuture;
 use meta::Command;
-use meta::offsite::Step;
+use meta::offsite::OffsiteChange;
 
 use crate::core::Core;
 use crate::service::Coordinator;
 
 impl Coordinator {
-    /// Executes the [`Order`] in `message`, and returns the encoded response. Fails if this
-    /// coordinator is not the leader.
+    /// Executes the [`OperatorRequest`] in `message`, and returns the encoded response. Fails if
+    /// this coordinator is not the leader.
     pub fn serve_offsite(&self, message: Bytes) -> BoxFuture<'_, Result<Bytes, AdminError>> {
         Box::pin(async move {
             let core = &*self.core;
             core.term()?;
             let (order, data) = offsite::decode(&message)?;
             let (name, step) = match order {
-                Order::Forward(hash, request) => return pull::serve(core, &hash, request).await,
-                Order::Add(name) => return Ok(offsite::encode(&add(core, name).await?, &[])),
-                Order::ListLacking(after) => {
+                OperatorRequest::Forward(hash, request) => {
+                    return pull::serve(core, &hash, request).await;
+                }
+                OperatorRequest::Add(name) => {
+                    return Ok(offsite::encode(&add(core, name).await?, &[]));
+                }
+                OperatorRequest::ListMissingUnits(after) => {
                     let (page, space) = data_restore::list_lacking_units(core, after).await?;
                     return Ok(offsite::encode(&page, &[offsite::encode(&space, &[])]));
                 }
-                Order::StoreUnits(units) => {
+                OperatorRequest::StoreUnits(units) => {
                     return Ok(offsite::encode(
                         &data_restore::store(core, units, data).await?,
                         &[],
                     ));
                 }
-                Order::Remove(name) => (name, Step::Remove),
-                Order::DataRestored => (String::new(), Step::DataRestored),
-                Order::Resume => (String::new(), Step::Resume),
-                Order::Choose(choice) => (String::new(), Step::Choose(choice)),
-                Order::DescribeRollback => {
+                OperatorRequest::Remove(name) => (name, OffsiteChange::Remove),
+                OperatorRequest::DataRestored => (String::new(), OffsiteChange::DataRestored),
+                OperatorRequest::Resume => (String::new(), OffsiteChange::Resume),
+                OperatorRequest::ResumeWithChoice(choice) => {
+                    (String::new(), OffsiteChange::ResumeWithChoice(choice))
+                }
+                OperatorRequest::DescribeRollback => {
                     let pending_rollback = meta::sites::pending_rollback(&core.read().await?);
                     return Ok(offsite::encode(
                         &pending_rollback.map_err(api::MetaError::from)?,
                         &[],
                     ));
                 }
-                Order::ListReceivingOnly => {
+                OperatorRequest::ListReceivingOnly => {
                     let found = meta::sites::receiving_only(&core.read().await?);
                     return Ok(offsite::encode(&found.map_err(api::MetaError::from)?, &[]));
                 }
-                Order::HasOtherSites => {
+                OperatorRequest::HasOtherSites => {
                     let found = meta::sites::has_other_sites(&core.read().await?);
                     return Ok(offsite::encode(&found.map_err(api::MetaError::from)?, &[]));
                 }
-                Order::IsSendingRollback => {
+                OperatorRequest::IsSendingRollback => {
                     let found = meta::sites::is_sending_rollback(&core.read().await?);
                     return Ok(offsite::encode(&found.map_err(api::MetaError::from)?, &[]));
                 }
@@ -83,7 +89,7 @@ async fn add(core: &Core, name: String) -> Result<KeyFile, AdminError> {
     }
     let key = pull::backup_key(core, &core.read().await?)?;
     let token = Secret::generate(&*core.entropy);
-    let step = Step::Add {
+    let step = OffsiteChange::Add {
         token_hash: ChunkId::of(token.expose()).to_hex(),
         key_id: key.id(),
     };

@@ -35,11 +35,14 @@ pub struct Recovered {
     /// Total bytes of the written objects and old versions.
     pub bytes: u64,
     /// Number of files that are named by a number, because the key cannot be a file name.
-    pub unnamed: u64,
+    #[serde(rename = "unnamed")]
+    pub numbered_files: u64,
     /// Objects that cannot be read, with the reason.
-    pub lost: Vec<String>,
+    #[serde(rename = "lost")]
+    pub unreadable: Vec<String>,
     /// Encrypted objects whose encryption key was not given, with the reason.
-    pub locked: Vec<String>,
+    #[serde(rename = "locked")]
+    pub without_key: Vec<String>,
 }
 
 /// Returns the key from which an object's encryption key is derived, or why it is not known.
@@ -52,7 +55,8 @@ enum SkipReason {
 }
 
 /// Writes each readable object as the file `output_dir/BUCKET/KEY`, and each old version as
-/// `output_dir/_versions/ID/BUCKET/KEY`. `output_dir` must be empty or absent. `sync` makes a file durable.
+/// `output_dir/_versions/ID/BUCKET/KEY`. `output_dir` must be empty or absent. `sync` makes a file
+/// durable.
 pub fn recover(
     records: &Records,
     nodes: &Nodes,
@@ -75,7 +79,7 @@ pub fn recover(
     for version in records.versions() {
         let Some(bodies) = records.content(version.body) else {
             recovered
-                .lost
+                .unreadable
                 .push(format!("{version}: its body has no record"));
             continue;
         };
@@ -86,8 +90,8 @@ pub fn recover(
         let (path, file) = match create_object_file(&root, version.name) {
             Some(created) => created,
             None => {
-                recovered.unnamed += 1;
-                let relative = format!("{UNNAMED_DIR}/{:06}", recovered.unnamed);
+                recovered.numbered_files += 1;
+                let relative = format!("{UNNAMED_DIR}/{:06}", recovered.numbered_files);
                 unnamed_list += &format!("{relative}  {:?}\n", version.to_string());
                 let path = output_dir.join(relative);
                 let created_file = fs::create_dir_all(output_dir.join(UNNAMED_DIR))
@@ -107,9 +111,11 @@ pub fn recover(
             Err(skip_reason) => {
                 fs::remove_file(&path).map_err(FsckError::io(error_context()))?;
                 match skip_reason {
-                    SkipReason::Unreadable(why) => recovered.lost.push(format!("{version}: {why}")),
+                    SkipReason::Unreadable(why) => {
+                        recovered.unreadable.push(format!("{version}: {why}"))
+                    }
                     SkipReason::KeyMissing(why) => {
-                        recovered.locked.push(format!("{version}: {why}"))
+                        recovered.without_key.push(format!("{version}: {why}"))
                     }
                 }
             }

@@ -2,8 +2,9 @@
 //! of MinIO expect that any single drive can be lost, including the one with the metadata.
 //!
 //! A server that has started without metadata does what `kvfs cluster recover` does, but only if it
-//! was the only Raft voter ([`next_action`]), and if the plan gives up nothing ([`refusal_reason`]). A
-//! cluster with several voters keeps no log replicas, so its disks can never prove that.
+//! was the only Raft voter ([`next_action`]), and if the plan gives up nothing
+//! ([`refusal_reason`]). A cluster with several voters keeps no log replicas, so its disks can
+//! never prove that.
 
 use api::recovery::RecoveryPlan;
 use api::servers::{LocalStatus, ServerRole};
@@ -19,8 +20,8 @@ pub enum Action {
     Plan,
 }
 
-/// Returns the action for the status that this server has by itself. `is_only_server` says whether its
-/// settings name no other server.
+/// Returns the action for the status that this server has by itself. `is_only_server` says whether
+/// its settings name no other server.
 pub fn next_action(status: &LocalStatus, is_only_server: bool) -> Action {
     if status.leader.is_some() {
         return Action::Join;
@@ -44,7 +45,7 @@ pub fn next_action(status: &LocalStatus, is_only_server: bool) -> Action {
 
 /// Returns why only an operator may apply this plan, or `None` if the plan gives up nothing.
 pub fn refusal_reason(plan: &RecoveryPlan) -> Option<String> {
-    if let Some(changes) = &plan.may_lack {
+    if let Some(changes) = &plan.possible_loss {
         return Some(format!("it may lack {changes}"));
     }
     if !plan.blockers.is_empty() {
@@ -55,7 +56,7 @@ pub fn refusal_reason(plan: &RecoveryPlan) -> Option<String> {
     }
     // A recovery ends every hold on deletes. But a hold keeps chunks that an operator may still
     // want back, for example those of objects that are newer than a restored backup.
-    match plan.has_hold {
+    match plan.ends_delete_hold {
         Some(false) => None,
         Some(true) => Some("deletes are on hold, and a recovery would end that hold".into()),
         None => Some("the server with the newest metadata runs an older release".into()),
@@ -135,9 +136,9 @@ mod tests {
         for (case, is_complete, may_lack, has_blocker, has_hold, expected) in table {
             let found = refusal_reason(&RecoveryPlan {
                 is_complete,
-                may_lack: may_lack.then(|| "changes".into()),
+                possible_loss: may_lack.then(|| "changes".into()),
                 blockers: Vec::from_iter(has_blocker.then(|| "an obstacle".to_string())),
-                has_hold,
+                ends_delete_hold: has_hold,
                 ..RecoveryPlan::default()
             });
             assert_eq!(found.is_some(), expected.is_some(), "{case}");

@@ -208,7 +208,9 @@ impl<'a> Backups<'a> {
             match list {
                 Ok(mut list) => {
                     // After a restore, a node can list a backup twice, with logs of two lengths.
-                    list.sort_by_key(|backup| (backup.info.position(), !backup.newest().index));
+                    list.sort_by_key(|backup| {
+                        (backup.info.position(), !backup.state_after_replay().index)
+                    });
                     list.dedup_by(|a, b| a.info == b.info);
                     by_node.insert(node.name().to_owned(), list);
                     responding_nodes.push(node);
@@ -266,7 +268,7 @@ impl<'a> Backups<'a> {
         };
         let ancestors = meta::ancestors(tables)?;
         let is_left_out = |backup: &&BackupRef| {
-            let (generation, index) = backup.newest().position();
+            let (generation, index) = backup.state_after_replay().position();
             generation != cluster.generation
                 && ancestors.get(&generation).is_none_or(|last| index > *last)
         };
@@ -277,11 +279,11 @@ impl<'a> Backups<'a> {
 
     /// Selects the state at log index `entry`, and forgets all backups that do not lead to it. That
     /// index can be the end of a full backup, of its backed-up log, or of the log replicas.
-    pub fn choose(&mut self, entry: u64) -> Result<()> {
+    pub fn select_entry(&mut self, entry: u64) -> Result<()> {
         let descriptions: Vec<_> = self.list().map(describe_backup).collect();
         if let Some(generation) = self.log_replicas.generation_ending_at(entry) {
             self.backups.retain(|(backup, _)| {
-                backup.info.generation == generation && backup.newest().index <= entry
+                backup.info.generation == generation && backup.state_after_replay().index <= entry
             });
             if !self.backups.is_empty() {
                 return Ok(());
@@ -294,7 +296,7 @@ impl<'a> Backups<'a> {
             }
         }
         self.backups
-            .retain(|(backup, _)| backup.newest().index == entry);
+            .retain(|(backup, _)| backup.state_after_replay().index == entry);
         if self.backups.is_empty() && !descriptions.is_empty() {
             let descriptions = descriptions.join(", ");
             let text = format!(
@@ -326,7 +328,7 @@ impl<'a> Backups<'a> {
             let mut skip_reasons = Vec::new();
             for (backup, nodes) in &self.backups {
                 let mut divergence = self
-                    .collect_fingerprints(backup.newest().position(), keys)
+                    .collect_fingerprints(backup.state_after_replay().position(), keys)
                     .await;
                 let read =
                     self.read_with_log(backup, keys, workspace, &mut skip_reasons, &mut divergence);
@@ -379,8 +381,10 @@ impl<'a> Backups<'a> {
         // backup with its log can replace a damaged newer backup without any loss.
         let end = loaded.info.position();
         let unapplied = replicas.describe_unapplied(loaded.info.index);
-        loaded.has_unreadable_changes =
-            unapplied.is_some() || self.list().any(|backup| backup.newest().position() > end);
+        loaded.has_unreadable_changes = unapplied.is_some()
+            || self
+                .list()
+                .any(|backup| backup.state_after_replay().position() > end);
         loaded.skip_reasons.extend(unapplied);
         let nodes = meta::query::nodes(&loaded.candidate.tables()?)?;
         let recovered = RecoveredMetadata {
@@ -487,7 +491,7 @@ impl<'a> Backups<'a> {
 
 /// Returns the log entry and the time of a backup, for people.
 pub fn describe_backup(backup: &BackupRef) -> String {
-    let info = backup.newest();
+    let info = backup.state_after_replay();
     let written = domain::timestamp::rfc3339(info.written_ms);
     format!("entry {} of {written}", info.index)
 }
@@ -513,7 +517,7 @@ fn merge_backup_lists(lists: &BTreeMap<String, Vec<BackupRef>>) -> Result<Vec<(B
         }
     }
     backups.sort_by_key(|(backup, _)| {
-        std::cmp::Reverse((backup.newest().position(), backup.info.index))
+        std::cmp::Reverse((backup.state_after_replay().position(), backup.info.index))
     });
     Ok(backups)
 }
@@ -542,7 +546,7 @@ fn add_or_count_backup(
         Some((listed, nodes)) => {
             *nodes += 1;
             // Keep the longer log, because a node that was unreachable has an older list.
-            if backup.newest().index > listed.newest().index {
+            if backup.state_after_replay().index > listed.state_after_replay().index {
                 *listed = backup;
             }
         }

@@ -33,7 +33,7 @@ pub(crate) struct Divergence {
     /// The samples. Each disk contributes at most three.
     samples: Vec<(SampleOrigin, LogEntryFingerprint)>,
     /// The disks that have contradicted this history so far.
-    pub disks: BTreeSet<String>,
+    pub diverged_disks: BTreeSet<String>,
     /// Whether the log of the server that runs the recovery has contradicted this history.
     pub has_survivor_diverged: bool,
 }
@@ -97,7 +97,7 @@ impl Divergence {
         for (origin, sample) in &self.samples {
             if sample.generation == generation && contradicts(sample) {
                 match origin {
-                    SampleOrigin::Disk(name) => drop(self.disks.insert(name.clone())),
+                    SampleOrigin::Disk(name) => drop(self.diverged_disks.insert(name.clone())),
                     SampleOrigin::Survivor => self.has_survivor_diverged = true,
                 }
             }
@@ -135,7 +135,7 @@ mod tests {
                 LogEntryFingerprint::of(generation, &sample),
             );
             divergence.compare_entries(1, &history);
-            assert_eq!(divergence.disks.contains("d1"), diverges, "{case}");
+            assert_eq!(divergence.diverged_disks.contains("d1"), diverges, "{case}");
         }
     }
 }

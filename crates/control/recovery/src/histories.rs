@@ -256,7 +256,7 @@ impl Histories<'_> {
                 }))
             }
             (history, other) => {
-                let is_current = newest.kind == RecoverySource::Restored
+                let is_current = newest.kind == RecoverySource::AlreadyRestored
                     || history.is_some_and(|history| history.is_given_up);
                 let name = is_current.then_some(HistoryName::Current);
                 FoundHistories::One(name, Box::new(newest), other.map(Box::new))
@@ -346,7 +346,7 @@ impl Histories<'_> {
         end: LogEnd,
     ) -> Result<bool> {
         match source.kind {
-            RecoverySource::None | RecoverySource::Restored => return Ok(false),
+            RecoverySource::None | RecoverySource::AlreadyRestored => return Ok(false),
             RecoverySource::Survivor => return Ok(self.is_own_log_earlier()),
             RecoverySource::Backup => {}
         }
@@ -400,7 +400,7 @@ impl TwoHistories {
             entry: other.tables.index().max(other_entry.unwrap_or(0)),
             is_given_up: chosen.is_some(),
         });
-        if source.kind != RecoverySource::Restored {
+        if source.kind != RecoverySource::AlreadyRestored {
             source.proof = Some(Err(PossibleLoss::OtherHistory));
         }
         let rejected = RejectedHistory {
@@ -425,7 +425,7 @@ fn check_only_history(
     else {
         return Ok(());
     };
-    if source.kind == RecoverySource::Restored && plan::is_recovery_hold(&source.tables)? {
+    if source.kind == RecoverySource::AlreadyRestored && plan::is_recovery_hold(&source.tables)? {
         return Ok(());
     }
     Err(AdminError::NotFound(format!(

@@ -1,8 +1,8 @@
 //! Finds the files of chunks and stripes on the disks, with one question for each file, however
 //! many disks there are.
 //!
-//! The [`FileLocator`] is a compact index over the lists of all disks. It only says which disk to ask,
-//! and a file counts as present once that disk has confirmed it. So the result equals that of
+//! The [`FileLocator`] is a compact index over the lists of all disks. It only says which disk to
+//! ask, and a file counts as present once that disk has confirmed it. So the result equals that of
 //! asking every disk about every file, and does not depend on where the metadata expects a file.
 
 use std::collections::BTreeSet;

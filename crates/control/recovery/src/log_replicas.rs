@@ -38,14 +38,14 @@ pub(crate) struct LogReplica {
 pub(crate) struct ReplicaEntries {
     by_index: BTreeMap<u64, (LoggedEntry, u64)>,
     /// The last entry of any record, even if that record cannot be used.
-    last: u64,
+    last_index: u64,
 }
 
 impl LogReplicas {
     /// Returns the generation whose replicas end with this entry.
     pub fn generation_ending_at(&self, entry: u64) -> Option<u64> {
         let records = self.disks.values().flat_map(|disk| &disk.records);
-        let mut ends = Vec::from_iter(records.map(|record| record.end.position()));
+        let mut ends = Vec::from_iter(records.map(|record| record.last_entry.position()));
         ends.sort_by_key(|end| Reverse(*end));
         ends.dedup_by_key(|(generation, _)| *generation);
         Some(ends.into_iter().find(|(_, index)| *index == entry)?.0)
@@ -63,7 +63,7 @@ impl LogReplicas {
         divergence: &mut Divergence,
     ) -> ReplicaEntries {
         let mut disks = Vec::from_iter(&self.disks);
-        disks.retain(|(name, _)| !divergence.disks.contains(*name));
+        disks.retain(|(name, _)| !divergence.diverged_disks.contains(*name));
         disks.sort_by_key(|(_, disk)| Reverse(disk.end().map(|end| end.position())));
 
         let mut merged_entries = ReplicaEntries::default();
@@ -74,9 +74,9 @@ impl LogReplicas {
                 .values()
                 .any(|(entry, _)| merged_entries.conflicts_with(entry))
             {
-                divergence.disks.insert(name.clone());
+                divergence.diverged_disks.insert(name.clone());
             } else {
-                merged_entries.last = merged_entries.last.max(disk_entries.last);
+                merged_entries.last_index = merged_entries.last_index.max(disk_entries.last_index);
                 merged_entries.by_index.extend(disk_entries.by_index);
             }
         }
@@ -89,7 +89,7 @@ impl LogReplica {
     pub fn end(&self) -> Option<LogEntryFingerprint> {
         self.records
             .iter()
-            .map(|record| record.end)
+            .map(|record| record.last_entry)
             .max_by_key(LogEntryFingerprint::position)
     }
 
@@ -100,13 +100,13 @@ impl LogReplica {
         keys: &[BackupKey],
     ) -> Option<LogEntryFingerprint> {
         let covers_index = |record: &&LogReplicaRecord| {
-            record.end.generation == generation && record.end.index >= index
+            record.last_entry.generation == generation && record.last_entry.index >= index
         };
         let record = self
             .records
             .iter()
             .filter(covers_index)
-            .min_by_key(|record| record.end.index)?;
+            .min_by_key(|record| record.last_entry.index)?;
         let entries = self.decode_record(record, keys)?;
         let entry = entries.iter().find(|entry| entry.index == index)?;
         Some(LogEntryFingerprint::of(generation, entry))
@@ -116,10 +116,10 @@ impl LogReplica {
         let mut entries = ReplicaEntries::default();
         let mut first_conflict = u64::MAX;
         for record in &self.records {
-            if record.end.generation != generation || record.end.index <= after {
+            if record.last_entry.generation != generation || record.last_entry.index <= after {
                 continue;
             }
-            entries.last = entries.last.max(record.end.index);
+            entries.last_index = entries.last_index.max(record.last_entry.index);
             for entry in self.decode_record(record, keys).unwrap_or_default() {
                 if entries.conflicts_with(&entry) {
                     first_conflict = first_conflict.min(entry.index);
@@ -142,7 +142,7 @@ impl LogReplica {
     ) -> Option<Vec<LoggedEntry>> {
         let LogEntryFingerprint {
             generation, index, ..
-        } = record.end;
+        } = record.last_entry;
         let content: LogContent = if record.is_encrypted {
             let segment_id = BackupSegmentId::of_log(self.header.cluster_id, generation, index);
             let plain = keys
@@ -173,11 +173,11 @@ impl ReplicaEntries {
     /// Describes the entries after `index` that could not be applied. Returns `None` if the
     /// replicas have no later entries.
     pub fn describe_unapplied(&self, index: u64) -> Option<String> {
-        (self.last > index).then(|| {
+        (self.last_index > index).then(|| {
             format!(
                 "the log replicas reach entry {}, but entry {} is damaged, is missing, or needs \
                  another secret",
-                self.last,
+                self.last_index,
                 index + 1
             )
         })

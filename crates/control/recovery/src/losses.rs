@@ -42,7 +42,8 @@ const MAX_UNREADABLE_UNITS: usize = 1 << 20;
 #[derive(Debug, PartialEq, Eq)]
 pub struct Differences {
     /// The number of objects and versions that need a chunk or stripe which the disks cannot
-    /// supply. The search stops at `MAX_UNREADABLE_UNITS` such chunks and stripes, so it can be too small.
+    /// supply. The search stops at `MAX_UNREADABLE_UNITS` such chunks and stripes, so it can be too
+    /// small.
     pub unreadable_objects: u64,
     /// Their first names.
     pub unreadable_names: Vec<String>,

@@ -126,12 +126,12 @@ pub async fn make(
         time: source.written_ms.map(domain::timestamp::rfc3339),
         entry: tables.index(),
         is_complete: matches!(source.proof, Some(Ok(_))),
-        may_lack: source
+        possible_loss: source
             .proof
             .clone()
             .and_then(Result::err)
             .map(|loss| loss.to_string()),
-        has_hold: Some(has_hold_to_end(tables)?),
+        ends_delete_hold: Some(has_hold_to_end(tables)?),
         objects: tables.count(Table::Objects)?,
         disks: survey.disks.keys().cloned().collect(),
         faulty_disks: faulty_disks(survey),
@@ -175,7 +175,7 @@ pub async fn make(
             "an earlier restore left out changes up to {}. To restore those changes, run `kvfs \
              cluster recover --entry {}`",
             crate::describe_backup(omitted_backup),
-            omitted_backup.newest().index
+            omitted_backup.state_after_replay().index
         ));
     }
     if let Some(UnusedMetadata::Newer(replaced)) = &unused {
@@ -200,7 +200,7 @@ pub async fn make(
 fn with_disk_names(mut plan: RecoveryPlan, survey: &Survey) -> RecoveryPlan {
     let disk_names = DiskNames::of_mounts(survey.mounts());
     plan.new_disk_names.clone_from(&plan.new_disks);
-    let sentences = plan.blockers.iter_mut().chain(&mut plan.may_lack);
+    let sentences = plan.blockers.iter_mut().chain(&mut plan.possible_loss);
     for text in sentences.chain(&mut plan.new_disk_names) {
         *text = disk_names.apply(text);
     }
@@ -211,13 +211,13 @@ fn with_disk_names(mut plan: RecoveryPlan, survey: &Survey) -> RecoveryPlan {
 fn is_newest_wanted(source: &MetadataSource, options: &RecoveryOptions) -> bool {
     options.entry.is_none()
         && options.history != Some(HistoryName::Earlier)
-        && source.kind != RecoverySource::Restored
+        && source.kind != RecoverySource::AlreadyRestored
 }
 
 /// Returns whether the operator has put this metadata in place without a plan that shows its
 /// losses, and has not accepted them since.
 fn has_unreviewed_losses(source: &MetadataSource, options: &RecoveryOptions) -> Result<bool> {
-    if source.kind != RecoverySource::Restored || options.entry.is_some() {
+    if source.kind != RecoverySource::AlreadyRestored || options.entry.is_some() {
         return Ok(options.entry.is_some());
     }
     Ok(match hold_cause(&source.tables)? {
@@ -244,20 +244,20 @@ async fn add_histories(
     let (own_objects, own_names) =
         losses::objects_of_other_history(dropped, &source.tables).await?;
     // If the metadata stays in place, `--force` alone chooses nothing, and both histories remain.
-    let is_forced = options.force && source.kind != RecoverySource::Restored;
+    let is_forced = options.force && source.kind != RecoverySource::AlreadyRestored;
     plan.histories = vec![
         PlannedHistory {
             name: rejected.name.other(),
             is_kept: options.history.is_some() || is_forced,
-            own_objects,
-            own_names,
+            exclusive_objects: own_objects,
+            exclusive_names: own_names,
             entry: None,
         },
         PlannedHistory {
             name: rejected.name,
             is_kept: false,
-            own_objects: plan.dropped_objects,
-            own_names: plan.dropped_names.clone(),
+            exclusive_objects: plan.dropped_objects,
+            exclusive_names: plan.dropped_names.clone(),
             entry: rejected.entry,
         },
     ];
@@ -323,7 +323,8 @@ fn add_lost_keys(
 ) -> Result<()> {
     let mut undecryptable = losses::undecryptable_secrets(&source.tables, &planner.sealer)?;
     undecryptable.retain(|name| {
-        !name.starts_with(planner.replaceable_row_prefix) && source.kind != RecoverySource::Restored
+        !name.starts_with(planner.replaceable_row_prefix)
+            && source.kind != RecoverySource::AlreadyRestored
     });
     if !undecryptable.is_empty() {
         plan.blockers.push(

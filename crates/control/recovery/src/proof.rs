@@ -172,9 +172,9 @@ fn check_disk(
     };
     let is_older_than_metadata =
         header.boot < row.boot || header.regression_counter < row.regression_counter.before;
-    // An idle store backs up its counters only every few minutes, so `is_older_than_metadata` misses a regression
-    // to a moment after that backup. Detect such a regression by comparing with the other disks,
-    // whose counters have advanced further.
+    // An idle store backs up its counters only every few minutes, so `is_older_than_metadata`
+    // misses a regression to a moment after that backup. Detect such a regression by comparing with
+    // the other disks, whose counters have advanced further.
     let disk_advances =
         RegressionCounter::rounds_between(row.regression_counter.before, header.regression_counter);
     if is_older_than_metadata || (is_replica && max_advances > disk_advances + MAX_COUNTER_LAG) {

@@ -104,7 +104,7 @@ impl MetadataSource {
             WantedMetadata::Current(tables) => return Ok(Self::of_current(tables)),
             WantedMetadata::Newest => (reader.newest(survivor).await?, None),
             WantedMetadata::Entry(entry) => {
-                reader.backups.choose(entry)?;
+                reader.backups.select_entry(entry)?;
                 (
                     Self::of_backup(reader.load().await?)?,
                     Some(PossibleLoss::ChosenEntry(entry)),
@@ -189,7 +189,7 @@ impl MetadataSource {
 
     fn of_current(tables: Snapshot) -> Self {
         Self {
-            kind: RecoverySource::Restored,
+            kind: RecoverySource::AlreadyRestored,
             tables,
             written_ms: None,
             read_failure: None,

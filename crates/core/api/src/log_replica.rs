@@ -36,7 +36,8 @@ pub const PROVEN_REPLICA_SET_FILE: &str = "recovered-marker";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogReplicaRecord {
     /// The last entry in this record.
-    pub end: LogEntryFingerprint,
+    #[serde(rename = "end")]
+    pub last_entry: LogEntryFingerprint,
     /// Wall clock of the leader, in milliseconds.
     pub written_ms: u64,
     /// Whether `content` is encrypted, in the same way as the log in a metadata backup.
@@ -125,7 +126,8 @@ pub struct LogReplicaContents {
     #[serde(rename = "marker")]
     pub replica_set: Option<ReplicaSetRecord>,
     /// The newest entry.
-    pub end: Option<LogEntryFingerprint>,
+    #[serde(rename = "end")]
+    pub last_entry: Option<LogEntryFingerprint>,
     /// For `Describe`: the numbers of all files. For `Read`: the number of the requested file if it
     /// is damaged after its last intact record, and otherwise empty. One field serves both
     /// purposes, because release 0.6 could not decode a response with an additional field.

@@ -24,18 +24,18 @@ use crate::caller::AdminPermission;
 use crate::endpoints::{Route, ServedBy};
 use crate::pages::Gathered;
 
-/// The endpoint that takes a [`Pull`], authenticated by the token of a key file.
+/// The endpoint that takes a [`BackupRequest`], authenticated by the token of a key file.
 pub static PULL_ROUTE: Route = route("/v1/backup");
 
-/// The endpoint that takes an [`Order`]. Only the admin token itself is accepted. For the routes in
-/// the table of endpoints, a gateway adds that token on behalf of an access key or a console
-/// session, so this route is left out of the table.
+/// The endpoint that takes an [`OperatorRequest`]. Only the admin token itself is accepted. For the
+/// routes in the table of endpoints, a gateway adds that token on behalf of an access key or a
+/// console session, so this route is left out of the table.
 pub static ORDER_ROUTE: Route = route("/v1/admin/offsite");
 
-/// Maximum length of a [`Pull`].
+/// Maximum length of a [`BackupRequest`].
 pub const MAX_PULL_BYTES: usize = 64 << 10;
 
-/// Maximum length of an [`Order`]. It must have room for the data of the longest stripe.
+/// Maximum length of an [`OperatorRequest`]. It must have room for the data of the longest stripe.
 pub const MAX_ORDER_BYTES: usize = 1 << 30;
 
 /// Maximum number of chunks in one message.
@@ -68,7 +68,7 @@ pub struct Chunk {
 /// A request of `kvfs backup run`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(missing_docs)]
-pub enum Pull {
+pub enum BackupRequest {
     /// Returns a [`StoreInfo`].
     Describe,
     /// Pins the current state for the backup run with this id, so that its chunks are not deleted.
@@ -79,7 +79,8 @@ pub enum Pull {
     List {
         #[serde(rename = "round")]
         backup_run: u64,
-        since: Option<u64>,
+        #[serde(rename = "since")]
+        since_backup_run: Option<u64>,
         after: Vec<u8>,
     },
     /// Returns a [`ChunkReadResult`] for each chunk, and then the bytes of those that are sent.
@@ -106,15 +107,16 @@ pub enum Pull {
 
 /// A request of an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Order {
+pub enum OperatorRequest {
     /// Adds a backup with this name. Returns its [`KeyFile`].
     Add(String),
     /// Removes the backup with this name.
     Remove(String),
-    /// Returns a [`Page`] of the [`MissingUnit`] chunks and stripes after this position. Since 0.7, a
-    /// second record follows with the [`SpaceNeeded`] by each of them. Older clients ignore that
+    /// Returns a [`Page`] of the [`MissingUnit`] chunks and stripes after this position. Since 0.7,
+    /// a second record follows with the [`SpaceNeeded`] by each of them. Older clients ignore that
     /// record.
-    ListLacking(Vec<u8>),
+    #[serde(rename = "ListLacking")]
+    ListMissingUnits(Vec<u8>),
     /// Stores these chunks and stripes on the disks. Their data follows, with these lengths.
     #[serde(rename = "Fill")]
     StoreUnits(Vec<(ClassUnit, u32)>),
@@ -123,11 +125,12 @@ pub enum Order {
     DataRestored,
     /// Resumes the notifications and lifecycle rules of a restored store.
     Resume,
-    /// A [`Pull`] that a server passes on to the leader, with the hash of its token.
-    Forward(String, Pull),
+    /// A [`BackupRequest`] that a server passes on to the leader, with the hash of its token.
+    Forward(String, BackupRequest),
     /// Like `Resume`, with the operator's choice after a rollback. Release 0.7 refuses this order
     /// and `DescribeRollback` as invalid.
-    Choose(RollbackChoice),
+    #[serde(rename = "Choose")]
+    ResumeWithChoice(RollbackChoice),
     /// Returns the [rollback](domain::feed::sites::RollbackRow) that waits for a choice, if any.
     DescribeRollback,
     /// Returns whether a replication rule is still returning its target to the restore point of a
@@ -141,7 +144,7 @@ pub enum Order {
     HasOtherSites,
 }
 
-/// The response to [`Pull::Describe`].
+/// The response to [`BackupRequest::Describe`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreInfo {
     /// The cluster id of the store.
@@ -149,7 +152,8 @@ pub struct StoreInfo {
     /// The name of the backup.
     pub name: String,
     /// Whether this backup has begun a backup run before.
-    pub has_target: bool,
+    #[serde(rename = "has_target")]
+    pub has_begun_a_run: bool,
     /// A value that differs after each change by a user, and after an election. While it stays the
     /// same, the store has nothing new to back up.
     pub revision: (u64, u64),
@@ -176,7 +180,8 @@ pub struct PinnedState {
     /// Number of objects.
     pub objects: u64,
     /// If the store has a master key, a digest that changes with it.
-    pub master_key: Option<String>,
+    #[serde(rename = "master_key")]
+    pub master_key_digest: Option<String>,
 }
 
 /// A part of a list.
@@ -203,7 +208,8 @@ pub enum ChunkReadResult {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingUnit {
     /// The storage class and the id of its metadata record.
-    pub at: ClassUnit,
+    #[serde(rename = "at")]
+    pub unit: ClassUnit,
     /// The data shards of a stripe. Empty for a chunk.
     pub shards: Box<[ChunkId]>,
 }

@@ -16,13 +16,15 @@ pub enum RecoveryRequest {
     Apply(RecoveryJob),
     /// Ends a split brain, in which two *generations* of the metadata have both accepted changes.
     /// Each recovery begins a new generation.
-    Choose {
+    #[serde(rename = "choose")]
+    ChooseGeneration {
         /// The generation with which the stopped servers continue.
         generation: u64,
     },
     /// Does the same as `choose` for the generation of one side. It fails unless a server is
     /// waiting for this choice.
-    Keep {
+    #[serde(rename = "keep")]
+    KeepSide {
         /// The side with which the stopped servers continue.
         side: Side,
     },
@@ -110,9 +112,11 @@ pub struct PlannedHistory {
     /// Whether the plan keeps it. This is false for both histories until one is chosen.
     pub is_kept: bool,
     /// Number of objects and versions that only this history has.
-    pub own_objects: u64,
+    #[serde(rename = "own_objects")]
+    pub exclusive_objects: u64,
     /// The first hundred of those objects and versions.
-    pub own_names: Vec<String>,
+    #[serde(rename = "own_names")]
+    pub exclusive_names: Vec<String>,
     /// The value of the option `entry` that keeps it, if there is one.
     pub entry: Option<u64>,
 }
@@ -161,10 +165,12 @@ pub struct RecoveryPlan {
     /// Whether the disks prove that the metadata has each acknowledged change.
     pub is_complete: bool,
     /// If the metadata is not proven complete, a description of the changes that it may lack.
-    pub may_lack: Option<String>,
+    #[serde(rename = "may_lack")]
+    pub possible_loss: Option<String>,
     /// Whether the metadata has a hold on deletes that the recovery ends. `None` if there is
     /// nothing to recover, or if the server is older than 0.8.
-    pub has_hold: Option<bool>,
+    #[serde(rename = "has_hold")]
+    pub ends_delete_hold: Option<bool>,
     /// The log index at which the recovered store begins. 0 if nothing will be replaced.
     pub first_index: u64,
     /// Number of objects in the metadata.
@@ -195,7 +201,8 @@ pub struct RecoveryPlan {
     /// Both histories, if a rollback has left two.
     pub histories: Vec<PlannedHistory>,
     /// The server whose saved changes are the source of the metadata, in place of the disks.
-    pub saved_by: Option<String>,
+    #[serde(rename = "saved_by")]
+    pub saved_changes_server: Option<String>,
     /// The KMS keys that the given secrets cannot decrypt.
     pub lost_keys: Vec<String>,
     /// Number of chunks on the disks that this metadata does not know, from later writes or
@@ -215,7 +222,8 @@ pub enum RecoverySource {
     #[default]
     None,
     /// The metadata was already restored, and deletes on the disks are still blocked.
-    Restored,
+    #[serde(rename = "restored")]
+    AlreadyRestored,
     /// The log of a server that has lost its majority.
     Survivor,
     /// The backup on the disks.

@@ -80,7 +80,8 @@ pub struct BackupRow {
     /// The body that contains the backup's segments.
     pub body: LogPosition,
     /// Number of nodes that have stored a reference to it. 0 until that is confirmed.
-    pub nodes: u32,
+    #[serde(rename = "nodes")]
+    pub listing_node_count: u32,
 }
 
 /// A backup as the data nodes record it. With this reference, it can be read without the tables.
@@ -110,7 +111,7 @@ impl BackupRef {
     }
 
     /// Describes the state that results from restoring the backup and replaying its log.
-    pub fn newest(&self) -> BackupInfo {
+    pub fn state_after_replay(&self) -> BackupInfo {
         self.info.after_replay(self.log.first())
     }
 }
@@ -148,7 +149,8 @@ pub struct LogSegment {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogContent {
     /// At most [`LINKED_SEGMENTS`] preceding segments, newest first.
-    pub earlier: Vec<LogSegment>,
+    #[serde(rename = "earlier")]
+    pub earlier_segments: Vec<LogSegment>,
     /// Its entries, in order.
     pub entries: Vec<LoggedEntry>,
 }
@@ -168,11 +170,14 @@ pub struct LoggedEntry {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogHead {
     /// At most [`LINKED_SEGMENTS`] segments, newest first.
-    pub newest: Vec<LogSegment>,
+    #[serde(rename = "newest")]
+    pub newest_segments: Vec<LogSegment>,
     /// The chain has no gap from this log index on.
-    pub since: u64,
+    #[serde(rename = "since")]
+    pub gapless_since_index: u64,
     /// The newest segment of this chain to which the backup lists on the nodes refer.
-    pub confirmed: Option<LogSegment>,
+    #[serde(rename = "confirmed")]
+    pub confirmed_segment: Option<LogSegment>,
     /// The total size of all segments so far. A small segment counts with a minimum size.
     pub bytes: u64,
 }
@@ -180,9 +185,9 @@ pub struct LogHead {
 impl LogHead {
     /// Returns whether the chain has the entry that follows a backup.
     pub fn continues(&self, backup: &BackupInfo) -> bool {
-        self.newest.first().is_some_and(|newest| {
+        self.newest_segments.first().is_some_and(|newest| {
             newest.generation == backup.generation
-                && (self.since..=newest.last).contains(&(backup.index + 1))
+                && (self.gapless_since_index..=newest.last).contains(&(backup.index + 1))
         })
     }
 }

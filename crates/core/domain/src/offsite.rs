@@ -15,7 +15,8 @@ use crate::record::UnitRow;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OffsiteRow {
     /// The backups, by name.
-    pub sites: BTreeMap<String, Site>,
+    #[serde(rename = "sites")]
+    pub backups: BTreeMap<String, BackupRegistration>,
     /// Whether the metadata was restored, and the data restore has not copied the chunks back yet.
     #[serde(rename = "needs_fill")]
     pub needs_data_restore: bool,
@@ -25,7 +26,7 @@ pub struct OffsiteRow {
 
 /// One backup. Its times are those of the leader, in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Site {
+pub struct BackupRegistration {
     /// SHA-256 of the token with which the backup process authenticates, in hex.
     pub token_hash: String,
     /// The id of the backup's encryption key, as it appears in its key file.
@@ -34,11 +35,13 @@ pub struct Site {
     pub added_ms: u64,
     /// Whether a backup run has ever begun. If so, the backup target must have data, and an empty
     /// one is probably the wrong directory or disk.
-    pub has_target: bool,
+    #[serde(rename = "has_target")]
+    pub has_begun_a_run: bool,
     /// The backup run in progress.
     pub pin: Option<Pin>,
     /// The last backup run that has completed its restore point.
-    pub complete: Option<Pin>,
+    #[serde(rename = "complete")]
+    pub last_complete_run: Option<Pin>,
     /// The last report of the backup process.
     pub report: Report,
 }
@@ -86,7 +89,7 @@ pub struct TargetRecord {
 
 /// A change of the [`OffsiteRow`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Step {
+pub enum OffsiteChange {
     /// Adds a backup.
     Add {
         /// SHA-256 of the token with which the backup process authenticates, in hex.
@@ -120,7 +123,8 @@ pub enum Step {
     /// Stores the record of the target, which has a row of its own.
     RecordTarget(TargetRecord),
     /// Like `Resume`, with the operator's choice after a rollback.
-    Choose(RollbackChoice),
+    #[serde(rename = "Choose")]
+    ResumeWithChoice(RollbackChoice),
 }
 
 impl Pin {

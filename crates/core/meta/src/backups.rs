@@ -37,7 +37,7 @@ pub fn list(tables: &dyn Tables) -> Result<Vec<BackupRow>, StorageError> {
 /// these tables are lost.
 pub fn newest_confirmed(tables: &dyn Tables) -> Result<Option<BackupRow>, StorageError> {
     let mut backups = list(tables)?.into_iter();
-    Ok(backups.find(|backup| backup.nodes > 0))
+    Ok(backups.find(|backup| backup.listing_node_count > 0))
 }
 
 /// Describes the newest state that can be restored if these tables are lost: the newest confirmed
@@ -45,7 +45,9 @@ pub fn newest_confirmed(tables: &dyn Tables) -> Result<Option<BackupRow>, Storag
 pub fn newest_restorable(tables: &dyn Tables) -> Result<Option<BackupInfo>, StorageError> {
     let head = log::head(tables)?;
     Ok(newest_confirmed(tables)?.map(|backup| {
-        let segment = head.confirmed.filter(|_| head.continues(&backup.info));
+        let segment = head
+            .confirmed_segment
+            .filter(|_| head.continues(&backup.info));
         backup.info.after_replay(segment.as_ref())
     }))
 }
@@ -81,12 +83,12 @@ impl Machine<'_> {
     ) -> Result<Outcome, CommandError> {
         let body = self.complete_body(lease, &put.body, put.size)?;
         let mut backups = list(&*self.tables)?;
-        let unconfirmed = backups.extract_if(.., |backup| backup.nodes == 0);
+        let unconfirmed = backups.extract_if(.., |backup| backup.listing_node_count == 0);
         let unconfirmed: Vec<_> = unconfirmed.collect();
         let newest = BackupRow {
             info: put.info.clone(),
             body,
-            nodes: 0,
+            listing_node_count: 0,
         };
 
         backups.insert(0, newest);
@@ -102,7 +104,7 @@ impl Machine<'_> {
         let Some(backup) = backups.iter_mut().find(|backup| backup.body == body) else {
             return Ok(Reply::NoSuch(format!("there is no backup in body {body}")));
         };
-        backup.nodes = nodes;
+        backup.listing_node_count = nodes;
 
         let surplus = backups.split_off(backups.len().min(KEPT_BACKUPS));
         self.put(Table::Cluster, keys::BACKUPS, &backups)?;

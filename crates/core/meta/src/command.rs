@@ -462,7 +462,7 @@ pub enum Command {
         /// The name of the backup. Empty for the steps after a restore.
         name: String,
         /// The step.
-        step: offsite::Step,
+        step: offsite::OffsiteChange,
     },
     /// Starts a rewrite like [`Command::SetRewrite`], which also compresses the existing objects.
     /// All gateways must support this command's level.
@@ -515,9 +515,9 @@ impl Command {
             Self::Offsite { step, .. } => {
                 matches!(
                     step,
-                    offsite::Step::Renew(_)
-                        | offsite::Step::Report(_)
-                        | offsite::Step::RecordTarget(_)
+                    offsite::OffsiteChange::Renew(_)
+                        | offsite::OffsiteChange::Report(_)
+                        | offsite::OffsiteChange::RecordTarget(_)
                 )
             }
             Self::OpenLease { .. }
@@ -669,11 +669,11 @@ impl Command {
             Self::SwitchCredential { .. } => ATOMIC_LEVEL,
             Self::StartCompressingRewrite { .. } => COMPRESSING_REWRITE_LEVEL,
             Self::Offsite {
-                step: offsite::Step::RecordTarget(_),
+                step: offsite::OffsiteChange::RecordTarget(_),
                 ..
             } => TARGET_RECORD_LEVEL,
             Self::Offsite {
-                step: offsite::Step::Choose(_),
+                step: offsite::OffsiteChange::ResumeWithChoice(_),
                 ..
             } => domain::level::SITES_LEVEL,
             Self::Offsite { .. } => OFFSITE_LEVEL,

@@ -12,7 +12,9 @@ use std::collections::BTreeMap;
 
 use domain::LogPosition;
 use domain::event::{Event, EventKind};
-pub use domain::offsite::{OffsiteRow, Pin, Report, Site, Step, TargetRecord};
+pub use domain::offsite::{
+    BackupRegistration, OffsiteChange, OffsiteRow, Pin, Report, TargetRecord,
+};
 use domain::record::{RepairCause, UnitRow};
 
 use crate::command::Reply;
@@ -95,44 +97,48 @@ pub fn prepare_data_restore(
 
 impl Machine<'_> {
     /// Executes a step for the backup `name`.
-    pub(crate) fn offsite(&mut self, name: &str, step: &Step) -> Result<Reply, CommandError> {
+    pub(crate) fn offsite(
+        &mut self,
+        name: &str,
+        step: &OffsiteChange,
+    ) -> Result<Reply, CommandError> {
         let mut offsite_row = row(&*self.tables)?;
-        let is_full = offsite_row.sites.len() >= MAX_BACKUPS;
+        let is_full = offsite_row.backups.len() >= MAX_BACKUPS;
         let event =
             |what| Event::new(EventKind::SettingChanged, format!("backup {name}")).with(what);
-        match (step, offsite_row.sites.get_mut(name)) {
-            (Step::DataRestored, _) => offsite_row.needs_data_restore = false,
-            (Step::Resume, _) => offsite_row.is_paused = false,
-            (Step::Choose(choice), _) => {
+        match (step, offsite_row.backups.get_mut(name)) {
+            (OffsiteChange::DataRestored, _) => offsite_row.needs_data_restore = false,
+            (OffsiteChange::Resume, _) => offsite_row.is_paused = false,
+            (OffsiteChange::ResumeWithChoice(choice), _) => {
                 if !self.choose_after_rollback(*choice)? {
                     return Ok(Reply::Refused(NO_ROLLBACK_MESSAGE.into()));
                 }
                 offsite_row.is_paused = false;
             }
-            (Step::Add { .. }, Some(_)) => {
+            (OffsiteChange::Add { .. }, Some(_)) => {
                 return Ok(Reply::Refused(format!(
                     "the backup {name} exists. For a new key file, first run `kvfs backup remove \
                     {name}`, which leaves its target as it is"
                 )));
             }
-            (Step::Add { .. }, None) if is_full => {
+            (OffsiteChange::Add { .. }, None) if is_full => {
                 return Ok(Reply::Refused(format!(
                     "a store has at most {MAX_BACKUPS} backups"
                 )));
             }
-            (Step::Add { token_hash, key_id }, None) => {
-                let site = Site {
+            (OffsiteChange::Add { token_hash, key_id }, None) => {
+                let site = BackupRegistration {
                     token_hash: token_hash.clone(),
                     key_id: key_id.clone(),
                     added_ms: self.now_ms,
-                    ..Site::default()
+                    ..BackupRegistration::default()
                 };
-                offsite_row.sites.insert(name.into(), site);
+                offsite_row.backups.insert(name.into(), site);
                 self.record(event("added"))?;
             }
             (_, None) => return Ok(Reply::NoSuch(format!("there is no backup {name:?}"))),
-            (Step::Remove, _) => {
-                offsite_row.sites.remove(name);
+            (OffsiteChange::Remove, _) => {
+                offsite_row.backups.remove(name);
                 // Write the row only if it had this record. Older releases do not write this row,
                 // so creating it while one of them applies the same command would make the tables
                 // diverge.
@@ -142,8 +148,8 @@ impl Machine<'_> {
                 }
                 self.record(event("removed"))?;
             }
-            (Step::Begin(backup_run), Some(site)) => {
-                site.has_target = true;
+            (OffsiteChange::Begin(backup_run), Some(site)) => {
+                site.has_begun_a_run = true;
                 site.pin = Some(Pin {
                     backup_run: *backup_run,
                     index: self.at.index(),
@@ -153,22 +159,24 @@ impl Machine<'_> {
                     is_broken: false,
                 });
             }
-            (Step::Renew(backup_run), Some(site)) => match &mut site.pin {
+            (OffsiteChange::Renew(backup_run), Some(site)) => match &mut site.pin {
                 Some(pin) if pin.backup_run == *backup_run => pin.renewed_ticks = self.ticks_ms,
                 _ => return Ok(Reply::Refused(RUN_ENDED_MESSAGE.into())),
             },
             (
-                Step::End {
+                OffsiteChange::End {
                     backup_run,
                     is_complete,
                 },
                 Some(site),
             ) => {
                 let ended_pin = site.pin.take_if(|pin| pin.backup_run == *backup_run);
-                site.complete = ended_pin.filter(|_| *is_complete).or(site.complete);
+                site.last_complete_run = ended_pin
+                    .filter(|_| *is_complete)
+                    .or(site.last_complete_run);
             }
-            (Step::Report(report), Some(site)) => site.report = report.clone(),
-            (Step::RecordTarget(record), Some(_)) => {
+            (OffsiteChange::Report(report), Some(site)) => site.report = report.clone(),
+            (OffsiteChange::RecordTarget(record), Some(_)) => {
                 let mut records = targets(&*self.tables)?;
                 records.insert(name.into(), *record);
                 self.put(Table::Cluster, keys::OFFSITE_TARGETS, &records)?;
@@ -181,7 +189,7 @@ impl Machine<'_> {
     /// Marks the pins that protect `garbage` as broken, because it is being reclaimed.
     pub(crate) fn break_pins(&mut self, garbage: &UnitRow) -> Result<(), CommandError> {
         self.update_offsite_row(|row| {
-            for pin in row.sites.values_mut().flat_map(|site| &mut site.pin) {
+            for pin in row.backups.values_mut().flat_map(|site| &mut site.pin) {
                 pin.is_broken |= pin.covers(garbage);
             }
         })
@@ -190,7 +198,7 @@ impl Machine<'_> {
     /// Ends all backup runs after the tables were restored. The restored tables may lack chunk
     /// records that a run has yet to copy, so its restore point would be incomplete.
     pub(crate) fn drop_pins(&mut self) -> Result<(), CommandError> {
-        self.update_offsite_row(|row| row.sites.values_mut().for_each(|site| site.pin = None))
+        self.update_offsite_row(|row| row.backups.values_mut().for_each(|site| site.pin = None))
     }
 
     /// Updates the row of the backups, but writes it only if it has changed. A store without

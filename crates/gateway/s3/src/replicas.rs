@@ -18,7 +18,7 @@
 //!
 //! The sites are upgraded separately, so these records follow the format rule of ADR 121: a field
 //! never changes, and new variants go to the end. A site of release 0.7 knows the actions up to
-//! [`Action::Abandon`], and those actions get only replies that release 0.7 knows.
+//! [`Action::AbortUpload`], and those actions get only replies that release 0.7 knows.
 
 pub mod comparison;
 pub mod merge;
@@ -102,14 +102,17 @@ pub enum Action {
     /// Removes the version with this id only if it is a delete marker.
     Undelete(VersionId),
     /// Aborts the unfinished upload of a version that the sender no longer has, if there is one.
-    Abandon(VersionId),
+    #[serde(rename = "Abandon")]
+    AbortUpload(VersionId),
     /// Like `Marker` or `Offer`, but replies [`Reply::Removed`] if the receiver has removed the
     /// entry.
     Compare(Box<Offer>),
     /// Makes the receiver forget that it has removed this version or delete marker, so that it
     /// accepts the entry again.
-    Readmit(VersionNumber),
-    /// Replies [`Reply::State`], which also tells whether the entry with this number was removed.
+    #[serde(rename = "Readmit")]
+    ClearTombstone(VersionNumber),
+    /// Replies [`Reply::KeyState`], which also tells whether the entry with this number was
+    /// removed.
     Inspect(Option<VersionNumber>),
     /// Replies [`Reply::Keys`] with the next page of keys for which the receiver has entries from
     /// this sender. The key of the item only serves to check the permission.
@@ -123,14 +126,15 @@ pub enum Action {
     /// Lets the bucket accept replicas again after a rollback, because an operator has asked the
     /// sender to compare and resend everything (a resync).
     CatchUp,
-    /// Restores lost content of a version. The bytes that [`Reply::Lost`] has named follow the
-    /// item.
+    /// Restores lost content of a version. The bytes that [`Reply::ContentLost`] has named follow
+    /// the item.
     Heal(VersionId, Range<u64>),
     /// Replies [`Reply::Entries`] with the next entries of the key below this number.
     ListEarlier(VersionNumber),
     /// Makes a copy of an old version or delete marker current, because the sender has rolled back
     /// all newer entries. It is refused if one of them comes from another site.
-    Reinstate(VersionId),
+    #[serde(rename = "Reinstate")]
+    MakeCurrentAgain(VersionId),
     /// Stores the delete marker of a lifecycle rule as an expiry, unless the receiver already has
     /// something of the key. The versions that it hides follow. Only a receiver of
     /// [`SENT_EXPIRY_LEVEL`](domain::level::SENT_EXPIRY_LEVEL) knows this action and the next two.
@@ -182,11 +186,13 @@ pub enum Reply {
     /// The receiver has removed the entry that was compared.
     Removed(Removal),
     /// The state of a key.
-    State(KeyState),
+    #[serde(rename = "State")]
+    KeyState(KeyState),
     /// A page of keys, and the key after which the list continues.
     Keys(Vec<ObjectKey>, Option<ObjectKey>),
     /// The receiver has the version, but has lost content in this range of its bytes.
-    Lost(Range<u64>),
+    #[serde(rename = "Lost")]
+    ContentLost(Range<u64>),
     /// The receiver has the version, but cannot read it for this reason. Sending the content again
     /// would not help.
     Unreadable(String),
@@ -232,12 +238,12 @@ impl Action {
             Self::Delete(id)
             | Self::Undelete(id)
             | Self::UndoExpiry(id)
-            | Self::Abandon(id)
+            | Self::AbortUpload(id)
             | Self::Heal(id, _)
-            | Self::Reinstate(id) => Some(*id),
+            | Self::MakeCurrentAgain(id) => Some(*id),
             Self::Compare(offer) => Some(offer.entry.replica().id()),
             Self::Part { .. }
-            | Self::Readmit(_)
+            | Self::ClearTombstone(_)
             | Self::Inspect(_)
             | Self::ListReceived { .. }
             | Self::ListEarlier(_)
@@ -255,7 +261,7 @@ impl Action {
             // Allow this step while the receiver keeps its rollback. Otherwise two sites that both
             // keep a rollback would wait for each other. The step only copies a version that the
             // receiver already has, so it cannot undo the receiver's rollback.
-            Self::Reinstate(_) => suspension == Suspension::Undecided,
+            Self::MakeCurrentAgain(_) => suspension == Suspension::Undecided,
             _ => true,
         }
     }

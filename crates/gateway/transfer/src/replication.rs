@@ -13,9 +13,9 @@
 //! commit records its key as failed.
 
 mod contact;
-mod current;
+mod current_objects;
 mod new_target;
-mod recognition;
+mod target_detection;
 mod versions;
 mod worker;
 
@@ -333,7 +333,10 @@ impl Follower for RuleRunner {
                 let pair = (state.bucket.clone(), state.progress.scope.target.clone());
                 let worker = previous_workers.remove(&pair);
                 if worker.as_ref().is_none_or(|worker| worker.has_work(&state)) {
-                    pending.insert(pair.clone(), state.worker.is_some() && !state.is_lost);
+                    pending.insert(
+                        pair.clone(),
+                        state.worker.is_some() && !state.is_cursor_invalid,
+                    );
                 }
                 self.idle_workers
                     .lock()
@@ -372,7 +375,7 @@ impl Follower for RuleRunner {
             // Record the problem in the rule's status. If that fails because this store is the
             // problem, the status shows only how far the rule lags behind.
             store
-                .apply_rule_step(&pair.0, &pair.1, RuleStep::Report(problem))
+                .apply_rule_step(&pair.0, &pair.1, RuleStep::ReportProblem(problem))
                 .await
                 .ok();
             None

@@ -348,7 +348,9 @@ fn backup_with_log(cluster: &LegacyCluster) -> BackupRef {
         for method in ["PUT", "DELETE"] {
             cluster.send_request(method, "/v1/b/b", &[], b"");
         }
-        if let Some(backup) = listed(cluster, 0).filter(|backup| backup.newest() != backup.info) {
+        if let Some(backup) =
+            listed(cluster, 0).filter(|backup| backup.state_after_replay() != backup.info)
+        {
             return backup;
         }
         assert!(deadline.pause(), "there is no piece of the log");
@@ -381,7 +383,8 @@ fn assert_replaced(lost: fn(&BackupRef) -> ChunkRef) {
     let mut deadline = harness::Deadline::default();
     loop {
         let history = history(&cluster);
-        let is_replaced = history["history"][1]["index"].as_u64() >= Some(backup.newest().index);
+        let is_replaced =
+            history["history"][1]["index"].as_u64() >= Some(backup.state_after_replay().index);
         let status = wait(async { Ok(cluster.admin().fetch(&STATUS).await?) });
         let status = serde_json::to_value(status).unwrap();
         if is_replaced && status["data"]["state"] == "safe" {

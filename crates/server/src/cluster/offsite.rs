@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use api::endpoints::STATUS;
-use api::offsite::{self, MAX_ORDER_BYTES, MAX_PULL_BYTES, ORDER_ROUTE, Order, PULL_ROUTE, Pull};
+use api::offsite::{
+    self, BackupRequest, MAX_ORDER_BYTES, MAX_PULL_BYTES, ORDER_ROUTE, OperatorRequest, PULL_ROUTE,
+};
 use api::pages::Gathered;
 use api::warning::WarningCode;
 use api::{AdminError, Query};
@@ -94,13 +96,13 @@ async fn pull(state: SharedState, headers: HeaderMap, body: Body) -> HttpResult 
     let token_hash = ChunkId::of(bearer::token(&headers).ok_or_else(missing_token)?).to_hex();
     let (request, _) = offsite::decode(&read_body(body, MAX_PULL_BYTES).await?)?;
     let chunk_bytes = match &request {
-        Pull::Read(chunks) => chunks.iter().map(|chunk| u64::from(chunk.length)).sum(),
+        BackupRequest::Read(chunks) => chunks.iter().map(|chunk| u64::from(chunk.length)).sum(),
         _ => 0,
     };
     let reservation = reserve_memory(&state, chunk_bytes).await?;
     let bytes = forward_to_leader(
         &state,
-        offsite::encode(&Order::Forward(token_hash, request), &[]),
+        offsite::encode(&OperatorRequest::Forward(token_hash, request), &[]),
     )
     .await?;
     Ok(Bytes::from_owner(ReservedResponse {

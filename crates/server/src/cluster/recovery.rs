@@ -112,8 +112,10 @@ impl Recovery {
     pub async fn route(&self, request: RecoveryRequest) -> Result<RecoveryState> {
         let server = match &request {
             RecoveryRequest::Show(job) | RecoveryRequest::Apply(job) => job.server.clone(),
-            RecoveryRequest::Choose { generation } => return Ok(self.choose(*generation).await),
-            RecoveryRequest::Keep { side } => return Ok(self.keep_side(*side).await),
+            RecoveryRequest::ChooseGeneration { generation } => {
+                return Ok(self.choose(*generation).await);
+            }
+            RecoveryRequest::KeepSide { side } => return Ok(self.keep_side(*side).await),
             RecoveryRequest::Plan(_) => {
                 wait_for_server_discovery(&self.state).await;
                 recovering_server(self.state.reports()).context("no server has responded")?
@@ -128,8 +130,10 @@ impl Recovery {
             RecoveryRequest::Plan(options) => self.begin(options)?,
             RecoveryRequest::Show(id) => self.job.lock().ensure_id_matches(&id)?,
             RecoveryRequest::Apply(id) => self.apply(&id).await?,
-            RecoveryRequest::Choose { generation } => return Ok(self.choose(generation).await),
-            RecoveryRequest::Keep { side } => return Ok(self.keep_side(side).await),
+            RecoveryRequest::ChooseGeneration { generation } => {
+                return Ok(self.choose(generation).await);
+            }
+            RecoveryRequest::KeepSide { side } => return Ok(self.keep_side(side).await),
         }
         let mut status = self.job.lock().status.clone();
         self.phases().write_progress_to(&mut status);
@@ -268,10 +272,10 @@ impl Recovery {
         );
         let planner = planner(state, &source, &phases).await?;
         let mut plan = plan::make(&planner, &survey, &source, unused, options).await?;
-        plan.saved_by = saved_by;
+        plan.saved_changes_server = saved_by;
         plan.blockers.extend(blockers);
         let may_apply = !options.dry_run && (options.force || plan.blockers.is_empty());
-        if may_apply && plan.source == RecoverySource::Restored {
+        if may_apply && plan.source == RecoverySource::AlreadyRestored {
             // The metadata stays in place, so no new generation records this choice.
             saved_changes::give_up(state, &settled).await?;
         }
@@ -487,10 +491,10 @@ impl Recovery {
         };
         let restored = api::disk::run(&*self.state.data_dir.disk, move || Ok(restore())).await??;
         api::invariant!(
-            restored.tables.cluster.generation > replaced_generation,
+            restored.new_generation.cluster.generation > replaced_generation,
             "a recovery must begin a later generation than the one that it replaces"
         )?;
-        self.job.lock().generation = restored.tables.cluster.generation;
+        self.job.lock().generation = restored.new_generation.cluster.generation;
         Ok(restored.index)
     }
 
@@ -498,7 +502,7 @@ impl Recovery {
         let state = &self.state;
         let has_leader = confirmed_tables(state).await.is_some();
         promise::ensure_no_restore(state)?;
-        let generation = self.job.lock().take(id, has_leader)?;
+        let generation = self.job.lock().take_staged_plan(id, has_leader)?;
         // Save a generated cluster secret now. It has encrypted keys in this metadata, so the next
         // start needs it.
         state.settle()?;
@@ -531,7 +535,7 @@ impl Recovery {
 impl Job {
     /// Consumes the plan, and returns its generation. `has_leader` says whether the store has a
     /// leader.
-    fn take(&mut self, id: &RecoveryJob, has_leader: bool) -> Result<u64> {
+    fn take_staged_plan(&mut self, id: &RecoveryJob, has_leader: bool) -> Result<u64> {
         self.ensure_id_matches(id)?;
         let is_fresh = self
             .staged_at

@@ -89,7 +89,7 @@ impl LogReplica {
                 let records = decode_records(&content);
                 let info = FileInfo {
                     bytes: content.len() as u64,
-                    end: records.values.last().map(|last| last.end),
+                    end: records.values.last().map(|last| last.last_entry),
                     has_damaged_end: records.has_damaged_end,
                 };
                 log_replica.files.insert(number, info);
@@ -101,7 +101,7 @@ impl LogReplica {
     pub fn describe(&self) -> LogReplicaContents {
         LogReplicaContents {
             replica_set: self.replica_set.clone(),
-            end: self.end(),
+            last_entry: self.end(),
             files: self.files.keys().copied().collect(),
             records: Vec::new(),
         }
@@ -128,8 +128,8 @@ impl LogReplica {
             let (end, is_encrypted) = open.last;
             let used = open.offset + (open.block.len() + frame.len()) as u64;
             used <= self.files[&open.number].bytes
-                && end.generation == record.end.generation
-                && end.index < record.end.index
+                && end.generation == record.last_entry.generation
+                && end.index < record.last_entry.index
                 // Begin a new file when encryption is turned on. Otherwise the earlier records,
                 // with their unencrypted names, would stay on the disk until the file is full.
                 && is_encrypted == record.is_encrypted
@@ -149,9 +149,9 @@ impl LogReplica {
         let full_block_bytes = used - used % BLOCK_BYTES;
         open.block = open.block[full_block_bytes..used].to_vec();
         open.offset += full_block_bytes as u64;
-        open.last.0 = record.end;
+        open.last.0 = record.last_entry;
         let info = self.files.entry(open.number);
-        info.and_modify(|info| info.end = Some(record.end));
+        info.and_modify(|info| info.end = Some(record.last_entry));
         self.open = Some(open);
         Ok(())
     }
@@ -187,7 +187,7 @@ impl LogReplica {
     ) -> io::Result<()> {
         let backup_positions: Vec<_> = backups
             .iter()
-            .map(|backup| backup.newest().position())
+            .map(|backup| backup.state_after_replay().position())
             .collect();
         let is_backed_up = |end: &LogEntryFingerprint| {
             let same_generation = backup_positions
@@ -259,7 +259,7 @@ impl LogReplica {
             file: file.map_err(DiskError::Io)?,
             offset: 0,
             block: Vec::new(),
-            last: (first.end, first.is_encrypted),
+            last: (first.last_entry, first.is_encrypted),
         })
     }
 
@@ -339,7 +339,7 @@ mod tests {
 
     fn record(index: u64, bytes: usize) -> LogReplicaRecord {
         LogReplicaRecord {
-            end: LogEntryFingerprint {
+            last_entry: LogEntryFingerprint {
                 generation: 5,
                 term: 1,
                 index,

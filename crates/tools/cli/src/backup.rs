@@ -12,7 +12,7 @@ pub(crate) mod resume;
 mod run;
 
 use anyhow::Result;
-use api::offsite::{KeyFile, Order};
+use api::offsite::{KeyFile, OperatorRequest};
 use clap::Subcommand;
 use offsite::StoreClient;
 use serde_json::json;
@@ -73,7 +73,7 @@ impl Backup {
             Self::Add { name } => add(session, name).await,
             Self::Remove { name } => {
                 StoreClient(session.admin()?)
-                    .order::<()>(&Order::Remove(name.clone()))
+                    .order::<()>(&OperatorRequest::Remove(name.clone()))
                     .await?;
                 session.show(&json!({ "removed": name }), |out, _| {
                     writeln!(
@@ -98,7 +98,7 @@ impl Backup {
 
 async fn add(session: &mut Session<'_>, name: String) -> Result<()> {
     let file: KeyFile = StoreClient(session.admin()?)
-        .order(&Order::Add(name))
+        .order(&OperatorRequest::Add(name))
         .await?;
     let text = toml::to_string(&file)?;
     session.show(&file, |out, _| {

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 use api::AdminError;
-use api::offsite::{Chunk, ChunkReadResult, PULL_ROUTE, Page, PinnedState, Pull, encode};
+use api::offsite::{BackupRequest, Chunk, ChunkReadResult, PULL_ROUTE, Page, PinnedState, encode};
 use api::rate_limit::RateLimiter;
 use bytes::Bytes;
 use domain::ChunkId;
@@ -39,7 +39,7 @@ use crate::format::{CheckRecord, FileName, MAX_PACKS_PER_LIST, Point};
 use crate::packs::{BATCH_LIMITS, PACK_LIMITS, Packs, keep_verified, split_into_groups};
 use crate::repository::Repository;
 use crate::schedule;
-use crate::source::StoreClient;
+use crate::store_client::StoreClient;
 use crate::target::TargetFull;
 
 /// Number of packs in progress at once. One is written while the chunks of the other are fetched.
@@ -84,7 +84,8 @@ pub struct BackupRunReport {
     /// Number of new packs.
     pub packs: usize,
     /// Number of chunks that the store could not read.
-    pub missing: u64,
+    #[serde(rename = "missing")]
+    pub missing_chunks: u64,
     /// Whether the new point has an older metadata generation than the previous point. Each restore
     /// raises the generation, so this happens if the store was restored elsewhere and this run has
     /// reached the old servers.
@@ -149,7 +150,7 @@ impl<'a> BackupRun<'a> {
     ) -> Result<BackupRunReport> {
         let context = repository.context.clone();
         context.show_progress("waiting while the store backs up its metadata");
-        let pinned_state: PinnedState = self.store.pull(&Pull::Begin(self.id)).await?;
+        let pinned_state: PinnedState = self.store.pull(&BackupRequest::Begin(self.id)).await?;
         let time_ms = context.clock.wall_ms();
         let CheckRecord {
             calendar,
@@ -167,7 +168,7 @@ impl<'a> BackupRun<'a> {
         let started_at = Instant::now();
         let complete_base = base
             .map(|base| &repository.points[&base])
-            .filter(|base| base.missing == 0);
+            .filter(|base| base.missing_chunks == 0);
         ensure!(packs.is_indexed || complete_base.is_some(), NeedsIndex);
         let listing = self
             .list(packs, complete_base.map(|base| base.backup_run))
@@ -196,23 +197,23 @@ impl<'a> BackupRun<'a> {
             time_ms,
             cluster_id: repository.key.cluster_id.clone(),
             generation: backup.info.generation,
-            index: backup.newest().index,
+            index: backup.state_after_replay().index,
             objects: pinned_state.objects,
-            missing,
+            missing_chunks: missing,
             key_id: context.keys[0].id(),
-            master_key: pinned_state
-                .master_key
+            master_key_digest: pinned_state
+                .master_key_digest
                 .map(|digest| digest.chars().take(16).collect()),
             backup_run: self.id,
             base,
-            lists,
+            chunk_lists: lists,
             packs: new_packs
                 .iter()
                 .map(|pack| pack.name)
                 .take(MAX_PACKS_PER_LIST)
                 .collect(),
             last_check_record: repository.next_check_record_number() - 1,
-            backup: domain::id::hex(&encode_list(&[backup])),
+            metadata_backup_hex: domain::id::hex(&encode_list(&[backup])),
             target_id: Some(self.settings.target_id),
             level: self.settings.level,
             calendar,
@@ -228,7 +229,7 @@ impl<'a> BackupRun<'a> {
             objects: pinned_state.objects,
             bytes: new_packs.iter().map(|pack| pack.size).sum(),
             packs: new_packs.len(),
-            missing,
+            missing_chunks: missing,
             scan_duration,
         })
     }
@@ -244,9 +245,9 @@ impl<'a> BackupRun<'a> {
         let mut next = Some(Vec::new());
         while let Some(after) = next {
             context.show_progress(format!("listing: {} chunks", listing.count));
-            let request = Pull::List {
+            let request = BackupRequest::List {
                 backup_run: self.id,
-                since,
+                since_backup_run: since,
                 after: after.clone(),
             };
             let page: Page<Chunk> = self.store.pull(&request).await?;
@@ -373,7 +374,7 @@ impl<'a> BackupRun<'a> {
                     .reserve(self.started_at.elapsed(), bytes, rate);
             tokio::time::sleep_until(self.started_at + start_after).await;
         }
-        let request = encode(&Pull::Read(batch.to_vec()), &[]);
+        let request = encode(&BackupRequest::Read(batch.to_vec()), &[]);
         let (read_results, mut data): (Vec<ChunkReadResult>, _) =
             self.store.send_with_retries(&PULL_ROUTE, request).await?;
         self.has_deleted_chunks
@@ -397,7 +398,7 @@ impl<'a> BackupRun<'a> {
         if self.renewed_at.get().elapsed() >= RENEW_EVERY {
             self.renewed_at.set(Instant::now());
             self.store
-                .send_with_retries::<()>(&PULL_ROUTE, encode(&Pull::Renew(self.id), &[]))
+                .send_with_retries::<()>(&PULL_ROUTE, encode(&BackupRequest::Renew(self.id), &[]))
                 .await?;
         }
         Ok(())

@@ -52,7 +52,10 @@ impl Cache {
 
     /// Returns what [`Self::put`] has stored, or any other bytes if the cache is damaged.
     pub fn get(&self, path: &str, position: u64) -> Option<Vec<u8>> {
-        let file = self.disk.open_read_only(&self.file(path, position)).ok()?;
+        let file = self
+            .disk
+            .open_read_only(&self.entry_path(path, position))
+            .ok()?;
         let length = file.len().ok().filter(|bytes| *bytes <= MAX_ENTRY_BYTES)?;
         let mut record = vec![0; length as usize];
         file.read_at(&mut record, 0).ok()?;
@@ -69,14 +72,14 @@ impl Cache {
         {
             return;
         }
-        let path = self.file(path, position);
+        let path = self.entry_path(path, position);
         self.disk.remove(&path).ok();
         if let Ok(file) = self.disk.create(&path) {
             file.write_at(record, 0).ok();
         }
     }
 
-    fn file(&self, path: &str, position: u64) -> PathBuf {
+    fn entry_path(&self, path: &str, position: u64) -> PathBuf {
         self.dir
             .join(format!("{}-{position}", path.replace('/', "-")))
     }

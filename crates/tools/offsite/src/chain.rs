@@ -63,7 +63,9 @@ impl Chain {
             let list_state = if is_intact {
                 ChunkListState::Intact
             } else {
-                repository.mark_needed(&chain.packs, &[newest]).await?[&newest]
+                repository
+                    .mark_listed_chunks(&chain.packs, &[newest])
+                    .await?[&newest]
             };
             chain.has_found_loss = list_state >= ChunkListState::Lost;
             chain.base = is_usable_as_base(repository, newest, list_state).then_some(newest);
@@ -87,7 +89,7 @@ fn is_newest_with_intact_lists(
         if point.base.is_some_and(|name| !points.contains_key(&name)) {
             return Ok(false);
         }
-        for list in &point.lists {
+        for list in &point.chunk_lists {
             if !packs.has_usable_copy(&list.parse::<ChunkId>()?)? {
                 return Ok(false);
             }
@@ -109,7 +111,7 @@ fn is_usable_as_base(
         .records
         .values()
         .rev()
-        .filter(|record| record.checked.is_some());
+        .filter(|record| record.checked_point.is_some());
     let has_just_failed = repository.has_passed_check(newest) == Some(false)
         && checks.nth(1).is_none_or(|before| before.failure.is_none());
     // Begin a new chain if the operator has given up a point of this one with `kvfs backup

@@ -24,7 +24,7 @@ use crate::packs::Packs;
 use crate::repository::{ChunkListState, Repository, forget_advice};
 use crate::restore_test::{self, MAX_RESTORE_TESTS, TestResult};
 use crate::schedule::PackSlice;
-use crate::turns::WriteTurns;
+use crate::write_turns::WriteTurns;
 
 /// The pause before a pack that seems damaged is read a second time.
 const REREAD_DELAY: Duration = Duration::from_secs(3);
@@ -58,7 +58,8 @@ pub struct CheckReport {
     pub total_bytes: u64,
     /// Why the result could not be stored in the target, for example because the target is
     /// read-only.
-    pub unrecorded: Option<String>,
+    #[serde(rename = "unrecorded")]
+    pub record_error: Option<String>,
 }
 
 /// A check that is not recorded yet. The pruning that follows reuses the packs that it has loaded.
@@ -100,7 +101,7 @@ pub async fn check_point(
         ..
     } = run_check(repository, point, depth).await?;
     let recorded = repository.add_check_record(record).await;
-    checked.unrecorded = recorded.err().map(|error| format!("{error:#}"));
+    checked.record_error = recorded.err().map(|error| format!("{error:#}"));
     Ok(checked)
 }
 
@@ -110,7 +111,7 @@ pub fn newest_complete(repository: &Repository) -> Result<FileName> {
     let newest = repository
         .points
         .iter()
-        .max_by_key(|(_, point)| point.missing == 0);
+        .max_by_key(|(_, point)| point.missing_chunks == 0);
     let Some((name, _)) = newest else {
         let mut problems = repository.problems();
         problems.insert(
@@ -171,15 +172,15 @@ pub(crate) async fn run_check(
 
     let is_daily = matches!(depth, CheckDepth::Daily(_));
     let record = CheckRecord {
-        checked: Some(point),
+        checked_point: Some(point),
         failure: point_findings.failure.clone(),
         problem: problems.last().cloned(),
         is_daily: is_daily && point_findings.failure.is_none(),
         marked_for_deletion: bad_packs.iter().map(|(name, _)| *name).collect(),
-        doubtful: Some(NumberSet::of(
+        doubtful_points: Some(NumberSet::of(
             point_findings.doubtful.iter().map(|(name, _)| name.number),
         )),
-        failed: point_findings.failed,
+        failed_points: point_findings.failed,
         lost_check_records: repository.lost_check_records(),
         read_until: is_daily.then(|| slice.end()),
         ..repository.next_check_record()
@@ -202,7 +203,7 @@ pub(crate) async fn run_check(
         problems,
         read_bytes,
         total_bytes: packs.total_bytes(),
-        unrecorded: None,
+        record_error: None,
     };
     Ok(UnrecordedCheck {
         checked,
@@ -221,7 +222,7 @@ fn slice_to_read(repository: &Repository, depth: CheckDepth) -> PackSlice {
             let mut positions = positions
                 .filter_map(|(name, record)| Some((name.number, record, record.read_until?)));
             let newest_position = positions.clone().next();
-            let last_finished = positions.find(|(_, record, _)| record.checked.is_some());
+            let last_finished = positions.find(|(_, record, _)| record.checked_point.is_some());
             let (number, last_check_ms, start) = last_finished
                 .map_or((0, now_ms, 0), |(number, record, end)| {
                     (number, record.time_ms, end)
@@ -265,8 +266,8 @@ async fn read_packs(packs: &Packs, slice: PackSlice, turns: &WriteTurns) -> Resu
     Ok(total)
 }
 
-/// Reads each pack a second time that has failed a read and is not in `reread_packs` yet, and records
-/// whether it is really damaged. Returns whether there was such a pack.
+/// Reads each pack a second time that has failed a read and is not in `reread_packs` yet, and
+/// records whether it is really damaged. Returns whether there was such a pack.
 ///
 /// The second read matters because a pack that is wrongly called damaged would be deleted, and its
 /// chunks fetched from the store again.
@@ -304,12 +305,12 @@ async fn point_findings(
     };
 
     let all_points = Vec::from_iter(repository.points.keys().copied());
-    let states = repository.mark_needed(packs, &all_points).await?;
+    let states = repository.mark_listed_chunks(packs, &all_points).await?;
     let failures = repository
         .records
         .values()
         .filter(|record| record.failure.is_some());
-    let failed_before = BTreeSet::from_iter(failures.filter_map(|record| record.checked));
+    let failed_before = BTreeSet::from_iter(failures.filter_map(|record| record.checked_point));
     point_findings.suspects = all_points;
     point_findings
         .suspects
@@ -343,7 +344,7 @@ async fn test_with_lists(
     packs: &Packs,
     point: FileName,
 ) -> Result<Option<String>> {
-    let list_state = repository.mark_needed(packs, &[point]).await?[&point];
+    let list_state = repository.mark_listed_chunks(packs, &[point]).await?[&point];
     Ok(match restore_test::test(repository, packs, point).await? {
         TestResult::Failed(why) => Some(why),
         // Incomplete lists are a failure too. Pruning trusts the lists, and would delete the chunks
@@ -413,7 +414,7 @@ fn missing_packs(
     let recent = points.filter(|point| point.last_check_record + 1 >= first_check_record);
     let written = recent
         .flat_map(|point| &point.packs)
-        .chain(records().flat_map(|record| &record.written));
+        .chain(records().flat_map(|record| &record.replacement_packs));
 
     let mut missing = BTreeSet::from_iter(written.copied());
     let present = packs.all.iter().map(|pack| &pack.name);

@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use api::AdminError;
-use api::offsite::{self, Expectations, ORDER_ROUTE, Order, PULL_ROUTE, Pull};
+use api::offsite::{self, BackupRequest, Expectations, ORDER_ROUTE, OperatorRequest, PULL_ROUTE};
 use bytes::Bytes;
 use domain::feed::sites::RollbackRow;
 use serde::de::DeserializeOwned;
 
+use crate::calendar::Calendar;
 use crate::context::Context;
 use crate::format::{CheckRecord, FileName, Point};
 use crate::keys;
-use crate::source::StoreClient;
+use crate::store_client::StoreClient;
 
 type AdminResult<T> = Result<T, AdminError>;
 
@@ -34,44 +35,48 @@ impl StoreClient {
     ///
     /// Last needed by release 0.6.
     pub(crate) async fn expectations(&self) -> AdminResult<Option<Expectations>> {
-        let message = offsite::encode(&Pull::Expectations, &[]);
+        let message = offsite::encode(&BackupRequest::Expectations, &[]);
         decode_if_known(self.exchange(&PULL_ROUTE, message).await)
     }
 
-    /// Sends [`Order::DescribeRollback`]. A store that does not know this request always catches up
-    /// with the other sites, so no rollback waits there.
+    /// Sends [`OperatorRequest::DescribeRollback`]. A store that does not know this request always
+    /// catches up with the other sites, so no rollback waits there.
     ///
     /// Last needed by release 0.7.
     pub(crate) async fn describe_rollback(&self) -> AdminResult<Option<RollbackRow>> {
-        self.order_or_default(&Order::DescribeRollback).await
+        self.order_or_default(&OperatorRequest::DescribeRollback)
+            .await
     }
 
-    /// Sends [`Order::IsSendingRollback`]. A store that does not know this request cannot keep a
-    /// rollback.
+    /// Sends [`OperatorRequest::IsSendingRollback`]. A store that does not know this request cannot
+    /// keep a rollback.
     ///
     /// Last needed by release 0.7.
     pub(crate) async fn is_sending_rollback(&self) -> AdminResult<bool> {
-        self.order_or_default(&Order::IsSendingRollback).await
+        self.order_or_default(&OperatorRequest::IsSendingRollback)
+            .await
     }
 
-    /// Sends [`Order::HasOtherSites`]. Returns `false` if the store does not know this request.
-    ///
-    /// Last needed by release 0.8.
-    pub async fn has_other_sites(&self) -> AdminResult<bool> {
-        self.order_or_default(&Order::HasOtherSites).await
-    }
-
-    /// Sends [`Order::ListReceivingOnly`]. Returns no buckets if the store does not know this
+    /// Sends [`OperatorRequest::HasOtherSites`]. Returns `false` if the store does not know this
     /// request.
     ///
     /// Last needed by release 0.8.
+    pub async fn has_other_sites(&self) -> AdminResult<bool> {
+        self.order_or_default(&OperatorRequest::HasOtherSites).await
+    }
+
+    /// Sends [`OperatorRequest::ListReceivingOnly`]. Returns no buckets if the store does not know
+    /// this request.
+    ///
+    /// Last needed by release 0.8.
     pub async fn receiving_only_buckets(&self) -> AdminResult<Vec<String>> {
-        self.order_or_default(&Order::ListReceivingOnly).await
+        self.order_or_default(&OperatorRequest::ListReceivingOnly)
+            .await
     }
 
     async fn order_or_default<T: DeserializeOwned + Default>(
         &self,
-        order: &Order,
+        order: &OperatorRequest,
     ) -> AdminResult<T> {
         let response = self
             .exchange(&ORDER_ROUTE, offsite::encode(order, &[]))
@@ -112,7 +117,7 @@ pub(crate) fn cannot_resume() -> AdminError {
 ///
 /// Last needed by the checks that release 0.6 has recorded.
 pub(crate) fn is_doubtful_without_list(check: &CheckRecord, name: FileName) -> bool {
-    check.problem.is_some() && Some(name) < check.checked
+    check.problem.is_some() && Some(name) < check.checked_point
 }
 
 /// Returns whether a check has not tested the failed points again, so that their earlier failures
@@ -120,7 +125,7 @@ pub(crate) fn is_doubtful_without_list(check: &CheckRecord, name: FileName) -> b
 ///
 /// Last needed by the checks that release 0.6 has recorded.
 pub(crate) fn skips_failed_points(check: &CheckRecord) -> bool {
-    check.doubtful.is_none()
+    check.doubtful_points.is_none()
 }
 
 /// Returns the latest point that both the store's log and the clock place after `highest`, the
@@ -166,13 +171,24 @@ pub(crate) fn lacks_key_of_point(context: &Context, key_id: &str, is_readable: b
     !is_readable && context.keys.iter().all(|key| key.id() != key_id)
 }
 
+/// Returns the lowest number of a kept point that also keeps the point `number`. Without a
+/// calendar, the target records only the lowest number that stays, as release 0.6 expects. So any
+/// kept point then keeps all points above it.
+///
+/// Last needed by release 0.6.
+pub(crate) fn lowest_number_that_keeps(number: u64, calendar: Calendar) -> u64 {
+    if calendar.is_empty() { 0 } else { number }
+}
+
 impl CheckRecord {
     /// Returns whether release 0.6 would do harm by ignoring fields of this record. It would delete
     /// the points of the calendar, and list forgotten points whose chunks are gone.
     ///
     /// Last needed by release 0.6.
     pub fn needs_format_2(&self) -> bool {
-        self.calendar_changes > 0 || !self.expired.is_empty() || !self.forgotten.is_empty()
+        self.calendar_changes > 0
+            || !self.expired_points.is_empty()
+            || !self.forgotten_points.is_empty()
     }
 }
 
@@ -199,7 +215,7 @@ pub(crate) async fn raise_format_before_record(
     context: &Context,
     record: &CheckRecord,
 ) -> Result<()> {
-    if record.needs_format_2() && record.checked.is_none() {
+    if record.needs_format_2() && record.checked_point.is_none() {
         keys::raise_format(context).await?;
     }
     Ok(())

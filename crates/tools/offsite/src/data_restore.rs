@@ -18,7 +18,7 @@ use api::admin::ClusterStatus;
 use api::endpoints::requests::Force;
 use api::endpoints::{AUDIT_HOLD, HOLD, RELEASE_HOLD, STATUS};
 use api::meta_admin::{InventoryCheckState, InventoryReport};
-use api::offsite::{MissingUnit, ORDER_ROUTE, Order, Page, SpaceNeeded, decode, encode};
+use api::offsite::{MissingUnit, ORDER_ROUTE, OperatorRequest, Page, SpaceNeeded, decode, encode};
 use api::repair::Reason;
 use api::warning::WarningCode;
 use domain::ChunkId;
@@ -35,7 +35,7 @@ use crate::index::ChunkLocation;
 use crate::packs::{BATCH_LIMITS, Packs, split_into_groups};
 use crate::repository::Repository;
 use crate::restore::ensure_packs_present;
-use crate::source::{StoreClient, with_retries};
+use crate::store_client::{StoreClient, with_retries};
 
 /// Number of concurrent requests to the store.
 const CONCURRENT_REQUESTS: usize = 6;
@@ -57,11 +57,13 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct DataRestoreReport {
     /// Number of chunks and stripes that were sent.
-    pub sent: u64,
+    #[serde(rename = "sent")]
+    pub sent_units: u64,
     /// Their bytes.
     pub bytes: u64,
     /// Number of chunks and stripes that neither the disks nor the target have.
-    pub lacking: u64,
+    #[serde(rename = "lacking")]
+    pub missing_units: u64,
     /// Whether any object needs the lacking chunks and stripes. If not, they belong to old backups
     /// of the metadata.
     pub has_lost_objects: bool,
@@ -130,7 +132,7 @@ pub async fn restore_data(
     }
     if completes_restore {
         store
-            .send_with_retries::<()>(&ORDER_ROUTE, encode(&Order::DataRestored, &[]))
+            .send_with_retries::<()>(&ORDER_ROUTE, encode(&OperatorRequest::DataRestored, &[]))
             .await?;
     }
     if offline_restore_hold.is_some() {
@@ -163,12 +165,12 @@ async fn send_all(
 ) -> Result<()> {
     for pass in 0..MAX_PASSES {
         let packs = repository.packs().await?;
-        let sent_before = report.sent;
+        let sent_before = report.sent_units;
         send_missing(&packs, store, report).await?;
-        if report.lacking == 0 {
+        if report.missing_units == 0 {
             return Ok(());
         }
-        if pass > 0 && report.sent == sent_before {
+        if pass > 0 && report.sent_units == sent_before {
             return ensure_packs_present(&packs).await;
         }
     }
@@ -208,7 +210,7 @@ async fn send_missing(
 
     let bytes_before = report.bytes;
     let started_at = Instant::now();
-    report.lacking = 0;
+    report.missing_units = 0;
     loop {
         let MissingUnits {
             mut available,
@@ -217,14 +219,14 @@ async fn send_missing(
             ..
         } = missing;
         available.sort_unstable_by_key(|(location, _)| *location);
-        report.lacking += count;
+        report.missing_units += count;
         let batches = stream::iter(split_into_groups(&available, BATCH_LIMITS, data_bytes));
         let mut sends = batches
             .map(|batch| send(packs, store, batch))
             .buffer_unordered(CONCURRENT_REQUESTS);
         while let Some((units, bytes)) = sends.try_next().await? {
-            report.sent += units;
-            report.lacking -= units;
+            report.sent_units += units;
+            report.missing_units -= units;
             report.bytes += bytes;
             let done = total.min(report.bytes - bytes_before);
             let bar = progress::bar(done, total, started_at.elapsed());
@@ -233,7 +235,7 @@ async fn send_missing(
         let Some(after) = next else { break };
         missing = list_missing(packs, store, after).await?;
     }
-    report.has_lost_objects = report.lacking > 0;
+    report.has_lost_objects = report.missing_units > 0;
     Ok(())
 }
 
@@ -293,7 +295,7 @@ async fn list_missing(packs: &Packs, store: &StoreClient, after: Vec<u8>) -> Res
     while missing.available.len() < limit
         && let Some(after) = missing.next.take()
     {
-        let request = encode(&Order::ListLacking(after), &[]);
+        let request = encode(&OperatorRequest::ListMissingUnits(after), &[]);
         let (page, rest): (Page<MissingUnit>, _) =
             store.send_with_retries(&ORDER_ROUTE, request).await?;
         let spaces: Vec<SpaceNeeded> = if rest.is_empty() {
@@ -338,7 +340,7 @@ async fn send(
             .filter_map(|id| read.next_if(|chunk| chunk.0 == *id));
         let unit_files = Vec::from_iter(unit_files.map(|(_, bytes)| bytes));
         if unit_files.len() == files(unit).len() {
-            units.push((unit.at, data_bytes(located_unit).try_into()?));
+            units.push((unit.unit, data_bytes(located_unit).try_into()?));
             data.extend(unit_files);
         }
     }
@@ -346,7 +348,7 @@ async fn send(
         units.len() as u64,
         data.iter().map(|bytes| bytes.len() as u64).sum(),
     );
-    let message = encode(&Order::StoreUnits(units), &data);
+    let message = encode(&OperatorRequest::StoreUnits(units), &data);
     drop(data);
     store
         .send_with_retries::<u64>(&ORDER_ROUTE, message)
@@ -404,7 +406,7 @@ async fn verify_disks(
         // deletes, so compare once more if they may be transient.
         let has_few_orphans =
             !has_seen_orphans && compat::may_be_transient_orphans(inventory.copies_unknown);
-        let sent_before = report.sent;
+        let sent_before = report.sent_units;
         if inventory.chunks_lost + inventory.chunks_unseen > 0 {
             // This may have been the first comparison of some disk with the metadata, and may have
             // revealed more missing chunks. So send those too.
@@ -414,7 +416,7 @@ async fn verify_disks(
         let waited = first_result_at.get_or_insert_with(Instant::now).elapsed();
         let may_change = (is_starting || has_few_orphans) && waited < START_TIMEOUT;
         let needs_result = is_interrupted && interruptions <= MAX_INTERRUPTIONS;
-        if report.sent == sent_before && !may_change && !needs_result {
+        if report.sent_units == sent_before && !may_change && !needs_result {
             break inventory;
         }
         has_seen_orphans |= has_few_orphans;
@@ -427,7 +429,7 @@ async fn verify_disks(
 }
 
 fn files(unit: &MissingUnit) -> &[ChunkId] {
-    match &unit.at.1 {
+    match &unit.unit.1 {
         Unit::Chunk(id) => std::slice::from_ref(id),
         Unit::Stripe(_) => &unit.shards,
     }

@@ -72,7 +72,7 @@ impl ExpiryPlan {
     ) -> Self {
         let current = repository.next_check_record();
         let daily = repository.records.values().filter(|record| record.is_daily);
-        let daily = BTreeSet::from_iter(daily.filter_map(|record| record.checked));
+        let daily = BTreeSet::from_iter(daily.filter_map(|record| record.checked_point));
         let all = repository.points.iter().chain(&repository.forgotten);
         let mut points = Vec::from_iter(all.map(|(&name, point)| {
             PointFacts {
@@ -236,14 +236,14 @@ impl ExpiryPlan {
         let expiring = self
             .expiring_points()
             .map(|point| &point.name)
-            .chain(&previous_record.forgotten);
+            .chain(&previous_record.forgotten_points);
         let expiring = NumberSet::of(
             expiring
                 .map(|name| name.number)
                 .filter(|number| !kept_numbers.contains(*number)),
         );
-        record.expired = previous_record
-            .expired
+        record.expired_points = previous_record
+            .expired_points
             .with(newly_expired)
             .with(expiring.ranges());
     }
@@ -254,7 +254,9 @@ impl ExpiryPlan {
 fn first_needed_check_record(repository: &Repository, packs: &Packs, boundary: u64) -> u64 {
     let present = BTreeSet::from_iter(packs.all.iter().map(|pack| pack.name));
     let needed = repository.records.iter().find(|(_, record)| {
-        record.checked.is_some_and(|point| point.number >= boundary)
+        record
+            .checked_point
+            .is_some_and(|point| point.number >= boundary)
             || record
                 .marked_for_deletion
                 .iter()

@@ -99,11 +99,13 @@ pub struct Point {
     /// Number of objects.
     pub objects: u64,
     /// Number of chunks that the store could not read.
-    pub missing: u64,
+    #[serde(rename = "missing")]
+    pub missing_chunks: u64,
     /// The id of the backup key that decrypts the point's metadata.
     pub key_id: String,
     /// If the store had a master key, a digest that changes with that key.
-    pub master_key: Option<String>,
+    #[serde(rename = "master_key")]
+    pub master_key_digest: Option<String>,
     /// The id of the backup run that has added this point.
     #[serde(rename = "round")]
     pub backup_run: u64,
@@ -112,7 +114,8 @@ pub struct Point {
     pub base: Option<FileName>,
     /// The ids of the *chunk lists*: chunks that contain the ids of the chunks which this point
     /// needs in addition to those of its base.
-    pub lists: Vec<String>,
+    #[serde(rename = "lists")]
+    pub chunk_lists: Vec<String>,
     /// The packs that its backup run has written, so that a check can name those that are missing.
     pub packs: Vec<FileName>,
     /// The number of the newest check record when this point was added, so that a later check
@@ -121,7 +124,8 @@ pub struct Point {
     pub last_check_record: u64,
     /// The point's metadata backup, in hex. It has the format of a data node's list of backups,
     /// with one entry.
-    pub backup: String,
+    #[serde(rename = "backup")]
+    pub metadata_backup_hex: String,
     /// The id of the target that contains this point. Release 0.6 wrote none.
     pub target_id: Option<u64>,
     /// The feature level that a release must have to read the point's metadata, or 0 if that is not
@@ -146,7 +150,8 @@ pub struct Point {
 pub struct CheckRecord {
     pub time_ms: u64,
     /// The point that was checked. `None` for pruning.
-    pub checked: Option<FileName>,
+    #[serde(rename = "checked")]
+    pub checked_point: Option<FileName>,
     /// Why that point cannot be restored.
     pub failure: Option<String>,
     /// Describes the damage to other points, if the check has found any.
@@ -168,11 +173,14 @@ pub struct CheckRecord {
     pub marked_for_deletion: Vec<FileName>,
     /// The new packs that replace the marked packs, so that a check can name those that are
     /// missing.
-    pub written: Vec<FileName>,
+    #[serde(rename = "written")]
+    pub replacement_packs: Vec<FileName>,
     /// The other points that have failed a restore test in this check.
-    pub failed: Vec<FileName>,
+    #[serde(rename = "failed")]
+    pub failed_points: Vec<FileName>,
     /// The points that may lack chunks, and were not tested. Release 0.6 did not record them.
-    pub doubtful: Option<NumberSet>,
+    #[serde(rename = "doubtful")]
+    pub doubtful_points: Option<NumberSet>,
     /// The numbers of the check records that were damaged or missing at this check.
     #[serde(rename = "lost_notes")]
     pub lost_check_records: NumberSet,
@@ -183,10 +191,12 @@ pub struct CheckRecord {
     /// The highest number that any point has had, so that no number is used twice.
     pub last_point: u64,
     /// The numbers of expired points that `first_point` does not cover.
-    pub expired: NumberSet,
+    #[serde(rename = "expired")]
+    pub expired_points: NumberSet,
     /// The points that the operator has given up with `kvfs backup forget`. Their files can remain
     /// as bases of other points.
-    pub forgotten: BTreeSet<FileName>,
+    #[serde(rename = "forgotten")]
+    pub forgotten_points: BTreeSet<FileName>,
     /// The daily, weekly and monthly points that this target keeps.
     pub calendar: Calendar,
     /// Counts the changes of the calendar. The record with the highest count applies.
@@ -206,7 +216,7 @@ pub struct PackWriter {
 impl CheckRecord {
     /// Returns whether the points with this number have expired.
     pub fn has_expired(&self, number: u64) -> bool {
-        number < self.first_point || self.expired.contains(number)
+        number < self.first_point || self.expired_points.contains(number)
     }
 }
 
@@ -255,7 +265,7 @@ impl TryFrom<String> for FileName {
 
 impl Point {
     pub(crate) fn backup(&self) -> Option<BackupRef> {
-        decode_list(&unhex(&self.backup)?).ok()?.pop()
+        decode_list(&unhex(&self.metadata_backup_hex)?).ok()?.pop()
     }
 }
 
@@ -306,8 +316,8 @@ impl Cipher {
         serde_json::from_slice(&self.open(DOCUMENT_AAD, 0, file)?).ok()
     }
 
-    /// Returns the chunks that the index of a pack lists. `pack_tail` has the bytes of the pack from
-    /// `offset`, where the index begins, to the end of the file.
+    /// Returns the chunks that the index of a pack lists. `pack_tail` has the bytes of the pack
+    /// from `offset`, where the index begins, to the end of the file.
     pub fn open_index(&self, offset: u32, pack_tail: &[u8]) -> Option<Vec<Chunk>> {
         let index = self.open(INDEX_AAD, offset, pack_tail.split_last_chunk::<4>()?.0)?;
         let chunks = decode_chunks(&index)?;
@@ -459,7 +469,10 @@ mod tests {
 
         // The progress of a check is no check, and does not lock release 0.6 out.
         let progress: CheckRecord = serde_json::from_value(json!({"read_until": 7})).unwrap();
-        assert_eq!((progress.read_until, progress.checked), (Some(7), None));
+        assert_eq!(
+            (progress.read_until, progress.checked_point),
+            (Some(7), None)
+        );
         assert!(!progress.is_daily && !progress.needs_format_2());
     }
 }

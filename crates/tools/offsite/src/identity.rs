@@ -49,7 +49,7 @@ pub async fn open_target(
 ) -> Result<Repository> {
     let mut key = match TargetKey::find(context).await? {
         Some(key) => key,
-        None if info.has_target => bail!(AdminError::Conflict(format!(
+        None if info.has_begun_a_run => bail!(AdminError::Conflict(format!(
             "the target is empty, but the backup {:?} has already written restore points: mount \
              the target, or correct its name. A new target needs a new key file from `kvfs backup \
              add`",
@@ -151,7 +151,7 @@ mod tests {
         let info = StoreInfo {
             cluster_id: 1,
             name: "far".into(),
-            has_target: false,
+            has_begun_a_run: false,
             revision: (0, 0),
         };
         let old = open_target(&with(&[mistyped]), &info, false).await.unwrap();

@@ -55,7 +55,7 @@ pub struct Index {
     /// One bit for each serial number. The mark of a chunk is the bit of its oldest copy.
     marks: Vec<AtomicU64>,
     /// The result of the last lookup in the runs. Callers often look for a chunk, and then mark it.
-    last: Mutex<Option<(ChunkId, Vec<Entry>)>>,
+    last_lookup: Mutex<Option<(ChunkId, Vec<Entry>)>>,
 }
 
 impl Index {
@@ -68,7 +68,7 @@ impl Index {
             recent_count: 0,
             count: 0,
             marks: Vec::new(),
-            last: Mutex::new(None),
+            last_lookup: Mutex::new(None),
         }
     }
 
@@ -231,7 +231,7 @@ impl Index {
         if self.runs.is_empty() {
             return Ok(copies);
         }
-        if let Some((last, found)) = &*self.last.lock()
+        if let Some((last, found)) = &*self.last_lookup.lock()
             && last == id
         {
             return Ok(found.clone());
@@ -239,7 +239,7 @@ impl Index {
         for run in &self.runs {
             run.find(id, &mut copies)?;
         }
-        *self.last.lock() = Some((*id, copies.clone()));
+        *self.last_lookup.lock() = Some((*id, copies.clone()));
         Ok(copies)
     }
 
@@ -252,7 +252,7 @@ impl Index {
                 self.recent.fill_with(Vec::new);
                 self.recent_count = 0;
                 self.recent_limit = self.context.chunks_in_memory();
-                *self.last.lock() = None;
+                *self.last_lookup.lock() = None;
             }
             Err(error) => {
                 // A lack of temporary space must not stop a backup or a restore.

@@ -20,7 +20,7 @@ use crate::packs::Packs;
 use crate::prune::{PruneReport, Urgency, prune};
 use crate::repository::Repository;
 use crate::selection::PointState;
-use crate::turns::WriteTurns;
+use crate::write_turns::WriteTurns;
 
 /// The work of one maintenance.
 #[derive(Clone, Copy)]

@@ -33,7 +33,7 @@ use crate::identity::target_id;
 use crate::repository::Repository;
 use crate::restore::{is_newest, load_restorable};
 use crate::resume::is_hold_of_restore;
-use crate::source::{StoreClient, with_retries};
+use crate::store_client::{StoreClient, with_retries};
 
 /// Interval between requests while the servers start.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -225,8 +225,8 @@ impl OnlineRestore<'_> {
         };
         let planned = OnlineRestoreReport {
             plan: Some(plan),
-            lost_objects: loaded.lost.0,
-            lost_names: loaded.lost.1,
+            lost_objects: loaded.lost_objects,
+            lost_names: loaded.lost_names,
             ..OnlineRestoreReport::new(outcome, point)
         };
         Ok((job, planned))

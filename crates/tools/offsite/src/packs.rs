@@ -74,7 +74,7 @@ pub struct PackFiles {
     cache: Option<Arc<Cache>>,
     /// The paths of the packs that have failed a read. A failed read is normally retried after a
     /// pause, and later reads of these packs skip that pause.
-    failing: Arc<Mutex<BTreeMap<String, PackFault>>>,
+    known_faults: Arc<Mutex<BTreeMap<String, PackFault>>>,
 }
 
 #[derive(Clone, Copy)]
@@ -134,7 +134,7 @@ impl PackFiles {
             context,
             key,
             cache,
-            failing: Arc::default(),
+            known_faults: Arc::default(),
         }
     }
 
@@ -217,7 +217,7 @@ impl PackFiles {
     /// Reads a range of a pack. Returns no bytes if the pack is missing, or if the range is
     /// unreadable.
     async fn read(&self, path: &str, start: u64, end: u64) -> Result<Bytes> {
-        let failing = self.failing.lock().get(path).copied();
+        let failing = self.known_faults.lock().get(path).copied();
         let bytes = match failing {
             _ if start == end => return Ok(Bytes::new()),
             Some(PackFault::Deleted) => None,
@@ -236,7 +236,7 @@ impl PackFiles {
             } else {
                 PackFault::Deleted
             };
-            self.failing.lock().insert(path.into(), failing);
+            self.known_faults.lock().insert(path.into(), failing);
         }
         Ok(bytes.unwrap_or_default())
     }
@@ -302,7 +302,7 @@ impl Packs {
         assert!(self.is_indexed, "only a complete index can be updated");
         let mut new_packs = list(&self.files.context, PACKS_FOLDER).await?;
         self.findings = Mutex::default();
-        self.files.failing = Arc::default();
+        self.files.known_faults = Arc::default();
 
         let mut removed_positions = BTreeSet::new();
         let mut has_fewer_usable = false;

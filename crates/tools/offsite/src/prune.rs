@@ -46,7 +46,8 @@ const MAX_PASSES: usize = 100;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct PruneReport {
     /// Number of points that have expired.
-    pub points: usize,
+    #[serde(rename = "points")]
+    pub expired_points: usize,
     /// Bytes of the packs that were deleted.
     pub deleted_bytes: u64,
     /// Bytes of the packs that were marked, and will be deleted in a day.
@@ -58,7 +59,8 @@ pub struct PruneReport {
     /// About how many daily prunings it will take until all old points have expired.
     pub backlog_days: usize,
     /// The free bytes that the next rewrite of a pack needs, if the target lacks them.
-    pub lacking_bytes: u64,
+    #[serde(rename = "lacking_bytes")]
+    pub missing_free_bytes: u64,
     /// Number of deleted files that a bucket with versions still stores.
     pub hidden_files: u64,
     /// Number of files that the target has refused to delete.
@@ -109,7 +111,7 @@ pub(crate) async fn prune(
         urgency,
         rules: expiry.rules,
         report: PruneReport {
-            points: expiry
+            expired_points: expiry
                 .expiring_points()
                 .filter(|point| point.state.is_some())
                 .count(),
@@ -142,7 +144,7 @@ impl Pruning<'_> {
         let decisions = repository.next_check_record();
         let points = repository.point_files.keys().filter(|name| {
             let is_forgotten =
-                decisions.forgotten.contains(name) && !expiry.kept_points.contains_key(name);
+                decisions.forgotten_points.contains(name) && !expiry.kept_points.contains_key(name);
             is_forgotten || decisions.has_expired(name.number)
         });
         let records = repository
@@ -190,7 +192,7 @@ impl Pruning<'_> {
         self.packs
             .set_marked_for_deletion(&self.repository.marked_for_deletion());
         self.report.marked_bytes = 0;
-        self.report.lacking_bytes = 0;
+        self.report.missing_free_bytes = 0;
         let Some(has_losses) = self.mark_needed_chunks().await? else {
             self.report.is_uncertain = true;
             return Ok(false);
@@ -204,7 +206,7 @@ impl Pruning<'_> {
         self.mark_for_deletion(&plan.unneeded, Vec::new()).await?;
         let (count, written) = self.rewrite(&plan.rewrites, &usage).await?;
         let (rewritten_packs, remaining_packs) = plan.rewrites.split_at(count);
-        self.report.lacking_bytes = remaining_packs
+        self.report.missing_free_bytes = remaining_packs
             .first()
             .map_or(0, |nth| usage[*nth].needed_bytes);
         let has_copied = !written.is_empty();
@@ -222,7 +224,7 @@ impl Pruning<'_> {
             uncertainty =
                 Some("the target has no restore point; `kvfs backup run` creates one".into());
         }
-        let states = repository.mark_needed(&self.packs, &points).await?;
+        let states = repository.mark_listed_chunks(&self.packs, &points).await?;
         points.retain(|name| !states[name].is_known());
         // The remaining points have lost a list, so their chunks must be read from their metadata.
         // The daily pruning does this only for a few points, because it must end within its day. A
@@ -460,7 +462,7 @@ impl Pruning<'_> {
         written.truncate(MAX_PACKS_PER_LIST);
         let record = CheckRecord {
             marked_for_deletion,
-            written,
+            replacement_packs: written,
             ..self.repository.next_check_record()
         };
         self.repository.add_check_record(record).await

@@ -33,7 +33,7 @@ use crate::numbers::NumberSet;
 use crate::packs::{self, CONCURRENT_SMALL_READS, PackFiles, Packs};
 use crate::reserve;
 use crate::target::TargetLock;
-use crate::turns::WriteTurns;
+use crate::write_turns::WriteTurns;
 
 /// Maximum wait for the lock of the target. A backup run holds the lock only while it writes one
 /// small file.
@@ -199,7 +199,7 @@ impl Repository {
             !self.point_files.contains_key(name) && !decisions.has_expired(name.number)
         });
         let without_backup = |point| Point {
-            backup: String::new(),
+            metadata_backup_hex: String::new(),
             ..point
         };
         let points = self
@@ -214,7 +214,7 @@ impl Repository {
     /// Removes the points from [`Self::points`] that have expired, were forgotten or have no file.
     fn remove_unavailable_points(&mut self) {
         let decisions = self.next_check_record();
-        for name in &decisions.forgotten {
+        for name in &decisions.forgotten_points {
             self.forgotten.extend(self.points.remove_entry(name));
         }
         for points in [&mut self.points, &mut self.forgotten] {
@@ -252,14 +252,14 @@ impl Repository {
         let last = self
             .records
             .values()
-            .rfind(|record| record.checked == Some(point));
+            .rfind(|record| record.checked_point == Some(point));
         last.map(|record| record.failure.is_none())
     }
 
     pub(crate) fn last_check(&self) -> Option<&CheckRecord> {
         self.records
             .values()
-            .rfind(|record| record.checked.is_some())
+            .rfind(|record| record.checked_point.is_some())
     }
 
     /// Returns the damage that the last check has found.
@@ -334,7 +334,7 @@ impl Repository {
         let decisions = self.next_check_record();
         let mut names = Vec::from_iter(self.point_files.keys().copied());
         names.retain(|name| {
-            !decisions.has_expired(name.number) && !decisions.forgotten.contains(name)
+            !decisions.has_expired(name.number) && !decisions.forgotten_points.contains(name)
         });
         names
     }
@@ -342,8 +342,9 @@ impl Repository {
     /// Returns the numbers of the points whose files have vanished.
     pub(crate) fn missing_points(&self) -> Vec<Range<u64>> {
         let decisions = self.next_check_record();
-        let known = self.point_files.keys().chain(&decisions.forgotten);
-        let known = NumberSet::of(known.map(|name| name.number)).with(decisions.expired.ranges());
+        let known = self.point_files.keys().chain(&decisions.forgotten_points);
+        let known =
+            NumberSet::of(known.map(|name| name.number)).with(decisions.expired_points.ranges());
         known.gaps(decisions.first_point..self.next_point_number())
     }
 
@@ -425,7 +426,7 @@ impl Repository {
 
     pub(crate) fn next_point_number(&self) -> u64 {
         let recorded = self.records.values().flat_map(|record| {
-            let checked = record.checked.map_or(0, |name| name.number);
+            let checked = record.checked_point.map_or(0, |name| name.number);
             [
                 checked,
                 record.last_point,
@@ -469,15 +470,17 @@ impl Repository {
             first_point: highest(|record| record.first_point).unwrap_or(1),
             first_check_record: highest(|record| record.first_check_record).unwrap_or(1),
             last_point: self.next_point_number() - 1,
-            expired: records()
-                .flat_map(|record| record.expired.ranges())
+            expired_points: records()
+                .flat_map(|record| record.expired_points.ranges())
                 .collect(),
             calendar,
             calendar_changes,
             ..CheckRecord::default()
         };
-        let forgotten = records().flat_map(|record| &record.forgotten).copied();
-        next.forgotten = forgotten
+        let forgotten = records()
+            .flat_map(|record| &record.forgotten_points)
+            .copied();
+        next.forgotten_points = forgotten
             .filter(|name| !next.has_expired(name.number))
             .collect();
         next
@@ -515,7 +518,7 @@ impl Repository {
         let (name, size) = self
             .write(POINTS_FOLDER, self.next_point_number(), &point)
             .await?;
-        point.backup = String::new();
+        point.metadata_backup_hex = String::new();
         self.point_files.insert(name, size);
         self.points.insert(name, point);
         Ok(name)
@@ -557,7 +560,7 @@ impl Repository {
     }
 
     /// Marks as needed exactly those chunks that these points and their bases list.
-    pub(crate) async fn mark_needed(
+    pub(crate) async fn mark_listed_chunks(
         &self,
         packs: &Packs,
         names: &[FileName],
@@ -662,7 +665,7 @@ pub(crate) fn newer_release_error(path: &str) -> AdminError {
 
 async fn mark_lists(packs: &Packs, point: &Point) -> Result<ChunkListState> {
     let mut state = ChunkListState::Intact;
-    for text in &point.lists {
+    for text in &point.chunk_lists {
         let list_id: ChunkId = text.parse()?;
         let Some(list) = packs.read_list(&list_id).await? else {
             state = state.and(ChunkListState::Unknown);

@@ -32,8 +32,10 @@ const MAX_LOST_UNITS: usize = 1 << 20;
 /// The metadata of a point, compared with the packs.
 pub(crate) struct LoadedPoint {
     pub candidate: Candidate,
-    /// Number of objects and versions that lack a chunk, and the names of the first few.
-    pub lost: (u64, Vec<String>),
+    /// Number of objects and versions that lack a chunk.
+    pub lost_objects: u64,
+    /// The names of the first few of those objects.
+    pub lost_names: Vec<String>,
     /// Number of chunks that the metadata needs, but that the caller has not marked as needed in
     /// the index of the packs. A check marks all chunks in the point's chunk lists, and so learns
     /// whether those lists are incomplete.
@@ -60,7 +62,8 @@ pub struct OfflineRestoreReport {
     /// its disks.
     pub is_in_place: bool,
     /// The directory to which the replaced metadata was moved, if there was any.
-    pub kept: Option<PathBuf>,
+    #[serde(rename = "kept")]
+    pub old_metadata_dir: Option<PathBuf>,
 }
 
 /// Writes the metadata of a point into the data directory of a server that does not run. With
@@ -76,7 +79,8 @@ pub async fn restore(
     let is_in_place = check_data_dir(repository, data_dir, force)?;
     let LoadedPoint {
         mut candidate,
-        lost,
+        lost_objects,
+        lost_names,
         data_bytes,
         space,
         ..
@@ -128,10 +132,10 @@ pub async fn restore(
             objects: tables.count(Table::Objects)?,
             bytes: data_bytes,
             space,
-            lost_objects: lost.0,
-            lost_names: lost.1,
+            lost_objects,
+            lost_names,
             is_in_place,
-            kept: restore_result.old_files_dir,
+            old_metadata_dir: restore_result.old_files_dir,
         })
     };
     disk::run(&*repository.context.disk, move || Ok({ write }())).await?
@@ -150,12 +154,12 @@ pub(crate) async fn load_restorable(
 ) -> Result<LoadedPoint> {
     let packs = repository.packs().await?;
     let error = match load(repository, &packs, point).await {
-        Ok(loaded) if loaded.lost.0 == 0 => return Ok(loaded),
+        Ok(loaded) if loaded.lost_objects == 0 => return Ok(loaded),
         Ok(loaded) if accepts_loss => return ensure_packs_present(&packs).await.map(|()| loaded),
         Ok(loaded) => AdminError::Conflict(format!(
             "{}. Choose another restore point with --at, or pass --force to restore without these \
              objects",
-            describe_loss(&loaded.lost)
+            describe_loss(&loaded)
         ))
         .into(),
         Err(error) => error,
@@ -236,7 +240,8 @@ fn ensure_server_of_point(context: &Context, data_dir: &Path, tables: &dyn Table
     )))
 }
 
-pub(crate) fn describe_loss((count, names): &(u64, Vec<String>)) -> String {
+pub(crate) fn describe_loss(point: &LoadedPoint) -> String {
+    let (count, names) = (point.lost_objects, &point.lost_names);
     let first = &names[..names.len().min(3)];
     let lost = counted_as(count, "object or version", "objects or versions");
     format!("the target lacks chunks of {lost}, such as {first:?}")
@@ -273,7 +278,7 @@ pub(crate) async fn suggest_other_point(
     }
     let all_points = Vec::from_iter(repository.points.keys().copied());
     // If the lists cannot be read either, the first error is the best explanation.
-    let Ok(states) = repository.mark_needed(packs, &all_points).await else {
+    let Ok(states) = repository.mark_listed_chunks(packs, &all_points).await else {
         return error;
     };
     let is_intact = |name: &FileName| {
@@ -281,7 +286,7 @@ pub(crate) async fn suggest_other_point(
             && states
                 .get(name)
                 .is_some_and(|state| *state < ChunkListState::Lost)
-            && repository.points[name].missing == 0
+            && repository.points[name].missing_chunks == 0
     };
 
     // Prefer an earlier point, because the operator may have chosen this point to go back to before
@@ -408,12 +413,13 @@ pub(crate) async fn load(
         // Nothing above waits for the target, and the service's backup runs share this task.
         tokio::task::yield_now().await;
     }
-    let lost = losses::objects_using_units(&tables, &lost).await?;
+    let (lost_objects, lost_names) = losses::objects_using_units(&tables, &lost).await?;
     Ok(LoadedPoint {
         candidate,
         data_bytes,
         space,
-        lost,
+        lost_objects,
+        lost_names,
         unmarked_chunks,
     })
 }

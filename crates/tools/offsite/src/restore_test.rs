@@ -14,8 +14,8 @@ use crate::restore::{describe_loss, load};
 pub const MAX_RESTORE_TESTS: usize = 16;
 
 pub enum TestResult {
-    /// The backup has all chunks of the point. `unmarked_chunks` counts those that the caller had not
-    /// marked as needed in the index, for example because the point's chunk lists omit them.
+    /// The backup has all chunks of the point. `unmarked_chunks` counts those that the caller had
+    /// not marked as needed in the index, for example because the point's chunk lists omit them.
     Passed { unmarked_chunks: u64 },
     /// The backup is reachable, but lacks something that the point needs.
     Failed(String),
@@ -26,7 +26,9 @@ pub async fn test(repository: &Repository, packs: &Packs, point: FileName) -> Re
     let loaded = load(repository, packs, point).await;
     match (loaded, packs.take_failure()) {
         (_, Some(ReadFailure::Target(error))) => Err(error),
-        (Ok(loaded), _) if loaded.lost.0 > 0 => Ok(TestResult::Failed(describe_loss(&loaded.lost))),
+        (Ok(loaded), _) if loaded.lost_objects > 0 => {
+            Ok(TestResult::Failed(describe_loss(&loaded)))
+        }
         (Ok(loaded), _) => Ok(TestResult::Passed {
             unmarked_chunks: loaded.unmarked_chunks,
         }),

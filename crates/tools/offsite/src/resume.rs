@@ -17,7 +17,7 @@ use domain::feed::sites::{RollbackChoice, RollbackRow};
 use domain::hold::HoldCause;
 
 use crate::compat;
-use crate::source::StoreClient;
+use crate::store_client::StoreClient;
 
 /// Number of attempts, and the pause between them. An election aborts the comparison of the disks,
 /// and together they outlast one.

@@ -22,6 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use crate::calendar::{Calendar, Period};
+use crate::compat;
 use crate::format::FileName;
 use crate::selection::PointState;
 
@@ -79,8 +80,8 @@ pub struct RetentionRules {
     pub is_manual: bool,
 }
 
-/// Returns the number of the point that is the new retention boundary. `previous_boundary` is the previous
-/// boundary.
+/// Returns the number of the point that is the new retention boundary. `previous_boundary` is the
+/// previous boundary.
 pub fn next_boundary(points: &[PointFacts], rules: &RetentionRules, previous_boundary: u64) -> u64 {
     let Some(keep_ms) = rules.keep_ms else {
         return previous_boundary;
@@ -112,7 +113,8 @@ pub fn next_boundary(points: &[PointFacts], rules: &RetentionRules, previous_bou
         .map_or(previous_boundary, |point| point.name.number)
 }
 
-/// Returns the counts for an automatic pruning, on the way from the `stored_calendar` to the `wanted_calendar` ones.
+/// Returns the counts for an automatic pruning, on the way from the `stored_calendar` to the
+/// `wanted_calendar` ones.
 ///
 /// A lower count may be a typing error, so it costs at most one point in each pruning. If the
 /// target has fewer periods than it may keep, the first step only goes down to their number.
@@ -179,12 +181,10 @@ pub fn choose_kept_points(
     kept_points
 }
 
-/// Adds to `kept_points` the points that must stay with them: their bases if `keeps_bases` is set, and the
-/// points whose expiry the target could not record separately.
+/// Adds to `kept_points` the points that must stay with them: their bases if `keeps_bases` is set,
+/// and the points whose expiry the target could not record separately.
 ///
-/// The target records expiry by number, so two points with the same number stay together. Without a
-/// calendar, it records only the lowest number that stays, as release 0.6 expects. All points above
-/// that number then stay too.
+/// The target records expiry by number, so two points with the same number stay together.
 pub fn with_dependencies(
     points: &[PointFacts],
     mut kept_points: KeptPoints,
@@ -196,7 +196,7 @@ pub fn with_dependencies(
     // A base has a lower number than the points that build on it, so one pass finds whole chains.
     for point in points.iter().rev() {
         let number = point.name.number;
-        let lowest = if rules.calendar.is_empty() { 0 } else { number };
+        let lowest = compat::lowest_number_that_keeps(number, rules.calendar);
         let expires_with_kept_point =
             point.state.is_some() && numbers.range(lowest..=number).next().is_some();
         if !expires_with_kept_point && !bases.contains(&point.name) {

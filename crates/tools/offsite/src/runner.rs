@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use api::AdminError;
-use api::offsite::{Pull, StoreInfo};
+use api::offsite::{BackupRequest, StoreInfo};
 use domain::level::TARGET_RECORD_LEVEL;
 use domain::offsite::TargetRecord;
 use domain::plural::counted;
@@ -32,9 +32,9 @@ use crate::maintenance::{Maintenance, MaintenanceReport, RunningMaintenance, run
 use crate::prune::PruneReport;
 use crate::repository::Repository;
 use crate::schedule::{self, DueCheck, StepResult};
-use crate::source::StoreClient;
+use crate::store_client::StoreClient;
 use crate::target::TargetFull;
-use crate::turns::WriteTurns;
+use crate::write_turns::WriteTurns;
 use crate::{identity, reserve};
 
 /// The settings of a backup.
@@ -214,7 +214,7 @@ impl Runner {
             .checks
             .last_passed_ms
             .filter(|_| self.target_warning.is_none());
-        let report = Pull::Report {
+        let report = BackupRequest::Report {
             check_age_ms: last_passed_ms.map(|then_ms| now_ms.abs_diff(then_ms)),
             problem: self.problem(error, outcome),
             is_continuous: self.options.is_continuous,
@@ -238,11 +238,11 @@ impl Runner {
         if let Some(backup_run) = outcome
             .backup_run
             .as_ref()
-            .filter(|backup_run| backup_run.missing > 0)
+            .filter(|backup_run| backup_run.missing_chunks > 0)
         {
             return Some(format!(
                 "the store could not read {}",
-                counted(backup_run.missing, "chunk")
+                counted(backup_run.missing_chunks, "chunk")
             ));
         }
         // A failed check stops the pruning. Lesser damage does not, so it must not hide the warning
@@ -260,7 +260,7 @@ impl Runner {
         // Ask the store before reading the target. In the other order, another process could add a
         // point in between, which the store would know and which would seem to be missing from the
         // target.
-        let info: StoreInfo = self.store.pull(&Pull::Describe).await?;
+        let info: StoreInfo = self.store.pull(&BackupRequest::Describe).await?;
         let store_expectations = self.store.expectations().await?;
         if let Some(store_expectations) = &store_expectations {
             identity::ensure_same_key(&self.context, &info, store_expectations)?;
@@ -459,7 +459,7 @@ impl Runner {
                     run_report => break run_report?,
                 }
             };
-            self.revision = (run_report.missing == 0).then_some(info.revision);
+            self.revision = (run_report.missing_chunks == 0).then_some(info.revision);
             chain.base = Some(run_report.point);
             outcome.warnings = self.warnings(&run_report, previous_ms, settings);
             outcome.backup_run = Some(run_report);
@@ -494,12 +494,12 @@ impl Runner {
         // The store keeps all chunks of this run from being deleted until the run ends. So end it
         // after a failure too, or the store could not delete its garbage.
         let is_own_target = self.target_warning.is_none();
-        let end = Pull::End {
+        let end = BackupRequest::End {
             backup_run: backup_run.id,
             is_complete: is_own_target
                 && run_report
                     .as_ref()
-                    .is_ok_and(|run_report| run_report.missing == 0),
+                    .is_ok_and(|run_report| run_report.missing_chunks == 0),
         };
         let ended = self.store.pull::<()>(&end).await;
         let run_report = run_report?;
@@ -511,7 +511,9 @@ impl Runner {
                 last_point: run_report.point.number,
                 interval_seconds: self.options.interval.map(|interval| interval.as_secs()),
             };
-            self.store.pull::<()>(&Pull::RecordTarget(record)).await?;
+            self.store
+                .pull::<()>(&BackupRequest::RecordTarget(record))
+                .await?;
         }
         Ok(run_report)
     }
@@ -550,13 +552,16 @@ impl Runner {
             // The last check is outdated if it found damage and a new point was added since,
             // because that backup run has fetched the lost chunks again. It is also outdated if it
             // found a problem and points have been removed since.
-            let has_damaged_points =
-                !last.failed.is_empty() || last.doubtful.iter().any(|numbers| !numbers.is_empty());
+            let has_damaged_points = !last.failed_points.is_empty()
+                || last
+                    .doubtful_points
+                    .iter()
+                    .any(|numbers| !numbers.is_empty());
             let is_repairable = last.failure.is_some()
                 || (has_damaged_points && !last.marked_for_deletion.is_empty());
             let has_problem = last.failure.is_some() || last.problem.is_some();
-            let has_fewer_points =
-                (&last.forgotten, &last.expired) != (&current.forgotten, &current.expired);
+            let has_fewer_points = (&last.forgotten_points, &last.expired_points)
+                != (&current.forgotten_points, &current.expired_points);
             (is_repairable && outcome.backup_run.is_some()) || (has_problem && has_fewer_points)
         });
         let has_new_loss = self.checks.suspects_loss && outcome.backup_run.is_some();
@@ -593,7 +598,8 @@ fn retry_settings(
     // The newest point can only expire after a later point was added. If the store has shrunk
     // since, a small new point is the only way to free space. So when nothing else can expire, the
     // new point may use the space that the target keeps in reserve for pruning.
-    let uses_reserve = pruned.points == 0 && !pruned.is_uncertain && age_ms >= settings.keep_ms?;
+    let uses_reserve =
+        pruned.expired_points == 0 && !pruned.is_uncertain && age_ms >= settings.keep_ms?;
     (uses_reserve || pruned.deleted_bytes > 0).then_some(RunSettings {
         uses_reserve,
         ..settings
@@ -612,7 +618,8 @@ impl CheckHistory {
         }
         self.last = last.cloned();
         let mut records = repository.records.values();
-        let passed = records.rfind(|record| record.checked.is_some() && record.failure.is_none());
+        let passed =
+            records.rfind(|record| record.checked_point.is_some() && record.failure.is_none());
         self.last_passed_ms = passed.map(|record| record.time_ms);
     }
 

@@ -137,23 +137,23 @@ impl Repository {
         last_check: Option<&CheckRecord>,
         name: FileName,
     ) -> PointState {
-        if self.points[&name].missing > 0 {
+        if self.points[&name].missing_chunks > 0 {
             return PointState::Incomplete;
         }
         let Some(last_check) = last_check else {
             return PointState::Complete;
         };
-        let is_doubtful = match &last_check.doubtful {
+        let is_doubtful = match &last_check.doubtful_points {
             Some(numbers) => numbers.contains(name.number),
             None => compat::is_doubtful_without_list(last_check, name),
         };
-        if last_check.checked == Some(name) {
+        if last_check.checked_point == Some(name) {
             if last_check.failure.is_none() {
                 PointState::Checked
             } else {
                 PointState::Failed
             }
-        } else if last_check.failed.contains(&name) {
+        } else if last_check.failed_points.contains(&name) {
             PointState::Failed
         } else if is_doubtful {
             PointState::Doubtful

@@ -45,7 +45,7 @@ impl Group {
             .snapshot()
             .ok()?
             .index()
-            .max(inner.followers.commit());
+            .max(inner.followers.sent_commit_index());
 
         let follower_vote = follower_vote
             .filter(|(_, vote)| *vote == ballot)

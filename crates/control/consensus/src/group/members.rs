@@ -118,7 +118,7 @@ impl Group {
                 free_bytes: self.inner.comparison.state_of(*id).0,
                 differs: self.inner.comparison.state_of(*id).1,
                 rolled_back: if *id == now.id {
-                    self.inner.regression.why()
+                    self.inner.regression.reason()
                 } else {
                     self.inner.followers.regression_reason(*id)
                 },

@@ -123,7 +123,7 @@ impl Group {
         let left = || deadline.saturating_duration_since(Instant::now());
         // A member that was excluded after a regression of a disk must not serve reads: its vote
         // may be old, and its tables may differ from the leader's.
-        if let Some(why) = self.inner.regression.why() {
+        if let Some(why) = self.inner.regression.reason() {
             return Err(ReadError::Unavailable(why));
         }
         let summary = divergence::summarize(&self.inner.log, &self.inner.store);

@@ -30,7 +30,7 @@ impl Group {
         if let Some(why) = self.inner.failure.get() {
             return PeerResponse::Refused(format!("storage failed here: {why}"));
         }
-        if let Some(why) = self.inner.regression.why() {
+        if let Some(why) = self.inner.regression.reason() {
             return PeerResponse::Regressed(why);
         }
         if self.inner.regression.is_withdrawing() {
@@ -108,7 +108,7 @@ impl Group {
                     .on_regression_notice(had, inner.log.as_ref())
                     .await;
                 raft.runtime_config()
-                    .elect(inner.regression.why().is_none());
+                    .elect(inner.regression.reason().is_none());
                 reply
             }
             MemberRequest::Report { agreed } => {

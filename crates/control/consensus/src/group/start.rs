@@ -89,7 +89,7 @@ impl Group {
 
         let regression =
             blocking(|| RegressionMarker::read(disk.clone(), clock.clone(), &settings.dir));
-        let config = opening::config(&settings, regression.why().is_none())?;
+        let config = opening::config(&settings, regression.reason().is_none())?;
         let first_own_index = log.bounds().last.map_or(0, |last| last.index + 1);
         let raft = Raft::new(node, Arc::new(config), network, log_store, machine).await;
         let raft = raft.map_err(ConsensusError::raft("starting"))?;

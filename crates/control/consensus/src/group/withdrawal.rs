@@ -352,7 +352,8 @@ mod tests {
     fn the_side_without_a_majority_withdraws() {
         #[rustfmt::skip]
         let cases = [
-            // case                                leader   member   newer  its entry, the member's, lost
+            // case                                leader   member   newer  its entry, the member's,
+            // lost
             ("a former leader has resumed",        Several, Several, false, Missing, Present, false, Member),
             ("both have committed their own",      Several, Several, false, Missing, Missing, true,  Member),
             ("the leader has resumed",             Several, Several, false, Present, Missing, true,  Leader),

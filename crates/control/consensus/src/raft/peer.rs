@@ -45,7 +45,7 @@ impl Peer {
         mut ask: MemberRequest,
         timeout: Duration,
     ) -> Result<PeerResponse, Unreachable> {
-        let old = &self.followers.old;
+        let old = &self.followers.old_members;
         if old.contains(self.id) {
             ask = compat::older_form(ask.clone()).unwrap_or(ask);
         }

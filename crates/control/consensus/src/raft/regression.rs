@@ -80,7 +80,7 @@ pub(crate) struct Followers {
     /// Members whose history differs from that of the leader with this vote.
     diverged_members: Mutex<BTreeMap<u64, StoredVote>>,
     new_divergence: Notify,
-    pub(super) old: OldMembers,
+    pub(super) old_members: OldMembers,
     /// The command level of each member: a number that says which commands the member's release can
     /// apply.
     levels: Mutex<BTreeMap<u64, u32>>,
@@ -89,7 +89,7 @@ pub(crate) struct Followers {
     /// The time that the last heartbeat to each member has taken.
     round_trips: Mutex<BTreeMap<u64, Option<Duration>>>,
     /// The highest commit index that was sent to any follower.
-    commit: AtomicU64,
+    sent_commit_index: AtomicU64,
 }
 
 impl Followers {
@@ -135,13 +135,13 @@ impl Followers {
     /// Records the commit index of a request. Must be called before the request is sent, so that no
     /// follower can apply an entry above the recorded index.
     pub(crate) fn record_sent_commit_index(&self, commit: Option<EntryId>) {
-        self.commit
+        self.sent_commit_index
             .fetch_max(commit.map_or(0, |commit| commit.index), Ordering::SeqCst);
     }
 
     /// Returns the index up to which followers may have applied entries.
-    pub(crate) fn commit(&self) -> u64 {
-        self.commit.load(Ordering::SeqCst)
+    pub(crate) fn sent_commit_index(&self) -> u64 {
+        self.sent_commit_index.load(Ordering::SeqCst)
     }
 
     /// Records that `node` has regressed.
@@ -290,13 +290,13 @@ impl RegressionMarker {
     }
 
     /// Returns the reason if this member has regressed.
-    pub(crate) fn why(&self) -> Option<String> {
+    pub(crate) fn reason(&self) -> Option<String> {
         self.why.get()
     }
 
     /// Returns the cause if this member has regressed.
     pub(crate) fn cause(&self) -> Option<RegressionCause> {
-        self.why().as_deref().map(RegressionCause::parse_stored)
+        self.reason().as_deref().map(RegressionCause::parse_stored)
     }
 
     /// Handles the leader's message that this member once acknowledged the entry
@@ -389,7 +389,7 @@ impl RegressionMarker {
                 }
             }
         }
-        PeerResponse::Regressed(self.why().unwrap_or(why))
+        PeerResponse::Regressed(self.reason().unwrap_or(why))
     }
 
     /// Returns whether the marker is durable.

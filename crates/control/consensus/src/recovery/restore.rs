@@ -85,7 +85,7 @@ pub struct RestoreReport {
     /// The header and the row counts of the backup.
     pub summary: Summary,
     /// What was changed in the tables for the new generation.
-    pub tables: meta::NewGeneration,
+    pub new_generation: meta::NewGeneration,
     /// The log index of the restore.
     pub index: u64,
     /// Directory of the old files.
@@ -119,8 +119,8 @@ pub enum RestoreError {
 }
 
 /// Restores a backup into the directory of `settings`. Deletes are put on hold, because the data
-/// nodes may have chunks that the backup does not know, which would be deleted as orphans. `hold_reason`
-/// creates the text that explains this hold to operators. Blocks.
+/// nodes may have chunks that the backup does not know, which would be deleted as orphans.
+/// `hold_reason` creates the text that explains this hold to operators. Blocks.
 ///
 /// Must be called inside a tokio runtime. Can be repeated after an error.
 pub fn restore(
@@ -134,8 +134,8 @@ pub fn restore(
     })
 }
 
-/// Does the same as [`restore`], but `edit_tables` can also change the restored tables. `edit_tables` returns
-/// the text that explains why deletes are on hold.
+/// Does the same as [`restore`], but `edit_tables` can also change the restored tables.
+/// `edit_tables` returns the text that explains why deletes are on hold.
 pub fn restore_with(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
@@ -209,7 +209,7 @@ fn restore_stream(
         .map_err(storage_error("restoring into"))?;
     Ok(RestoreReport {
         summary,
-        tables,
+        new_generation: tables,
         index: applied.index(),
         old_files_dir,
     })

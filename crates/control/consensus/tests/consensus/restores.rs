@@ -83,8 +83,8 @@ fn restored_group_uses_new_numbers() {
 
     let restored = restore_sim(&disk, true).unwrap();
     assert!(restored.index > last + (1 << 30));
-    let generation = restored.tables.cluster.generation;
-    assert!(restored.tables.leases == 10 && generation > 1);
+    let generation = restored.new_generation.cluster.generation;
+    assert!(restored.new_generation.leases == 10 && generation > 1);
     let old_files_dir = restored.old_files_dir.unwrap();
     assert_eq!(
         old_files_dir,
@@ -124,7 +124,7 @@ fn restored_group_uses_new_numbers() {
         restore_sim(&disk, true).unwrap()
     });
 
-    assert!(second.index > restored.index && second.tables.cluster.generation > generation);
+    assert!(second.index > restored.index && second.new_generation.cluster.generation > generation);
     assert_ne!(
         second.old_files_dir,
         Some(old_files_dir),

@@ -511,9 +511,9 @@ fn a_survivor_begins_a_new_generation() {
         .unwrap()
     });
 
-    assert!(recovered.tables.cluster.generation > 1);
+    assert!(recovered.new_generation.cluster.generation > 1);
     assert_eq!(
-        recovered.tables.cluster.hold_deletes.as_deref(),
+        recovered.new_generation.cluster.hold_deletes.as_deref(),
         Some("recovered")
     );
     life(async {
@@ -524,7 +524,7 @@ fn a_survivor_begins_a_new_generation() {
         // The row that the test has written is a lease, and a recovery drops all leases. So check
         // the number of dropped leases to see that the row was recovered.
         assert!(
-            recovered.tables.leases >= 1,
+            recovered.new_generation.leases >= 1,
             "{kept} was in the tables: {recovered:?}"
         );
         insist(&[&group], "in the new generation").await;

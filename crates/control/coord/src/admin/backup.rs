@@ -74,7 +74,7 @@ async fn history(coordinator: Coordinator, _: String, _: Bytes) -> Response {
 impl Coordinator {
     /// Starts a backup. It contains all changes that were acknowledged before.
     pub async fn backup(&self) -> Result<Backup, AdminError> {
-        let acquire_backup_permit = self.acquire_backup_permit()?;
+        let permit = self.acquire_backup_permit()?;
         let stream = self.core.group.backup(self.core.clock.wall_ms()).await;
         let stream = stream.map_err(|error| AdminError::Unavailable(error.to_string()))?;
         tracing::info!(
@@ -83,7 +83,7 @@ impl Coordinator {
         );
         Ok(Backup {
             stream,
-            _reservation: reservation,
+            _permit: permit,
         })
     }
 
@@ -116,7 +116,7 @@ impl Coordinator {
 
     /// Returns a hash of all metadata, including every acknowledged change. This reads all rows.
     pub async fn state_hash(&self) -> Result<StateHash, AdminError> {
-        let _reservation = self.acquire_backup_permit()?;
+        let _permit = self.acquire_backup_permit()?;
         let rows = self
             .core
             .group
@@ -135,8 +135,8 @@ impl Coordinator {
     }
 
     fn acquire_backup_permit(&self) -> Result<OwnedSemaphorePermit, AdminError> {
-        let backup_permits = self.core.backups.backup_permits.clone().try_acquire_owned();
-        reservation.map_err(|_| {
+        let permit = self.core.backups.backup_permits.clone().try_acquire_owned();
+        permit.map_err(|_| {
             AdminError::Conflict(format!(
                 "{BACKUPS_AT_A_TIME} reads of all metadata are in progress; try again when one of \
                  them has finished"
@@ -148,7 +148,7 @@ impl Coordinator {
 /// A backup that is being read.
 pub struct Backup {
     stream: snapshot::SpooledStream,
-    _reservation: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl Backup {

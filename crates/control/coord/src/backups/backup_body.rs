@@ -53,7 +53,7 @@ use domain::{ChunkId, ClassId, Crc32c, LogPosition, NodeId, codec, quorum};
 use meta::{Command, Reply, Tables, query};
 use tokio::sync::mpsc;
 
-use super::dependencies::{Dependencies, check_secret};
+use super::dependencies::{RestoreSecrets, check_secret};
 use crate::core::Core;
 use crate::lease::open_lease;
 
@@ -132,7 +132,7 @@ pub(crate) async fn write(core: &Core, copies: u8) -> Result<LogPosition, MetaEr
     let written_ms = core.clock.wall_ms();
     // Read the encryption keys before taking the snapshot. If they change in between, this backup
     // records the digest of the old keys, so it counts as outdated and is replaced.
-    let dependencies = Dependencies::read(core, &core.read().await?)?;
+    let dependencies = RestoreSecrets::read(core, &core.read().await?)?;
     let stream = core.group.backup(written_ms).await;
     let stream = stream.map_err(|error| MetaError::Unavailable {
         reason: error.to_string(),
@@ -184,7 +184,7 @@ impl Segments {
             if !self.rest.is_empty() {
                 return Ok((segment.finish(), false));
             }
-            match self.stream.next_block().await.map_err(failed)? {
+            match self.stream.next_block().await.map_err(to_meta_failure)? {
                 Some(block) => self.rest = block,
                 None => return Ok((segment.finish(), true)),
             }
@@ -316,7 +316,7 @@ impl<'a> Upload<'a> {
                 begun += pause;
             }
         }
-        Err(failed("the backup has too many segments"))
+        Err(to_meta_failure("the backup has too many segments"))
     }
 
     /// Stores a backup segment on the nodes. With `sealing`, which is a key and the segment's id,
@@ -342,7 +342,7 @@ impl<'a> Upload<'a> {
             Ok((bytes, chunk))
         };
         let prepared = disk::run(&**self.core.group.disk(), prepare).await;
-        let (bytes, chunk) = prepared.map_err(failed)?;
+        let (bytes, chunk) = prepared.map_err(to_meta_failure)?;
 
         // The view learns of a new disk later than the tables do. A write that cannot reach its
         // quorum would only leave a file without a record on the other disks.
@@ -368,7 +368,8 @@ impl<'a> Upload<'a> {
             hold: Arc::new(()),
         };
         let late = self.late_sender.as_ref();
-        let late = late.ok_or_else(|| failed("the backup continues after its last segment"))?;
+        let late =
+            late.ok_or_else(|| to_meta_failure("the backup continues after its last segment"))?;
         let written = self.nodes.write(request, late).await;
         written.map_err(|error| MetaError::Unavailable {
             reason: error.to_string(),
@@ -382,7 +383,9 @@ impl<'a> Upload<'a> {
     ) -> Result<LogPosition, MetaError> {
         match self.change(change).await? {
             Outcome::Body(body) => Ok(body),
-            other => Err(failed(format!("unexpected response to a body: {other:?}"))),
+            other => Err(to_meta_failure(format!(
+                "unexpected response to a body: {other:?}"
+            ))),
         }
     }
 
@@ -416,7 +419,7 @@ impl<'a> Upload<'a> {
                 reason: refusal.to_string(),
             }),
             Some(Reply::Refused(reason)) => Err(MetaError::Unavailable { reason }),
-            other => Err(failed(format!(
+            other => Err(to_meta_failure(format!(
                 "unexpected response to a change: {other:?}"
             ))),
         }
@@ -464,7 +467,7 @@ impl<'a> Upload<'a> {
     }
 }
 
-pub(crate) fn failed(error: impl ToString) -> MetaError {
+pub(crate) fn to_meta_failure(error: impl ToString) -> MetaError {
     MetaError::Failed {
         reason: error.to_string(),
     }

@@ -14,7 +14,7 @@ use meta::{Tables, backups, query};
 use crate::core::Core;
 
 /// The dependencies of a backup that would be written now.
-pub(crate) struct Dependencies {
+pub(crate) struct RestoreSecrets {
     /// The key that encrypts the backup. `None` if there is no cluster secret, or if the only copy
     /// of the secret could be lost together with the metadata.
     pub key: Option<BackupKey>,
@@ -24,7 +24,7 @@ pub(crate) struct Dependencies {
     pub digest: String,
 }
 
-impl Dependencies {
+impl RestoreSecrets {
     pub fn read(core: &Core, tables: &dyn Tables) -> Result<Self, MetaError> {
         let key = core.settings.backup_key.clone();
         let id = key.as_ref().map(BackupKey::id);

@@ -106,7 +106,7 @@ pub(crate) fn backup_ref(
         cluster_id,
         chunks: backups::chunks(tables, backup.body, first..extents)?,
         log: if head.continues(&backup.info) {
-            head.newest
+            head.newest_segments
         } else {
             Vec::new()
         },

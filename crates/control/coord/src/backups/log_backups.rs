@@ -23,8 +23,8 @@ use domain::level::SCALE_LEVEL;
 use domain::{ClassId, codec};
 use meta::{Batch, Command, Tables, backups, query};
 
-use super::backup_body::{SMALL_BACKUP_BYTES, Upload, copies, failed};
-use super::dependencies::Dependencies;
+use super::backup_body::{SMALL_BACKUP_BYTES, Upload, copies, to_meta_failure};
+use super::dependencies::RestoreSecrets;
 use super::lists;
 use crate::core::Core;
 
@@ -56,7 +56,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 pub(super) fn next_entry(core: &Core, tables: &dyn Tables) -> Result<Option<u64>, MetaError> {
     let generation = query::cluster(tables)?.map_or(0, |row| row.generation);
     let last_backed_up_index = backups::log::head(tables)?
-        .newest
+        .newest_segments
         .first()
         .map_or(0, |segment| segment.last);
     // Try to continue from the oldest full backup first. If the newer full backup is damaged, a
@@ -112,7 +112,7 @@ async fn back_up_new_entries(core: &Core, hold: &LogHold, is_flush: bool) -> Res
         None => true,
     };
     if is_due && first <= last {
-        let copies = copies.ok_or_else(|| failed("too few disks accept chunks"))?;
+        let copies = copies.ok_or_else(|| to_meta_failure("too few disks accept chunks"))?;
         let mut upload = Upload::begin(core, copies).await?;
         let cluster_and_generation = (cluster.cluster_id, cluster.generation);
         let written = write(core, &mut upload, cluster_and_generation, first..=last).await;
@@ -133,7 +133,7 @@ pub(crate) async fn find_entry_with_command(
         for entry in entries(core, first).await? {
             first = entry.index + 1;
             if !entry.commands.is_empty() {
-                let batch = Batch::decode(&entry.commands).map_err(failed)?;
+                let batch = Batch::decode(&entry.commands).map_err(to_meta_failure)?;
                 if batch.commands.iter().any(is_wanted) {
                     return Ok(Some(entry.index));
                 }
@@ -145,9 +145,13 @@ pub(crate) async fn find_entry_with_command(
 
 /// Returns at least one applied entry, from `first` on.
 pub(crate) async fn entries(core: &Core, first: u64) -> Result<Vec<LoggedEntry>, MetaError> {
-    let entries = core.group.applied_entries(first).await.map_err(failed)?;
+    let entries = core
+        .group
+        .applied_entries(first)
+        .await
+        .map_err(to_meta_failure)?;
     if entries.is_empty() {
-        return Err(failed(format!("entry {first} is not applied")));
+        return Err(to_meta_failure(format!("entry {first} is not applied")));
     }
     Ok(entries)
 }
@@ -162,7 +166,7 @@ async fn write(
 ) -> Result<u64, MetaError> {
     let mut first = *wanted.start();
     while wanted.contains(&first) {
-        let mut earlier = backups::log::head(&core.read().await?)?.newest;
+        let mut earlier = backups::log::head(&core.read().await?)?.newest_segments;
         if earlier
             .first()
             .is_some_and(|newest| newest.last + 1 != first)
@@ -172,12 +176,15 @@ async fn write(
         let written_ms = core.clock.wall_ms();
         let entries = entries(core, first).await?;
         let last = first + entries.len() as u64 - 1;
-        let content = codec::encode(&LogContent { earlier, entries });
+        let content = codec::encode(&LogContent {
+            earlier_segments: earlier,
+            entries,
+        });
         let segment_id = BackupSegmentId::of_log(cluster_id, generation, last);
         // Read the key after the entries. Backups are encrypted only once the operator has
         // confirmed a copy of the cluster secret, and an entry that was committed after that
         // confirmation could otherwise be stored unencrypted.
-        let key = Dependencies::read(core, &core.read().await?)?.key;
+        let key = RestoreSecrets::read(core, &core.read().await?)?.key;
         let encrypted = key.is_some();
         let written = upload
             .store(content.into(), key.zip(Some(segment_id)))
@@ -213,9 +220,9 @@ async fn publish(core: &Core) -> Result<(), MetaError> {
     drop(tables);
     let is_usable = full.is_some_and(|full| head.continues(&full.info));
     let newest = head
-        .newest
+        .newest_segments
         .first()
-        .filter(|segment| is_usable && head.confirmed != Some(**segment));
+        .filter(|segment| is_usable && head.confirmed_segment != Some(**segment));
     let Some(&LogSegment { last, .. }) = newest else {
         return Ok(());
     };

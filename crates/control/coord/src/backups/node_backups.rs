@@ -58,7 +58,7 @@ use domain::{ClassId, LogPosition, timestamp};
 use meta::{Command, Reply, Tables, backups, query};
 
 use crate::backups::backup_body::{self, PROGRAM_VERSION, SMALL_BACKUP_BYTES, copies};
-use crate::backups::dependencies::Dependencies;
+use crate::backups::dependencies::RestoreSecrets;
 use crate::backups::{lists, log_backups};
 use crate::core::Core;
 
@@ -117,7 +117,7 @@ pub(crate) async fn flush(core: &Core) -> Result<(), MetaError> {
     // Back up the log first, because a full backup can take longer than a shutdown allows.
     log_backups::flush(core).await?;
     let tables = core.read().await?;
-    let digest = Dependencies::read(core, &tables)?.digest;
+    let digest = RestoreSecrets::read(core, &tables)?.digest;
     let generation = query::cluster(&tables)?.map_or(0, |cluster| cluster.generation);
     let is_current = backups::newest_confirmed(&tables)?.is_some_and(|backup| {
         backup.info.generation == generation && backup.info.keys_digest() == Some(&digest)
@@ -140,7 +140,7 @@ async fn back_up_if_due(core: &Core) -> Result<Duration, MetaError> {
     };
     let newest = backups::list(&tables)?.into_iter().next();
     let copies = copies(&tables)?;
-    let has_old_keys = Dependencies::read(core, &tables)?.have_changed(&tables)?;
+    let has_old_keys = RestoreSecrets::read(core, &tables)?.have_changed(&tables)?;
     let every = match &newest {
         Some(newest) if !could_have_more_copies(&tables)? => interval(core, &tables, &newest.info)?,
         _ => Duration::ZERO,
@@ -149,7 +149,10 @@ async fn back_up_if_due(core: &Core) -> Result<Duration, MetaError> {
 
     // An earlier leader may have failed after writing this backup, and before adding it to the
     // lists on the nodes.
-    if let Some(unconfirmed) = newest.as_ref().filter(|backup| backup.nodes == 0) {
+    if let Some(unconfirmed) = newest
+        .as_ref()
+        .filter(|backup| backup.listing_node_count == 0)
+    {
         publish(core, unconfirmed.body).await?;
         return Ok(Duration::ZERO);
     }
@@ -186,7 +189,7 @@ fn interval(core: &Core, tables: &dyn Tables, last: &BackupInfo) -> Result<Durat
             || backups::log::head(tables).is_ok_and(|head| {
                 head.continues(last)
                     && head
-                        .newest
+                        .newest_segments
                         .first()
                         .is_some_and(|segment| segment.last + 1 == next)
             })
@@ -219,7 +222,7 @@ pub(crate) fn lacks_copies(tables: &dyn Tables, enough: usize) -> Result<bool, M
     let oldest = listed.last().map_or(u64::MAX, |backup| backup.info.index);
     // Check the newest log backups too. They may have been written with fewer copies than the full
     // backups, while nodes were lost that have since been replaced.
-    let log = backups::log::head(tables)?.newest.into_iter();
+    let log = backups::log::head(tables)?.newest_segments.into_iter();
     let mut segments: Vec<_> = log
         .filter(|segment| segment.last > oldest)
         .map(|segment| segment.chunk)
@@ -246,7 +249,7 @@ async fn until_outdated(core: &Core) {
         let Ok(tables) = core.group.stale_read() else {
             continue;
         };
-        let has_old_keys = Dependencies::read(core, &tables)
+        let has_old_keys = RestoreSecrets::read(core, &tables)
             .and_then(|dependencies| dependencies.have_changed(&tables));
         if has_old_keys.unwrap_or(false) || could_have_more_copies(&tables).unwrap_or(false) {
             return;
@@ -338,7 +341,7 @@ pub(crate) fn history(core: &Core) -> Result<Option<NodeBackups>, AdminError> {
         time: timestamp::rfc3339(backup.info.written_ms),
         index: backup.info.index,
         size_bytes: backup.info.bytes,
-        nodes: backup.nodes,
+        nodes: backup.listing_node_count,
         encrypted: backup.info.encrypted,
         program: backup.info.version().into(),
     };

@@ -38,7 +38,7 @@ use recovery::losses::undecryptable_secrets;
 use recovery::{BackupSource, Backups, Progress, RecoveryError, Workspace};
 
 use super::backup_body::PROGRAM_VERSION;
-use super::dependencies::Dependencies;
+use super::dependencies::RestoreSecrets;
 use crate::core::restore_job::{TestFailure, TestRequest, TestResult};
 use crate::core::{Core, RestoreTest};
 
@@ -150,7 +150,7 @@ async fn next_result(core: &Core, row: RestoreTestRow) -> TestResult {
         return TestResult {
             row,
             failure: None,
-            left_out: None,
+            backups_with_omitted_changes: None,
         };
     }
 
@@ -176,8 +176,8 @@ fn record_findings(core: &Core, result: &TestResult) {
     if let Some(failure) = failure {
         last.first_trusted_index = last.first_trusted_index.max(failure.first_trusted_index);
     }
-    if let Some(left_out) = &result.left_out {
-        last.left_out.clone_from(left_out);
+    if let Some(left_out) = &result.backups_with_omitted_changes {
+        last.backups_with_omitted_changes.clone_from(left_out);
     }
 }
 
@@ -231,7 +231,7 @@ async fn until_due(
         let Some(cluster) = query::cluster(&tables)? else {
             continue;
         };
-        let dependencies = Dependencies::read(core, &tables)?;
+        let dependencies = RestoreSecrets::read(core, &tables)?;
         let current_row = RestoreTestRow {
             worked_ms: 0,
             took_ms: 0,
@@ -302,7 +302,7 @@ async fn attempt(core: &Core, request: TestRequest) -> TestResult {
     TestResult {
         row,
         failure,
-        left_out,
+        backups_with_omitted_changes: left_out,
     }
 }
 
@@ -314,7 +314,7 @@ async fn test_restore(
     left_out: &mut Option<Vec<BackupRef>>,
 ) -> Result<(), TestFailure> {
     let tables = core.read().await.map_err(error_text)?;
-    let dependencies = Dependencies::read(core, &tables).map_err(error_text)?;
+    let dependencies = RestoreSecrets::read(core, &tables).map_err(error_text)?;
     let expected_position = backups::newest_restorable(&tables)
         .map_err(error_text)?
         .map(|state| state.position());

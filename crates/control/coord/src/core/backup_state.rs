@@ -135,5 +135,5 @@ pub(crate) struct RestoreTest {
     /// Full backups before this log index must be replaced, because a restore test has failed.
     pub first_trusted_index: u64,
     /// Backups with changes that a restore has left out.
-    pub left_out: Vec<BackupRef>,
+    pub backups_with_omitted_changes: Vec<BackupRef>,
 }

@@ -41,8 +41,8 @@ pub(crate) enum GateState {
     ///
     /// A put has written chunks, so some disk works again. Therefore a put waits for one more
     /// attempt to record the degraded mode. Such an attempt has been made for the entries up to
-    /// `attempted_index`. Other changes do not wait, because an operator must be able to revoke an access key
-    /// while all disks hang.
+    /// `attempted_index`. Other changes do not wait, because an operator must be able to revoke an
+    /// access key while all disks hang.
     ///
     /// Disks that spin up look like disks that hang. But they do so every day, and soon take the
     /// record. So while that is possible, no response passes before `not_before`.

@@ -47,7 +47,7 @@ pub(crate) struct TestResult {
     /// `None` if the test has passed.
     pub failure: Option<TestFailure>,
     /// The backups with changes that a restore has left out, if the test has got that far.
-    pub left_out: Option<Vec<BackupRef>>,
+    pub backups_with_omitted_changes: Option<Vec<BackupRef>>,
 }
 
 /// Why a restore test has failed.
@@ -209,7 +209,7 @@ mod tests {
         TestResult {
             row: row(setup, 50),
             failure: (!has_passed).then(|| TestFailure::from("damage".to_string())),
-            left_out: None,
+            backups_with_omitted_changes: None,
         }
     }
 

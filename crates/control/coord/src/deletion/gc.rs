@@ -96,7 +96,7 @@ fn oldest_pin(core: &Core) -> Result<u64, MetaError> {
         return Ok(0);
     };
     let ticks = query::cluster(&tables)?.map_or(0, |row| row.ticks_ms);
-    let sites = meta::offsite::row(&tables)?.sites;
+    let sites = meta::offsite::row(&tables)?.backups;
     let pins = sites.values().filter_map(|site| site.pin).filter(|pin| {
         if core.is_short_of_space() {
             ticks < pin.begun_ticks + PIN_WHEN_SHORT_MS

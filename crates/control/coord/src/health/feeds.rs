@@ -53,12 +53,12 @@ pub(crate) fn info(
     };
     let (mut failed, mut problem) = (None, row.problem.clone());
     if *reader == Reader::Replication {
-        let state = feed::rule_state(tables, bucket, name, &FailureQuery::After(None))?;
+        let state = feed::rule_state(tables, bucket, name, &FailureQuery::PageAfter(None))?;
         let example = state
             .failures
             .first()
             .map(|first| format!("{}: {}", first.key, first.reason));
-        failed = Some(state.progress.failed + state.progress.unlisted);
+        failed = Some(state.progress.failed_key_count + state.progress.unrecorded_failures);
         problem = state.blocker().map(String::from).or(example);
     }
     Ok(CursorInfo {

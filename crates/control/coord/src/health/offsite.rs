@@ -6,7 +6,7 @@ use api::warning::{Step, Warning, WarningCode as Code};
 use domain::feed::sites::RollbackRow;
 use domain::plural::counted;
 use meta::Tables;
-use meta::offsite::Site;
+use meta::offsite::BackupRegistration;
 
 const HOUR: u64 = 3600;
 
@@ -77,13 +77,13 @@ pub(crate) fn report(
     let age = |then_ms: u64| now_ms.abs_diff(then_ms) / 1000;
     let mut all = Vec::new();
     let targets = meta::offsite::targets(tables)?;
-    for (name, site) in row.sites {
+    for (name, site) in row.backups {
         let interval = targets
             .get(&name)
             .and_then(|target| target.interval_seconds);
         let info = OffsiteInfo {
             name,
-            point_age_seconds: site.complete.map(|pin| age(pin.begun_ms)),
+            point_age_seconds: site.last_complete_run.map(|pin| age(pin.begun_ms)),
             check_age_seconds: site.report.checked_ms.map(age),
             problem: site.report.problem.clone(),
         };
@@ -142,7 +142,7 @@ fn rollback_warning(rollback: &RollbackRow, resume: &str) -> Warning {
 
 fn problem(
     info: &OffsiteInfo,
-    site: &Site,
+    site: &BackupRegistration,
     site_age: u64,
     interval: Option<u64>,
 ) -> Option<String> {

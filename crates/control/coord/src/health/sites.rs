@@ -57,7 +57,9 @@ impl State {
         // A paused rule makes no attempts, so its last error says nothing about its current state.
         if progress.scope.is_disabled || rule.is_paused {
             Self::Paused
-        } else if rule.blocker().is_some() || progress.failed + progress.unlisted > 0 {
+        } else if rule.blocker().is_some()
+            || progress.failed_key_count + progress.unrecorded_failures > 0
+        {
             Self::Failing
         } else if is_complete(rule) {
             Self::UpToDate
@@ -113,7 +115,10 @@ fn target_and_address(rule: &RuleState) -> Option<(&str, &str)> {
 /// Returns whether the target has responded, and nothing is left to compare or to send.
 fn is_complete(rule: &RuleState) -> bool {
     let progress = &rule.progress;
-    progress.peer.is_some() && progress.comparison.is_none() && !rule.is_lost && rule.waiting == 0
+    progress.peer.is_some()
+        && progress.comparison.is_none()
+        && !rule.is_cursor_invalid
+        && rule.pending_changes == 0
 }
 
 /// Returns whether a rule replicates all object keys of its bucket. This reads the stored rules,

@@ -18,7 +18,7 @@ use domain::view::Health;
 use meta::{Table, Tables, backups, query};
 
 use crate::backups::backup_body;
-use crate::backups::dependencies::Dependencies;
+use crate::backups::dependencies::RestoreSecrets;
 use crate::core::Core;
 use crate::core::probes::DOWN_AFTER;
 use crate::nodes::domains;
@@ -271,7 +271,7 @@ fn of_restores(
     deployment: &Deployment,
 ) -> Result<Vec<Warning>, MetaError> {
     let mut warnings = Vec::new();
-    let dependencies = Dependencies::read(core, tables)?;
+    let dependencies = RestoreSecrets::read(core, tables)?;
     if !core.settings.node_backups_every.is_zero() && dependencies.have_changed(tables)? {
         let text = "the internal copy of the metadata is from before a change of a secret or key, \
             and is being \
@@ -304,7 +304,7 @@ fn of_restores(
         warnings.push(Warning::new(Code::RestoreFails, "", text).then(step));
     }
     for backup in restore_test
-        .left_out
+        .backups_with_omitted_changes
         .iter()
         .filter(|_| cluster.hold_deletes.is_some())
     {
@@ -328,7 +328,10 @@ fn of_restores(
         };
         let step = Step::run(
             advice,
-            format!("kvfs cluster recover --entry {}", backup.newest().index),
+            format!(
+                "kvfs cluster recover --entry {}",
+                backup.state_after_replay().index
+            ),
         );
         warnings.push(Warning::new(Code::ChangesLeftOut, "", text).then(step));
     }

@@ -21,7 +21,7 @@ use membership::names;
 use meta::Command;
 use tokio::time::Instant;
 
-use crate::backups::backup_body::failed;
+use crate::backups::backup_body::to_meta_failure;
 use crate::core::Core;
 
 /// Time limit for each request to a disk. It allows for a slow disk, whose sync can take two
@@ -131,7 +131,7 @@ impl Disks {
     /// Forgets the disks that are no longer up, and asks new disks about their log replicas.
     pub async fn refresh(&mut self, core: &Core) -> Result<(), MetaError> {
         if self.own_device.is_none() {
-            let space = core.group.disk_space().await.map_err(failed)?;
+            let space = core.group.disk_space().await.map_err(to_meta_failure)?;
             self.own_device = Some(device_of(space.device));
         }
         let new = self.update_from_view(core);
@@ -143,7 +143,9 @@ impl Disks {
         for ((id, mut disk), response) in new.into_iter().zip(responses) {
             match response {
                 Ok(LogReplicaContents {
-                    replica_set, end, ..
+                    replica_set,
+                    last_entry: end,
+                    ..
                 }) => {
                     if let Some(end) = end.filter(|end| end.generation == disk.node.generation)
                         && !is_in_log(core, end).await

@@ -14,8 +14,8 @@ use domain::codec;
 use tokio::task::AbortHandle;
 
 use super::disks::{CandidateDisk, DiskFailure};
-use crate::backups::backup_body::failed;
-use crate::backups::dependencies::Dependencies;
+use crate::backups::backup_body::to_meta_failure;
+use crate::backups::dependencies::RestoreSecrets;
 use crate::backups::log_backups;
 use crate::core::Core;
 use crate::core::log_replica_gate::{GateState, raise_to};
@@ -35,8 +35,8 @@ struct WriterState {
 }
 
 impl Writer {
-    /// Starts to copy the log to `target`. The copy begins after entry `backed_up_index`, the last entry in
-    /// the metadata backup on the disks.
+    /// Starts to copy the log to `target`. The copy begins after entry `backed_up_index`, the last
+    /// entry in the metadata backup on the disks.
     pub fn start(core: Arc<Core>, target: CandidateDisk, backed_up_index: Arc<AtomicU64>) -> Self {
         let shared = Arc::new(WriterState::default());
         let task_shared = shared.clone();
@@ -96,8 +96,11 @@ impl WriterState {
             last = last.max(backed_up_index.load(SeqCst).min(goal_index - 1));
             while last < goal_index {
                 let record = builder.record(core, last + 1).await?;
-                debug_assert!(record.end.index > last, "each record must continue the log");
-                last = record.end.index;
+                debug_assert!(
+                    record.last_entry.index > last,
+                    "each record must continue the log"
+                );
+                last = record.last_entry.index;
                 target.send(LogReplicaRequest::Append(record)).await?;
                 core.log_replicas.records.fetch_add(1, SeqCst);
             }
@@ -117,9 +120,10 @@ impl WriterState {
     }
 
     fn release_responses(&self, core: &Core) {
-        // Check `releases_responses` while holding the lock of the shared state. Otherwise a writer that
-        // was just dropped could let a response pass. The change would then be only on this disk,
-        // which the next record no longer names as a replica disk, so a recovery would miss it.
+        // Check `releases_responses` while holding the lock of the shared state. Otherwise a writer
+        // that was just dropped could let a response pass. The change would then be only on this
+        // disk, which the next record no longer names as a replica disk, so a recovery would miss
+        // it.
         core.log_replicas
             .state
             .send_if_modified(|state| match state {
@@ -146,21 +150,24 @@ impl RecordBuilder {
         // Read the key after the entries. Encryption begins once the operator has confirmed a copy
         // of the cluster secret, and an entry that was committed after that could otherwise be
         // stored unencrypted.
-        let tables = core.group.stale_read().map_err(failed)?;
+        let tables = core.group.stale_read().map_err(to_meta_failure)?;
         let cluster = tables.cluster()?.ok_or(MetaError::NotFound)?;
         if self.revision.replace(cluster.keys_revision) != self.revision {
-            self.key = Dependencies::read(core, &tables)?.key;
+            self.key = RestoreSecrets::read(core, &tables)?.key;
         }
 
         let end = LogEntryFingerprint::of(cluster.generation, &entries[entries.len() - 1]);
         let earlier = Vec::new();
-        let mut content = codec::encode(&LogContent { earlier, entries });
+        let mut content = codec::encode(&LogContent {
+            earlier_segments: earlier,
+            entries,
+        });
         if let Some(key) = &self.key {
             let segment_id = BackupSegmentId::of_log(cluster.cluster_id, end.generation, end.index);
             content = key.seal(&*core.entropy, segment_id, &content);
         }
         Ok(LogReplicaRecord {
-            end,
+            last_entry: end,
             written_ms: core.clock.wall_ms(),
             is_encrypted: self.key.is_some(),
             content: content.into(),

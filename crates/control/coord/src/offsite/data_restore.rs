@@ -61,7 +61,7 @@ pub(super) async fn list_lacking_units(
             let shards = row.files.iter().take(row.scheme.map_or(0, Scheme::data));
             let shards = shards.map(|file| file.id).collect();
             let space = SpaceNeeded::of(&row, row.files.len() - available_files, disks);
-            units.push((MissingUnit { at, shards }, space));
+            units.push((MissingUnit { unit: at, shards }, space));
         }
     };
     let mut page = scan::page(&tables, after, add).await?;
@@ -74,7 +74,7 @@ pub(super) async fn list_lacking_units(
             backup_units.extend(query::units_of_body(&tables, body)?);
         }
         page.items
-            .retain(|(unit, _)| !backup_units.contains(&unit.at));
+            .retain(|(unit, _)| !backup_units.contains(&unit.unit));
     }
     let (items, space) = page.items.into_iter().unzip();
     Ok((
@@ -199,7 +199,7 @@ async fn write(
     let mut problem =
         "the store has no disk that works; `kvfs status` shows the state of each disk".to_string();
     loop {
-        let places = places(&row, layout, &order);
+        let places = choose_destinations(&row, layout, &order);
         if places.is_empty() {
             break;
         }
@@ -240,7 +240,7 @@ async fn write(
 
 /// Returns the index of each missing file, and the node that should get it. Nodes with the fewest
 /// files of this unit are chosen first.
-fn places(row: &UnitRow, layout: &Layout, order: &[NodeId]) -> Vec<(u8, NodeId)> {
+fn choose_destinations(row: &UnitRow, layout: &Layout, order: &[NodeId]) -> Vec<(u8, NodeId)> {
     let counted = || {
         row.replicas()
             .filter(|(.., replica)| layout.counts(replica))

@@ -10,8 +10,8 @@ use std::sync::atomic::Ordering;
 
 use api::chunk_store::fetch::FETCH_WITHIN;
 use api::offsite::{
-    BATCH_BYTES, BATCH_CHUNKS, Chunk, ChunkReadResult, Expectations, Page, PinnedState, Pull,
-    StoreInfo, encode,
+    BATCH_BYTES, BATCH_CHUNKS, BackupRequest, Chunk, ChunkReadResult, Expectations, Page,
+    PinnedState, StoreInfo, encode,
 };
 use api::{AdminError, frames};
 use bootstrap::BackupKey;
@@ -25,12 +25,12 @@ use domain::stripe::{ClassUnit, Unit};
 use domain::view::Health;
 use domain::{ChunkId, ClassId};
 use futures_util::{StreamExt, stream};
-use meta::offsite::{Pin, RUN_ENDED_MESSAGE, Report, Site, Step};
+use meta::offsite::{BackupRegistration, OffsiteChange, Pin, RUN_ENDED_MESSAGE, Report};
 use meta::{Command, Table, Tables, backups, query};
 use tokio::time::timeout;
 
 use super::scan;
-use crate::backups::dependencies::Dependencies;
+use crate::backups::dependencies::RestoreSecrets;
 use crate::backups::{lists, node_backups};
 use crate::core::Core;
 use crate::lease::change_under_lease;
@@ -105,12 +105,12 @@ impl RecordFinder {
 }
 
 /// Serves a request of the backup client whose token has this hash.
-pub(super) async fn serve(core: &Core, token_hash: &str, request: Pull) -> Outcome<Bytes> {
+pub(super) async fn serve(core: &Core, token_hash: &str, request: BackupRequest) -> Outcome<Bytes> {
     let tables = core.read().await?;
     let (name, site) = find_site(&tables, token_hash)?;
     let step = match request {
-        Pull::Describe => return Ok(encode(&describe(core, &tables, name, &site)?, &[])),
-        Pull::Begin(backup_run) => {
+        BackupRequest::Describe => return Ok(encode(&describe(core, &tables, name, &site)?, &[])),
+        BackupRequest::Begin(backup_run) => {
             describe(core, &tables, name.clone(), &site)?;
             drop(tables);
             return Ok(encode(
@@ -118,17 +118,19 @@ pub(super) async fn serve(core: &Core, token_hash: &str, request: Pull) -> Outco
                 &[],
             ));
         }
-        Pull::List {
+        BackupRequest::List {
             backup_run,
-            since,
+            since_backup_run: since,
             after,
         } => {
-            let previous_pin = site.complete.filter(|last| Some(last.backup_run) == since);
+            let previous_pin = site
+                .last_complete_run
+                .filter(|last| Some(last.backup_run) == since);
             let page = list(&tables, intact_pin(&site, backup_run)?, previous_pin, after).await?;
             return Ok(encode(&page, &[]));
         }
-        Pull::Read(chunks) => return read_all(core, tables, chunks).await,
-        Pull::Expectations => {
+        BackupRequest::Read(chunks) => return read_all(core, tables, chunks).await,
+        BackupRequest::Expectations => {
             let expectations = Expectations {
                 key_digest: ChunkId::of(backup_key(core, &tables)?.to_hex().as_bytes()),
                 target: meta::offsite::targets(&tables)?.remove(&name),
@@ -136,20 +138,20 @@ pub(super) async fn serve(core: &Core, token_hash: &str, request: Pull) -> Outco
             };
             return Ok(encode(&expectations, &[]));
         }
-        Pull::RecordTarget(record) => Step::RecordTarget(record),
-        Pull::Renew(backup_run) => Step::Renew(backup_run),
-        Pull::End {
+        BackupRequest::RecordTarget(record) => OffsiteChange::RecordTarget(record),
+        BackupRequest::Renew(backup_run) => OffsiteChange::Renew(backup_run),
+        BackupRequest::End {
             backup_run,
             is_complete,
-        } => Step::End {
+        } => OffsiteChange::End {
             backup_run,
             is_complete,
         },
-        Pull::Report {
+        BackupRequest::Report {
             check_age_ms,
             problem,
             is_continuous,
-        } => Step::Report(Report {
+        } => OffsiteChange::Report(Report {
             checked_ms: check_age_ms.and_then(|age| core.clock.wall_ms().checked_sub(age)),
             problem: problem.map(|text| text.chars().take(MAX_PROBLEM_CHARS).collect()),
             is_continuous,
@@ -169,19 +171,24 @@ pub(super) fn backup_key(core: &Core, tables: &dyn Tables) -> Outcome<BackupKey>
     }
     let why = "a restore needs the cluster secret. Save the output of `kvfs cluster secret` at \
         another site, and then run `kvfs cluster secret --confirm`";
-    let key = Dependencies::read(core, tables)?.key;
+    let key = RestoreSecrets::read(core, tables)?.key;
     key.ok_or_else(|| AdminError::Conflict(why.into()))
 }
 
-fn find_site(tables: &dyn Tables, token_hash: &str) -> Outcome<(String, Site)> {
-    let mut sites = meta::offsite::row(tables)?.sites.into_iter();
+fn find_site(tables: &dyn Tables, token_hash: &str) -> Outcome<(String, BackupRegistration)> {
+    let mut sites = meta::offsite::row(tables)?.backups.into_iter();
     let why = "this store does not know the key file: `kvfs backup add NAME` prints a new one";
     sites
         .find(|(_, site)| site.token_hash == token_hash)
         .ok_or_else(|| AdminError::Refused(why.into()))
 }
 
-fn describe(core: &Core, tables: &dyn Tables, name: String, site: &Site) -> Outcome<StoreInfo> {
+fn describe(
+    core: &Core,
+    tables: &dyn Tables,
+    name: String,
+    site: &BackupRegistration,
+) -> Outcome<StoreInfo> {
     if backup_key(core, tables)?.id() != site.key_id {
         return Err(AdminError::Conflict(format!(
             "the cluster secret has changed. Run `kvfs backup remove {name}` and `kvfs backup add \
@@ -199,12 +206,12 @@ fn describe(core: &Core, tables: &dyn Tables, name: String, site: &Site) -> Outc
     Ok(StoreInfo {
         cluster_id: query::cluster(tables)?.map_or(0, |row| row.cluster_id),
         name,
-        has_target: site.has_target,
+        has_begun_a_run: site.has_begun_a_run,
         revision: (core.term()?, core.last_user_change.load(Ordering::Relaxed)),
     })
 }
 
-fn intact_pin(site: &Site, backup_run: u64) -> Outcome<Pin> {
+fn intact_pin(site: &BackupRegistration, backup_run: u64) -> Outcome<Pin> {
     let why = match site.pin.filter(|pin| pin.backup_run == backup_run) {
         Some(pin) if !pin.is_broken => return Ok(pin),
         Some(_) => {
@@ -224,7 +231,7 @@ async fn begin(
     token_hash: &str,
     backup_run: u64,
 ) -> Outcome<PinnedState> {
-    let step = Step::Begin(backup_run);
+    let step = OffsiteChange::Begin(backup_run);
     core.decide(Command::Offsite { name, step }).await?;
     node_backups::flush(core).await?;
 
@@ -235,7 +242,8 @@ async fn begin(
     let backup = newest
         .map(|row| lists::backup_ref(&tables, cluster_id, row))
         .transpose()?;
-    let Some(backup) = backup.filter(|backup| backup.newest().index >= pin.index) else {
+    let Some(backup) = backup.filter(|backup| backup.state_after_replay().index >= pin.index)
+    else {
         let why = "the store cannot back up its metadata right now; see `kvfs status` there";
         return Err(AdminError::Unavailable(why.into()));
     };
@@ -243,7 +251,7 @@ async fn begin(
         log: backup.log.clone(),
         backup,
         objects: tables.count(Table::Objects)?,
-        master_key: master_key_digest(&tables)?,
+        master_key_digest: master_key_digest(&tables)?,
     })
 }
 

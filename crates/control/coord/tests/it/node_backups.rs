@@ -305,7 +305,7 @@ async fn log_that_was_written_without_two_disks_is_replaced() {
     }
     cluster.coordinator.flush_backups().await.unwrap();
     let tables = || cluster.coordinator.group().stale_read().unwrap();
-    let segment = backups::log::head(&tables()).unwrap().newest[0];
+    let segment = backups::log::head(&tables()).unwrap().newest_segments[0];
 
     for nth in [2, 3] {
         cluster.run(&addr(nth), &format!("new{nth}")).await;

@@ -45,7 +45,10 @@ impl Backups<'_> {
             if !self.log_replicas.disks.contains_key(name) {
                 continue;
             }
-            let Some(backup) = list.iter().max_by_key(|backup| backup.newest().position()) else {
+            let Some(backup) = list
+                .iter()
+                .max_by_key(|backup| backup.state_after_replay().position())
+            else {
                 continue;
             };
             let Some(segment) = backup.log.first() else {
@@ -72,7 +75,9 @@ impl Backups<'_> {
     /// Returns the index of the newest entry that any of these disks has.
     pub(crate) fn last_entry_on(&self, disks: &BTreeSet<String>) -> Option<u64> {
         let lists = disks.iter().filter_map(|name| self.lists.get(name));
-        let backup_ends = lists.flatten().map(|backup| backup.newest().position());
+        let backup_ends = lists
+            .flatten()
+            .map(|backup| backup.state_after_replay().position());
         let replica_ends = disks
             .iter()
             .filter_map(|name| self.log_replicas.disks.get(name)?.end());

@@ -97,7 +97,7 @@ impl Backups<'_> {
             // Errors are reported later, if the unreadable segment is needed.
             for segment in std::mem::take(&mut referenced).iter().rev() {
                 if let Ok(content) = self.content(backup, segment, keys).await {
-                    referenced = content.earlier;
+                    referenced = content.earlier_segments;
                     break;
                 }
             }

@@ -105,7 +105,7 @@ impl SourceReader<'_> {
             .backups
             .list()
             .next()
-            .map(|backup| backup.newest().position());
+            .map(|backup| backup.state_after_replay().position());
         let mut disk_read_failure = None;
         if survivor.has_regressed || newest > Some((generation, group.status().applied)) {
             match self.read_disks_and_compare(survivor).await {
@@ -146,10 +146,10 @@ impl SourceReader<'_> {
         let mut loaded = self.load().await?;
         if has_regressed {
             let disks_ahead = self.disks_ahead_of(group).await?;
-            if !loaded.divergence.disks.is_disjoint(&disks_ahead) {
+            if !loaded.divergence.diverged_disks.is_disjoint(&disks_ahead) {
                 // The longest backup was written by the old data directory itself, and contradicts
                 // the disks that are ahead. Read the history of those disks instead.
-                let diverged_disks = std::mem::take(&mut loaded.divergence.disks);
+                let diverged_disks = std::mem::take(&mut loaded.divergence.diverged_disks);
                 drop(loaded);
                 self.backups
                     .keep_history_of(|disk| diverged_disks.contains(disk))?;
@@ -167,7 +167,7 @@ impl SourceReader<'_> {
             if change.is_some() {
                 loaded
                     .divergence
-                    .disks
+                    .diverged_disks
                     .retain(|disk| disks_ahead.contains(disk));
             }
         }
@@ -237,7 +237,7 @@ impl SourceReader<'_> {
             tables,
             written_ms: None,
             read_failure,
-            other_history: self.history_on(divergence.disks),
+            other_history: self.history_on(divergence.diverged_disks),
             candidate: Some(candidate),
         })
     }
@@ -256,7 +256,7 @@ impl SourceReader<'_> {
         let tables = group
             .stale_read()
             .map_err(error_context("reading the local metadata"))?;
-        let mut disks_ahead = divergence.disks;
+        let mut disks_ahead = divergence.diverged_disks;
         for (id, row) in meta::query::nodes(&tables)? {
             if let Some((_, header)) = self.survey.disks.get(&row.addr)
                 && let Recognition::AheadOfMetadata(_) =
@@ -269,7 +269,7 @@ impl SourceReader<'_> {
     }
 
     fn source_of(&self, mut loaded: LoadedBackup) -> Result<MetadataSource> {
-        let other_history = self.history_on(std::mem::take(&mut loaded.divergence.disks));
+        let other_history = self.history_on(std::mem::take(&mut loaded.divergence.diverged_disks));
         Ok(MetadataSource {
             other_history,
             ..MetadataSource::of_backup(loaded)?

@@ -2,9 +2,9 @@
 //! gateway, the rule's *worker*, does the copying.
 //!
 //! A rule has a *cursor*, which is its position in the bucket's numbered list of changes (its
-//! *feed*). It also has a [`ProgressRow`], and a [`FailedKey`] for each key that could not be copied.
-//! No version stores whether it was replicated, because that would cost a second commit for each
-//! put. [`RuleState::status`] computes the status instead.
+//! *feed*). It also has a [`ProgressRow`], and a [`FailedKey`] for each key that could not be
+//! copied. No version stores whether it was replicated, because that would cost a second commit for
+//! each put. [`RuleState::status`] computes the status instead.
 //!
 //! Example: versions are written at the log positions 10, 20 and 30, and the cursor has passed the
 //! first two. The rule has then reached position 29, so only the third version is pending.
@@ -37,7 +37,7 @@ pub struct RuleScope {
 
 /// The bucket that a gateway has found at the address of a target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Peer {
+pub struct PeerBucket {
     /// The URL of the target.
     pub url: String,
     /// The identity of the target bucket, if it is a kvfs bucket that stores all versions. It
@@ -46,7 +46,7 @@ pub struct Peer {
     pub identity: Option<String>,
 }
 
-impl Peer {
+impl PeerBucket {
     /// Returns whether both are the same bucket. A kvfs bucket stays the same at a new address.
     pub fn is_same_bucket(&self, other: &Self) -> bool {
         self.identity == other.identity && (self.identity.is_some() || self.url == other.url)
@@ -71,7 +71,8 @@ impl Peer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ComparisonDepth {
     /// The versions that clients have written at this site.
-    Own,
+    #[serde(rename = "Own")]
+    LocalVersions,
     /// Also the versions that came from other sites, because the target is new, or one of the sites
     /// may have lost data.
     WithReplicas,
@@ -95,24 +96,29 @@ pub struct ProgressRow {
     /// The log position of the last step. Work that began before that step is refused as outdated.
     pub changed_at: LogPosition,
     /// The bucket for which this progress holds. `None` until the target has responded.
-    pub peer: Option<Peer>,
+    pub peer: Option<PeerBucket>,
     /// The target counts the changes that it has received. This is the count that it reported last.
     /// If it later reports a lower one, it was set back to an older state, and has lost versions.
-    pub peer_position: u64,
+    #[serde(rename = "peer_position")]
+    pub target_arrivals: u64,
     /// The target has all changes up to this log position, except those of failed keys.
-    pub reached: LogPosition,
+    #[serde(rename = "reached")]
+    pub replicated_up_to: LogPosition,
     /// The comparison that is in progress.
     pub comparison: Option<Comparison>,
     /// The depth of the latest comparison.
     pub depth: ComparisonDepth,
     /// The number of keys that have a [`FailedKey`].
-    pub failed: u64,
+    #[serde(rename = "failed")]
+    pub failed_key_count: u64,
     /// The number of failures beyond [`MAX_FAILURES`]. Their keys are not recorded, so only a
     /// comparison finds them again.
-    pub unlisted: u64,
+    #[serde(rename = "unlisted")]
+    pub unrecorded_failures: u64,
     /// The number of the last change that made an old version current again. The target may lack
     /// that version until the cursor has passed this change.
-    pub last_revival: u64,
+    #[serde(rename = "last_revival")]
+    pub last_undelete_change: u64,
 }
 
 impl ProgressRow {
@@ -146,15 +152,19 @@ pub enum RuleStep {
     /// Begins a comparison on the request of an operator. Any gateway can take this step.
     Resync,
     /// Begins a comparison with this bucket.
-    Compare(Peer, ComparisonDepth),
+    #[serde(rename = "Compare")]
+    BeginComparison(PeerBucket, ComparisonDepth),
     /// Records why the worker makes no progress.
-    Report(String),
+    #[serde(rename = "Report")]
+    ReportProblem(String),
     /// Records finished work.
     Advance {
         /// The [`ProgressRow::changed_at`] with which the work began.
-        seen: LogPosition,
+        #[serde(rename = "seen")]
+        based_on: LogPosition,
         /// The number of received changes that the target has reported after this work.
-        peer_position: u64,
+        #[serde(rename = "peer_position")]
+        target_arrivals: u64,
         /// The work.
         work: FinishedWork,
         /// The keys that have failed in it.
@@ -162,7 +172,8 @@ pub enum RuleStep {
     },
     /// Records that a gateway has contacted the target and could not confirm the recorded progress,
     /// with the reason. The worker then checks the target at once. Any gateway can take this step.
-    Unconfirmed(String),
+    #[serde(rename = "Unconfirmed")]
+    ReportUnconfirmed(String),
 }
 
 impl RuleStep {
@@ -170,10 +181,10 @@ impl RuleStep {
     pub fn level(&self) -> u32 {
         match self {
             Self::Advance {
-                work: FinishedWork::Verified(..) | FinishedWork::RolledBack(..),
+                work: FinishedWork::ComparedWithDifferences(..) | FinishedWork::RolledBack(..),
                 ..
             }
-            | Self::Unconfirmed(_) => SITES_LEVEL,
+            | Self::ReportUnconfirmed(_) => SITES_LEVEL,
             _ => REPLICATION_LEVEL,
         }
     }
@@ -183,13 +194,15 @@ impl RuleStep {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FinishedWork {
     /// The changes up to this number were sent.
-    Followed(u64),
+    #[serde(rename = "Followed")]
+    SentChanges(u64),
     /// The keys up to this key were compared. `None` ends the comparison.
     Compared(Option<ObjectKey>),
     /// These keys had failed before, and have now been copied.
     Retried(Vec<ObjectKey>),
     /// Like `Compared`, with the differences among these keys.
-    Verified(Option<ObjectKey>, Differences),
+    #[serde(rename = "Verified")]
+    ComparedWithDifferences(Option<ObjectKey>, Differences),
     /// The [pass after a rollback](super::sites::RollbackPass) has reached this key, with these
     /// results. `None` ends the pass.
     RolledBack(Option<ObjectKey>, Differences),
@@ -201,9 +214,11 @@ pub enum FailureQuery {
     /// No failures.
     Nothing,
     /// The failure of this key, if it has one.
-    Of(ObjectKey),
+    #[serde(rename = "Of")]
+    OfKey(ObjectKey),
     /// The first [`FAILURES_IN_PAGE`] failures after this key.
-    After(Option<ObjectKey>),
+    #[serde(rename = "After")]
+    PageAfter(Option<ObjectKey>),
 }
 
 /// The number of failures that one read returns for a rule.
@@ -217,10 +232,12 @@ pub struct RuleState {
     /// The position of its cursor.
     pub cursor: Cursor,
     /// The number of changes after the cursor.
-    pub waiting: u64,
+    #[serde(rename = "waiting")]
+    pub pending_changes: u64,
     /// Whether the cursor is invalid, because the feed has dropped changes after it, or because the
     /// metadata was restored.
-    pub is_lost: bool,
+    #[serde(rename = "is_lost")]
+    pub is_cursor_invalid: bool,
     /// Whether all rules are paused since a restore from a backup.
     pub is_paused: bool,
     /// The gateway that works on the rule, identified by its lease. `None` if that lease has ended.
@@ -246,7 +263,7 @@ pub enum ReplicationStatus {
 
 impl RuleState {
     /// Returns the status of a version that was last changed at `changed_at`. If the rule has
-    /// failed keys, the state must have been read with [`FailureQuery::Of`] this key.
+    /// failed keys, the state must have been read with [`FailureQuery::OfKey`] this key.
     pub fn status(&self, key: &[u8], changed_at: LogPosition) -> ReplicationStatus {
         if self
             .failures
@@ -254,7 +271,7 @@ impl RuleState {
             .any(|failure| failure.key.as_bytes() == key)
         {
             ReplicationStatus::Failed
-        } else if self.is_lost || self.progress.reached < changed_at {
+        } else if self.is_cursor_invalid || self.progress.replicated_up_to < changed_at {
             ReplicationStatus::Pending
         } else {
             ReplicationStatus::Completed

@@ -100,8 +100,8 @@ impl Differences {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleDetails {
     /// The highest log position up to which the target is known to have received all versions that
-    /// clients wrote here, except those of failed keys. Unlike `ProgressRow::reached`, it is not
-    /// reset when a comparison starts.
+    /// clients wrote here, except those of failed keys. Unlike `ProgressRow::replicated_up_to`, it
+    /// is not reset when a comparison starts.
     pub delivered: LogPosition,
     /// Identifies the target bucket for which `delivered` holds, by its
     /// [lineage](super::replication::PeerBucket::lineage), which survives a restore of that bucket.

@@ -63,7 +63,7 @@ impl Machine<'_> {
         body: &NewBody,
     ) -> Result<Outcome, CommandError> {
         let mut head = head(&*self.tables)?;
-        let end = head.newest.first().map_or(0, |newest| newest.last);
+        let end = head.newest_segments.first().map_or(0, |newest| newest.last);
         if segment.first <= end || segment.first > segment.last || segment.last >= self.at.index() {
             return Err(Refusal::Changed.into());
         }
@@ -75,10 +75,14 @@ impl Machine<'_> {
         self.put(Table::Cluster, &keys::log_segment(segment.last), &row)?;
 
         if segment.first > end + 1 {
-            (head.newest, head.since, head.confirmed) = (Vec::new(), segment.first, None);
+            (
+                head.newest_segments,
+                head.gapless_since_index,
+                head.confirmed_segment,
+            ) = (Vec::new(), segment.first, None);
         }
-        head.newest.insert(0, *segment);
-        head.newest.truncate(LINKED_SEGMENTS);
+        head.newest_segments.insert(0, *segment);
+        head.newest_segments.truncate(LINKED_SEGMENTS);
         head.bytes += length.max(MIN_COST_BYTES);
         self.put(Table::Cluster, keys::LOG_HEAD, &head)?;
         Ok(Outcome::Body(row.body))
@@ -88,10 +92,14 @@ impl Machine<'_> {
     /// `last`, so that a restore can find it.
     pub(crate) fn confirm_log(&mut self, last: u64) -> Result<Reply, CommandError> {
         let mut head = head(&*self.tables)?;
-        let Some(segment) = head.newest.iter().find(|segment| segment.last == last) else {
+        let Some(segment) = head
+            .newest_segments
+            .iter()
+            .find(|segment| segment.last == last)
+        else {
             return Ok(Reply::NoSuch(format!("no piece ends at entry {last}")));
         };
-        head.confirmed = Some(*segment);
+        head.confirmed_segment = Some(*segment);
         self.put(Table::Cluster, keys::LOG_HEAD, &head)?;
         self.trim_log()?;
         Ok(Reply::Done)

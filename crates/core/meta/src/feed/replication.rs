@@ -72,14 +72,14 @@ pub fn rule_state(
     let mut failures: Vec<FailedKey> = Vec::new();
     match wanted_failures {
         FailureQuery::Nothing => {}
-        FailureQuery::Of(key) => {
+        FailureQuery::OfKey(key) => {
             failures.extend(machine::get::<FailedKey>(
                 tables,
                 Table::Cluster,
                 &failure_row_key(key.as_bytes()),
             )?);
         }
-        FailureQuery::After(key) => {
+        FailureQuery::PageAfter(key) => {
             let mut from =
                 failure_row_key(key.as_ref().map(|key| key.as_bytes()).unwrap_or_default());
             from.push(0);
@@ -99,8 +99,8 @@ pub fn rule_state(
             feed: feed.id,
             after: cursor.after,
         },
-        waiting: feed.newest.saturating_sub(cursor.after),
-        is_lost: cursor.is_lost(Reader::Replication, &feed, generation),
+        pending_changes: feed.newest.saturating_sub(cursor.after),
+        is_cursor_invalid: cursor.is_lost(Reader::Replication, &feed, generation),
         is_paused: offsite.is_some_and(|row| row.is_paused),
         worker: live_worker(tables, &cursor)?,
         problem: cursor.problem,
@@ -149,7 +149,7 @@ impl RuleRows {
                 details.delivered_to = peer.lineage();
                 details.delivered = LogPosition(0);
             }
-            details.delivered = details.delivered.max(self.progress.reached);
+            details.delivered = details.delivered.max(self.progress.replicated_up_to);
         }
     }
 
@@ -159,15 +159,15 @@ impl RuleRows {
         let progress = &mut self.progress;
         // If an earlier comparison is unfinished, or more keys have failed than could be recorded,
         // the new comparison must be at least as thorough as the earlier one.
-        let is_unfinished = progress.comparison.is_some() || progress.unlisted > 0;
+        let is_unfinished = progress.comparison.is_some() || progress.unrecorded_failures > 0;
         progress.depth = if is_unfinished {
             progress.depth.max(depth)
         } else {
             depth
         };
         progress.comparison = Some(Comparison { after: None });
-        progress.reached = LogPosition(0);
-        progress.unlisted = 0;
+        progress.replicated_up_to = LogPosition(0);
+        progress.unrecorded_failures = 0;
         self.cursor.created_ms = now_ms;
         self.details.differences = Differences::default();
     }
@@ -223,13 +223,13 @@ impl Machine<'_> {
                     scope,
                     changed_at: self.at,
                     peer: None,
-                    peer_position: 0,
-                    reached: LogPosition(0),
+                    target_arrivals: 0,
+                    replicated_up_to: LogPosition(0),
                     comparison: Some(Comparison { after: None }),
                     depth: ComparisonDepth::WithReplicas,
-                    failed: 0,
-                    unlisted: 0,
-                    last_revival: 0,
+                    failed_key_count: 0,
+                    unrecorded_failures: 0,
+                    last_undelete_change: 0,
                 },
                 details: RuleDetails::default(),
             };
@@ -285,8 +285,9 @@ impl Machine<'_> {
         {
             let mut progress: ProgressRow = decode(Table::Cluster, &value)?;
             if !progress.has_versions() || self.has_level(SITES_LEVEL)? {
-                progress.reached = progress.reached.min(just_before(revived.state));
-                progress.last_revival = number;
+                progress.replicated_up_to =
+                    progress.replicated_up_to.min(just_before(revived.state));
+                progress.last_undelete_change = number;
                 self.put(Table::Cluster, &key, &progress)?;
             }
         }
@@ -303,7 +304,7 @@ impl Machine<'_> {
     ) -> Result<Outcome, CommandError> {
         let rows = RuleRows::read(&*self.tables, bucket, target)?;
         let mut rows = rows.ok_or_else(|| no_cursor(bucket, Reader::Replication, target))?;
-        if !matches!(step, RuleStep::Resync | RuleStep::Unconfirmed(_)) {
+        if !matches!(step, RuleStep::Resync | RuleStep::ReportUnconfirmed(_)) {
             if !self.may_take_over(rows.cursor.worker, lease)? {
                 return Err(Refusal::Changed.into());
             }
@@ -315,7 +316,7 @@ impl Machine<'_> {
             .cursor
             .is_lost(Reader::Replication, &rows.feed, generation);
         if is_lost {
-            rows.begin_comparison(ComparisonDepth::Own, self.now_ms);
+            rows.begin_comparison(ComparisonDepth::LocalVersions, self.now_ms);
             if rows.cursor.generation != generation {
                 // The metadata was restored, so the target may have newer data than this site.
                 // Overwrite the depth, because a resync from before the restore must not continue:
@@ -334,18 +335,18 @@ impl Machine<'_> {
                 rows.details.rollback_result = Differences::default();
                 rows.begin_comparison(ComparisonDepth::Resync, self.now_ms);
             }
-            RuleStep::Compare(peer, depth) => {
+            RuleStep::BeginComparison(peer, depth) => {
                 rows.progress.peer = Some(peer.clone());
-                rows.progress.peer_position = 0;
+                rows.progress.target_arrivals = 0;
                 rows.begin_comparison(*depth, self.now_ms);
             }
-            RuleStep::Report(problem) | RuleStep::Unconfirmed(problem) => {
+            RuleStep::ReportProblem(problem) | RuleStep::ReportUnconfirmed(problem) => {
                 rows.cursor.problem = Some(shortened(problem));
                 rows.details.problem_since_ms.get_or_insert(self.now_ms);
             }
             RuleStep::Advance {
-                peer_position,
-                seen,
+                target_arrivals,
+                based_on: seen,
                 work,
                 failures,
             } => {
@@ -353,7 +354,7 @@ impl Machine<'_> {
                     return Err(Refusal::Changed.into());
                 }
                 self.advance_rule(bucket, &mut rows, work, failures)?;
-                rows.progress.peer_position = *peer_position;
+                rows.progress.target_arrivals = *target_arrivals;
             }
         }
         self.put_rule_rows(bucket, rows)?;
@@ -375,13 +376,15 @@ impl Machine<'_> {
         } = rows;
         within("failed keys", failures.len(), MAX_FAILURES as usize)?;
         match work {
-            FinishedWork::Followed(to) if (cursor.after..=feed.newest).contains(to) => {
+            FinishedWork::SentChanges(to) if (cursor.after..=feed.newest).contains(to) => {
                 cursor.after = *to
             }
             FinishedWork::Compared(last) if progress.comparison.is_some() => {
                 progress.comparison = last.clone().map(|key| Comparison { after: Some(key) });
             }
-            FinishedWork::Verified(last, differences) if progress.comparison.is_some() => {
+            FinishedWork::ComparedWithDifferences(last, differences)
+                if progress.comparison.is_some() =>
+            {
                 progress.comparison = last.clone().map(|key| Comparison { after: Some(key) });
                 details.differences.add(differences);
             }
@@ -398,11 +401,13 @@ impl Machine<'_> {
                         keys::replication_failure(bucket, &progress.scope.target, key.as_bytes());
                     if self.tables.get(Table::Cluster, &key)?.is_some() {
                         self.delete(Table::Cluster, &key)?;
-                        progress.failed = progress.failed.saturating_sub(1);
+                        progress.failed_key_count = progress.failed_key_count.saturating_sub(1);
                     }
                 }
             }
-            FinishedWork::Followed(_) | FinishedWork::Compared(_) | FinishedWork::Verified(..) => {
+            FinishedWork::SentChanges(_)
+            | FinishedWork::Compared(_)
+            | FinishedWork::ComparedWithDifferences(..) => {
                 return Err(Refusal::Changed.into());
             }
         }
@@ -412,13 +417,13 @@ impl Machine<'_> {
         cursor.problem = None;
 
         if progress.comparison.is_none()
-            && progress.unlisted == 0
-            && progress.last_revival <= cursor.after
+            && progress.unrecorded_failures == 0
+            && progress.last_undelete_change <= cursor.after
         {
             // All changes up to the log position `reached` count as replicated. One command can
             // make several changes with the same position, and the cursor may be between them. So
             // stop just before the position of the first unsent change.
-            progress.reached = if cursor.after < feed.newest {
+            progress.replicated_up_to = if cursor.after < feed.newest {
                 just_before(change(&*self.tables, bucket, feed, cursor.after + 1)?.at)
             } else {
                 self.at
@@ -437,15 +442,15 @@ impl Machine<'_> {
         let key = keys::replication_failure(bucket, &progress.scope.target, new.key.as_bytes());
         let mut failure = match self.get::<FailedKey>(Table::Cluster, &key)? {
             Some(stored_failure) => stored_failure,
-            None if progress.failed < MAX_FAILURES => {
-                progress.failed += 1;
+            None if progress.failed_key_count < MAX_FAILURES => {
+                progress.failed_key_count += 1;
                 FailedKey {
                     changes: Vec::new(),
                     ..new.clone()
                 }
             }
             None => {
-                progress.unlisted += 1;
+                progress.unrecorded_failures += 1;
                 return Ok(());
             }
         };
@@ -470,7 +475,7 @@ impl Machine<'_> {
         rows.progress.changed_at = self.at;
         rows.cursor.is_comparing = rows.progress.comparison.is_some();
         debug_assert!(
-            !rows.cursor.is_comparing || rows.progress.reached == LogPosition(0),
+            !rows.cursor.is_comparing || rows.progress.replicated_up_to == LogPosition(0),
             "no version counts as replicated during a comparison"
         );
         rows.update_details();

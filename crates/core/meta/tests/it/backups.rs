@@ -35,7 +35,9 @@ fn write(cluster: &mut Cluster, letters: &[u8]) -> LogPosition {
 
 fn bodies(cluster: &Cluster) -> Vec<(LogPosition, u32)> {
     let backups = backups::list(&cluster.tables).unwrap().into_iter();
-    backups.map(|backup| (backup.body, backup.nodes)).collect()
+    backups
+        .map(|backup| (backup.body, backup.listing_node_count))
+        .collect()
 }
 
 /// An older backup is dropped only when the nodes have a reference to the newest one.

@@ -397,14 +397,14 @@ fn samples() -> Vec<Command> {
         Command::SaveRestoreTest { row: None },
         Command::Offsite {
             name: "far".into(),
-            step: meta::offsite::Step::Add {
+            step: meta::offsite::OffsiteChange::Add {
                 token_hash: "00".into(),
                 key_id: "01".into(),
             },
         },
         Command::Offsite {
             name: "far".into(),
-            step: meta::offsite::Step::Begin(7),
+            step: meta::offsite::OffsiteChange::Begin(7),
         },
     ]
 }

@@ -184,8 +184,8 @@ impl Cluster {
         };
         // The gateway that runs a busy rule checks the target by itself, and changing the rule's
         // state now would make it discard its current work.
-        if state.waiting == 0 && self.has_level(SITES_LEVEL).await? {
-            let step = RuleStep::Unconfirmed(problem.clone());
+        if state.pending_changes == 0 && self.has_level(SITES_LEVEL).await? {
+            let step = RuleStep::ReportUnconfirmed(problem.clone());
             // If this fails, that gateway still notices the problem, only later.
             self.apply_rule_step(&state.bucket, &rule.target, step)
                 .await

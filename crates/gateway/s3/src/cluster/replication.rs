@@ -169,7 +169,10 @@ impl Cluster {
 
         let read_at = Instant::now();
         let key = ObjectKey::parse(key).map_err(|_| Code::InternalError)?;
-        let states = Arc::new(self.rule_states(Some(name), FailureQuery::Of(key)).await?);
+        let states = Arc::new(
+            self.rule_states(Some(name), FailureQuery::OfKey(key))
+                .await?,
+        );
         // Cache the states only if they are valid for all object keys. They are not in two cases:
         //
         // - A rule has failed to copy some keys. The query above has fetched only the failure of
@@ -178,7 +181,7 @@ impl Cluster {
         //   pending again, at any moment.
         if states
             .iter()
-            .all(|state| state.progress.failed == 0 && !gets_only_current(state))
+            .all(|state| state.progress.failed_key_count == 0 && !gets_only_current(state))
         {
             let mut cache = self.rule_states.0.lock();
             cache.retain(|_, cached| cached.read_at.elapsed() < CACHE_TTL);

@@ -85,7 +85,8 @@ pub struct NoncurrentInfo {
     /// The time of the next newer version, in Unix milliseconds.
     pub at_ms: u64,
     /// The number of newer versions, including the current one.
-    pub newer: u32,
+    #[serde(rename = "newer")]
+    pub newer_versions: u32,
 }
 
 /// Why the target lacks an entry that it once had.
@@ -107,7 +108,8 @@ pub struct KeyState {
     pub newest: Option<EntrySummary>,
     /// The entries that are older than `newest`. They are listed only if `newest` is newer than the
     /// entry that the sender asks about.
-    pub earlier: EntryPage,
+    #[serde(rename = "earlier")]
+    pub older_entries: EntryPage,
     /// The delete marker with which a lifecycle rule of the target hides the newest entry.
     pub expiry: Option<Expiry>,
     /// The removal of the entry about which the sender has asked, if it has a tombstone.
@@ -135,7 +137,8 @@ pub struct EntrySummary {
     /// The site that has written it.
     pub source: EntryOrigin,
     /// The [fingerprint](tags_fingerprint) of its tags.
-    pub tags: u64,
+    #[serde(rename = "tags")]
+    pub tags_fingerprint: u64,
     /// Whether a client of the target has changed its tags or its lock.
     pub has_local_change: bool,
 }

@@ -88,7 +88,8 @@ pub enum PairingReply {
         reason: String,
     },
     /// The bucket that was paired with the source has been deleted.
-    Suspended {
+    #[serde(rename = "suspended")]
+    BucketDeleted {
         /// The explanation for the sender's status, with the remedy.
         reason: String,
     },

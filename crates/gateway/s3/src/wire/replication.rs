@@ -12,7 +12,7 @@ mod merged;
 use domain::feed::prefixes::Prefixes;
 use serde::{Deserialize, Serialize};
 
-use self::extras::Extras;
+use self::extras::EchoedAwsElements;
 pub use self::merged::level;
 use super::error::{Code, Result, S3Error};
 use super::rule_warnings::RuleWarning;
@@ -72,7 +72,7 @@ pub struct EchoedFields {
     names_existing_objects: bool,
     names_replica_changes: bool,
     #[serde(skip_serializing_if = "EchoedAwsElements::is_empty")]
-    extras: Extras,
+    extras: EchoedAwsElements,
 }
 
 /// The response to `GET /BUCKET?replication-status`.
@@ -303,7 +303,7 @@ impl Rule {
                 names_storage_class: !class.is_empty(),
                 names_existing_objects: copies_existing.is_some(),
                 names_replica_changes: replica_changes.is_some(),
-                extras: Extras::parse(destination, criteria)?,
+                extras: EchoedAwsElements::parse(destination, criteria)?,
             },
         })
     }

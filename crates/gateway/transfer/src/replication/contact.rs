@@ -8,7 +8,7 @@
 
 use api::history::NewTarget;
 use domain::BucketName;
-use domain::feed::replication::{ComparisonDepth, Peer, RuleState, RuleStep};
+use domain::feed::replication::{ComparisonDepth, PeerBucket, RuleState, RuleStep};
 use domain::feed::sites::Suspension;
 use futures_util::future::BoxFuture;
 use http::Method;
@@ -22,7 +22,7 @@ use s3::store::Bucket;
 use s3::wire::replication::{CatchUp, Rule};
 use s3::wire::xml::Element;
 
-use super::{Replicator, RuleLink, recognition, versions};
+use super::{Replicator, RuleLink, target_detection, versions};
 use crate::error::{Result, TransferError};
 
 const CANNOT_PAIR_MESSAGE: &str = "a target whose URL names no bucket must run kvfs 0.8.0 or \
@@ -76,7 +76,7 @@ pub(super) async fn pair(link: &RuleLink, site: &Site, state: Option<&RuleState>
                 .await?;
             reason
         }
-        PairingReply::Suspended { reason } => reason,
+        PairingReply::BucketDeleted { reason } => reason,
     };
 
     // The target has no paired bucket, so the copies that were sent earlier are gone. Begin a
@@ -85,7 +85,7 @@ pub(super) async fn pair(link: &RuleLink, site: &Site, state: Option<&RuleState>
         && let Some(peer) = &progress.peer
         && progress.comparison.is_none()
     {
-        let step = RuleStep::Compare(peer.clone(), ComparisonDepth::WithReplicas);
+        let step = RuleStep::BeginComparison(peer.clone(), ComparisonDepth::WithReplicas);
         store.apply_rule_step(&link.bucket, target, step).await?;
     }
     Err(TransferError::Invalid(reason))
@@ -93,7 +93,7 @@ pub(super) async fn pair(link: &RuleLink, site: &Site, state: Option<&RuleState>
 
 /// Returns the *peer*, which identifies the bucket at a rule's target. `identity` is the id that a
 /// kvfs bucket has reported for itself.
-pub(super) fn peer_of(link: &RuleLink, site: &Site, identity: Option<String>) -> Peer {
+pub(super) fn peer_of(link: &RuleLink, site: &Site, identity: Option<String>) -> PeerBucket {
     let address = &site.address;
     let destination = address.bucket_for(&link.bucket);
     let mut url = format!("{}/{destination}", address.endpoint);
@@ -102,15 +102,15 @@ pub(super) fn peer_of(link: &RuleLink, site: &Site, identity: Option<String>) ->
         // once the rule sends tags.
         url.push_str("#no-tags");
     }
-    Peer { url, identity }
+    PeerBucket { url, identity }
 }
 
 /// Returns whether the recorded progress of a rule is still valid for `peer`. `position` is the
 /// number of changes that the bucket reports to have received. If it has shrunk, the bucket was
 /// restored to an older state.
-pub(super) fn is_progress_valid(state: &RuleState, peer: &Peer, position: u64) -> bool {
+pub(super) fn is_progress_valid(state: &RuleState, peer: &PeerBucket, position: u64) -> bool {
     let recorded_peer = state.progress.peer.as_ref();
-    position >= state.progress.peer_position
+    position >= state.progress.target_arrivals
         && recorded_peer.is_some_and(|recorded_peer| recorded_peer.is_same_bucket(peer))
 }
 
@@ -188,7 +188,7 @@ impl Replicator {
         let settings = store.bucket(&state.bucket).await?;
         let link = self.link(&store, &state.bucket, &settings, rule.clone(), site);
         let link = link.await?;
-        recognition::set_kind_from_progress(&link, state.progress.peer.as_ref());
+        target_detection::set_kind_from_progress(&link, state.progress.peer.as_ref());
         let target_state = versions::probe(&link).await?;
 
         if let Some(suspension) = target_state
@@ -292,7 +292,7 @@ async fn inspect_site(link: &RuleLink, source: &Bucket, site: &Site) -> Result<T
             objects: FoundObjects::Nothing,
             refuses_deletes,
         }),
-        PairingReply::Conflict { reason } | PairingReply::Suspended { reason } => {
+        PairingReply::Conflict { reason } | PairingReply::BucketDeleted { reason } => {
             Err(TransferError::Invalid(reason))
         }
     }

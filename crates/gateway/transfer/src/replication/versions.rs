@@ -21,8 +21,8 @@
 mod comparison;
 mod compat;
 mod deletes;
-mod full;
-mod remedies;
+mod failure_reasons;
+mod no_space;
 mod requests;
 mod rollback;
 mod streams;
@@ -135,7 +135,10 @@ impl Sender<'_> {
         } in tasks
         {
             for number in &comparison.numbers_to_readmit {
-                numbers_to_readmit.push(OutgoingItem::new(key.clone(), Action::Readmit(*number)));
+                numbers_to_readmit.push(OutgoingItem::new(
+                    key.clone(),
+                    Action::ClearTombstone(*number),
+                ));
             }
             for difference in &comparison.differences {
                 report.differences.count(key, *difference);
@@ -297,7 +300,7 @@ async fn read(link: &RuleLink, wanted: &WantedVersion) -> Result<Option<(Outgoin
     if version_and_content.is_none() && wanted.is_new {
         // The version is gone, but an earlier attempt may have left some of its parts at the
         // target. Tell the target to abort that upload.
-        let abandon = OutgoingItem::new(wanted.key.clone(), Action::Abandon(wanted.id));
+        let abandon = OutgoingItem::new(wanted.key.clone(), Action::AbortUpload(wanted.id));
         return Ok(Some((abandon, false)));
     }
     let version_and_content =

@@ -13,8 +13,8 @@ use std::time::Duration;
 use api::retry::Backoff;
 use client::ErrorCode;
 use domain::feed::replication::{
-    ComparisonDepth, FAILURES_IN_PAGE, FailedKey, FailureQuery, FinishedWork, MAX_FAILURES, Peer,
-    RuleState, RuleStep,
+    ComparisonDepth, FAILURES_IN_PAGE, FailedKey, FailureQuery, FinishedWork, MAX_FAILURES,
+    PeerBucket, RuleState, RuleStep,
 };
 use domain::feed::sites::{Differences, RollbackPass, RuleDetails};
 use domain::feed::{MAX_CHANGES, MAX_PROBLEM_CHARS, Page, PageQuery, Start};
@@ -28,11 +28,11 @@ use s3::replicas::describe_suspension;
 use s3::wire::replication::Rule;
 use tokio::time::Instant;
 
-use super::current::CurrentObjectSender;
+use super::current_objects::CurrentObjectSender;
 use super::versions::{ExpiryForwarding, Sender};
 use super::{
-    ComparisonWork, KeyTask, RoundError, RoundResult, RuleLink, contact, read_state, recognition,
-    versions,
+    ComparisonWork, KeyTask, RoundError, RoundResult, RuleLink, contact, read_state,
+    target_detection, versions,
 };
 
 /// The interval at which an idle rule checks that its target is still the same bucket.
@@ -71,7 +71,7 @@ pub(super) struct Worker {
     current: CurrentObjectSender,
     probed_at: Option<Instant>,
     /// The number of received changes that the target has reported at the last probe.
-    peer_position: u64,
+    target_arrivals: u64,
     /// The feature level that the target has reported at the last probe, or 0 for release 0.7.
     peer_level: u32,
     /// The rule's stored details, such as a rollback in progress, as they were at the start of this
@@ -92,7 +92,7 @@ impl Worker {
             owner,
             timeline,
             probed_at: None,
-            peer_position: 0,
+            target_arrivals: 0,
             peer_level: 0,
             details: RuleDetails::default(),
             next_retry: Instant::now(),
@@ -119,8 +119,8 @@ impl Worker {
     pub fn has_work(&self, state: &RuleState) -> bool {
         let directory = self.link.store.directory();
         let site = directory.site(&self.link.rule.target, &self.owner);
-        state.waiting > 0
-            || state.is_lost
+        state.pending_changes > 0
+            || state.is_cursor_invalid
             || state.problem.is_some()
             || state.progress.comparison.is_some()
             || self.is_retry_due(state)
@@ -129,7 +129,8 @@ impl Worker {
     }
 
     fn is_retry_due(&self, state: &RuleState) -> bool {
-        state.progress.failed + state.progress.unlisted > 0 && self.next_retry <= Instant::now()
+        state.progress.failed_key_count + state.progress.unrecorded_failures > 0
+            && self.next_retry <= Instant::now()
     }
 
     /// Does a bounded amount of each kind of work, so that new changes do not wait for the end of a
@@ -151,7 +152,7 @@ impl Worker {
         {
             self.probe(&state).await?;
         }
-        if state.progress.failed + state.progress.unlisted == 0 {
+        if state.progress.failed_key_count + state.progress.unrecorded_failures == 0 {
             self.backoff.reset();
             self.next_retry = Instant::now() + FIRST_RETRY_DELAY;
             self.link.target().space().forget();
@@ -164,7 +165,7 @@ impl Worker {
 
         let mut has_more = false;
         let is_target_full = self.link.target().space().problem().is_some();
-        if state.waiting > 0 || state.problem.is_some() && !is_target_full {
+        if state.pending_changes > 0 || state.problem.is_some() && !is_target_full {
             has_more |= self.send_changes(&state).await?;
         }
         if state.progress.comparison.is_some() {
@@ -184,7 +185,7 @@ impl Worker {
     /// Checks that the target is still the bucket that has received what the rule's progress
     /// records. If it is another bucket, or was restored, a comparison begins and the round ends.
     async fn probe(&mut self, state: &RuleState) -> RoundResult<()> {
-        recognition::set_kind_from_progress(&self.link, state.progress.peer.as_ref());
+        target_detection::set_kind_from_progress(&self.link, state.progress.peer.as_ref());
         let recorded_peer = state.progress.peer.as_ref();
         let target_state = match (versions::probe(&self.link).await, recorded_peer) {
             // The target's bucket was deleted, and all copies with it. Begin a comparison, so that
@@ -193,7 +194,7 @@ impl Worker {
                 if error.is_one_of(&[ErrorCode::NoSuchBucket])
                     && state.progress.comparison.is_none() =>
             {
-                self.step(RuleStep::Compare(
+                self.step(RuleStep::BeginComparison(
                     recorded_peer.clone(),
                     ComparisonDepth::WithReplicas,
                 ))
@@ -202,7 +203,7 @@ impl Worker {
             }
             (target_state, _) => target_state?,
         };
-        self.peer_position = target_state
+        self.target_arrivals = target_state
             .as_ref()
             .map_or(0, |target_state| target_state.arrivals);
         self.peer_level = target_state
@@ -223,12 +224,15 @@ impl Worker {
         let previous_arrivals = self
             .link
             .arrivals
-            .swap(self.peer_position, Ordering::Relaxed);
-        if !contact::is_progress_valid(state, &peer, self.peer_position)
-            || self.peer_position < previous_arrivals
+            .swap(self.target_arrivals, Ordering::Relaxed);
+        if !contact::is_progress_valid(state, &peer, self.target_arrivals)
+            || self.target_arrivals < previous_arrivals
         {
-            self.step(RuleStep::Compare(peer, ComparisonDepth::WithReplicas))
-                .await?;
+            self.step(RuleStep::BeginComparison(
+                peer,
+                ComparisonDepth::WithReplicas,
+            ))
+            .await?;
             return Err(RoundError::Outdated);
         }
         // Stop if the target refuses replicated versions, unless this store is making it follow a
@@ -280,7 +284,10 @@ impl Worker {
             link: &self.link,
             has_tombstones: self.peer_level >= SITES_LEVEL && self.link.site_id.is_some(),
             expiry_forwarding,
-            site_id: peer.and_then(Peer::site_id).unwrap_or_default().into(),
+            site_id: peer
+                .and_then(PeerBucket::site_id)
+                .unwrap_or_default()
+                .into(),
             delivered: self.details.delivered,
         }
     }
@@ -313,8 +320,12 @@ impl Worker {
             }),
             "a failed key keeps all changes that the cursor passes"
         );
-        self.save_progress(state, FinishedWork::Followed(last_change_number), failures)
-            .await?;
+        self.save_progress(
+            state,
+            FinishedWork::SentChanges(last_change_number),
+            failures,
+        )
+        .await?;
         Ok(last_change_number < page.newest)
     }
 
@@ -372,7 +383,7 @@ impl Worker {
         let work = if differences == Differences::default() {
             FinishedWork::Compared(last)
         } else {
-            FinishedWork::Verified(last, differences)
+            FinishedWork::ComparedWithDifferences(last, differences)
         };
         self.save_progress(&state, work, failures).await?;
         if !has_more {
@@ -393,7 +404,7 @@ impl Worker {
         }
         let was_target_full = self.link.target().space().problem().is_some();
         let state = self
-            .state(FailureQuery::After(self.retried_up_to.clone()))
+            .state(FailureQuery::PageAfter(self.retried_up_to.clone()))
             .await?;
         let mut keys = Vec::new();
         let mut tasks = Vec::new();
@@ -435,12 +446,15 @@ impl Worker {
         // Keys that failed while the list of failures was full were only counted. Now that the list
         // has space again, begin a comparison to find them.
         let progress = &state.progress;
-        if progress.unlisted > 0
-            && progress.failed < MAX_FAILURES / 2
+        if progress.unrecorded_failures > 0
+            && progress.failed_key_count < MAX_FAILURES / 2
             && let Some(peer) = progress.peer.clone()
         {
-            self.step(RuleStep::Compare(peer, ComparisonDepth::Own))
-                .await?;
+            self.step(RuleStep::BeginComparison(
+                peer,
+                ComparisonDepth::LocalVersions,
+            ))
+            .await?;
         }
         Ok(())
     }
@@ -483,7 +497,7 @@ impl Worker {
         let link = &self.link;
         let state = read_state(&link.store, &link.bucket, &link.rule.target, failures).await?;
         self.check_rule_unchanged().await?;
-        if state.is_lost || state.progress.peer.is_none() {
+        if state.is_cursor_invalid || state.progress.peer.is_none() {
             return Err(RoundError::Outdated);
         }
         Ok(state)
@@ -518,10 +532,10 @@ impl Worker {
             },
             "a key that has failed again stays recorded as failed"
         );
-        let seen = state.progress.changed_at;
+        let based_on = state.progress.changed_at;
         self.step(RuleStep::Advance {
-            peer_position: self.peer_position,
-            seen,
+            target_arrivals: self.target_arrivals,
+            based_on,
             work,
             failures,
         })

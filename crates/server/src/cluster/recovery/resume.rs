@@ -4,7 +4,7 @@
 use api::AdminError;
 use api::endpoints::requests::Force;
 use api::endpoints::{HOLD, RELEASE_HOLD, STATUS};
-use api::offsite::{self, ORDER_ROUTE, Order};
+use api::offsite::{self, ORDER_ROUTE, OperatorRequest};
 use api::restore::{Resume, Resumed};
 use api::warning::WarningCode;
 use client::HttpAdmin;
@@ -33,7 +33,7 @@ struct ResumeFacts {
 pub async fn resume(leader: &HttpAdmin, request: Resume) -> AdminResult<Resumed> {
     let status = leader.fetch(&STATUS).await?;
     let inventory = leader.fetch(&HOLD).await?;
-    let rollback: Option<RollbackRow> = order(leader, Order::DescribeRollback).await?;
+    let rollback: Option<RollbackRow> = order(leader, OperatorRequest::DescribeRollback).await?;
 
     let has_warning = |code| status.warnings.iter().any(|warning| warning.code == code);
     let is_paused = has_warning(WarningCode::RulesPaused);
@@ -56,7 +56,13 @@ pub async fn resume(leader: &HttpAdmin, request: Resume) -> AdminResult<Resumed>
 
     // After the pause, the choice to catch up gives up a rollback that the rules are still sending.
     if is_paused || request.choice == Some(RollbackChoice::CatchUp) {
-        order::<()>(leader, request.choice.map_or(Order::Resume, Order::Choose)).await?;
+        order::<()>(
+            leader,
+            request
+                .choice
+                .map_or(OperatorRequest::Resume, OperatorRequest::ResumeWithChoice),
+        )
+        .await?;
     }
     let mut later_copies = 0;
     if facts.has_hold {
@@ -113,7 +119,7 @@ fn ensure_may_resume(facts: &ResumeFacts, request: Resume) -> AdminResult<()> {
     Ok(())
 }
 
-async fn order<T: DeserializeOwned>(leader: &HttpAdmin, order: Order) -> AdminResult<T> {
+async fn order<T: DeserializeOwned>(leader: &HttpAdmin, order: OperatorRequest) -> AdminResult<T> {
     let message = offsite::encode(&order, &[]);
     let response = leader.forward(&ORDER_ROUTE, "", message).await?;
     Ok(offsite::decode(&response)?.0)

@@ -127,7 +127,7 @@ impl GenerationSwitch {
             Ok(restored)
         };
         let restored = api::disk::run(&*disk, restore).await??;
-        Ok(restored.tables.cluster.generation)
+        Ok(restored.new_generation.cluster.generation)
     }
 
     /// Prepares the tables of the restore point, and returns the reason for their hold on deletes.

@@ -86,7 +86,7 @@ impl Run<'_> {
         if let Ok(Recovery { plan }) = output.json::<Recovery>() {
             self.note(format!(
                 "{:?} at {}, may lack {:?}, blockers {:?}",
-                plan.source, plan.entry, plan.may_lack, plan.blockers
+                plan.source, plan.entry, plan.possible_loss, plan.blockers
             ));
             if plan.first_index > 0 {
                 outcome.plan.get_or_insert(plan);
@@ -163,7 +163,7 @@ impl Run<'_> {
             {
                 return Err(format!(
                     "a plain loss is not called complete: {:?}",
-                    plan.may_lack
+                    plan.possible_loss
                 ));
             }
             return Ok(());

@@ -21,7 +21,7 @@ use self::files::{DirectoryWriter, sync_names};
 use self::objects::BucketWriter;
 use self::source::{PointReader, SaveOutcome, SkippedObject};
 use super::ls::announce;
-use super::place::{TargetArgs, add_scratch, cache_dir, select, time};
+use super::place::{TargetArgs, add_scratch, cache_dir, format_time, select_point};
 use crate::confirmation::amount;
 use crate::errors::{BackupFault, NotFound, NotRestored, WrongUsage};
 use crate::objects::sides::refuse_near_miss;
@@ -93,9 +93,11 @@ struct Report {
     /// The number of written objects whose files have escaped names.
     renamed: u64,
     /// The number of objects that the destination already had.
-    equal: u64,
+    #[serde(rename = "equal")]
+    already_equal: u64,
     /// The number of objects that the destination still lacks.
-    left_out: usize,
+    #[serde(rename = "left_out")]
+    skipped_count: usize,
     /// The number of objects that were not written because the backup target has lost their data.
     lost: u64,
     problems: Vec<String>,
@@ -136,7 +138,7 @@ impl Get {
         let (mut context, _) = self.target_args.open(session, &progress).await?;
         let _scratch = add_scratch(&mut context)?;
         let repository = Repository::open_with_cache(context, cache_dir()).await?;
-        let point = progress.suspend(|| select(&repository, self.at.as_deref()))?;
+        let point = progress.suspend(|| select_point(&repository, self.at.as_deref()))?;
         progress.suspend(|| announce(session, &repository, point));
         let catalog = Catalog::open(&repository, point).await?;
         let source = PointReader {
@@ -152,7 +154,7 @@ impl Get {
             may_replace: self.force,
             report: Report {
                 id: point.id(),
-                time: time(repository.points[&point].time_ms),
+                time: format_time(repository.points[&point].time_ms),
                 ..Report::default()
             },
         };
@@ -176,14 +178,14 @@ impl Get {
             session.show(&report, |out, report| {
                 let saved = amount(report.objects, "object", report.bytes);
                 write!(out, "saved {saved} to {}", OneLine(file.display()))?;
-                match report.equal {
+                match report.already_equal {
                     0 => writeln!(out),
                     equal => writeln!(out, "; {equal} already equal"),
                 }
             })?;
         }
         ensure!(report.lost == 0, BackupFault::Lost);
-        ensure!(report.left_out == 0, NotRestored(report.left_out));
+        ensure!(report.skipped_count == 0, NotRestored(report.skipped_count));
         Ok(())
     }
 }
@@ -305,8 +307,8 @@ impl Copier<'_> {
         let report = &mut self.report;
         match outcome {
             Ok(SaveOutcome::Equal) => {
-                report.equal += 1;
-                progress.show(format!("comparing: {} already equal", report.equal));
+                report.already_equal += 1;
+                progress.show(format!("comparing: {} already equal", report.already_equal));
             }
             Ok(saved) => {
                 report.objects += 1;
@@ -318,7 +320,7 @@ impl Copier<'_> {
                 }
             }
             Err(error) if error.is::<UnreadableObject>() || error.is::<SkippedObject>() => {
-                report.left_out += 1;
+                report.skipped_count += 1;
                 report.lost += u64::from(matches!(
                     error.downcast_ref(),
                     Some(UnreadableObject::Lost(_) | UnreadableObject::Undecodable(_))

@@ -11,7 +11,7 @@ use offsite::{CheckDepth, CheckReport, Repository};
 use serde::Serialize;
 use serde_json::json;
 
-use super::place::{TargetArgs, add_scratch, select, time};
+use super::place::{TargetArgs, add_scratch, format_time, select_point};
 use crate::confirmation::amount;
 use crate::errors::BackupFault;
 use crate::output::Column::{Left, Right};
@@ -77,16 +77,16 @@ impl List {
         let mut master_keys = BTreeMap::new();
         let rows = repository.points.iter().map(|(name, point)| Row {
             id: name.id(),
-            time: time(point.time_ms),
+            time: format_time(point.time_ms),
             objects: point.objects,
             state: repository.state(*name).into(),
             generation: point.generation,
             secret: point.key_id.clone(),
             has_secret: given_key_ids.contains(&point.key_id),
             master_key_since: point
-                .master_key
+                .master_key_digest
                 .as_ref()
-                .map(|key| time(*master_keys.entry(key).or_insert(point.time_ms))),
+                .map(|key| format_time(*master_keys.entry(key).or_insert(point.time_ms))),
         });
         let rows = Vec::from_iter(rows);
         let mut problems = repository.problems();
@@ -119,7 +119,7 @@ impl Check {
         };
         let mut repository = Repository::open(context.clone()).await?;
         let point = match &self.at {
-            Some(at) => progress.suspend(|| select(&repository, Some(at)))?,
+            Some(at) => progress.suspend(|| select_point(&repository, Some(at)))?,
             None => offsite::newest_complete(&repository)?,
         };
 
@@ -172,7 +172,7 @@ pub(super) fn ensure_passed(checked: &CheckReport) -> Result<()> {
 
 pub(super) fn show_check(out: &mut dyn Write, checked: &CheckReport) -> io::Result<()> {
     show_problems(out, &checked.problems)?;
-    if let Some(why) = &checked.unrecorded {
+    if let Some(why) = &checked.record_error {
         writeln!(
             out,
             "note      the result could not be saved in the target, so `kvfs backup run` will not \
@@ -180,7 +180,7 @@ pub(super) fn show_check(out: &mut dyn Write, checked: &CheckReport) -> io::Resu
             OneLine(why)
         )?;
     }
-    let point = time(checked.time_ms);
+    let point = format_time(checked.time_ms);
     match &checked.failure {
         Some(why) => writeln!(out, "FAILED    {point}: {}", OneLine(why)),
         None => {

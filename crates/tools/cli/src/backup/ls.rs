@@ -10,7 +10,7 @@ use offsite::{Catalog, Change, Difference, FileName, Item, ListMode, Repository,
 use serde_json::json;
 use transfer::files::Listed;
 
-use super::place::{TargetArgs, add_scratch, cache_dir, select, time};
+use super::place::{TargetArgs, add_scratch, cache_dir, format_time, select_point};
 use crate::objects::rows::Rows;
 use crate::objects::target::RemotePath;
 use crate::output::progress::Progress;
@@ -56,11 +56,11 @@ impl Ls {
         let (mut context, _) = self.target_args.open(session, &progress).await?;
         let _scratch = add_scratch(&mut context)?;
         let repository = Repository::open_with_cache(context, cache_dir()).await?;
-        let point = progress.suspend(|| select(&repository, self.at.as_deref()))?;
+        let point = progress.suspend(|| select_point(&repository, self.at.as_deref()))?;
         let since = self
             .since
             .as_deref()
-            .map(|since| progress.suspend(|| select(&repository, Some(since))));
+            .map(|since| progress.suspend(|| select_point(&repository, Some(since))));
         let since = since.transpose()?;
         progress.suspend(|| announce(session, &repository, point));
 
@@ -144,7 +144,7 @@ pub(super) fn announce(session: &Session<'_>, repository: &Repository, point: Fi
 }
 
 fn describe(repository: &Repository, point: FileName) -> String {
-    let time = time(repository.points[&point].time_ms);
+    let time = format_time(repository.points[&point].time_ms);
     format!("the restore point {} of {time}", point.id())
 }
 

@@ -172,7 +172,7 @@ pub(crate) fn add_scratch_in(context: &mut Context, parent: &Path) -> Result<imp
 }
 
 /// Formats a time so that `--at` parses it back to exactly the same value.
-pub(crate) fn time(ms: u64) -> String {
+pub(crate) fn format_time(ms: u64) -> String {
     let seconds = domain::timestamp::rfc3339(ms);
     format!("{}.{:03}Z", &seconds[..19], ms % 1000)
 }
@@ -182,12 +182,12 @@ pub(crate) fn time(ms: u64) -> String {
 /// A date without a time selects the last point before that day, which surprises those who have
 /// copied the date from a list of points. So it causes a note on standard error, and so does a time
 /// that may be a shortened copy of the time of a later point.
-pub(crate) fn select(repository: &Repository, at: Option<&str>) -> Result<FileName> {
+pub(crate) fn select_point(repository: &Repository, at: Option<&str>) -> Result<FileName> {
     let selector = match at.map(|text| (text, text.parse())) {
         None => PointSelector::Newest,
         Some((_, Ok(id))) => PointSelector::Id(id),
         Some((text, Err(_))) => {
-            let moment = Moment::parse(text, &time(SystemClock::new().wall_ms()));
+            let moment = Moment::parse(text, &format_time(SystemClock::new().wall_ms()));
             let moment = moment.context("--at takes a time, or an id such as p12-3fa9")?;
             let points = repository.points.iter();
             let points = points.map(|(name, point)| (point.time_ms, *name));
@@ -248,7 +248,7 @@ fn shortened_time_note(
 }
 
 fn describe((time_ms, name): (u64, FileName)) -> String {
-    format!("{} of {}", name.id(), time(time_ms))
+    format!("{} of {}", name.id(), format_time(time_ms))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use offsite::{
 use serde::Serialize;
 use serde_json::json;
 
-use super::place::{TargetArgs, add_scratch, time};
+use super::place::{TargetArgs, add_scratch, format_time};
 use crate::confirmation::{Consent, Loss, counted};
 use crate::errors::BackupFault;
 use crate::output::Column::Left;
@@ -125,8 +125,8 @@ impl From<RetainedPoint> for RetainedBase {
         Self {
             id: held.point.id(),
             dependents: held.dependents,
-            last_id: held.last.id(),
-            last_time: time(held.last_time_ms),
+            last_id: held.last_dependent.id(),
+            last_time: format_time(held.last_time_ms),
         }
     }
 }
@@ -150,13 +150,13 @@ impl Prune {
         let progress = Progress::of_text().delayed();
         let (mut context, _) = self.target_args.open(session, &progress).await?;
         let _scratch = add_scratch(&mut context)?;
-        let now = time(context.clock.wall_ms());
+        let now = format_time(context.clock.wall_ms());
         let repository = Repository::open(context).await?;
         let plan = PrunePlan::new(repository, self.retention.policy(), self.now).await?;
         let calendar = plan.calendar();
         let rows = Vec::from_iter(plan.decisions().into_iter().map(|decision| Row {
             id: decision.point.id(),
-            time: time(decision.time_ms),
+            time: format_time(decision.time_ms),
             is_kept: !decision.reasons.is_empty(),
             lost_reasons: if decision.reasons.is_empty() {
                 decision.earlier_reasons
@@ -225,7 +225,11 @@ impl Forget {
             PointToForget::Point(name) => {
                 let what = match repository.points.get(name) {
                     Some(point) => {
-                        format!("the restore point {} of {}", name.id(), time(point.time_ms))
+                        format!(
+                            "the restore point {} of {}",
+                            name.id(),
+                            format_time(point.time_ms)
+                        )
                     }
                     None => format!("the damaged restore point {}", name.id()),
                 };
@@ -277,7 +281,7 @@ pub(super) fn show_pruned(out: &mut dyn Write, pruned: &PruneReport) -> io::Resu
     write!(
         out,
         "pruned    {} and {}",
-        counted(pruned.points as u64, "point"),
+        counted(pruned.expired_points as u64, "point"),
         human(pruned.deleted_bytes)
     )?;
     match pruned.marked_bytes {
@@ -292,12 +296,12 @@ pub(super) fn show_pruned(out: &mut dyn Write, pruned: &PruneReport) -> io::Resu
             counted(pruned.backlog_days as u64, "more day")
         )?;
     }
-    if pruned.lacking_bytes > 0 {
+    if pruned.missing_free_bytes > 0 {
         writeln!(
             out,
             "note      rewriting the next pack needs {} of free space; the next pruning tries \
              again",
-            human(pruned.lacking_bytes)
+            human(pruned.missing_free_bytes)
         )?;
     }
     if let Some(why) = &pruned.refusal {
@@ -409,7 +413,7 @@ fn parse_keep(text: &str) -> Result<Duration, &'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::keep;
+    use super::parse_keep;
 
     #[test]
     fn months_are_never_read_as_minutes() {

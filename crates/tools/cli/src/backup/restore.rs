@@ -10,7 +10,7 @@ use domain::plural::counted_as;
 use fsck::Verdict;
 use offsite::{DataRestoreReport, OfflineRestoreReport, Point, Repository, StoreClient};
 
-use super::place::{TargetArgs, add_scratch, select, time};
+use super::place::{TargetArgs, add_scratch, format_time, select_point};
 use crate::confirmation::{Ask, Loss, amount};
 use crate::errors::{BackupFault, Incomplete, WrongUsage};
 use crate::output::human;
@@ -91,10 +91,13 @@ impl BackupRestore {
         for problem in repository.problems() {
             progress.suspend(|| eprintln!("warning: {problem}"));
         }
-        let name = select(&repository, self.at.as_deref())?;
+        let name = select_point(&repository, self.at.as_deref())?;
         let point = &repository.points[&name];
         if force && data_dir.join("meta").exists() {
-            let mut loss = Loss::of(format!("give up all changes after {}", time(point.time_ms)));
+            let mut loss = Loss::of(format!(
+                "give up all changes after {}",
+                format_time(point.time_ms)
+            ));
             loss.store = Some(data_dir.display().to_string());
             progress.suspend(|| loss.confirm(session, Ask::IfSeen))?;
         }
@@ -105,7 +108,7 @@ impl BackupRestore {
         progress.end();
         let restored = restored?;
         let mut value = serde_json::to_value(&restored)?;
-        value["time"] = time(point.time_ms).into();
+        value["time"] = format_time(point.time_ms).into();
         value["id"] = name.id().into();
         value["data_dir"] = data_dir.display().to_string().into();
         session.show(&value, |out, _| self.show(out, data_dir, point, &restored))?;
@@ -125,7 +128,7 @@ impl BackupRestore {
         writeln!(
             out,
             "restored  the metadata of {} into {dir}: {contents}",
-            time(point.time_ms)
+            format_time(point.time_ms)
         )?;
         if !restored.is_in_place {
             writeln!(
@@ -156,11 +159,11 @@ impl BackupRestore {
         for name in restored.lost_names.iter().take(10) {
             writeln!(out, "            {}", OneLine(name))?;
         }
-        if let Some(kept) = &restored.kept {
+        if let Some(kept) = &restored.old_metadata_dir {
             writeln!(out, "kept      the former metadata, in {}", kept.display())?;
         }
         writeln!(out, "note      {REVOKE_AGAIN_WARNING}")?;
-        let keys = if point.master_key.is_some() {
+        let keys = if point.master_key_digest.is_some() {
             "secret and its master key"
         } else {
             "secret"
@@ -212,7 +215,7 @@ fn show_data_restore(out: &mut dyn Write, data_restore: &DataRestoreReport) -> i
     writeln!(
         out,
         "filled    {}",
-        amount(data_restore.sent, "chunk", data_restore.bytes)
+        amount(data_restore.sent_units, "chunk", data_restore.bytes)
     )?;
     if data_restore.completes_restore {
         let restore = data_restore.restore.as_deref().unwrap_or("restored");
@@ -228,7 +231,7 @@ fn show_data_restore(out: &mut dyn Write, data_restore: &DataRestoreReport) -> i
             out,
             "missing   {} neither on the disks nor in the target; `kvfs status` names \
              the affected objects",
-            counted_as(data_restore.lacking, "chunk is", "chunks are")
+            counted_as(data_restore.missing_units, "chunk is", "chunks are")
         )?;
     }
     if data_restore.has_lost_objects && !data_restore.completes_restore {

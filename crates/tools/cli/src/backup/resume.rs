@@ -6,7 +6,7 @@ use std::io::{self, Write};
 
 use anyhow::{Result, ensure};
 use api::AdminError;
-use api::offsite::Order;
+use api::offsite::OperatorRequest;
 use clap::Args;
 use domain::feed::sites::{RollbackChoice, RollbackRow};
 use offsite::StoreClient;
@@ -71,7 +71,7 @@ impl Resume {
 
         let cancels_rollback = offsite::cancels_kept_rollback(&store, chosen).await?;
         store
-            .order::<()>(&chosen.map_or(Order::Resume, Order::Choose))
+            .order::<()>(&chosen.map_or(OperatorRequest::Resume, OperatorRequest::ResumeWithChoice))
             .await?;
         let choice = chosen
             .filter(|_| pending.is_some() || cancels_rollback)

@@ -14,7 +14,7 @@ use client::{Http, HttpAdmin};
 use offsite::{Calendar, PruneReport, Runner, RunnerOptions, StepReport, StoreClient, TargetFull};
 
 use super::inspect::{ensure_passed, show_check};
-use super::place::{TargetArgs, add_scratch, time};
+use super::place::{TargetArgs, add_scratch, format_time};
 use super::prune::{Retention, show_pruned};
 use crate::confirmation::{Ask, Loss, counted};
 use crate::errors::{BackupFault, WrongUsage, exit_code};
@@ -139,7 +139,7 @@ impl Run {
                     ensure!(
                         outcome
                             .backup_run
-                            .is_none_or(|backup_run| backup_run.missing == 0),
+                            .is_none_or(|backup_run| backup_run.missing_chunks == 0),
                         BackupFault::Lost
                     );
                     return outcome.check.as_ref().map_or(Ok(()), ensure_passed);
@@ -218,10 +218,10 @@ fn show(out: &mut dyn Write, outcome: &StepReport) -> io::Result<()> {
         write!(
             out,
             "point     {} has {objects}; {} added",
-            time(backup_run.time_ms),
+            format_time(backup_run.time_ms),
             human(backup_run.bytes)
         )?;
-        match backup_run.missing {
+        match backup_run.missing_chunks {
             0 => writeln!(out)?,
             count => writeln!(
                 out,

@@ -28,7 +28,7 @@ impl Choose {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let state = recover::call(session, self.generation.clone()).await?;
         let generation = match self.generation {
-            RecoveryRequest::Choose { generation } => Some(generation),
+            RecoveryRequest::ChooseGeneration { generation } => Some(generation),
             _ => state.generation,
         };
         if let Some(failure) = state.failure {
@@ -47,8 +47,8 @@ fn request(text: &str) -> Result<RecoveryRequest, &'static str> {
             let generation = number
                 .parse()
                 .map_err(|_| "expected original, recovered, or the number of a generation")?;
-            return Ok(RecoveryRequest::Choose { generation });
+            return Ok(RecoveryRequest::ChooseGeneration { generation });
         }
     };
-    Ok(RecoveryRequest::Keep { side })
+    Ok(RecoveryRequest::KeepSide { side })
 }

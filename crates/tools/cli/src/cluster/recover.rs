@@ -409,9 +409,9 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
                 "the metadata works, so there is nothing to recover; see `kvfs status`"
             );
         }
-        RecoverySource::Restored => "the current metadata, which stays in place".into(),
+        RecoverySource::AlreadyRestored => "the current metadata, which stays in place".into(),
         RecoverySource::Survivor => format!("the log of the server {server}"),
-        RecoverySource::Backup => match &plan.saved_by {
+        RecoverySource::Backup => match &plan.saved_changes_server {
             Some(saver) => format!("the changes that the server {saver} has saved"),
             None => format!(
                 "the backup on the disks, with all changes until {}",
@@ -420,7 +420,7 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
         },
     };
     writeln!(out, "metadata  {source} (entry {})", plan.entry)?;
-    match &plan.may_lack {
+    match &plan.possible_loss {
         Some(changes) => writeln!(out, "may lack  {}", OneLine(changes))?,
         None if plan.is_complete => writeln!(out, "complete  it has every acknowledged change")?,
         None => {}
@@ -471,7 +471,7 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
             plan.unknown_chunks
         )?;
     }
-    if plan.has_hold == Some(true) && plan.source != RecoverySource::Restored {
+    if plan.ends_delete_hold == Some(true) && plan.source != RecoverySource::AlreadyRestored {
         writeln!(
             out,
             "note      deletes were on hold, and the recovery ends that hold"
@@ -483,7 +483,7 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
     if is_done && awaits_choice(plan) {
         writeln!(out, "deletes stay on hold until you choose a history")?;
     } else if is_done {
-        if !plan.is_complete && plan.source != RecoverySource::Restored {
+        if !plan.is_complete && plan.source != RecoverySource::AlreadyRestored {
             writeln!(
                 out,
                 "note      if you revoked a key or a permission since then, repeat that"
@@ -517,12 +517,12 @@ fn show_histories(out: &mut dyn Write, plan: &RecoveryPlan) -> io::Result<()> {
         let title = format!(
             "history   {} ({description}){fate} has {} of its own",
             history.name,
-            counted(history.own_objects, "object")
+            counted(history.exclusive_objects, "object")
         );
-        if history.own_names.is_empty() {
+        if history.exclusive_names.is_empty() {
             writeln!(out, "{title}")?;
         }
-        show_names(out, &format!("{title}:"), &history.own_names)?;
+        show_names(out, &format!("{title}:"), &history.exclusive_names)?;
     }
     Ok(())
 }

@@ -229,10 +229,10 @@ impl Recover {
             bootstrap::os::sync_all,
         )?;
         session.show(&recovered, |out, recovered| {
-            for object in &recovered.locked {
+            for object in &recovered.without_key {
                 writeln!(out, "locked: {}", OneLine(object))?;
             }
-            for object in &recovered.lost {
+            for object in &recovered.unreadable {
                 writeln!(out, "lost: {}", OneLine(object))?;
             }
             let (objects, bytes) = (recovered.objects, human(recovered.bytes));
@@ -246,8 +246,8 @@ impl Recover {
                 let old = counted(recovered.old_versions, "old version");
                 writeln!(out, "that size includes {old}, in _versions")?;
             }
-            if recovered.unnamed > 0 {
-                let unnamed = counted_as(recovered.unnamed, "object has", "objects have");
+            if recovered.numbered_files > 0 {
+                let unnamed = counted_as(recovered.numbered_files, "object has", "objects have");
                 writeln!(
                     out,
                     "{unnamed} a key that cannot be a file name; see unnamed.txt"
@@ -255,7 +255,9 @@ impl Recover {
             }
             Ok(())
         })?;
-        if recovered.lost.is_empty() && recovered.locked.is_empty() && !store.has_unreadable_changes
+        if recovered.unreadable.is_empty()
+            && recovered.without_key.is_empty()
+            && !store.has_unreadable_changes
         {
             Ok(())
         } else {

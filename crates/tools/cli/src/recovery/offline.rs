@@ -206,7 +206,7 @@ pub fn recover(
             )
         },
     )?;
-    let cluster = &recovered.tables.cluster;
+    let cluster = &recovered.new_generation.cluster;
     let value = json!({
         "data_dir": dir,
         "cluster_id": format!("{:032x}", cluster.cluster_id),

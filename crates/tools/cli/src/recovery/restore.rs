@@ -142,12 +142,12 @@ impl MetaRestore {
         let header = &result.restored.summary.header;
         let is_later = |backup: &&BackupRef| {
             backup.cluster_id == header.cluster_id
-                && backup.newest().position() > (header.generation, header.index())
+                && backup.state_after_replay().position() > (header.generation, header.index())
         };
         let all = found.iter().flat_map(Backups::list);
         let mut later: Vec<_> = all.filter(is_later).cloned().collect();
-        later.sort_by_key(|backup| std::cmp::Reverse(backup.newest().position()));
-        later.dedup_by_key(|backup| backup.newest().position());
+        later.sort_by_key(|backup| std::cmp::Reverse(backup.state_after_replay().position()));
+        later.dedup_by_key(|backup| backup.state_after_replay().position());
         later
     }
 
@@ -179,7 +179,9 @@ impl MetaRestore {
             .await;
         let saved = saved.with_context(|| format!("writing {}", temporary.display()));
         // The new generation derives from the time, and must be later than that of any backup.
-        let indexes = other_backups.iter().map(|backup| backup.newest().index);
+        let indexes = other_backups
+            .iter()
+            .map(|backup| backup.state_after_replay().index);
         let last_index = indexes.fold(loaded_backup.info.index, u64::max);
         let start_ms = now_ms.max(consensus::restored_at_ms((last_index >> 16) + 1));
         let result = saved.and_then(|()| self.restore(&temporary, start_ms, sealer));
@@ -276,7 +278,7 @@ impl MetaRestore {
         let mut backups = Backups::find(nodes).await?;
         let mut other_backups: Vec<_> = backups.list().cloned().collect();
         if let Some(entry) = self.entry {
-            backups.choose(entry)?;
+            backups.select_entry(entry)?;
         }
         let loaded_backup = node_backups::read(&backups, &keys, &self.data_dir).await?;
         let (generation, index) = loaded_backup.info.position();
@@ -284,9 +286,9 @@ impl MetaRestore {
         // backups were tried and have failed. With it, only the chosen one was tried.
         let is_untried = |end| end > index && self.entry.is_some_and(|entry| entry != end);
         other_backups.retain(|backup| {
-            backup.info.generation != generation || is_untried(backup.newest().index)
+            backup.info.generation != generation || is_untried(backup.state_after_replay().index)
         });
-        other_backups.dedup_by_key(|backup| backup.newest().position());
+        other_backups.dedup_by_key(|backup| backup.state_after_replay().position());
         Ok((loaded_backup, other_backups))
     }
 
@@ -352,7 +354,7 @@ impl MetaRestore {
     /// Returns the result for programs, together with the fields in `extra_fields`.
     fn describe(&self, result: &MetaRestoreResult, extra_fields: Value) -> Value {
         let restored = &result.restored;
-        let (header, cluster) = (&restored.summary.header, &restored.tables.cluster);
+        let (header, cluster) = (&restored.summary.header, &restored.new_generation.cluster);
         let mut value = json!({
             "data_dir": self.data_dir,
             "written": timestamp::rfc3339(header.written_ms),
@@ -360,8 +362,8 @@ impl MetaRestore {
             "cluster_id": format!("{:032x}", cluster.cluster_id),
             "generation": cluster.generation,
             "index": restored.index,
-            "leases_ended": restored.tables.leases,
-            "uploads_ended": restored.tables.bodies,
+            "leases_ended": restored.new_generation.leases,
+            "uploads_ended": restored.new_generation.bodies,
             "hold_deletes": cluster.hold_deletes,
         });
         if let (Value::Object(value), Value::Object(extra_fields)) = (&mut value, extra_fields) {
@@ -377,7 +379,7 @@ impl MetaRestore {
             out,
             "{} holds the metadata as of {written}, as generation {}",
             self.data_dir.display(),
-            restored.tables.cluster.generation
+            restored.new_generation.cluster.generation
         )?;
         writeln!(out, "changes after that time are lost")?;
         writeln!(out, "{}", super::REVOKE_AGAIN_WARNING)?;
@@ -416,7 +418,10 @@ fn show_lost_keys(out: &mut dyn Write, lost: &[String]) -> io::Result<()> {
 
 /// Returns the index of the last log entry in each of these backups.
 fn last_indexes(backups: &[BackupRef]) -> Vec<u64> {
-    backups.iter().map(|backup| backup.newest().index).collect()
+    backups
+        .iter()
+        .map(|backup| backup.state_after_replay().index)
+        .collect()
 }
 
 fn show_other_backups(
@@ -443,7 +448,7 @@ fn show_other_backups(
                 "from after another restore: it may lack changes that the restored backup has"
             }
         };
-        let entry = backup.newest().index;
+        let entry = backup.state_after_replay().index;
         writeln!(
             out,
             "  {}, {relation} (--entry {entry})",

@@ -30,7 +30,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
     let buckets = call.store.buckets();
     let settings = buckets.bucket(&bucket).await?;
     let states = buckets
-        .rule_states(Some(&bucket), FailureQuery::After(None))
+        .rule_states(Some(&bucket), FailureQuery::PageAfter(None))
         .await?;
 
     let mut keys = BTreeSet::new();
@@ -55,7 +55,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
 /// Returns the keys of the oldest changes that the rule has not sent.
 async fn changed(buckets: &Cluster, state: &RuleState, rule: &Rule) -> Result<BTreeSet<Vec<u8>>> {
     let mut keys = BTreeSet::new();
-    if state.is_lost || state.waiting == 0 {
+    if state.is_cursor_invalid || state.pending_changes == 0 {
         return Ok(keys);
     }
     let mut cursor = state.cursor;
@@ -86,7 +86,7 @@ async fn changed(buckets: &Cluster, state: &RuleState, rule: &Rule) -> Result<BT
 /// has lost its position.
 async fn uncompared(buckets: &Cluster, state: &RuleState, rule: &Rule) -> Result<Vec<Vec<u8>>> {
     let after = match &state.progress.comparison {
-        _ if state.is_lost => None,
+        _ if state.is_cursor_invalid => None,
         Some(comparison) => comparison.after.as_ref(),
         None => return Ok(Vec::new()),
     };

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::{POLL_INTERVAL, compare_disks};
 use crate::context::Context;
-use crate::source::StoreClient;
+use crate::store_client::StoreClient;
 
 /// Time to wait for enough free space. The leader learns of new disks and of freed space by probes,
 /// which can take a few seconds.

@@ -86,7 +86,7 @@ fn sealed_document(input: &[u8]) {
 
     let list = [&domain::Crc32c::of(input).0.to_le_bytes(), input].concat();
     let point = Point {
-        backup: domain::id::hex(&list),
+        metadata_backup_hex: domain::id::hex(&list),
         ..Point::default()
     };
     assert!(

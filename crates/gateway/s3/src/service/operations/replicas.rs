@@ -261,8 +261,8 @@ fn check_digest(call: &RequestContext<'_>, bytes: &[u8]) -> Result<()> {
     }
 }
 
-/// Returns the value of [`NO_SPACE_HEADER`]: the comma-separated indexes of the items that failed for
-/// lack of space or quota.
+/// Returns the value of [`NO_SPACE_HEADER`]: the comma-separated indexes of the items that failed
+/// for lack of space or quota.
 fn items_without_space(results: &[Result<Reply>]) -> String {
     let mut indexes = Vec::new();
     for (index, result) in results.iter().enumerate() {

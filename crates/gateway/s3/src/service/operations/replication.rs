@@ -190,7 +190,9 @@ pub(in crate::service) async fn report(call: &RequestContext<'_>) -> Result<Resp
     let mut report = Report::default();
     if !bucket.replication.is_empty() {
         let name = Some(call.bucket_name()?);
-        let states = call.store().rule_states(name, FailureQuery::After(None));
+        let states = call
+            .store()
+            .rule_states(name, FailureQuery::PageAfter(None));
         let states = states.await?;
         let mut rule_reports = Vec::new();
         for state in &states {
@@ -254,11 +256,11 @@ async fn describe(
     state: &RuleState,
 ) -> Result<RuleReport> {
     let mut lag_ms = 0;
-    if state.waiting > 0 {
+    if state.pending_changes > 0 {
         // The feed may already have dropped the changes at the rule's cursor, and then refuses to
         // read there. It still has the newest of the waiting changes, so read those.
-        let start = if state.is_lost {
-            Start::Last(state.waiting)
+        let start = if state.is_cursor_invalid {
+            Start::Last(state.pending_changes)
         } else {
             Start::After(state.cursor)
         };
@@ -300,14 +302,14 @@ async fn describe(
         skips_markers: progress.scope.skips_markers,
         deletes_versions: rule.deletes_versions,
         has_versions: progress.peer.as_ref().map(|_| progress.has_versions()),
-        is_comparing: comparison.is_some() || state.is_lost,
+        is_comparing: comparison.is_some() || state.is_cursor_invalid,
         compared_up_to: comparison
             .and_then(|comparison| Some(comparison.after.as_ref()?.to_string())),
         position: state.cursor.after,
-        waiting: state.waiting,
+        waiting: state.pending_changes,
         lag_seconds: lag_ms / 1000,
         problem: state.blocker().map(String::from),
-        failed: progress.failed + progress.unlisted,
+        failed: progress.failed_key_count + progress.unrecorded_failures,
         failures: failures.collect(),
         differences: (&details).into(),
         destination: address.map(|address| address.bucket_for(&state.bucket).into()),

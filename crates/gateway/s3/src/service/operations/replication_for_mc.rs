@@ -55,7 +55,7 @@ pub(in crate::service) async fn resync_status(call: &RequestContext<'_>) -> Resu
 
     let describe = |(arn, state): &(String, RuleState)| {
         let failed = ReplicationCounts::of(state).failed;
-        let status = if state.progress.comparison.is_some() || state.is_lost {
+        let status = if state.progress.comparison.is_some() || state.is_cursor_invalid {
             "Ongoing"
         } else if failed > 0 {
             "Failed"
@@ -108,12 +108,12 @@ impl ReplicationCounts {
         let progress = &state.progress;
         Self {
             replicated: if progress.has_versions() {
-                progress.peer_position
+                progress.target_arrivals
             } else {
                 state.cursor.after
             },
-            waiting: state.waiting,
-            failed: progress.failed + progress.unlisted,
+            waiting: state.pending_changes,
+            failed: progress.failed_key_count + progress.unrecorded_failures,
         }
     }
 

@@ -7,6 +7,8 @@
 //! Only new or changed rules are checked. So a rule can always be removed or disabled, whatever is
 //! wrong with the others, and an unreachable target delays no change of another rule.
 
+mod compat;
+
 use domain::BucketName;
 use futures_util::future::join_all;
 
@@ -114,13 +116,10 @@ impl Checker<'_> {
         if self.names_destination(rule, address) {
             return Ok(());
         }
-        // An ARN of MinIO's form may name another bucket than the target does. Earlier releases
-        // ignored that name, so keep accepting such rules.
-        let is_ignored = address.bucket.is_some() && rule.arn().contains(":minio:");
         if let Some(named) = rule
             .destination_bucket()
             .filter(|named| *named != destination)
-            && !is_ignored
+            && !compat::ignores_bucket_of_arn(rule, address)
         {
             return Err(invalid(format!(
                 "The target {target} sends {name} to the bucket {destination}, and not to {named}. \

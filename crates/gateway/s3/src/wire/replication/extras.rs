@@ -13,7 +13,7 @@ use crate::wire::xml::{Element, XmlWriter, malformed};
 /// The elements of this kind that a rule has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Extras {
+pub(super) struct EchoedAwsElements {
     account: String,
     names_owner: bool,
     /// Whether the rule has `SseKmsEncryptedObjects`, which is not a part of its destination.
@@ -29,7 +29,7 @@ struct TimedSwitch {
     minutes: Option<u32>,
 }
 
-impl Extras {
+impl EchoedAwsElements {
     /// Parses the elements `Destination` and `SourceSelectionCriteria` of a rule.
     pub fn parse(destination: &Element<'_>, criteria: Option<&Element<'_>>) -> Result<Self> {
         if let Some(encryption) = destination.child("EncryptionConfiguration")? {

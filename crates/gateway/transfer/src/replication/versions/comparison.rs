@@ -250,7 +250,8 @@ impl VersionScan {
         let replaced = previous.map(|(_, replaced)| replaced);
         let next = NoncurrentInfo {
             at_ms: local.replica.created_ms,
-            newer: replaced.map_or(1, |replaced| replaced.newer.saturating_add(1)),
+            newer_versions: replaced
+                .map_or(1, |replaced| replaced.newer_versions.saturating_add(1)),
         };
         self.previous_entry = Some((local.key.clone(), next));
         replaced
@@ -271,8 +272,8 @@ impl VersionScan {
                 return;
             }
             (OfferedEntry::Version(_), Reply::Done) => return self.removed_markers.clear(),
-            (OfferedEntry::Version(version), Reply::Lost(_) | Reply::Unreadable(_)) => {
-                if matches!(reply, Reply::Lost(_)) {
+            (OfferedEntry::Version(version), Reply::ContentLost(_) | Reply::Unreadable(_)) => {
+                if matches!(reply, Reply::ContentLost(_)) {
                     *bytes += version.size;
                 }
                 task.comparison

@@ -26,10 +26,10 @@ use s3::replicas::{
 use s3::store::Body;
 use s3::wire::xml::{Element, malformed};
 
-use super::full;
+use super::no_space;
 use crate::error::{Result, TransferError};
 use crate::remote::{Request, text};
-use crate::replication::{RuleLink, recognition};
+use crate::replication::{RuleLink, target_detection};
 
 /// An item of a batch, with the content that follows it.
 pub(super) struct OutgoingItem {
@@ -73,7 +73,7 @@ pub(in crate::replication) struct TargetState {
 pub(in crate::replication) async fn probe(link: &RuleLink) -> Result<Option<TargetState>> {
     let request = request(link, Method::GET).with("max-keys", "1");
     let target = &link.job.transfer.target;
-    let Some((headers, body)) = recognition::send_if_kvfs(link, &request).await? else {
+    let Some((headers, body)) = target_detection::send_if_kvfs(link, &request).await? else {
         return Ok(None);
     };
     if Element::parse(&body, "ListBucketResult").is_ok() {
@@ -276,7 +276,7 @@ fn parse_replies(
             let arrivals = text(headers, ARRIVALS_HEADER).and_then(|count| count.parse().ok());
             link.arrivals
                 .fetch_max(arrivals.unwrap_or(0), Ordering::Relaxed);
-            full::note_refusals(link.target().space(), headers, items, &mut replies);
+            no_space::note_refusals(link.target().space(), headers, items, &mut replies);
             Ok(replies)
         }
         _ => {

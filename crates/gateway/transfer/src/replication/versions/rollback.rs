@@ -295,7 +295,7 @@ impl Sender<'_> {
     async fn reinstate(&self, key: &ObjectKey, entry: VersionId) -> Result<()> {
         let item = Item {
             key: key.clone(),
-            action: Action::Reinstate(entry),
+            action: Action::MakeCurrentAgain(entry),
         };
         expect_done(send_item(self.link, None, &item).await?).map_err(|error| {
             TransferError::Invalid(format!(
@@ -414,7 +414,7 @@ impl Sender<'_> {
         newest: &EntrySummary,
         target_state: &KeyState,
     ) -> Result<EntryToKeep> {
-        let mut page = target_state.earlier.clone();
+        let mut page = target_state.older_entries.clone();
         let mut below = newest.replica.number;
         let mut is_expired = false;
         let mut searched_entries = 0;
@@ -507,7 +507,7 @@ fn has_later_tags(source_state: &LocalKeyState, target_entry: &EntrySummary) -> 
         .filter(|_| source_state.has_object());
     current.is_some_and(|local| {
         target_entry.replica.clocks.tags > local.replica.clocks.tags
-            && target_entry.tags != tags_fingerprint(local.version.as_ref())
+            && target_entry.tags_fingerprint != tags_fingerprint(local.version.as_ref())
     })
 }
 

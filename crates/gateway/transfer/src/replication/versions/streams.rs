@@ -18,7 +18,7 @@ use s3::store::ObjectPart;
 use tokio::sync::Semaphore;
 
 pub(super) use self::healing::heal_all;
-use super::remedies::{TargetCopy, explain, is_sse_c};
+use super::failure_reasons::{TargetCopy, explain, is_sse_c};
 use super::requests::{expect_done, probe, refusal, run_limited, send_item, send_stream};
 use crate::error::{Result, TransferError};
 use crate::replication::RuleLink;
@@ -27,9 +27,9 @@ use crate::replication::RuleLink;
 /// least one.
 const STREAM_PERMITS: usize = 32;
 
-/// A stream takes one permit per this many bytes, but at most [`MAX_PERMITS_PER_STREAM`]. So many short
-/// streams can run at once, which hides the round trip. Only four long streams can, because each
-/// one buffers several chunks in memory that the gateway's other readers need too.
+/// A stream takes one permit per this many bytes, but at most [`MAX_PERMITS_PER_STREAM`]. So many
+/// short streams can run at once, which hides the round trip. Only four long streams can, because
+/// each one buffers several chunks in memory that the gateway's other readers need too.
 const BYTES_PER_PERMIT: u64 = 512 << 10;
 const MAX_PERMITS_PER_STREAM: u64 = 8;
 

@@ -118,7 +118,7 @@ impl Sender<'_> {
         }
         let replies = send_batches(self.link, items).await?.into_iter();
         let state = |(_, reply)| match reply {
-            Reply::State(state) => Ok(state),
+            Reply::KeyState(state) => Ok(state),
             other => Err(refusal(other)),
         };
         Ok(replies.map(state).collect())

@@ -13,7 +13,7 @@ mod restores;
 mod retention;
 mod slow_target;
 
-use api::offsite::{MissingUnit, ORDER_ROUTE, Order, Page, encode};
+use api::offsite::{MissingUnit, ORDER_ROUTE, OperatorRequest, Page, encode};
 use offsite::StoreClient;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
@@ -75,15 +75,15 @@ fn pin_keeps_garbage_unless_the_store_is_short_of_room() {
 #[test]
 fn list_is_refused_after_its_pin_broke() {
     on_one_thread(async {
-        use api::offsite::{Chunk, PinnedState, Pull};
+        use api::offsite::{BackupRequest, Chunk, PinnedState};
         let (site, far) = start_backup(ONE).await;
         far.store
-            .pull::<PinnedState>(&Pull::Begin(7))
+            .pull::<PinnedState>(&BackupRequest::Begin(7))
             .await
             .unwrap();
-        let list = Pull::List {
+        let list = BackupRequest::List {
             backup_run: 7,
-            since: None,
+            since_backup_run: None,
             after: Vec::new(),
         };
         far.store.pull::<Page<Chunk>>(&list).await.unwrap();
@@ -188,7 +188,10 @@ fn unreadable_chunk_makes_a_point_incomplete_until_it_returns() {
         site.mounts(0).fail("/mnt/d4".as_ref(), MountFault::Dead);
         pass(10 * SECOND).await;
         let backup_run = far.run_once().await.unwrap().backup_run.unwrap();
-        assert!((1..25).contains(&backup_run.missing), "{backup_run:?}");
+        assert!(
+            (1..25).contains(&backup_run.missing_chunks),
+            "{backup_run:?}"
+        );
         let line = "far1: no complete point is known";
         expect(&site, 0, "kvfs status", 0, line).await;
         let machine = site.files(8);
@@ -199,12 +202,20 @@ fn unreadable_chunk_makes_a_point_incomplete_until_it_returns() {
             .restore_to(machine, backup_run.point, true)
             .await
             .unwrap();
-        assert_eq!(forced.lost_objects, backup_run.missing);
+        assert_eq!(forced.lost_objects, backup_run.missing_chunks);
 
         site.mounts(0).mend();
         site.restart(0).await;
         pass(15 * SECOND).await;
-        assert_eq!(far.run_once().await.unwrap().backup_run.unwrap().missing, 0);
+        assert_eq!(
+            far.run_once()
+                .await
+                .unwrap()
+                .backup_run
+                .unwrap()
+                .missing_chunks,
+            0
+        );
         far.assert_whole().await;
     })
 }
@@ -255,17 +266,17 @@ fn restored_store_is_unready_and_takes_only_its_own_bytes() {
         assert!(next.text.contains("kvfs backup fill"), "{next:?}");
 
         let store = StoreClient(site.clients[0].admin());
-        let list = Order::ListLacking(Vec::new());
+        let list = OperatorRequest::ListMissingUnits(Vec::new());
         let lacking: Page<MissingUnit> = store.order(&list).await.unwrap();
         for unit in &lacking.items {
             let forged = encode(
-                &Order::StoreUnits(vec![(unit.at, 100)]),
+                &OperatorRequest::StoreUnits(vec![(unit.unit, 100)]),
                 &[vec![0; 100].into()],
             );
             store.0.forward(&ORDER_ROUTE, "", forged).await.unwrap_err();
         }
-        assert!(far.restore_data(&site).await.sent >= 5);
-        assert_eq!(far.restore_data(&site).await.sent, 0);
+        assert!(far.restore_data(&site).await.sent_units >= 5);
+        assert_eq!(far.restore_data(&site).await.sent_units, 0);
         site.clients[0].until_serving().await.unwrap();
         read(&site, 0, 0..5).await;
         follow(&site, 0, WarningCode::RulesPaused).await;
@@ -293,7 +304,7 @@ fn store_is_rolled_back_in_place() {
 
         let data_restore = far.restore_data(&site).await;
         assert!(
-            (1..5).contains(&data_restore.sent) && data_restore.hold.is_some(),
+            (1..5).contains(&data_restore.sent_units) && data_restore.hold.is_some(),
             "{data_restore:?}"
         );
         read(&site, 2, 0..5).await;
@@ -329,7 +340,7 @@ fn fill_replaces_what_too_many_disks_have_lost() {
         pass(20 * SECOND).await;
         until_verdict(&site, 0, HealthCode::Unreadable).await;
         let data_restore = far.restore_data(&site).await;
-        assert!((1..40).contains(&data_restore.sent) && !data_restore.has_lost_objects);
+        assert!((1..40).contains(&data_restore.sent_units) && !data_restore.has_lost_objects);
         read(&site, 0, 0..60).await;
     })
 }
@@ -383,13 +394,13 @@ fn id_to_forget(warning: &str) -> Option<&str> {
 /// Sets the target back to an earlier image of its disk, together with the store's record of the
 /// newest restore point.
 async fn rewind(far: &OtherSite, image: &simio::sim_disk::SimDisk) {
-    use api::offsite::{Expectations, Pull};
+    use api::offsite::{BackupRequest, Expectations};
     far.disk.restore(image);
-    let expected: Expectations = far.store.pull(&Pull::Expectations).await.unwrap();
+    let expected: Expectations = far.store.pull(&BackupRequest::Expectations).await.unwrap();
     let mut record = expected.target.unwrap();
     record.last_point = far.points().await.pop().unwrap().number;
     far.store
-        .pull::<()>(&Pull::RecordTarget(record))
+        .pull::<()>(&BackupRequest::RecordTarget(record))
         .await
         .unwrap();
 }

@@ -203,7 +203,7 @@ impl Sites {
         for site in self.all.iter().chain(&self.all) {
             rules.extend(site.rules().await);
         }
-        rules.retain(|rule| rule.waiting > 0 || rule.progress.comparison.is_some());
+        rules.retain(|rule| rule.pending_changes > 0 || rule.progress.comparison.is_some());
         rules
     }
 
@@ -314,7 +314,7 @@ impl Site {
         let states = self
             .run
             .store
-            .rule_states(Some(&bucket), FailureQuery::After(None));
+            .rule_states(Some(&bucket), FailureQuery::PageAfter(None));
         states.await.unwrap()
     }
 

@@ -18,8 +18,8 @@ const MAX_SEGMENT: usize = 255;
 /// The bytes that a longer segment keeps, which leaves room for 32 digits of its hash.
 const SHORTENED_PREFIX_BYTES: usize = 200;
 
-/// Returns the path for a key, or `None` if the key itself can be the path. `is_folder_name` says that a
-/// folder has this name.
+/// Returns the path for a key, or `None` if the key itself can be the path. `is_folder_name` says
+/// that a folder has this name.
 pub(super) fn escaped(key: &[u8], is_folder_name: bool) -> Option<Vec<u8>> {
     let segments = Vec::from_iter(key.split(|byte| *byte == b'/'));
     if !is_folder_name && segments.iter().copied().all(is_valid) {

@@ -56,7 +56,8 @@ struct Overview {
     buckets: Vec<ReplicatedBucket>,
     unprotected: Vec<UnprotectedBucket>,
     /// The buckets whose rules the caller may not read.
-    unknown: Vec<String>,
+    #[serde(rename = "unknown")]
+    unreadable_buckets: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -66,7 +67,7 @@ struct ReplicatedBucket {
     /// The newest change at the first poll, which is the last one to wait for. A busy bucket always
     /// has later changes pending.
     #[serde(skip)]
-    newest: u64,
+    last_awaited_change: u64,
     /// Whether the server contacted the targets for the latest poll of the rules.
     #[serde(skip)]
     is_contacted: bool,
@@ -187,7 +188,7 @@ impl AllRules {
             for (brief, rules) in group.iter().zip(try_join_all(reads).await?) {
                 let bucket = brief.name.clone();
                 let Some(rules) = rules else {
-                    overview.unknown.push(bucket);
+                    overview.unreadable_buckets.push(bucket);
                     continue;
                 };
                 if let Some(first) = rules.first() {
@@ -195,7 +196,7 @@ impl AllRules {
                     overview.buckets.push(ReplicatedBucket {
                         bucket,
                         rules,
-                        newest,
+                        last_awaited_change: newest,
                         is_contacted: false,
                     });
                 } else if brief.versioning == "enabled" {
@@ -269,7 +270,8 @@ impl AllRules {
         }
     }
 
-    /// Reads the reports of these buckets again. `should_contact_targets` lets the server ask their targets.
+    /// Reads the reports of these buckets again. `should_contact_targets` lets the server ask their
+    /// targets.
     async fn refresh_reports(
         &self,
         s3: &S3,
@@ -290,7 +292,7 @@ impl AllRules {
                 // this bucket, for example to send a rollback to the other site. So wait for those
                 // changes too.
                 if let Some(first) = replicated.rules.first().filter(|_| was_comparing) {
-                    replicated.newest = first.position + first.waiting;
+                    replicated.last_awaited_change = first.position + first.waiting;
                 }
             }
         }
@@ -309,7 +311,7 @@ impl AllRules {
 
     fn has_pending_work(&self, bucket: &ReplicatedBucket) -> bool {
         bucket.rules.iter().any(|rule| match self.wait {
-            Some(_) => !has_caught_up(rule, bucket.newest),
+            Some(_) => !has_caught_up(rule, bucket.last_awaited_change),
             None => self.change.is_some() && rule.has_versions.is_none() && rule.problem.is_none(),
         })
     }
@@ -360,7 +362,8 @@ fn show(out: &mut dyn Write, overview: &Overview) -> io::Result<()> {
             OneLine(&rule.target)
         )?;
     }
-    if overview.buckets.len() + overview.unprotected.len() + overview.unknown.len() == 0 {
+    if overview.buckets.len() + overview.unprotected.len() + overview.unreadable_buckets.len() == 0
+    {
         return writeln!(out, "there are no buckets");
     }
 
@@ -399,7 +402,7 @@ fn show(out: &mut dyn Write, overview: &Overview) -> io::Result<()> {
         };
         table.row(&[bucket, &"-", &state]);
     }
-    for bucket in &overview.unknown {
+    for bucket in &overview.unreadable_buckets {
         table.row(&[bucket, &"?", &"you may not read its rules"]);
     }
     table.write(out)

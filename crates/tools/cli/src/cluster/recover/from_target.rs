@@ -17,7 +17,7 @@ use fsck::Verdict;
 use offsite::{Context, FileName, OnlineRestore, OnlineRestoreReport, Repository, RestoreOutcome};
 
 use self::secrets::Secrets;
-use crate::backup::place::{self, add_scratch_in, open_target, time};
+use crate::backup::place::{self, add_scratch_in, format_time, open_target};
 use crate::confirmation::{Ask, Loss};
 use crate::errors::Incomplete;
 use crate::output::Output;
@@ -104,7 +104,7 @@ impl FromTarget {
             progress.suspend(|| eprintln!("warning: {problem}"));
         }
 
-        let select = || progress.suspend(|| place::select(&repository, self.at.as_deref()));
+        let select = || progress.suspend(|| place::select_point(&repository, self.at.as_deref()));
         let should_apply = !options.dry_run;
         let restore = OnlineRestore {
             repository: &repository,
@@ -123,7 +123,7 @@ impl FromTarget {
             .then(|| self.new_rollback(target, &repository));
         let mut value = serde_json::to_value(&restored)?;
         value["id"] = report::id(&restored.point).into();
-        value["time"] = time(restored.point.time_ms).into();
+        value["time"] = format_time(restored.point.time_ms).into();
         value["new_rollback"] = new_rollback.clone().into();
         session.show(&value, |out, _| {
             report::show_result(out, &restored, new_rollback.as_deref())
@@ -140,7 +140,7 @@ impl FromTarget {
     /// Returns the command that rolls the store back to the point that `--at` names now.
     fn new_rollback(&self, target: &str, repository: &Repository) -> String {
         // If the point has expired, the operator has to choose another one.
-        let point = place::select(repository, self.at.as_deref()).ok();
+        let point = place::select_point(repository, self.at.as_deref()).ok();
         let at = point.map_or("ID".into(), |name| {
             distinct_at_value(name, self.at.as_deref())
         });
@@ -189,7 +189,7 @@ fn review(
         session.out.flush()?;
     }
     if should_apply && plan.is_rollback && planned.outcome == RestoreOutcome::Planned {
-        let after = time(planned.point.time_ms);
+        let after = format_time(planned.point.time_ms);
         Loss::of(format!("give up all changes after {after}")).confirm(session, Ask::IfSeen)?;
     }
     Ok(())

@@ -56,7 +56,7 @@ impl Receiver<'_> {
 fn reply_for_content_state(id: VersionId, state: ContentState) -> Reply {
     match state {
         ContentState::Readable => Reply::Done,
-        ContentState::Lost(range) => Reply::Lost(range),
+        ContentState::Lost(range) => Reply::ContentLost(range),
         ContentState::Unavailable => Reply::Unreadable(format!(
             "version {id} cannot be read at the target, because disks are down there. Bring them \
             back, or replace them so that this site can send the content again"

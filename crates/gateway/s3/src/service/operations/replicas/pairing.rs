@@ -340,7 +340,7 @@ impl<'a> PairingRequester<'a> {
             user_of(self.call),
             self.call.bucket_name()?
         );
-        Ok(PairingReply::Suspended { reason })
+        Ok(PairingReply::BucketDeleted { reason })
     }
 }
 

@@ -57,7 +57,8 @@ impl Receiver<'_> {
         }))
     }
 
-    /// Describes the newest entry of the key, and the removal of the entry whose number is `asked_number`.
+    /// Describes the newest entry of the key, and the removal of the entry whose number is
+    /// `asked_number`.
     pub async fn inspect(&self, asked_number: Option<VersionNumber>) -> Result<Reply> {
         let (entries, has_more) = self.call.store().versions_below(&self.name, None).await?;
         let newest = entries.iter().find(|local| !local.is_expiry());
@@ -73,9 +74,9 @@ impl Receiver<'_> {
             earlier.entries = older_entries.map(|local| self.describe(local)).collect();
             earlier.has_more = has_more;
         }
-        Ok(Reply::State(KeyState {
+        Ok(Reply::KeyState(KeyState {
             newest: newest.map(|local| self.describe(local)),
-            earlier,
+            older_entries: earlier,
             expiry: expiry.map(|marker| Expiry {
                 marker: marker.replica.id(),
                 is_due: newest_version.is_some_and(|version| self.would_expire(version, None)),
@@ -141,7 +142,7 @@ impl Receiver<'_> {
             is_marker: local.version.is_none(),
             is_expiry: local.is_expiry(),
             source: self.source_of(local),
-            tags: tags_fingerprint(local.version.as_ref()),
+            tags_fingerprint: tags_fingerprint(local.version.as_ref()),
             has_local_change: local.origin.has_local_change,
         }
     }
@@ -180,7 +181,7 @@ impl Receiver<'_> {
             size: None,
             tags: &[],
         };
-        let skipped_versions = replaced.newer.saturating_sub(1) as usize;
+        let skipped_versions = replaced.newer_versions.saturating_sub(1) as usize;
         let due = lifecycle::due(
             rules,
             key,

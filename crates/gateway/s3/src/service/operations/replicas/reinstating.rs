@@ -43,9 +43,10 @@ impl Receiver<'_> {
         Ok(Reply::Done)
     }
 
-    /// Returns the key's greatest version number if all entries that are newer than `old_number` came
-    /// from the sender. Returns `None` if the newest entry is `old_number` or is not from the sender.
-    /// That is the case for a repeated request, because the first request has written a copy.
+    /// Returns the key's greatest version number if all entries that are newer than `old_number`
+    /// came from the sender. Returns `None` if the newest entry is `old_number` or is not from the
+    /// sender. That is the case for a repeated request, because the first request has written a
+    /// copy.
     async fn greatest_number_if_hidden_by_sender(
         &self,
         old_number: VersionNumber,

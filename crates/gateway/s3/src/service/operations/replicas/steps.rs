@@ -75,7 +75,7 @@ impl Receiver<'_> {
                 self.reply_for_write(write_result, version.replica, Some(&version))
                     .await
             }
-            Action::Abandon(id) => {
+            Action::AbortUpload(id) => {
                 for upload in self.uploads_of(id).await? {
                     store
                         .abort(&self.name, &upload.id, self.bucket.changed_at)
@@ -87,11 +87,11 @@ impl Receiver<'_> {
             Action::Undelete(id) => self.delete(id, true).await,
             Action::Heal(id, range) => self.heal(id, range, content).await,
             Action::Compare(offer) => self.compare(&offer).await,
-            Action::Readmit(number) => self.readmit(number).await.map(|()| Reply::Done),
+            Action::ClearTombstone(number) => self.readmit(number).await.map(|()| Reply::Done),
             Action::Inspect(asked_number) => self.inspect(asked_number).await,
             Action::ListReceived { after, since_ms } => self.list_received(after, since_ms).await,
             Action::ListEarlier(below) => self.list_earlier(below).await,
-            Action::Reinstate(id) => self.reinstate(id).await,
+            Action::MakeCurrentAgain(id) => self.reinstate(id).await,
             Action::CatchUp => {
                 let step = SiteStep::CatchUp;
                 store.change_site(&self.name.bucket, None, step).await?;

@@ -14,7 +14,7 @@ use tokio::sync::Semaphore;
 use super::{STREAM_PERMITS, VersionCopy, open};
 use crate::error::{Result, TransferError};
 use crate::replication::versions::SendReport;
-use crate::replication::versions::remedies::TargetCopy;
+use crate::replication::versions::failure_reasons::TargetCopy;
 use crate::replication::versions::requests::{refusal, run_limited};
 use crate::replication::{KeyTask, RuleLink};
 
@@ -75,7 +75,7 @@ impl VersionCopy<'_> {
                 Reply::Done => return Ok(HealOutcome::Healed),
                 Reply::Missing => return Ok(HealOutcome::Removed),
                 Reply::Unreadable(reason) => return Ok(HealOutcome::Failed(reason)),
-                Reply::Lost(range) if !range.is_empty() && range.end <= size => range,
+                Reply::ContentLost(range) if !range.is_empty() && range.end <= size => range,
                 other => return Err(refusal(other)),
             };
             // Each byte is sent at most once, so that a faulty target cannot keep the rule busy.

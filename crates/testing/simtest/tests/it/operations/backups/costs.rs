@@ -140,14 +140,17 @@ fn backup_and_restore_work_with_an_index_in_files() {
         let point = far.points().await.pop().unwrap();
         let restored = far.start_restored(1, point, &[1]).await;
         let filled = far.restore_data(&restored).await;
-        assert!(filled.sent >= 55 && !filled.has_lost_objects, "{filled:?}");
+        assert!(
+            filled.sent_units >= 55 && !filled.has_lost_objects,
+            "{filled:?}"
+        );
     })
 }
 
 #[test]
 fn single_run_reads_the_indexes_rather_than_copy_everything_again() {
     on_one_thread(async {
-        use api::offsite::{PinnedState, Pull};
+        use api::offsite::{BackupRequest, PinnedState};
         let site = start(ONE).await;
         let large = content(9, 4 << 20).into();
         let sent = site.clients[0].send(Method::PUT, b"large", large).await;
@@ -160,10 +163,10 @@ fn single_run_reads_the_indexes_rather_than_copy_everything_again() {
 
         // After a run for another target, the store lists all its chunks as changed.
         far.store
-            .pull::<PinnedState>(&Pull::Begin(7))
+            .pull::<PinnedState>(&BackupRequest::Begin(7))
             .await
             .unwrap();
-        let end = Pull::End {
+        let end = BackupRequest::End {
             backup_run: 7,
             is_complete: true,
         };

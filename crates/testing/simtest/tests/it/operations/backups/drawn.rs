@@ -81,7 +81,7 @@ async fn run(seed: u64) {
         for (name, point) in far.open().await.points {
             moments
                 .entry(name)
-                .or_insert((moment.clone(), point.missing));
+                .or_insert((moment.clone(), point.missing_chunks));
         }
     }
     site.cluster.power_cut();
@@ -94,7 +94,7 @@ async fn run(seed: u64) {
             let restored = far.start_restored(seed, point, &disks).await;
             let data_restore = far.restore_data(&restored).await;
             assert!(
-                data_restore.lacking == 0 && data_restore.hold.is_none(),
+                data_restore.missing_units == 0 && data_restore.hold.is_none(),
                 "{data_restore:?}"
             );
             compare(&restored, moment).await;

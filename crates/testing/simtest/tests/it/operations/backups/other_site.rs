@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::Result;
-use api::offsite::{KeyFile, Order};
+use api::offsite::{KeyFile, OperatorRequest};
 use bootstrap::BackupKey;
 use client::{Http, HttpAdmin};
 use futures_util::FutureExt;
@@ -38,7 +38,7 @@ pub struct OtherSite {
 
 impl OtherSite {
     pub async fn add(site: &Site, seed: u64) -> Self {
-        let order = Order::Add(format!("far{seed}"));
+        let order = OperatorRequest::Add(format!("far{seed}"));
         let file: KeyFile = StoreClient(site.clients[0].admin())
             .order(&order)
             .await

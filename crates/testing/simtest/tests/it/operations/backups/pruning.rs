@@ -75,7 +75,10 @@ fn power_can_fail_in_each_step() {
             far.disk.crash_at(1 + change);
             if let Ok(outcome) = far.run_once().await {
                 let pruned = outcome.pruned.unwrap();
-                assert!(pruned.points > 0 && pruned.deleted_bytes > 0, "{pruned:?}");
+                assert!(
+                    pruned.expired_points > 0 && pruned.deleted_bytes > 0,
+                    "{pruned:?}"
+                );
                 return;
             }
             far.disk.restart();

@@ -137,7 +137,10 @@ fn lower_count_takes_effect_slowly_and_the_status_warns_meanwhile() {
         let right = with_calendar(1, [36, 0, 0]);
         let mistyped = with_calendar(1, [3, 0, 0]);
         run_days(&site, &far, 1..7, right).await;
-        assert_eq!(run_days(&site, &far, 7..8, mistyped).await.points, 0);
+        assert_eq!(
+            run_days(&site, &far, 7..8, mistyped).await.expired_points,
+            0
+        );
         let warning = backup_warning(&site).await.unwrap();
         assert!(warning.contains("--keep-daily 3 (now 8)"), "{warning}");
 
@@ -179,7 +182,7 @@ fn forget_and_prune_name_the_points_that_hold_forgotten_data() {
             let mut repository = far.open().await;
             let first = PointToForget::find(&repository, &"p1".parse().unwrap()).unwrap();
             let held = first.held(&repository).unwrap();
-            assert_eq!((held.dependents as u64, held.last), (later, last));
+            assert_eq!((held.dependents as u64, held.last_dependent), (later, last));
             first.forget(&mut repository).await.unwrap();
 
             // Only an immediate pruning reads the metadata of the later points, and only of a few.
@@ -187,7 +190,9 @@ fn forget_and_prune_name_the_points_that_hold_forgotten_data() {
                 let plan =
                     PrunePlan::new(far.open().await, RetentionPolicy::default(), is_immediate);
                 let held = Box::pin(plan).await.unwrap().retained_points();
-                let found = held.first().map(|held| (held.point.number, held.last));
+                let found = held
+                    .first()
+                    .map(|held| (held.point.number, held.last_dependent));
                 assert_eq!(found, is_held.then_some((1, last)), "{later} later points");
             }
         })

@@ -1,6 +1,6 @@
 //! When a client waits for a replication rule, the target site must confirm the rule's progress.
 
-use api::offsite::Order;
+use api::offsite::OperatorRequest;
 use domain::feed::sites::RollbackChoice;
 use s3::wire::replication::{Report, RuleReport};
 use sim::cluster::on_one_thread;
@@ -34,7 +34,11 @@ fn a_wait_after_catching_up_ends_only_when_the_later_changes_have_arrived() {
     on_one_thread(async {
         let sites = Sites::rolled_back().await;
         let [restored, other] = [&sites.all[0], &sites.all[1]];
-        assert!(restored.order(Order::Choose(RollbackChoice::CatchUp)).await);
+        assert!(
+            restored
+                .order(OperatorRequest::ResumeWithChoice(RollbackChoice::CatchUp))
+                .await
+        );
         let stored = other.reports_of("docs").await.remove(0);
         assert!(
             stored.problem.is_none() && !stored.is_comparing,

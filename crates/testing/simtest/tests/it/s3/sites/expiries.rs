@@ -1,6 +1,6 @@
 //! Each site decides for itself how long it keeps its objects, and how long it locks its replicas.
 
-use api::offsite::Order;
+use api::offsite::OperatorRequest;
 use sim::cluster::on_one_thread;
 
 use super::links::Fault;
@@ -92,7 +92,7 @@ fn a_restored_archive_gets_an_expiry_only_in_a_resync() {
         sites.all[1].expire_with(&[EXPIRE], 1).await;
 
         sites.restore_first(&point, false).await;
-        assert!(sites.all[0].order(Order::Resume).await);
+        assert!(sites.all[0].order(OperatorRequest::Resume).await);
         sites.settle_after_probes().await;
         assert_eq!(sites.all[0].content("k").await, "x");
 
@@ -120,7 +120,7 @@ fn a_restored_site_with_the_same_rule_gets_an_expired_object_as_expired() {
             .apply_rules_once(DAY_SECONDS * SECOND, &None)
             .await
             .unwrap();
-        assert!(sites.all[0].order(Order::Resume).await);
+        assert!(sites.all[0].order(OperatorRequest::Resume).await);
         sites.settle_after_probes().await;
         assert_eq!(sites.all[0].content("k").await, "404");
         assert_eq!(sites.all[0].head(&path).await.status, 200);
@@ -153,7 +153,7 @@ fn an_undelete_removes_a_received_expiry_but_not_the_targets_own() {
         assert_eq!(target.content("own").await, "404");
         target.expire_with(&[OLD_VERSIONS], 2).await;
         assert_eq!(target.content("received").await, "x");
-        assert_eq!(source.rules().await[0].progress.failed, 0);
+        assert_eq!(source.rules().await[0].progress.failed_key_count, 0);
     });
 }
 

@@ -2,7 +2,7 @@
 //! site's later writes everywhere. Where the restored state would hide another site's newest
 //! remaining version or delete marker, that site makes it current again.
 
-use api::offsite::Order;
+use api::offsite::OperatorRequest;
 use domain::feed::sites::RollbackChoice;
 use domain::{ObjectKey, codec};
 use s3::replicas::{Action, Item, Reply, digest};
@@ -21,7 +21,11 @@ impl Sites {
             before.push(site.paths("").await);
         }
         self.restore_first(point, true).await;
-        assert!(self.all[0].order(Order::Choose(RollbackChoice::Keep)).await);
+        assert!(
+            self.all[0]
+                .order(OperatorRequest::ResumeWithChoice(RollbackChoice::Keep))
+                .await
+        );
         self.settle_after_probes().await;
         for (site, before) in self.all[1..].iter().zip(before) {
             let after = site.paths("").await;
@@ -41,7 +45,7 @@ impl Site {
     async fn ask_to_reinstate(&self, from: &Site, path: &str) -> Response {
         let batch = codec::encode(&Item {
             key: ObjectKey::parse(b"k").unwrap(),
-            action: Action::Reinstate(path.rsplit_once('=').unwrap().1.parse().unwrap()),
+            action: Action::MakeCurrentAgain(path.rsplit_once('=').unwrap().1.parse().unwrap()),
         });
         let sender = from.run.store.site_id().await.unwrap().unwrap();
         let digest = digest(&batch);

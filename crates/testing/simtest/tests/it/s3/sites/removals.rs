@@ -32,7 +32,7 @@ impl Sites {
             .iter()
             .find(|rule| rule.progress.scope.target == target)
             .unwrap();
-        let step = RuleStep::Compare(
+        let step = RuleStep::BeginComparison(
             rule.progress.peer.clone().unwrap(),
             ComparisonDepth::WithReplicas,
         );
@@ -82,7 +82,7 @@ impl Site {
     pub(super) async fn remove_without_trace(&self) {
         let entries = self.run.store.newest_versions(&name_of("k")).await.unwrap();
         self.remove_newest("k").await;
-        let readmit = Action::Readmit(entries[0].replica.number);
+        let readmit = Action::ClearTombstone(entries[0].replica.number);
         assert_eq!(send_as_outdated_site(self, readmit).await, Reply::Done);
     }
 
@@ -305,7 +305,7 @@ fn a_site_that_has_forgotten_its_removals_gets_only_what_it_never_had() {
             .unwrap();
         assert!(summary.may_have_forgotten(unsent.replica.number));
         let peer = source.rules().await.remove(0).progress.peer.unwrap();
-        let compare = RuleStep::Compare(peer, ComparisonDepth::WithReplicas);
+        let compare = RuleStep::BeginComparison(peer, ComparisonDepth::WithReplicas);
         source
             .run
             .store
@@ -314,9 +314,9 @@ fn a_site_that_has_forgotten_its_removals_gets_only_what_it_never_had() {
             .unwrap();
         let rule = source.rules().await.remove(0);
         let skip = RuleStep::Advance {
-            seen: rule.progress.changed_at,
-            peer_position: rule.progress.peer_position,
-            work: FinishedWork::Followed(rule.cursor.after + rule.waiting),
+            based_on: rule.progress.changed_at,
+            target_arrivals: rule.progress.target_arrivals,
+            work: FinishedWork::SentChanges(rule.cursor.after + rule.pending_changes),
             failures: Vec::new(),
         };
         source

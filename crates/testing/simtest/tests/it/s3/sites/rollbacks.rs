@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use api::Disk;
-use api::offsite::{Order, encode};
+use api::offsite::{OperatorRequest, encode};
 use api::warning::WarningCode;
 use domain::BucketName;
 use domain::feed::sites::RollbackChoice;
@@ -38,7 +38,7 @@ impl Site {
     }
 
     /// Sends a request of `kvfs backup`, and returns whether the store has accepted it.
-    pub(super) async fn order(&self, order: Order) -> bool {
+    pub(super) async fn order(&self, order: OperatorRequest) -> bool {
         let admin = leader(&self.cluster).await;
         admin.serve_offsite(encode(&order, &[])).await.is_ok()
     }
@@ -46,7 +46,7 @@ impl Site {
     /// Returns the buckets for which `--keep-rollback` would be refused.
     async fn buckets_without_rules(&self) -> Vec<String> {
         let admin = leader(&self.cluster).await;
-        let request = encode(&Order::ListReceivingOnly, &[]);
+        let request = encode(&OperatorRequest::ListReceivingOnly, &[]);
         let response = admin.serve_offsite(request).await.unwrap();
         api::offsite::decode(&response).unwrap().0
     }
@@ -96,7 +96,7 @@ impl Sites {
         cluster.restart().await.unwrap();
         cluster.objects().unwrap().until_ready(true).await;
         self.all[0] = self.serve(0, cluster).await;
-        assert!(self.all[0].order(Order::DataRestored).await);
+        assert!(self.all[0].order(OperatorRequest::DataRestored).await);
     }
 
     /// Returns two sites whose key `k` ransomware has overwritten. The first is rolled back.
@@ -197,13 +197,13 @@ fn the_other_site_waits_for_the_choice_and_a_plain_resume_catches_up() {
         let outdated = sites.all[0].send_as("ann", "GET /docs?kvfs-replicas=1", Vec::new());
         assert_eq!(outdated.await.status, 409);
 
-        assert!(sites.all[0].order(Order::Resume).await);
+        assert!(sites.all[0].order(OperatorRequest::Resume).await);
         sites.settle_after_probes().await;
         assert_eq!(sites.all[0].content("k").await, "bad");
         sites.compare().await.unwrap();
         assert!(
             !sites.all[0]
-                .order(Order::Choose(RollbackChoice::Keep))
+                .order(OperatorRequest::ResumeWithChoice(RollbackChoice::Keep))
                 .await
         );
     });
@@ -222,8 +222,8 @@ fn a_resync_at_the_other_site_chooses_catching_up() {
 
 #[test]
 fn the_newest_point_waits_too_and_allows_both_choices() {
-    let keep = Order::Choose(RollbackChoice::Keep);
-    for (order, expected) in [(Order::Resume, "bad"), (keep, "good")] {
+    let keep = OperatorRequest::ResumeWithChoice(RollbackChoice::Keep);
+    for (order, expected) in [(OperatorRequest::Resume, "bad"), (keep, "good")] {
         on_one_thread(async {
             let mut sites = Sites::pair(true).await;
             sites.all[0].put("k", "good").await;
@@ -392,7 +392,7 @@ fn keeping_a_rollback_changes_only_the_keys_that_this_site_has_damaged() {
             sites.restore_first(&point, true).await;
             assert!(
                 sites.all[0]
-                    .order(Order::Choose(RollbackChoice::Keep))
+                    .order(OperatorRequest::ResumeWithChoice(RollbackChoice::Keep))
                     .await
             );
             sites.settle_after_probes().await;
@@ -440,7 +440,7 @@ fn keeping_a_rollback_spares_the_writes_that_this_site_has_only_returned() {
         assert_eq!(returned.len(), 5);
 
         sites.restore_first(&point, true).await;
-        let keep = Order::Choose(RollbackChoice::Keep);
+        let keep = OperatorRequest::ResumeWithChoice(RollbackChoice::Keep);
         assert!(sites.all[0].order(keep).await);
         sites.settle_after_probes().await;
         for site in &sites.all {
@@ -463,7 +463,7 @@ fn keeping_a_rollback_finds_the_created_keys_in_each_folder() {
         assert_eq!(sites.all[1].content("b/created").await, "bad");
 
         sites.restore_first(&point, true).await;
-        let keep = Order::Choose(RollbackChoice::Keep);
+        let keep = OperatorRequest::ResumeWithChoice(RollbackChoice::Keep);
         assert!(sites.all[0].order(keep).await);
         sites.settle_after_probes().await;
         for site in &sites.all {
@@ -486,7 +486,7 @@ fn keeping_a_rollback_leaves_what_this_site_had_expired_before_the_point() {
         sites.restore_first(&point, true).await;
         assert!(
             sites.all[0]
-                .order(Order::Choose(RollbackChoice::Keep))
+                .order(OperatorRequest::ResumeWithChoice(RollbackChoice::Keep))
                 .await
         );
         sites.settle_after_probes().await;
@@ -507,7 +507,7 @@ fn the_old_markers_of_a_restored_site_do_not_hide_an_undeleted_object() {
         sites.settle().await;
 
         sites.restore_first(&point, false).await;
-        assert!(sites.all[0].order(Order::Resume).await);
+        assert!(sites.all[0].order(OperatorRequest::Resume).await);
         sites.settle_after_probes().await;
         assert_eq!(sites.all[0].content("later").await, "x");
         assert_eq!(sites.all[1].content("k").await, "x");
@@ -535,7 +535,7 @@ fn keeping_a_rollback_restores_the_tags_that_this_site_had_changed() {
         sites.restore_first(&point, true).await;
         assert!(
             sites.all[0]
-                .order(Order::Choose(RollbackChoice::Keep))
+                .order(OperatorRequest::ResumeWithChoice(RollbackChoice::Keep))
                 .await
         );
         sites.settle_after_probes().await;
@@ -571,7 +571,7 @@ fn keeping_a_rollback_hides_nothing_that_only_the_other_site_has() {
         sites.restore_first(&point, true).await;
         assert!(
             sites.all[0]
-                .order(Order::Choose(RollbackChoice::Keep))
+                .order(OperatorRequest::ResumeWithChoice(RollbackChoice::Keep))
                 .await
         );
         sites.settle_after_probes().await;
@@ -603,7 +603,7 @@ fn keeping_a_rollback_restores_a_legal_hold_that_was_lifted() {
         sites.restore_first(&point, true).await;
         assert!(
             sites.all[0]
-                .order(Order::Choose(RollbackChoice::Keep))
+                .order(OperatorRequest::ResumeWithChoice(RollbackChoice::Keep))
                 .await
         );
         sites.settle_after_probes().await;

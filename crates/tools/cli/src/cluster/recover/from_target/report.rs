@@ -6,7 +6,7 @@ use api::restore::{RestorePlan, RestorePoint};
 use domain::plural::{counted, counted_as};
 use offsite::{DataRestoreReport, FileName, OnlineRestoreReport, RestoreOutcome};
 
-use crate::backup::place::time;
+use crate::backup::place::format_time;
 use crate::backup::resume::ROLLBACK_CHOICE_ADVICE;
 use crate::cluster::recover::show_names;
 use crate::confirmation::amount;
@@ -66,7 +66,7 @@ pub(super) fn show_plan(
 
     let versions = |count: u64| counted_as(count, "object or version", "objects or versions");
     if plan.is_rollback {
-        let after = time(planned.point.time_ms);
+        let after = format_time(planned.point.time_ms);
         writeln!(out, "lost      all changes after {after}, in all buckets")?;
         if !plan.knows_losses {
             writeln!(
@@ -158,13 +158,17 @@ pub(super) fn show_result(
 }
 
 fn show_data(out: &mut dyn Write, data: &DataRestoreReport) -> io::Result<()> {
-    writeln!(out, "filled    {}", amount(data.sent, "chunk", data.bytes))?;
+    writeln!(
+        out,
+        "filled    {}",
+        amount(data.sent_units, "chunk", data.bytes)
+    )?;
     let title = "down      `kvfs status` says what to do about these disks:";
     show_names(out, title, &data.disks_down)
 }
 
 fn describe(point: &RestorePoint) -> String {
-    format!("{} of {}", OneLine(id(point)), time(point.time_ms))
+    format!("{} of {}", OneLine(id(point)), format_time(point.time_ms))
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ fn new_servers_keep_a_passphrase_unstretched_and_so_the_backup_key() {
             store.assert_at(Moment::Later, site.running()).await;
             expect(site, 0, "kvfs cluster resume", 0, "").await;
 
-            let order = Order::Add("second".into());
+            let order = OperatorRequest::Add("second".into());
             let file: KeyFile = StoreClient(site.clients[0].admin())
                 .order(&order)
                 .await

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::offsite::Order;
+use api::offsite::OperatorRequest;
 use domain::feed::sites::RollbackChoice;
 
 use super::Program;
@@ -42,12 +42,15 @@ impl Program {
     }
 
     async fn choose_catching_up(&mut self, nth: usize) {
-        let orders = [Order::Resume, Order::Choose(RollbackChoice::CatchUp)];
+        let orders = [
+            OperatorRequest::Resume,
+            OperatorRequest::ResumeWithChoice(RollbackChoice::CatchUp),
+        ];
         let order = self.random.pick(&orders).clone();
         self.resume(nth, order).await;
     }
 
-    async fn resume(&mut self, nth: usize, order: Order) {
+    async fn resume(&mut self, nth: usize, order: OperatorRequest) {
         self.oracle.journal.note(format!("  site {nth}: {order:?}"));
         assert!(self.sites.all[nth].order(order).await);
         self.paused.retain(|paused| *paused != nth);
@@ -65,7 +68,8 @@ impl Program {
         let before = self.keys_before(nth).await;
 
         self.oracle.keeping = Some(nth);
-        self.resume(nth, Order::Choose(RollbackChoice::Keep)).await;
+        self.resume(nth, OperatorRequest::ResumeWithChoice(RollbackChoice::Keep))
+            .await;
         let is_idle = self.settle().await;
         self.observe(nth, Cause::Maintenance).await;
         self.oracle.keeping = None;

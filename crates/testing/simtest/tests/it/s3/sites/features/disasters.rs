@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::Disk;
 use api::history::HistoryChange;
-use api::offsite::Order;
+use api::offsite::OperatorRequest;
 use sim::cluster::{Cluster, META};
 use sim::process_id::ProcessId;
 use simio::sim_disk::SimDisk;
@@ -98,7 +98,11 @@ impl Program {
             .restored(cluster.clock().wall_ms(), is_rollback);
         cluster.power().disk(COORDINATOR).restore(&restored);
         self.switch_on(nth, cluster).await;
-        assert!(self.sites.all[nth].order(Order::DataRestored).await);
+        assert!(
+            self.sites.all[nth]
+                .order(OperatorRequest::DataRestored)
+                .await
+        );
 
         self.paused.retain(|paused| *paused != nth);
         self.paused.push(nth);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use api::AdminError;
 use api::endpoints::requests::Nothing;
 use api::endpoints::{Endpoint, Route};
-use api::offsite::{self, ORDER_ROUTE, Order, PULL_ROUTE, Pull};
+use api::offsite::{self, BackupRequest, ORDER_ROUTE, OperatorRequest, PULL_ROUTE};
 use api::retry::retry;
 use bytes::Bytes;
 use client::HttpAdmin;
@@ -26,7 +26,7 @@ type AdminResult<T> = Result<T, AdminError>;
 
 impl StoreClient {
     /// Sends a request of a backup run.
-    pub async fn pull<T: DeserializeOwned>(&self, request: &Pull) -> AdminResult<T> {
+    pub async fn pull<T: DeserializeOwned>(&self, request: &BackupRequest) -> AdminResult<T> {
         Ok(self
             .send(&PULL_ROUTE, offsite::encode(request, &[]))
             .await?
@@ -34,7 +34,7 @@ impl StoreClient {
     }
 
     /// Sends a request of an operator.
-    pub async fn order<T: DeserializeOwned>(&self, order: &Order) -> AdminResult<T> {
+    pub async fn order<T: DeserializeOwned>(&self, order: &OperatorRequest) -> AdminResult<T> {
         Ok(self
             .send(&ORDER_ROUTE, offsite::encode(order, &[]))
             .await?

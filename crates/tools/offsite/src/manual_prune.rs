@@ -52,7 +52,7 @@ pub struct RetainedPoint {
     /// The number of later points that build on it.
     pub dependents: usize,
     /// The last of those points.
-    pub last: FileName,
+    pub last_dependent: FileName,
     /// The time of `last`.
     pub last_time_ms: u64,
 }
@@ -213,8 +213,10 @@ impl PointToForget {
         ensure_unchanged(repository).await?;
         let mut record = repository.next_check_record();
         match self {
-            Self::Point(name) => record.forgotten.extend([*name]),
-            Self::Missing(numbers) => record.expired = record.expired.with(Some(numbers.clone())),
+            Self::Point(name) => record.forgotten_points.extend([*name]),
+            Self::Missing(numbers) => {
+                record.expired_points = record.expired_points.with(Some(numbers.clone()))
+            }
         }
         repository.add_check_record(record).await
     }
@@ -242,7 +244,7 @@ fn retained_point(
     Some(RetainedPoint {
         point,
         dependents: dependent_points.len(),
-        last,
+        last_dependent: last,
         last_time_ms: repository.points[&last].time_ms,
     })
 }

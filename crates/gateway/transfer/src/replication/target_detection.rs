@@ -6,7 +6,7 @@
 //! result is remembered, so a kvfs target gets this extra request only once.
 
 use bytes::Bytes;
-use domain::feed::replication::Peer;
+use domain::feed::replication::PeerBucket;
 use http::{HeaderMap, Method};
 use s3::wire::xml::Element;
 
@@ -16,7 +16,7 @@ use crate::remote::{Request, text};
 
 /// Tells the client whether the target is kvfs, as far as the rule's stored progress (`peer`) shows
 /// it.
-pub(super) fn set_kind_from_progress(link: &RuleLink, peer: Option<&Peer>) {
+pub(super) fn set_kind_from_progress(link: &RuleLink, peer: Option<&PeerBucket>) {
     match peer {
         // The rule is new, or an operator has restarted it with a resync. Another store may now be
         // at the same address, so detect its kind again.

@@ -184,9 +184,12 @@ async fn directory(damage: Damage, objects: u64) -> Result<()> {
 async fn refused(group: &mut LegacyCluster, why: &str) -> Result<()> {
     group.restart_node(0).await?;
     let is_refused = |status: &ClusterStatus| {
-        let node = find(status, &group.node_addrs[0]).ok();
-        let problem = node.and_then(|node| node.problem.as_ref());
-        problem.is_some_and(|problem| problem.contains(why)) && status.degraded > 0
+        find(status, &group.node_addrs[0]).is_ok_and(|node| {
+            // The repair can replace all copies between two polls. The node then has none left.
+            let are_copies_missing = status.degraded > 0 || node.copies == 0;
+            let problem = node.problem.as_ref();
+            problem.is_some_and(|problem| problem.contains(why)) && are_copies_missing
+        })
     };
     let status = group.operator().until(why, is_refused).await?;
     number(

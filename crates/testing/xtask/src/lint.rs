@@ -40,6 +40,12 @@ pub fn run(root: &Path) -> Result<Counts> {
     }))
 }
 
+/// Installs the pinned packages from npm, which include axe-core for the tests of the console.
+pub fn install_npm_packages(root: &Path) -> Result<()> {
+    let tools = crate::steps::target(root)?.join("tools");
+    install::NPM.install(&root.join(CONFIG), &tools)
+}
+
 /// Runs the checks of each language whose tools `provide` has installed, and skips the others.
 fn run_checks(
     places: &Places,

@@ -26,7 +26,10 @@ const SOAK_PACKAGES: &[(Need, &str)] = &[
 
 /// The packages of soak tests that come from conda-forge. Debian's Go is too old for the AWS SDK.
 const SOAK_CONDA: &str = "caddy etcd garage go-nocgo kubernetes-helm kubernetes-server \
-    minio-client minio-server opentofu seaweedfs traefik";
+    minio-client minio-server opentofu seaweedfs terraform-provider-aws traefik";
+
+/// The oldest MinIO whose drives the soak tests read.
+const OLDEST_MINIO: &str = "minio-server=2023.08.23.10.07.06";
 
 /// As root on Debian, installs the missing programs. On a terminal, asks first.
 pub fn provide(root: &Path) -> Result<()> {
@@ -42,12 +45,18 @@ pub fn provide(root: &Path) -> Result<()> {
 pub fn provide_for_soak(root: &Path) -> Result<Vec<(&'static str, String)>> {
     from_debian(root, SOAK_PACKAGES)?;
     let programs = from_conda(root, "tools/soak", SOAK_CONDA)?;
+    let oldest_minio = from_conda(root, "tools/oldest-minio", OLDEST_MINIO)?;
     let path = format!("{}:{}", std::env::var("PATH")?, programs.display());
     let mut variables = vec![("PATH", path)];
-    for (name, program) in [("MINIO", "minio"), ("GARAGE", "garage"), ("WEED", "weed")] {
-        let program = programs.join(program);
-        if std::env::var_os(name).is_none() && program.exists() {
-            variables.push((name, program.display().to_string()));
+    for (name, path) in [
+        ("MINIO", programs.join("minio")),
+        ("MINIO_OLDEST", oldest_minio.join("minio")),
+        ("GARAGE", programs.join("garage")),
+        ("WEED", programs.join("weed")),
+        ("TOFU_PLUGINS", programs.with_file_name("plugins")),
+    ] {
+        if std::env::var_os(name).is_none() && path.exists() {
+            variables.push((name, path.display().to_string()));
         }
     }
     Ok(variables)

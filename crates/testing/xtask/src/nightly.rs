@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 
 use crate::steps::Steps;
 use crate::summary::Counts;
-use crate::{course, needs, rustdoc, soak, test};
+use crate::{course, lint, needs, rustdoc, soak, test};
 
 /// Number of random programs for the model-based test of S3. Each test has a time limit, so there
 /// cannot be many more.
@@ -40,6 +40,9 @@ pub fn run(root: &Path, filters: &[&str]) -> Result<bool> {
         course::soak::run(root, &[], &mut steps)?;
     }
     if filters != ["--no-soak"] {
+        if let Err(error) = lint::install_npm_packages(root) {
+            println!("   axe-core is missing, so tests may be skipped: {error:#}");
+        }
         variables.extend(needs::provide_for_soak(root)?);
         soak::add_steps(root, filters, &variables, &mut steps)?;
     }

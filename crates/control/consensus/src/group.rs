@@ -517,7 +517,7 @@ impl Group {
 
     /// Returns `true` if a regression has permanently excluded this member from the group. If the
     /// member has changes that the group has lost, they have already been saved in
-    /// [`LOST_CHANGES_FILE`](crate::LOST_CHANGES).
+    /// [`LOST_CHANGES_FILE`](crate::LOST_CHANGES_FILE).
     pub fn must_be_replaced(&self) -> bool {
         self.inner.regression.is_recorded()
     }

@@ -92,7 +92,7 @@ pub use log::holds::LogHold;
 pub use raft::{Alone, LOST_CHANGES_FILE, Leadership, RegressionCause, Transport, Unreachable};
 pub use recovery::{
     BackupMerge, ReplayReport, RestoreError, RestoreParams, RestoreReport, recover, replay,
-    restore, restore_rows, restore_with, restored_at_ms, temporary_backup_path,
+    restore, restore_and_edit, restore_rows, restored_at_ms, temporary_backup_path,
 };
 pub use runtime::seed_elections;
 pub use settings::{Settings, Timers};

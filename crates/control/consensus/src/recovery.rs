@@ -10,6 +10,6 @@ pub use merge::BackupMerge;
 pub use recover::recover;
 pub use replay::{ReplayReport, replay};
 pub use restore::{
-    RestoreError, RestoreParams, RestoreReport, restore, restore_rows, restore_with,
+    RestoreError, RestoreParams, RestoreReport, restore, restore_and_edit, restore_rows,
     restored_at_ms, temporary_backup_path,
 };

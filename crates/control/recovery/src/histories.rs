@@ -429,7 +429,8 @@ fn check_only_history(
         return Ok(());
     }
     Err(AdminError::NotFound(format!(
-        "found no history that is called {requested_history}: start all servers, or leave out --history"
+        "found no history that is called {requested_history}: start all servers, or leave out \
+         --history"
     ))
     .into())
 }

@@ -8,7 +8,7 @@
 //! node with a million files is one small command, and so is its return.
 //!
 //! Afterwards the coordinator goes through all records and recomputes which repairs they need
-//! ([`Machine::review`]).
+//! ([`Machine::replan_units`]).
 //!
 //! The *regression counter* is a number that the leader regularly advances both in the node's row
 //! and on its disk. A mismatch reveals that either was set back to an older copy.

@@ -7,7 +7,7 @@
 //! another gateway continues if the lease expires. A client's put never waits for replication.
 //!
 //! A kvfs bucket with versioning gets every version with its id (`versions`). Any other target gets
-//! the current objects (`current`).
+//! the current objects (`current_objects`).
 //!
 //! **Guarantee:** the cursor passes a change only if the target has that change, or if the same
 //! commit records its key as failed.

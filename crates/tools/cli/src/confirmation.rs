@@ -39,9 +39,9 @@ pub(crate) enum Ask {
     Always,
     /// Only if standard error is a terminal too. This is for commands that did not ask in earlier
     /// releases: a program that captures their output would hang at a prompt that nobody sees.
-    IfSeen,
-    /// Like [`Self::IfSeen`], but only if there is a warning. This is for commands in which the
-    /// user names exactly what to delete.
+    IfPromptIsVisible,
+    /// Like [`Self::IfPromptIsVisible`], but only if there is a warning. This is for commands in
+    /// which the user names exactly what to delete.
     IfWarned,
     Never,
     /// Nothing will be changed, so only print the warnings.
@@ -76,7 +76,8 @@ impl Ask {
 
     /// Returns whether there will be a prompt, even without a warning.
     pub fn prompts(self) -> bool {
-        let is_wanted = self == Self::Always || self == Self::IfSeen && io::stderr().is_terminal();
+        let is_wanted =
+            self == Self::Always || self == Self::IfPromptIsVisible && io::stderr().is_terminal();
         is_wanted && io::stdin().is_terminal()
     }
 }
@@ -117,7 +118,7 @@ impl Loss {
         };
         let notice = OneLine(format!("about to {what}, with the store at {store}"));
         let has_warning = ask == Ask::IfWarned && !self.warnings.is_empty();
-        if ask.prompts() || has_warning && Ask::IfSeen.prompts() {
+        if ask.prompts() || has_warning && Ask::IfPromptIsVisible.prompts() {
             confirm(&format!("{notice}. Continue?"))?;
         } else if ask != Ask::DryRun && session.output == Output::Text {
             eprintln!("{notice}");
@@ -129,11 +130,11 @@ impl Loss {
     /// explicit yes. Returns `false` if nobody can be asked. Fails if the user declines.
     pub fn offer(self, session: &Session<'_>, has_agreed: bool) -> Result<bool> {
         // `confirm` asks nothing if it cannot name the store, which must not count as a yes.
-        let can_ask = Ask::IfSeen.prompts() && session.describe_store().is_ok();
+        let can_ask = Ask::IfPromptIsVisible.prompts() && session.describe_store().is_ok();
         if !has_agreed && !can_ask {
             return Ok(false);
         }
-        self.confirm(session, Ask::IfSeen.unless(has_agreed))?;
+        self.confirm(session, Ask::IfPromptIsVisible.unless(has_agreed))?;
         Ok(true)
     }
 }

@@ -185,8 +185,8 @@ pub struct CheckRecord {
     #[serde(rename = "lost_notes")]
     pub lost_check_records: NumberSet,
     /// Where the next daily check continues to read packs. Each daily check reads the packs whose
-    /// random name, cut to 32 bits, lies in the next range. In a record without `checked`, this is
-    /// the progress of a daily check that has not ended yet.
+    /// random name, cut to 32 bits, lies in the next range. In a record without `checked_point`,
+    /// this is the progress of a daily check that has not ended yet.
     pub read_until: Option<u32>,
     /// The highest number that any point has had, so that no number is used twice.
     pub last_point: u64,

@@ -99,9 +99,9 @@ impl TargetKey {
         }
         let key_file_names = Vec::from_iter(files.into_iter().map(|file| file.0)).join(", ");
         bail!(AdminError::Refused(format!(
-            "no given key opens the target ({key_file_names}): the cluster secret or the key file may be \
-            mistyped, or belong to another store. If the cluster secret has changed, also give \
-            KVFS_OLD_CLUSTER_SECRET, or the old --key if you use key files"
+            "no given key opens the target ({key_file_names}): the cluster secret or the key file \
+            may be mistyped, or belong to another store. If the cluster secret has changed, also \
+            give KVFS_OLD_CLUSTER_SECRET, or the old --key if you use key files"
         )))
     }
 
@@ -173,8 +173,8 @@ async fn read(
     let version = json["format"].as_u64().unwrap_or(0);
     ensure!(
         version <= LATEST_FORMAT.into(),
-        "{name} has format {version}, and this version of kvfs knows format {LATEST_FORMAT}: upgrade \
-         this program"
+        "{name} has format {version}, and this version of kvfs knows format {LATEST_FORMAT}: \
+         upgrade this program"
     );
     let open = || {
         let file: KeyFile = serde_json::from_value(json).ok()?;

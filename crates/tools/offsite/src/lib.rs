@@ -7,15 +7,15 @@
 //! | Module | Job |
 //! |---|---|
 //! | `format`, `keys` | the files of a target; see `docs/internals/backup-format.md` |
-//! | `target`, `reading`, `reserve` | access to those files, also on a failing or full target |
+//! | `target`, `read_retries`, `reserve` | access to those files, also on a failing or full target |
 //! | `packs`, `repository`, `selection` | what a target contains |
 //! | `index`, `cache` | where each chunk is; local copies of small records |
 //! | `identity`, `backup_run` | a backup run, which adds one restore point |
 //! | `check`, `restore_test` | find out which points can be restored |
 //! | `schedule`, `retention`, `compaction` | pure decisions: what is due, and what stays |
 //! | `expiry`, `prune` | delete points and packs |
-//! | `maintenance`, `turns` | the check and the pruning beside the backup runs of a service |
-//! | `runner`, `manual` | combine these steps for `run`, and for `prune` and `forget` |
+//! | `maintenance`, `write_turns` | the check and the pruning beside the backup runs of a service |
+//! | `runner`, `manual_prune` | combine these steps for `run`, and for `prune` and `forget` |
 //! | `restore`, `data_restore` | bring back the metadata, and then the chunks |
 //! | `online_restore`, `resume` | do both for running servers, and end the pause afterwards |
 //! | `catalog` | lists and reads the objects of a point, without a store |

@@ -53,7 +53,7 @@ pub struct RetainedPoint {
     pub dependents: usize,
     /// The last of those points.
     pub last_dependent: FileName,
-    /// The time of `last`.
+    /// The time of `last_dependent`.
     pub last_time_ms: u64,
 }
 

@@ -60,7 +60,7 @@ pub struct PruneReport {
     pub backlog_days: usize,
     /// The free bytes that the next rewrite of a pack needs, if the target lacks them.
     #[serde(rename = "lacking_bytes")]
-    pub missing_free_bytes: u64,
+    pub required_free_bytes: u64,
     /// Number of deleted files that a bucket with versions still stores.
     pub hidden_files: u64,
     /// Number of files that the target has refused to delete.
@@ -192,7 +192,7 @@ impl Pruning<'_> {
         self.packs
             .set_marked_for_deletion(&self.repository.marked_for_deletion());
         self.report.marked_bytes = 0;
-        self.report.missing_free_bytes = 0;
+        self.report.required_free_bytes = 0;
         let Some(has_losses) = self.mark_needed_chunks().await? else {
             self.report.is_uncertain = true;
             return Ok(false);
@@ -206,7 +206,7 @@ impl Pruning<'_> {
         self.mark_for_deletion(&plan.unneeded, Vec::new()).await?;
         let (count, written) = self.rewrite(&plan.rewrites, &usage).await?;
         let (rewritten_packs, remaining_packs) = plan.rewrites.split_at(count);
-        self.report.missing_free_bytes = remaining_packs
+        self.report.required_free_bytes = remaining_packs
             .first()
             .map_or(0, |nth| usage[*nth].needed_bytes);
         let has_copied = !written.is_empty();

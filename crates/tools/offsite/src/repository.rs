@@ -62,7 +62,7 @@ pub struct Repository {
     pub(crate) context: Context,
     pub(crate) key: TargetKey,
     cache: Option<Arc<Cache>>,
-    /// The points that have not expired. Their large field `backup` is left empty.
+    /// The points that have not expired. Their large field `metadata_backup_hex` is left empty.
     pub points: BTreeMap<FileName, Point>,
     /// The forgotten points whose files still exist. Other points may continue their lists.
     pub(crate) forgotten: BTreeMap<FileName, Point>,

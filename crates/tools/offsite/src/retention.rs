@@ -113,8 +113,8 @@ pub fn next_boundary(points: &[PointFacts], rules: &RetentionRules, previous_bou
         .map_or(previous_boundary, |point| point.name.number)
 }
 
-/// Returns the counts for an automatic pruning, on the way from the `stored_calendar` to the
-/// `wanted_calendar` ones.
+/// Returns the counts for an automatic pruning, on the way from `stored_calendar` to
+/// `wanted_calendar`.
 ///
 /// A lower count may be a typing error, so it costs at most one point in each pruning. If the
 /// target has fewer periods than it may keep, the first step only goes down to their number.

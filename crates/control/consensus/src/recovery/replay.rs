@@ -77,8 +77,8 @@ pub fn replay(
         }
         if line.seq > expected_index {
             return Err(damaged(format!(
-                "line {number} is entry {}, and entry {expected_index} comes next: entries are missing; \
-                begin with a backup of entry {} (--from)",
+                "line {number} is entry {}, and entry {expected_index} comes next: entries are \
+                missing; begin with a backup of entry {} (--from)",
                 line.seq,
                 line.seq - 1
             )));

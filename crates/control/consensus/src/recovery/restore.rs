@@ -129,14 +129,14 @@ pub fn restore(
     params: &RestoreParams,
     hold_reason: impl FnOnce(&Summary) -> String,
 ) -> Result<RestoreReport, RestoreError> {
-    restore_with(settings, disk, params, |summary, _| {
+    restore_and_edit(settings, disk, params, |summary, _| {
         Ok(hold_reason(summary))
     })
 }
 
 /// Does the same as [`restore`], but `edit_tables` can also change the restored tables.
 /// `edit_tables` returns the text that explains why deletes are on hold.
-pub fn restore_with(
+pub fn restore_and_edit(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     params: &RestoreParams,
@@ -146,7 +146,7 @@ pub fn restore_with(
     restore_stream(settings, disk, params, load_backup, edit_tables)
 }
 
-/// Does the same as [`restore_with`], but reads the rows from `backup` instead of a file.
+/// Does the same as [`restore_and_edit`], but reads the rows from `backup` instead of a file.
 /// `params.from` is used only in error messages. `progress` is called with the number of rows so
 /// far.
 pub fn restore_rows(

@@ -420,9 +420,9 @@ impl Machine<'_> {
             && progress.unrecorded_failures == 0
             && progress.last_undelete_change <= cursor.after
         {
-            // All changes up to the log position `reached` count as replicated. One command can
-            // make several changes with the same position, and the cursor may be between them. So
-            // stop just before the position of the first unsent change.
+            // All changes up to the log position `replicated_up_to` count as replicated. One
+            // command can make several changes with the same position, and the cursor may be
+            // between them. So stop just before the position of the first unsent change.
             progress.replicated_up_to = if cursor.after < feed.newest {
                 just_before(change(&*self.tables, bucket, feed, cursor.after + 1)?.at)
             } else {

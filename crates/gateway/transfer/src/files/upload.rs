@@ -73,7 +73,7 @@ impl Uploader {
     /// Like [`Self::put`], for the copy of an object whose first part, or only request, has had
     /// `first_part_bytes`. The copy gets parts of that length if they fit into memory, so that it
     /// usually has the ETag of its original.
-    pub fn put_like<'a>(
+    pub fn put_with_part_size<'a>(
         &'a self,
         bucket: &'a str,
         key: &'a str,

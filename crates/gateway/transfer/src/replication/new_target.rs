@@ -10,9 +10,9 @@ use super::Replicator;
 /// The source bucket of the rule that the test pretends to add. It need not exist at either site.
 const TEST_SOURCE_BUCKET: &str = "kvfs-test-of-a-new-target";
 
-const CANNOT_CREATE_MESSAGE: &str = "the access key is valid, but may not create buckets, so only buckets \
-    that are paired by name can be replicated. `kvfs user add NAME --replicate-site` at the other \
-    site gives it that permission";
+const CANNOT_CREATE_MESSAGE: &str = "the access key is valid, but may not create buckets, so only \
+    buckets that are paired by name can be replicated. `kvfs user add NAME --replicate-site` at \
+    the other site gives it that permission";
 
 impl Replicator {
     /// Implements [`s3::cluster::TargetClient::test`].

@@ -70,14 +70,14 @@ pub(super) struct Sender<'a> {
     pub link: &'a RuleLink,
     /// Whether both sites are newer than release 0.7. Only then do they keep tombstones (records of
     /// the versions that they have removed), and support actions such as `Compare` and `Inspect`.
-    pub has_tombstones: bool,
+    pub supports_tombstones: bool,
     /// When an expired key travels with its delete marker.
     pub expiry_forwarding: ExpiryForwarding,
     /// The id of the target's store.
     pub site_id: String,
     /// A position in this store's metadata log. The target once had all versions that clients wrote
     /// here up to this position, except those of failed keys.
-    pub delivered: LogPosition,
+    pub delivered_up_to: LogPosition,
 }
 
 /// When the sender tells a target that lacks a key that a lifecycle rule has expired the key here.
@@ -155,7 +155,7 @@ impl Sender<'_> {
         streams::heal_all(self.link, tasks, report).await
     }
 
-    fn name(&self, key: &ObjectKey) -> ObjectName {
+    fn object_name(&self, key: &ObjectKey) -> ObjectName {
         ObjectName {
             bucket: self.link.bucket.clone(),
             key: key.clone(),

@@ -252,7 +252,7 @@ impl Worker {
             // A target that keeps only current objects never replicates back to this store, and a
             // resync overwrites its copies. So there is nothing to do.
             (Differences::default(), None)
-        } else if sender.has_tombstones {
+        } else if sender.supports_tombstones {
             sender.keep_rollback(pass).await?
         } else {
             return Err(RoundError::Failed(OLD_TARGET_MESSAGE.into()));
@@ -282,13 +282,13 @@ impl Worker {
         };
         Sender {
             link: &self.link,
-            has_tombstones: self.peer_level >= SITES_LEVEL && self.link.site_id.is_some(),
+            supports_tombstones: self.peer_level >= SITES_LEVEL && self.link.site_id.is_some(),
             expiry_forwarding,
             site_id: peer
                 .and_then(PeerBucket::site_id)
                 .unwrap_or_default()
                 .into(),
-            delivered: self.details.delivered,
+            delivered_up_to: self.details.delivered,
         }
     }
 

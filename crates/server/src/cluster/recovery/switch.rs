@@ -122,8 +122,12 @@ impl GenerationSwitch {
                 let changed = switch.prepare_tables(&state, summary, tables, &phases);
                 changed.map_err(|error| io::Error::other(format!("{error:#}")))
             };
-            let restored =
-                consensus::restore_with(&settings, &state.platform.disk, &params, prepare_tables);
+            let restored = consensus::restore_and_edit(
+                &settings,
+                &state.platform.disk,
+                &params,
+                prepare_tables,
+            );
             Ok(restored)
         };
         let restored = api::disk::run(&*disk, restore).await??;

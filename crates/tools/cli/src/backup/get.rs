@@ -21,7 +21,7 @@ use self::files::{DirectoryWriter, sync_names};
 use self::objects::BucketWriter;
 use self::source::{PointReader, SaveOutcome, SkippedObject};
 use super::ls::announce;
-use super::place::{TargetArgs, add_scratch, cache_dir, format_time, select_point};
+use super::place::{TargetArgs, add_scratch_dir, cache_dir, format_time, select_point};
 use crate::confirmation::amount;
 use crate::errors::{BackupFault, NotFound, NotRestored, WrongUsage};
 use crate::objects::sides::refuse_near_miss;
@@ -136,7 +136,7 @@ impl Get {
 
         let progress = Progress::of_text().delayed();
         let (mut context, _) = self.target_args.open(session, &progress).await?;
-        let _scratch = add_scratch(&mut context)?;
+        let _scratch = add_scratch_dir(&mut context)?;
         let repository = Repository::open_with_cache(context, cache_dir()).await?;
         let point = progress.suspend(|| select_point(&repository, self.at.as_deref()))?;
         progress.suspend(|| announce(session, &repository, point));

@@ -11,7 +11,7 @@ use offsite::{CheckDepth, CheckReport, Repository};
 use serde::Serialize;
 use serde_json::json;
 
-use super::place::{TargetArgs, add_scratch, format_time, select_point};
+use super::place::{TargetArgs, add_scratch_dir, format_time, select_point};
 use crate::confirmation::amount;
 use crate::errors::BackupFault;
 use crate::output::Column::{Left, Right};
@@ -111,7 +111,7 @@ impl Check {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let progress = Progress::of_text().delayed();
         let (mut context, _) = self.target_args.open(session, &progress).await?;
-        let _scratch = add_scratch(&mut context)?;
+        let _scratch = add_scratch_dir(&mut context)?;
         let depth = if self.content {
             CheckDepth::Content
         } else {

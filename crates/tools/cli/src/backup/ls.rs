@@ -10,7 +10,7 @@ use offsite::{Catalog, Change, Difference, FileName, Item, ListMode, Repository,
 use serde_json::json;
 use transfer::files::Listed;
 
-use super::place::{TargetArgs, add_scratch, cache_dir, format_time, select_point};
+use super::place::{TargetArgs, add_scratch_dir, cache_dir, format_time, select_point};
 use crate::objects::rows::Rows;
 use crate::objects::target::RemotePath;
 use crate::output::progress::Progress;
@@ -54,7 +54,7 @@ impl Ls {
         let path = self.path.as_deref().map(RemotePath::prefix).transpose()?;
         let progress = Progress::of_text().delayed();
         let (mut context, _) = self.target_args.open(session, &progress).await?;
-        let _scratch = add_scratch(&mut context)?;
+        let _scratch = add_scratch_dir(&mut context)?;
         let repository = Repository::open_with_cache(context, cache_dir()).await?;
         let point = progress.suspend(|| select_point(&repository, self.at.as_deref()))?;
         let since = self

@@ -41,7 +41,8 @@ pub(super) struct TargetArgs {
 
 impl TargetArgs {
     /// Returns the context for working on the target, and the token with which the first key file
-    /// pulls from the store. The context has no scratch directory until `add_scratch` is called.
+    /// pulls from the store. The context has no scratch directory until `add_scratch_dir` is
+    /// called.
     pub async fn open(
         &self,
         session: &Session<'_>,
@@ -128,12 +129,15 @@ pub(super) fn cache_dir() -> Option<PathBuf> {
 }
 
 /// Gives the context a scratch directory, which is removed when the result is dropped.
-pub(super) fn add_scratch(context: &mut Context) -> Result<impl Sized + use<>> {
-    add_scratch_in(context, &std::env::temp_dir())
+pub(super) fn add_scratch_dir(context: &mut Context) -> Result<impl Sized + use<>> {
+    add_scratch_dir_in(context, &std::env::temp_dir())
 }
 
-/// Does the same as [`add_scratch`], with a directory in `parent`.
-pub(crate) fn add_scratch_in(context: &mut Context, parent: &Path) -> Result<impl Sized + use<>> {
+/// Does the same as [`add_scratch_dir`], with a directory in `parent`.
+pub(crate) fn add_scratch_dir_in(
+    context: &mut Context,
+    parent: &Path,
+) -> Result<impl Sized + use<>> {
     const PREFIX: &str = "kvfs-check-";
     const TABLES: &str = "kvfs-tables";
     let mut builder = tempfile::Builder::new();

@@ -14,7 +14,7 @@ use offsite::{
 use serde::Serialize;
 use serde_json::json;
 
-use super::place::{TargetArgs, add_scratch, format_time};
+use super::place::{TargetArgs, add_scratch_dir, format_time};
 use crate::confirmation::{Consent, Loss, counted};
 use crate::errors::BackupFault;
 use crate::output::Column::Left;
@@ -121,12 +121,12 @@ struct RetainedBase {
 }
 
 impl From<RetainedPoint> for RetainedBase {
-    fn from(held: RetainedPoint) -> Self {
+    fn from(retained: RetainedPoint) -> Self {
         Self {
-            id: held.point.id(),
-            dependents: held.dependents,
-            last_id: held.last_dependent.id(),
-            last_time: format_time(held.last_time_ms),
+            id: retained.point.id(),
+            dependents: retained.dependents,
+            last_id: retained.last_dependent.id(),
+            last_time: format_time(retained.last_time_ms),
         }
     }
 }
@@ -149,7 +149,7 @@ impl Prune {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let progress = Progress::of_text().delayed();
         let (mut context, _) = self.target_args.open(session, &progress).await?;
-        let _scratch = add_scratch(&mut context)?;
+        let _scratch = add_scratch_dir(&mut context)?;
         let now = format_time(context.clock.wall_ms());
         let repository = Repository::open(context).await?;
         let plan = PrunePlan::new(repository, self.retention.policy(), self.now).await?;
@@ -165,7 +165,7 @@ impl Prune {
             },
             reasons: decision.reasons,
         }));
-        let held = Vec::from_iter(plan.retained_points().into_iter().map(RetainedBase::from));
+        let retained = Vec::from_iter(plan.retained_points().into_iter().map(RetainedBase::from));
 
         // Show the current time, so that the user can notice a wrong clock. A clock that is ahead
         // makes restore points expire too early. The daily pruning limits that damage by expiring
@@ -191,7 +191,8 @@ impl Prune {
         };
         progress.end();
 
-        let value = json!({ "points": rows, "calendar": calendar, "pruned": pruned, "held": held });
+        let value =
+            json!({ "points": rows, "calendar": calendar, "pruned": pruned, "held": retained });
         session.show(&value, |out, _| {
             // A terminal already shows the plan above the question.
             if !(prompts && io::stdout().is_terminal()) {
@@ -201,8 +202,9 @@ impl Prune {
                 Some(pruned) => show_pruned(out, pruned)?,
                 None => writeln!(out, "would {what}")?,
             }
-            held.iter()
-                .try_for_each(|held| show_retained_base(out, held))
+            retained
+                .iter()
+                .try_for_each(|retained| show_retained_base(out, retained))
         })?;
         ensure!(
             pruned.is_none_or(|pruned| !pruned.is_uncertain),
@@ -245,7 +247,7 @@ impl Forget {
                 (id, count, what)
             }
         };
-        let held = Vec::from_iter(point_to_forget.held(&repository).map(RetainedBase::from));
+        let retained = Vec::from_iter(point_to_forget.held(&repository).map(RetainedBase::from));
         let mut loss = Loss::of(format!("give up {what} permanently"));
         loss.store = Some(self.target_args.target.clone());
         loss.confirm(session, self.consent.ask())?;
@@ -258,12 +260,12 @@ impl Forget {
             "id": id,
             "points": count,
             "is_forgotten": is_forgotten,
-            "held": held,
+            "held": retained,
         });
         session.show(&value, |out, _| {
             if !is_forgotten {
                 writeln!(out, "would forget {what}")?;
-            } else if held.is_empty() {
+            } else if retained.is_empty() {
                 writeln!(
                     out,
                     "forgot {what}; pruning deletes the data that no other restore point needs"
@@ -271,8 +273,9 @@ impl Forget {
             } else {
                 writeln!(out, "forgot {what}")?;
             }
-            held.iter()
-                .try_for_each(|held| show_retained_base(out, held))
+            retained
+                .iter()
+                .try_for_each(|retained| show_retained_base(out, retained))
         })
     }
 }
@@ -296,12 +299,12 @@ pub(super) fn show_pruned(out: &mut dyn Write, pruned: &PruneReport) -> io::Resu
             counted(pruned.backlog_days as u64, "more day")
         )?;
     }
-    if pruned.missing_free_bytes > 0 {
+    if pruned.required_free_bytes > 0 {
         writeln!(
             out,
             "note      rewriting the next pack needs {} of free space; the next pruning tries \
              again",
-            human(pruned.missing_free_bytes)
+            human(pruned.required_free_bytes)
         )?;
     }
     if let Some(why) = &pruned.refusal {
@@ -336,15 +339,15 @@ fn lower_counts_warning(rows: &[Row]) -> Option<String> {
     ))
 }
 
-fn show_retained_base(out: &mut dyn Write, held: &RetainedBase) -> io::Result<()> {
+fn show_retained_base(out: &mut dyn Write, retained: &RetainedBase) -> io::Result<()> {
     writeln!(
         out,
         "note      the data of {} stays in the target, because it is the base of {}. Pruning \
          deletes it after the last of them, {} of {}, has expired",
-        held.id,
-        counted(held.dependents as u64, "later restore point"),
-        held.last_id,
-        held.last_time
+        retained.id,
+        counted(retained.dependents as u64, "later restore point"),
+        retained.last_id,
+        retained.last_time
     )
 }
 

@@ -10,7 +10,7 @@ use domain::plural::counted_as;
 use fsck::Verdict;
 use offsite::{DataRestoreReport, OfflineRestoreReport, Point, Repository, StoreClient};
 
-use super::place::{TargetArgs, add_scratch, format_time, select_point};
+use super::place::{TargetArgs, add_scratch_dir, format_time, select_point};
 use crate::confirmation::{Ask, Loss, amount};
 use crate::errors::{BackupFault, Incomplete, WrongUsage};
 use crate::output::human;
@@ -99,7 +99,7 @@ impl BackupRestore {
                 format_time(point.time_ms)
             ));
             loss.store = Some(data_dir.display().to_string());
-            progress.suspend(|| loss.confirm(session, Ask::IfSeen))?;
+            progress.suspend(|| loss.confirm(session, Ask::IfPromptIsVisible))?;
         }
 
         let restored = offsite::restore(&repository, name, data_dir, force).await;
@@ -194,7 +194,7 @@ impl DataRestore {
         let progress = Progress::of_text().delayed();
         let (mut context, _) = self.target_args.open(session, &progress).await?;
         // Without a temporary directory, the index of the chunks stays in memory.
-        let _scratch = add_scratch(&mut context).ok();
+        let _scratch = add_scratch_dir(&mut context).ok();
         let store = StoreClient(session.admin()?);
         let data_restore = offsite::restore_data(&Repository::open(context).await?, &store).await?;
         progress.end();

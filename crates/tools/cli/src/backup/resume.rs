@@ -56,7 +56,7 @@ impl Resume {
             let notice = "this store was rolled back, and will now catch up: the other sites send \
                 back the changes that the rollback has removed. To prevent that, use \
                 --keep-rollback";
-            if Ask::IfSeen.prompts() {
+            if Ask::IfPromptIsVisible.prompts() {
                 confirm(&format!("{notice}. Catch up?"))?;
             } else {
                 eprintln!("warning: {notice}");

@@ -14,7 +14,7 @@ use client::{Http, HttpAdmin};
 use offsite::{Calendar, PruneReport, Runner, RunnerOptions, StepReport, StoreClient, TargetFull};
 
 use super::inspect::{ensure_passed, show_check};
-use super::place::{TargetArgs, add_scratch, format_time};
+use super::place::{TargetArgs, add_scratch_dir, format_time};
 use super::prune::{Retention, show_pruned};
 use crate::confirmation::{Ask, Loss, counted};
 use crate::errors::{BackupFault, WrongUsage, exit_code};
@@ -98,7 +98,7 @@ impl Run {
                  backups: mount the target, or correct its name. A new target needs no old key";
             bail!(AdminError::Conflict(why.into()));
         }
-        let _scratch = add_scratch(&mut context)?;
+        let _scratch = add_scratch_dir(&mut context)?;
         let options = RunnerOptions {
             policy,
             interval: self.interval,

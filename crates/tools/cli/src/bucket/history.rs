@@ -139,10 +139,11 @@ pub(crate) fn loss(
         counted(snapshots, "snapshot")
     );
     match change {
-        HistoryChange::Off => Some((format!("delete {history}"), Ask::IfSeen)),
-        HistoryChange::Forget { key } => {
-            Some((format!("delete {key} from {history}"), Ask::IfSeen))
-        }
+        HistoryChange::Off => Some((format!("delete {history}"), Ask::IfPromptIsVisible)),
+        HistoryChange::Forget { key } => Some((
+            format!("delete {key} from {history}"),
+            Ask::IfPromptIsVisible,
+        )),
         HistoryChange::Keep {
             seconds,
             max_changes,
@@ -154,7 +155,11 @@ pub(crate) fn loss(
                 || *now && before.giving_up.is_some();
             // Without `--now`, the change can be undone for a while, and the command's output says
             // for how long. So ask only if there is a warning.
-            let ask = if *now { Ask::IfSeen } else { Ask::IfWarned };
+            let ask = if *now {
+                Ask::IfPromptIsVisible
+            } else {
+                Ask::IfWarned
+            };
             is_shorter.then(|| (format!("shorten {history}"), ask))
         }
         _ => None,

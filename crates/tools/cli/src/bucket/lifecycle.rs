@@ -107,7 +107,7 @@ impl Lifecycle {
     }
 
     async fn confirm_loss(&self, session: &Session<'_>, new: &Rule) -> Result<()> {
-        let ask = Ask::IfSeen.unless(self.yes);
+        let ask = Ask::IfPromptIsVisible.unless(self.yes);
         let mut what = format!(
             "let a rule delete {} in {}/{}",
             actions(new),

@@ -77,7 +77,7 @@ impl Lock {
                 } else {
                     format!("enable object lock in {bucket} permanently")
                 };
-                Loss::of(what).confirm(session, Ask::IfSeen.unless(self.yes))?;
+                Loss::of(what).confirm(session, Ask::IfPromptIsVisible.unless(self.yes))?;
             }
             settings.set(Change::Lock(BucketLock { default })).await?;
             lock = settings.lock().await?;

@@ -113,14 +113,14 @@ impl Recover {
                 "give up all changes that only the {} history has",
                 kept_history.other()
             );
-            Loss::of(what).confirm(session, Ask::IfSeen.unless(force))?;
+            Loss::of(what).confirm(session, Ask::IfPromptIsVisible.unless(force))?;
         }
         if !lost.is_empty() && !dry_run {
             let what = format!(
                 "give up all data and changes that only the absent disks have ({})",
                 lost.join(", ")
             );
-            Loss::of(what).confirm(session, Ask::IfSeen.unless(force))?;
+            Loss::of(what).confirm(session, Ask::IfPromptIsVisible.unless(force))?;
         }
         let (job, mut plan) = plan(
             session,

@@ -61,7 +61,7 @@ impl Resume {
             if later_copies > 0 {
                 let files = counted(later_copies, "file");
                 what += &format!(", and delete {files} from after the restore point permanently");
-                ask = Ask::IfSeen;
+                ask = Ask::IfPromptIsVisible;
             }
             progress.suspend(|| Loss::of(what).confirm(session, ask))
         };

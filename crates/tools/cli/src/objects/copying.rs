@@ -79,7 +79,7 @@ impl Copying {
         Ok(Self {
             plan,
             store,
-            ask_to_create: Ask::IfSeen,
+            ask_to_create: Ask::IfPromptIsVisible,
             bucket,
             moves,
             summary,

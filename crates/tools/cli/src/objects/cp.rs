@@ -190,7 +190,7 @@ impl SyncFolder {
             moves: false,
         };
         let mut copying = Copying::plan(session, store, &sides, Scope::Sync, rules).await?;
-        copying.ask_to_create = Ask::IfSeen.unless(self.consent.yes);
+        copying.ask_to_create = Ask::IfPromptIsVisible.unless(self.consent.yes);
         let place = format!("that only {} has", self.destination);
         copying.loss(&place).confirm(session, self.consent.ask())?;
         let options = CopyOptions {

@@ -113,7 +113,7 @@ impl Put {
             target.key = sides.destination_of(&sides.sources[0])?.key();
         }
 
-        let is_new = provide_bucket(&store, &target.bucket, Ask::IfSeen).await?;
+        let is_new = provide_bucket(&store, &target.bucket, Ask::IfPromptIsVisible).await?;
         let progress = Progress::of_one(file.as_ref().map(SourceFile::size));
         // The JSON of a striped object has no chunks, and another ETag. Programs rely on both.
         let accepts_store_scheme = !self.has_native_flag() && session.output == Output::Text;

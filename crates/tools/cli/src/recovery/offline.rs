@@ -161,7 +161,11 @@ pub fn replay(session: &mut Session<'_>, file: &Path, from: Option<&Path>) -> Re
 pub fn init(session: &mut Session<'_>, dir: &Path, own_address: &str) -> Result<()> {
     set_private_umask();
     let key = consensus::init(dir, &RealDisk, own_address, &SystemEntropy)?;
-    let value = json!({ "data_dir": dir, "self_url": own_address, "cluster_id": format!("{:032x}", key.cluster) });
+    let value = json!({
+        "data_dir": dir,
+        "self_url": own_address,
+        "cluster_id": format!("{:032x}", key.cluster),
+    });
     session.show(&value, |out, _| {
         writeln!(
             out,
@@ -201,8 +205,8 @@ pub fn recover(
         |_| {
             let when = timestamp::rfc3339(now_ms);
             format!(
-                "recovered {when} from one coordinator: `kvfs meta release-hold` looks for every copy, \
-            and then allows deletes again"
+                "recovered {when} from one coordinator: `kvfs meta release-hold` looks for every \
+            copy, and then allows deletes again"
             )
         },
     )?;

@@ -200,7 +200,8 @@ impl MetaRestore {
         let value = json!({
             "from_nodes": loaded_backup.nodes, "age_seconds": age.as_secs(), "entry": info.index,
             "skipped": loaded_backup.skip_reasons, "lost_keys": result.lost_keys,
-            "other_backups": last_indexes(&other_backups), "silent_nodes": loaded_backup.node_errors,
+            "other_backups": last_indexes(&other_backups),
+            "silent_nodes": loaded_backup.node_errors,
             "nodes_not_asked": unasked_node_count,
         });
         let value = self.describe(&result, value);
@@ -214,9 +215,9 @@ impl MetaRestore {
             if unasked_node_count > 0 {
                 writeln!(
                     out,
-                    "warning: {unasked_node_count} of the {} data nodes were not asked, or have not \
-                    responded. They may have a later backup: if they still exist, restore again \
-                    with all of them and --force",
+                    "warning: {unasked_node_count} of the {} data nodes were not asked, or have \
+                    not responded. They may have a later backup: if they still exist, restore \
+                    again with all of them and --force",
                     result.nodes.len()
                 )?;
             }
@@ -332,7 +333,7 @@ impl MetaRestore {
         };
         let (mut lost_keys, mut nodes) = (Vec::new(), Vec::new());
         let restored =
-            consensus::restore_with(&Settings::new(dir), &disk, &params, |summary, rows| {
+            consensus::restore_and_edit(&Settings::new(dir), &disk, &params, |summary, rows| {
                 lost_keys = lost_secrets::remove(rows, &can_open).map_err(io::Error::other)?;
                 nodes = meta::query::nodes(rows).map_err(io::Error::other)?;
                 Ok(hold_reason(summary, now_ms))

@@ -33,14 +33,14 @@ use crate::session::Session;
 
 /// A warning about objects that MinIO leaves out of every listing, even one with the prefix `k/` of
 /// the example. An import cannot detect them.
-const UNLISTED_KEYS_WARNING: &str = "MinIO with several drives does not list a key such as k/below while an \
-    object k exists. To find such keys, see \
+const UNLISTED_KEYS_WARNING: &str = "MinIO with several drives does not list a key such as k/below \
+    while an object k exists. To find such keys, see \
     docs/operations/start/import-from-another-store.md#keys-that-minio-does-not-list";
 
 /// A warning that users can still grant access through ACLs, whatever the settings of an imported
 /// bucket are.
-const ACL_WARNING: &str = "Users can give permissions with ACLs, as in new buckets, unless the servers \
-    have KVFS_IGNORE_ACL_HEADERS=true and KVFS_ACL_GRANTS=false";
+const ACL_WARNING: &str = "Users can give permissions with ACLs, as in new buckets, unless the \
+    servers have KVFS_IGNORE_ACL_HEADERS=true and KVFS_ACL_GRANTS=false";
 
 /// Copy buckets from another S3 store, such as MinIO, AWS, Garage or Ceph.
 #[derive(Args)]

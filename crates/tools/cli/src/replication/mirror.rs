@@ -26,10 +26,10 @@ use crate::session::{ClientOptions, Session};
 /// Interval between lines of progress, and the pause after an error.
 const PAUSE: Duration = Duration::from_secs(5);
 
-const OBJECT_LOCK_WARNING: &str = "the source has object lock, but retentions and legal holds are not \
-    mirrored, and the target shows no default retention";
-const ONLY_CHANGES_NOTE: &str = "only changes since the last run were checked; after a change in the \
-    target, pass --compare";
+const OBJECT_LOCK_WARNING: &str = "the source has object lock, but retentions and legal holds are \
+    not mirrored, and the target shows no default retention";
+const ONLY_CHANGES_NOTE: &str = "only changes since the last run were checked; after a change in \
+    the target, pass --compare";
 
 /// Keep a copy of a bucket in another S3 store.
 #[derive(Args)]

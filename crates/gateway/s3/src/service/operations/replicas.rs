@@ -181,8 +181,8 @@ async fn check_may_replicate(call: &RequestContext<'_>, bucket: &Bucket) -> Resu
     };
     if !call.is_authorized(bucket, REPLICATE_ACTION, None, target) {
         let message = format!(
-            "Replication needs the permission {REPLICATE_ACTION}. Run `kvfs user add NAME --replicate {}` \
-            at the target.",
+            "Replication needs the permission {REPLICATE_ACTION}. Run `kvfs user add NAME \
+            --replicate {}` at the target.",
             target.bucket
         );
         return Err(S3Error::new(Code::AccessDenied, message));

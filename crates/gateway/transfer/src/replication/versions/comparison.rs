@@ -79,7 +79,7 @@ impl Sender<'_> {
         // Also visit the keys whose versions were all removed here, because the target may have
         // missed those removals.
         let mut removed = RemovedKeys::default();
-        if self.has_tombstones {
+        if self.supports_tombstones {
             let prefix = &link.rule.prefix;
             removed = link.store.removed_keys(&link.bucket, prefix, after).await?;
         }
@@ -93,7 +93,7 @@ impl Sender<'_> {
         versions.retain(|local| is_in_page(&local.key));
         let mut keys_to_verify = removed.keys;
         keys_to_verify.retain(is_in_page);
-        if self.has_tombstones && purpose == ComparisonPurpose::Resync {
+        if self.supports_tombstones && purpose == ComparisonPurpose::Resync {
             keys_to_verify.extend(versions.iter().map(|local| local.key.clone()));
         }
         keys_to_verify.sort();
@@ -174,7 +174,7 @@ impl Sender<'_> {
             && if local.origin.is_replica {
                 local.is_from(&self.site_id)
             } else {
-                local.origin.written_at <= self.delivered
+                local.origin.written_at <= self.delivered_up_to
             };
         let entry = match item_without_content(self.link, local).item.action {
             Action::Offer(version) => OfferedEntry::Version(version),
@@ -210,7 +210,7 @@ impl Sender<'_> {
             if !should_send(self.link, &local, task.with_replicas) {
                 continue;
             }
-            outgoing.push(if self.has_tombstones {
+            outgoing.push(if self.supports_tombstones {
                 OutgoingItem::of_entry(&local, Action::Compare(Box::new(offer.clone())))
             } else {
                 item_without_content(self.link, &local)

@@ -3,7 +3,7 @@
 use s3::cluster::LocalVersion;
 
 /// Returns whether `reason` refuses an item for lack of space, if the response has no
-/// [`NO_SPACE_HEADER`](s3::replicas::FULL_HEADER) that says so.
+/// [`NO_SPACE_HEADER`](s3::replicas::NO_SPACE_HEADER) that says so.
 ///
 /// Last needed by release 0.7.
 pub(super) fn is_lack_of_space(reason: &str) -> bool {

@@ -139,7 +139,10 @@ impl Sender<'_> {
             is_gone.then_some(Action::Delete(id))
         } else if let VersionId::Number(number) = id {
             let number = VersionNumber(number);
-            let tombstones = link.store.tombstones(&self.name(key), number).await?;
+            let tombstones = link
+                .store
+                .tombstones(&self.object_name(key), number)
+                .await?;
             match tombstones.split_first() {
                 Some((first, older)) if first.number == number => {
                     self.marker_action(key, first, older).await?
@@ -171,7 +174,7 @@ impl Sender<'_> {
 
     /// Copies the versions that a removal has made current again, if the target has expired them.
     async fn offer_newly_current(&self, tasks: &[KeyTask], report: &mut SendReport) -> Result<()> {
-        if !self.has_tombstones {
+        if !self.supports_tombstones {
             return Ok(());
         }
         let mut lookups = Vec::new();
@@ -215,7 +218,11 @@ impl Sender<'_> {
         key: &ObjectKey,
         removed: BTreeSet<VersionId>,
     ) -> Result<Option<LocalVersion>> {
-        let entries = self.link.store.newest_versions(&self.name(key)).await?;
+        let entries = self
+            .link
+            .store
+            .newest_versions(&self.object_name(key))
+            .await?;
         Ok(entries.into_iter().next().filter(|newest| {
             let was_above = |id: &VersionId| match *id {
                 VersionId::Null => true,

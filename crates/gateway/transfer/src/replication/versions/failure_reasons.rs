@@ -100,8 +100,8 @@ fn explain_loss(
     };
     if let Some(rule) = rules.iter().find(may_destroy) {
         return format!(
-            "{loss}. {resync_hint}. Do not delete the version before you have tried that, because the \
-            rule for {} has --delete-versions, and would delete the other copies too",
+            "{loss}. {resync_hint}. Do not delete the version before you have tried that, because \
+            the rule for {} has --delete-versions, and would delete the other copies too",
             rule.target
         );
     }

@@ -158,7 +158,7 @@ impl Sender<'_> {
                 if hold != Some(true) {
                     continue;
                 }
-                let name = self.name(&local.key);
+                let name = self.object_name(&local.key);
                 let (_, found) = store.find(&name, Some(local.replica.id())).await?;
                 // A client of this site may have lifted the hold since the list.
                 if let ObjectLookup::Object(found) = found
@@ -266,7 +266,7 @@ impl Sender<'_> {
                 Difference::Spared
             }
             RollbackDecision::WriteAbove(above) => {
-                let name = self.name(key);
+                let name = self.object_name(key);
                 let store = &self.link.store;
                 let written = store.supersede(
                     &name,
@@ -490,7 +490,11 @@ impl Sender<'_> {
         {
             return Ok(false);
         }
-        let tombstones = self.link.store.tombstones(&self.name(key), number).await?;
+        let tombstones = self
+            .link
+            .store
+            .tombstones(&self.object_name(key), number)
+            .await?;
         Ok(tombstones
             .first()
             .is_none_or(|first| first.number != number))

@@ -76,7 +76,7 @@ impl Sender<'_> {
     /// Verifies the keys of the tasks that ask for it, unless they have failed.
     pub(super) async fn verify(&self, tasks: &[KeyTask], report: &mut SendReport) -> Result<()> {
         let needs_verification = |task: &&KeyTask| {
-            self.has_tombstones
+            self.supports_tombstones
                 && task.comparison.verifies_current_object
                 && !report.failures.contains_key(&task.key)
         };
@@ -125,7 +125,11 @@ impl Sender<'_> {
     }
 
     async fn local_state(&self, key: &ObjectKey) -> Result<LocalKeyState> {
-        let entries = self.link.store.newest_versions(&self.name(key)).await?;
+        let entries = self
+            .link
+            .store
+            .newest_versions(&self.object_name(key))
+            .await?;
         let first = entries.first();
         let greatest_number = first.map(|local| local.replica.number).unwrap_or_default();
         let hidden_by = first
@@ -271,7 +275,11 @@ impl Sender<'_> {
     async fn explain_expiry(&self, key: &ObjectKey, marker: VersionId) -> Result<KeyVerdict> {
         if let VersionId::Number(number) = marker {
             let number = VersionNumber(number);
-            let tombstones = self.link.store.tombstones(&self.name(key), number).await?;
+            let tombstones = self
+                .link
+                .store
+                .tombstones(&self.object_name(key), number)
+                .await?;
             if let Some((first, older)) = tombstones.split_first()
                 && first.number == number
                 && let Some(undo @ Action::UndoExpiry(_)) =
@@ -294,7 +302,7 @@ impl Sender<'_> {
         let number = target_entry.replica.number;
         let store = &self.link.store;
         let key_tombstones = store
-            .tombstones(&self.name(key), VersionNumber(u64::MAX))
+            .tombstones(&self.object_name(key), VersionNumber(u64::MAX))
             .await?;
         for (index, marker) in key_tombstones.iter().enumerate() {
             if marker.number < number || marker.entry == RemovedEntry::Version {
@@ -313,7 +321,7 @@ impl Sender<'_> {
                     let offer = Offer {
                         entry: OfferedEntry::Marker(replica),
                         purpose,
-                        was_delivered: marker.removed_at <= self.delivered,
+                        was_delivered: marker.removed_at <= self.delivered_up_to,
                         replaced: None,
                     };
                     return Ok(KeyVerdict::Repair(Action::Compare(Box::new(offer)), None));

@@ -78,7 +78,7 @@ impl BucketWriter {
             Loss::of(what).confirm(session, Ask::IfWarned)?;
         }
         let store = Store::S3(self.store.clone());
-        if provide_bucket(&store, &self.path.bucket, Ask::IfSeen).await? {
+        if provide_bucket(&store, &self.path.bucket, Ask::IfPromptIsVisible).await? {
             note_new_bucket(&self.path.bucket);
         }
         Ok(())
@@ -219,7 +219,7 @@ impl BucketWriter {
             source.read(object, send).await?;
             send_block(&sender, None).await
         };
-        let storing = self.uploader.put_like(
+        let storing = self.uploader.put_with_part_size(
             &self.path.bucket,
             key,
             headers,

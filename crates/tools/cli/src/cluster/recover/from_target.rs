@@ -17,7 +17,7 @@ use fsck::Verdict;
 use offsite::{Context, FileName, OnlineRestore, OnlineRestoreReport, Repository, RestoreOutcome};
 
 use self::secrets::Secrets;
-use crate::backup::place::{self, add_scratch_in, format_time, open_target};
+use crate::backup::place::{self, add_scratch_dir_in, format_time, open_target};
 use crate::confirmation::{Ask, Loss};
 use crate::errors::Incomplete;
 use crate::output::Output;
@@ -44,7 +44,12 @@ pub(super) struct FromTarget {
     pub from: Option<String>,
     /// Use the restore point with this id, or the last one until a time such as "2h ago". The
     /// default is the newest point.
-    #[arg(long, value_name = "ID|TIME", requires = "from", conflicts_with_all = DISK_RECOVERY_FLAGS)]
+    #[arg(
+        long,
+        value_name = "ID|TIME",
+        requires = "from",
+        conflicts_with_all = DISK_RECOVERY_FLAGS
+    )]
     at: Option<String>,
     /// Let the restore replace an existing store, which gives up all changes after the restore
     /// point. --force does not imply this.
@@ -98,7 +103,7 @@ impl FromTarget {
         let progress = Progress::of_text().delayed();
         let mut context = place::context(opened, keys, &progress);
         offline::set_private_umask();
-        let _scratch = add_scratch(&mut context, store.client_path().as_deref())?;
+        let _scratch = add_scratch_dir(&mut context, store.client_path().as_deref())?;
         let repository = Repository::open(context).await?;
         for problem in repository.problems() {
             progress.suspend(|| eprintln!("warning: {problem}"));
@@ -165,11 +170,14 @@ fn distinct_at_value(point: FileName, used: Option<&str>) -> String {
 
 /// Adds a scratch directory in TMPDIR or /tmp. A container can have neither, and then the data
 /// directory of the server is used, in which its `client_file` is.
-fn add_scratch(context: &mut Context, client_file: Option<&Path>) -> Result<impl Sized + use<>> {
-    add_scratch_in(context, &std::env::temp_dir()).or_else(|error| {
+fn add_scratch_dir(
+    context: &mut Context,
+    client_file: Option<&Path>,
+) -> Result<impl Sized + use<>> {
+    add_scratch_dir_in(context, &std::env::temp_dir()).or_else(|error| {
         let data_dir = client_file.and_then(Path::parent);
         match data_dir.filter(|_| variable("TMPDIR").is_none()) {
-            Some(data_dir) => add_scratch_in(context, data_dir).map_err(|_| error),
+            Some(data_dir) => add_scratch_dir_in(context, data_dir).map_err(|_| error),
             None => Err(error),
         }
     })
@@ -190,7 +198,8 @@ fn review(
     }
     if should_apply && plan.is_rollback && planned.outcome == RestoreOutcome::Planned {
         let after = format_time(planned.point.time_ms);
-        Loss::of(format!("give up all changes after {after}")).confirm(session, Ask::IfSeen)?;
+        Loss::of(format!("give up all changes after {after}"))
+            .confirm(session, Ask::IfPromptIsVisible)?;
     }
     Ok(())
 }

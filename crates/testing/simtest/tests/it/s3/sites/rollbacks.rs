@@ -71,7 +71,7 @@ impl RestorePoint {
             is_in_place: false,
             keeps_disks: true,
         };
-        consensus::restore_with(&settings, &disk, &how, |summary, tables| {
+        consensus::restore_and_edit(&settings, &disk, &how, |summary, tables| {
             let at = (summary.header.index(), now_ms);
             meta::offsite::prepare_data_restore(tables, at, facts, &|_| {}).unwrap();
             Ok("restored".into())

@@ -151,7 +151,8 @@ pub(super) fn show_result(
             out,
             "next      check the store, and then run `kvfs cluster resume`, unless this is only a \
              test. Until then, replication, notifications, lifecycle rules and deletes on the \
-             disks are paused, and you can still choose another restore point. {ROLLBACK_CHOICE_ADVICE}"
+             disks are paused, and you can still choose another restore point. \
+             {ROLLBACK_CHOICE_ADVICE}"
         )?;
     }
     Ok(())

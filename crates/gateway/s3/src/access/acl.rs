@@ -330,6 +330,9 @@ fn write_grantee(xml: &mut XmlWriter, grantee: &Grantee) {
     };
     let attributes = format!("{XSI} xsi:type=\"{kind}\"");
     xml.element_with("Grantee", &attributes, |xml| {
+        // AWS has only the attribute, but MinIO's SDK for Java requires this element. It must come
+        // first, because s3cmd takes the last element besides `DisplayName` for the grantee.
+        xml.text("Type", kind);
         match grantee {
             Grantee::User(name) => {
                 xml.text("ID", name);
@@ -338,8 +341,6 @@ fn write_grantee(xml: &mut XmlWriter, grantee: &Grantee) {
             Grantee::Everybody => xml.text("URI", EVERYBODY),
             Grantee::SignedIn => xml.text("URI", SIGNED_IN),
         }
-        // AWS has only the attribute, but MinIO's SDK for Java requires this element.
-        xml.text("Type", kind);
     });
 }
 
@@ -415,6 +416,15 @@ mod tests {
 
     fn is_user(name: &str) -> bool {
         matches!(name, "alice" | "bob")
+    }
+
+    #[test]
+    fn type_of_a_grantee_comes_before_its_name() {
+        let acl = Acl::canned("public-read", "alice", "alice").unwrap();
+        let document = XmlWriter::document("AccessControlPolicy", "", |xml| acl.write(xml));
+        for expected in ["<Type>Group</Type><URI>", "<Type>CanonicalUser</Type><ID>"] {
+            assert!(document.contains(expected), "{document}");
+        }
     }
 
     #[test]

@@ -39,10 +39,10 @@ async fn without(home: &Path, what: &str) -> Result<()> {
     let address = format!("127.0.0.1:{}", free_port()?);
     let node = start(home, what, &address).await?;
     let store = connect(&address)?;
-    until_answered(|| store.format(7, 1, NodeId(1))).await??;
+    until_response(|| store.format(7, 1, NodeId(1))).await??;
     for nth in 0..CHUNKS {
         let (id, crc, bytes) = chunk(nth);
-        until_answered(|| store.put(id, crc, bytes.clone())).await??;
+        until_response(|| store.put(id, crc, bytes.clone())).await??;
     }
 
     let filled = if what == "inodes" {
@@ -53,7 +53,7 @@ async fn without(home: &Path, what: &str) -> Result<()> {
 
     number(&format!("{what} taken by others"), filled);
     let (id, crc, bytes) = chunk(CHUNKS);
-    let refused = until_answered(|| store.put(id, crc, bytes.clone())).await?;
+    let refused = until_response(|| store.put(id, crc, bytes.clone())).await?;
     ensure!(refused.is_err(), "a put succeeded without {what} left");
 
     node.stop().await.context("stopping the node")?;
@@ -63,7 +63,7 @@ async fn without(home: &Path, what: &str) -> Result<()> {
     for nth in 0..CHUNKS {
         let (id, crc, bytes) = chunk(nth);
         ensure!(
-            until_answered(|| store.get(id, Some(crc))).await?? == bytes,
+            until_response(|| store.get(id, Some(crc))).await?? == bytes,
             "chunk {nth} has other bytes"
         );
     }
@@ -98,16 +98,16 @@ pub fn connect(address: &str) -> Result<HttpChunkStore> {
     Ok(HttpChunkStore::new(http, address))
 }
 
-/// Repeats a request until the node answers it, and returns that answer, which may be a refusal.
+/// Repeats a request until the node responds, and returns the response, which may be a refusal.
 /// The client waits only two seconds, and a busy machine can pause the node for longer.
-pub async fn until_answered<T, F>(request: impl Fn() -> F) -> Result<Result<T, ChunkError>>
+pub async fn until_response<T, F>(request: impl Fn() -> F) -> Result<Result<T, ChunkError>>
 where
     F: Future<Output = Result<T, ChunkError>>,
 {
-    eventually("the node answers", || async {
+    eventually("the node responds", || async {
         match request().await {
             Err(error @ ChunkError::Unreachable { .. }) => Err(error.into()),
-            answer => Ok(answer),
+            response => Ok(response),
         }
     })
     .await

@@ -13,7 +13,7 @@ use harness::report::number;
 use harness::{CLUSTER_SECRET, Scale, Stopwatch, eventually, free_port, native, scenario};
 use tokio::net::TcpStream;
 
-use super::full_file_system::{chunk, connect, until_answered};
+use super::full_file_system::{chunk, connect, until_response};
 use crate::workload;
 
 /// Connections that send nothing.
@@ -125,7 +125,7 @@ async fn node_alone(home: &Path) -> Result<()> {
     )
     .await?;
     let store = connect(&address)?;
-    until_answered(|| store.format(7, 1, NodeId(1))).await??;
+    until_response(|| store.format(7, 1, NodeId(1))).await??;
 
     let idle = join_all((0..IDLE).map(|_| TcpStream::connect(&address))).await;
     // This uses the connection that already exists. It may fail.

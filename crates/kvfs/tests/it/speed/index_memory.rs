@@ -8,7 +8,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::report::at_most;
 use harness::{CLUSTER_SECRET, Scale, free_port, scenario};
 
-use crate::faults::full_file_system::{connect, until_answered};
+use crate::faults::full_file_system::{connect, until_response};
 
 #[test]
 #[ignore = "soak test"]
@@ -34,18 +34,18 @@ async fn run(scale: Scale) -> Result<()> {
     let launch = harness::launch(home.path(), "dn", &["dn"], &variables)?;
     let node = harness::start_by(&[], launch, |_| Ok(())).await?;
     let store = connect(&address)?.with_frames();
-    until_answered(|| store.format(7, 1, NodeId(1))).await??;
+    until_response(|| store.format(7, 1, NodeId(1))).await??;
 
     let puts = stream::iter(0..chunks).map(async |nth: u64| {
         let bytes = Bytes::from(nth.to_le_bytes().repeat(32));
         let (id, crc) = (ChunkId::of(&bytes), Crc32c::of(&bytes));
-        anyhow::Ok(until_answered(|| store.put(id, crc, bytes.clone())).await??)
+        anyhow::Ok(until_response(|| store.put(id, crc, bytes.clone())).await??)
     });
     puts.buffer_unordered(200)
         .map_ok(drop)
         .try_collect::<()>()
         .await?;
-    let stored = until_answered(|| store.status()).await??.chunks;
+    let stored = until_response(|| store.status()).await??.chunks;
     ensure!(stored == chunks, "the node has {stored} chunks");
     let name = format!("memory with {chunks} chunks");
     at_most(&name, node.memory_kib("RssAnon")? >> 10, most_mib, "MiB")

@@ -51,6 +51,7 @@ pub enum Flaw {
     Expansion,
     Backslash,
     Quote,
+    UnexpectedQuotes,
     Remainder,
     NotText,
     Base64,
@@ -87,6 +88,7 @@ impl Flaw {
                 "has a backslash with an unclear meaning; put the value in single quotes"
             }
             Self::Quote => "has a quote that is not closed, or a typographic one",
+            Self::UnexpectedQuotes => "has quotes around a value that takes none; remove them",
             Self::Remainder => "has further text after its value",
             Self::NotText => "has a control character, or bytes that are not UTF-8",
             Self::Base64 => "has a value in base64; decode it, or use a Secret with `stringData`",

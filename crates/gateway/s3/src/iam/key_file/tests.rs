@@ -95,6 +95,8 @@ fn unclear_files_are_refused_with_their_lines() {
         (format!("{header}A,a\nB,b"),                 Problem::Conflict(2, 3)),
         ("A:a\nB:b".into(),                           Problem::Conflict(1, 2)),
         ("A:a # old".into(),                          Problem::Line(1, Comment)),
+        ("A:'a$b'".into(),                            Problem::Line(1, UnexpectedQuotes)),
+        (format!("{header}A,'a$b'"),                  Problem::Line(2, UnexpectedQuotes)),
         (profile("A ; old"),                          Problem::Line(2, Comment)),
         (format!("{header}A,a,b"),                    Problem::Line(2, Columns)),
         (format!("{header}A,"),                       Problem::Line(2, Incomplete)),

@@ -66,6 +66,8 @@ pub(super) fn plain(text: &str) -> Result<String, Flaw> {
         Err(Flaw::Comment)
     } else if text.starts_with("${") || text.starts_with("$(") {
         Err(Flaw::Expansion)
+    } else if unquoted(text).is_some() {
+        Err(Flaw::UnexpectedQuotes)
     } else {
         Ok(text.into())
     }

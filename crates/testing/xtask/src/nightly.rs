@@ -31,6 +31,9 @@ pub fn run(root: &Path, filters: &[&str]) -> Result<bool> {
 
     let mut steps = Steps::default();
     steps.step("tools", || needs::provide(root).map(|()| Counts::default()));
+    if let Err(error) = lint::install_npm_packages(root) {
+        println!("   axe-core is missing, so tests may be skipped: {error:#}");
+    }
     if matches!(filters, [] | ["--no-soak"]) {
         let of_tests = [test::build_variables(root), variables.clone()].concat();
         steps.step("tests", || test::tests(root, test::Part::All, &of_tests));
@@ -40,9 +43,6 @@ pub fn run(root: &Path, filters: &[&str]) -> Result<bool> {
         course::soak::run(root, &[], &mut steps)?;
     }
     if filters != ["--no-soak"] {
-        if let Err(error) = lint::install_npm_packages(root) {
-            println!("   axe-core is missing, so tests may be skipped: {error:#}");
-        }
         variables.extend(needs::provide_for_soak(root)?);
         soak::add_steps(root, filters, &variables, &mut steps)?;
     }

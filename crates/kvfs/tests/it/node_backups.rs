@@ -7,9 +7,10 @@ use api::endpoints::{BACKUP_HISTORY, STATUS};
 use domain::backup::{BackupRef, decode_list};
 use domain::record::ChunkRef;
 use harness::{LegacyCluster, Role, Shape};
+use needs::Need;
 use serde_json::Value;
 
-use super::support::{self, Requests, SECRETS, kvfs, noise, wait};
+use super::support::{self, FAKETIME, Requests, SECRETS, kvfs, noise, wait};
 
 /// Starts three data nodes, a coordinator without a group, and a gateway.
 fn start() -> LegacyCluster {
@@ -338,6 +339,43 @@ fn log_on_the_nodes_restores_what_no_full_backup_has() {
         while run(&cluster, &["get", key, "-"]).stdout != key.as_bytes() {
             assert!(deadline.pause(), "{:?}", run(&cluster, &["get", key]));
         }
+    }
+}
+
+/// The number of a generation comes from the clock, and the nodes refuse an older generation.
+#[test]
+#[ignore = "soak test"]
+fn second_restore_works_with_a_clock_that_is_behind_soak() {
+    let test = "node_backups::second_restore_works_with_a_clock_that_is_behind_soak";
+    if needs::skip_if_missing(test, &[Need::File(FAKETIME, "faketime")]).unwrap() {
+        return;
+    }
+    let mut cluster = start_with("1h");
+    backup_with_log(&cluster);
+    wait(cluster.kill_coord(0));
+    std::fs::remove_dir_all(cluster.dir.join("meta")).unwrap();
+    let nodes: Vec<_> = cluster.node_addrs.iter().map(String::as_str).collect();
+    let first = json(&restore(&cluster, &nodes));
+    wait(cluster.restart_coord(0));
+    support::until("the new generation has a backup", || {
+        listed(&cluster, 0).is_some_and(|backup| first["generation"] == backup.info.generation)
+    });
+    wait(cluster.stop_everything());
+
+    let entry = first["entry"].to_string();
+    let mut again = kvfs(&cluster.dir);
+    again
+        .args(["meta", "restore", "--data-dir", "again", "--output", "json"])
+        .args(["--entry", &entry, "--from-nodes", "dn0", "dn1", "dn2"])
+        .envs(SECRETS)
+        .envs([("LD_PRELOAD", FAKETIME), ("FAKETIME", "-1h")])
+        .env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    let second = json(&again.output().unwrap());
+    for field in ["generation", "index"] {
+        assert!(
+            second[field].as_u64() > first[field].as_u64(),
+            "{first} {second}"
+        );
     }
 }
 

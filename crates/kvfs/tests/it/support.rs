@@ -15,6 +15,13 @@ use harness::{Builder, LegacyCluster, Role, Slot};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
+/// The library that gives a process a wrong clock.
+pub const FAKETIME: &str = if cfg!(target_arch = "aarch64") {
+    "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1"
+} else {
+    "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1"
+};
+
 fn binary() -> PathBuf {
     harness::binary().unwrap()
 }

@@ -17,13 +17,7 @@ use testkit::entropy::first_seed;
 
 use super::registers::Registers;
 use crate::s3_load::S3Load;
-
-/// The library that gives a process a wrong clock.
-const FAKETIME: &str = if cfg!(target_arch = "aarch64") {
-    "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1"
-} else {
-    "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1"
-};
+use crate::support::FAKETIME;
 
 const ALL: [usize; 3] = [0, 1, 2];
 

@@ -130,6 +130,11 @@ async fn directory(damage: Damage, objects: u64) -> Result<()> {
     .await?;
     let (dir, old) = (home.path().join("dn0"), home.path().join("dn0.old"));
     put_all(&group, 0..objects).await?;
+    let has_copies = |node: &NodeInfo| node.copies > 0;
+    group
+        .operator()
+        .until_node("node 0 has copies", &group.node_addrs[0], has_copies)
+        .await?;
     match damage {
         Damage::Wiped => {
             group.stop_node(0).await?;

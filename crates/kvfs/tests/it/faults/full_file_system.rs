@@ -54,7 +54,10 @@ async fn without(home: &Path, what: &str) -> Result<()> {
     number(&format!("{what} taken by others"), filled);
     let (id, crc, bytes) = chunk(CHUNKS);
     let refused = until_response(|| store.put(id, crc, bytes.clone())).await?;
-    ensure!(refused.is_err(), "a put succeeded without {what} left");
+    ensure!(
+        matches!(refused, Err(ChunkError::Full { .. })),
+        "a put without {what} left: {refused:?}"
+    );
 
     node.stop().await.context("stopping the node")?;
     let node = start(home, what, &address)

@@ -19,6 +19,7 @@ use harness::{
 };
 use tokio::process::Command;
 
+use super::full_file_system::until_response;
 use crate::files::{chunks, copy_dir};
 use crate::workload::{is_there, put, put_all};
 
@@ -221,7 +222,7 @@ async fn regression_counters(group: &LegacyCluster) -> Result<Vec<u64>> {
     let mut regression_counters = Vec::new();
     for address in &group.node_addrs {
         let node = HttpChunkStore::new(http.clone(), address);
-        let identity = node.status().await?.identity;
+        let identity = until_response(|| node.status()).await??.identity;
         regression_counters.push(
             identity
                 .context("the node has no identity")?

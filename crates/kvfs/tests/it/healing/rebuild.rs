@@ -22,6 +22,7 @@ use harness::{CLUSTER_SECRET, LegacyCluster, Stopwatch, scenario};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::fleet;
+use crate::faults::full_file_system::until_response;
 
 const NODES: usize = 8;
 
@@ -145,7 +146,7 @@ async fn plain_shards(store: &LegacyCluster, stripes: u64) -> Result<f64> {
         for (node, bytes) in nodes.iter().zip(shards.into_iter().flatten()) {
             let bytes = Bytes::from(bytes);
             let (id, crc) = (ChunkId::of(&bytes), Crc32c::of(&bytes));
-            node.put(id, crc, bytes).await?;
+            until_response(|| node.put(id, crc, bytes.clone())).await??;
             files.push((id, crc));
         }
         written.push(files);
@@ -155,9 +156,13 @@ async fn plain_shards(store: &LegacyCluster, stripes: u64) -> Result<f64> {
     let created = stream::iter(written).map(|files| {
         let (nodes, codec) = (&nodes, &codec);
         async move {
-            let reads = (1..5).map(|shard| nodes[shard].get(files[shard].0, Some(files[shard].1)));
+            let reads = (1..5).map(|shard| {
+                let (node, (id, crc)) = (&nodes[shard], files[shard]);
+                until_response(move || node.get(id, Some(crc)))
+            });
             let mut shards = vec![None; 6];
             for (nth, read) in (1..).zip(try_join_all(reads).await?) {
+                let read = read?;
                 ensure!(files[nth].0.names(&read), "another shard");
                 shards[nth] = Some(read.to_vec());
             }
@@ -165,7 +170,7 @@ async fn plain_shards(store: &LegacyCluster, stripes: u64) -> Result<f64> {
             let bytes = Bytes::from(shards.swap_remove(0).unwrap_or_default());
             let (id, crc) = files[0];
             ensure!(id.names(&bytes), "another shard");
-            nodes[6].put(id, crc, bytes).await?;
+            until_response(|| nodes[6].put(id, crc, bytes.clone())).await??;
             Ok(())
         }
     });
@@ -189,15 +194,15 @@ async fn plain_copies(store: &LegacyCluster, chunks: u64) -> Result<f64> {
         };
         let bytes = Bytes::from(content.bytes());
         let (id, crc) = (ChunkId::of(&bytes), Crc32c::of(&bytes));
-        from.put(id, crc, bytes).await?;
+        until_response(|| from.put(id, crc, bytes.clone())).await??;
         copies.push((id, crc));
     }
     let begun = Stopwatch::start();
     let copied = stream::iter(copies)
         .map(|(id, crc)| async move {
-            let bytes = from.get(id, Some(crc)).await?;
+            let bytes = until_response(|| from.get(id, Some(crc))).await??;
             ensure!(id.names(&bytes), "another chunk");
-            to.put(id, crc, bytes).await?;
+            until_response(|| to.put(id, crc, bytes.clone())).await??;
             Ok(())
         })
         .buffer_unordered(4);

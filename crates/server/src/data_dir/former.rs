@@ -46,6 +46,7 @@ impl DataDir {
                     self.disk.rename(&path, &self.meta().join(name))?;
                 }
             }
+            self.disk.sync_dir(&self.meta())?;
             self.disk.rename(&self.meta(), &kept)?;
             self.disk.sync_dir(&self.path)
         };

@@ -26,6 +26,7 @@ use bootstrap::sizes::human;
 use super::phases::PhaseProgress;
 use super::switch::{self, GenerationSwitch};
 use super::{restore_plan, situation};
+use crate::cluster::next_metadata;
 use crate::cluster::state::State;
 
 type AdminResult<T> = Result<T, AdminError>;
@@ -65,6 +66,7 @@ impl RestoreService {
             job: Mutex::default(),
         };
         restore.remove_scratch();
+        blocking(|| next_metadata::remove_staged(&restore.state.data_dir));
         restore
     }
 

@@ -12,9 +12,8 @@ use sim::process_id::ProcessId::Server;
 use simtest::run_seed::{Finding, RunSummary, run_snapshot};
 use simtest::site::{Shape, Site};
 use simtest::snapshots::{Accident, Plan, Snapshot};
-use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::support::{SECOND, pass, seeds};
+use crate::support::{SECOND, logging, pass, seeds};
 
 #[test]
 fn store_survives_random_rollbacks() {
@@ -172,13 +171,6 @@ fn run_seeds(seeds: Range<u64>) {
 }
 
 fn run(seed: u64, plan: Plan) -> Result<RunSummary, Box<Finding>> {
-    let _logging = std::env::var("KVFS_LOG").ok().map(|filter| {
-        tracing_subscriber::fmt()
-            .with_env_filter(format!("openraft=error,{filter}"))
-            .with_test_writer()
-            .with_ansi(false)
-            .without_time()
-            .set_default()
-    });
+    let _logging = logging();
     run_snapshot(seed, plan)
 }

@@ -19,6 +19,7 @@ use sim::random::Random;
 use simio::entropy::first_seed;
 use simtest::requests::{get_bytes, put_bytes, put_request};
 use tokio::time::Instant;
+use tracing_subscriber::util::SubscriberInitExt;
 
 pub const MS: Duration = Duration::from_millis(1);
 pub const SECOND: Duration = Duration::from_secs(1);
@@ -31,6 +32,18 @@ pub fn seeds(usual_count: u64) -> Range<u64> {
     });
     assert!(count > 0, "KVFS_SEEDS must be at least 1");
     first_seed()..first_seed().saturating_add(count)
+}
+
+/// Prints the logs of the simulated servers until the result is dropped, if `KVFS_LOG` is set.
+pub fn logging() -> Option<impl Drop> {
+    std::env::var("KVFS_LOG").ok().map(|filter| {
+        tracing_subscriber::fmt()
+            .with_env_filter(format!("openraft=error,{filter}"))
+            .with_test_writer()
+            .with_ansi(false)
+            .without_time()
+            .set_default()
+    })
 }
 
 /// Returns settings in which the components call each other directly. They switch off scrubs and

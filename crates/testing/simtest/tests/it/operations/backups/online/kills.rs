@@ -13,7 +13,7 @@ use sim::random::Random;
 use tokio::time::timeout;
 
 use super::*;
-use crate::support::{MS, seeds};
+use crate::support::{MS, logging, seeds};
 
 /// Maximum number of runs of the command that suffer a fault.
 const FAULTY_RUNS: usize = 3;
@@ -65,6 +65,7 @@ fn repeated_command_finishes_a_killed_restore_soak() {
 }
 
 fn run_seeds(count: u64) {
+    let _logging = logging();
     for seed in seeds(count) {
         on_one_thread(Box::pin(run(seed)));
     }

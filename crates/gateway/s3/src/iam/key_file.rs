@@ -88,7 +88,9 @@ impl Flaw {
                 "has a backslash with an unclear meaning; put the value in single quotes"
             }
             Self::Quote => "has a quote that is not closed, or a typographic one",
-            Self::UnexpectedQuotes => "has quotes around a value that takes none; remove them",
+            Self::UnexpectedQuotes => {
+                "has quotes around a value; remove them, or use JSON if they belong to the key"
+            }
             Self::Remainder => "has further text after its value",
             Self::NotText => "has a control character, or bytes that are not UTF-8",
             Self::Base64 => "has a value in base64; decode it, or use a Secret with `stringData`",
@@ -219,7 +221,9 @@ fn in_table(lines: &[(usize, &str)]) -> Result<Option<Key>> {
                 Some(Part::Id | Part::Secret) if cell.is_empty() => {
                     return Err(refuse(Flaw::Incomplete));
                 }
-                Some(part) => parts.set(*part, number, cell)?,
+                Some(part) => {
+                    parts.set(*part, number, values::refuse_quotes(cell).map_err(refuse)?)?
+                }
                 None => {}
             }
         }
@@ -325,7 +329,8 @@ fn in_pairs(lines: &[(usize, &str)]) -> Result<Option<Key>> {
         };
         let refuse = |flaw| Problem::Line(number, flaw);
         parts.set(Part::Id, number, values::plain(id).map_err(refuse)?)?;
-        parts.set(Part::Secret, number, values::plain(secret).map_err(refuse)?)?;
+        let secret = values::plain(secret).and_then(values::refuse_quotes);
+        parts.set(Part::Secret, number, secret.map_err(refuse)?)?;
     }
     parts.finish()
 }

@@ -26,6 +26,7 @@ fn usual_files_give_their_key() {
         r#"{"url": "http://a:9000", "accessKey": "ID", "secretKey": "a/b+c", "api": "s3v4"}"#,
         "Access key ID,Secret access key\r\nID,a/b+c\r\n",
         "Keys\nUser name;Password;Access key ID;Secret access key\n\"a;b\";;\"ID\";a/b+c\n;;;\n",
+        "'Note',Access key ID,Secret access key\n'old',ID,a/b+c",
         "Secret access key\tAccess key ID\na/b+c\tID",
         "AWSAccessKeyId=ID\r\nAWSSecretKey=a/b+c",
     ] {
@@ -96,6 +97,7 @@ fn unclear_files_are_refused_with_their_lines() {
         ("A:a\nB:b".into(),                           Problem::Conflict(1, 2)),
         ("A:a # old".into(),                          Problem::Line(1, Comment)),
         ("A:'a$b'".into(),                            Problem::Line(1, UnexpectedQuotes)),
+        ("A:‘a$b’".into(),                            Problem::Line(1, UnexpectedQuotes)),
         (format!("{header}A,'a$b'"),                  Problem::Line(2, UnexpectedQuotes)),
         (profile("A ; old"),                          Problem::Line(2, Comment)),
         (format!("{header}A,a,b"),                    Problem::Line(2, Columns)),

@@ -19,13 +19,15 @@ pub(super) enum Syntax {
 /// The characters that need a backslash between the double quotes of a shell.
 const SPECIAL: &str = "\"\\$`";
 
+const TYPOGRAPHIC_QUOTES: [char; 6] = ['“', '”', '„', '‘', '’', '«'];
+
 /// Returns the value that the rest of a line stands for.
 pub(super) fn read(text: &str, syntax: Syntax) -> Result<String, Flaw> {
     if text.starts_with(char::is_whitespace) && text.trim_start().starts_with('#') {
         return Err(Flaw::Comment);
     }
     let text = text.trim();
-    if text.starts_with(['“', '”', '„', '‘', '’', '«']) {
+    if text.starts_with(TYPOGRAPHIC_QUOTES) {
         return Err(Flaw::Quote);
     }
     let Some(quote) = text.chars().next().filter(|first| "'\"".contains(*first)) else {
@@ -66,11 +68,17 @@ pub(super) fn plain(text: &str) -> Result<String, Flaw> {
         Err(Flaw::Comment)
     } else if text.starts_with("${") || text.starts_with("$(") {
         Err(Flaw::Expansion)
-    } else if unquoted(text).is_some() {
-        Err(Flaw::UnexpectedQuotes)
     } else {
         Ok(text.into())
     }
+}
+
+/// Refuses a value in quotes, for a form in which they would become part of the key.
+pub(super) fn refuse_quotes(text: String) -> Result<String, Flaw> {
+    if unquoted(&text).is_some() || text.starts_with(TYPOGRAPHIC_QUOTES) {
+        return Err(Flaw::UnexpectedQuotes);
+    }
+    Ok(text)
 }
 
 /// Returns the text between the quotes that enclose all of `text`.

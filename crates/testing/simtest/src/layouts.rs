@@ -41,6 +41,9 @@ const LARGE: usize = COPIED_BYTES as usize + 1;
 /// Time after which the leader knows that a disk is down.
 const NOTICED_AFTER: Duration = Duration::from_secs(15);
 
+/// Time within which garbage collection must release replaced data that nobody reads.
+const TRASH_EMPTY_WITHIN: Duration = Duration::from_secs(60);
+
 const ATTACH: &str = "kvfs disk attach";
 const REMOVE: &str = "kvfs disk remove";
 
@@ -240,7 +243,8 @@ impl Run<'_> {
                 return Ok(());
             };
             if !followed.insert(text.clone()) {
-                return Err(format!("the advice runs in a circle: {text}"));
+                let problem = format!("the advice runs in a circle: {text}");
+                return Err(self.with_status(problem).await);
             }
             self.baseline = Some(self.truth());
             let quoted = text.split('`').skip(1).step_by(2);
@@ -267,7 +271,21 @@ impl Run<'_> {
                     Err(refusal) => return Err(format!("the advice is refused: {refusal}")),
                 }
             }
+            self.until_trash_is_empty().await?;
         }
+    }
+
+    /// Waits until garbage collection has released the stripes that a rewrite has replaced. As the
+    /// advice says, the warning about these stripes stays until then.
+    async fn until_trash_is_empty(&self) -> Outcome {
+        for _ in 0..TRASH_EMPTY_WITHIN.as_secs() {
+            if self.observe().await?.trash == 0 {
+                return Ok(());
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+        let problem = "garbage collection does not release the replaced data".into();
+        Err(self.with_status(problem).await)
     }
 
     /// Runs a command, which must not hang. The inner result is an error if the store refuses the

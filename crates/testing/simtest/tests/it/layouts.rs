@@ -36,6 +36,18 @@ fn conversions_do_not_make_a_second_server_fatal() {
     run_layout(162, &script).unwrap_or_else(|finding| panic!("{finding}"));
 }
 
+/// Two servers cannot share the stripes, so the status advises a rewrite. The warning ends only
+/// when garbage collection has released the old stripes.
+#[test]
+fn advised_rewrite_ends_the_warning_about_old_stripes() {
+    let script = Script {
+        servers: vec![vec![8, 10, 8, 16, 15, 12, 9]],
+        full_percent: 20,
+        events: vec![Event::Join(vec![15, 17, 10, 14, 18, 15, 15])],
+    };
+    run_layout(1_799_148_161, &script).unwrap_or_else(|finding| panic!("{finding}"));
+}
+
 #[test]
 fn dead_disks_in_two_servers_cost_two_shards() {
     passes(&[&[4; 2][..]; 3], 20, Event::Unplug(vec![(1, 0), (2, 1)]));

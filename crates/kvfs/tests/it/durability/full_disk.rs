@@ -35,6 +35,15 @@ fn free(server: &Machine) -> Result<u64> {
     Ok(space.f_bavail * space.f_frsize + ballast)
 }
 
+async fn until_free(server: &Machine, wanted: u64) -> Result<()> {
+    let is_free = || async {
+        let free = free(server)?;
+        ensure!(free >= wanted, "{free} of {wanted} bytes are free");
+        Ok(())
+    };
+    server.eventually("the space is back", is_free).await
+}
+
 /// Needs root, to mount a file system.
 async fn run(scale: Scale) -> Result<()> {
     let home = tempfile::tempdir()?;
@@ -47,7 +56,8 @@ async fn run(scale: Scale) -> Result<()> {
     let mut servers = Servers::new_in(&disk.at, 1, 3)?;
     // By default, the store keeps so much space free that little would be left to fill on a disk
     // this small.
-    servers.set("KVFS_RESERVE_BYTES", &(disk_bytes / 12).to_string());
+    let reserve_bytes = disk_bytes / 12;
+    servers.set("KVFS_RESERVE_BYTES", &reserve_bytes.to_string());
     servers.start().await?;
     let server = &servers[0];
     let s3 = server.streaming_s3();
@@ -69,21 +79,20 @@ async fn run(scale: Scale) -> Result<()> {
             .context("deleting on a full disk")?;
     }
 
-    // Each object has three copies. The space that the deletes have already freed counts too.
-    let wanted = full + first / 2 * OBJECT_BYTES * 3 * 9 / 10;
-    eventually("the space is back", || async {
-        let free = free(server)?;
-        ensure!(free >= wanted, "{free} of {wanted} bytes are free");
-        Ok(())
-    })
-    .await?;
+    // The store frees the space of deleted objects at once while less than twice the reserve is
+    // free. It checks its free space once a second.
+    until_free(server, 2 * reserve_bytes).await?;
+    eventually("a put succeeds", || put(&s3, first)).await?;
     number(
-        "space of the deleted half was back after",
+        "a put succeeded again after",
         format!("{:.1?}", begun.elapsed()),
     );
 
-    // The store checks its free space once a second.
-    eventually("a put succeeds", || put(&s3, first)).await?;
+    // If the disk had enough space again before the last delete, the store keeps the data of the
+    // later deletes for `KVFS_GC_DELAY`. Each object has three copies, and one object is new.
+    server.kvfs(&["gc", "--apply"]).await?;
+    until_free(server, full + (first / 2 - 1) * OBJECT_BYTES * 3 * 9 / 10).await?;
+
     let second = fill(&s3, first + 1).await?;
     number("objects stored in the space that came back", second - first);
     check(&s3, first / 2..second)

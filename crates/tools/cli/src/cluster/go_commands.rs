@@ -2,6 +2,7 @@
 //! maps them to their equivalents here. `--help` does not list them.
 
 use anyhow::{Result, bail};
+use api::AdminError;
 use api::endpoints::{COLLECT_GARBAGE, STATUS};
 use clap::{Args, Subcommand};
 
@@ -56,6 +57,10 @@ impl Gc {
         let admin = session.admin()?;
         if self.apply {
             let report = admin.fetch(&COLLECT_GARBAGE).await?;
+            if let Some(cause) = &report.note {
+                let reason = format!("garbage collection has not finished: {cause}");
+                return Err(AdminError::Unavailable(reason).into());
+            }
             return session.show(&report, |out, report| {
                 writeln!(
                     out,

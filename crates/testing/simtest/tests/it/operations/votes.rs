@@ -166,3 +166,20 @@ fn leader_behind_a_firewall_hands_over() {
         }
     })
 }
+
+#[test]
+fn garbage_collection_fails_if_its_leader_is_replaced() {
+    on_one_thread(async {
+        let site = start(THREE).await;
+        let leader = with_role(&site.status(0).await.unwrap(), ServerRole::Leader)[0];
+        expect(&site, leader, "kvfs gc --apply", 0, "deleted").await;
+
+        let partition = async {
+            site.isolate(leader);
+            pass(15 * SECOND).await;
+            site.cluster.network().mend();
+        };
+        let command = expect(&site, leader, "kvfs gc --apply", 5, "has not finished");
+        tokio::join!(partition, command);
+    })
+}

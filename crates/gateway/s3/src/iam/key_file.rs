@@ -89,7 +89,7 @@ impl Flaw {
             }
             Self::Quote => "has a quote that is not closed, or a typographic one",
             Self::UnexpectedQuotes => {
-                "has quotes around a value; remove them, or use JSON if they belong to the key"
+                "has quotes around a value; remove them, or use JSON for special characters"
             }
             Self::Remainder => "has further text after its value",
             Self::NotText => "has a control character, or bytes that are not UTF-8",
@@ -328,9 +328,10 @@ fn in_pairs(lines: &[(usize, &str)]) -> Result<Option<Key>> {
             return Ok(None);
         };
         let refuse = |flaw| Problem::Line(number, flaw);
-        parts.set(Part::Id, number, values::plain(id).map_err(refuse)?)?;
-        let secret = values::plain(secret).and_then(values::refuse_quotes);
-        parts.set(Part::Secret, number, secret.map_err(refuse)?)?;
+        for (part, text) in [(Part::Id, id), (Part::Secret, secret)] {
+            let value = values::plain(text).and_then(values::refuse_quotes);
+            parts.set(part, number, value.map_err(refuse)?)?;
+        }
     }
     parts.finish()
 }

@@ -98,6 +98,8 @@ fn unclear_files_are_refused_with_their_lines() {
         ("A:a # old".into(),                          Problem::Line(1, Comment)),
         ("A:'a$b'".into(),                            Problem::Line(1, UnexpectedQuotes)),
         ("A:‘a$b’".into(),                            Problem::Line(1, UnexpectedQuotes)),
+        ("A:»a$b«".into(),                            Problem::Line(1, UnexpectedQuotes)),
+        ("“A:a”".into(),                              Problem::Line(1, UnexpectedQuotes)),
         (format!("{header}A,'a$b'"),                  Problem::Line(2, UnexpectedQuotes)),
         (profile("A ; old"),                          Problem::Line(2, Comment)),
         (format!("{header}A,a,b"),                    Problem::Line(2, Columns)),

@@ -19,7 +19,7 @@ pub(super) enum Syntax {
 /// The characters that need a backslash between the double quotes of a shell.
 const SPECIAL: &str = "\"\\$`";
 
-const TYPOGRAPHIC_QUOTES: [char; 6] = ['“', '”', '„', '‘', '’', '«'];
+const TYPOGRAPHIC_QUOTES: [char; 10] = ['“', '”', '„', '‘', '’', '‚', '«', '»', '‹', '›'];
 
 /// Returns the value that the rest of a line stands for.
 pub(super) fn read(text: &str, syntax: Syntax) -> Result<String, Flaw> {

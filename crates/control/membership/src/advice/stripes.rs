@@ -136,8 +136,8 @@ impl Advice<'_> {
         let step = match layout.lacking_bytes(self.widest_bytes, stored_bytes) {
             0 => Step::run(
                 "add servers, or store the objects again with the current redundancy. This \
-                 warning then stays until garbage collection has deleted the old shards. To store \
-                 them again, run",
+                 warning then stays until garbage collection has released the old stripes. To \
+                 store them again, run",
                 "kvfs bucket rewrite --all --wait",
             ),
             bytes => Step::by_hand(format!(

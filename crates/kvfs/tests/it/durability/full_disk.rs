@@ -95,6 +95,10 @@ async fn run(scale: Scale) -> Result<()> {
 
     let second = fill(&s3, first + 1).await?;
     number("objects stored in the space that came back", second - first);
+    ensure!(
+        second - first > first / 4,
+        "the store does not use the space that came back"
+    );
     check(&s3, first / 2..second)
         .await
         .context("after the delete and the second fill")?;

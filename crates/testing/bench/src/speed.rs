@@ -65,6 +65,10 @@ fn of_requests() -> Vec<Benchmark> {
             "kvfs and MinIO, with and without compression",
             peers::compression::run,
         ),
+        Benchmark::new("speed::replication", "two sites, and MinIO", || {
+            block_on(peers::replication::run())
+        })
+        .needs(&[Need::Program("minio"), Need::Program("mc")]),
         Benchmark::new("speed::apply", "a put among 180 disks", apply::run),
         Benchmark::new("speed::encrypted", "gets with SSE", || {
             block_on(limits::encrypted())

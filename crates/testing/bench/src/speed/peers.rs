@@ -23,6 +23,7 @@ pub mod log_replicas;
 mod long_link;
 pub mod millions;
 mod options;
+pub mod replication;
 mod rows;
 pub mod search;
 pub mod six_disks;

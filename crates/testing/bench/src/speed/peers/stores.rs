@@ -15,6 +15,7 @@ use client::{TcpConnector, TlsConnector};
 use domain::sigv4::AccessKey;
 use harness::{CLUSTER_SECRET, binary, free_port};
 use needs::Need;
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
@@ -222,9 +223,7 @@ impl Store {
                 };
                 store.kvfs(shape).await?;
                 if program == Program::KvfsUncompressed {
-                    let arguments = "--client s0/client.toml cluster compression off";
-                    let kvfs = std::path::absolute(binary()?)?;
-                    store.call(kvfs, arguments).await?;
+                    store.call_kvfs("cluster compression off").await?;
                 }
             }
             Program::Minio | Program::MinioCompressed => store.minio(program)?,
@@ -326,11 +325,23 @@ impl Store {
 
     /// Returns the status of kvfs.
     pub async fn status(&self) -> Result<serde_json::Value> {
-        let arguments = "--client s0/client.toml status --output json";
-        let text = self
-            .call(std::path::absolute(binary()?)?, arguments)
-            .await?;
+        let text = self.call_kvfs("status --output json").await?;
         Ok(serde_json::from_str(&text)?)
+    }
+
+    /// Runs a command of kvfs against the first server, and returns its output.
+    pub async fn call_kvfs(&self, arguments: &str) -> Result<String> {
+        let arguments = format!("--client s0/client.toml {arguments}");
+        self.call(std::path::absolute(binary()?)?, &arguments).await
+    }
+
+    /// Sends a signal to each process.
+    pub fn signal(&self, signal: Signal) -> Result<()> {
+        for process in &self.processes {
+            let pid = process.id().and_then(|id| Pid::from_raw(id as i32));
+            kill_process(pid.context("a process has ended")?, signal)?;
+        }
+        Ok(())
     }
 
     /// Returns the last lines that the processes have written.

@@ -15,7 +15,7 @@ use domain::sha256::Sha256;
 use domain::sigv4::{AccessKey, hmac, signing_key};
 use domain::timestamp::stamp;
 use futures_util::stream;
-use http::{HeaderMap, Method, Request};
+use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
@@ -179,6 +179,16 @@ impl Connection {
             length,
             start,
         })
+    }
+
+    /// Returns whether the object at `path` exists. Any status but 200 and 404 is an error.
+    pub async fn exists(&mut self, path: &str) -> Result<bool> {
+        let request = self.signed(&Method::HEAD, (path, &[]), Payload::default())?;
+        self.sender.ready().await?;
+        let status = self.sender.send_request(request).await?.status();
+        let is_expected = matches!(status, StatusCode::OK | StatusCode::NOT_FOUND);
+        ensure!(is_expected, "HEAD {path}: {status}");
+        Ok(status == StatusCode::OK)
     }
 
     fn signed(

@@ -1,18 +1,20 @@
 //! Replication from one server to another, compared with MinIO's bucket replication.
+//!
+//! The goals that do not involve MinIO are rough bounds, which only a large regression exceeds.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
-use harness::report::{number, within};
+use anyhow::{Result, ensure};
+use harness::report::within;
 use rustix::process::Signal;
 
 use super::kept::{each_once, limit};
 use super::limits::{compare, load};
-use super::load::Operation::{Get, Head, Put};
-use super::load::{Load, Operation};
+use super::load::Operation::{Get, Put};
+use super::load::{BUCKET, Load, Operation, key};
 use super::long_link;
-use super::options::{chosen, count};
+use super::options::{chosen, count, length};
 use super::rows::{LARGE, SMALL, until_ready};
 use super::stores::{Program, Setup, Store};
 use crate::speed::{RUNS, median};
@@ -87,8 +89,15 @@ async fn slow_link() -> Result<()> {
                 sites.until_replicating().await?;
             }
             let mut puts = load(Put, SMALL, 16);
-            puts.objects = FIRST..u64::MAX;
-            rates.push(puts.run(&sites.source.endpoint).await?.per_second);
+            (puts.objects, puts.length) = (FIRST..u64::MAX, length(10)?);
+            let measured = puts.run(&sites.source.endpoint).await?;
+            rates.push(measured.per_second);
+            if has_target {
+                sites.until_arrived(SMALL, FIRST..FIRST + 1).await?;
+                let newest = path(SMALL, FIRST + measured.count - 1);
+                let mut target = sites.target.endpoint.connect(0).await?;
+                ensure!(!target.exists(&newest).await?, "the link is not slow");
+            }
             sites.stop().await?;
         }
     }
@@ -97,18 +106,24 @@ async fn slow_link() -> Result<()> {
     Ok(())
 }
 
-/// Measures how long a target needs for the puts that it has missed while it was frozen.
+/// Measures how long a target needs for the puts that it has missed while its process was stopped.
+/// Compares the source's peak memory with that of a server which takes the same puts without a rule.
 async fn backlog() -> Result<()> {
     let objects = FIRST..FIRST + count("KVFS_OBJECTS", 100_000)?;
+    let sites = Sites::start(Program::Kvfs).await?;
+    send(&sites.source, Put, SMALL, objects.clone()).await?;
+    let usual_mib = sites.source.peak_mib()?;
+    sites.stop().await?;
+
     let sites = Sites::replicating(Program::Kvfs).await?;
     sites.target.signal(Signal::STOP)?;
     send(&sites.source, Put, SMALL, objects.clone()).await?;
-    let (peak, begun) = (sites.source.peak_mib()?, Instant::now());
+    let begun = Instant::now();
     sites.target.signal(Signal::CONT)?;
     let arrived = sites.until_arrived(SMALL, objects).await?;
     within("catching up", arrived - begun, Duration::from_secs(120));
-    let growth = sites.source.peak_mib()? - peak;
-    number("growth of the source's peak memory, MiB", growth.round());
+    let peaks = [sites.source.peak_mib()?, usual_mib];
+    compare("peak memory with a backlog", peaks, "MiB", 1.5);
     sites.stop().await
 }
 
@@ -172,24 +187,23 @@ impl Sites {
         self.until_arrived(SMALL, FIRST - 1..FIRST).await.map(drop)
     }
 
-    /// Waits until the target has all these objects. Returns the start of the first check that
-    /// found them all, so that the speed of the target's HEADs does not count against it.
+    /// Waits until the target has all these objects, and returns when the last missing one arrived.
+    /// The newest objects are checked first, so the other checks hardly compete with replication.
+    /// Their time does not count, unless they find another object missing.
     async fn until_arrived(&self, size: u64, objects: Range<u64>) -> Result<Instant> {
-        let (last, deadline) = (objects.end - 1..objects.end, Instant::now() + limit()?);
-        loop {
+        let mut target = self.target.endpoint.connect(0).await?;
+        let (mut arrived, limit) = (Instant::now(), limit()?);
+        for path in objects.rev().map(|object| path(size, object)) {
             let begun = Instant::now();
-            // Checking all objects would slow the target down, so wait for the last one first.
-            let check = async {
-                send(&self.target, Head, size, last.clone()).await?;
-                send(&self.target, Head, size, objects.clone()).await
-            };
-            match check.await {
-                Ok(()) => return Ok(begun),
-                Err(error) if begun > deadline => return Err(error).context(self.source.log()),
+            while !target.exists(&path).await? {
+                let source = &self.source;
+                ensure!(begun.elapsed() < limit, "no {path}: {}", source.log());
                 // waits: between two polls
-                Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
+                tokio::time::sleep(POLL_INTERVAL).await;
+                arrived = Instant::now();
             }
         }
+        Ok(arrived)
     }
 
     async fn stop(self) -> Result<()> {
@@ -217,6 +231,10 @@ async fn mc(store: &Store, arguments: &str) -> Result<()> {
     let status = command.status().await?;
     ensure!(status.success(), "mc {arguments}: {}", store.log());
     Ok(())
+}
+
+fn path(size: u64, object: u64) -> String {
+    format!("{BUCKET}/{}", key(size, object))
 }
 
 fn url_with_key(store: &Store) -> String {

@@ -154,6 +154,16 @@ impl Connection {
         })
     }
 
+    /// Fails unless the member responds to a heartbeat, and its history does not differ. The
+    /// messages of a snapshot transfer have no such check. Without this one, a snapshot could
+    /// replace a history that must first be compared, and perhaps saved.
+    async fn check_history(&mut self, ballot: StoredVote) -> Result<(), Unreachable> {
+        let mut heartbeat = Append::announcing(ballot);
+        heartbeat.commit = self.store.last_applied();
+        let response = self.append(heartbeat, transfer::PART_TIMEOUT).await;
+        response.map(drop)
+    }
+
     async fn candidacy(
         &self,
         request: MemberRequest,
@@ -280,11 +290,12 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let sender = self.sender.clone();
+        let (sender, peer) = (self.sender.clone(), self.peer.clone());
+        let check_history = self.check_history(StoredVote::of(&vote));
         tokio::select! {
             biased;
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = transfer::send(&sender, &self.peer, vote) => sent,
+            sent = transfer::send(&sender, &peer, vote, check_history) => sent,
         }
     }
 

@@ -33,6 +33,7 @@ use crate::raft::divergence::Evidence;
 use crate::raft::machine::{Raft, Snapshot, SnapshotSource};
 use crate::raft::metrics;
 use crate::raft::peer::Peer;
+use crate::raft::transport::Unreachable;
 use crate::record::{EntryId, StoredVote};
 use crate::snapshot::{Header, Installer, Spools};
 use crate::tables::{Ready, Store};
@@ -40,7 +41,7 @@ use crate::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::wire::{ClusterKey, MemberRequest, PeerResponse};
 
 /// Time in which a receiver must write a part. Otherwise the part is sent again.
-const PART_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time for which a part is sent again before the transfer is given up. Transfers to other members
 /// wait meanwhile.
@@ -137,11 +138,13 @@ impl Sender {
     }
 }
 
-/// Sends the current tables to `peer`, with the leader's `vote`.
+/// Sends the current tables to `peer`, with the leader's `vote`, unless `check_history` fails. That
+/// check runs after the wait for other transfers, because `peer` may be set back during the wait.
 pub(crate) async fn send(
     sender: &Sender,
     peer: &Peer,
     vote: Vote,
+    check_history: impl Future<Output = Result<(), Unreachable>>,
 ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
     // Hold the whole log, because openraft resumes replication at the checkpoint that it has
     // chosen, which is older than the tables that are sent.
@@ -154,6 +157,7 @@ pub(crate) async fn send(
         ))
     };
 
+    check_history.await.map_err(|error| unreachable(&error))?;
     let broken = |error: io::Error| unreachable(&error);
     sender
         .announce(peer, StoredVote::of(&vote))

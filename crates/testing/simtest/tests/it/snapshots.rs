@@ -93,6 +93,23 @@ fn disks_of_a_former_sole_voter_do_not_stop_the_healthy_servers() {
 }
 
 #[test]
+fn leader_does_not_overwrite_the_tables_of_a_former_sole_voter() {
+    // The leader has never reached the victim, and has purged its log. So it wants to send its
+    // tables as soon as the link is up, before the two histories are compared.
+    for writes_alone in [false, true] {
+        check(Plan {
+            age_seconds: 3,
+            has_election: true,
+            leads_again: true,
+            purges: true,
+            link_delay_seconds: 40,
+            writes_alone,
+            ..before_growth()
+        });
+    }
+}
+
+#[test]
 fn intact_follower_stays_while_the_third_server_is_off() {
     check(Plan::new(Accident::LeaderWithoutThird, Snapshot::Memory));
 }

@@ -107,7 +107,7 @@ async fn slow_link() -> Result<()> {
 }
 
 /// Measures how long a target needs for the puts that it has missed while its process was stopped.
-/// Compares the source's peak memory with that of a server which takes the same puts without a rule.
+/// Compares the source's peak memory with that of a server without replication.
 async fn backlog() -> Result<()> {
     let objects = FIRST..FIRST + count("KVFS_OBJECTS", 100_000)?;
     let sites = Sites::start(Program::Kvfs).await?;
@@ -187,9 +187,10 @@ impl Sites {
         self.until_arrived(SMALL, FIRST - 1..FIRST).await.map(drop)
     }
 
-    /// Waits until the target has all these objects, and returns when the last missing one arrived.
-    /// The newest objects are checked first, so the other checks hardly compete with replication.
-    /// Their time does not count, unless they find another object missing.
+    /// Waits until the target has all these objects, and returns the time at which the last missing
+    /// one arrived. The newest objects are checked first, so the other checks hardly compete with
+    /// replication. An old object may arrive unnoticed while newer ones are checked, which favours
+    /// a store that replicates out of order.
     async fn until_arrived(&self, size: u64, objects: Range<u64>) -> Result<Instant> {
         let mut target = self.target.endpoint.connect(0).await?;
         let (mut arrived, limit) = (Instant::now(), limit()?);

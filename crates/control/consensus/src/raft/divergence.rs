@@ -16,7 +16,9 @@
 //!   ([`reuses_an_id`]).
 //! - A leader checks before it counts a response or returns a read index, so it neither commits nor
 //!   reads with the help of a member that knows better ([`is_missing_at_leader`]).
-//! - A leader sends a heartbeat before each snapshot, so both checks precede a snapshot too.
+//!
+//! Before a snapshot, a leader also makes sure that neither side is a former only voter, and that
+//! no difference is known (`Connection::check_history`).
 //!
 //! `group::withdrawal` then decides which of the two leaves.
 //!
@@ -30,7 +32,7 @@
 //!
 //! Limit: after a power failure, a member may not know what it applied since its last checkpoint.
 //! If the leader has purged a member's entries, reused ids are overlooked, and a snapshot replaces
-//! the tables of that member, unless it is an only voter.
+//! the tables of that member. A former only voter is still noticed, if both sides run release 0.9.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -18,10 +18,11 @@ use crate::raft::divergence;
 use crate::raft::machine::{Snapshot, SnapshotSource};
 use crate::raft::peer::Peer;
 use crate::raft::regression::{Followers, SentAppend};
+use crate::raft::shared_history;
 use crate::raft::slow_syncs;
 use crate::raft::transfer::{self, Sender};
 use crate::raft::transport::{Transport, Unreachable};
-use crate::record::{EntryId, Fingerprint, StoredVote};
+use crate::record::{EntryId, Fingerprint, StoredVote, Voters};
 use crate::tables::Store;
 use crate::types::{Node, TypeConfig, Vote};
 use crate::wire::{
@@ -148,20 +149,51 @@ impl Connection {
             self.peer.followers.note_divergence(node, ballot);
         }
         self.peer.followers.set_round_trip(node, None);
-        Err(Unreachable {
-            to: self.peer.address.clone(),
-            why: "its log differs from this leader's".into(),
-        })
+        Err(self.diverged())
     }
 
-    /// Fails unless the member responds to a heartbeat, and its history does not differ. The
+    fn diverged(&self) -> Unreachable {
+        Unreachable {
+            to: self.peer.address.clone(),
+            why: "its log differs from this leader's".into(),
+        }
+    }
+
+    /// Fails unless the member responds, and no difference between the two histories is found. The
     /// messages of a snapshot transfer have no such check. Without this one, a snapshot could
     /// replace a history that must first be compared, and perhaps saved.
     async fn check_history(&mut self, ballot: StoredVote) -> Result<(), Unreachable> {
+        // An only voter refuses a leader that has committed an entry which it lacks. The heartbeat
+        // names no previous entry, so no member applies anything because of it.
         let mut heartbeat = Append::announcing(ballot);
         heartbeat.commit = self.store.last_applied();
-        let response = self.append(heartbeat, transfer::PART_TIMEOUT).await;
-        response.map(drop)
+        self.append(heartbeat, transfer::PART_TIMEOUT).await?;
+
+        if self.is_former_only_voter().await? {
+            self.peer.followers.note_divergence(self.peer.id, ballot);
+            return Err(self.diverged());
+        }
+        Ok(())
+    }
+
+    /// Returns whether this leader is the only voter, although the member belongs to several voters
+    /// that were named later. This leader was then set back to a time before the group grew. A
+    /// heartbeat does not show that once this leader has purged the member's position.
+    async fn is_former_only_voter(&self) -> Result<bool, Unreachable> {
+        let own = shared_history::describe_briefly(self.peer.me, &self.log, &self.store);
+        let can_compare = !self.peer.followers.old_members.contains(self.peer.id);
+        if own.voters != Voters::OnlyThisMember || !can_compare {
+            return Ok(false);
+        }
+        let own_since = own.voters_since;
+        let request = MemberRequest::Compare(own);
+        let response = self.peer.send_request(request, transfer::PART_TIMEOUT);
+        match response.await? {
+            PeerResponse::Compared { history, .. } => {
+                Ok(history.voters == Voters::Several && history.voters_since >= own_since)
+            }
+            other => Err(self.peer.confused(&other)),
+        }
     }
 
     async fn candidacy(

@@ -45,17 +45,22 @@ struct LastChange {
     later: Vec<(EntryId, u64)>,
 }
 
-/// Describes the history of the member `me`. `first_own` is the first index that this process can
-/// have written. Blocks.
-pub(crate) fn describe(me: u64, first_own: u64, log: &Log, store: &Store) -> io::Result<History> {
+/// Describes the history of the member `me`, without the landmarks of an only voter.
+pub(crate) fn describe_briefly(me: u64, log: &Log, store: &Store) -> History {
     // Read the voters first, so that the summary includes the entry that has named them.
     let applied = store.applied();
-    let mut history = History {
+    History {
         summary: divergence::summarize(log, store),
         voters: applied.members.voters(me),
         voters_since: applied.members_at.map_or(0, |at| at.index),
         landmarks: Vec::new(),
-    };
+    }
+}
+
+/// Describes the history of the member `me`. `first_own` is the first index that this process can
+/// have written. Blocks.
+pub(crate) fn describe(me: u64, first_own: u64, log: &Log, store: &Store) -> io::Result<History> {
+    let mut history = describe_briefly(me, log, store);
     // Any other member saves all that it has applied, unless the leader has it.
     if history.voters != Voters::OnlyThisMember {
         return Ok(history);

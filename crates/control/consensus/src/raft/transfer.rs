@@ -40,7 +40,8 @@ use crate::tables::{Ready, Store};
 use crate::types::{SnapshotMeta, TypeConfig, Vote};
 use crate::wire::{ClusterKey, MemberRequest, PeerResponse};
 
-/// Time in which a receiver must write a part. Otherwise the part is sent again.
+/// Time in which a receiver must write a part. Otherwise the part is sent again. It also limits
+/// each request that precedes the first part.
 pub(crate) const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time for which a part is sent again before the transfer is given up. Transfers to other members

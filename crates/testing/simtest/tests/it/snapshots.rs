@@ -94,7 +94,7 @@ fn disks_of_a_former_sole_voter_do_not_stop_the_healthy_servers() {
 
 #[test]
 fn leader_does_not_overwrite_the_tables_of_a_former_sole_voter() {
-    // The leader has never reached the victim, and has purged its log. So it wants to send its
+    // The leader has never reached the victim, and has purged its log. So it tries to send its
     // tables as soon as the link is up, before the two histories are compared.
     for writes_alone in [false, true] {
         check(Plan {

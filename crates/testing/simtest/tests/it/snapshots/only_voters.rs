@@ -13,7 +13,7 @@ use simio::sim_disk::SimDisk;
 use simtest::site::{Machine, Shape, Site};
 
 use super::false_alarms::{group, read, until_put};
-use crate::support::{SECOND, pass, until};
+use crate::support::{SECOND, logging, pass, until};
 
 #[test]
 fn former_only_voter_withdraws_although_the_others_cannot_elect_a_leader() {
@@ -56,6 +56,37 @@ fn disk_of_a_former_only_voter_that_returns_late_does_not_stop_the_store() {
 }
 
 #[test]
+fn former_only_voter_with_a_long_purged_log_does_not_expel_its_former_learner() {
+    let _logging = logging();
+    on_one_thread(async {
+        let site = Site::start_with(1, Shape::of(&[2, 2]), |options| {
+            options.log_keep_entries = 4;
+        });
+        let (site, image) = grow(site.await.unwrap()).await;
+        let ids = [1, 2].map(|server| group(&site, server).node());
+        run_alone(&site, &image, 10 * SECOND).await;
+        // Each start begins a term, so the others would take this server for a newer leader.
+        for _ in 0..3 {
+            site.restart(0).await;
+            pass(10 * SECOND).await;
+        }
+        for _ in 0..300 {
+            group(&site, 0).propose(Vec::new()).await.unwrap();
+        }
+        pass(40 * SECOND).await;
+        site.cluster.network().mend();
+
+        pass(20 * SECOND).await;
+        for server in [1, 2] {
+            assert_eq!(group(&site, server).problem(), None);
+            assert_eq!(group(&site, server).node(), ids[server - 1]);
+            read(&site, server, "after the snapshot").await;
+        }
+        until_put(&site, 1, "afterwards").await;
+    });
+}
+
+#[test]
 fn only_voter_of_a_shrunken_store_stays_when_the_removed_servers_return() {
     on_one_thread(async {
         let site = Site::start(1, Shape::of(&[3, 1, 1])).await.unwrap();
@@ -91,10 +122,15 @@ fn only_voter_of_a_shrunken_store_stays_when_the_removed_servers_return() {
 
 /// Returns a store of three servers, and an image of the first one from the time when it was alone.
 async fn grown_store(disks: &'static [usize]) -> (Site, SimDisk) {
-    let mut site = Site::start(1, Shape::of(disks)).await.unwrap();
+    grow(Site::start(1, Shape::of(disks)).await.unwrap()).await
+}
+
+/// Grows a store to three servers. Also returns an image of the first server from before that.
+async fn grow(mut site: Site) -> (Site, SimDisk) {
     until_put(&site, 0, "before").await;
+    pass(3 * SECOND).await;
     let image = site.files(0).image();
-    for server in [1, 2] {
+    for server in site.machines.len()..3 {
         site.machines.insert(server, Machine::new(2, None));
     }
     site.switch_all_on();

@@ -253,9 +253,27 @@ pub(crate) struct Applied {
     pub(crate) members_at: Option<EntryId>,
     /// The current membership.
     pub(crate) members: Members,
+    /// The index of the entry that has named the current voters, if later entries have changed only
+    /// learners or addresses. It has a row of its own, which snapshots and backups do not contain.
+    #[serde(skip)]
+    pub(crate) voters_at: Option<u64>,
 }
 
 impl Applied {
+    /// Records the membership of the entry `at`.
+    pub(crate) fn set_members(&mut self, members: Members, at: EntryId) {
+        let keeps_voters = members.voters == self.members.voters;
+        self.voters_at = keeps_voters.then(|| self.voters_since());
+        (self.members, self.members_at) = (members, Some(at));
+    }
+
+    /// Returns the index of the entry that has named the current voters. For tables that come from
+    /// a snapshot or an older release, this can be a later entry with the same voters.
+    pub(crate) fn voters_since(&self) -> u64 {
+        let members_at = self.members_at.map_or(0, |at| at.index);
+        self.voters_at.unwrap_or(members_at)
+    }
+
     /// Returns the last applied index; 0 before the first entry.
     pub(crate) fn index(&self) -> u64 {
         self.last.map_or(0, |last| last.index)

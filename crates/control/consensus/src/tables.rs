@@ -24,6 +24,7 @@ mod layers;
 pub(crate) mod marks;
 pub(crate) mod offline;
 pub(crate) mod peek;
+mod position;
 pub(crate) mod preload;
 pub(crate) mod replayed;
 mod rows;
@@ -35,7 +36,6 @@ use std::sync::Arc;
 
 use api::disk::Disk;
 use api::sync::{Mutex, watch};
-use domain::codec;
 use meta::placements::Placements;
 use meta::{Table, TablesMut};
 use redb::{Database, WriteTransaction};
@@ -55,12 +55,9 @@ pub(crate) use file::{
 use layers::Layers;
 pub use layers::Snapshot;
 use marks::Marks;
+pub(crate) use position::{APPLIED_KEY, RAFT};
 pub(crate) use rows::{Definition, Writer};
 use rows::{Retired, SavedRows};
-
-/// The log position of the tables: one row, at [`APPLIED_KEY`].
-pub(crate) const RAFT: Definition<'static> = Definition::new("raft");
-pub(crate) const APPLIED_KEY: &[u8] = b"applied";
 
 /// Limits for the size of a write buffer, which is otherwise a quarter of the cache. The upper
 /// limit is enough for 50,000 small objects.
@@ -536,10 +533,7 @@ fn step(
                 .map_err(io::Error::other)?;
             commands = Some(batch);
         }
-        Kind::Members => {
-            applied.members = decode::<Members>(&entry.body)?;
-            applied.members_at = Some(entry.at);
-        }
+        Kind::Members => applied.set_members(decode::<Members>(&entry.body)?, entry.at),
     }
 
     applied.last = Some(entry.at);
@@ -548,11 +542,7 @@ fn step(
 
 /// Commits durably, together with the log position of the rows.
 pub(crate) fn commit(mut transaction: WriteTransaction, applied: &Applied) -> io::Result<()> {
-    let mut table = transaction.open_table(RAFT).map_err(io::Error::other)?;
-    table
-        .insert(APPLIED_KEY, codec::encode(applied).as_slice())
-        .map_err(io::Error::other)?;
-    drop(table);
+    position::write(&transaction, applied)?;
     transaction.set_quick_repair(true);
     transaction.commit().map_err(io::Error::other)
 }

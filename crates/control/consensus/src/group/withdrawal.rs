@@ -313,6 +313,7 @@ impl Group {
         let (me, first_own) = (self.node(), self.inner.first_own_index);
         let describe =
             move |log: &Log, store: &Store| shared_history::describe(me, first_own, log, store);
+        let applied = self.inner.store.applied().index();
         let mut history = self.with_files(describe).await?;
         if history.voters == Voters::OnlyThisMember {
             // After a restart, the log may name other voters, which the tables do not know yet.
@@ -321,7 +322,10 @@ impl Group {
                 let since = newest.log_id().as_ref().map_or(0, |id| id.index());
                 (Members::of(newest.membership()).voters(me), since)
             });
-            (history.voters, history.voters_since) = newest.await.map_err(io::Error::other)?;
+            let (voters, since) = newest.await.map_err(io::Error::other)?;
+            if since > applied {
+                (history.voters, history.voters_since) = (voters, since);
+            }
         }
         Ok(history)
     }

@@ -164,7 +164,7 @@ impl Connection {
     /// replace a history that must first be compared, and perhaps saved.
     async fn check_history(&mut self, ballot: StoredVote) -> Result<(), Unreachable> {
         // An only voter refuses a leader that has committed an entry which it lacks. The heartbeat
-        // names no previous entry, so no member applies anything because of it.
+        // names no previous entry, so no member accepts an unchecked entry because of it.
         let mut heartbeat = Append::announcing(ballot);
         heartbeat.commit = self.store.last_applied();
         self.append(heartbeat, transfer::PART_TIMEOUT).await?;
@@ -177,8 +177,8 @@ impl Connection {
     }
 
     /// Returns whether this leader is the only voter, although the member belongs to several voters
-    /// that were named later. This leader was then set back to a time before the group grew. A
-    /// heartbeat does not show that once this leader has purged the member's position.
+    /// that were not named earlier. This leader was then set back to a time before the group grew.
+    /// A heartbeat does not show that once this leader has purged the member's position.
     async fn is_former_only_voter(&self) -> Result<bool, Unreachable> {
         let own = shared_history::describe_briefly(self.peer.me, &self.log, &self.store);
         let can_compare = !self.peer.followers.old_members.contains(self.peer.id);

@@ -52,7 +52,7 @@ pub(crate) fn describe_briefly(me: u64, log: &Log, store: &Store) -> History {
     History {
         summary: divergence::summarize(log, store),
         voters: applied.members.voters(me),
-        voters_since: applied.members_at.map_or(0, |at| at.index),
+        voters_since: applied.voters_since(),
         landmarks: Vec::new(),
     }
 }

@@ -325,6 +325,7 @@ fn restore_position(summary: &Summary, params: &RestoreParams) -> io::Result<App
             SOLE_VOTER_ID,
             params.own_address.as_deref().unwrap_or_default(),
         ),
+        voters_at: None,
     })
 }
 

@@ -29,7 +29,7 @@ fn applied(index: u64) -> Applied {
     Applied {
         last: Some(at),
         members_at: Some(EntryId { term: 1, index: 1 }),
-        members: Members::default(),
+        ..Applied::default()
     }
 }
 

@@ -12,8 +12,8 @@ use redb::{
     ReadableTableMetadata, TableDefinition, WriteTransaction,
 };
 
-use super::{APPLIED_KEY, RAFT};
-use crate::record::{Applied, decode};
+use super::position;
+use crate::record::Applied;
 
 /// A table whose keys and values are bytes.
 pub(crate) type Definition<'a> = TableDefinition<'a, &'static [u8], &'static [u8]>;
@@ -62,10 +62,8 @@ impl SavedRows {
     /// Returns the current rows of `database`.
     pub fn read(database: &Database, file: Arc<Retired>) -> io::Result<Self> {
         let transaction = database.begin_read().map_err(io::Error::other)?;
-        let table = transaction.open_table(RAFT).map_err(io::Error::other)?;
-        let row = table.get(APPLIED_KEY).map_err(io::Error::other)?;
         Ok(Self {
-            applied: row.map_or_else(|| Ok(Applied::default()), |row| decode(row.value()))?,
+            applied: position::read(&transaction)?,
             transaction,
             tables: std::array::from_fn(|_| OnceLock::new()),
             _file: file,

@@ -84,6 +84,27 @@ fn a_crash_goes_back_to_the_last_checkpoint() {
 }
 
 #[test]
+fn changes_of_addresses_do_not_count_as_changes_of_the_voters() {
+    let disk = SimDisk::new(1);
+    let mut store = open(&disk);
+    // Each case is the index of an entry, its only voter, and the entry that has named that voter.
+    for (index, voter, since) in [(1, 7, 1), (2, 7, 1), (3, 7, 1), (4, 8, 4), (5, 8, 4)] {
+        let members = Members::alone(voter, &format!("host-{index}"));
+        let entry = LogEntry {
+            at: EntryId { term: 1, index },
+            kind: Kind::Members,
+            body: domain::codec::encode(&members).into(),
+        };
+        store.apply(&[entry]).unwrap();
+        let saved = store.checkpoint().unwrap();
+        assert_eq!(saved.voters_since(), since);
+        drop(store);
+        store = open(&disk);
+        assert_eq!(store.applied(), saved);
+    }
+}
+
+#[test]
 fn entries_are_applied_during_a_checkpoint_and_are_not_part_of_it() {
     let disk = SimDisk::new(1);
     let store = open(&disk);

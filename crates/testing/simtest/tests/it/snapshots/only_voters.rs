@@ -57,33 +57,45 @@ fn disk_of_a_former_only_voter_that_returns_late_does_not_stop_the_store() {
 
 #[test]
 fn former_only_voter_with_a_long_purged_log_does_not_expel_its_former_learner() {
-    let _logging = logging();
-    on_one_thread(async {
-        let site = Site::start_with(1, Shape::of(&[2, 2]), |options| {
-            options.log_keep_entries = 4;
-        });
-        let (site, image) = grow(site.await.unwrap()).await;
-        let ids = [1, 2].map(|server| group(&site, server).node());
-        run_alone(&site, &image, 10 * SECOND).await;
-        // Each start begins a term, so the others would take this server for a newer leader.
-        for _ in 0..3 {
-            site.restart(0).await;
-            pass(10 * SECOND).await;
-        }
-        for _ in 0..300 {
-            group(&site, 0).propose(Vec::new()).await.unwrap();
-        }
-        pass(40 * SECOND).await;
-        site.cluster.network().mend();
+    on_one_thread(former_only_voter_returns_with_a_purged_log(false));
+}
 
-        pass(20 * SECOND).await;
-        for server in [1, 2] {
-            assert_eq!(group(&site, server).problem(), None);
-            assert_eq!(group(&site, server).node(), ids[server - 1]);
-            read(&site, server, "after the snapshot").await;
-        }
-        until_put(&site, 1, "afterwards").await;
+#[test]
+fn former_only_voter_that_has_removed_its_learner_is_not_taken_for_a_shrunken_store() {
+    on_one_thread(former_only_voter_returns_with_a_purged_log(true));
+}
+
+async fn former_only_voter_returns_with_a_purged_log(removes_its_learner: bool) {
+    let _logging = logging();
+    let site = Site::start_with(1, Shape::of(&[2, 2]), |options| {
+        options.log_keep_entries = 4;
     });
+    let (site, image) = grow(site.await.unwrap()).await;
+    let ids = [0, 1, 2].map(|server| group(&site, server).node());
+    run_alone(&site, &image, 10 * SECOND).await;
+    if removes_its_learner {
+        group(&site, 0).remove_member(ids[1]).await.unwrap();
+    }
+    for _ in 0..300 {
+        group(&site, 0).propose(Vec::new()).await.unwrap();
+    }
+    pass(40 * SECOND).await;
+    // Each start begins a term, so the others would take this server for a newer leader.
+    for _ in 0..3 {
+        site.restart(0).await;
+        pass(10 * SECOND).await;
+    }
+    site.cluster.network().mend();
+
+    pass(20 * SECOND).await;
+    let former = group(&site, 0);
+    assert!(former.must_be_replaced() || former.node() != ids[0]);
+    for server in [1, 2] {
+        assert_eq!(group(&site, server).problem(), None);
+        assert_eq!(group(&site, server).node(), ids[server]);
+        read(&site, server, "after the snapshot").await;
+    }
+    until_put(&site, 1, "afterwards").await;
 }
 
 #[test]

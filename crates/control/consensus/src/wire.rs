@@ -137,7 +137,7 @@ pub(crate) struct LogSummary {
 pub(crate) struct History {
     pub(crate) summary: LogSummary,
     pub(crate) voters: Voters,
-    /// The index of the entry that has named these voters.
+    /// The index of the entry that has named these voters, or of a later entry with the same ones.
     pub(crate) voters_since: u64,
     pub(crate) landmarks: Vec<Landmark>,
 }

@@ -14,7 +14,7 @@ use testkit::sim_disk::SimDisk;
 use super::format::{BLOCK_BYTES, HEAD_BYTES, MAX_PAYLOAD_BYTES, PREAMBLE_BYTES};
 use super::*;
 use crate::failure::Failure;
-use crate::record::{Applied, EntryId, Members};
+use crate::record::{Applied, EntryId};
 use crate::tables::{self, Store};
 
 const DIR: &str = "/";

@@ -3,12 +3,11 @@
 use std::io;
 
 use domain::codec;
-use redb::{ReadTransaction, WriteTransaction};
+use redb::{ReadTransaction, TableDefinition, WriteTransaction};
 
-use super::Definition;
 use crate::record::{Applied, EntryId, decode};
 
-pub(crate) const RAFT: Definition<'static> = Definition::new("raft");
+pub(crate) const RAFT: TableDefinition<&[u8], &[u8]> = TableDefinition::new("raft");
 
 /// The row with an [`Applied`].
 pub(crate) const APPLIED_KEY: &[u8] = b"applied";

@@ -387,7 +387,7 @@ impl Disks {
     }
 
     /// Returns a client that reads from any server's disk by address, without needing the metadata.
-    pub fn unregistered(&self, address: &str) -> Arc<dyn ChunkStore> {
+    pub fn client_for_address(&self, address: &str) -> Arc<dyn ChunkStore> {
         Arc::new(HttpChunkStore::new(
             self.platform.http_to_nodes(self.secret.as_ref()),
             address.to_string(),

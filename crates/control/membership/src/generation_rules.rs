@@ -18,11 +18,12 @@ pub struct Decisions {
     /// The generation that the server is joining.
     pub chosen: Option<u64>,
     /// The later generation because of which the server has stopped serving.
-    pub rival: Option<u64>,
-    /// The incarnations (ids generated at formatting) of the disks from which the `rival`
+    #[serde(rename = "rival")]
+    pub rival_generation: Option<u64>,
+    /// The incarnations (ids generated at formatting) of the disks from which the rival
     /// generation was recovered.
     pub rival_disks: BTreeSet<String>,
-    /// Whether the store was serving clients when it met the `rival` generation.
+    /// Whether the store was serving clients when it met the rival generation.
     pub was_serving: bool,
     /// The last promise to a server that restores a backup. It has no effect once this server has
     /// the generation of that restore.
@@ -70,7 +71,8 @@ impl Decisions {
         while self.refused.len() > MAX_REFUSED {
             self.refused.pop_first();
         }
-        self.rival.take_if(|rival| self.refused.contains(rival));
+        self.rival_generation
+            .take_if(|rival| self.refused.contains(rival));
     }
 }
 
@@ -238,11 +240,11 @@ mod tests {
     fn a_refusal_ends_a_stop_and_spares_the_chosen_generation() {
         let mut decided = Decisions {
             chosen: Some(99),
-            rival: Some(98),
+            rival_generation: Some(98),
             ..Decisions::default()
         };
         decided.refuse(1..100);
-        assert_eq!(decided.rival, None);
+        assert_eq!(decided.rival_generation, None);
         assert_eq!(decided.refused, BTreeSet::from_iter(35..99));
     }
 }

@@ -55,8 +55,10 @@ pub struct Lineage {
     #[serde(skip)]
     pub refused_by: BTreeSet<u64>,
     /// The later generation because of which this server has stopped serving.
-    pub rival: Option<u64>,
-    /// Whether the server may have changes that `rival` lacks, so that an operator must choose.
+    #[serde(rename = "rival")]
+    pub rival_generation: Option<u64>,
+    /// Whether the server may have changes that the rival generation lacks, so that an operator
+    /// must choose.
     pub needs_choice: bool,
     /// Whether the server has no metadata yet, and takes only that of a restore whose plan names
     /// it. Its generation is 0 until that restore has committed.
@@ -81,7 +83,7 @@ pub struct Promise {
 
 impl Promise {
     /// Returns whether the promise keeps a server of this generation from serving.
-    pub fn binds(&self, generation: u64) -> bool {
+    pub fn blocks_serving(&self, generation: u64) -> bool {
         generation < self.generation
     }
 }
@@ -111,7 +113,7 @@ impl Lineage {
     }
 
     /// Returns whether both generations keep serving, because one of them ignores the other.
-    pub fn runs_beside(&self, other: &Self) -> bool {
+    pub fn either_ignores_other(&self, other: &Self) -> bool {
         let ignores = |one: &Self, other: &Self| {
             one.refused.contains(&other.generation) || other.was_restored_on_new_machines_after(one)
         };
@@ -182,7 +184,7 @@ impl Lineage {
     /// sides print it, so it names the servers that have `stopped`, and those of the `recovered`
     /// store.
     pub fn choice(&self, stopped: &[String], recovered: &[String]) -> Option<Step> {
-        let rival = self.rival.filter(|_| self.needs_choice)?;
+        let rival = self.rival_generation.filter(|_| self.needs_choice)?;
         let stopped = stopped.join(", ");
         let recovered = match recovered {
             [] => "another server".into(),

@@ -198,7 +198,7 @@ impl Gossiper {
         {
             format!("{address} has the name of another server")
         } else if self.lineage().is_apart_from(&Lineage::of(message)) {
-            if self.lineage().runs_beside(&Lineage::of(message)) {
+            if self.lineage().either_ignores_other(&Lineage::of(message)) {
                 self.address_book.note_separate_store(address);
             }
             format!("{address} has another generation of the metadata")

@@ -38,7 +38,8 @@ pub fn status(roster: &Roster, has_cluster: bool) -> LocalStatus {
         .any(|peer| peer.member.is_some() && peer.report.log.is_none());
     let lineage = own.lineage.as_ref();
     let is_stopped = own.stopped_for.is_some()
-        || lineage.is_some_and(|lineage| lineage.rival.is_some() || lineage.is_waiting());
+        || lineage
+            .is_some_and(|lineage| lineage.rival_generation.is_some() || lineage.is_waiting());
     let problem = if leader.is_some() || may_lead || !has_cluster || is_stopped {
         own.unready.as_ref().map(|why| {
             (

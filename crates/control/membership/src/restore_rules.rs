@@ -17,7 +17,7 @@
 
 use std::collections::BTreeSet;
 
-use api::restore::{Blocker, RestoreOptions, RestoreRecord, Situation};
+use api::restore::{Blocker, RestoreOptions, RestoreRecord, RestoreSituation};
 
 use crate::generations::{Lineage, Promise};
 use crate::gossip::Gossip;
@@ -69,10 +69,10 @@ pub struct StoreFacts {
     /// A responding server that is switching to restored metadata. It may be this server.
     pub switching_server: Option<String>,
     /// The restoring server for which this server has stopped.
-    pub awaited_server: Option<String>,
+    pub awaited_restoring_server: Option<String>,
     /// The restoring server whose generation this server has joined, if this server has no copy of
     /// the metadata. In a large cluster, most servers never get one.
-    pub joined_server: Option<String>,
+    pub joined_restoring_server: Option<String>,
     /// Whether this server has met a later generation, and does not ignore it.
     pub has_later_generation: bool,
     /// A server that has newer metadata than this server can read. It may be this server, while it
@@ -86,15 +86,15 @@ pub struct StoreFacts {
 
 /// Decides whether a command begins a restore. It never does so while the record of an earlier
 /// restore may exist where this server cannot see it.
-pub fn situation(store: StoreFacts, options: &RestoreOptions) -> Situation {
-    let wait = |reason: String| Situation::Wait { reason };
+pub fn situation(store: StoreFacts, options: &RestoreOptions) -> RestoreSituation {
+    let wait = |reason: String| RestoreSituation::Wait { reason };
     if let Some(server) = store.switching_server {
-        return Situation::Switching { server };
+        return RestoreSituation::Switching { server };
     }
     let joined = store
-        .joined_server
+        .joined_restoring_server
         .filter(|_| store.server_with_newer_metadata.is_none());
-    let awaited = store.awaited_server.or(joined);
+    let awaited = store.awaited_restoring_server.or(joined);
     if let Some(server) = awaited.filter(|server| !options.lost.contains(server)) {
         return wait(format!(
             "this server waits for {server}, which has begun a restore. If {server} is gone for \
@@ -109,8 +109,8 @@ pub fn situation(store: StoreFacts, options: &RestoreOptions) -> Situation {
         );
     }
     match store.record.filter(|record| record.is_repeated_by(options)) {
-        Some(record) if store.lacks_data => return Situation::Incomplete(record),
-        Some(record) => return Situation::Complete(record),
+        Some(record) if store.lacks_data => return RestoreSituation::Incomplete(record),
+        Some(record) => return RestoreSituation::Complete(record),
         None => {}
     }
     if let Some(server) = store.server_with_newer_metadata {
@@ -126,7 +126,7 @@ pub fn situation(store: StoreFacts, options: &RestoreOptions) -> Situation {
                 .into(),
         );
     }
-    Situation::New {
+    RestoreSituation::New {
         cluster_id: store.cluster_id,
     }
 }
@@ -307,8 +307,8 @@ mod tests {
                 cluster_id: server_if("store"),
                 awaits_restore: has("waiting"),
                 switching_server: server_if("switching"),
-                awaited_server: server_if("awaited"),
-                joined_server: server_if("joined"),
+                awaited_restoring_server: server_if("awaited"),
+                joined_restoring_server: server_if("joined"),
                 has_later_generation: has("later"),
                 server_with_newer_metadata: server_if("better"),
                 record: has("record").then_some(record),
@@ -326,7 +326,7 @@ mod tests {
         {
             let store = StoreFacts {
                 awaits_restore: true,
-                joined_server: Some("a".into()),
+                joined_restoring_server: Some("a".into()),
                 server_with_newer_metadata: server_with_newer_metadata.map(String::from),
                 ..StoreFacts::default()
             };

@@ -27,7 +27,7 @@ use domain::{ChunkId, codec};
 use futures_util::future::{BoxFuture, join, join_all};
 use meta::Tables;
 
-use crate::candidate::{Candidate, Workspace};
+use crate::candidate::{CandidateTables, Workspace};
 use crate::divergence::Divergence;
 use crate::log_replicas::{LogReplica, LogReplicas};
 use crate::proof::{self, PossibleLoss, RecoveredMetadata};
@@ -159,9 +159,9 @@ pub struct LoadedBackup {
     /// Whether the nodes list later changes, which could not be read.
     pub has_unreadable_changes: bool,
     /// The replica set record which proves that no acknowledged change is missing.
-    pub proof: Result<ReplicaSetId, PossibleLoss>,
+    pub completeness: Result<ReplicaSetId, PossibleLoss>,
     /// The metadata.
-    pub candidate: Candidate,
+    pub candidate: CandidateTables,
     /// Names the disks whose log contradicts the one that was read, as can happen after a
     /// regression.
     pub(crate) divergence: Divergence,
@@ -335,7 +335,7 @@ impl<'a> Backups<'a> {
                 match read.await {
                     Ok((candidate, info)) => {
                         let loaded = LoadedBackup {
-                            proof: Err(PossibleLoss::NoReplica),
+                            completeness: Err(PossibleLoss::NoReplica),
                             has_unreadable_changes: false,
                             info,
                             nodes: *nodes,
@@ -392,7 +392,7 @@ impl<'a> Backups<'a> {
             has_gap: loaded.has_unreadable_changes,
             nodes: &nodes,
         };
-        loaded.proof = proof::prove(&self.log_replicas, &recovered);
+        loaded.completeness = proof::prove(&self.log_replicas, &recovered);
         Ok(loaded)
     }
 
@@ -402,11 +402,11 @@ impl<'a> Backups<'a> {
         backup: &BackupRef,
         keys: &[BackupKey],
         workspace: &Workspace<'_>,
-    ) -> Result<Candidate> {
+    ) -> Result<CandidateTables> {
         let segments = self.segments(backup).await?;
         let count = segments.len();
         let keys = backup.info.encrypted.then_some(keys);
-        let new_candidate = Candidate::begin(workspace).await;
+        let new_candidate = CandidateTables::begin(workspace).await;
         let mut candidate = new_candidate.map_err(error_context(format!(
             "writing to {}",
             workspace.dir.display()

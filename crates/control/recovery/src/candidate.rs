@@ -66,12 +66,12 @@ impl Workspace<'_> {
 }
 
 /// Temporary tables. They are removed when this is dropped.
-pub struct Candidate {
+pub struct CandidateTables {
     merge: BackupMerge,
     disk: Arc<dyn Disk>,
 }
 
-impl Candidate {
+impl CandidateTables {
     /// Builds a candidate from a member whose group has lost its majority. Copies the member's
     /// tables and applies the rest of its log, because the lost leader may have acknowledged
     /// entries that this member never saw committed. `log_replica` has committed entries from the

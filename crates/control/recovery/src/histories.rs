@@ -19,9 +19,10 @@ use async_trait::async_trait;
 use membership::LogEnd;
 
 use crate::plan::{self, RejectedHistory, UnusedMetadata};
-use crate::source::{DivergedHistory, MetadataSource, Survivor, WantedMetadata};
+use crate::source::{DivergedHistory, MetadataSource, SurvivingCoordinator, WantedMetadata};
 use crate::{
-    Candidate, PossibleLoss, Result, Survey, Workspace, error_context, losses, settled_changes,
+    CandidateTables, PossibleLoss, Result, Survey, Workspace, error_context, losses,
+    settled_changes,
 };
 
 /// The file in which a server has saved the changes that a regression has lost.
@@ -44,11 +45,11 @@ pub trait SavedChangesReader: Send + Sync {
 /// Everything from which the histories can be read.
 pub struct Histories<'a> {
     /// The coordinator of the recovering server.
-    pub survivor: Option<Survivor<'a>>,
+    pub survivor: Option<SurvivingCoordinator<'a>>,
     /// The servers and disks that respond.
     pub survey: &'a Survey,
     /// Reads the saved changes.
-    pub files: &'a dyn SavedChangesReader,
+    pub saved_changes_reader: &'a dyn SavedChangesReader,
     /// The place for the tables of the saved changes.
     pub saved_changes_workspace: Workspace<'a>,
     /// The place for a copy of the recovering server's tables.
@@ -213,10 +214,13 @@ impl Histories<'_> {
         workspace
             .progress
             .set_progress("reading the saved changes", 0, 0);
-        let mut candidate = Candidate::begin(workspace).await?;
+        let mut candidate = CandidateTables::begin(workspace).await?;
         let mut offset = 0;
         loop {
-            let bytes = self.files.read_saved_changes(file, offset).await;
+            let bytes = self
+                .saved_changes_reader
+                .read_saved_changes(file, offset)
+                .await;
             let bytes = bytes.map_err(error_context(&file.server))?;
             if bytes.is_empty() {
                 break;
@@ -288,10 +292,10 @@ impl Histories<'_> {
                 if source.tables.index() >= earlier.tables.index() {
                     earlier = source;
                     saved_by = None;
-                } else if matches!(source.proof, Some(Ok(_))) {
+                } else if matches!(source.completeness, Some(Ok(_))) {
                     // The disks have every acknowledged change, and the file has all that they
                     // have. It is longer because the last entries of an idle store are not copied.
-                    earlier.proof = source.proof.clone();
+                    earlier.completeness = source.completeness.clone();
                 }
             } else if current.is_none() || source.kind == RecoverySource::Survivor {
                 current = Some(source);
@@ -401,7 +405,7 @@ impl TwoHistories {
             is_given_up: chosen.is_some(),
         });
         if source.kind != RecoverySource::AlreadyRestored {
-            source.proof = Some(Err(PossibleLoss::OtherHistory));
+            source.completeness = Some(Err(PossibleLoss::OtherHistory));
         }
         let rejected = RejectedHistory {
             name: kept_name.other(),

@@ -1,6 +1,6 @@
 //! Gets the metadata back from the disks of the data nodes.
 //!
-//! [`Backups`] finds the backups there, and reads one into temporary tables, a [`Candidate`].
+//! [`Backups`] finds the backups there, and reads one into temporary [`CandidateTables`].
 //! `kvfs cluster recover`, `kvfs meta restore`, `kvfs fsck` and the leader's daily restore test all
 //! use this code, so a restore test that passes shows that a restore would work. [`losses`]
 //! compares a candidate with the disks before anything is changed.
@@ -26,10 +26,10 @@ mod source;
 mod survey;
 
 pub use backups::{Archive, BackupSource, Backups, LoadedBackup, describe_backup};
-pub use candidate::{Candidate, Progress, Workspace};
+pub use candidate::{CandidateTables, Progress, Workspace};
 pub use proof::PossibleLoss;
 pub use restore_client::RestoreClient;
-pub use source::{DivergedHistory, MetadataSource, Survivor, WantedMetadata};
+pub use source::{DivergedHistory, MetadataSource, SurvivingCoordinator, WantedMetadata};
 pub use survey::Survey;
 
 /// Why the metadata cannot be read.

@@ -17,7 +17,7 @@ use crate::{Result, error_context};
 ///
 /// An encryption key stays, because its secret may still be found. It is marked as lost, so that it
 /// does not keep the servers from being ready, and gets a new version for new objects.
-pub fn give_up(tables: &mut dyn TablesMut, sealer: &Sealer, entropy: &dyn Entropy) -> Result<()> {
+pub fn retire(tables: &mut dyn TablesMut, sealer: &Sealer, entropy: &dyn Entropy) -> Result<()> {
     lost_secrets::remove(tables, &|kind, name: &str, sealed: &Sealed| {
         let purpose = match kind {
             SecretKind::UrlKey => Purpose::UrlKey,

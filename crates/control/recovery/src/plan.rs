@@ -20,7 +20,7 @@ use membership::disk_names::DiskNames;
 use membership::{lost_disks, names};
 use meta::{Table, Tables, query};
 
-use crate::source::{MetadataSource, Survivor};
+use crate::source::{MetadataSource, SurvivingCoordinator};
 use crate::survey::Survey;
 use crate::{Progress, Result, error_context, losses, restore_record};
 
@@ -33,7 +33,7 @@ pub struct Planner<'a> {
     /// Its Raft group, even if its coordinator has not started.
     pub group: Option<Group>,
     /// Its running coordinator.
-    pub survivor: Option<Survivor<'a>>,
+    pub survivor: Option<SurvivingCoordinator<'a>>,
     /// Decrypts secrets with any of the cluster secrets that this server has.
     pub sealer: Sealer,
     /// The path prefix of the encrypted configuration rows that a server creates again when it
@@ -125,13 +125,13 @@ pub async fn make(
         source: source.kind,
         time: source.written_ms.map(domain::timestamp::rfc3339),
         entry: tables.index(),
-        is_complete: matches!(source.proof, Some(Ok(_))),
+        is_complete: matches!(source.completeness, Some(Ok(_))),
         possible_loss: source
-            .proof
+            .completeness
             .clone()
             .and_then(Result::err)
             .map(|loss| loss.to_string()),
-        ends_delete_hold: Some(has_hold_to_end(tables)?),
+        ends_delete_hold: Some(has_releasable_hold(tables)?),
         objects: tables.count(Table::Objects)?,
         disks: survey.disks.keys().cloned().collect(),
         faulty_disks: faulty_disks(survey),
@@ -165,7 +165,7 @@ pub async fn make(
             .map(|why| format!("the newest changes cannot be read: {why}")),
     );
     // A recovery gives up no left-out change while it keeps the hold on deletes.
-    let ends_hold = has_hold_to_end(tables)?;
+    let ends_hold = has_releasable_hold(tables)?;
     for omitted_backup in backups
         .with_omitted_changes(tables)?
         .iter()
@@ -533,7 +533,7 @@ fn absent_disk_blocker(
     // write. A metadata backup needs two disks, and a put needs only one if the write quorum is 1.
     let quorum = planner.write_quorum.min(2);
     let may_have_later_writes =
-        matches!(source.proof, Some(Err(_))) && absent.clone().count() >= quorum;
+        matches!(source.completeness, Some(Err(_))) && absent.clone().count() >= quorum;
     let mut servers = BTreeSet::new();
     let mut lost_arguments = BTreeSet::new();
     let mut is_loss_confirmed = true;
@@ -599,7 +599,7 @@ fn is_empty_replacement(survey: &Survey, address: &str) -> bool {
 
 /// Returns whether deletes are on hold, and a recovery would end that hold. It leaves the hold of a
 /// restore into running servers to `kvfs cluster resume`.
-pub fn has_hold_to_end(tables: &dyn Tables) -> Result<bool> {
+pub fn has_releasable_hold(tables: &dyn Tables) -> Result<bool> {
     let hold = query::cluster(tables)?.and_then(|cluster| cluster.hold_deletes);
     Ok(hold.is_some_and(|hold| HoldCause::parse(&hold) != HoldCause::ClusterRestore))
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::restore::{
-    DESCRIBE, RESTORE, RestoreOptions, RestorePlan, RestorePoint, RestoreRequest, RestoreState,
-    Situation, UPLOAD, UPLOAD_BYTES,
+    DESCRIBE, RESTORE, RestoreOptions, RestorePlan, RestorePoint, RestoreRequest, RestoreSituation,
+    RestoreState, UPLOAD, UPLOAD_BYTES,
 };
 use api::{AdminError, AdminErrorKind, Disk};
 use bytes::Bytes;
@@ -29,7 +29,7 @@ pub struct RestoreClient<'a> {
 
 impl RestoreClient<'_> {
     /// Returns whether a command with these options begins a restore, or continues one.
-    pub async fn describe(&self, options: &RestoreOptions) -> AdminResult<Situation> {
+    pub async fn describe(&self, options: &RestoreOptions) -> AdminResult<RestoreSituation> {
         self.prover.call(self.admin, &DESCRIBE, options).await
     }
 
@@ -43,7 +43,7 @@ impl RestoreClient<'_> {
             options: options.clone(),
             point: point.clone(),
         };
-        Ok(self.step(&request).await?.job)
+        Ok(self.send(&request).await?.job)
     }
 
     /// Uploads the unchanged metadata of the restore point, which `backup` reads from `disk`.
@@ -79,14 +79,14 @@ impl RestoreClient<'_> {
 
     /// Lets the server make the plan, and waits for it. `show_step` gets the server's current step.
     pub async fn plan(&self, job: &str, show_step: impl Fn(&str)) -> AdminResult<RestorePlan> {
-        let mut state = self.step(&RestoreRequest::Plan { job: job.into() }).await?;
+        let mut state = self.send(&RestoreRequest::Plan { job: job.into() }).await?;
         loop {
             if let Some(plan) = state.plan {
                 return Ok(plan);
             }
             show_step(&state.step);
             tokio::time::sleep(POLL_INTERVAL).await;
-            state = self.step(&RestoreRequest::Show { job: job.into() }).await?;
+            state = self.send(&RestoreRequest::Show { job: job.into() }).await?;
         }
     }
 
@@ -105,7 +105,7 @@ impl RestoreClient<'_> {
         }
     }
 
-    async fn step(&self, request: &RestoreRequest) -> AdminResult<RestoreState> {
+    async fn send(&self, request: &RestoreRequest) -> AdminResult<RestoreState> {
         check_failure(self.prover.call(self.admin, &RESTORE, request).await?)
     }
 }

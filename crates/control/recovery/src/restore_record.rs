@@ -3,7 +3,7 @@
 
 use api::restore::RestoreRecord;
 use domain::codec;
-use domain::config::{ConfigRow, RESTORE, SealedValue};
+use domain::config::{ConfigRow, LAST_RESTORE, SealedValue};
 use meta::{StorageError, Table, Tables, TablesMut};
 use serde_json::{Map, Value};
 
@@ -32,7 +32,7 @@ pub fn write(
             secret: None,
         },
     };
-    tables.put(Table::Config, RESTORE.as_bytes(), &codec::encode(&row))?;
+    tables.put(Table::Config, LAST_RESTORE.as_bytes(), &codec::encode(&row))?;
     Ok(())
 }
 
@@ -45,7 +45,7 @@ pub fn mark_recovered(tables: &mut dyn TablesMut) -> Result<(), StorageError> {
     let mut fields = fields(&row)?;
     fields.insert(WAS_RECOVERED_FIELD.into(), Value::Bool(true));
     row.value.document = serde_json::to_vec(&fields).map_err(damaged_record_error)?;
-    tables.put(Table::Config, RESTORE.as_bytes(), &codec::encode(&row))?;
+    tables.put(Table::Config, LAST_RESTORE.as_bytes(), &codec::encode(&row))?;
     Ok(())
 }
 
@@ -58,7 +58,7 @@ pub fn was_recovered(tables: &dyn Tables) -> Result<bool, StorageError> {
 }
 
 fn row(tables: &dyn Tables) -> Result<Option<ConfigRow>, StorageError> {
-    let Some(bytes) = tables.get(Table::Config, RESTORE.as_bytes())? else {
+    let Some(bytes) = tables.get(Table::Config, LAST_RESTORE.as_bytes())? else {
         return Ok(None);
     };
     let row: ConfigRow = codec::decode(&bytes).map_err(damaged_record_error)?;

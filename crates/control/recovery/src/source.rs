@@ -17,21 +17,21 @@ use membership::names;
 
 use self::newest::SourceReader;
 use crate::survey::Survey;
-use crate::{Candidate, LoadedBackup, PossibleLoss, Result, Workspace};
+use crate::{CandidateTables, LoadedBackup, PossibleLoss, Result, Workspace};
 
 /// Time in which a majority must confirm a read. It includes several elections.
 const QUORUM_READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The coordinator of the recovering server, if that server still has its metadata.
 #[derive(Clone, Copy)]
-pub struct Survivor<'a> {
+pub struct SurvivingCoordinator<'a> {
     /// Its Raft group.
     pub group: &'a Group,
     /// Whether the disks have seen newer metadata than this coordinator has.
     pub has_regressed: bool,
 }
 
-impl Survivor<'_> {
+impl SurvivingCoordinator<'_> {
     /// Returns its tables, if a majority confirms them and the disks know no newer ones.
     pub async fn confirmed_tables(self) -> Option<Snapshot> {
         if self.has_regressed {
@@ -57,10 +57,10 @@ pub struct MetadataSource {
     pub read_failure: Option<String>,
     /// The id of the record on the disks which proves that no acknowledged change is missing, or
     /// else the changes that may be missing. `None` if the current metadata stays.
-    pub proof: Option<Result<ReplicaSetId, PossibleLoss>>,
+    pub completeness: Option<Result<ReplicaSetId, PossibleLoss>>,
     /// A history with changes that this metadata lacks.
     pub other_history: Option<DivergedHistory>,
-    candidate: Option<Candidate>,
+    candidate: Option<CandidateTables>,
 }
 
 /// One of two logs that have diverged after a regression.
@@ -90,7 +90,7 @@ pub enum WantedMetadata {
 impl MetadataSource {
     /// Reads the wanted metadata, and decides whether it has every acknowledged change.
     pub async fn choose(
-        survivor: Option<Survivor<'_>>,
+        survivor: Option<SurvivingCoordinator<'_>>,
         survey: &Survey,
         workspace: &Workspace<'_>,
         wanted: WantedMetadata,
@@ -119,13 +119,13 @@ impl MetadataSource {
         let possible_loss = match &source.other_history {
             Some(other) if other.is_given_up => Some(PossibleLoss::LossAccepted),
             Some(_) => Some(PossibleLoss::OtherHistory),
-            None if possible_loss.is_none() && matches!(source.proof, Some(Ok(_))) => {
+            None if possible_loss.is_none() && matches!(source.completeness, Some(Ok(_))) => {
                 source.undetectable_loss(survivor, survey)?
             }
             None => possible_loss,
         };
         if let Some(possible_loss) = possible_loss {
-            source.proof = Some(Err(possible_loss));
+            source.completeness = Some(Err(possible_loss));
         }
         Ok(source)
     }
@@ -134,10 +134,10 @@ impl MetadataSource {
     /// directory is outdated, or a server is absent with all its disks.
     fn undetectable_loss(
         &self,
-        survivor: Option<Survivor<'_>>,
+        survivor: Option<SurvivingCoordinator<'_>>,
         survey: &Survey,
     ) -> Result<Option<PossibleLoss>> {
-        if let Some(Survivor {
+        if let Some(SurvivingCoordinator {
             group,
             has_regressed,
         }) = survivor
@@ -165,23 +165,27 @@ impl MetadataSource {
     }
 
     /// Returns the metadata to restore. `None` if the current metadata stays.
-    pub fn into_candidate(self) -> Option<Candidate> {
+    pub fn into_candidate(self) -> Option<CandidateTables> {
         self.candidate
     }
 
     /// Returns the term of its last log entry. `None` if the current metadata stays.
     pub(crate) fn term(&mut self) -> Result<Option<u64>> {
-        Ok(self.candidate.as_mut().map(Candidate::term).transpose()?)
+        Ok(self
+            .candidate
+            .as_mut()
+            .map(CandidateTables::term)
+            .transpose()?)
     }
 
     /// Returns the metadata that `server` has saved after a regression.
-    pub(crate) fn of_saved_changes(mut candidate: Candidate, server: &str) -> Result<Self> {
+    pub(crate) fn of_saved_changes(mut candidate: CandidateTables, server: &str) -> Result<Self> {
         Ok(Self {
             kind: RecoverySource::Backup,
             tables: candidate.tables()?,
             written_ms: None,
             read_failure: None,
-            proof: Some(Err(PossibleLoss::NotInSavedChanges(server.into()))),
+            completeness: Some(Err(PossibleLoss::NotInSavedChanges(server.into()))),
             other_history: None,
             candidate: Some(candidate),
         })
@@ -193,7 +197,7 @@ impl MetadataSource {
             tables,
             written_ms: None,
             read_failure: None,
-            proof: None,
+            completeness: None,
             other_history: None,
             candidate: None,
         }
@@ -207,7 +211,7 @@ impl MetadataSource {
             read_failure: loaded
                 .has_unreadable_changes
                 .then(|| loaded.skip_reasons.join("; ")),
-            proof: Some(loaded.proof),
+            completeness: Some(loaded.completeness),
             other_history: None,
             candidate: Some(loaded.candidate),
         })

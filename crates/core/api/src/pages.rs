@@ -202,7 +202,10 @@ impl AsRef<[u8]> for Pages {
 }
 
 /// Returns `length` bytes that `fill` writes.
-pub fn filled(length: usize, fill: impl FnOnce(&mut [u8]) -> io::Result<()>) -> io::Result<Bytes> {
+pub fn allocate_with(
+    length: usize,
+    fill: impl FnOnce(&mut [u8]) -> io::Result<()>,
+) -> io::Result<Bytes> {
     if length < POOLED_FROM {
         let mut bytes = vec![0; length];
         fill(&mut bytes)?;
@@ -211,8 +214,8 @@ pub fn filled(length: usize, fill: impl FnOnce(&mut [u8]) -> io::Result<()>) -> 
     aligned(length, fill)
 }
 
-/// The same as [`filled`], for bytes that must begin at a page boundary. They always come from the
-/// pool.
+/// The same as [`allocate_with`], for bytes that must begin at a page boundary. They always come
+/// from the pool.
 pub fn aligned(length: usize, fill: impl FnOnce(&mut [u8]) -> io::Result<()>) -> io::Result<Bytes> {
     // Round short requests up to one common length, so that they can reuse each other's buffers.
     let mut pages = Pages::take(length.max(SHORTEST))?;
@@ -480,9 +483,9 @@ mod tests {
                 bytes.fill(7);
                 Ok(())
             };
-            assert!(filled(length, fill).unwrap() == vec![7; length]);
+            assert!(allocate_with(length, fill).unwrap() == vec![7; length]);
         }
-        assert!(filled(POOLED_FROM, |_| Err(io::ErrorKind::NotFound.into())).is_err());
+        assert!(allocate_with(POOLED_FROM, |_| Err(io::ErrorKind::NotFound.into())).is_err());
     }
 
     #[test]

@@ -22,7 +22,7 @@ use crate::offsite::SpaceNeeded;
 /// Returns a challenge for one [`Proof`], as a JSON string.
 pub static CHALLENGE: Route = route("/v1/admin/servers/challenge");
 
-/// Takes [`RestoreOptions`], and returns the [`Situation`].
+/// Takes [`RestoreOptions`], and returns the [`RestoreSituation`].
 pub static DESCRIBE: Route = route("/v1/admin/servers/restore-situation");
 
 /// Takes a [`RestoreRequest`], and returns a [`RestoreState`].
@@ -95,7 +95,8 @@ pub struct RestorePoint {
 }
 
 /// The store's record of its last restore. It is part of the restored metadata, so it exists
-/// exactly if the servers have switched. The row [`domain::config::RESTORE`] stores it as JSON.
+/// exactly if the servers have switched. The row [`domain::config::LAST_RESTORE`] stores it as
+/// JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RestoreRecord {
@@ -131,7 +132,7 @@ impl RestoreRecord {
 /// What a command has to do with its options.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "situation", rename_all = "lowercase")]
-pub enum Situation {
+pub enum RestoreSituation {
     /// Begin a restore.
     New {
         /// The id of the store that the restore would replace, in hex. `None` on new servers.

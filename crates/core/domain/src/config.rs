@@ -48,10 +48,10 @@ pub const COMPRESSION: &str = "servers/compression";
 
 /// The path of the row that records the last restore, if it was one into running servers. No
 /// command reads this row, so it is safe to write even while some servers run an older release.
-pub const RESTORE: &str = "servers/restore";
+pub const LAST_RESTORE: &str = "servers/restore";
 
 /// The path of the row that lists the saved changes which a recovery has brought back or given up.
-/// Like [`RESTORE`], it is safe to write while some servers run an older release.
+/// Like [`LAST_RESTORE`], it is safe to write while some servers run an older release.
 pub const SETTLED_CHANGES: &str = "servers/settled-changes";
 
 /// The prefix of the paths of the rows that override [`COMPRESSION`]. The name of a bucket follows.

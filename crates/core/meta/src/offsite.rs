@@ -53,7 +53,7 @@ pub struct RestoreFacts {
     /// Whether the restore replaces the metadata of an existing store.
     pub is_in_place: bool,
     /// Whether the restored store continues with the disks of the restore point.
-    pub keeps_disks: bool,
+    pub reuses_original_disks: bool,
 }
 
 impl RestoreFacts {
@@ -65,9 +65,10 @@ impl RestoreFacts {
 }
 
 /// Prepares tables that were restored from another site at `now_ms`, so that the object data can be
-/// copied back next. Unless `keeps_disks` is set, all nodes and replicas are removed. That rewrites
-/// every record, and `progress` receives the number of records so far. The store then accepts no
-/// versions from other sites until its operator has decided how to continue (see [`crate::sites`]).
+/// copied back next. Unless `reuses_original_disks` is set, all nodes and replicas are removed.
+/// That rewrites every record, and `progress` receives the number of records so far. The store then
+/// accepts no versions from other sites until its operator has decided how to continue (see
+/// [`crate::sites`]).
 pub fn prepare_data_restore(
     tables: &mut dyn TablesMut,
     (index, now_ms): (u64, u64),
@@ -78,7 +79,7 @@ pub fn prepare_data_restore(
     let cluster = cluster.ok_or_else(|| StorageError("the cluster has no row".into()))?;
     let totals = totals::totals(&*tables)?;
     let mut machine = Machine::new(tables, LogPosition::new(index, 0), now_ms, cluster, totals);
-    if !facts.keeps_disks {
+    if !facts.reuses_original_disks {
         machine
             .remove_nodes_and_replicas(progress)
             .map_err(CommandError::fatal)?;
@@ -86,7 +87,7 @@ pub fn prepare_data_restore(
     machine.note_restore(facts).map_err(CommandError::fatal)?;
     // The restore point may have the record of an earlier restore.
     machine
-        .delete(Table::Config, domain::config::RESTORE.as_bytes())
+        .delete(Table::Config, domain::config::LAST_RESTORE.as_bytes())
         .map_err(CommandError::fatal)?;
     let changed = machine.update_offsite_row(|row| {
         row.needs_data_restore = true;

@@ -243,7 +243,7 @@ pub async fn find_leader(state: &State) -> Result<(String, Vec<CoordInfo>)> {
 /// Waits until too few voters or disks are left for a flush. In that case, the servers that stopped
 /// earlier have already flushed.
 async fn until_writes_end(state: &State) {
-    let voters = state.leader.own().map(|own| {
+    let voters = state.leader.local_coordinator().map(|own| {
         own.group()
             .members()
             .iter()
@@ -263,7 +263,7 @@ async fn until_writes_end(state: &State) {
             .collect();
         let mut members: std::collections::BTreeSet<_> =
             up.iter().filter_map(|profile| profile.member).collect();
-        if let Some(own) = state.leader.own() {
+        if let Some(own) = state.leader.local_coordinator() {
             members.retain(|id| {
                 own.group()
                     .members()

@@ -5,4 +5,4 @@ pub use admin::Topic;
 
 pub use super::calls::{Call, Request, StopQuery};
 pub use super::inspection::inspect;
-pub use super::layout::Layout;
+pub use super::server_file::ServerFile;

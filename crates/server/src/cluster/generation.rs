@@ -31,7 +31,7 @@ const MIN_LEADER_UPTIME_SECONDS: u64 = 20;
 
 /// Updates the lineage that this server reports in gossip.
 pub fn refresh_lineage(state: &State) {
-    let decisions = state.layout.lock().generations.clone();
+    let decisions = state.server_file.lock().generations.clone();
     let slots = state.at_start.mounts.iter().map(|mount| mount.slot);
     let disk_headers: Vec<_> = slots
         .filter_map(|slot| mounts::disk_header(state, slot))
@@ -62,7 +62,7 @@ pub fn refresh_lineage(state: &State) {
         .iter()
         .filter(|disk_header| disk_header.generation <= generation);
     let rival = decisions
-        .rival
+        .rival_generation
         .filter(|rival| metadata_generation.is_some_and(|own| own < *rival));
     let others = non_peer_servers.iter().map(|(_, other)| Lineage::of(other));
     let refusing = others.filter(|other| other.refused.contains(&generation));
@@ -77,7 +77,7 @@ pub fn refresh_lineage(state: &State) {
         successions: ancestry.successions,
         first_on_new_machines: ancestry.first_on_new_machines,
         refused: decisions.refused,
-        rival,
+        rival_generation: rival,
         needs_choice: rival.is_some() && (decisions.was_serving || before.needs_choice),
         awaits_restore: state.settings.awaits_restore && is_new && metadata_generation.is_none(),
     });
@@ -124,7 +124,7 @@ pub async fn react_to_later_generations(state: &State, responses: &Responses) ->
     refuse(state, restored.map(|other| other.generation))?;
 
     let own = state.network.gossiper.lineage();
-    let decisions = state.layout.lock().generations.clone();
+    let decisions = state.server_file.lock().generations.clone();
     later.retain(|other| !own.refused.contains(&other.generation));
     let is_chosen = |other: &&Lineage| decisions.chosen == Some(other.generation);
     if let Some(chosen) = later.iter().find(is_chosen) {
@@ -139,13 +139,13 @@ pub async fn react_to_later_generations(state: &State, responses: &Responses) ->
         later.retain(|other| other.successions.is_some());
     }
     let latest = later.iter().map(|other| other.generation).max();
-    let Some(rival) = latest.or(own.rival) else {
+    let Some(rival) = latest.or(own.rival_generation) else {
         return Ok(false);
     };
     later.retain(|other| other.generation == rival);
     let source_disks = later.iter().flat_map(|other| other.sources(own.generation));
     let mut source_disks: BTreeSet<_> = source_disks.map(|disk| disk.to_string()).collect();
-    if own.rival == Some(rival) {
+    if own.rival_generation == Some(rival) {
         source_disks.extend(decisions.rival_disks);
     }
 
@@ -161,11 +161,11 @@ pub async fn react_to_later_generations(state: &State, responses: &Responses) ->
     }
 
     let was_serving =
-        is_serving(state, responses) || (own.rival.is_some() && decisions.was_serving);
+        is_serving(state, responses) || (own.rival_generation.is_some() && decisions.was_serving);
     update_decisions(state, |decisions| {
         // The operator may have refused this generation during the round of gossip.
         if !decisions.refused.contains(&rival) {
-            decisions.rival = Some(rival);
+            decisions.rival_generation = Some(rival);
             decisions.rival_disks = source_disks;
             decisions.was_serving = was_serving;
         }
@@ -202,7 +202,7 @@ pub async fn stay_stopped(state: &State, reason: &str) -> Result<Exit> {
 /// A store that only ignores a drill waits for nothing. To join that drill, the operator must give
 /// its number, so that a command from an earlier incident cannot roll the store back.
 pub fn generation_of_side(state: &State, side: Side) -> Result<u64, &'static str> {
-    let pair = |lineage: Lineage| Some((lineage.generation, lineage.rival?));
+    let pair = |lineage: Lineage| Some((lineage.generation, lineage.rival_generation?));
     let pairs: BTreeSet<_> = match pair(state.network.gossiper.lineage()) {
         Some(own) => BTreeSet::from([own]),
         None => non_peer_servers(state)
@@ -229,9 +229,9 @@ pub async fn choose_everywhere(state: &State, generation: u64) -> Option<BTreeSe
     // Among the servers of other generations, tell only those that have stopped to wait for a
     // choice. A command that is run on a recovered copy must not affect the real store, which is
     // still serving.
-    servers.retain(|(_, other)| Lineage::of(other).rival.is_some());
+    servers.retain(|(_, other)| Lineage::of(other).rival_generation.is_some());
     let own = state.network.gossiper.lineage();
-    if !is_known && own.generation != generation && own.rival != Some(generation) {
+    if !is_known && own.generation != generation && own.rival_generation != Some(generation) {
         return None;
     }
     servers.push((
@@ -294,7 +294,10 @@ pub fn choose(state: &State, generation: u64) -> Result<bool> {
         })?;
         return Ok(true);
     }
-    let Some(rival) = own.rival.filter(|_| generation == own.generation) else {
+    let Some(rival) = own
+        .rival_generation
+        .filter(|_| generation == own.generation)
+    else {
         return Ok(false);
     };
     update_decisions(state, |decisions| decisions.chosen = None)?;
@@ -355,7 +358,7 @@ pub fn warning(state: &State, own: &Lineage, address: &str, other: &Gossip) -> O
 /// Returns the next step to show to the operator, if the server with the lineage `stopped` is
 /// waiting for a choice between generations.
 pub fn choice(state: &State, stopped: &Lineage) -> Option<Step> {
-    let rival = stopped.rival?;
+    let rival = stopped.rival_generation?;
     let mut servers = vec![state.network.gossiper.message()];
     servers.extend(state.network.responses.get().into_values().flatten());
     servers.extend(non_peer_servers(state).into_iter().map(|(_, other)| other));
@@ -374,10 +377,10 @@ pub fn choice(state: &State, stopped: &Lineage) -> Option<Step> {
 async fn join_or_ask(state: &State, later: &[Lineage], peers: &[Lineage]) -> Result<bool> {
     refresh_lineage(state);
     let own = state.network.gossiper.lineage();
-    let (Some(group), Some(rival)) = (state.process.group(), own.rival) else {
+    let (Some(group), Some(rival)) = (state.process.group(), own.rival_generation) else {
         return Ok(false);
     };
-    let was_serving = state.layout.lock().generations.was_serving;
+    let was_serving = state.server_file.lock().generations.was_serving;
     match generation_rules::after_stop(&own, was_serving, peers, later) {
         AfterStop::Ask => {}
         AfterStop::Wait => return Ok(false),
@@ -418,9 +421,9 @@ pub fn join(state: &State, generation: u64) -> Result<bool> {
 }
 
 fn refuse(state: &State, generations: impl IntoIterator<Item = u64>) -> Result<()> {
-    let was_stopped = state.network.gossiper.lineage().rival.is_some();
+    let was_stopped = state.network.gossiper.lineage().rival_generation.is_some();
     update_decisions(state, |decisions| decisions.refuse(generations))?;
-    if was_stopped && state.network.gossiper.lineage().rival.is_none() {
+    if was_stopped && state.network.gossiper.lineage().rival_generation.is_none() {
         state.restart.cancel();
     }
     Ok(())
@@ -430,21 +433,21 @@ fn refuse(state: &State, generations: impl IntoIterator<Item = u64>) -> Result<(
 /// saves them once it has found its cluster.
 fn update_decisions(state: &State, change: impl FnOnce(&mut Decisions)) -> Result<()> {
     let mut has_changed = false;
-    state.with_layout(|layout| {
-        let before = layout.generations.clone();
-        change(&mut layout.generations);
-        has_changed = layout.generations != before;
+    state.with_server_file(|server_file| {
+        let before = server_file.generations.clone();
+        change(&mut server_file.generations);
+        has_changed = server_file.generations != before;
         debug_assert!(
-            is_stopped_for_refused(&before) || !is_stopped_for_refused(&layout.generations),
+            is_stopped_for_refused(&before) || !is_stopped_for_refused(&server_file.generations),
             "a server never stops for a generation that it ignores"
         );
-        if layout.generations.refused != before.refused {
-            tracing::warn!(generations = ?layout.generations.refused,
+        if server_file.generations.refused != before.refused {
+            tracing::warn!(generations = ?server_file.generations.refused,
                 "ignoring servers that run a recovered copy of this store; `kvfs status` names \
                  them");
         }
         if has_changed && state.data_dir.exists(&state.data_dir.server_file()) {
-            layout.save(&state.data_dir)?;
+            server_file.save(&state.data_dir)?;
         }
         Ok(())
     })?;
@@ -457,7 +460,7 @@ fn update_decisions(state: &State, change: impl FnOnce(&mut Decisions)) -> Resul
 /// Returns whether the generation for which the server has stopped is one that it ignores.
 fn is_stopped_for_refused(decisions: &Decisions) -> bool {
     decisions
-        .rival
+        .rival_generation
         .is_some_and(|rival| decisions.refused.contains(&rival))
 }
 

@@ -52,7 +52,10 @@ async fn shortfall(state: &State) -> Result<Shortfall> {
 /// Reads the row counts of the tables, and the usage of this server's disks. Returns `None` if the
 /// store is too small for a forecast.
 fn count(state: &State) -> Result<Option<(Rows, Resources)>> {
-    let own = state.leader.own().context("the metadata is not open")?;
+    let own = state
+        .leader
+        .local_coordinator()
+        .context("the metadata is not open")?;
     let tables = own.group().stale_read()?;
     let rows = Rows {
         objects: tables.count(Table::Objects)? + tables.count(Table::History)?,

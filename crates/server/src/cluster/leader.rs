@@ -99,7 +99,7 @@ impl ToLeader {
     }
 
     /// Returns the coordinator of this server, if it is a member of the Raft group.
-    pub fn own(&self) -> Option<&Coordinator> {
+    pub fn local_coordinator(&self) -> Option<&Coordinator> {
         self.0.own.get()
     }
 

@@ -11,7 +11,7 @@ use membership::gossip::Gossiper;
 use membership::trust::certificates;
 use membership::{AddressBook, ByName, Profile};
 
-use super::layout::Layout;
+use super::server_file::ServerFile;
 use crate::config::ClusterConfig;
 use crate::platform::Platform;
 
@@ -28,18 +28,18 @@ impl Links {
     pub fn new(
         platform: &Platform,
         settings: &ClusterConfig,
-        layout: &Layout,
+        server_file: &ServerFile,
         profile: &Profile,
         secret: &Secret,
         address: &str,
     ) -> Result<Self> {
-        let made = certificates(secret, &layout.name)?;
+        let made = certificates(secret, &server_file.name)?;
         let (listener, client) = tls::mutual(&made.authority, &made.certificate, &made.key)?;
         let client = Arc::new(client);
         let address_book = Arc::new(AddressBook::new(
             profile.clone(),
             address.into(),
-            layout.servers.clone(),
+            server_file.servers.clone(),
         ));
         let connector = Arc::new(ByName {
             network: platform.to_coords.clone(),
@@ -62,7 +62,7 @@ impl Links {
             report: Arc::default(),
             strangers: Arc::default(),
         };
-        gossiper.report.lock().expects = layout.servers.keys().cloned().collect();
+        gossiper.report.lock().expects = server_file.servers.keys().cloned().collect();
         let listener_tls = settings
             .has_cluster_tls
             .then(|| Arc::new(ServerTls::fixed(listener)));

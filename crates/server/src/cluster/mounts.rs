@@ -14,13 +14,13 @@ use membership::disks::{Disk, Drive, Inspections, LocalNode, mounts};
 use membership::{disk_names, names};
 
 use super::inspection;
-use super::layout::Layout;
+use super::server_file::ServerFile;
 use super::state::State;
 use crate::data_dir::DataDir;
 
 /// Returns the disks in their current conditions.
 pub fn current(state: &State) -> Vec<Mount> {
-    let mut disks = Vec::from_iter(state.layout.lock().used().cloned());
+    let mut disks = Vec::from_iter(state.server_file.lock().used().cloned());
     for disk in &mut disks {
         // A disk that this start has added does not replace an earlier one.
         disk.is_registered = state.slots.facts(disk.slot).was_registered;
@@ -52,7 +52,7 @@ pub fn current(state: &State) -> Vec<Mount> {
 
 /// Returns the mount point to record for a disk that the cluster has accepted.
 pub fn own_mount_point(state: &State, disk: &Disk) -> Option<PathBuf> {
-    let disks = Vec::from_iter(state.layout.lock().used().cloned());
+    let disks = Vec::from_iter(state.server_file.lock().used().cloned());
     let found = state.slots.found.lock().clone();
     let own = found.get(path_of(state, disk))?;
     let is_own = match disk.path {
@@ -95,13 +95,19 @@ pub fn warnings(state: &State) -> Vec<Warning> {
         ));
         Warning::new(WarningCode::DiskUnused, name, problem).then(step)
     };
-    state.layout.lock().replaced.iter().map(warning).collect()
+    state
+        .server_file
+        .lock()
+        .replaced
+        .iter()
+        .map(warning)
+        .collect()
 }
 
 /// Warns of the empty disks whose automatic acceptance fails, for example on a read-only mount.
 pub fn refusals(state: &State) -> Vec<Warning> {
     let name = &state.name;
-    let disks = Vec::from_iter(state.layout.lock().used().cloned());
+    let disks = Vec::from_iter(state.server_file.lock().used().cloned());
     let found = state.slots.found.lock().clone();
     let warning = |disk: &Disk| {
         let path = disk.path.as_ref()?;
@@ -126,8 +132,8 @@ pub fn disk_header(state: &State, slot: u32) -> Option<NodeIdentity> {
 
 /// Returns the placement weight of a disk, which is its size in GiB. Data nodes that share the data
 /// directory each get an equal part of its file system's size.
-pub async fn weight(state: &State, layout: &Layout, disk: &Disk) -> Option<u32> {
-    let sharing = layout
+pub async fn weight(state: &State, server_file: &ServerFile, disk: &Disk) -> Option<u32> {
+    let sharing = server_file
         .used()
         .filter(|other| other.path == disk.path)
         .count() as u64;

@@ -19,7 +19,7 @@ use bootstrap::admin_router::ErrorResponse;
 use bootstrap::bearer;
 use datapath::KeepAlive;
 use domain::ChunkId;
-use domain::config::RESTORE;
+use domain::config::LAST_RESTORE;
 use futures_util::TryStreamExt;
 
 use super::state::State;
@@ -40,7 +40,7 @@ pub fn router(state: &Arc<State>) -> Router {
 pub async fn ensure_data_restored(state: &State) -> Result<()> {
     let own = state
         .leader
-        .own()
+        .local_coordinator()
         .and_then(|own| own.group().stale_read().ok());
     let has_cluster_row =
         |tables: &consensus::Snapshot| matches!(meta::query::cluster(tables), Ok(Some(_)));
@@ -80,7 +80,7 @@ pub async fn ensure_may_serve(state: &State) -> Result<()> {
         return Ok(());
     };
     let rows = Query::config().send(&*state.meta()).await?.rows;
-    if rows.iter().any(|(path, _, _)| path == RESTORE) {
+    if rows.iter().any(|(path, _, _)| path == LAST_RESTORE) {
         state.waiting.note_restore();
         return Err(error);
     }

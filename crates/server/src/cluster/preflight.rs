@@ -23,8 +23,8 @@ use membership::{Profile, conflicts};
 use tokio::time::Instant;
 
 use super::keys::{Given, Keys, MissingSecret, Origin};
-use super::layout::{Layout, node_directory};
 use super::links::{self, Links};
+use super::server_file::{ServerFile, node_directory};
 use super::{disk_labels, drives, inspection};
 use crate::config::{ClusterConfig, Config};
 use crate::data_dir::DataDir;
@@ -35,7 +35,7 @@ const CONTACTED_WITHIN: Duration = Duration::from_secs(4);
 
 /// The results of the checks, for a server that may start.
 pub struct Checked {
-    pub layout: Layout,
+    pub server_file: ServerFile,
     /// The identifying files of each formatted disk, by slot (the disk's number within the server).
     pub disk_labels: BTreeMap<u32, DiskLabels>,
     pub mounts: Vec<Mount>,
@@ -66,13 +66,16 @@ pub async fn check(
     if settings.refills_drives {
         dedicated_disks = drives::dedicated(platform, config).await;
     }
-    let mut layout = Layout::read(data_dir)?;
-    let known = layout.disks.iter().filter_map(|disk| disk.path.as_ref());
+    let mut server_file = ServerFile::read(data_dir)?;
+    let known = server_file
+        .disks
+        .iter()
+        .filter_map(|disk| disk.path.as_ref());
     let given = config.disks.iter().filter(|path| **path != data_dir.path);
     let paths = known.chain(given).cloned().collect();
     let mut found = inspection::all(platform, data_dir, paths).await;
     // Without MinIO's settings, the drives only matter for a directory whose record is lost.
-    let lacks_record = layout.name.is_empty() || !layout.unmounted.is_empty();
+    let lacks_record = server_file.name.is_empty() || !server_file.unmounted.is_empty();
     let labelled = found.values().filter(|disk| disk.label.is_some()).count();
     if !settings.refills_drives && lacks_record && (1..found.len()).contains(&labelled) {
         dedicated_disks = drives::dedicated(platform, config).await;
@@ -80,20 +83,20 @@ pub async fn check(
     for (path, disk) in &mut found {
         disk.is_dedicated = dedicated_disks.contains(path);
     }
-    let mounts = layout.assign_slots(data_dir, &config.disks, &found, settings)?;
-    layout.name_itself(settings, &platform.host_name)?;
+    let mounts = server_file.assign_slots(data_dir, &config.disks, &found, settings)?;
+    server_file.name_itself(settings, &platform.host_name)?;
     data_dir.refuse_first_format()?;
     ensure!(
         !data_dir.disk.exists(&data_dir.ports_file()),
         "{} was made by `kvfs up --processes`; move its buckets with `kvfs import`",
         data_dir.path.display()
     );
-    let disk_labels = labels_by_slot(data_dir, &layout, &found);
-    if layout.used().any(|disk| disk.path.is_none()) {
+    let disk_labels = labels_by_slot(data_dir, &server_file, &found);
+    if server_file.used().any(|disk| disk.path.is_none()) {
         let of_data_dir = inspection::of_data_dir(platform, data_dir).await;
         found.insert(data_dir.path.clone(), of_data_dir);
     }
-    let profile = profile(platform, data_dir, &layout, &disk_labels)?;
+    let profile = profile(platform, data_dir, &server_file, &disk_labels)?;
     // Without this check, the server would generate a secret, or get that of a running cluster.
     let is_empty = !profile.has_cluster && profile.member.is_none();
     ensure!(
@@ -126,7 +129,7 @@ pub async fn check(
         Duration::ZERO
     };
     let mut creates_from = Instant::now() + wait;
-    let mut more = BTreeSet::from_iter(layout.other_cluster.clone());
+    let mut more = BTreeSet::from_iter(server_file.other_cluster.clone());
     if !profile.has_cluster && settings.join.is_empty() && given.forms.len() > 1 {
         more.extend(first_caller(platform, &settings.cluster_addr).await);
     }
@@ -135,7 +138,7 @@ pub async fn check(
         platform,
         data_dir,
         settings,
-        layout: &layout,
+        server_file: &server_file,
         disk_labels: &disk_labels,
         profile: &profile,
         given: &given,
@@ -156,7 +159,7 @@ pub async fn check(
         mounts,
         found,
         dedicated_disks,
-        layout,
+        server_file,
         disk_labels,
         profile,
         is_proven,
@@ -167,11 +170,11 @@ pub async fn check(
 /// Returns the labels of each disk that is in use and has any.
 fn labels_by_slot(
     data_dir: &DataDir,
-    layout: &Layout,
+    server_file: &ServerFile,
     found: &Inspections,
 ) -> BTreeMap<u32, DiskLabels> {
     let mut disk_labels = BTreeMap::new();
-    for disk in layout.used() {
+    for disk in server_file.used() {
         let of_disk = match &disk.path {
             Some(path) => found[path].disk_labels.clone(),
             // Ignore an error here, because the data node reports it when it opens the directory.
@@ -206,7 +209,7 @@ pub fn second_store(
 fn profile(
     platform: &Platform,
     data_dir: &DataDir,
-    layout: &Layout,
+    server_file: &ServerFile,
     disk_labels: &BTreeMap<u32, DiskLabels>,
 ) -> Result<Profile> {
     let identity = Identity::read(&*data_dir.disk, &data_dir.meta())?;
@@ -214,9 +217,9 @@ fn profile(
         .as_ref()
         .map(|identity| format!("{:032x}", identity.key.cluster));
     let of_data_dir = of_metadata
-        .or(layout.cluster.clone())
+        .or(server_file.cluster.clone())
         .map(|cluster| (cluster, data_dir.path.clone()));
-    let of_disks = layout.used().filter_map(|disk| {
+    let of_disks = server_file.used().filter_map(|disk| {
         Some((
             disk_labels.get(&disk.slot)?.cluster(),
             node_directory(disk, data_dir),
@@ -235,11 +238,12 @@ fn profile(
         );
     }
     Ok(Profile {
-        name: layout.name.clone(),
+        name: server_file.name.clone(),
         run: platform.entropy.u64(),
         member: identity.map(|identity| identity.node),
         cluster: first.map(|(cluster, _)| cluster),
-        has_cluster: !disk_labels.is_empty() || layout.disks.iter().any(|disk| disk.is_registered),
+        has_cluster: !disk_labels.is_empty()
+            || server_file.disks.iter().any(|disk| disk.is_registered),
     })
 }
 
@@ -260,7 +264,7 @@ struct Start<'a> {
     platform: &'a Platform,
     data_dir: &'a DataDir,
     settings: &'a ClusterConfig,
-    layout: &'a Layout,
+    server_file: &'a ServerFile,
     disk_labels: &'a BTreeMap<u32, DiskLabels>,
     profile: &'a Profile,
     given: &'a Given,
@@ -279,7 +283,7 @@ impl Start<'_> {
             ..
         } = self.given;
         // Try the recorded fingerprint first, so that a normal start need not open the tables.
-        let recorded = &self.layout.secret_fingerprint;
+        let recorded = &self.server_file.secret_fingerprint;
         if let Some(form) = forms
             .iter()
             .find(|form| Some(fingerprint(form)) == *recorded)
@@ -316,7 +320,7 @@ impl Start<'_> {
             is_new_secret: self.given.origin == Origin::New,
             has_encrypted_backup: newest.is_some_and(|backup| backup.encrypted),
             has_cluster: self.profile.has_cluster,
-            can_peers_stretch: self.layout.can_stretch || self.layout.servers.is_empty(),
+            can_peers_stretch: self.server_file.can_stretch || self.server_file.servers.is_empty(),
             has_plain_peer,
         });
         match choice {
@@ -342,7 +346,7 @@ impl Start<'_> {
         );
         let generated = self.given.stored.as_ref().filter(|_| keys.is_ok());
         let recorded = self
-            .layout
+            .server_file
             .secret_fingerprint
             .clone()
             .or(generated.map(fingerprint));
@@ -366,7 +370,7 @@ impl Start<'_> {
         let mut gossiper = Links::new(
             self.platform,
             self.settings,
-            self.layout,
+            self.server_file,
             self.profile,
             form,
             address,

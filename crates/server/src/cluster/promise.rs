@@ -24,7 +24,7 @@ pub fn store_and_restart(state: &State, promise: Promise) -> Result<()> {
         state.name
     );
     ensure!(
-        promise.binds(state.network.gossiper.lineage().generation),
+        promise.blocks_serving(state.network.gossiper.lineage().generation),
         "{} has a later generation of the metadata",
         state.name
     );
@@ -37,23 +37,23 @@ pub fn store_and_restart(state: &State, promise: Promise) -> Result<()> {
         "this server stops serving, because another server restores a backup"
     );
     save_cluster_addresses(state)?;
-    state.change_layout(|layout| layout.generations.promise = Some(promise))?;
+    state.change_server_file(|server_file| server_file.generations.promise = Some(promise))?;
     state.restart.cancel();
     Ok(())
 }
 
 /// Saves what a new server needs to find the other servers of a restore after a restart.
 pub fn save_cluster_addresses(state: &State) -> Result<()> {
-    state.settle()?;
+    state.persist_identity()?;
     let addresses = state.network.address_book.addresses();
-    state.change_layout(|layout| layout.servers = addresses)
+    state.change_server_file(|server_file| server_file.servers = addresses)
 }
 
 /// Returns the promise in `server.toml`, if it still binds this server.
 pub fn binding_promise(state: &State) -> Option<Promise> {
     let generation = state.network.gossiper.lineage().generation;
-    let stored = state.layout.lock().generations.promise.clone();
-    stored.filter(|promise| promise.binds(generation))
+    let stored = state.server_file.lock().generations.promise.clone();
+    stored.filter(|promise| promise.blocks_serving(generation))
 }
 
 /// Returns the promise because of which this process has never served clients.
@@ -86,9 +86,9 @@ pub fn apply_outcome(state: &State, responses: &Responses) -> Result<bool> {
         }
         PromiseOutcome::Aborted => {
             tracing::warn!("the restore was given up, so this server continues as before");
-            state.change_layout(|layout| {
+            state.change_server_file(|server_file| {
                 // Another restore may have replaced the promise meanwhile.
-                let stored = &mut layout.generations.promise;
+                let stored = &mut server_file.generations.promise;
                 stored.take_if(|stored| *stored == promise);
             })?;
         }

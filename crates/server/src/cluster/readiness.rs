@@ -65,7 +65,7 @@ impl Readiness {
         if readiness::has_lost_disk(&disks, &view, is_alone) {
             return Some("it has lost a disk".into());
         }
-        self.state.leader.own()?.group().problem()
+        self.state.leader.local_coordinator()?.group().problem()
     }
 
     /// Keeps the readiness up to date, until the future is dropped.

@@ -30,7 +30,8 @@ use std::time::Duration;
 use ::recovery::histories::{Histories, HistoryChoice};
 use ::recovery::plan::{self, Planner, UnusedMetadata};
 use ::recovery::{
-    Candidate, MetadataSource, Progress, Survey, Survivor, WantedMetadata, Workspace, lost_keys,
+    CandidateTables, MetadataSource, Progress, Survey, SurvivingCoordinator, WantedMetadata,
+    Workspace, lost_keys,
 };
 use ::recovery::{restore_record, settled_changes};
 use anyhow::{Context, Result, ensure};
@@ -224,13 +225,13 @@ impl Recovery {
         let state = &self.state;
         promise::ensure_no_restore(state)?;
         ensure!(
-            state.network.gossiper.lineage().rival.is_none(),
+            state.network.gossiper.lineage().rival_generation.is_none(),
             "the store was already recovered on another server; `kvfs status` has the next step"
         );
         let confirmed_snapshot = confirmed_tables(state).await;
         if let Some(tables) = &confirmed_snapshot
             && options.entry.is_none()
-            && !plan::has_hold_to_end(tables)?
+            && !plan::has_releasable_hold(tables)?
             && !plan::is_recovery_hold(tables)?
         {
             return Ok(RecoveryPlan::default());
@@ -279,10 +280,10 @@ impl Recovery {
             // The metadata stays in place, so no new generation records this choice.
             saved_changes::give_up(state, &settled).await?;
         }
-        let proof = source.proof.clone().and_then(Result::ok);
+        let completeness = source.completeness.clone().and_then(Result::ok);
         if let Some(candidate) = source.into_candidate().filter(|_| may_apply) {
             plan.first_index = self.stage(candidate, replaced).await?;
-            if let Some(replica_set) = proof {
+            if let Some(replica_set) = completeness {
                 let path = self
                     .scratch()
                     .join("meta")
@@ -359,7 +360,7 @@ impl Recovery {
         let histories = Histories {
             survivor: survivor(&self.state),
             survey,
-            files: &*self.state,
+            saved_changes_reader: &*self.state,
             saved_changes_workspace: self.small_workspace(&saved_changes_dir, &phases),
             survivor_workspace: self.small_workspace(&survivor_dir, &phases),
         };
@@ -434,11 +435,15 @@ impl Recovery {
     }
 
     /// Restores into the scratch directory. Returns the first log index of the new generation.
-    async fn stage(&self, mut candidate: Candidate, replaced: ReplacedGeneration) -> Result<u64> {
+    async fn stage(
+        &self,
+        mut candidate: CandidateTables,
+        replaced: ReplacedGeneration,
+    ) -> Result<u64> {
         let state = self.state.clone();
         let now_ms = state.platform.clock.wall_ms();
         let params = consensus::RestoreParams {
-            from: self.scratch(),
+            backup_path: self.scratch(),
             force: false,
             now_ms: start_time::of_new_generation(&state, replaced.last_index),
             own_address: Some(names::of_server(&state.name)),
@@ -459,7 +464,7 @@ impl Recovery {
             progress(0);
             let edit_tables = |_: &Summary, tables: &mut dyn TablesMut| {
                 phases.set_progress("verifying the metadata", 0, 0);
-                lost_keys::give_up(tables, &state.keys.sealer(), &*state.platform.entropy)
+                lost_keys::retire(tables, &state.keys.sealer(), &*state.platform.entropy)
                     .map_err(std::io::Error::other)?;
                 if let Some(index) = replaced.discarded_history_end {
                     // Record the discarded history as an ancestor of the new generation, so that
@@ -505,7 +510,7 @@ impl Recovery {
         let generation = self.job.lock().take_staged_plan(id, has_leader)?;
         // Save a generated cluster secret now. It has encrypted keys in this metadata, so the next
         // start needs it.
-        state.settle()?;
+        state.persist_identity()?;
         next_metadata::prepare(&state.data_dir, Some(&self.scratch().join("meta")))?;
         self.remove_scratch();
 
@@ -566,11 +571,14 @@ impl Job {
     }
 }
 
-fn survivor(state: &State) -> Option<Survivor<'_>> {
-    state.leader.own().map(|own| Survivor {
-        group: own.group(),
-        has_regressed: own.outdated().is_some(),
-    })
+fn survivor(state: &State) -> Option<SurvivingCoordinator<'_>> {
+    state
+        .leader
+        .local_coordinator()
+        .map(|own| SurvivingCoordinator {
+            group: own.group(),
+            has_regressed: own.outdated().is_some(),
+        })
 }
 
 async fn confirmed_tables(state: &State) -> Option<consensus::Snapshot> {
@@ -617,7 +625,7 @@ async fn survey(state: &State, show_progress: impl Fn(&str)) -> Survey {
     let keys = state.keys.all().map(BackupKey::derive).collect();
     let mut survey = Survey::take(
         || gossip_messages(state),
-        |address| state.disks.unregistered(address),
+        |address| state.disks.client_for_address(address),
         keys,
         show_progress,
     )

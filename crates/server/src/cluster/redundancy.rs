@@ -69,7 +69,12 @@ pub async fn set(state: Arc<State>, _: Nothing, new: NewRedundancy) -> Outcome {
 /// earlier, and that existing stripes would then use. Returns `None` if there is no such scheme,
 /// and also after an error, which must not make `kvfs status` fail.
 pub fn stored_scheme(state: &State, shards: usize) -> Option<Scheme> {
-    let tables = state.leader.own()?.group().stale_read().ok()?;
+    let tables = state
+        .leader
+        .local_coordinator()?
+        .group()
+        .stale_read()
+        .ok()?;
     let setting = meta::query::store_redundancy(&tables).ok()??;
     setting.scheme_of_width(shards)
 }

@@ -22,7 +22,7 @@ use membership::secret::fingerprint;
 use membership::{gossip, names};
 use tokio::time::Instant;
 
-use super::layout::Layout;
+use super::server_file::ServerFile;
 use super::state::State;
 use super::{disk_labels, inspection, mounts};
 use crate::data_dir::{DataDir, node_name};
@@ -31,12 +31,12 @@ impl State {
     /// Adds the new disks to the cluster. If `kvfs up` has created the data directory, also changes
     /// the addresses of its data nodes, so that they become disks of this server.
     pub async fn register(&self) -> Result<()> {
-        let (admin, layout) = (self.leader.admin(), self.layout.lock().clone());
+        let (admin, server_file) = (self.leader.admin(), self.server_file.lock().clone());
         let nodes = admin.fetch(&STATUS).await?.nodes;
-        let mut domains = self.first_domains(&layout, &nodes).await;
-        for disk in layout.used() {
+        let mut domains = self.first_domains(&server_file, &nodes).await;
+        for disk in server_file.used() {
             let (address, former) = (
-                names::of_disk(&layout.name, disk.slot),
+                names::of_disk(&server_file.name, disk.slot),
                 node_name(disk.slot),
             );
             if disk.is_registered && disk.path.is_some() {
@@ -44,7 +44,7 @@ impl State {
             }
             let labels = NodeLabels {
                 domain: domains.remove(&disk.slot),
-                weight: mounts::weight(self, &layout, disk).await,
+                weight: mounts::weight(self, &server_file, disk).await,
                 class: None,
             };
             if disk.path.is_none()
@@ -64,7 +64,7 @@ impl State {
                 } else {
                     self.slots.all[&disk.slot].facts.lock().was_taken = true;
                 }
-                self.change_layout(|all| {
+                self.change_server_file(|all| {
                     all.disks
                         .iter_mut()
                         .for_each(|known| known.is_registered |= known.slot == disk.slot)
@@ -80,23 +80,27 @@ impl State {
     /// Returns the initial failure domain of each disk, by slot (the disk's number within the
     /// server). A disk that is missing from the map is its own domain. `nodes` are the registered
     /// data nodes.
-    async fn first_domains(&self, layout: &Layout, nodes: &[NodeInfo]) -> BTreeMap<u32, String> {
-        let server = self.domain_rules(layout);
+    async fn first_domains(
+        &self,
+        server_file: &ServerFile,
+        nodes: &[NodeInfo],
+    ) -> BTreeMap<u32, String> {
+        let server = self.domain_rules(server_file);
         let nodes = Vec::from_iter(nodes.iter().map(|node| Registered {
             address: &node.addr,
             domain: &node.domain,
         }));
         if let Some(domain) = server.shared_domain(&nodes) {
-            let slots = layout.used().map(|disk| disk.slot);
+            let slots = server_file.used().map(|disk| disk.slot);
             return slots.map(|slot| (slot, domain.clone())).collect();
         }
-        let has_new_disk = layout.used().any(|disk| !disk.is_registered);
+        let has_new_disk = server_file.used().any(|disk| !disk.is_registered);
         if !has_new_disk || !server.may_use_devices(&nodes, self.settings.allows_shared_disk) {
             return BTreeMap::new();
         }
 
         let mut devices = BTreeMap::<u64, Vec<u32>>::new();
-        for disk in layout.used() {
+        for disk in server_file.used() {
             let path = disk.path.as_ref().unwrap_or(&self.data_dir.path);
             let space = inspection::on_disk(&self.machine, path, |at| at.disk.space(&at.path));
             if let Ok(space) = space.await {
@@ -107,18 +111,18 @@ impl State {
         domains::of_devices(&Vec::from_iter(devices.into_values()), &nodes)
     }
 
-    fn domain_rules<'a>(&'a self, layout: &'a Layout) -> domains::Server<'a> {
+    fn domain_rules<'a>(&'a self, server_file: &'a ServerFile) -> domains::Server<'a> {
         domains::Server {
             name: &self.name,
             setting: self.settings.domain.as_deref(),
-            disks: &layout.disks,
+            disks: &server_file.disks,
         }
     }
 
     /// Keeps the failure domains of this server's disks up to date, as servers join and leave.
     pub async fn label_disks(self: Arc<Self>, views: watch::Receiver<Arc<ClusterView>>) {
-        let layout = self.layout.lock().clone();
-        let server = self.domain_rules(&layout);
+        let server_file = self.server_file.lock().clone();
+        let server = self.domain_rules(&server_file);
         let mut alone_since = Instant::now();
         loop {
             let view = views.get();
@@ -152,7 +156,7 @@ impl State {
     /// server was started with.
     pub async fn follow_registry(self: Arc<Self>, mut views: watch::Receiver<Arc<ClusterView>>) {
         let mut marked = BTreeMap::new();
-        let mut disks = self.layout.lock().used().count();
+        let mut disks = self.server_file.lock().used().count();
         loop {
             let view = views.get_and_update();
             // The number of disks changes when a new server registers. That server then waits to
@@ -188,13 +192,13 @@ impl State {
             return Ok(());
         }
         let admin = self.leader.admin();
-        let layout = self.layout.lock().clone();
-        for disk in layout.used() {
+        let server_file = self.server_file.lock().clone();
+        for disk in server_file.used() {
             let address = names::of_disk(&self.name, disk.slot);
             let node = view.nodes.iter().find(|node| node.addr == address);
             let weigh = async || {
                 let labels = NodeLabels {
-                    weight: mounts::weight(self, &layout, disk).await,
+                    weight: mounts::weight(self, &server_file, disk).await,
                     ..NodeLabels::default()
                 };
                 label(&admin, &address, &labels).await
@@ -234,7 +238,7 @@ impl State {
                         if was_removed || self.may_be_replacement(disk.slot) {
                             weigh().await?;
                         }
-                        self.follow_disk(&layout, disk, node).await?;
+                        self.follow_disk(&server_file, disk, node).await?;
                     }
                     marked.insert(disk.slot, (incarnation, is_removed));
                     self.mark(disk, is_removed).await;
@@ -249,7 +253,7 @@ impl State {
             .iter()
             .filter(|node| names::server(&node.addr) == Some(&self.name))
         {
-            let is_used = layout
+            let is_used = server_file
                 .used()
                 .any(|disk| Some(disk.slot) == names::slot(&node.addr));
             if registry::is_given_up(node, is_used) {
@@ -292,11 +296,11 @@ impl State {
     /// operator has set it.
     async fn follow_disk(
         &self,
-        layout: &Layout,
+        server_file: &ServerFile,
         disk: &Disk,
         node: &NodeView,
     ) -> Result<(), AdminError> {
-        let measured = mounts::weight(self, layout, disk).await;
+        let measured = mounts::weight(self, server_file, disk).await;
         let resize = registry::resize(disk.weight, measured, node.weight);
         let labels = NodeLabels {
             weight: resize.register,

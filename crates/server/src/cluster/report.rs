@@ -34,7 +34,8 @@ pub async fn run_gossip(state: Arc<State>) -> Result<()> {
             // Save the other cluster's address, so that the next start contacts it before serving
             // any request.
             if state.data_dir.exists(&state.data_dir.server_file()) {
-                state.change_layout(|layout| layout.other_cluster = Some(address))?;
+                state
+                    .change_server_file(|server_file| server_file.other_cluster = Some(address))?;
             }
             bail!(problem);
         }
@@ -58,7 +59,7 @@ pub async fn run_gossip(state: Arc<State>) -> Result<()> {
         }
         remember_mounts(&state);
         master_keys::compare(&state);
-        if let Some(coordinator) = state.leader.own() {
+        if let Some(coordinator) = state.leader.local_coordinator() {
             let warnings = all_notices(&state).warnings;
             coordinator.set_lost_changes(
                 warnings
@@ -93,12 +94,18 @@ pub async fn run_gossip(state: Arc<State>) -> Result<()> {
 
 /// Updates the report of this server.
 pub fn refresh(state: &State) {
-    let slots: Vec<_> = state.layout.lock().used().map(|disk| disk.slot).collect();
+    let slots: Vec<_> = state
+        .server_file
+        .lock()
+        .used()
+        .map(|disk| disk.slot)
+        .collect();
     let disk_header = |slot: &u32| {
         let is_removed = state.slots.facts(*slot).is_labelled_as_removed();
         mounts::disk_header(state, *slot).filter(|_| !is_removed)
     };
-    let group = state.leader.own().map(|own| own.group());
+    let coordinator = state.leader.local_coordinator();
+    let group = coordinator.map(Coordinator::group);
 
     let unready = match state.process.objects.get() {
         Some(objects) if state.process.ready.initialized() => objects.not_readable(),
@@ -120,7 +127,7 @@ pub fn refresh(state: &State) {
     let has_given_up_changes = saved_changes::has_given_up(state);
     let has_diverged = saved_changes::has_diverged(state);
     let saved_ends = saved_changes::last_entries(state);
-    let restore_test = state.leader.own().and_then(|own| own.restore_test());
+    let restore_test = coordinator.and_then(Coordinator::restore_test);
     let mounts = mounts::current(state);
     // A disk that has left its path still proves what it has seen.
     let facts = Vec::from_iter(slots.iter().map(|slot| state.slots.facts(*slot)));
@@ -165,11 +172,7 @@ pub fn refresh(state: &State) {
     report.master_keys = master_keys::fingerprints(state);
     report.remedy = remedy;
     report.timed_out = timed_out;
-    report.members = state
-        .leader
-        .own()
-        .map(Coordinator::members)
-        .unwrap_or_default();
+    report.members = coordinator.map(Coordinator::members).unwrap_or_default();
     report.wall_ms = Some(state.platform.clock.wall_ms());
     report.uptime_seconds = state.at_start.time.elapsed().as_secs();
     // Shorten the reason if the metadata is outdated. The long text has advice for deployments with
@@ -206,7 +209,15 @@ fn node_addresses(state: &State) -> Option<Vec<String>> {
     if let Some(view) = view.filter(|view| view.cluster_id != 0) {
         return Some(view.nodes.iter().map(|node| node.addr.clone()).collect());
     }
-    let nodes = meta::query::nodes(&state.leader.own()?.group().stale_read().ok()?).ok()?;
+    let nodes = meta::query::nodes(
+        &state
+            .leader
+            .local_coordinator()?
+            .group()
+            .stale_read()
+            .ok()?,
+    )
+    .ok()?;
     (!nodes.is_empty()).then(|| nodes.into_iter().map(|(_, row)| row.addr).collect())
 }
 
@@ -247,11 +258,11 @@ async fn has_other_form(state: &State, responses: &Responses) -> Result<bool> {
     else {
         return Ok(false);
     };
-    let layout = state.layout.lock().clone();
+    let server_file = state.server_file.lock().clone();
     let links = Links::new(
         &state.machine,
         &state.settings,
-        &layout,
+        &server_file,
         &state.network.address_book.own(),
         other,
         &state.settings.cluster_addr,
@@ -263,7 +274,7 @@ async fn has_other_form(state: &State, responses: &Responses) -> Result<bool> {
 
 /// Saves the addresses and the versions of the other servers for the next start.
 fn save_peers(state: &State) -> Result<()> {
-    let known = state.layout.lock().clone();
+    let known = state.server_file.lock().clone();
     let addresses = state.network.address_book.addresses();
     let reports = state.reports();
     let all_report = reports[&state.name]
@@ -281,9 +292,9 @@ fn save_peers(state: &State) -> Result<()> {
     if addresses == known.servers && can_stretch == known.can_stretch {
         return Ok(());
     }
-    state.change_layout(|layout| {
-        layout.servers = addresses;
-        layout.can_stretch = can_stretch;
+    state.change_server_file(|server_file| {
+        server_file.servers = addresses;
+        server_file.can_stretch = can_stretch;
     })
 }
 

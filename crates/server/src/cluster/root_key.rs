@@ -43,7 +43,7 @@ pub async fn register(state: &State) -> Result<()> {
     let Some(key) = &state.settings.root else {
         return Ok(());
     };
-    let last_setting = state.layout.lock().root_key_hash.clone();
+    let last_setting = state.server_file.lock().root_key_hash.clone();
     let is_alone = state.network.address_book.others().is_empty();
     let configured = Configured {
         hash: root_key::hash(key),
@@ -78,9 +78,9 @@ pub async fn register(state: &State) -> Result<()> {
     if setting == last_setting {
         return Ok(());
     }
-    state.change_layout(|layout| {
-        layout.root_key = Some(key.id.clone());
-        layout.root_key_hash = setting;
+    state.change_server_file(|server_file| {
+        server_file.root_key = Some(key.id.clone());
+        server_file.root_key_hash = setting;
     })
 }
 
@@ -122,7 +122,7 @@ async fn support(state: &State) -> Result<Support> {
 
 /// Makes `key` the root key, and removes the earlier one if that has another id.
 async fn replace(state: &State, key: &NewAccessKey) -> Result<()> {
-    let mut earlier = Vec::from_iter(state.layout.lock().root_key.clone());
+    let mut earlier = Vec::from_iter(state.server_file.lock().root_key.clone());
     if state.settings.list.is_some() {
         // Also remove the store's current root key. The server that completes the majority may be
         // new, and then has no earlier key in `server.toml`.

@@ -119,7 +119,7 @@ fn was_only_voter(state: &State, header: &Header) -> bool {
 pub fn has_diverged(state: &State) -> bool {
     state
         .leader
-        .own()
+        .local_coordinator()
         .is_some_and(|own| own.group().has_saved_lost_changes())
 }
 
@@ -135,7 +135,11 @@ pub fn has_given_up(state: &State) -> bool {
 /// Returns whether the metadata of this server shows that a recovery has dealt with the saved
 /// changes that end at `end`. Tables that cannot be read show nothing.
 pub fn is_settled(state: &State, end: LogEnd) -> bool {
-    let Some(Ok(tables)) = state.leader.own().map(|own| own.group().stale_read()) else {
+    let Some(Ok(tables)) = state
+        .leader
+        .local_coordinator()
+        .map(|own| own.group().stale_read())
+    else {
         return false;
     };
     settled_changes::contains(&tables, end).unwrap_or(false)

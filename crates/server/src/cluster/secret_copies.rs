@@ -48,7 +48,7 @@ impl SecretCopies {
             return;
         }
         let data_dir = &state.data_dir.path;
-        let disks = Vec::from_iter(state.layout.lock().used().cloned());
+        let disks = Vec::from_iter(state.server_file.lock().used().cloned());
         let is_needed = secret_copies::is_on_a_disk(data_dir, &disks)
             && state.keys.given.origin != Origin::Settings;
         let parity = view.store_scheme().map_or(0, |scheme| scheme.parity());

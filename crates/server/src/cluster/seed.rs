@@ -46,8 +46,8 @@ pub async fn register(state: &State) -> Result<()> {
         .into_iter()
         .find(|key| key.primary);
     let url_key = url_key.context(keys::OTHER_SECRET)?;
-    state.change_layout(|layout| {
-        layout.secret_fingerprint = Some(fingerprint(&state.keys.cluster))
+    state.change_server_file(|server_file| {
+        server_file.secret_fingerprint = Some(fingerprint(&state.keys.cluster))
     })?;
     state.keys.retire(&state.data_dir)?;
     state.network.gossiper.report.lock().has_proven_secret = true;

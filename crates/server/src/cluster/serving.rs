@@ -59,7 +59,12 @@ impl Serving {
     pub async fn open_disks(&self, is_wanted: impl Fn(&Disk) -> bool) {
         let state = &self.state;
         let mut opening = Vec::new();
-        for disk in state.layout.lock().used().filter(|disk| is_wanted(disk)) {
+        for disk in state
+            .server_file
+            .lock()
+            .used()
+            .filter(|disk| is_wanted(disk))
+        {
             let (unfinished, finished) = oneshot::channel::<()>();
             let loops = &state.process.loops;
             if let Some(path) = disk.path.clone() {
@@ -87,7 +92,7 @@ impl Serving {
         let loops = &state.process.loops;
         credentials::report_setting(state);
         let is_registered = |disk: &Disk| disk.is_registered;
-        let is_new = !state.layout.lock().disks.iter().any(is_registered);
+        let is_new = !state.server_file.lock().disks.iter().any(is_registered);
         let joining = "waiting for a leader (if most servers have lost their data directories, run \
             `kvfs cluster recover`)";
         self.repeat(joining, || state.register()).await;
@@ -243,7 +248,7 @@ impl Serving {
     /// directory.
     async fn protect_metadata(&self, objects: &Objects, mut copies: SecretCopies) {
         let state = &self.state;
-        if let Some(own) = state.leader.own() {
+        if let Some(own) = state.leader.local_coordinator() {
             tokio::time::timeout(2 * STEP_TIMEOUT, own.until_log_replica_exists())
                 .await
                 .ok();

@@ -102,12 +102,13 @@ impl Listening {
         // Run the checks before binding the ports. They call the addresses of --join, which may
         // include this server, and would wait for a port that is bound but not yet served.
         let mut checked = check_and_get_secret(machine, config, &data_dir, settings).await?;
-        let is_alone = checked.layout.servers.is_empty();
+        let server_file = checked.server_file;
+        let is_alone = server_file.servers.is_empty();
         let mut sockets = Sockets::bind(machine, config, settings, is_alone).await?;
 
         // Metadata that `kvfs up` or `kvfs meta restore` has written belongs to no Raft group yet,
         // so convert it into a group that other servers can join.
-        let name = checked.layout.name.clone();
+        let name = server_file.name.clone();
         let group = &process.coordinator_config()?.group;
         coordinator_mode::grow(machine, group, &names::of_server(&name)).await?;
         let identity = Identity::read(&*data_dir.disk, &data_dir.meta())?;
@@ -121,7 +122,7 @@ impl Listening {
         let links = Links::new(
             machine,
             settings,
-            &checked.layout,
+            &server_file,
             &checked.profile,
             secret,
             &ports::local(cluster_address),
@@ -143,7 +144,7 @@ impl Listening {
             name,
             disks: process.add_disks(
                 &links.platform,
-                checked.layout.locations(&data_dir),
+                server_file.locations(&data_dir),
                 Some(secret),
             ),
             leader: ToLeader::new(
@@ -152,7 +153,7 @@ impl Listening {
                 &checked.keys,
             ),
             network,
-            slots: SlotStates::new(checked.layout.used(), &checked.disk_labels, checked.found),
+            slots: SlotStates::new(server_file.used(), &checked.disk_labels, checked.found),
             at_start: StartFacts {
                 time: Instant::now(),
                 join_address: join_address(settings, &machine.host_name, cluster_address),
@@ -169,8 +170,8 @@ impl Listening {
             },
             local: OnceLock::new(),
             waiting: UnreadyReason::default(),
-            layout: Mutex::new(checked.layout),
-            changing_layout: Mutex::default(),
+            server_file: Mutex::new(server_file),
+            changing_server_file: Mutex::default(),
             restart: CancellationToken::new(),
             settings: settings.clone(),
             gateway: config.gateway.clone().context("a server needs a gateway")?,
@@ -219,14 +220,14 @@ impl Listening {
             state.waiting.note_restore();
         }
         let (start, initial_members) = self.find_cluster().await?;
-        if state.network.gossiper.lineage().rival.is_some() {
+        if state.network.gossiper.lineage().rival_generation.is_some() {
             let reason =
                 "the store was recovered on another server, and may lack changes of this one";
             return generation::stay_stopped(state, reason).await;
         }
         state.waiting.clear();
         // The cluster secret must be durable before any key in the metadata is encrypted with it.
-        state.settle()?;
+        state.persist_identity()?;
         state.network.gossiper.report.lock().has_started = true;
 
         // In a cluster, a new disk stays closed for now, so that it receives no chunk before it has
@@ -255,7 +256,7 @@ impl Listening {
             .network
             .address_book
             .change_own(|profile| profile.cluster = Some(cluster.clone()));
-        state.change_layout(|layout| layout.cluster = Some(cluster))?;
+        state.change_server_file(|server_file| server_file.cluster = Some(cluster))?;
 
         // Run both at once. `become_ready` registers the server, which the leader requires before
         // it adds the coordinator.

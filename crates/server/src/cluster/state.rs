@@ -33,9 +33,9 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::keys::Keys;
-use super::layout::Layout;
 use super::leader::ToLeader;
 use super::ports::UnreadyReason;
+use super::server_file::ServerFile;
 use super::slot_states::SlotStates;
 use crate::config::{ClusterConfig, GatewayConfig, MetricsAccess};
 use crate::data_dir::DataDir;
@@ -66,10 +66,10 @@ pub struct State {
     pub platform: Platform,
     /// The directory with the metadata, the secrets and `server.toml`.
     pub data_dir: DataDir,
-    /// The contents of `server.toml`. Change them only with [`Self::with_layout`].
-    pub layout: Mutex<Layout>,
+    /// The contents of `server.toml`. Change them only with [`Self::with_server_file`].
+    pub server_file: Mutex<ServerFile>,
     /// Held while `server.toml` is written, so that concurrent changes do not undo each other.
-    pub changing_layout: Mutex<()>,
+    pub changing_server_file: Mutex<()>,
     /// The data nodes of this server, and the connections to those of other servers.
     pub disks: Arc<Disks>,
     /// What is at the path of each disk now.
@@ -184,43 +184,50 @@ impl State {
 
     /// Returns the record of a slot in `server.toml`.
     pub fn disk(&self, slot: u32) -> Option<Disk> {
-        let layout = self.layout.lock();
-        layout.disks.iter().find(|disk| disk.slot == slot).cloned()
+        let server_file = self.server_file.lock();
+        server_file
+            .disks
+            .iter()
+            .find(|disk| disk.slot == slot)
+            .cloned()
     }
 
     /// Changes the record of a slot in `server.toml`.
     pub fn change_disk(&self, slot: u32, change: impl FnOnce(&mut Disk)) -> Result<()> {
-        self.change_layout(|layout| {
-            if let Some(disk) = layout.disks.iter_mut().find(|disk| disk.slot == slot) {
+        self.change_server_file(|server_file| {
+            if let Some(disk) = server_file.disks.iter_mut().find(|disk| disk.slot == slot) {
                 change(disk);
             }
         })
     }
 
     /// Changes `server.toml`.
-    pub fn change_layout(&self, change: impl FnOnce(&mut Layout)) -> Result<()> {
-        self.with_layout(|layout| {
-            change(layout);
-            layout.save(&self.data_dir)
+    pub fn change_server_file(&self, change: impl FnOnce(&mut ServerFile)) -> Result<()> {
+        self.with_server_file(|server_file| {
+            change(server_file);
+            server_file.save(&self.data_dir)
         })
     }
 
     /// Lets `change` modify and save a copy of the contents of `server.toml`, and then makes that
     /// copy current. So readers never wait for the disk.
-    pub fn with_layout(&self, change: impl FnOnce(&mut Layout) -> Result<()>) -> Result<()> {
+    pub fn with_server_file(
+        &self,
+        change: impl FnOnce(&mut ServerFile) -> Result<()>,
+    ) -> Result<()> {
         blocking(|| {
-            let _turn = self.changing_layout.lock();
-            let mut layout = self.layout.lock().clone();
-            let saved = change(&mut layout);
-            *self.layout.lock() = layout;
+            let _turn = self.changing_server_file.lock();
+            let mut server_file = self.server_file.lock().clone();
+            let saved = change(&mut server_file);
+            *self.server_file.lock() = server_file;
             saved
         })
     }
 
     /// Makes the name, the slots and the secret permanent, once the server has found its cluster.
     /// Until then, the operator can still correct them.
-    pub fn settle(&self) -> Result<()> {
-        self.with_layout(|layout| {
+    pub fn persist_identity(&self) -> Result<()> {
+        self.with_server_file(|server_file| {
             self.data_dir.create()?;
             self.keys.save(&self.data_dir)?;
             // A server that already has metadata records the secret's fingerprint later, once the
@@ -229,12 +236,12 @@ impl State {
             // point shows whether its store stretches that passphrase.
             let is_form_open = self.settings.awaits_restore && self.keys.given.forms.len() > 1;
             if self.network.address_book.own().member.is_none() && !is_form_open {
-                layout
+                server_file
                     .secret_fingerprint
                     .get_or_insert(fingerprint(&self.keys.cluster));
             }
             let has_formatted_disk = !self.at_start.disk_labels.is_empty();
-            layout.save_with_labels(&self.data_dir, has_formatted_disk)
+            server_file.save_with_labels(&self.data_dir, has_formatted_disk)
         })
     }
 

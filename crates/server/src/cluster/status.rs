@@ -101,7 +101,7 @@ pub fn losses(state: &State, survey: &mut Survey, roster: &Roster) -> Losses {
     store.write_domains = objects.map_or(1, |objects| objects.most_write_domains());
     let members = state
         .leader
-        .own()
+        .local_coordinator()
         .map(Coordinator::members)
         .unwrap_or_default();
     let mut losses = Losses::new(store, &survey.status, &members, roster);
@@ -161,7 +161,7 @@ fn complete(state: &State, mut survey: Survey) -> ClusterStatus {
 
     let members = state
         .leader
-        .own()
+        .local_coordinator()
         .map(Coordinator::members)
         .unwrap_or_default();
     status.servers = losses

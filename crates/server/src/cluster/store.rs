@@ -137,7 +137,7 @@ impl Store {
             self.wait_for(format!("backing up the metadata: {error:#}"));
             tokio::time::sleep(10 * LOOK_EVERY).await;
         }
-        if let Some(own) = self.state.leader.own() {
+        if let Some(own) = self.state.leader.local_coordinator() {
             let waited =
                 tokio::time::timeout(LOG_REPLICA_WITHIN, own.until_log_replica_exists()).await;
             if waited.is_err() {

@@ -62,7 +62,7 @@ async fn mark(state: &State, first: u64, last: u64) -> Result<()> {
     // so the entries in its log were never acknowledged, and losing them does no harm.
     let Some(own) = state
         .leader
-        .own()
+        .local_coordinator()
         .filter(|own| !is_off && own.outdated().is_none())
     else {
         return Ok(());
@@ -73,7 +73,7 @@ async fn mark(state: &State, first: u64, last: u64) -> Result<()> {
         return Ok(());
     };
 
-    let mut disks: Vec<_> = state.layout.lock().used().cloned().collect();
+    let mut disks: Vec<_> = state.server_file.lock().used().cloned().collect();
     disks.retain(|disk| {
         let address = names::of_disk(&state.name, disk.slot);
         state.local_node(&address).works()

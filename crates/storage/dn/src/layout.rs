@@ -319,7 +319,7 @@ impl Layout {
 
         let path = dir.join(PROBE);
         let compared = self.disk.open(&path).and_then(|file| {
-            let found = pages::filled(length, |out| file.read_uncached_at(out, 0))?;
+            let found = pages::allocate_with(length, |out| file.read_uncached_at(out, 0))?;
             (found == bytes).then_some(()).ok_or_else(wrong_bytes)
         });
         let removed = self.disk.remove(&path);
@@ -415,7 +415,7 @@ impl Layout {
         if length > u64::from(MAX_CHUNK_BYTES) {
             return Ok(ChunkRead::TooLong(length));
         }
-        let bytes = pages::filled(length as usize, |bytes| read(&*file, bytes))?;
+        let bytes = pages::allocate_with(length as usize, |bytes| read(&*file, bytes))?;
         Ok(ChunkRead::Bytes(bytes))
     }
 
@@ -455,7 +455,7 @@ impl Layout {
         }
         let file = self.disk.open_cached(&self.path(id))?;
         limit_read_ahead(&*file, range);
-        let read = pages::filled(range.len(), |bytes| {
+        let read = pages::allocate_with(range.len(), |bytes| {
             let is_read = file.read_cached_at(bytes, range.start.into());
             is_read
                 .then_some(())
@@ -471,7 +471,7 @@ impl Layout {
         }
         let file = self.disk.open(&self.path(id))?;
         limit_read_ahead(&*file, &range);
-        pages::filled(range.len(), |bytes| match cache {
+        pages::allocate_with(range.len(), |bytes| match cache {
             Cache::Fill => file.read_at(bytes, range.start.into()),
             Cache::Bypass => file.read_uncached_at(bytes, range.start.into()),
         })

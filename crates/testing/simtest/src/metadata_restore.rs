@@ -37,7 +37,7 @@ async fn restore(cluster: &Cluster) -> Result<(), Box<dyn std::error::Error>> {
     let disk: Arc<dyn Disk> = Arc::new(new.clone());
     api::disk::replace(&*disk, Path::new("/backup"), &bytes)?;
     let how = consensus::RestoreParams {
-        from: "/backup".into(),
+        backup_path: "/backup".into(),
         force: false,
         now_ms: cluster.clock().wall_ms(),
         own_address: None,

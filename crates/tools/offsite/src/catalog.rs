@@ -21,7 +21,7 @@ use domain::record::ObjectName;
 use domain::version::{Entry, ListRequest, Listed, VersionId, VersionRow};
 use domain::{BucketName, ObjectKey};
 use meta::query;
-use recovery::Candidate;
+use recovery::CandidateTables;
 
 pub use self::compare::{Change, Difference};
 pub use self::content::UnreadableObject;
@@ -37,7 +37,7 @@ const PAGE_ENTRIES: usize = 1000;
 pub struct Catalog {
     tables: Snapshot,
     /// Removes the file of `tables` when it is dropped.
-    _candidate: Candidate,
+    _candidate: CandidateTables,
     packs: Arc<Packs>,
 }
 

@@ -302,7 +302,7 @@ impl Cipher {
                     .open_separate_gather(nonce(offset), Aad::from(kind), text, tag, out);
             opened.map_err(|_| std::io::ErrorKind::InvalidData.into())
         };
-        pages::filled(text.len(), decrypt).ok()
+        pages::allocate_with(text.len(), decrypt).ok()
     }
 
     pub fn seal_document(&self, value: &impl Serialize) -> Bytes {

@@ -16,7 +16,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use api::endpoints::{CHANGE_NAMED_KEYS, LOCAL_STATUS, STATUS};
 use api::kms::KeyChange;
 use api::repair::DataState;
-use api::restore::{RestoreOptions, RestorePlan, RestorePoint, RestoreRecord, Situation};
+use api::restore::{RestoreOptions, RestorePlan, RestorePoint, RestoreRecord, RestoreSituation};
 use api::warning::WarningCode;
 use api::{AdminError, AdminErrorKind};
 use bootstrap::Secret;
@@ -324,19 +324,21 @@ impl OnlineRestore<'_> {
                 Err(error) => Err(AdminError::Unavailable(format!("{error:#}"))),
             };
             let reason = match situation {
-                Ok(Situation::New { cluster_id }) => {
+                Ok(RestoreSituation::New { cluster_id }) => {
                     return Ok(StableSituation::New { cluster_id });
                 }
-                Ok(Situation::Incomplete(record)) => {
+                Ok(RestoreSituation::Incomplete(record)) => {
                     return Ok(StableSituation::Incomplete(record));
                 }
-                Ok(Situation::Complete(record)) => return Ok(StableSituation::Complete(record)),
-                Ok(Situation::Switching { server }) => {
+                Ok(RestoreSituation::Complete(record)) => {
+                    return Ok(StableSituation::Complete(record));
+                }
+                Ok(RestoreSituation::Switching { server }) => {
                     // The timeout is for the restart, which follows the switch.
                     (started_at, timeout) = (Instant::now(), START_TIMEOUT);
                     format!("{server} is switching to restored metadata")
                 }
-                Ok(Situation::Wait { reason }) => {
+                Ok(RestoreSituation::Wait { reason }) => {
                     timeout = START_TIMEOUT;
                     reason
                 }
@@ -360,7 +362,7 @@ impl OnlineRestore<'_> {
     }
 }
 
-/// A [`Situation`] that needs no further waiting.
+/// A [`RestoreSituation`] that needs no further waiting.
 enum StableSituation {
     New { cluster_id: Option<String> },
     Incomplete(RestoreRecord),

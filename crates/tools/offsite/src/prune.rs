@@ -311,7 +311,7 @@ impl Pruning<'_> {
                 .keep_ms
                 .is_some_and(|keep_ms| waited_ms.saturating_sub(wait_ms) > keep_ms);
             match self.delete(&path).await? {
-                DeleteOutcome::Done | DeleteOutcome::Hidden => {
+                DeleteOutcome::Done | DeleteOutcome::DeleteMarkerAdded => {
                     self.report.deleted_bytes += usage[nth].size
                 }
                 // A refusal is normal while the bucket's object lock lasts. Report it only once the
@@ -474,7 +474,7 @@ impl Pruning<'_> {
         let deletion = self.repository.context.target.delete(path).await?;
         match &deletion {
             DeleteOutcome::Done => {}
-            DeleteOutcome::Hidden => self.report.hidden_files += 1,
+            DeleteOutcome::DeleteMarkerAdded => self.report.hidden_files += 1,
             DeleteOutcome::Refused(why) => {
                 self.report.refused_files += 1;
                 self.report.refusal = Some(why.clone());

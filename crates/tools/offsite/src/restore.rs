@@ -17,7 +17,7 @@ use domain::backup::Succession;
 use domain::plural::counted_as;
 use domain::timestamp::rfc3339;
 use meta::{Table, Tables, TablesMut, query};
-use recovery::{BackupSource, Backups, Candidate, Workspace, losses};
+use recovery::{BackupSource, Backups, CandidateTables, Workspace, losses};
 use serde::{Deserialize, Serialize};
 
 use crate::compat;
@@ -31,7 +31,7 @@ const MAX_LOST_UNITS: usize = 1 << 20;
 
 /// The metadata of a point, compared with the packs.
 pub(crate) struct LoadedPoint {
-    pub candidate: Candidate,
+    pub candidate: CandidateTables,
     /// Number of objects and versions that lack a chunk.
     pub lost_objects: u64,
     /// The names of the first few of those objects.
@@ -95,10 +95,10 @@ pub async fn restore(
         point_ms: time_ms,
         is_newest: is_newest(repository, point),
         is_in_place,
-        keeps_disks: is_in_place,
+        reuses_original_disks: is_in_place,
     };
     let params = consensus::RestoreParams {
-        from: context.scratch.clone(),
+        backup_path: context.scratch.clone(),
         force,
         now_ms,
         own_address: None,
@@ -337,7 +337,7 @@ pub(crate) async fn read_metadata(
     packs: &Packs,
     name: FileName,
     scratch: &Path,
-) -> Result<Candidate> {
+) -> Result<CandidateTables> {
     let context = &repository.context;
     let point = repository.read_full_point(name).await?;
     let backup = point

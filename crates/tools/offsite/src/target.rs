@@ -52,7 +52,7 @@ pub enum DeleteOutcome {
     /// The file is gone, and its space is free.
     Done,
     /// The bucket has versioning and has only added a delete marker, so the file still takes space.
-    Hidden,
+    DeleteMarkerAdded,
     /// The target has refused the delete for this reason, such as an object lock.
     Refused(String),
 }
@@ -139,7 +139,7 @@ impl BackupTarget for DirectoryTarget {
     async fn get(&self, path: &str, range: Range<u64>) -> Result<Option<Bytes>> {
         let read = move |files: &dyn Disk, path: &Path| {
             let length = (range.end - range.start) as usize;
-            match pages::filled(length, |out| {
+            match pages::allocate_with(length, |out| {
                 files.open_read_only(path)?.read_at(out, range.start)
             }) {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(None),

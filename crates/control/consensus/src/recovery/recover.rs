@@ -70,7 +70,7 @@ pub fn recover(
     }
 
     let params = RestoreParams {
-        from: backup_path.clone(),
+        backup_path: backup_path.clone(),
         force: true,
         now_ms,
         own_address: own_address.map(Into::into),

@@ -70,10 +70,10 @@ const READ_BYTES: u64 = 1 << 20;
 #[derive(Clone, Debug)]
 pub struct RestoreParams {
     /// The backup.
-    pub from: PathBuf,
+    pub backup_path: PathBuf,
     /// Moves existing files to a subdirectory. Without this, only an empty directory is accepted.
     pub force: bool,
-    /// Wall clock in milliseconds, for the name of that subdirectory.
+    /// Wall clock in milliseconds, for the name of that subdirectory and for the first log index.
     pub now_ms: u64,
     /// Address of the only voter, if others are to join it; `None` for a group of one.
     pub own_address: Option<String>,
@@ -142,13 +142,14 @@ pub fn restore_and_edit(
     params: &RestoreParams,
     edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
 ) -> Result<RestoreReport, RestoreError> {
-    let load_backup = |installer: &mut Installer| push_file(installer, &**disk, &params.from);
+    let load_backup =
+        |installer: &mut Installer| push_file(installer, &**disk, &params.backup_path);
     restore_stream(settings, disk, params, load_backup, edit_tables)
 }
 
 /// Does the same as [`restore_and_edit`], but reads the rows from `backup` instead of a file.
-/// `params.from` is used only in error messages. `progress` is called with the number of rows so
-/// far.
+/// `params.backup_path` is used only in error messages. `progress` is called with the number of
+/// rows so far.
 pub fn restore_rows(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
@@ -183,7 +184,7 @@ fn restore_stream(
         return Err(RestoreError::DirectoryNotEmpty { dir: dir.clone() });
     }
     let backup_error = |source| RestoreError::Backup {
-        file: params.from.clone(),
+        file: params.backup_path.clone(),
         source,
     };
 

@@ -43,8 +43,9 @@ pub(crate) async fn preload(disk: &Arc<dyn Disk>, path: PathBuf, max_bytes: u64)
             for nth in (first..steps).step_by(READS as usize) {
                 let file = file.clone();
                 let offset = nth * STEP_BYTES as u64;
-                let step =
-                    move || pages::filled(STEP_BYTES, |out| file.read_at(out, offset)).map(drop);
+                let step = move || {
+                    pages::allocate_with(STEP_BYTES, |out| file.read_at(out, offset)).map(drop)
+                };
                 disk::run(&**disk, step).await?;
             }
             Ok::<(), io::Error>(())

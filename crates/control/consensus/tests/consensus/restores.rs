@@ -37,7 +37,7 @@ fn write(disk: &dyn Disk, path: &Path, bytes: &[u8]) {
 
 fn how(from: &Path, force: bool) -> RestoreParams {
     RestoreParams {
-        from: from.to_owned(),
+        backup_path: from.to_owned(),
         force,
         now_ms: 1_767_323_045_006,
         own_address: None,

@@ -356,7 +356,8 @@ async fn test_restore(
         *left_out = Some(backups.with_omitted_changes(&restored)?);
 
         let mut problems = loaded.skip_reasons;
-        let lacks_log_replica = loaded.proof.is_ok() && Some(loaded.info.index) < replicated_index;
+        let lacks_log_replica =
+            loaded.completeness.is_ok() && Some(loaded.info.index) < replicated_index;
         if Some(loaded.info.position()) < expected_position || lacks_log_replica {
             problems.push("the newest changes are missing".into());
         }

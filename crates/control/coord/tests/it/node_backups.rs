@@ -160,7 +160,7 @@ async fn restore(cluster: &Cluster, backup: &BackupRef) -> SimDisk {
     assert_eq!(offset, backup.info.bytes);
 
     let params = consensus::RestoreParams {
-        from: "/backup".into(),
+        backup_path: "/backup".into(),
         force: false,
         now_ms: backup.info.written_ms + 1000,
         own_address: None,

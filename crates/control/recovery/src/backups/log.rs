@@ -10,7 +10,7 @@ use domain::{codec, timestamp};
 use futures_util::future::join;
 
 use super::Backups;
-use crate::candidate::{Candidate, Workspace};
+use crate::candidate::{CandidateTables, Workspace};
 use crate::divergence::Divergence;
 use crate::{RecoveryError, Result, error_context};
 
@@ -24,7 +24,7 @@ impl Backups<'_> {
         workspace: &Workspace<'_>,
         skip_reasons: &mut Vec<String>,
         divergence: &mut Divergence,
-    ) -> Result<(Candidate, BackupInfo)> {
+    ) -> Result<(CandidateTables, BackupInfo)> {
         workspace.check_space(backup.info.bytes)?;
         workspace
             .progress

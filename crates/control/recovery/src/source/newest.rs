@@ -13,11 +13,11 @@ use consensus::Group;
 use domain::registry::{self, Recognition};
 use membership::names;
 
-use super::{DivergedHistory, MetadataSource, Survivor};
+use super::{DivergedHistory, MetadataSource, SurvivingCoordinator};
 use crate::changes::{self, EntryTime};
 use crate::log_replicas::ReplicaEntries;
 use crate::proof::{self, PossibleLoss, RecoveredMetadata};
-use crate::{Backups, Candidate, LoadedBackup, Result, Survey, Workspace, error_context};
+use crate::{Backups, CandidateTables, LoadedBackup, Result, Survey, Workspace, error_context};
 
 /// Reads the metadata from the survivor or from the disks.
 pub(super) struct SourceReader<'a> {
@@ -28,7 +28,10 @@ pub(super) struct SourceReader<'a> {
 
 impl SourceReader<'_> {
     /// Reads the newest metadata, apart from a history whose loss the operator has accepted.
-    pub async fn newest(&mut self, survivor: Option<Survivor<'_>>) -> Result<MetadataSource> {
+    pub async fn newest(
+        &mut self,
+        survivor: Option<SurvivingCoordinator<'_>>,
+    ) -> Result<MetadataSource> {
         let survey = self.survey;
         if !survey
             .servers
@@ -67,7 +70,7 @@ impl SourceReader<'_> {
     pub async fn history(
         &mut self,
         history: &DivergedHistory,
-        survivor: Option<Survivor<'_>>,
+        survivor: Option<SurvivingCoordinator<'_>>,
     ) -> Result<MetadataSource> {
         if let Some(disks) = &history.disks {
             self.backups.keep_history_of(|disk| disks.contains(disk))?;
@@ -88,7 +91,7 @@ impl SourceReader<'_> {
 
     async fn newest_of_all_histories(
         &mut self,
-        survivor: Option<Survivor<'_>>,
+        survivor: Option<SurvivingCoordinator<'_>>,
     ) -> Result<MetadataSource> {
         let Some(survivor) = survivor else {
             let names = Vec::from_iter(self.survey.servers.keys().cloned()).join(", ");
@@ -120,7 +123,7 @@ impl SourceReader<'_> {
             survivor.has_regressed || newest > Some((generation, source.tables.index()));
         if is_behind && disk_read_failure.is_some() {
             source.read_failure = disk_read_failure;
-            source.proof = Some(Err(PossibleLoss::ReplicaGap));
+            source.completeness = Some(Err(PossibleLoss::ReplicaGap));
         }
         Ok(source)
     }
@@ -128,9 +131,9 @@ impl SourceReader<'_> {
     /// Reads the metadata on the disks. Also returns whether it is newer than the survivor's.
     async fn read_disks_and_compare(
         &mut self,
-        survivor: Survivor<'_>,
+        survivor: SurvivingCoordinator<'_>,
     ) -> Result<(MetadataSource, bool)> {
-        let Survivor {
+        let SurvivingCoordinator {
             group,
             has_regressed,
         } = survivor;
@@ -160,7 +163,9 @@ impl SourceReader<'_> {
             // nothing is missing.
             let mut replicas = proof::replica_disks(&self.backups.log_replicas);
             if let Some(disk) = replicas.find(|disk| !disks_ahead.contains(*disk)) {
-                loaded.proof = loaded.proof.and(Err(PossibleLoss::Regressed(disk.clone())));
+                loaded.completeness = loaded
+                    .completeness
+                    .and(Err(PossibleLoss::Regressed(disk.clone())));
             }
             // Disks that are not ahead only have a copy of the survivor's history, which
             // `survivor_only_change` below accounts for. Do not report them as a separate history.
@@ -203,10 +208,10 @@ impl SourceReader<'_> {
     /// Copies the metadata of the recovering server, and continues it with the log replicas.
     async fn read_survivor(
         &self,
-        Survivor {
+        SurvivingCoordinator {
             group,
             has_regressed,
-        }: Survivor<'_>,
+        }: SurvivingCoordinator<'_>,
     ) -> Result<MetadataSource> {
         let keys = &self.survey.keys;
         let log_replicas = &self.backups.log_replicas;
@@ -222,7 +227,8 @@ impl SourceReader<'_> {
             log_replicas.entries(applied, keys, &mut divergence)
         };
 
-        let mut candidate = Candidate::of_survivor(group, &mut replicas, self.workspace).await?;
+        let mut candidate =
+            CandidateTables::of_survivor(group, &mut replicas, self.workspace).await?;
         let tables = candidate.tables()?;
         let read_failure = replicas.describe_unapplied(tables.index());
         let nodes = meta::query::nodes(&tables)?;
@@ -233,7 +239,7 @@ impl SourceReader<'_> {
         };
         Ok(MetadataSource {
             kind: RecoverySource::Survivor,
-            proof: Some(proof::prove(log_replicas, &recovered)),
+            completeness: Some(proof::prove(log_replicas, &recovered)),
             tables,
             written_ms: None,
             read_failure,

@@ -9,7 +9,7 @@ use membership::LogEnd;
 use membership::generations::Promise;
 use serde_json::json;
 use server::data_dir::DataDir;
-use server::formats::{Call, Layout, Request, StopQuery, Topic, inspect};
+use server::formats::{Call, Request, ServerFile, StopQuery, Topic, inspect};
 
 /// Servers of two versions call each other during an upgrade.
 #[test]
@@ -89,11 +89,17 @@ fn the_first_format_of_the_file_is_read() {
             { slot = 4, path = "/mnt/d", is_registered = false },
         ]
     "#;
-    let layout: Layout = toml::from_str(file).unwrap();
-    let ids = [layout.cluster.as_deref(), layout.root_key.as_deref()];
-    assert_eq!((&*layout.name, ids), ("a", [Some("0123"), Some("app")]));
-    assert_eq!(layout.servers["b"], "10.0.0.2:9002");
-    let disks = layout
+    let server_file: ServerFile = toml::from_str(file).unwrap();
+    let ids = [
+        server_file.cluster.as_deref(),
+        server_file.root_key.as_deref(),
+    ];
+    assert_eq!(
+        (&*server_file.name, ids),
+        ("a", [Some("0123"), Some("app")])
+    );
+    assert_eq!(server_file.servers["b"], "10.0.0.2:9002");
+    let disks = server_file
         .disks
         .iter()
         .map(|disk| (disk.slot, disk.path.as_deref(), disk.is_registered));

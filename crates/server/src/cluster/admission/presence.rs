@@ -13,8 +13,8 @@ use membership::admission::Newcomer;
 use membership::admission::rules::Presence;
 use membership::{Profile, gossip};
 
-use crate::cluster::layout::Layout;
 use crate::cluster::links::Links;
+use crate::cluster::server_file::ServerFile;
 use crate::cluster::state::State;
 use crate::config::{ClusterConfig, ServerList};
 use crate::platform::Platform;
@@ -33,11 +33,18 @@ pub async fn survey(
     list: &ServerList,
     secret: &Secret,
 ) -> Result<Vec<Presence>> {
-    let layout = Layout {
+    let server_file = ServerFile {
         name: "new".into(),
-        ..Layout::default()
+        ..ServerFile::default()
     };
-    let links = Links::new(machine, settings, &layout, &Profile::default(), secret, "")?;
+    let links = Links::new(
+        machine,
+        settings,
+        &server_file,
+        &Profile::default(),
+        secret,
+        "",
+    )?;
     let http = machine.http_to_coords(None);
 
     let mut probes = Vec::new();

@@ -15,8 +15,8 @@ use std::sync::Arc;
 use api::AdminError;
 use api::recovery::RecoveryState;
 use api::restore::{
-    MAX_TEXT_BYTES, RestoreOptions, RestorePoint, RestoreRecord, RestoreRequest, RestoreState,
-    Situation,
+    MAX_TEXT_BYTES, RestoreOptions, RestorePoint, RestoreRecord, RestoreRequest, RestoreSituation,
+    RestoreState,
 };
 use api::sync::Mutex;
 use api::workers::blocking;
@@ -223,7 +223,7 @@ impl RestoreService {
                     job: id,
                     file,
                     scratch,
-                    keeps_disks: prepared_plan.keeps_disks,
+                    reuses_original_disks: prepared_plan.reuses_original_disks,
                     secret_fingerprint: prepared_plan.secret_fingerprint,
                     record: RestoreRecord {
                         target: options.target,
@@ -272,16 +272,18 @@ impl RestoreService {
 
     async fn ensure_restore_not_begun(&self, options: &RestoreOptions) -> AdminResult<()> {
         match situation::describe(&self.state, options).await? {
-            Situation::New { .. } => Ok(()),
-            Situation::Switching { server } => Err(AdminError::Unavailable(format!(
+            RestoreSituation::New { .. } => Ok(()),
+            RestoreSituation::Switching { server } => Err(AdminError::Unavailable(format!(
                 "{server} is switching to restored metadata"
             ))),
-            Situation::Wait { reason } => Err(AdminError::Unavailable(reason)),
-            Situation::Incomplete(_) | Situation::Complete(_) => Err(AdminError::Unavailable(
-                "the servers already have the metadata of this restore; run the command again to \
-                 continue it"
-                    .into(),
-            )),
+            RestoreSituation::Wait { reason } => Err(AdminError::Unavailable(reason)),
+            RestoreSituation::Incomplete(_) | RestoreSituation::Complete(_) => {
+                Err(AdminError::Unavailable(
+                    "the servers already have the metadata of this restore; run the command again \
+                     to continue it"
+                        .into(),
+                ))
+            }
         }
     }
 

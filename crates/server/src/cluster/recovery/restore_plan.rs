@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use ::recovery::{Candidate, Progress, Survey, Workspace, losses};
+use ::recovery::{CandidateTables, Progress, Survey, Workspace, losses};
 use anyhow::{Context, Result, ensure};
 use api::AdminError::Unavailable;
 use api::restore::{Blocker, RestoreOptions, RestorePlan};
@@ -36,7 +36,7 @@ pub struct PreparedPlan {
     pub plan: RestorePlan,
     /// Whether the servers have a disk of the restore point. If they have none, they may be those
     /// of a drill, and the real servers must ignore the restored store (ADR 179).
-    pub keeps_disks: bool,
+    pub reuses_original_disks: bool,
     /// On new servers, the fingerprint of the form of the cluster secret with which the restored
     /// store continues. `None` in a rollback, which keeps the form of the store.
     pub secret_fingerprint: Option<String>,
@@ -57,7 +57,7 @@ pub async fn make(
         buffer_bytes: Workspace::DEFAULT_BUFFER_BYTES,
     };
     let unreadable = "the uploaded metadata cannot be read";
-    let mut candidate = Candidate::of_file(file, &workspace)
+    let mut candidate = CandidateTables::of_file(file, &workspace)
         .await
         .context(unreadable)?;
     let tables = candidate.tables().context(unreadable)?;
@@ -70,8 +70,8 @@ pub async fn make(
     let survey = survey(state, |detail| phases.set_detail(detail)).await;
     let current = situation::current(state).await;
     let current = current.as_ref().map(|current| &current.tables);
-    let keeps_disks = has_disk_of_restore_point(&survey, &tables)?;
-    let servers = servers(state, &survey, &tables, current, keeps_disks)?;
+    let reuses_original_disks = has_disk_of_restore_point(&survey, &tables)?;
+    let servers = servers(state, &survey, &tables, current, reuses_original_disks)?;
     let non_peers = generation::non_peer_servers(state).into_iter();
     let non_peers =
         BTreeMap::from_iter(non_peers.map(|(address, other)| (other.profile.name, address)));
@@ -98,7 +98,7 @@ pub async fn make(
     let form_fingerprint = secret_form_fingerprint(state, &tables)?;
     Ok(PreparedPlan {
         plan,
-        keeps_disks,
+        reuses_original_disks,
         secret_fingerprint: (!servers.has_store).then_some(form_fingerprint),
     })
 }
@@ -117,9 +117,9 @@ fn secret_form_fingerprint(state: &State, point: &Snapshot) -> Result<String> {
 /// Returns the free bytes of each file system with a disk of this server. It also works while the
 /// disks are not open.
 pub async fn free_space(state: &State) -> Vec<u64> {
-    let layout = state.layout.lock().clone();
+    let server_file = state.server_file.lock().clone();
     let mut file_systems = BTreeMap::new();
-    for disk in layout.used() {
+    for disk in server_file.used() {
         let path = disk.path.as_ref().unwrap_or(&state.data_dir.path);
         // The directory of a new disk may not exist yet. A disk that fails offers no space.
         let space = inspection::on_disk(&state.machine, path, |at| {
@@ -151,7 +151,7 @@ fn servers(
     survey: &Survey,
     point: &Snapshot,
     current: Option<&Snapshot>,
-    keeps_disks: bool,
+    reuses_original_disks: bool,
 ) -> Result<PlannedServers> {
     let own_cluster_id = situation::cluster_id(state);
     let point_cluster_id = query::cluster(point)?.map(|row| format!("{:032x}", row.cluster_id));
@@ -174,7 +174,7 @@ fn servers(
             }
         }
     }
-    if let Some(tables) = current.or(keeps_disks.then_some(point)) {
+    if let Some(tables) = current.or(reuses_original_disks.then_some(point)) {
         for (_, node) in query::nodes(tables)? {
             expected_servers.extend(names::server(&node.addr).map(String::from));
         }

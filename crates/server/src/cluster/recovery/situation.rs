@@ -2,7 +2,7 @@
 //! restore, or continues the last one.
 
 use api::AdminError;
-use api::restore::{RestoreOptions, Situation};
+use api::restore::{RestoreOptions, RestoreSituation};
 use consensus::Snapshot;
 use membership::generations::Lineage;
 use membership::restore_rules::{self, StoreFacts};
@@ -18,7 +18,10 @@ pub struct CurrentMetadata {
 }
 
 /// Returns what a command has to do with its options.
-pub async fn describe(state: &State, options: &RestoreOptions) -> Result<Situation, AdminError> {
+pub async fn describe(
+    state: &State,
+    options: &RestoreOptions,
+) -> Result<RestoreSituation, AdminError> {
     let current = current(state).await;
     let store = store_facts(state, current.as_ref())
         .map_err(|error| AdminError::Unavailable(error.to_string()))?;
@@ -65,10 +68,10 @@ fn store_facts(
         .iter()
         .find(|(_, report)| report.switching.is_some());
 
-    let promise = state.layout.lock().generations.promise.clone();
+    let promise = state.server_file.lock().generations.promise.clone();
     let awaited_promise = promise
         .clone()
-        .filter(|promise| promise.binds(own_lineage.generation));
+        .filter(|promise| promise.blocks_serving(own_lineage.generation));
     let joined_promise = promise.filter(|promise| {
         promise.generation == own_lineage.generation && !own_lineage.has_metadata
     });
@@ -76,16 +79,16 @@ fn store_facts(
         .iter()
         .any(|(_, other)| {
             let other = Lineage::of(other);
-            other.is_after(&own_lineage) && !own_lineage.runs_beside(&other)
+            other.is_after(&own_lineage) && !own_lineage.either_ignores_other(&other)
         });
 
     let mut store = StoreFacts {
         cluster_id: cluster_id(state),
         awaits_restore: own_lineage.awaits_restore,
         switching_server: switching.map(|(name, _)| name.clone()),
-        awaited_server: awaited_promise.map(|promise| promise.server),
-        joined_server: joined_promise.map(|promise| promise.server),
-        has_later_generation: has_later_non_peer || own_lineage.rival.is_some(),
+        awaited_restoring_server: awaited_promise.map(|promise| promise.server),
+        joined_restoring_server: joined_promise.map(|promise| promise.server),
+        has_later_generation: has_later_non_peer || own_lineage.rival_generation.is_some(),
         server_with_newer_metadata: newer_server.map(|(name, _)| name.clone()),
         ..StoreFacts::default()
     };

@@ -45,7 +45,7 @@ pub struct GenerationSwitch {
     /// The directory in which the new metadata is written.
     pub scratch: PathBuf,
     /// Whether the restored store continues with the disks of the restore point.
-    pub keeps_disks: bool,
+    pub reuses_original_disks: bool,
     /// The form of the cluster secret that this server must use from its next start on, if the
     /// restore decides that.
     pub secret_fingerprint: Option<String>,
@@ -69,7 +69,7 @@ impl GenerationSwitch {
             generation: self.stage(state, phases).await?,
         };
         api::invariant!(
-            promise.binds(promise.replaced),
+            promise.blocks_serving(promise.replaced),
             "a restore must begin a later generation than the one that it replaces"
         )?;
         promise::save_cluster_addresses(state)?;
@@ -83,7 +83,9 @@ impl GenerationSwitch {
         // The other servers have recorded no form yet, so they follow the one that this server
         // proves after its restart.
         if let Some(form) = &self.secret_fingerprint {
-            state.change_layout(|layout| layout.secret_fingerprint = Some(form.clone()))?;
+            state.change_server_file(|server_file| {
+                server_file.secret_fingerprint = Some(form.clone())
+            })?;
         }
 
         tracing::warn!(record = ?self.record,
@@ -101,7 +103,7 @@ impl GenerationSwitch {
     /// Writes the new metadata into the scratch directory, and returns its generation.
     async fn stage(&self, state: &Arc<State>, phases: &Arc<PhaseProgress>) -> Result<u64> {
         let params = consensus::RestoreParams {
-            from: self.file.clone(),
+            backup_path: self.file.clone(),
             force: false,
             now_ms: start_time::of_new_generation(state, 0),
             own_address: Some(names::of_server(&state.name)),
@@ -148,13 +150,13 @@ impl GenerationSwitch {
             point_ms: point.time_ms,
             is_newest: point.is_newest,
             is_in_place: self.record.is_rollback,
-            keeps_disks: self.keeps_disks,
+            reuses_original_disks: self.reuses_original_disks,
         };
         let index_and_time = (summary.header.index(), now_ms);
         let progress =
             |done| phases.set_detail(&format!("giving up the old disks in {done} records"));
         meta::offsite::prepare_data_restore(tables, index_and_time, facts, &progress)?;
-        lost_keys::give_up(tables, &state.keys.sealer(), &*state.platform.entropy)?;
+        lost_keys::retire(tables, &state.keys.sealer(), &*state.platform.entropy)?;
 
         if self.record.is_rollback {
             let current = situation::own_tables(state);
@@ -165,7 +167,7 @@ impl GenerationSwitch {
             let current = current.as_ref().map(|tables| tables as &dyn Tables);
             carry_over(state, current, tables)?;
         }
-        if !self.keeps_disks {
+        if !self.reuses_original_disks {
             // The servers of the restore point may still exist. This record tells them to ignore
             // the restored store. It comes last, because it must replace any other succession.
             let replaced_generation = summary.header.generation;

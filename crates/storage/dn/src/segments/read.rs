@@ -82,7 +82,7 @@ impl Segments {
                     u64::from(place.at + start),
                 )
             };
-            match pages::filled(end.saturating_sub(start) as usize, fill) {
+            match pages::allocate_with(end.saturating_sub(start) as usize, fill) {
                 Ok(bytes) => return Ok(Some(bytes)),
                 // Compaction has moved the chunk and removed the old segment. Try again at the new
                 // position.
@@ -98,7 +98,7 @@ impl Segments {
         let place = self.index.lock().as_ref()?.place(id)?;
         // Do not wait for the lock, because another thread may hold it while it waits for the disk.
         let file = self.files.try_lock()?.get(&place.segment)?.clone();
-        let read = pages::filled(place.length as usize, |out| {
+        let read = pages::allocate_with(place.length as usize, |out| {
             let is_read = file.read_cached_at(out, place.at.into());
             is_read.then_some(()).ok_or(ErrorKind::WouldBlock.into())
         });

@@ -128,7 +128,7 @@ pub(crate) fn decrypt<E>(
 /// Decrypts these packets into `length` bytes of plaintext. Returns `None` if a tag is wrong.
 fn open(key: &BodyKey, first: u64, packets: &[u8], length: usize) -> Option<Bytes> {
     let decrypt = |plain: &mut [u8]| key.open_into(first, packets, plain).then_some(());
-    let pooled = pages::filled(length, |plain| {
+    let pooled = pages::allocate_with(length, |plain| {
         decrypt(plain).ok_or(ErrorKind::InvalidData.into())
     });
     // The error may only mean that the pool could not map a buffer. Try again on the heap before

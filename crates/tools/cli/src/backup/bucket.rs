@@ -67,7 +67,7 @@ impl BackupTarget for BucketTarget {
     async fn delete(&self, path: &str) -> Result<DeleteOutcome> {
         match self.remote.remove(&self.name, &self.key(path)).await {
             Ok(false) => Ok(DeleteOutcome::Done),
-            Ok(true) => Ok(DeleteOutcome::Hidden),
+            Ok(true) => Ok(DeleteOutcome::DeleteMarkerAdded),
             Err(error) if is_refusal(&error) => Ok(DeleteOutcome::Refused(error.to_string())),
             Err(error) => Err(error).with_context(|| format!("deleting {path}")),
         }

@@ -326,7 +326,7 @@ impl MetaRestore {
         let key = self.key_file()?;
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
         let params = consensus::RestoreParams {
-            from: file.into(),
+            backup_path: file.into(),
             force: self.force,
             now_ms,
             own_address: self.self_url.as_deref().map(host_port),

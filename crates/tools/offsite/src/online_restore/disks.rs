@@ -40,7 +40,7 @@ struct DiskFacts {
     /// Whether a server of the restore has a working disk at its path.
     is_present: bool,
     /// Whether that disk is another one than at the restore point.
-    is_exchanged: bool,
+    has_other_directory: bool,
     is_lost: bool,
     health: Health,
 }
@@ -171,12 +171,12 @@ impl DiskFacts {
     fn of(disk: &NodeInfo, mounts: &[&Mount]) -> Self {
         let slot = names::slot(&disk.addr);
         let mount = mounts.iter().find(|mount| Some(mount.slot) == slot);
-        let is_exchanged = disk.directory.is_some();
+        let has_other_directory = disk.directory.is_some();
         Self {
             // Do not take a bare mount point for a new disk, or the data would fill the file system
             // below it.
-            is_present: mount.is_some_and(|mount| !is_exchanged || mount.warning.is_none()),
-            is_exchanged,
+            is_present: mount.is_some_and(|mount| !has_other_directory || mount.warning.is_none()),
+            has_other_directory,
             is_lost: disk.lost,
             health: disk.health,
         }
@@ -185,7 +185,7 @@ impl DiskFacts {
 
 fn next_action(disk: DiskFacts) -> DiskAction {
     match disk.health {
-        _ if disk.is_present && disk.is_exchanged => DiskAction::Accept,
+        _ if disk.is_present && disk.has_other_directory => DiskAction::Accept,
         _ if !disk.is_present && disk.is_lost => DiskAction::Done,
         Health::Up if !disk.is_lost => DiskAction::Done,
         Health::Down if !disk.is_present => DiskAction::DeclareLost,
@@ -220,10 +220,10 @@ mod tests {
             ("already given up",     false,  false,    true,  Down,    Done),
             ("read-only",            false,  false,    false, Up,      Done),
         ];
-        for (case, is_present, is_exchanged, is_lost, health, expected) in cases {
+        for (case, is_present, has_other_directory, is_lost, health, expected) in cases {
             let disk = DiskFacts {
                 is_present,
-                is_exchanged,
+                has_other_directory,
                 is_lost,
                 health,
             };

@@ -59,7 +59,7 @@ impl RestorePoint {
         let disk: Arc<dyn Disk> = Arc::new(restored.clone());
         api::disk::replace(&*disk, Path::new("/backup"), &self.metadata).unwrap();
         let how = consensus::RestoreParams {
-            from: "/backup".into(),
+            backup_path: "/backup".into(),
             force: false,
             now_ms,
             own_address: None,
@@ -69,7 +69,7 @@ impl RestorePoint {
             point_ms: self.time_ms,
             is_newest: !is_rollback,
             is_in_place: false,
-            keeps_disks: true,
+            reuses_original_disks: true,
         };
         consensus::restore_and_edit(&settings, &disk, &how, |summary, tables| {
             let at = (summary.header.index(), now_ms);

@@ -7,7 +7,7 @@ use std::io;
 use api::endpoints::{AUDIT_HOLD, HOLD, STATUS};
 use api::meta_admin::{InventoryCheckState, InventoryReport};
 use api::repair::Reason;
-use api::restore::{DESCRIBE, Situation};
+use api::restore::{DESCRIBE, RestoreSituation};
 use api::sync::Mutex;
 use async_trait::async_trait;
 use axum::Router;
@@ -42,7 +42,7 @@ fn restore_waits_for_a_long_switch_and_for_the_restart_after_it() {
             // The switch lasts longer than the 300 s that the command allows for a restart.
             match stopwatch.seconds() {
                 0..320 => altered(&body, |situation| {
-                    *situation = Situation::Switching { server: "a".into() }
+                    *situation = RestoreSituation::Switching { server: "a".into() }
                 }),
                 320..360 => None,
                 _ => Some(body),

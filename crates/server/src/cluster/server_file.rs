@@ -23,7 +23,7 @@ use crate::disks::Location;
 /// The contents of `server.toml`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Layout {
+pub struct ServerFile {
     /// The name of the server.
     pub name: String,
     /// The id of its cluster.
@@ -60,7 +60,7 @@ pub fn node_directory(disk: &Disk, data_dir: &DataDir) -> PathBuf {
     }
 }
 
-impl Layout {
+impl ServerFile {
     /// Reads `server.toml`, if it exists.
     pub fn read(data_dir: &DataDir) -> Result<Self> {
         let path = data_dir.server_file();
@@ -201,10 +201,10 @@ mod tests {
         ];
         for (case, cluster, has_formatted_disk, expected) in table {
             let text = "[[disks]]\nslot = 2\npath = '/d2'\nis_registered = false\n";
-            let mut layout: Layout = toml::from_str(text).unwrap();
-            layout.disks[0].is_used = true;
-            layout.cluster = cluster.map(String::from);
-            let labelled = layout.new_disks(has_formatted_disk).count();
+            let mut server_file: ServerFile = toml::from_str(text).unwrap();
+            server_file.disks[0].is_used = true;
+            server_file.cluster = cluster.map(String::from);
+            let labelled = server_file.new_disks(has_formatted_disk).count();
             assert_eq!(labelled, expected, "{case}");
         }
     }

@@ -47,3 +47,42 @@ pub(super) fn write(transaction: &WriteTransaction, applied: &Applied) -> io::Re
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use redb::backends::InMemoryBackend;
+    use redb::{Database, ReadableDatabase};
+
+    use super::*;
+
+    fn applied(members_index: u64, voters_at: Option<u64>) -> Applied {
+        let at = EntryId {
+            term: 2,
+            index: members_index,
+        };
+        Applied {
+            last: Some(at),
+            members_at: Some(at),
+            voters_at,
+            ..Applied::default()
+        }
+    }
+
+    #[test]
+    fn row_of_the_voters_counts_only_for_its_own_membership() {
+        let backend = InMemoryBackend::new();
+        let database = Database::builder().create_with_backend(backend).unwrap();
+        let voters_since_after_writing = |applied: Applied| {
+            let transaction = database.begin_write().unwrap();
+            write(&transaction, &applied).unwrap();
+            transaction.commit().unwrap();
+            let stored = read(&database.begin_read().unwrap()).unwrap();
+            stored.voters_since()
+        };
+
+        assert_eq!(voters_since_after_writing(applied(7, Some(3))), 3);
+        // Release 0.8 writes only the position, and leaves the row of the voters as it is.
+        assert_eq!(voters_since_after_writing(applied(7, None)), 3);
+        assert_eq!(voters_since_after_writing(applied(9, None)), 9);
+    }
+}

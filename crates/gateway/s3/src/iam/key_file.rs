@@ -79,17 +79,19 @@ impl Flaw {
     fn describe(self) -> &'static str {
         match self {
             Self::Comment => {
-                "has a comment after its value; move the comment, or put the whole value in quotes"
+                "has a comment after its value; move the comment, or use the form NAME='VALUE' if \
+                 it belongs to the value"
             }
             Self::Expansion => {
-                "refers to a variable or a command; write the value itself, in single quotes"
+                "refers to a variable or a command; write the value itself, or use the form \
+                 NAME='VALUE' if this text is the value"
             }
             Self::Backslash => {
                 "has a backslash with an unclear meaning; put the value in single quotes"
             }
             Self::Quote => "has a quote that is not closed, or a typographic one",
             Self::UnexpectedQuotes => {
-                "has quotes around a value; remove them, or use JSON for special characters"
+                "has a quote before a value; remove the quotes, or use JSON for special characters"
             }
             Self::Remainder => "has further text after its value",
             Self::NotText => "has a control character, or bytes that are not UTF-8",
@@ -221,9 +223,7 @@ fn in_table(lines: &[(usize, &str)]) -> Result<Option<Key>> {
                 Some(Part::Id | Part::Secret) if cell.is_empty() => {
                     return Err(refuse(Flaw::Incomplete));
                 }
-                Some(part) => {
-                    parts.set(*part, number, values::refuse_quotes(cell).map_err(refuse)?)?
-                }
+                Some(part) => parts.set(*part, number, values::verbatim(cell).map_err(refuse)?)?,
                 None => {}
             }
         }
@@ -329,7 +329,7 @@ fn in_pairs(lines: &[(usize, &str)]) -> Result<Option<Key>> {
         };
         let refuse = |flaw| Problem::Line(number, flaw);
         for (part, text) in [(Part::Id, id), (Part::Secret, secret)] {
-            let value = values::plain(text).and_then(values::refuse_quotes);
+            let value = values::plain(text).and_then(values::verbatim);
             parts.set(part, number, value.map_err(refuse)?)?;
         }
     }

@@ -35,8 +35,8 @@ pub(super) fn read(text: &str, syntax: Syntax) -> Result<String, Flaw> {
             // Systemd drops a backslash, and Docker keeps it.
             Syntax::Variable if text.contains('\\') => Err(Flaw::Backslash),
             Syntax::Shell | Syntax::Variable => word(text, syntax),
-            // Compose replaces a variable without braces too.
-            Syntax::Yaml if is_variable(text) => Err(Flaw::Expansion),
+            // Compose and templates replace a variable without braces too.
+            Syntax::Yaml | Syntax::Literal if is_variable(text) => Err(Flaw::Expansion),
             Syntax::Yaml | Syntax::Literal => plain(text),
         };
     };
@@ -73,12 +73,15 @@ pub(super) fn plain(text: &str) -> Result<String, Flaw> {
     }
 }
 
-/// Refuses a value in quotes, for a form in which they would become part of the key.
-pub(super) fn refuse_quotes(text: String) -> Result<String, Flaw> {
-    if unquoted(&text).is_some() || text.starts_with(TYPOGRAPHIC_QUOTES) {
-        return Err(Flaw::UnexpectedQuotes);
+/// Returns a value of a form in which quotes or a variable's name would become part of the key.
+pub(super) fn verbatim(text: String) -> Result<String, Flaw> {
+    if text.starts_with(['\'', '"']) || text.starts_with(TYPOGRAPHIC_QUOTES) {
+        Err(Flaw::UnexpectedQuotes)
+    } else if is_variable(&text) {
+        Err(Flaw::Expansion)
+    } else {
+        Ok(text)
     }
-    Ok(text)
 }
 
 /// Returns the text between the quotes that enclose all of `text`.

@@ -219,10 +219,11 @@ impl Coordinator {
     /// Collects garbage now, and returns what was done.
     pub fn delete_garbage(&self) -> BoxFuture<'_, GcReport> {
         Box::pin(async move {
-            let outcome = match gc::all(&self.core).await {
-                Ok(()) => inventory_check::all(&self.core).await,
-                failed => failed,
+            let work = async {
+                gc::all(&self.core).await?;
+                inventory_check::all(&self.core).await
             };
+            let outcome = self.core.unless_cut_off(work).await;
             gc::note(&self.core, outcome);
             self.core.gc.lock().clone()
         })

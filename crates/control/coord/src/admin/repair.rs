@@ -40,7 +40,8 @@ pub(super) fn add_to(routes: Routes) -> Routes {
             },
         )
         .serve(&endpoints::RUN_REPAIRS, |coordinator, most, _| async move {
-            coordinator.run_repairs(most.max).await
+            let repairs = coordinator.run_repairs(most.max);
+            coordinator.core.unless_cut_off(repairs).await
         })
         .serve(&endpoints::CHECK_DATA, |coordinator, _, _| async move {
             coordinator.check_data().await

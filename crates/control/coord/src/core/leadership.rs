@@ -1,11 +1,16 @@
 //! Says which coordinator leads, and which others could take its place.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use api::MetaError;
 use consensus::MemberStatus;
 
 use super::{Core, probes};
+
+/// Interval at which an operator's long request checks that a majority still responds. It is about
+/// the time after which [`consensus::Group::leads_a_majority`] notices a silent majority.
+const MAJORITY_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// The coordinator that leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +29,31 @@ impl Core {
         self.leader_term.get().ok_or_else(|| MetaError::NotLeader {
             leader: self.other_leader(),
         })
+    }
+
+    /// Runs `work`, and gives it up if no majority responds any more. A leader that is cut off
+    /// keeps its role, so work that waits for a commit or for a lease would wait until the link
+    /// returns.
+    pub async fn unless_cut_off<T, E: From<MetaError>>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        let cut_off = async {
+            loop {
+                tokio::time::sleep(MAJORITY_CHECK_EVERY).await;
+                // A majority may only be late, so let a confirmed read decide.
+                if !self.group.leads_a_majority()
+                    && let Err(error) = self.read_any().await
+                {
+                    return error;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = work => outcome,
+            error = cut_off => Err(error.into()),
+        }
     }
 
     /// Returns which coordinator leads, as far as this one knows.

@@ -37,6 +37,9 @@ impl PlanOrApply {
     }
 }
 
+const ON_HOLD: &str =
+    "deletes are on hold, so no space was freed; `kvfs status` says how to end the hold";
+
 /// `kvfs gc`, which is the same in the Go version.
 #[derive(Args)]
 pub struct Gc {
@@ -54,22 +57,10 @@ pub struct Gc {
 impl Gc {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let admin = session.admin()?;
         if self.apply {
-            let report = admin.fetch(&COLLECT_GARBAGE).await?;
-            if let Some(cause) = &report.note {
-                let reason = format!("garbage collection has not finished: {cause}");
-                return Err(AdminError::Unavailable(reason).into());
-            }
-            return session.show(&report, |out, report| {
-                writeln!(
-                    out,
-                    "deleted {} records and {} copies since the start",
-                    report.records, report.copies
-                )
-            });
+            return collect_garbage(session).await;
         }
-        let status = admin.fetch(&STATUS).await?;
+        let status = session.admin()?.fetch(&STATUS).await?;
         session.show(&status, |out, status| {
             writeln!(
                 out,
@@ -122,4 +113,34 @@ impl AntiEntropy {
 pub async fn auto(session: &mut Session<'_>) -> Result<()> {
     let report = session.admin()?.fetch(&STATUS).await?.data;
     session.show(&report, |out, report| status::data(out, report))
+}
+
+/// Runs `kvfs gc --apply`. It prints the report even if it fails, because scripts read the note.
+async fn collect_garbage(session: &mut Session<'_>) -> Result<()> {
+    let admin = session.admin()?;
+    let mut report = admin.fetch(&COLLECT_GARBAGE).await?;
+    let failure = report.note.clone();
+
+    // The status only adds an explanation, so a caller who cannot read it still gets the report.
+    let is_on_hold = failure.is_none()
+        && (admin.fetch(&STATUS).await).is_ok_and(|status| status.hold_deletes.is_some());
+    if is_on_hold {
+        report.note = Some(ON_HOLD.into());
+    }
+    session.show(&report, |out, report| {
+        writeln!(
+            out,
+            "deleted {} records and {} copies since the start",
+            report.records, report.copies
+        )?;
+        if is_on_hold {
+            writeln!(out, "{ON_HOLD}")?;
+        }
+        Ok(())
+    })?;
+
+    failure.map_or(Ok(()), |cause| {
+        let reason = format!("garbage collection has not finished: {cause}");
+        Err(AdminError::Unavailable(reason).into())
+    })
 }

@@ -319,6 +319,7 @@ fn store_is_rolled_back_in_place() {
             assert!(text.contains("kvfs meta release-hold"), "{text}");
             assert!(!text.contains("kvfs backup fill"), "{text}");
         }
+        expect(&site, 0, "kvfs gc --apply", 0, "deletes are on hold").await;
         expect(&site, 0, "kvfs meta release-hold --force", 0, "").await;
         until_verdict(&site, 0, HealthCode::Safe).await;
         far.run_once().await.unwrap();

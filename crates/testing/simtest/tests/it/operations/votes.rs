@@ -2,11 +2,14 @@
 
 use api::admin::CoordChange;
 use api::endpoints::CHANGE_MEMBERS;
+use api::repair::GcReport;
 use sim::cluster::on_one_thread;
 use sim::configs::SERVER_DIR;
 use sim::process_id::ProcessId::Server;
+use tokio::time::Instant;
 
 use super::*;
+use crate::support::MS;
 
 #[test]
 fn each_rack_may_fail_after_a_join_rack_by_rack() {
@@ -168,18 +171,25 @@ fn leader_behind_a_firewall_hands_over() {
 }
 
 #[test]
-fn garbage_collection_fails_if_its_leader_is_replaced() {
-    on_one_thread(async {
-        let site = start(THREE).await;
-        let leader = with_role(&site.status(0).await.unwrap(), ServerRole::Leader)[0];
-        expect(&site, leader, "kvfs gc --apply", 0, "deleted").await;
+fn garbage_collection_fails_if_its_leader_is_cut_off() {
+    // The cut comes before the barrier is committed, or while the leader waits for the leases.
+    for delay_ms in [0, 50, 500] {
+        on_one_thread(async {
+            let site = start(THREE).await;
+            let leader = with_role(&site.status(0).await.unwrap(), ServerRole::Leader)[0];
+            expect(&site, leader, "kvfs gc --apply", 0, "deleted").await;
 
-        let partition = async {
-            site.isolate(leader);
-            pass(15 * SECOND).await;
-            site.cluster.network().mend();
-        };
-        let command = expect(&site, leader, "kvfs gc --apply", 5, "has not finished");
-        tokio::join!(partition, command);
-    })
+            let partition = async {
+                pass(delay_ms * MS).await;
+                site.isolate(leader);
+            };
+            let begun = Instant::now();
+            let (output, ()) = tokio::join!(site.run(leader, "kvfs gc --apply --json"), partition);
+            assert_eq!(output.code, 5, "{delay_ms} ms: {}", output.error);
+            assert!(begun.elapsed() < 60 * SECOND, "{delay_ms} ms");
+            let report: GcReport = serde_json::from_str(&output.text).unwrap();
+            let cause = report.note.unwrap();
+            assert!(output.error.contains(&format!("has not finished: {cause}")));
+        })
+    }
 }

@@ -1,5 +1,5 @@
-//! Golden stores of three `kvfs server`, in `tests/formats/servers`. A golden store was written by
-//! an earlier release, and all later ones must open it.
+//! Golden stores of several `kvfs server`, in `tests/formats/servers`. A golden store was written
+//! by an earlier release, and all later ones must open it.
 //!
 //! Each server has the directories `data` and `disk`. Since 0.5 it also has `disk2`, and the store
 //! has stripes and a fork. Since 0.8 the store was rolled back to a backup, and still waits for
@@ -36,10 +36,16 @@ pub const DIRECTORY: &str = "servers";
 /// The store of the release that has no `kvfs cluster recover`.
 const FIRST: &str = "9fb3279";
 
-/// The stores of the releases that cannot restore a backup into running servers.
+/// The store of two servers with one disk each. Its last change of the membership has added a
+/// learner, so the tables of its voter have the row that says when the voters last changed.
+const WITH_LEARNER: &str = "learner";
+
+/// The stores that were not rolled back. Most come from releases that cannot restore a backup into
+/// running servers.
 #[rustfmt::skip]
-const WITHOUT_ROLLBACK: [&str; 8] = [
+const WITHOUT_ROLLBACK: [&str; 9] = [
     FIRST, "1db3519", "358636b5", "779b86b8", "9ab94f0d", "level-16", "recovered", "succession",
+    WITH_LEARNER,
 ];
 
 /// The key of an object that the rollback has removed.
@@ -54,6 +60,7 @@ const KEYS: &str = "keys.json";
 
 const BUCKET: &str = "data";
 const FORK: &str = "fork";
+const SERVERS: [&str; 3] = ["a", "b", "c"];
 const DISKS: [&str; 2] = ["disk", "disk2"];
 
 /// The length of the object `striped`: the minimum for which `auto` writes stripes.
@@ -120,22 +127,20 @@ fn stores() -> Result<Vec<PathBuf>> {
 /// Writes a store to the new directory `to`.
 async fn write(to: &Path) -> Result<()> {
     ensure!(!to.exists(), "{to:?} exists, and must never change");
-    let mut store = Store::new(&DISKS)?;
+    let mut store = if to.ends_with(WITH_LEARNER) {
+        Store::new(&SERVERS[..2], &DISKS[..1])?
+    } else {
+        Store::new(&SERVERS, &DISKS)?
+    };
     store.start().await?;
     let first = &store.machines[0];
     put(first, "", 0, false).await?;
     for (key, length, is_encrypted) in OBJECTS {
         put(first, key, length, is_encrypted).await?;
     }
-    first
-        .until("the store uses stripes", |status| {
-            status.nodes.len() == 6 && status.data.state == DataState::Safe
-        })
-        .await?;
-    put(first, "striped", STRIPED_BYTES, false).await?;
-    put(first, "changed", 10, false).await?;
-    first.kvfs(&["bucket", "fork", BUCKET, FORK]).await?;
-    put(first, "changed", 20, false).await?;
+    if first.disks.len() > 1 {
+        write_stripes_and_fork(first).await?;
+    }
     let user = first
         .kvfs(&["user", "add", "ann", "--read", BUCKET])
         .await?;
@@ -171,6 +176,18 @@ async fn write(to: &Path) -> Result<()> {
     Ok(fs::write(to.join(KEYS), format!("{keys:#}\n"))?)
 }
 
+async fn write_stripes_and_fork(machine: &Machine) -> Result<()> {
+    machine
+        .until("the store uses stripes", |status| {
+            status.nodes.len() == 6 && status.data.state == DataState::Safe
+        })
+        .await?;
+    put(machine, "striped", STRIPED_BYTES, false).await?;
+    put(machine, "changed", 10, false).await?;
+    machine.kvfs(&["bucket", "fork", BUCKET, FORK]).await?;
+    put(machine, "changed", 20, false).await
+}
+
 fn has_rollback(golden: &Path) -> bool {
     !WITHOUT_ROLLBACK.iter().any(|name| golden.ends_with(name))
 }
@@ -196,7 +213,7 @@ async fn until_backed_up(machine: &Machine) -> Result<()> {
     complete.await.map(drop)
 }
 
-/// Three machines.
+/// The machines of a store.
 struct Store {
     machines: Vec<Machine>,
     home: TempDir,
@@ -204,12 +221,12 @@ struct Store {
 
 impl Store {
     /// Creates empty machines. Their settings are those of the golden stores, and never change.
-    fn new(disks: &[&str]) -> Result<Self> {
+    fn new(servers: &[&str], disks: &[&str]) -> Result<Self> {
         let home = tempfile::tempdir()?;
         let address = || anyhow::Ok(format!("127.0.0.1:{}", free_port()?));
-        let peers = [address()?, address()?, address()?];
+        let peers: Vec<_> = servers.iter().map(|_| address()).collect::<Result<_>>()?;
         let mut machines = Vec::new();
-        for (name, cluster_address) in ["a", "b", "c"].into_iter().zip(peers.clone()) {
+        for (&name, cluster_address) in servers.iter().zip(peers.clone()) {
             let dir = home.path().join(name);
             let disks: Vec<_> = disks.iter().map(|name| dir.join(name)).collect();
             disks.iter().try_for_each(fs::create_dir_all)?;
@@ -246,7 +263,10 @@ impl Store {
         let disks = DISKS
             .into_iter()
             .filter(|name| golden.join("a").join(name).exists());
-        let store = Self::new(&Vec::from_iter(disks))?;
+        let servers = SERVERS
+            .into_iter()
+            .filter(|name| golden.join(name).exists());
+        let store = Self::new(&Vec::from_iter(servers), &Vec::from_iter(disks))?;
         for machine in &store.machines {
             let from = golden.join(machine.name());
             copy(&from.join("data"), &machine.data_dir());

@@ -40,6 +40,10 @@ pub(super) fn read(text: &str, syntax: Syntax) -> Result<String, Flaw> {
             Syntax::Yaml | Syntax::Literal => plain(text),
         };
     };
+    // Compose and templates replace a placeholder in double quotes too.
+    if quote == '"' && unquoted(text).is_some_and(is_placeholder) {
+        return Err(Flaw::Expansion);
+    }
     match syntax {
         Syntax::Shell | Syntax::Variable => word(text, syntax),
         Syntax::Yaml if quote == '"' => {
@@ -148,6 +152,12 @@ fn is_variable(text: &str) -> bool {
     let is_in_name = |byte: u8| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_');
     text.strip_prefix('$')
         .is_some_and(|name| name.bytes().all(is_in_name))
+}
+
+/// Returns whether all of a value has the form `$NAME`, `${NAME}` or `$(COMMAND)`.
+fn is_placeholder(text: &str) -> bool {
+    let is_between = |start, end| text.starts_with(start) && text.ends_with(end);
+    is_variable(text) || is_between("${", '}') || is_between("$(", ')')
 }
 
 fn begins_expansion(after_dollar: char) -> bool {

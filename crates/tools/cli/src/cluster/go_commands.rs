@@ -38,7 +38,7 @@ impl PlanOrApply {
 }
 
 const ON_HOLD: &str =
-    "deletes are on hold, so no space was freed; `kvfs status` says how to end the hold";
+    "deletes are on hold, so no more space is freed; `kvfs status` says how to end the hold";
 
 /// `kvfs gc`, which is the same in the Go version.
 #[derive(Args)]

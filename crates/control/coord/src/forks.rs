@@ -1,4 +1,4 @@
-//! Proposes the steps of unfinished [forks](meta::forks), which take turns. A fork fills a new
+//! Proposes the steps of unfinished [forks], which take turns. A fork fills a new
 //! bucket with objects that share the stored data of another bucket.
 
 use std::sync::Arc;

@@ -58,7 +58,7 @@ pub fn without_headers(slots: &Slots, start: &Start<'_>) -> Vec<Mount> {
     used.chain(unmounted).chain(unreadable).collect()
 }
 
-/// Updates a result of [`at_start`] with the current state of the disk's data node.
+/// Updates a result of [`without_headers`] with the current state of the disk's data node.
 pub fn current(mut mount: Mount, node: LocalNode) -> Mount {
     if node.disk_header.is_some() {
         mount.is_replaced = false;

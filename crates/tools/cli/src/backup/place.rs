@@ -30,6 +30,7 @@ use crate::session::Session;
 #[derive(Args)]
 pub(super) struct TargetArgs {
     /// A directory, or a URL such as https://s3.example.org/bucket/prefix.
+    #[allow(rustdoc::bare_urls, reason = "the comment is a help text")]
     #[arg(env = "KVFS_BACKUP_TARGET")]
     pub target: String,
     /// The file from `kvfs backup add`. Except for `run`, KVFS_CLUSTER_SECRET will do.

@@ -40,6 +40,7 @@ const DISK_RECOVERY_FLAGS: [&str; 2] = ["entry", "history"];
 pub(super) struct FromTarget {
     /// Restore the backup in this target: a directory, or a URL such as
     /// https://s3.example.org/bucket/prefix. It needs no key file.
+    #[allow(rustdoc::bare_urls, reason = "the comment is a help text")]
     #[arg(long, value_name = "TARGET", conflicts_with_all = DISK_RECOVERY_FLAGS)]
     pub from: Option<String>,
     /// Use the restore point with this id, or the last one until a time such as "2h ago". The

@@ -108,6 +108,7 @@ fn unclear_files_are_refused_with_their_lines() {
         (format!("{header}A,'a"),                     Problem::Line(2, UnexpectedQuotes)),
         ("A:$SECRET".into(),                          Problem::Line(1, Expansion)),
         (format!("{header}A,$SECRET"),                Problem::Line(2, Expansion)),
+        (format!("{header}A,\"${{SECRET}}\""),        Problem::Line(2, Expansion)),
         (profile("$KEY_ID"),                          Problem::Line(2, Expansion)),
         (profile("\"$KEY_ID\""),                      Problem::Line(2, Expansion)),
         (profile("A ; old"),                          Problem::Line(2, Comment)),

@@ -77,11 +77,11 @@ pub(super) fn plain(text: &str) -> Result<String, Flaw> {
     }
 }
 
-/// Returns a value of a form in which quotes or a variable's name would become part of the key.
+/// Returns a value of a form in which quotes or a placeholder would become part of the key.
 pub(super) fn verbatim(text: String) -> Result<String, Flaw> {
     if text.starts_with(['\'', '"']) || text.starts_with(TYPOGRAPHIC_QUOTES) {
         Err(Flaw::UnexpectedQuotes)
-    } else if is_variable(&text) {
+    } else if is_placeholder(&text) {
         Err(Flaw::Expansion)
     } else {
         Ok(text)

@@ -109,6 +109,8 @@ fn unclear_files_are_refused_with_their_lines() {
         ("A:$SECRET".into(),                          Problem::Line(1, Expansion)),
         (format!("{header}A,$SECRET"),                Problem::Line(2, Expansion)),
         (format!("{header}A,\"${{SECRET}}\""),        Problem::Line(2, Expansion)),
+        (format!("{header}A,\"$(cat key)\""),         Problem::Line(2, Expansion)),
+        (format!("{header}A,\"${{SECRET}}-1\""),      Problem::Line(2, Expansion)),
         (profile("$KEY_ID"),                          Problem::Line(2, Expansion)),
         (profile("\"$KEY_ID\""),                      Problem::Line(2, Expansion)),
         (profile("A ; old"),                          Problem::Line(2, Comment)),

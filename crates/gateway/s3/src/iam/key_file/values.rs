@@ -70,18 +70,19 @@ pub(super) fn read(text: &str, syntax: Syntax) -> Result<String, Flaw> {
 pub(super) fn plain(text: &str) -> Result<String, Flaw> {
     if has_comment(text) {
         Err(Flaw::Comment)
-    } else if text.starts_with("${") || text.starts_with("$(") {
+    } else if starts_with_substitution(text) {
         Err(Flaw::Expansion)
     } else {
         Ok(text.into())
     }
 }
 
-/// Returns a value of a form in which quotes or a placeholder would become part of the key.
+/// Checks a CSV cell or a part of `ID:SECRET`. These forms take each character literally, so a
+/// leading quote or a reference to a variable would become part of the key, and is refused.
 pub(super) fn verbatim(text: String) -> Result<String, Flaw> {
     if text.starts_with(['\'', '"']) || text.starts_with(TYPOGRAPHIC_QUOTES) {
         Err(Flaw::UnexpectedQuotes)
-    } else if is_placeholder(&text) {
+    } else if is_variable(&text) || starts_with_substitution(&text) {
         Err(Flaw::Expansion)
     } else {
         Ok(text)
@@ -158,6 +159,11 @@ fn is_variable(text: &str) -> bool {
 fn is_placeholder(text: &str) -> bool {
     let is_between = |start, end| text.starts_with(start) && text.ends_with(end);
     is_variable(text) || is_between("${", '}') || is_between("$(", ')')
+}
+
+/// Returns whether `text` starts as `${NAME}` and `$(COMMAND)` do.
+fn starts_with_substitution(text: &str) -> bool {
+    text.starts_with("${") || text.starts_with("$(")
 }
 
 fn begins_expansion(after_dollar: char) -> bool {

@@ -39,7 +39,7 @@ jobs:
         if: matrix.part != 'no-soak'
         timeout-minutes: 60
         run: |
-          for pair in KVFS_OLD_BIN=9fb3279 KVFS_LAST_RELEASE_BIN=65ff0c23; do
+          for pair in KVFS_OLD_BIN=9fb3279 KVFS_LAST_RELEASE_BIN=7e581831; do
             commit="${pair#*=}"
             git worktree add --detach "$RUNNER_TEMP/$commit" "$commit"
             (

@@ -12,7 +12,7 @@ use crate::support::path_in;
 /// The newest published release. Every test of an ordinary upgrade starts from it.
 pub const LAST_RELEASE: Release = Release {
     variable: "KVFS_LAST_RELEASE_BIN",
-    description: "a kvfs of the release 0.8.0 (commit 65ff0c23)",
+    description: "a kvfs of the release 0.9.0 (commit 7e581831)",
 };
 
 /// The first release with `kvfs server`. Its secrets, keys and policies need migrations that the

@@ -50,7 +50,8 @@ async fn commands_register_brokers_and_never_show_a_password() -> Result<()> {
         says(&format!("{add} --ca certs/ca.pem"), 2, tls);
         let secure = format!("target add {name} {tls}://{host}{rest} --ca certs/ca.pem");
         says(&secure, 0, "its test has failed");
-        says(&format!("{add} --token-file login"), 0, "its CA (--ca)");
+        says(&format!("{add} --token-file login"), 0, "");
+        says(&add, 2, "has a token, so give it again");
         says("target list", 0, &format!("sqs:::{name}  {url}"));
         says(&format!("bucket notify photos --target {name}"), 0, name);
         operator.says(&add, 4, "");

@@ -133,15 +133,18 @@ kvfs("--store b bucket replicate photos --wait 2m")
 assert kvfs("--store a get photos/back -").stdout == "first"
 assert "CERTIFICATE" not in kvfs("--store a target list --output json").stdout
 
-# Replacing a target names each option that it loses, and a rule without the CA names the remedy.
+# A changed target keeps the options that are left out, and a rule without the CA names the remedy.
 add_target(f"{site_b} --ca certs-b/ca.pem --bandwidth 10MiB --account admin --account other")
-warnings = add_target(site_b)
-assert all(f"no longer has {option}" in warnings for option in ("its --bandwidth", "--account other", "its CA")), (
-    warnings
-)
+assert add_target(site_b) == ""
+assert "for admin, other  at most 10" in kvfs("--store a target list").stdout
+add_target(f"{site_b} --ca none --bandwidth none --account admin")
+listed = kvfs("--store a target list").stdout
+assert "other" not in listed and "at most" not in listed, listed
 assert "kvfs target add --ca FILE" in kvfs("--store a bucket replicate photos --wait 0s", 1).stdout
 add_target(f"hook {hook} --ca bundle.pem --token-file -", "sesame")
-assert "no longer has its token" in add_target(f"hook {hook} --ca bundle.pem")
+assert "has a token" in kvfs(f"--store a target add hook {hook}", 2).stderr
+kvfs("--store a target remove hook")
+add_target(f"hook {hook} --ca bundle.pem")
 
 # `kvfs apply` can set a CA, and keeps one that its file does not name.
 section = f'[targets.hook]\nurl = "{hook}"\n[targets.site-b]\nurl = "s3+{url_b}"\nkey = {{ file = "from-a.key" }}\n'

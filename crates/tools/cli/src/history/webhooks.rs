@@ -25,8 +25,9 @@ pub enum Webhooks {
     /// Register a webhook, a Kafka or AMQP broker, another site or one of its buckets, or change
     /// such a target.
     #[command(after_help = "\
-The command replaces the whole target, and warns about each option that this drops. It also warns \
-if a server cannot connect to the target, or if the target refuses the login or the access key.
+When you change a target, give its key or token again. It keeps each other option that you leave \
+out. The command warns if a server cannot connect to the target, or if the target refuses the \
+login or the access key.
 
 A webhook:
   kvfs target add thumbs https://app.example.org/hook --token-file token
@@ -64,15 +65,17 @@ With the tools of AWS, its Destination is arn:aws:s3:::photos-b.")]
         /// Read the token from the environment variable with this name.
         #[arg(long, value_name = "NAME")]
         token_env: Option<String>,
-        /// An account whose buckets may use the target, or `*` for all. Can be repeated.
-        #[arg(long = "account", value_name = "NAME", default_value = domain::usage::NATIVE_OWNER)]
+        /// An account whose buckets may use the target, or `*` for all. Can be repeated. A new
+        /// target is for `admin` by default.
+        #[arg(long = "account", value_name = "NAME")]
         accounts: Vec<String>,
         /// Send at most this many bytes per second to a replication target, such as 10MiB. All
-        /// rules in a server share the limit. Without this option, the target has no limit.
+        /// rules in a server share the limit. `none` lifts the limit.
         #[arg(long, value_name = "SIZE", value_parser = parse_bandwidth)]
-        bandwidth: Option<u64>,
+        bandwidth: Option<Bandwidth>,
         /// Verify the target's certificate with the CAs in this PEM file, in place of those of the
         /// servers. The store keeps the certificates, so no server needs the file or a restart.
+        /// `none` removes the target's CAs.
         #[arg(long, value_name = "FILE")]
         ca: Option<PathBuf>,
     },
@@ -114,7 +117,7 @@ impl Webhooks {
                     name,
                     url,
                     accounts,
-                    bandwidth,
+                    bandwidth: None,
                 };
                 ensure!(
                     !target.kind().is_broker() || key_file.is_none(),
@@ -133,8 +136,12 @@ impl Webhooks {
                     }
                     None => read_given_secret(token_env.as_deref(), token_file.as_deref())?,
                 };
-                let ca = ca.as_deref().map(new_target::read_ca).transpose()?;
-                new_target::replace(&gateway()?, NewTarget { target, token, ca }).await?
+                let ca = match ca {
+                    Some(path) if path.as_os_str() == NONE => Some(String::new()),
+                    path => path.as_deref().map(new_target::read_ca).transpose()?,
+                };
+                let new = NewTarget { target, token, ca };
+                new_target::store(&gateway()?, new, bandwidth).await?
             }
             Self::List => gateway()?.fetch(&TARGETS).await?,
             Self::Remove { name } => {
@@ -148,11 +155,21 @@ impl Webhooks {
     }
 }
 
-fn parse_bandwidth(text: &str) -> Result<u64, InvalidSize> {
+/// The value that removes an option from a target.
+const NONE: &str = "none";
+
+/// A limit in bytes per second, or `None` for no limit.
+#[derive(Clone, Copy)]
+pub struct Bandwidth(Option<u64>);
+
+fn parse_bandwidth(text: &str) -> Result<Bandwidth, InvalidSize> {
+    if text == NONE {
+        return Ok(Bandwidth(None));
+    }
     if let Some(warning) = sizes::bits_warning(text) {
         eprintln!("warning: {warning}");
     }
-    sizes::parse_rate(text)
+    sizes::parse_rate(text).map(|rate| Bandwidth(Some(rate)))
 }
 
 async fn skip(session: &mut Session<'_>, name: String, bucket: &str, all: bool) -> Result<()> {

@@ -7,11 +7,14 @@ use api::AdminError;
 use api::broker::Broker;
 use api::endpoints::{CHECK_TARGET, PUT_TARGET, TARGETS};
 use api::history::{NewTarget, Target, TargetCheck, TargetCheckOptions, TargetKind};
-use bootstrap::{sizes, tls};
+use bootstrap::tls;
 use client::HttpAdmin;
+use domain::usage::NATIVE_OWNER;
 use s3::iam::targets::MAX_CA_BYTES;
 
+use super::Bandwidth;
 use crate::compat;
+use crate::errors::WrongUsage;
 use crate::output::terminal::OneLine;
 
 /// Returns the certificates in a PEM file. A private key in the same file stays on this machine.
@@ -57,30 +60,41 @@ pub(crate) async fn check(
     }
 }
 
-/// Stores a target in place of the one with its name, and returns all targets. Warns if the target
-/// does not work, or has lost an option.
-pub(super) async fn replace(admin: &HttpAdmin, mut new: NewTarget) -> Result<Vec<Target>> {
+/// Stores a new or changed target, and returns all targets. Warns if the target does not work.
+///
+/// A changed target keeps the accounts, the CA and the bandwidth that the caller has left out. It
+/// cannot keep its token, which would then reach a URL that the token's owner has not chosen.
+pub(super) async fn store(
+    admin: &HttpAdmin,
+    mut new: NewTarget,
+    bandwidth: Option<Bandwidth>,
+) -> Result<Vec<Target>> {
     check_broker(&new.target.url, new.token.as_deref())?;
-    new.ca.get_or_insert_default();
-    let checked = check(admin, &mut new, true).await?;
-    // The list is only for the warnings. If the caller may not read it, the change fails too.
-    let before = admin.fetch(&TARGETS).await.unwrap_or_default();
-    // During an upgrade, the next request can reach an older server.
-    if checked.as_ref().is_some_and(|checked| !checked.has_ca) {
-        compat::omit_removal_of_ca(&mut new);
+    let name = new.target.name.clone();
+    let stored = admin.fetch(&TARGETS).await?;
+    let old = stored.into_iter().find(|old| old.name == name);
+    if new.target.accounts.is_empty() {
+        let kept = old.as_ref().map(|old| old.accounts.clone());
+        new.target.accounts = kept.unwrap_or_else(|| vec![NATIVE_OWNER.into()]);
     }
+    new.target.bandwidth = match bandwidth {
+        Some(Bandwidth(limit)) => limit,
+        None if new.target.kind().gets_events() => None,
+        None => old.as_ref().and_then(|old| old.bandwidth),
+    };
+
+    let checked = check(admin, &mut new, true).await?;
+    let has_other_token =
+        old.is_some() && checked.as_ref().is_some_and(|check| !check.has_same_token);
+    ensure!(
+        new.token.is_some() || !has_other_token,
+        WrongUsage(format!(
+            "the target {name} has a token, so give it again with --token-file or --token-env. To \
+             drop the token, first run `kvfs target remove {name}`. Nothing was changed"
+        ))
+    );
     let targets = admin.send(&PUT_TARGET, &new).await?;
 
-    let name = &new.target.name;
-    if let Some(old) = before.iter().find(|old| old.name == *name) {
-        for option in dropped(old, &new, checked.as_ref()) {
-            eprintln!(
-                "warning: the target {name} no longer has {}; to keep it, repeat the command with \
-                 that option",
-                OneLine(option)
-            );
-        }
-    }
     if let Some(problem) = checked.and_then(|checked| checked.problem) {
         eprintln!(
             "warning: the target {name} is stored, but its test has failed: {}",
@@ -88,24 +102,4 @@ pub(super) async fn replace(admin: &HttpAdmin, mut new: NewTarget) -> Result<Vec
         );
     }
     Ok(targets)
-}
-
-/// Returns the options of the target `old` that `new` lacks.
-fn dropped(old: &Target, new: &NewTarget, checked: Option<&TargetCheck>) -> Vec<String> {
-    let mut options = Vec::new();
-    if let Some(rate) = old.bandwidth.filter(|_| new.target.bandwidth.is_none()) {
-        options.push(format!("its --bandwidth of {}/s", sizes::human(rate)));
-    }
-    let accounts = old.accounts.iter();
-    let accounts = accounts.filter(|account| !new.target.admits(account));
-    options.extend(accounts.map(|account| format!("--account {account}")));
-    if let Some(checked) = checked {
-        if new.token.is_none() && !checked.has_same_token {
-            options.push("its token (--token-file or --token-env)".into());
-        }
-        if checked.has_ca && new.ca.as_deref().is_none_or(str::is_empty) {
-            options.push("its CA (--ca)".into());
-        }
-    }
-    options
 }

@@ -86,7 +86,8 @@ fn mount_of<'a>(server: &'a Server, disk: &NodeInfo) -> Option<&'a Mount> {
     mounts.find(|mount| Some(mount.slot) == names::slot(&disk.addr))
 }
 
-/// Returns a reason to refuse that `--force` overrides.
+/// Returns the reasons to refuse that `--force` overrides. The loss of last copies comes first, so
+/// that nobody accepts it unseen while overriding a harmless reason.
 fn blocker(server: &Server, has_all_data: bool) -> Option<String> {
     let changed = || server.disks.iter().filter(|disk| disk.directory.is_some());
     let warning = server.disks.iter().find_map(|disk| {
@@ -102,8 +103,10 @@ fn blocker(server: &Server, has_all_data: bool) -> Option<String> {
     // used again.
     let drops_copies =
         changed().any(|disk| disk.copies > 0 && disk.directory != Some(WrongDirectory::Other));
-    warning.or((drops_copies && !has_all_data)
-        .then(|| "the old disks may have the last copies of some objects".into()))
+    let last_copies = (drops_copies && !has_all_data)
+        .then(|| "the old disks may have the last copies of some objects".to_string());
+    let reasons = Vec::from_iter(last_copies.into_iter().chain(warning));
+    (!reasons.is_empty()).then(|| reasons.join(". Besides, "))
 }
 
 /// Returns a reason to refuse that `--force` does not override, because the server cannot use the

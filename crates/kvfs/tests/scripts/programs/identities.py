@@ -171,6 +171,11 @@ key = {{ id = "app", secret_env = "SECRET" }}
 
     for old, new, named in ("write", "writes", "line 13"), ('["keep"]', '["kept"]', "kept"), ("Deny", "deny", "Effect"):
         assert named in run(text.replace(old, new), code=1)
+    for old, new in (
+        ("DeleteObject", "DeleteObjects"),
+        ('Object", "Resource": "*"}}\'\n[groups', 'Object", "Resource": "arn:aws:s3:::data"}}\'\n[groups'),
+    ):
+        assert "would not protect" in run(text.replace(old, new), code=1)
     planned = run(text, "--dry-run")
     assert refusal(root.s3.head_bucket, Bucket="data") == "404"
     assert run(text) == planned

@@ -152,11 +152,14 @@ impl Condition {
         // A variable without a value matches nothing, unless that would make a negated condition
         // grant access.
         let if_unknown = self.is_negative && effect == Effect::Allow;
+        let restricts_access = self.is_negative == (effect == Effect::Allow);
         let hits = |value: &String| {
             let mut expected = self.expected.iter();
             expected.any(|template| {
-                self.hits(template, value, values, budget)
-                    .unwrap_or(if_unknown)
+                template.judge_values(restricts_access, values, budget, &|values| {
+                    self.hits(template, value, values, budget)
+                        .unwrap_or(if_unknown)
+                })
             })
         };
         let satisfies = |value: &String| hits(value) != self.is_negative;

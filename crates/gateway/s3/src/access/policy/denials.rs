@@ -3,8 +3,9 @@
 //!
 //! Only new statements are checked. So a stored policy keeps its meaning, and its owner can edit
 //! one statement even if another names a user who has been removed. An `Allow` that never applies
-//! grants nothing, so it is accepted. Identity policies only get warnings, because policies from
-//! other stores name actions that kvfs lacks.
+//! grants nothing, so it is accepted. The commands refuse such a `Deny` in an identity policy too.
+//! The IAM API and an import accept it, because policies from other stores name actions that kvfs
+//! lacks.
 
 use domain::BucketName;
 
@@ -138,8 +139,9 @@ fn problem_with_action(
         .chain(others.iter().copied());
     if !all.any(|action| is_named(action, pattern)) {
         // Do not warn about an `Allow` for another AWS service, because that is common and
-        // harmless.
-        let is_suspect = text.starts_with("s3:") || is_denial;
+        // harmless. MinIO's policies also deny its `admin:` and `kms:` actions.
+        let is_of_minio = text.starts_with("admin:") || text.starts_with("kms:");
+        let is_suspect = text.starts_with("s3:") || is_denial && !is_of_minio;
         return is_suspect
             .then(|| format!("there is no action {text} here, so it matches nothing"));
     }
@@ -264,6 +266,7 @@ mod tests {
             ("Deny",  "s3:ReplicateTags", "b/*", ""),
             ("Deny",  "iam:Create*",        "*",   ""),
             ("Allow", "admin:ServerInfo",   "*",   ""),
+            ("Deny",  "admin:ServerInfo",   "*",   ""),
         ];
         for (effect, action, resource, expected) in table {
             let resource = format!("arn:aws:s3:::{resource}");

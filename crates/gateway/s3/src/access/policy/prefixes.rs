@@ -76,14 +76,21 @@ impl Statement {
                     .max(if_missing)
                     .min(Reach::Some);
             }
-            let reach = if access.resource.contains('/') {
-                template.reach(access.resource, values, access.budget)
-            } else {
-                template
-                    .matches(access.resource, values, access.budget)
-                    .map(certain)
-            };
-            reach.unwrap_or(if_missing)
+            template.judge_values(
+                self.resources_restrict(),
+                values,
+                access.budget,
+                &|values| {
+                    let reach = if access.resource.contains('/') {
+                        template.reach(access.resource, values, access.budget)
+                    } else {
+                        template
+                            .matches(access.resource, values, access.budget)
+                            .map(certain)
+                    };
+                    reach.unwrap_or(if_missing)
+                },
+            )
         };
         let reach = self
             .resources
@@ -118,10 +125,12 @@ impl Statement {
             certain(it.holds(values, self.effect, access.budget))
         } else if is_prefix && it.is_pattern() {
             let prefix = values(&it.key, false).unwrap_or_default().concat();
-            let reaches = it
-                .expected
-                .iter()
-                .filter_map(|template| template.reach(&prefix, values, access.budget));
+            let is_denial = self.effect == Effect::Deny;
+            let reaches = it.expected.iter().filter_map(|template| {
+                template.judge_values(is_denial, values, access.budget, &|values| {
+                    template.reach(&prefix, values, access.budget)
+                })
+            });
             reaches.max().unwrap_or_default()
         } else {
             Reach::Some

@@ -161,9 +161,11 @@ impl Statement {
         // access.
         let if_unknown = self.resources.is_negated && self.effect == Effect::Allow;
         let hits = |template: &Template| {
-            template
-                .matches(access.resource, values, budget)
-                .unwrap_or(if_unknown)
+            template.judge_values(self.resources_restrict(), values, budget, &|values| {
+                template
+                    .matches(access.resource, values, budget)
+                    .unwrap_or(if_unknown)
+            })
         };
         let has_resource = self.resources.patterns.iter().any(hits) != self.resources.is_negated;
         let holds = |condition: &Condition| {
@@ -179,6 +181,11 @@ impl Statement {
             condition.holds(values, self.effect, budget)
         };
         (has_resource && self.conditions.iter().all(holds)).then_some(meant)
+    }
+
+    /// Returns whether a resource that matches a pattern of the statement gets less access.
+    pub fn resources_restrict(&self) -> bool {
+        self.resources.is_negated == (self.effect == Effect::Allow)
     }
 
     /// Returns whether another statement differs from this one only in its principals or its `Sid`.

@@ -140,6 +140,39 @@ impl Template {
             })
     }
 
+    /// Calls `judge` with the values of the request's variables, and returns its result.
+    ///
+    /// A variable can have several values, as `${jwt:groups}` does. If a match restricts access,
+    /// each value is tried, and the greatest result counts, so that a `Deny` covers all groups.
+    /// If a match grants access, only the first value counts.
+    pub fn judge_values<T: Ord>(
+        &self,
+        restricts_access: bool,
+        values: Values<'_>,
+        budget: &Budget,
+        judge: &dyn Fn(Values<'_>) -> T,
+    ) -> T {
+        let keys = self.variables().filter(|_| restricts_access);
+        let mut variables = keys.filter_map(|key| Some((key, values(key, false)?)));
+        let Some((key, list)) = variables.find(|(_, list)| list.len() > 1) else {
+            return judge(values);
+        };
+        let affordable = list
+            .iter()
+            .take_while(|value| budget.spend(96 + value.len()));
+        let results = affordable.map(|value| {
+            let narrowed = |name: &str, widely| {
+                if name == key {
+                    Some(vec![value.clone()])
+                } else {
+                    values(name, widely)
+                }
+            };
+            self.judge_values(true, &narrowed, budget, judge)
+        });
+        results.max().unwrap_or_else(|| judge(values))
+    }
+
     /// Returns the text before its first wildcard. `None` if the request lacks a variable.
     pub fn head(&self, values: Values<'_>) -> Option<String> {
         self.segments(values)?.swap_remove(0).into_iter().next()

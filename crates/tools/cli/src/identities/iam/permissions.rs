@@ -366,13 +366,21 @@ pub(crate) fn read_policy(path: &Path) -> Result<String> {
     Ok(text)
 }
 
-/// Fails if a text is not a valid identity policy. Warns about parts that have no effect.
+/// Fails if a text is not a valid identity policy, or has a `Deny` that can never apply. Warns
+/// about an `Allow` that has no effect.
 pub(crate) fn check_policy(text: &str) -> Result<()> {
     let others: Vec<_> = s3::iam::actions::ALL
         .iter()
         .map(|action| action.permission)
         .collect();
-    for warning in Policy::of_kind(Kind::Identity, text)?.warnings(&others) {
+    let policy = Policy::of_kind(Kind::Identity, text)?;
+    let ineffective = policy.ineffective_denials(&others);
+    anyhow::ensure!(
+        ineffective.is_empty(),
+        "a Deny would not protect anything: {}",
+        ineffective.join("; ")
+    );
+    for warning in policy.warnings(&others) {
         eprintln!("warning: {}", crate::output::terminal::OneLine(warning));
     }
     Ok(())

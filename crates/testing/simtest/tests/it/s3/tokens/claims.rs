@@ -64,6 +64,29 @@ fn a_condition_sees_all_groups_and_a_variable_the_first() {
 }
 
 #[test]
+fn a_variable_in_a_deny_stands_for_each_group() {
+    on_one_thread(async {
+        let (mut run, _) = store().await;
+        put_policy(&mut run, "Allow", "*", json!({})).await;
+        let groups = json!({"groups": ["a", "staff", "ann"]});
+
+        put_policy(&mut run, "Deny", "${jwt:groups}/*", json!({})).await;
+        run.line(&assume(&signed(0, 0, groups), ISSUED)).await;
+        for (key, status) in [("a/x", "403"), ("staff/x", "403"), ("b/x", "200")] {
+            put_object(&mut run, key, status).await;
+        }
+
+        let condition = json!({"StringEquals": {"jwt:sub": "${jwt:groups}"}});
+        put_policy(&mut run, "Deny", "*", condition).await;
+        for (subject, status) in [("staff", "403"), ("bob", "200")] {
+            let claims = json!({"sub": subject, "groups": ["a", "staff"]});
+            run.line(&assume(&signed(0, 0, claims), ISSUED)).await;
+            put_object(&mut run, "b/x", status).await;
+        }
+    });
+}
+
+#[test]
 fn a_session_ends_when_a_policy_needs_a_claim_that_it_has_not_kept() {
     on_one_thread(async {
         let (mut run, store) = store().await;

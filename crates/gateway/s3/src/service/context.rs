@@ -208,12 +208,12 @@ impl<'a> RequestContext<'a> {
         let verify =
             |secret: &[u8], now| signature.verify(request, self.host_bucket(), secret, now);
         let (signer, ()) = Signer::verify(self.s3_service, signature.access_key(), token, verify)?;
-        // Refuse presigned URLs of Signature Version 2 where the signature covers too little. It
-        // leaves out `metadata`, so the holder of a URL could add that parameter. botocore also
-        // leaves out newer subresources, so a URL that deletes a bucket's setting could be changed
-        // to delete the bucket.
-        let is_unsafe = self.operation == Operation::DeleteBucket || self.asks_for("metadata");
-        if signature.is_presigned() && is_unsafe {
+        // Version 2 does not sign the parameters of a listing, and botocore also leaves out newer
+        // subresources. So the holder of a URL for a folder or for a bucket's setting could turn
+        // it into one that lists, creates or deletes the whole bucket.
+        let is_narrow =
+            matches!(self.address, Address::Object(..)) || self.operation == Operation::HeadBucket;
+        if signature.is_presigned() && !is_narrow {
             let message = "A URL for this request needs Signature Version 4.";
             return Err(S3Error::new(Code::AccessDenied, message));
         }

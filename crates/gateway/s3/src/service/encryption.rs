@@ -28,6 +28,13 @@ pub(super) fn of_new(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Optio
         .map(|setting| setting.encryption())))
 }
 
+/// Returns the encryption that a copy keeps if neither its request nor its bucket names one. An
+/// SSE-C source gives SSE-S3, because the client has sent its key only for reading.
+pub(super) fn inherited(source: &Opened) -> Option<Encryption> {
+    let envelope = source.content.envelope()?;
+    Some(Encryption::of(envelope, None).unwrap_or(Encryption::Managed))
+}
+
 /// Fails if the bucket has blocked the encryption of an upload since the upload began.
 pub(super) fn refuse_blocked(bucket: &Bucket, upload: &Upload) -> Result<()> {
     match upload.envelope.as_ref().map(|envelope| &envelope.parent) {

@@ -544,9 +544,10 @@ def check_damage(up):
     assert content[:PACKET_BYTES].startswith(up.kvfs("get", path, "-", code=None))
 
     target = named("keys/refused")
-    upload = up.s3.create_multipart_upload(**target)["UploadId"]
+    upload = up.s3.create_multipart_upload(**target, **SSE_S3)["UploadId"]
+    # A new checksum makes the copy read the data, instead of sharing it.
     statuses = [
-        status(up.s3.copy_object, **target, CopySource=path),
+        status(up.s3.copy_object, **target, CopySource=path, ChecksumAlgorithm="SHA1"),
         status(up.s3.upload_part_copy, **target, UploadId=upload, PartNumber=1, CopySource=path),
     ]
     assert status(up.s3.head_object, **target) == 404

@@ -188,23 +188,24 @@ pub(in crate::service) async fn object(call: &RequestContext<'_>) -> Result<Resp
     let name = call.object_name()?;
     let keeps_headers = keeps(call, "x-amz-metadata-directive")?;
     let algorithm = checksums::wanted(call)?;
-    let encryption = encryption::of_new(call, &bucket)?;
-    // As in AWS, a copy inherits neither these headers nor the encryption. So it is also a change
-    // if the source has one of them, and the request does not.
+    let encryption =
+        encryption::of_new(call, &bucket)?.or_else(|| encryption::inherited(&source.opened));
+    // As in AWS, a copy does not inherit these headers. So it is also a change if the source has
+    // one of them, and the request does not.
     let is_own = |name: &str| NOT_INHERITED.contains(&name);
     let headers_of_source = &source.opened.object.attributes.headers;
     let changes = !keeps_headers
         || algorithm.is_some()
         || NOT_INHERITED.iter().any(|name| call.header(name).is_some())
         || headers_of_source.iter().any(|(name, _)| is_own(name))
-        || encryption.is_some()
-        || source.opened.content.envelope().is_some();
+        || encryption.is_some();
     if source.name == name && !changes && source.version.is_none() {
         let message = "The copy would change nothing. Set x-amz-metadata-directive to REPLACE.";
         return Err(S3Error::new(Code::InvalidRequest, message));
     }
 
     let mut attributes = attributes(call, &bucket)?;
+    attributes.encryption.clone_from(&encryption);
     if keeps_headers {
         attributes.headers.retain(|(name, _)| is_own(name));
         let inherited = headers_of_source.iter().filter(|(name, _)| !is_own(name));
@@ -304,8 +305,16 @@ pub(in crate::service) async fn part(call: &RequestContext<'_>) -> Result<Respon
     let algorithm = upload.checksum.map(|(algorithm, _)| algorithm);
     let version = source.shown_version();
     let encryption = encryption::of_part(call, &bucket, &upload)?;
-    let is_written = source.opened.content.envelope().is_some();
-    let content = checksums::copy(source.opened, range, algorithm, is_written).await?;
+    let is_encrypted = source.opened.content.envelope().is_some();
+    // The encryption of an upload is fixed when it begins, so a part cannot keep that of its
+    // source.
+    if is_encrypted && encryption.is_none() {
+        let message = "The source is encrypted, and this upload would store it unencrypted. Begin \
+            the upload with x-amz-server-side-encryption, which is --sse in the AWS CLI, or give \
+            the bucket a default encryption.";
+        return Err(S3Error::new(Code::InvalidRequest, message));
+    }
+    let content = checksums::copy(source.opened, range, algorithm, is_encrypted).await?;
     let part = call
         .store()
         .put_part(

@@ -179,6 +179,7 @@ impl Step {
                 let bucket = Bucket {
                     owner: self.user.into(),
                     has_lock: *has_lock,
+                    ignores_public_acls: true,
                     versioning,
                     ..Bucket::default()
                 };
@@ -211,11 +212,22 @@ impl Step {
                 require(is_native || aborts_own || bucket.admits(self.user))?;
                 effect.is_optional = self.is_optional(bucket);
                 let before = bucket.usage();
-                self.change_objects(bucket, effect.bytes.len() as u64)?;
+                let size = effect.bytes.len() as u64;
+                self.change_objects(bucket, size, self.copies_encrypted(state))?;
                 require(bucket.obeys_quota(before))?;
             }
         }
         Some(effect)
+    }
+
+    /// Returns whether the step copies from an encrypted object.
+    fn copies_encrypted(&self, state: &State) -> bool {
+        let (Action::Copy((bucket, key)) | Action::CopyPart(_, _, (bucket, key), _)) = &self.action
+        else {
+            return false;
+        };
+        let source = state.get(bucket).and_then(|bucket| bucket.current(key));
+        source.is_some_and(|version| version.is_encrypted)
     }
 
     /// Returns the bytes that the step writes, or `None` if the user cannot get them.
@@ -278,16 +290,16 @@ impl Step {
         old.is_some_and(|old| old.mode != retention.mode)
     }
 
-    fn change_objects(&self, bucket: &mut Bucket, size: u64) -> Option<()> {
+    fn change_objects(&self, bucket: &mut Bucket, size: u64, copies_encrypted: bool) -> Option<()> {
         let (key, has_lock) = (self.key, bucket.has_lock);
         let is_encrypted = match &self.action {
             Action::Part(id, ..) | Action::CopyPart(id, ..) | Action::Complete(id, _) => {
                 let is_encrypted = bucket.uploads.get(id)?.is_encrypted;
-                require(is_encrypted || !bucket.is_encrypted)?;
+                require(is_encrypted || !bucket.is_encrypted && !copies_encrypted)?;
                 is_encrypted
             }
             Action::NativePut(_) => bucket.is_encrypted,
-            _ => bucket.is_encrypted || self.sse.is_some(),
+            _ => bucket.is_encrypted || self.sse.is_some() || copies_encrypted,
         };
         match &self.action {
             Action::Put(_, retention) => {

@@ -24,6 +24,7 @@ pub struct Bucket {
     pub owner: String,
     /// Whether a policy gives the other user all permissions on the objects.
     pub is_shared: bool,
+    pub ignores_public_acls: bool,
     pub versioning: Versioning,
     pub has_lock: bool,
     /// Whether it has a default encryption.
@@ -142,6 +143,7 @@ async fn observe_bucket(store: &Cluster, name: Name, found: &store::Bucket) -> R
     let mut bucket = Bucket {
         owner: found.acl.owner.clone(),
         is_shared: found.policy.is_some(),
+        ignores_public_acls: found.public_access.is_some_and(|block| block.ignore_acls),
         versioning: found.versioning,
         has_lock: found.lock.is_some(),
         is_encrypted: found.encryption.is_some(),

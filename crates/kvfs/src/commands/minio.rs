@@ -74,7 +74,6 @@ fn complete((mut settings, resolved): (Settings, Vec<Resolved>), launch: Launch)
         cluster.given = None;
     }
     if let Some(gateway) = &mut settings.config.gateway {
-        gateway.proxies.restrict_if_unset();
         gateway.tolerance_of_minio = launch.tolerance_of_minio;
     }
     if let Peers::Gossip(cluster) = &mut settings.config.peers

@@ -9,10 +9,10 @@
 //! A proxy that sets one family of headers (`Forwarded` or `X-Forwarded-*`) may pass the other
 //! family on from its client unchecked. So a request in which the two disagree is refused.
 //!
-//! If the operator has not said which proxies exist, a request with such headers may still have
-//! come through one. The addresses in the headers are then passed on as [`UnverifiedClients`]. They
-//! can make a policy deny the request, but never grant access.
-//! So is `X-Real-IP` from a trusted proxy, which may be the only header that the proxy sets.
+//! A request with such headers from any other address may have come through a proxy that the
+//! operator has not listed. The addresses in the headers are then passed on as
+//! [`UnverifiedClients`]. They can make a policy deny the request, but never grant access. So is
+//! `X-Real-IP` from a trusted proxy, which may be the only header that the proxy sets.
 
 #[cfg(test)]
 mod fuzz;
@@ -31,13 +31,9 @@ const MAX_UNVERIFIED: usize = 6;
 /// The proxies whose headers count.
 #[derive(Clone, Debug, Default)]
 pub enum TrustedProxies {
-    /// The operator has not said whether there are proxies. No header counts.
+    /// The operator has not said whether there are proxies.
     #[default]
     Unset,
-    /// Like `Unset`, but a request is allowed only if the policies also allow it from each address
-    /// in the headers. MinIO trusts these headers from any client, so policies that were migrated
-    /// from MinIO rely on them.
-    UnsetWithRestriction,
     /// The networks of the proxies. The list is empty if the operator has said that there are none.
     Listed(Arc<[Network]>),
 }
@@ -45,8 +41,6 @@ pub enum TrustedProxies {
 /// In the extensions of a request: it has a forwarding header that kvfs does not believe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnverifiedClients {
-    /// The addresses in the headers have no effect.
-    Ignored,
     /// Policies must also allow the request for each of these addresses.
     At([Option<IpAddr>; MAX_UNVERIFIED]),
     /// Policies must also allow the request for an unknown address, because the headers hide an
@@ -102,22 +96,16 @@ impl TrustedProxies {
             .map(Self::Listed)
     }
 
-    /// Changes `Unset` to `UnsetWithRestriction`, so that the addresses in forwarding headers can
-    /// make policies deny a request.
-    pub fn restrict_if_unset(&mut self) {
-        if matches!(self, Self::Unset) {
-            *self = Self::UnsetWithRestriction;
-        }
-    }
-
+    /// Returns the addresses in the headers of a request that no trusted proxy has sent.
     fn unverified(&self, headers: &HeaderMap) -> Option<UnverifiedClients> {
         let names = ["forwarded", "x-forwarded-for", "x-real-ip"];
-        let is_forwarded = || names.iter().any(|name| headers.contains_key(*name));
-        match self {
-            Self::Unset => is_forwarded().then_some(UnverifiedClients::Ignored),
-            Self::UnsetWithRestriction => is_forwarded().then(|| UnverifiedClients::of(headers)),
-            Self::Listed(_) => None,
-        }
+        let is_forwarded = names.iter().any(|name| headers.contains_key(*name));
+        (is_forwarded && !self.are_ruled_out()).then(|| UnverifiedClients::of(headers))
+    }
+
+    /// Returns whether the operator has said that there are no proxies.
+    fn are_ruled_out(&self) -> bool {
+        matches!(self, Self::Listed(all) if all.is_empty())
     }
 
     /// Returns the claim in `X-Real-IP`, unless the other headers, which name `client`, explain it.
@@ -139,8 +127,7 @@ impl TrustedProxies {
         let is_forwarding = |name: &str| {
             name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip")
         };
-        let has_no_proxies = matches!(self, Self::Listed(all) if all.is_empty());
-        !has_no_proxies && headers.keys().any(|name| is_forwarding(name.as_str()))
+        !self.are_ruled_out() && headers.keys().any(|name| is_forwarding(name.as_str()))
     }
 
     fn contains(&self, address: IpAddr) -> bool {
@@ -248,15 +235,13 @@ pub(crate) fn rewrite(
     proxies: &TrustedProxies,
     request: &mut Request,
 ) -> Result<(), (StatusCode, String)> {
-    if let Some(clients) = proxies.unverified(request.headers()) {
-        request.extensions_mut().insert(clients);
-    }
     let peer = request.extensions().get::<ConnectInfo<SocketAddr>>();
-    let Some(peer) = peer.map(|peer| peer.0.ip()) else {
-        return Ok(());
-    };
-    if !proxies.contains(peer) {
-        if proxies.may_lack_sender_of(request.headers()) {
+    let peer = peer.map(|peer| peer.0.ip());
+    if !peer.is_some_and(|peer| proxies.contains(peer)) {
+        if let Some(clients) = proxies.unverified(request.headers()) {
+            request.extensions_mut().insert(clients);
+        }
+        if let Some(peer) = peer.filter(|_| proxies.may_lack_sender_of(request.headers())) {
             request.extensions_mut().insert(UnlistedProxy(peer));
         }
         return Ok(());
@@ -470,11 +455,7 @@ mod tests {
                 other => format!("{other:?}"),
             }
         };
-        let mut proxies = TrustedProxies::default();
-        assert_eq!(found(&proxies, "host: a"), "None");
-        assert_eq!(found(&proxies, "x-real-ip: ::1"), "Some(Ignored)");
-
-        proxies.restrict_if_unset();
+        let proxies = TrustedProxies::default();
         #[rustfmt::skip]
         let cases = [
             ("host: a", "None"),
@@ -489,10 +470,9 @@ mod tests {
             assert_eq!(found(&proxies, headers), expected, "{headers}");
         }
 
-        for setting in ["none", "10.0.0.1"] {
-            let mut proxies = TrustedProxies::parse(setting).unwrap();
-            proxies.restrict_if_unset();
-            assert_eq!(found(&proxies, "x-real-ip: ::1"), "None", "{setting}");
+        for (setting, expected) in [("none", "None"), ("10.0.0.1", "[::1]")] {
+            let proxies = TrustedProxies::parse(setting).unwrap();
+            assert_eq!(found(&proxies, "x-real-ip: ::1"), expected, "{setting}");
         }
     }
 }

@@ -126,18 +126,12 @@ impl Origin {
         let value = match key {
             SOURCE_IP => {
                 let peer = self.peer?;
-                let requests = &s3_service.requests;
-                match self.unverified {
-                    None
-                    | Some(UnverifiedClients::RealIp {
-                        is_alone: false, ..
-                    }) => {}
-                    Some(clients) => requests.proxies.note_tested(peer, clients),
+                if let Some(UnverifiedClients::RealIp { is_alone: true, .. }) = self.unverified {
+                    s3_service.requests.proxies.note_only_real_ip(peer);
                 }
                 peer.to_string()
             }
             OTHER_SOURCE_IPS => match self.unverified? {
-                UnverifiedClients::Ignored => return None,
                 UnverifiedClients::Anywhere => "unknown".into(),
                 UnverifiedClients::RealIp { address, .. } => {
                     address.map_or_else(|| "unknown".into(), |address| address.to_string())

@@ -1,14 +1,13 @@
-//! Notices reverse proxies that `KVFS_TRUSTED_PROXIES` does not list, for the status and the log.
+//! Notices reverse proxies that are set up wrongly, for the status and the log.
 //!
-//! Any client can send a forwarding header, so that alone causes a warning only for an hour. If a
-//! policy has tested the address of such a request, outsiders may have had access, and that warning
-//! stays until the server restarts.
+//! Any client can send a forwarding header, so one from an address that `KVFS_TRUSTED_PROXIES` does
+//! not list causes a warning only for an hour. The warning about a trusted proxy that names its
+//! client only in `X-Real-IP` stays until the server restarts.
 
 use std::net::IpAddr;
 use std::sync::OnceLock;
 
 use api::sync::Mutex;
-use bootstrap::proxies::UnverifiedClients;
 
 /// How long the last request from an unlisted proxy causes a warning. The value is a guess that
 /// bridges the pauses of a store with little traffic.
@@ -17,9 +16,9 @@ const REMEMBERED_MS: u64 = 3_600_000;
 /// What a gateway has seen of proxies whose headers it does not believe.
 #[derive(Default)]
 pub struct ProxyWarnings {
-    /// The first sender of a request with a forwarding header whose address a policy has tested,
-    /// although it may be a proxy's, and what the header has claimed.
-    tested: OnceLock<(IpAddr, UnverifiedClients)>,
+    /// The first trusted proxy that has named a client only in `X-Real-IP`, in a request whose
+    /// address a policy has tested.
+    only_real_ip: OnceLock<IpAddr>,
     /// The last request with a forwarding header from an unlisted address.
     unlisted: Mutex<Option<Sighting>>,
 }
@@ -34,24 +33,19 @@ struct Sighting {
 impl ProxyWarnings {
     /// Returns the warnings that apply now.
     pub fn current(&self, now_ms: u64) -> Vec<String> {
-        let tested = self.tested.get().copied();
-        let unlisted = *self.unlisted.lock();
-        // Name each address only once, in the more urgent warning.
-        let unlisted = unlisted.filter(|last| {
-            last.is_recent(now_ms) && tested.is_none_or(|(peer, _)| peer != last.peer)
-        });
-        tested
-            .map(|(peer, clients)| of_tested(peer, clients))
+        let unlisted = self.unlisted.lock().filter(|last| last.is_recent(now_ms));
+        let only_real_ip = self.only_real_ip.get().copied().map(of_only_real_ip);
+        only_real_ip
             .into_iter()
             .chain(unlisted.map(|last| of_unlisted(last.peer)))
             .collect()
     }
 
-    /// Records that a policy may have taken the address of a proxy for that of a client, and logs
-    /// that once.
-    pub(super) fn note_tested(&self, peer: IpAddr, clients: UnverifiedClients) {
-        if self.tested.set((peer, clients)).is_ok() {
-            tracing::warn!("{}", of_tested(peer, clients));
+    /// Records that a policy has tested the address of a trusted proxy that does not set
+    /// `X-Forwarded-For`, and logs that once.
+    pub(super) fn note_only_real_ip(&self, peer: IpAddr) {
+        if self.only_real_ip.set(peer).is_ok() {
+            tracing::warn!("{}", of_only_real_ip(peer));
         }
     }
 
@@ -71,27 +65,20 @@ impl Sighting {
     }
 }
 
-fn of_tested(peer: IpAddr, clients: UnverifiedClients) -> String {
-    if matches!(clients, UnverifiedClients::RealIp { .. }) {
-        return format!(
-            "a policy has tested aws:SourceIp for a request from the trusted proxy {peer} that \
-             named its client only in X-Real-IP. Clients can then forge their address: let the \
-             proxy set X-Forwarded-For and remove Forwarded"
-        );
-    }
+fn of_only_real_ip(peer: IpAddr) -> String {
     format!(
-        "a policy has tested aws:SourceIp for a request from {peer} that had a forwarding \
-         header. Behind a reverse proxy, all clients have the proxy's address, so the policy \
-         can admit outsiders: set KVFS_TRUSTED_PROXIES to the addresses of your proxies, or to \
-         `none` if you have no proxy"
+        "a policy has tested aws:SourceIp for a request from the trusted proxy {peer} that named \
+         its client only in X-Real-IP. Clients can then forge their address: let the proxy set \
+         X-Forwarded-For and remove Forwarded"
     )
 }
 
 fn of_unlisted(peer: IpAddr) -> String {
     format!(
         "it has ignored forwarding headers from {peer}, which KVFS_TRUSTED_PROXIES does not list. \
-         Policies and logs therefore see that address instead of the client's: if it is a reverse \
-         proxy of yours, add it to that setting. If you have no proxy, use the value `none`"
+         Logs therefore show that address instead of the client's, and policies must allow both: \
+         if it is a reverse proxy of yours, add it to that setting. If you have no proxy, use the \
+         value `none`"
     )
 }
 
@@ -113,16 +100,10 @@ mod tests {
     }
 
     #[test]
-    fn tested_address_stays_and_is_named_once() {
-        let [first, second] = ["10.0.0.1", "10.0.0.2"].map(|text| text.parse().unwrap());
-        let tested = of_tested(first, UnverifiedClients::Ignored);
+    fn proxy_with_only_real_ip_stays_named() {
+        let peer = "10.0.0.1".parse().unwrap();
         let warnings = ProxyWarnings::default();
-        warnings.note_tested(first, UnverifiedClients::Ignored);
-        warnings.note_unlisted(first, 0);
-        assert_eq!(warnings.current(0), [&*tested]);
-
-        warnings.note_unlisted(second, 0);
-        assert_eq!(warnings.current(0), [&*tested, &of_unlisted(second)]);
-        assert_eq!(warnings.current(REMEMBERED_MS), [tested]);
+        warnings.note_only_real_ip(peer);
+        assert_eq!(warnings.current(REMEMBERED_MS), [of_only_real_ip(peer)]);
     }
 }

@@ -84,7 +84,7 @@ fn policy_actions_decide_the_same_requests_soak() {
 }
 
 #[test]
-fn unknown_proxy_admits_no_outsider_without_a_warning() {
+fn unknown_proxy_admits_no_outsider() {
     let needs = [BOTO3, Need::Program("nginx")];
     scenario::run(&needs, scripts::python("unknown_proxy.py"));
 }

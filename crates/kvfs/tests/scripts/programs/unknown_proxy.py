@@ -13,7 +13,6 @@ from stores import KVFS, Store, free_address, running, until
 
 # nginx connects from 127.0.0.1, which is inside the network.
 NETWORK, INSIDER, OUTSIDER = "127.0.0.0/24", "127.0.0.9", "127.0.1.9"
-WARNING = "set KVFS_TRUSTED_PROXIES"
 UNLISTED = "ignored forwarding headers from"
 FORGERIES = [
     {"X-Forwarded-For": INSIDER},
@@ -90,22 +89,20 @@ with InPlace("drive", address=DIRECT) as server:
     refuses_outsider(DIRECT)
     assert get(DIRECT, INSIDER, {"X-Forwarded-For": OUTSIDER}) == 403
     assert f"but not for {OUTSIDER}" in " ".join(server.kvfs("why")[1].split())
-    until(lambda: WARNING in server.kvfs("status")[1])
+    until(lambda: UNLISTED in " ".join(server.kvfs("status")[1].split()))
 
-# `kvfs server` still tests the proxy's address, and warns as soon as it has done so.
-with kvfs_server("unset") as store, nginx(STYLES[0]):
-    fill(store)
-    assert "KVFS_TRUSTED_PROXIES" not in until(lambda: status("unset"))
-    # A request whose address no policy tests gets a milder warning.
-    assert get(PROXY, OUTSIDER, path="/") == 403
-    until(lambda: f"{UNLISTED} 127.0.0.1," in " ".join(status("unset").split()))
-    assert WARNING not in status("unset")
-    assert get(PROXY, OUTSIDER) == 200
-    until(lambda: WARNING in status("unset"))
-    until(lambda: WARNING in Path("unset.log").read_text())
-    refuses_outsider(DIRECT)
+# So it does in `kvfs server`, whether the setting is absent or lists only another proxy.
+for name, variables in ("unset", {}), ("other", {"KVFS_TRUSTED_PROXIES": "127.0.0.2"}):
+    with kvfs_server(name, **variables) as store:
+        fill(store)
+        assert "KVFS_TRUSTED_PROXIES" not in until(lambda name=name: status(name))
+        for style in STYLES:
+            with nginx(style):
+                refuses_outsider(PROXY)
+        until(lambda name=name: f"{UNLISTED} 127.0.0.1," in " ".join(status(name).split()))
+        refuses_outsider(DIRECT)
 
-# The setting that the warning asks for keeps the outsider out.
+# The setting that the warning asks for ends the warning.
 with kvfs_server("trusted", KVFS_TRUSTED_PROXIES="127.0.0.1") as store, nginx(STYLES[0]):
     fill(store)
     refuses_outsider(PROXY)
@@ -113,7 +110,6 @@ with kvfs_server("trusted", KVFS_TRUSTED_PROXIES="127.0.0.1") as store, nginx(ST
     # The sender of these headers could be a second proxy that the setting lacks.
     refuses_outsider(DIRECT)
     until(lambda: f"{UNLISTED} {OUTSIDER}," in " ".join(status("trusted").split()))
-    assert WARNING not in until(lambda: status("trusted")) + Path("trusted.log").read_text()
 
 # A dual-stack listener gets IPv4 clients as `::ffff:a.b.c.d`. Policies and messages see the IPv4 address.
 DUAL_STACK = ":" + DIRECT.rsplit(":", 1)[1]
@@ -123,7 +119,7 @@ with kvfs_server("dual", DUAL_STACK) as store, nginx(STYLES[0]):
     by_text["Statement"][0] |= {"Principal": "*", "Condition": {"StringEquals": {"aws:SourceIp": INSIDER}}}
     store.s3.put_bucket_policy(Bucket="inner", Policy=json.dumps(by_text))
     assert (get(DIRECT, INSIDER), get(DIRECT, OUTSIDER), get(PROXY, OUTSIDER)) == (200, 403, 403)
-    until(lambda: "a request from 127.0.0.1 that" in Path("dual.log").read_text())
+    until(lambda: f"{UNLISTED} 127.0.0.1," in Path("dual.log").read_text())
 
 # The mapped form of the proxy's address names the proxy too.
 with kvfs_server("mapped", DUAL_STACK, KVFS_TRUSTED_PROXIES="::ffff:127.0.0.1") as store, nginx(STYLES[0]):

@@ -2,7 +2,7 @@
 //!
 //! MinIO takes that address from `X-Forwarded-For`, whereas kvfs trusts that header only from the
 //! proxies in `KVFS_TRUSTED_PROXIES`. Behind any other proxy, all clients seem to have the proxy's
-//! address, so a policy that allows the proxy's internal network would let everybody in. The search
+//! address, so a policy that allows only the addresses of clients would refuse them all. The search
 //! skips what it cannot read, because the copy reports those errors.
 
 use transfer::Skipped;

@@ -65,6 +65,55 @@ pub fn is_key_name(name: &str) -> bool {
             .all(|char| char.is_ascii_alphanumeric() || "._-".contains(char))
 }
 
+/// The new secret is a text that another program should have replaced or decrypted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the secret is a placeholder such as ${{NAME}} or {{{{ name }}}}, which anybody could guess; \
+     give the secret itself"
+)]
+pub struct Placeholder;
+
+/// The beginnings and ends of the placeholders of shells, template engines and SOPS.
+#[rustfmt::skip]
+const PLACEHOLDERS: [(&str, &str); 10] = [
+    ("${", "}"), ("$(", ")"), ("`", "`"), ("{{", "}}"), ("{%", "%}"), ("<", ">"), ("#{", "}"),
+    ("#{", "}#"), ("((", "))"), ("ENC[", "]"),
+];
+
+/// The beginnings of references to the secrets of PowerShell and of secret managers.
+#[rustfmt::skip]
+const REFERENCES: [&str; 6] = [
+    "$env:", "$Env:", "$ANSIBLE_VAULT;", "vault:", "op://", "ref+vault://",
+];
+
+/// Fails if all of a secret, with or without quotes around it, looks like a placeholder.
+///
+/// Call this wherever a person sets or changes a secret. A secret that is unchanged, imported or
+/// restored is in use, so it must not be checked.
+pub fn refuse_placeholder(secret: &str) -> Result<(), Placeholder> {
+    let text = secret.trim().trim_matches(['"', '\'']);
+    let between = |start: &str, end: &str| text.strip_prefix(start)?.strip_suffix(end);
+    // People also write `$` for the letter S, so `$ecret123` does not count as a variable.
+    let is_variable = |name: &str| {
+        let is_in_name = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+        name.starts_with(|first: char| first.is_ascii_alphabetic())
+            && name.bytes().all(is_in_name)
+            && (name.contains('_') || name == name.to_ascii_uppercase())
+    };
+
+    let mut variables = [("$", ""), ("%", "%"), ("@", "@"), ("__", "__")].into_iter();
+    let is_placeholder = PLACEHOLDERS
+        .iter()
+        .any(|(start, end)| between(start, end).is_some())
+        || variables.any(|(start, end)| between(start, end).is_some_and(is_variable))
+        || REFERENCES.iter().any(|start| text.starts_with(start));
+    if is_placeholder {
+        Err(Placeholder)
+    } else {
+        Ok(())
+    }
+}
+
 /// Describes the valid ids of access keys, for error messages.
 pub const ACCESS_KEY_ID_FORM: &str = "1 to 64 letters, digits or characters of ._-@+/=";
 
@@ -93,6 +142,30 @@ pub fn is_root_key_id(id: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_whole_placeholder_is_refused() {
+        #[rustfmt::skip]
+        let placeholders = [
+            "${S3_SECRET_KEY}", "${KEY:-changeme}", "$S3_KEY", "$s3_key", "$(cat key)", "%S3_KEY%",
+            "{{ vault_s3_secret }}", "${{ secrets.S3 }}", "\"{{ .Values.key }}\"", "<your secret>",
+            "<%= @secret %>", "__S3_KEY__", "ENC[AES256_GCM,data:abc=]", "op://team/s3/secret",
+        ];
+        for text in placeholders {
+            assert_eq!(refuse_placeholder(text), Err(Placeholder), "{text}");
+        }
+        for text in [
+            "",
+            "$ecret123",
+            "pa$$word",
+            "a${B}c",
+            "${a}bcdef",
+            "{{abcdef",
+            "%100 sure%",
+        ] {
+            assert_eq!(refuse_placeholder(text), Ok(()), "{text}");
+        }
+    }
 
     #[test]
     fn only_root_keys_have_symbols_in_their_ids() {

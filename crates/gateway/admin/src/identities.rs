@@ -1,7 +1,7 @@
 //! The endpoints for accounts, OIDC issuers and targets.
 
 use api::caller::AdminPermission;
-use api::endpoints::requests::{Nothing, WhichUser};
+use api::endpoints::requests::{Nothing, SecretOrigin, WhichUser};
 use api::endpoints::responses::Permissions;
 use api::history::{NewTarget, Target, TargetCheck, TargetCheckOptions, WhichTarget};
 use api::keys::AccountInfo;
@@ -62,8 +62,13 @@ pub async fn list_targets(call: Call, _: Nothing, _: Nothing) -> Outcome<Vec<Tar
     Ok(all)
 }
 
-pub async fn put_target(call: Call, _: Nothing, new: NewTarget) -> Outcome<Vec<Target>> {
+pub async fn put_target(call: Call, origin: SecretOrigin, new: NewTarget) -> Outcome<Vec<Target>> {
     let store = &*call.s3_service.store;
+    if !origin.imported {
+        targets::check_new_token(store, &new)
+            .await
+            .map_err(failed)?;
+    }
     store
         .check_target_change(&new.target)
         .await
@@ -77,6 +82,9 @@ pub async fn check_target(
     new: NewTarget,
 ) -> Outcome<TargetCheck> {
     let store = &*call.s3_service.store;
+    targets::check_new_token(store, &new)
+        .await
+        .map_err(failed)?;
     let mut check = targets::compare(store, &new).await.map_err(failed)?;
     if options.contact {
         check.problem = store.test_target(&new, &*call.publisher).await;

@@ -116,13 +116,13 @@ impl HttpAdmin {
         self.call(endpoint, query, &Nothing {}).await
     }
 
-    /// Calls an endpoint that has only a body.
-    pub async fn send<B: Serialize, R: DeserializeOwned>(
+    /// Calls an endpoint with a body, and with the defaults of its query.
+    pub async fn send<Q: Default + Serialize, B: Serialize, R: DeserializeOwned>(
         &self,
-        endpoint: &Endpoint<Nothing, B, R>,
+        endpoint: &Endpoint<Q, B, R>,
         body: &B,
     ) -> Result<R, AdminError> {
-        self.call(endpoint, &Nothing {}, body).await
+        self.call(endpoint, &Q::default(), body).await
     }
 
     /// Sends an encoded query and body to the leader, and returns the JSON of its response.

@@ -14,6 +14,7 @@
 
 use client::iam::Node;
 use client::{ErrorCode, S3};
+use domain::secret::refuse_placeholder;
 use s3::iam::{DENY_ALL, DISABLED};
 use serde_json::Value;
 
@@ -181,6 +182,17 @@ impl Account {
 
     /// Adds a key, or replaces its secret.
     pub async fn put_key(&self, user: &str, key: &Key) -> Result<()> {
+        self.create_key(user, key, None).await
+    }
+
+    /// Adds a key that is in use at another store, even if its secret looks like a placeholder.
+    pub async fn import_key(&self, user: &str, key: &Key) -> Result<()> {
+        let needs_mark = refuse_placeholder(&key.secret).is_err();
+        self.create_key(user, key, needs_mark.then_some(("KvfsImported", "true")))
+            .await
+    }
+
+    async fn create_key(&self, user: &str, key: &Key, mark: Option<(&str, &str)>) -> Result<()> {
         let policy = key
             .policy
             .as_ref()
@@ -193,6 +205,7 @@ impl Account {
             ("KvfsPolicy", &policy),
             ("Description", &key.description),
         ];
+        let pairs = [&pairs[..], mark.as_slice()].concat();
         self.0.iam("CreateAccessKey", &pairs).await?;
         if !key.is_enabled {
             self.switch_key(user, &key.id, false).await?;

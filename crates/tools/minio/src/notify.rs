@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 use api::AdminError;
 use api::broker::{Broker, BrokerAddress};
+use api::endpoints::requests::SecretOrigin;
 use api::endpoints::{PUT_TARGET, REMOVE_TARGET, TARGETS};
 use api::history::{NewTarget, Target, TargetKind, WhichTarget};
 use client::HttpAdmin;
@@ -212,8 +213,13 @@ impl Declared {
         minio_target(&self.id, self.kind.name)
     }
 
-    /// Stores the target, or removes it if it is switched off. It contacts no receiver.
+    /// Does the same as [`Self::set`], for a target from MinIO's variables or stored settings.
     pub async fn apply(&self, admin: &HttpAdmin) -> Result<()> {
+        self.set(admin, SecretOrigin::IMPORT).await
+    }
+
+    /// Stores the target, or removes it if it is switched off. It contacts no receiver.
+    pub async fn set(&self, admin: &HttpAdmin, origin: SecretOrigin) -> Result<()> {
         let name = self.name();
         let mut stored = admin.fetch(&TARGETS).await?.into_iter();
         let stored = stored.find(|old| old.name == name && old.kind() == self.kind.target_kind);
@@ -238,7 +244,7 @@ impl Declared {
             token: token.clone(),
             ca: None,
         };
-        admin.send(&PUT_TARGET, &new).await?;
+        admin.call(&PUT_TARGET, &origin, &new).await?;
         Ok(())
     }
 }

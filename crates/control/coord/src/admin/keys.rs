@@ -1,12 +1,12 @@
 //! Lets operators manage the access keys for S3, and the URL keys, which sign the URLs of the
 //! native API. Responses never contain a secret.
 
-use api::endpoints::requests::{Nothing, WhichUrlKey};
+use api::endpoints::requests::{Nothing, SecretOrigin, WhichUrlKey};
 use api::endpoints::responses::{Removed, UrlKeyAdded, UrlKeyList, UrlKeysChanged};
 use api::keys::{AccessKeyInfo, NewAccessKey, Rotation, UrlKeyInfo};
 use api::{AdminError, endpoints};
 use domain::level::ATOMIC_LEVEL;
-use domain::secret::{CredentialRow, CredentialState, is_key_name};
+use domain::secret::{CredentialRow, CredentialState, is_key_name, refuse_placeholder};
 use domain::timestamp::rfc3339;
 use meta::{Command, query};
 
@@ -28,11 +28,17 @@ pub(super) fn add_to(routes: Routes) -> Routes {
         })
         .serve(
             &endpoints::PUT_ACCESS_KEY,
-            |coordinator, _, key| async move { coordinator.put_access_key(&key).await },
+            |coordinator, origin, key| async move {
+                coordinator.check_access_secret(&key, origin).await?;
+                coordinator.put_access_key(&key).await
+            },
         )
         .serve(
             &endpoints::INHERIT_ACCOUNT,
-            |coordinator, _, key| async move { coordinator.inherit_account(&key).await },
+            |coordinator, origin, key| async move {
+                coordinator.check_access_secret(&key, origin).await?;
+                coordinator.inherit_account(&key).await
+            },
         )
         .serve(
             &endpoints::SWITCH_ACCESS_KEY,
@@ -148,6 +154,7 @@ impl Coordinator {
         }
 
         let secret = rotation.secret().map_err(AdminError::Invalid)?;
+        self.check_new_secret(Purpose::UrlKey, kid, &secret).await?;
         let secret = self
             .core
             .seal_url_key(kid, &secret)
@@ -188,6 +195,45 @@ impl Coordinator {
             created_at: rfc3339(row.created_ms),
         };
         Ok(rows.into_iter().map(info).collect())
+    }
+
+    /// Fails if a person gives an access key a placeholder as its new secret.
+    async fn check_access_secret(
+        &self,
+        key: &NewAccessKey,
+        origin: SecretOrigin,
+    ) -> Result<(), AdminError> {
+        if origin.imported {
+            return Ok(());
+        }
+        self.check_new_secret(Purpose::Credential, &key.id, key.secret.as_bytes())
+            .await
+    }
+
+    /// Fails if `secret` is a placeholder, unless the URL key or access key `id` already has it.
+    async fn check_new_secret(
+        &self,
+        purpose: Purpose,
+        id: &str,
+        secret: &[u8],
+    ) -> Result<(), AdminError> {
+        let Err(placeholder) = refuse_placeholder(&String::from_utf8_lossy(secret)) else {
+            return Ok(());
+        };
+        let tables = self.core.read().await?;
+        let stored = if matches!(purpose, Purpose::UrlKey) {
+            let mut rows = query::url_keys(&tables)?.into_iter();
+            rows.find(|(kid, _)| kid == id).map(|(_, row)| row.secret)
+        } else {
+            let mut rows = query::credentials(&tables, None, usize::MAX)?.into_iter();
+            rows.find(|(known, _)| known == id)
+                .map(|(_, row)| row.secret)
+        };
+        let sealer = &self.core.settings.sealer;
+        match stored.map(|sealed| sealer.open(purpose, id, &sealed)) {
+            Some(Ok(old)) if old == secret => Ok(()),
+            _ => Err(AdminError::Invalid(placeholder.to_string())),
+        }
     }
 
     /// Adds an access key, unless it would revive a removed account. Returns all keys.

@@ -12,6 +12,24 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct Nothing {}
 
+/// Says where the secret in a request comes from.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct SecretOrigin {
+    /// Whether the secret is taken over from a store that uses it. Any other new secret is refused
+    /// if it looks like a placeholder.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub imported: bool,
+}
+
+impl SecretOrigin {
+    /// A person sets the secret.
+    pub const PERSON: Self = Self { imported: false };
+    /// The secret is already in use.
+    pub const IMPORT: Self = Self { imported: true };
+}
+
 /// Names a data node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

@@ -295,10 +295,11 @@ endpoints! {
     SWITCH_USER_KEY: PUT "/v1/admin/keys/all" (AccessKeySwitch, Nothing) -> Nothing,
         by: Gateway;
     /// Adds an access key.
-    PUT_ACCESS_KEY: POST "/v1/admin/keys" (Nothing, NewAccessKey) -> Vec<AccessKeyInfo>,
+    PUT_ACCESS_KEY: POST "/v1/admin/keys" (SecretOrigin, NewAccessKey) -> Vec<AccessKeyInfo>,
         example: r#"{"id": "...", "secret": "...", "user": "alice"}"#;
     /// Adds an access key for a former account, and inherits its remaining users and permissions.
-    INHERIT_ACCOUNT: POST "/v1/admin/keys/inherit" (Nothing, NewAccessKey) -> Vec<AccessKeyInfo>,
+    INHERIT_ACCOUNT: POST "/v1/admin/keys/inherit" (SecretOrigin, NewAccessKey)
+        -> Vec<AccessKeyInfo>,
         example: r#"{"id": "...", "secret": "...", "user": "alice"}"#;
     /// Enables or disables an access key.
     SWITCH_ACCESS_KEY: PUT "/v1/admin/keys" (AccessKeySwitch, Nothing) -> Vec<AccessKeyInfo>;
@@ -345,7 +346,7 @@ endpoints! {
     TARGETS: GET "/v1/admin/targets" (Nothing, Nothing) -> Vec<Target>,
         by: Gateway, needs: Operate;
     /// Adds or changes a target.
-    PUT_TARGET: POST "/v1/admin/targets" (Nothing, NewTarget) -> Vec<Target>,
+    PUT_TARGET: POST "/v1/admin/targets" (SecretOrigin, NewTarget) -> Vec<Target>,
         by: Gateway,
         example: r#"{"target": {"name": "thumbs", "url": "https://…", "accounts": ["admin"]}}"#;
     /// Compares a target with the stored one, and can test it. Changes nothing.

@@ -1,6 +1,7 @@
 //! The OIDC issuers that gateways may contact. Only the operator changes this list.
 
 use api::sign_on::{Issuer, IssuerInfo, NewIssuer};
+use domain::secret::refuse_placeholder;
 
 use super::discovery::{self, address_of, document_of, is_at_own_address, is_same_address};
 use super::oidc::Providers;
@@ -101,6 +102,15 @@ pub async fn put(
             .filter(|other| *other != host)
             .count();
         at_most(others + 1, MAX_ISSUERS, "issuers")?;
+        let stored = directory
+            .issuers
+            .get(host)
+            .and_then(|known| known.1.as_deref());
+        if let Some(secret) = client_secret
+            && stored != Some(secret.as_bytes())
+        {
+            refuse_placeholder(secret).map_err(|why| invalid(why.to_string()))?;
+        }
         // The secret is sent to the provider, so it must not pass to another client or address.
         let kept = directory.issuers.get(host).filter(|(known, _)| {
             *keeps_client_secret

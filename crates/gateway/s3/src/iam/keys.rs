@@ -1,7 +1,8 @@
 //! The access keys of users.
 //!
 //! `CreateAccessKey` also takes `KvfsAccessKeyId` and `KvfsSecretAccessKey`, so that an application
-//! can keep the key that it had in another store. `KvfsPolicy` limits a key like a session policy,
+//! can keep the key that it had in another store. A new secret must not be a placeholder, unless an
+//! import marks it with `KvfsImported`. `KvfsPolicy` limits a key like a session policy,
 //! `KvfsExpires` sets its expiry, and `Description` names its purpose. A key with a policy cannot
 //! obtain other credentials. A key with an expiry can obtain only temporary credentials, which
 //! expire with it.
@@ -9,6 +10,7 @@
 use api::keys::NewAccessKey;
 use domain::id::hex;
 use domain::level::{KEY_POLICY_LEVEL, OPERATOR_LEVEL};
+use domain::secret::refuse_placeholder;
 use domain::timestamp::{parse_rfc3339, rfc3339};
 use subtle::ConstantTimeEq;
 
@@ -85,8 +87,11 @@ pub(super) fn create(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     );
     let is_described = describe(request, &mut key)?;
     let old_secret = known.and_then(|(_, secret)| secret.as_ref());
-    let is_same =
-        old_secret.is_some_and(|old| old.ct_eq(secret.as_bytes()).into()) && !is_described;
+    let has_secret = old_secret.is_some_and(|old| old.ct_eq(secret.as_bytes()).into());
+    if !request.parameters.flag("KvfsImported")? && !has_secret {
+        refuse_placeholder(&secret).map_err(|why| invalid(why.to_string()))?;
+    }
+    let is_same = has_secret && !is_described;
     xml.element("AccessKey", |xml| {
         write(xml, user, &id, &key);
         xml.text("SecretAccessKey", &secret);

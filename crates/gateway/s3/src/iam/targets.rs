@@ -7,7 +7,7 @@ use api::history::{NewTarget, SiteRule, Target, TargetCheck, TargetKind};
 use bootstrap::tls::{Authorities, only_certificates};
 use domain::BucketName;
 use domain::level::{BROKERS_LEVEL, REPLICATION_LEVEL, SITES_LEVEL, TARGET_CA_LEVEL};
-use domain::secret::is_key_name;
+use domain::secret::{is_key_name, refuse_placeholder};
 
 use super::parameters::{invalid, shown};
 use super::request::{at_most, missing};
@@ -277,6 +277,17 @@ pub async fn compare(store: &dyn Identities, new: &NewTarget) -> Result<TargetCh
         has_same_ca: ca == directory.ca_after(new).as_ref(),
         problem: None,
     })
+}
+
+/// Fails if a target gets a new token whose secret is a placeholder. The secret is all of the
+/// token, or follows an id, a user name or a scheme such as `Bearer`.
+pub async fn check_new_token(store: &dyn Identities, new: &NewTarget) -> Result<()> {
+    let token = new.token.as_deref().unwrap_or_default();
+    let (_, secret) = token.split_once([':', ' ']).unwrap_or_default();
+    match refuse_placeholder(token).and(refuse_placeholder(secret)) {
+        Err(why) if !compare(store, new).await?.has_same_token => Err(invalid(why.to_string())),
+        _ => Ok(()),
+    }
 }
 
 /// Adds or changes a target. Returns all targets.

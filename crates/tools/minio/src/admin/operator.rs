@@ -1,5 +1,6 @@
 //! The calls of operators: quotas, targets of events, compression, and the state of the store.
 
+use api::endpoints::requests::SecretOrigin;
 use api::endpoints::{SERVERS, TARGETS};
 use api::usage::BucketUsage;
 use axum::Json;
@@ -52,7 +53,9 @@ pub(super) async fn set_config(call: &Call<'_>) -> Result<Response> {
         change.apply(&call.store.admin()).await?;
     }
     for target in targets {
-        target.apply(&call.store.admin()).await?;
+        target
+            .set(&call.store.admin(), SecretOrigin::PERSON)
+            .await?;
     }
     Ok(applied())
 }
@@ -67,7 +70,9 @@ pub(super) async fn reset_config(call: &Call<'_>) -> Result<Response> {
         ));
     }
     let target = notify::after_reset(call, &text).await?;
-    target.apply(&call.store.admin()).await?;
+    target
+        .set(&call.store.admin(), SecretOrigin::PERSON)
+        .await?;
     Ok(applied())
 }
 

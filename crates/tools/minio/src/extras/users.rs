@@ -301,7 +301,7 @@ impl Work<'_> {
             account.set_enabled(name, true).await?;
         }
         for key in wanted.keys.iter().filter(|key| !kept.contains(&key.id)) {
-            account.put_key(name, key).await?;
+            account.import_key(name, key).await?;
         }
         Ok(())
     }

@@ -21,7 +21,7 @@ use bootstrap::key_files::is_stream;
 use bootstrap::settings::Sources;
 use bootstrap::tls::{ClientFiles, ClientTls, ServerTls};
 use bootstrap::{Secret, SystemClock, text};
-use domain::secret::{ROOT_KEY_ID_FORM, is_root_key_id};
+use domain::secret::{ROOT_KEY_ID_FORM, is_root_key_id, refuse_placeholder};
 use domain::timestamp::rfc3339;
 use objects::encryption::MasterKeys;
 use server::config::{StartCheck, StartProblem};
@@ -211,6 +211,9 @@ fn check_new_secret(setting: &str, value: &str) -> Outcome {
             };
             if let Some(problem) = key.problem() {
                 bail!("expected a password: {problem}");
+            }
+            if let Err(why) = refuse_placeholder(value) {
+                return Ok(Some(why.to_string()));
             }
         }
         _ => {

@@ -31,6 +31,9 @@ pub trait Extension: Send + Sync {
         next: &'a dyn Respond,
     ) -> BoxFuture<'a, Response>;
 
+    /// Returns whether [`Self::fill`] takes over another store, whose root key is already in use.
+    fn takes_over_store(&self) -> bool;
+
     /// Lets the extension load initial data, before clients and lifecycle rules can reach any
     /// object. An error ends the server.
     async fn fill(&self, store: &Store) -> Result<()>;

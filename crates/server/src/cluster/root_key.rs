@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use api::AdminError;
-use api::endpoints::requests::WhichAccessKey;
+use api::endpoints::requests::{SecretOrigin, WhichAccessKey};
 use api::endpoints::{PUT_ACCESS_KEY, REMOVE_ACCESS_KEY, STATUS};
 use api::keys::NewAccessKey;
 use api::reads::Credential;
 use domain::config::root_key_hash;
+use domain::secret::refuse_placeholder;
 use membership::gossip;
 use membership::root_key::{self, Configured, RootKeyAction};
 use membership::rows::RootKeyHistory;
@@ -28,6 +29,9 @@ const OUTVOTED: &str = "its root key differs from the root key of the cluster, a
     only when more than half of the servers have it. If the key is mistyped, correct \
     MINIO_ROOT_USER and MINIO_ROOT_PASSWORD on this server. To change the key, restart the other \
     servers with the same values";
+
+const PLACEHOLDER: &str = "its root key is ignored, because the new password is a placeholder \
+    such as ${NAME}: put the password itself into KVFS_ROOT_PASSWORD or MINIO_ROOT_PASSWORD";
 
 /// Returns the root key of the store, unless it was disabled or removed.
 pub async fn current(state: &State) -> Result<Option<Credential>> {
@@ -56,6 +60,17 @@ pub async fn register(state: &State) -> Result<()> {
         is_listed: state.settings.list.is_some(),
     };
     let history = Row::read(state, RootKeyHistory::path()).await?.value;
+
+    // A password that the store has had, or that comes with MinIO's data, is not a new one.
+    let is_taken_over = state.at_start.takes_over_store && history.is_empty();
+    if refuse_placeholder(&key.secret).is_err()
+        && !is_taken_over
+        && !history.contains(&configured.hash)
+        && !root_key::is_in_effect(key, &credentials(state).await?)
+    {
+        set_warning(state, Some(PLACEHOLDER));
+        return Ok(());
+    }
 
     match root_key::decide(&configured, &history) {
         RootKeyAction::Keep => {}
@@ -130,7 +145,10 @@ async fn replace(state: &State, key: &NewAccessKey) -> Result<()> {
     }
 
     let admin = state.leader.admin();
-    admin.send(&PUT_ACCESS_KEY, key).await?;
+    // `register` has checked the password, and knows whether it is new.
+    admin
+        .call(&PUT_ACCESS_KEY, &SecretOrigin::IMPORT, key)
+        .await?;
     for id in root_key::obsolete_ids(key, earlier) {
         match admin
             .query(&REMOVE_ACCESS_KEY, &WhichAccessKey::new(&id))

@@ -14,6 +14,7 @@ use bootstrap::respond::Respond;
 use bootstrap::server::Server;
 use bootstrap::{audit, peer_layer};
 use consensus::{ClusterKey, Identity};
+use domain::secret::refuse_placeholder;
 use membership::secret_proof::Verifier;
 use membership::start::{self, Start};
 use membership::{gossip, names, root_key};
@@ -161,6 +162,9 @@ impl Listening {
                 disk_labels: checked.disk_labels,
                 mounts: checked.mounts,
                 dedicated_disks: checked.dedicated_disks,
+                takes_over_store: added
+                    .as_ref()
+                    .is_some_and(|added| added.extension.takes_over_store()),
                 notes: notes.chain(next_metadata::notes(&data_dir)).collect(),
                 lost_changes: saved_changes::of_former_coordinators(&data_dir),
             },
@@ -224,6 +228,9 @@ impl Listening {
             let reason =
                 "the store was recovered on another server, and may lack changes of this one";
             return generation::stay_stopped(state, reason).await;
+        }
+        if start == Start::Create && !state.network.address_book.own().has_cluster {
+            refuse_placeholders(state)?;
         }
         state.waiting.clear();
         // The cluster secret must be durable before any key in the metadata is encrypted with it.
@@ -395,6 +402,24 @@ impl Listening {
             .spawn("unsaved changes", unsaved::watch(state.clone()));
         Ok(process.until_failed().await)
     }
+}
+
+/// Fails if the settings would give a new store a placeholder as a password or a token.
+fn refuse_placeholders(state: &State) -> Result<()> {
+    let config = &state.process.config;
+    let root = state.settings.root.as_ref();
+    if let Some(key) = root.filter(|_| !state.at_start.takes_over_store) {
+        refuse_placeholder(&key.secret).context("KVFS_ROOT_PASSWORD or MINIO_ROOT_PASSWORD")?;
+    }
+    for (name, token) in [
+        ("KVFS_ADMIN_TOKEN", &config.secrets.admin_token),
+        ("KVFS_METRICS_TOKEN", &config.metrics.token),
+    ] {
+        if let Some(token) = token {
+            refuse_placeholder(&token.expose_text()).context(name)?;
+        }
+    }
+    Ok(())
 }
 
 /// Runs the preflight checks. A server from the list on a MinIO command line that lacks the cluster

@@ -108,6 +108,8 @@ pub struct StartFacts {
     /// The backup files in which former coordinators of this server have saved changes that the
     /// cluster lost in a regression.
     pub lost_changes: Vec<PathBuf>,
+    /// Whether the server takes over the data of MinIO, and with it the root key.
+    pub takes_over_store: bool,
     /// Facts for the status that need no action.
     pub notes: Vec<String>,
 }

@@ -203,6 +203,12 @@ impl Extension for Compatibility {
         }
     }
 
+    fn takes_over_store(&self) -> bool {
+        self.in_place
+            .as_ref()
+            .is_some_and(|in_place| in_place.first_start.is_some())
+    }
+
     async fn fill(&self, store: &Store) -> Result<()> {
         let Some(in_place) = &self.in_place else {
             return first_start::check_plain_start(store).await;

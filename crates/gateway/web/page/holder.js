@@ -153,7 +153,7 @@ function switchButton(user, isDisabled) {
       title: `${verb} ${user.name}?`,
       body: isDisabled
         ? html`<p>Its permissions apply again. A key that was disabled by itself stays disabled.</p>`
-        : html`<p>All requests of its keys and sessions are refused until you enable it. It keeps its keys and permissions.</p>`,
+        : html`<p>Its sessions end, and its keys are refused until you enable it. It keeps its keys and permissions.</p>`,
       action: `${verb} the user`,
       command: command('kvfs user', verb.toLowerCase(), user.name),
       run: () => setInline(user, DISABLED, isDisabled ? undefined : DENY_ALL),

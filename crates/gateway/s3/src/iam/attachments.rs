@@ -1,5 +1,6 @@
 //! The policies of users, groups and roles: their own (inline), and attached ones.
 
+use super::DISABLED;
 use super::directory::level_of_policy;
 use super::request::{Request, Rows, at_most, members, missing};
 use super::rows::Kind;
@@ -30,6 +31,10 @@ pub(super) fn put(request: &Request<'_>, kind: Kind) -> Rows {
         let name = request.parameters.name("PolicyName", MAX_NAME)?;
         let old = entity.inline.insert(name.into(), document(request)?);
         check_unchanged(request, old)?;
+        // The policy that disables a user does not apply to the roles that the user has assumed.
+        if kind == Kind::User && name == DISABLED {
+            entity.revocations = entity.revocations.wrapping_add(1);
+        }
         at_most(entity.inline.len(), MAX_POLICIES, "inline policies")
     })
 }

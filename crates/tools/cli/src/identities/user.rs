@@ -48,7 +48,7 @@ Examples:
         /// Name of the user.
         name: String,
     },
-    /// Suspend a user: refuse its requests, but keep its keys and permissions.
+    /// Suspend a user: end its sessions and refuse its requests, but keep its keys and permissions.
     Disable {
         /// Name of the user.
         name: String,

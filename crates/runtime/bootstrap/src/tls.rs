@@ -31,6 +31,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 pub use self::authorities::{Authorities, only_certificates, read_certificates};
+pub use self::pinned::MarkedAsCa;
 
 /// The size of the read buffer between the socket and TLS. Without one, rustls makes a system call
 /// for each 4 KiB.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use bootstrap::tls::MarkedAsCa;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error, InvalidMessage};
 use tokio::io::BufReader;
@@ -153,6 +154,11 @@ pub(crate) fn said(error: &io::Error) -> String {
              (KVFS_TLS_DIR)",
             TlsProblem::NoTls.phrase()
         ),
+        Some(Error::InvalidCertificate(CertificateError::Other(why)))
+            if why.0.is::<MarkedAsCa>() =>
+        {
+            format!("its certificate is refused: {MarkedAsCa}")
+        }
         Some(Error::InvalidCertificate(why)) => format!(
             "its certificate is refused: {}; expected one that the configured CA signed, \
                  for this host, currently valid",

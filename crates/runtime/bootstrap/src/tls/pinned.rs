@@ -1,8 +1,8 @@
-//! Accepts a self-signed certificate that is itself in the CA file, as curl does.
+//! Accepts a server's certificate that is itself in the CA file, as curl does.
 //!
-//! `openssl req -x509` marks its certificates as CA certificates, which the Web PKI rules forbid a
-//! server to present. But an operator who has put exactly this certificate into the CA file trusts
-//! it.
+//! The Web PKI rules refuse such a certificate if its issuer is missing from the file, or if it is
+//! marked as a CA, as those of `openssl req -x509` are. But an operator who has put exactly this
+//! certificate into the CA file trusts it.
 
 use std::sync::Arc;
 
@@ -10,7 +10,14 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::client::{VerifierBuilderError, WebPkiServerVerifier, verify_server_name};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, DigitallySignedStruct, Error, OtherError, RootCertStore, SignatureScheme,
+};
+
+/// A server presents a certificate that another one has signed, and that is marked as a CA.
+#[derive(Debug, thiserror::Error)]
+#[error("it is marked as a CA; issue it with basicConstraints=CA:FALSE, or add it to the CA file")]
+pub struct MarkedAsCa;
 
 /// A verifier that applies the Web PKI rules, but also accepts the certificates of the CA file
 /// themselves.
@@ -42,19 +49,28 @@ impl ServerCertVerifier for Verifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self.usual.verify_server_cert(own, chain, name, ocsp, now) {
-            // webpki checks the validity dates before it returns this error, so the certificate has
-            // not expired.
+        let verified = self.usual.verify_server_cert(own, chain, name, ocsp, now);
+        // webpki checks the validity dates before it returns one of these two errors, so the
+        // certificate has not expired.
+        let is_ca = match &verified {
+            Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => false,
             Err(Error::InvalidCertificate(CertificateError::Other(why)))
                 if matches!(why.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) =>
             {
-                if !self.trusted.contains(own) {
-                    return Err(CertificateError::UnknownIssuer.into());
-                }
-                verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
-                Ok(ServerCertVerified::assertion())
+                true
             }
-            verified => verified,
+            _ => return verified,
+        };
+        if self.trusted.contains(own) {
+            verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
+            return Ok(ServerCertVerified::assertion());
+        }
+
+        let parsed = webpki::EndEntityCert::try_from(own);
+        if is_ca && parsed.is_ok_and(|parsed| parsed.issuer() != parsed.subject()) {
+            Err(CertificateError::Other(OtherError(Arc::new(MarkedAsCa))).into())
+        } else {
+            Err(CertificateError::UnknownIssuer.into())
         }
     }
 
@@ -95,9 +111,25 @@ mod tests {
         params.self_signed(&key).unwrap().der().clone()
     }
 
+    fn signed_by_unknown_ca() -> CertificateDer<'static> {
+        let mut of_ca = rcgen::CertificateParams::default();
+        of_ca
+            .distinguished_name
+            .push(rcgen::DnType::CommonName, "unknown");
+        let ca = rcgen::Issuer::new(of_ca, rcgen::KeyPair::generate().unwrap());
+        let mut params = rcgen::CertificateParams::new(["store.test".to_string()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(2000, 1, 1);
+        let key = rcgen::KeyPair::generate().unwrap();
+        params.signed_by(&key, &ca).unwrap().der().clone()
+    }
+
     #[test]
     fn only_the_named_certificate_is_accepted_for_its_host_and_time() {
-        let (named, other) = (self_signed(), self_signed());
+        check_named(self_signed(), self_signed());
+        check_named(signed_by_unknown_ca(), signed_by_unknown_ca());
+    }
+
+    fn check_named(named: CertificateDer<'static>, other: CertificateDer<'static>) {
         let mut roots = RootCertStore::empty();
         roots.add(named.clone()).unwrap();
         let verifier = Verifier::new(roots, vec![named.clone()]).unwrap();

@@ -57,6 +57,14 @@ pub struct PublicAccess {
 }
 
 impl PublicAccess {
+    /// The block of a new bucket. An upload with a public ACL succeeds, but publishes nothing.
+    pub const OF_NEW_BUCKET: Self = Self {
+        block_acls: false,
+        ignore_acls: true,
+        block_policy: false,
+        restrict: false,
+    };
+
     /// The block of `kvfs bucket access --block-public`.
     pub const BLOCKED: Self = Self {
         block_acls: true,

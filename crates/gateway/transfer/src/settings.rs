@@ -152,6 +152,7 @@ pub(crate) async fn begin(
                 .request(Method::PUT, "")
                 .header("x-amz-kvfs-owns-objects", "true")?;
             transfer.target.call(&create, b"").await?;
+            job.lift_default_block(report).await?;
         }
         ours => {
             job.earlier_versioning = ours?;

@@ -1,8 +1,8 @@
 //! Finds the buckets in the target that the source no longer has.
 //!
 //! An import gives each copied version a *source mark*, which names the store that it came from.
-//! Buckets have no such mark. So a bucket is recognized by the marks of its versions, or by its
-//! settings if it contains no copy.
+//! Buckets have no such mark. So a bucket is recognized by the marks of its versions, and an empty
+//! one is reported only if it is public.
 
 use crate::bucket::buckets;
 use crate::error::Result;
@@ -88,7 +88,6 @@ async fn examine(job: &Job) -> Result<Option<Report>> {
         return Ok(None);
     }
     let is_public = job.is_public_here().await? == Some(true);
-    let looks_imported = job.has_block_of_import().await?;
 
     let bucket = &job.bucket;
     let state = if is_public {
@@ -97,12 +96,12 @@ async fn examine(job: &Job) -> Result<Option<Report>> {
         ""
     };
     let mut report = Report::new(bucket);
-    if origin == Origin::ThisSource || looks_imported && is_public {
+    if origin == Origin::ThisSource {
         let remedy = contents(job).await?.remedy(bucket);
         report.differ(format!(
             "{bucket}: the source no longer lists this bucket{state}; {remedy}"
         ));
-    } else if looks_imported || origin == Origin::Empty && is_public {
+    } else if origin == Origin::Empty && is_public {
         report.leave_behind(format!(
             "{bucket}: the source may have removed this bucket{state}"
         ));

@@ -530,6 +530,7 @@ async fn printed_commands_end_each_kind_of_public_access() -> Result<()> {
     };
 
     root.says("put file pub/plain", 0, "");
+    root.says("bucket access pub --unblock-public", 0, "");
     put("open", &[], Some("public-read"), String::new()).await?;
     follow("bucket access pub --remove public", "/pub/open").await?;
     root.says(&format!("{block} --read public"), 2, "contradicts");

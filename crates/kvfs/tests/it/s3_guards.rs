@@ -217,7 +217,10 @@ fn objects_in_a_shared_bucket_belong_to_its_owner() {
     let bob = User::create(&store, "bob");
     assert_eq!(admin.status("PUT /from-s3"), 200);
     for bucket in ["docs", "from-s3"] {
-        run(&store, &format!("bucket access {bucket} --write bob"));
+        run(
+            &store,
+            &format!("bucket access {bucket} --write bob --unblock-public"),
+        );
         let put = format!("PUT /{bucket}/k");
         let get = format!("GET /{bucket}/k");
         expect(
@@ -251,6 +254,7 @@ fn only_create_bucket_gives_objects_to_their_writers() {
         "",
     );
     for (bucket, for_owner) in [("docs", 200), ("console", 200), ("from-s3", 403)] {
+        run(&store, &format!("bucket access {bucket} --unblock-public"));
         let open = [("x-amz-acl", "public-read-write")];
         expect(
             &admin.send_request(&format!("PUT /{bucket}?acl="), &open, ""),
@@ -274,8 +278,9 @@ fn bucket_access_shows_the_acl_and_warns() {
             .find(|line| line.starts_with("public"))
             .map(String::from)
     };
-    assert_eq!(public(), None);
     admin.send_request("PUT /docs?acl=", &[("x-amz-acl", "public-read-write")], "");
+    assert_eq!(public(), None);
+    run(&store, "bucket access docs --unblock-public");
     let row = public().unwrap();
     assert!(
         row.contains("write") && row.contains("the ACL of the bucket"),

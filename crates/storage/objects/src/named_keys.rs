@@ -13,13 +13,10 @@ use std::time::Duration;
 use api::Query;
 use api::kms::KeyChange;
 use domain::BucketName;
-use domain::change::{Change, Refusal};
+use domain::change::Refusal;
 use domain::config::{MAX_CHANGED_ROWS, Value};
-use domain::encryption::{
-    BucketEncryption, Cipher, ClientKey, DEFAULT_KEY, Encryption, Envelope, Parent, key_path,
-};
+use domain::encryption::{Cipher, ClientKey, DEFAULT_KEY, Encryption, Envelope, Parent, key_path};
 use domain::secret::is_key_name;
-use domain::version::Versioning;
 use futures_util::future::BoxFuture;
 
 use crate::encryption::{KeyError, KeySettings, Keyring, KnownKeys, PeerKeys, is_wrapped};
@@ -233,7 +230,7 @@ impl Objects {
                 match self.query(Query::bucket_encryption(bucket.clone())).await? {
                     Some(found) => return Ok(found.map(|default| default.encryption())),
                     None if !makes => return Ok(None),
-                    None => match self.create_encrypted(bucket).await {
+                    None => match self.create_bucket(bucket).await {
                         Err(ObjectError::Refused(Refusal::BucketExists { .. })) => {}
                         created => return created.map(|()| Some(Encryption::Managed)),
                     },
@@ -252,21 +249,8 @@ impl Objects {
         is_set && bucket.as_str() != domain::names::SELF_CHECK_BUCKET
     }
 
-    /// Creates a bucket whose only setting is SSE-S3.
-    pub(crate) async fn create_encrypted(&self, bucket: &BucketName) -> Result<(), ObjectError> {
-        self.newest_key(DEFAULT_KEY).await?;
-        let settings = serde_json::json!({ "encryption": BucketEncryption::default() });
-        let change = Change::SetBucket {
-            bucket: bucket.clone(),
-            seen: None,
-            versioning: Versioning::Never,
-            attributes: settings.to_string().into_bytes(),
-        };
-        self.commit(change).await.map(drop)
-    }
-
     /// Returns the newest version of a key. Only [`DEFAULT_KEY`] is created if it does not exist.
-    async fn newest_key(&self, name: &str) -> Result<(u32, [u8; 32]), ObjectError> {
+    pub(crate) async fn newest_key(&self, name: &str) -> Result<(u32, [u8; 32]), ObjectError> {
         match self.named_key(name, None).await {
             Err(ObjectError::Key(KeyError::Unknown(_))) if name == DEFAULT_KEY => {
                 let created = self

@@ -16,10 +16,13 @@ use api::{MetaError, Metadata, Query, pace};
 use datapath::{Connect, LateAck, Nodes};
 use domain::change::{Change, Outcome, Precondition, Refusal};
 use domain::chunking::ChunkMode;
+use domain::encryption::{BucketEncryption, DEFAULT_KEY};
 use domain::failure_forecast::{self, Store};
 use domain::keys_version::KeysVersion;
+use domain::level::VERSIONS_LEVEL;
 use domain::policy::Redundancy;
 use domain::record::{BucketRow, ObjectName};
+use domain::version::Versioning;
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{BucketName, ClassId, quorum};
 use futures_util::future::BoxFuture;
@@ -410,24 +413,34 @@ impl Objects {
         })
     }
 
-    /// Creates a bucket.
+    /// Creates a bucket that ignores public ACLs, like a new bucket of the S3 API. It has SSE-S3 if
+    /// new buckets should be encrypted.
     pub fn create_bucket<'a>(
         &'a self,
         bucket: &'a BucketName,
     ) -> BoxFuture<'a, Result<(), ObjectError>> {
         Box::pin(async move {
+            // The names are those of `s3::store::Bucket`.
+            let mut settings = serde_json::json!({ "public_access": {
+                "block_acls": false, "ignore_acls": true, "block_policy": false, "restrict": false,
+            }});
             if self.encrypts_new(bucket) {
-                return self.create_encrypted(bucket).await;
+                self.newest_key(DEFAULT_KEY).await?;
+                settings["encryption"] = serde_json::json!(BucketEncryption::default());
             }
-            let guard = self.begin()?;
-            self.change(
-                &guard,
-                Change::CreateBucket {
-                    bucket: bucket.clone(),
-                },
-            )
-            .await
-            .map(drop)
+            let bucket = bucket.clone();
+            // Below this level, buckets have no settings, and objects have no ACLs.
+            let change = if self.has_level(VERSIONS_LEVEL).await? {
+                Change::SetBucket {
+                    bucket,
+                    seen: None,
+                    versioning: Versioning::Never,
+                    attributes: settings.to_string().into_bytes(),
+                }
+            } else {
+                Change::CreateBucket { bucket }
+            };
+            self.commit(change).await.map(drop)
         })
     }
 

@@ -222,6 +222,11 @@ impl<'a> Subject<'a> {
             "Public access is blocked. `{}` allows it again.",
             self.access_command("--unblock-public")
         );
+        let of_ignored = format!(
+            "Public ACLs, such as public-read, have no effect. `{}` lets them publish objects.",
+            self.access_command("--unblock-public")
+        );
+        let is_blocked = self.bucket.public_access == Some(PublicAccess::BLOCKED);
         #[rustfmt::skip]
         let notes = [
             (!sees_users, "Users and roles are left out, because you may not check their \
@@ -232,7 +237,8 @@ impl<'a> Subject<'a> {
                 policy, whatever their own policies allow."),
             (has_acls, "The ACL of an object can share it with an account."),
             (has_acls && !ignores_public, &of_acls),
-            (self.bucket.public_access == Some(PublicAccess::BLOCKED), &of_block),
+            (has_acls && ignores_public && !is_blocked, &of_ignored),
+            (is_blocked, &of_block),
         ];
         notes
             .iter()

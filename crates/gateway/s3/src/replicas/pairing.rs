@@ -25,6 +25,7 @@ use serde_json::json;
 use subtle::ConstantTimeEq;
 
 use super::digest;
+use crate::access::PublicAccess;
 pub use crate::store::{SiteLink, SiteLinks};
 
 /// The query parameter that marks a request as one about pairing.
@@ -62,6 +63,9 @@ pub struct NewCopy {
     pub secret: String,
     /// Whether object lock is enabled for the new bucket.
     pub has_lock: bool,
+    /// The public access block of the source.
+    #[serde(default)]
+    pub public_access: Option<PublicAccess>,
 }
 
 /// The JSON body of the response to a [`PairingRequest`].

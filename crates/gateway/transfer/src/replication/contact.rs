@@ -59,6 +59,7 @@ pub(super) async fn pair(link: &RuleLink, site: &Site, state: Option<&RuleState>
             .map(|pairing_state| NewCopy {
                 secret: pairing_state.secret.clone(),
                 has_lock: source.lock.is_some(),
+                public_access: source.public_access,
             });
         reply = send_pairing_request(link, &request).await?;
     }

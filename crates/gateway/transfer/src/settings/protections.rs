@@ -1,7 +1,7 @@
 //! Copies the default encryption and the public access block of a bucket, before its objects.
 //!
 //! These settings are only ever made stricter. A bucket that has more protection in the target
-//! keeps it.
+//! keeps it, unless the import itself has just created that bucket.
 
 use client::ErrorCode;
 use http::Method;
@@ -56,10 +56,34 @@ impl Job {
         Ok(())
     }
 
-    /// Returns whether the target's bucket has exactly the public access block that
-    /// [`Self::ignore_acls`] sets.
-    pub async fn has_block_of_import(&self) -> Result<bool> {
-        Ok(self.source_ignores_acls() && flags(&self.setting_here(BLOCK).await?) == [IGNORE_ACLS])
+    /// Removes the public access block of the bucket that the import has just created, if public
+    /// ACLs apply in the source. [`Self::protect`] then adds the flags that the source has.
+    pub(super) async fn lift_default_block(&self, report: &mut Report) -> Result<()> {
+        if self.source_ignores_acls()
+            || self.skips(Skipped::Settings)
+            || self.skips(Skipped::PublicAccessBlock)
+        {
+            return Ok(());
+        }
+        let theirs = match self.setting_there(BLOCK).await {
+            // The bucket keeps its block, and `protect` reports the error.
+            Err(error) if !error.is_transient() => return Ok(()),
+            theirs => theirs?.unwrap_or_default(),
+        };
+        if flags(&theirs).contains(&IGNORE_ACLS) {
+            return Ok(());
+        }
+        let request = self.request(Method::DELETE, "").with(BLOCK, "");
+        match self.transfer.target.call(&request, b"").await {
+            Err(error) if !error.is_transient() => {
+                let bucket = &self.bucket;
+                let message =
+                    format!("{bucket}: unlike in the source, public ACLs have no effect: {error}");
+                push(&mut report.not_carried, message);
+                Ok(())
+            }
+            lifted => lifted.map(drop),
+        }
     }
 
     fn source_ignores_acls(&self) -> bool {

@@ -32,7 +32,9 @@ export async function open(_, place) {
     cors.load(place),
   ]);
   const mayChange = policy !== undefined && can(place, 'PutBucketPolicy');
-  const isBlocked = BLOCKS.every(name => block?.querySelector(name)?.textContent === 'true');
+  /** @param {string} name */
+  const isSet = name => block?.querySelector(name)?.textContent === 'true';
+  const isBlocked = BLOCKS.every(isSet);
   const sids = new Set(statementsIn(policy).map(it => it.Sid));
   const holders = (summary.access ?? [summary.own]).filter(it => it.kind !== 'public' || summary.is_public);
 
@@ -55,9 +57,10 @@ export async function open(_, place) {
         summary.is_public
           ? quiet('Make private', () => revoke(place, PUBLIC))
           : when(!isBlocked, () => quiet('Make public', () => publish(place))),
-        when(can(place, 'PutBucketPublicAccessBlock'), () =>
-          isBlocked ? quiet('Unblock', () => unblock(place)) : quiet('Block public access', () => blockPublic(place)),
-        ),
+        when(can(place, 'PutBucketPublicAccessBlock'), () => [
+          when(!isBlocked, () => quiet('Block public access', () => blockPublic(place))),
+          when(BLOCKS.some(isSet), () => quiet('Unblock', () => unblock(place))),
+        ]),
       ]),
     ),
     setting(

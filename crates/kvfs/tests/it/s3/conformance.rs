@@ -77,7 +77,8 @@ const EXPECTED_FAILURES: &[(&str, &[&str])] = &[
 /// A day of lifecycle rules. The tests expect ten seconds.
 const DAY: &str = "10s";
 
-/// The directory of our pytest plugin, which removes a race from one of the tests.
+/// The directory of our pytest plugins, which remove a race from one of the tests, and the public
+/// access block from new buckets.
 const PLUGINS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts/ceph");
 
 /// Sections of the configuration, and the users that they are about.
@@ -140,7 +141,7 @@ async fn run(tests: &Path) -> Result<()> {
         pytest.current_dir(tests).env("S3TEST_CONF", &settings);
         pytest.env("AWS_EC2_METADATA_DISABLED", "true");
         pytest.env("PYTHONPATH", PLUGINS);
-        pytest.env("PYTEST_PLUGINS", "order_requests");
+        pytest.env("PYTEST_PLUGINS", "order_requests,allow_public_acls");
         pytest.env("PYTHONDONTWRITEBYTECODE", "1");
         // Pytest cuts the reason of a failure to the width of the terminal.
         pytest.env("COLUMNS", "300");

@@ -11,6 +11,7 @@ from django.core.files.storage import storages
 from django.core.management import call_command
 
 boto3.client("s3").create_bucket(Bucket="site")
+boto3.client("s3").delete_public_access_block(Bucket="site")
 public = {"bucket_name": "site", "default_acl": "public-read"}
 settings.configure(
     INSTALLED_APPS=[

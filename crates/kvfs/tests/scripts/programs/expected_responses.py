@@ -177,6 +177,7 @@ def only_the_same_completion_is_repeated(bucket):
 
 def a_checksum_in_an_http_trailer_counts(bucket: str) -> None:
     """This is the trailer of HTTP's own chunked encoding, and not that of `aws-chunked`."""
+    s3.delete_public_access_block(Bucket=bucket)
     s3.put_bucket_acl(Bucket=bucket, ACL="public-read-write")
     announced = "x-amz-trailer: x-amz-checksum-crc32\r\n"
     for header, checksum, expected in [

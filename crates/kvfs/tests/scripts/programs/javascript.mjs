@@ -39,6 +39,7 @@ assert.equal(written.size, 0);
 console.log('minio-js: 20 of 20 uploads in parts, each read back by its version id');
 
 const s3 = new sdk.S3Client({});
+await s3.send(new sdk.DeletePublicAccessBlockCommand({ Bucket: 'films' }));
 const object = { Bucket: 'films', Key: 'new/a b+ü#1.mp4', ACL: 'public-read' };
 const body = randomBytes(11 << 20);
 const { Location } = await new Upload({ client: s3, params: { ...object, Body: body } }).done();

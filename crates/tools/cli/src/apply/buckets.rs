@@ -79,6 +79,7 @@ pub(super) async fn apply(
         settings: &settings,
         name,
         wanted,
+        is_new: !exists,
         renews_policy,
     };
     let steps = planner.steps().await.with_context(reading)?;

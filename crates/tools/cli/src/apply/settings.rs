@@ -31,6 +31,8 @@ pub(super) struct Planner<'a> {
     pub settings: &'a Settings<'a>,
     pub name: &'a str,
     pub wanted: &'a Bucket,
+    /// Whether this run creates the bucket.
+    pub is_new: bool,
     /// Whether the policy is stored again even if its text is the same.
     pub renews_policy: bool,
 }
@@ -172,8 +174,7 @@ impl Planner<'_> {
             }
         }
 
-        if let Some(wanted) = &self.wanted.block_public {
-            let new = wanted.setting();
+        if let Some(new) = self.wanted_block() {
             let old = self.settings.public_access().await?;
             if new != old {
                 let change = Change::PublicAccess((new != PublicAccess::default()).then_some(new));
@@ -185,6 +186,17 @@ impl Planner<'_> {
             }
         }
         Ok(steps)
+    }
+
+    /// Returns the public access block that the file asks for. A bucket that is created with a
+    /// public ACL gets none, as in CreateBucket.
+    fn wanted_block(&self) -> Option<PublicAccess> {
+        let acl = self.wanted.acl.as_ref();
+        let is_public = acl.is_some_and(|grants| grants.acl_of("").is_public());
+        match &self.wanted.block_public {
+            Some(block) => Some(block.setting()),
+            None => (self.is_new && is_public).then(PublicAccess::default),
+        }
     }
 
     async fn policy(&self) -> Result<Option<Step>> {
@@ -212,6 +224,18 @@ impl Planner<'_> {
         };
         let old = self.settings.acl().await?;
         let new = wanted.acl_of(&old.owner);
+        // Do not lift the block unasked, because that would also publish each object that has a
+        // public ACL.
+        if new.is_public()
+            && !are_equal(&old, &new)
+            && self.wanted_block().is_none()
+            && self.settings.public_access().await?.ignore_acls
+        {
+            bail!(
+                "the bucket ignores public ACLs; add `block_public = false`, which also publishes \
+                 the objects that have such an ACL"
+            );
+        }
         let document = XmlWriter::document("AccessControlPolicy", NAMESPACE, |xml| new.write(xml));
         let change = Change::Document("acl", Some(document));
         let grants = words::acl(&new);

@@ -31,6 +31,9 @@ impl Settings<'_> {
 
     /// Returns the public access block. Without one, nothing is blocked.
     pub async fn public_access(&self) -> Result<PublicAccess> {
+        if self.is_planned {
+            return Ok(PublicAccess::OF_NEW_BUCKET);
+        }
         let Some(document) = self.get("publicAccessBlock").await? else {
             return Ok(PublicAccess::default());
         };

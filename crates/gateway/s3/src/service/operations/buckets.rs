@@ -204,7 +204,9 @@ pub(in crate::service) async fn create(call: &RequestContext<'_>) -> Result<Resp
         need("s3:PutBucketObjectLockConfiguration")?;
     }
     let new = new?;
+    let is_public = acl.as_ref().is_some_and(Acl::is_public);
     let bucket = Bucket {
+        public_access: (!is_public).then_some(PublicAccess::OF_NEW_BUCKET),
         acl: acl.unwrap_or_else(|| Acl::private(&user)),
         ownership,
         owns_objects: call.header("x-amz-kvfs-owns-objects") == Some("true"),

@@ -188,8 +188,11 @@ impl<'a> PairingRequester<'a> {
         // chosen to catch up with the other sites.
         check_accepts_replicas(&call.store().inbound(name).await?)?;
         let requested_copy = self.request.create.as_ref();
-        let Some(NewCopy { secret, has_lock }) =
-            requested_copy.filter(|_| !self.request.is_dry_run)
+        let Some(NewCopy {
+            secret,
+            has_lock,
+            public_access,
+        }) = requested_copy.filter(|_| !self.request.is_dry_run)
         else {
             let objects = format!("{name}/{}", representative_key(call)?);
             let may_delete = call.own_permission("s3:DeleteObjectVersion", &objects);
@@ -207,6 +210,7 @@ impl<'a> PairingRequester<'a> {
         // pairing, the next request can prove that the bucket is its copy.
         let copy = Bucket {
             acl: Acl::private(call.caller.account().unwrap_or_default()),
+            public_access: *public_access,
             owns_objects: true,
             versioning: Versioning::Enabled,
             lock: has_lock.then(BucketLock::default),

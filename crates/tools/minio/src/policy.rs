@@ -21,15 +21,19 @@ const EXPIRY: &str = "kvfs-expiry";
 
 /// Pairs of actions. In MinIO, the first action also decides the requests that need the second
 /// action in kvfs.
+const IMPLIED: [(&str, &str); 2] = [
+    ("s3:GetObjectVersion", "s3:GetObject"),
+    ("s3:ListBucket", "s3:ListBucketVersions"),
+];
+
+/// Like [`IMPLIED`], for the actions that name a version by its id.
 #[rustfmt::skip]
-const IMPLIED: [(&str, &str); 7] = [
+const IMPLIED_ON_VERSIONS: [(&str, &str); 5] = [
     ("s3:DeleteObject",        "s3:DeleteObjectVersion"),
     ("s3:DeleteObjectTagging", "s3:DeleteObjectVersionTagging"),
     ("s3:GetObject",           "s3:GetObjectVersion"),
-    ("s3:GetObjectVersion",    "s3:GetObject"),
     ("s3:GetObjectTagging",    "s3:GetObjectVersionTagging"),
     ("s3:PutObjectTagging",    "s3:PutObjectVersionTagging"),
-    ("s3:ListBucket",          "s3:ListBucketVersions"),
 ];
 
 /// Translates the policy of a user, a group or a key. MinIO ignores a `Principal` in those.
@@ -53,8 +57,9 @@ fn add_implied(policy: Value) -> Value {
     let mut policy = serde_json::from_str(&text).unwrap_or(policy);
     deny_administration(&mut policy);
 
+    let original = policy.clone();
     for statement in statements_mut(&mut policy) {
-        add_actions(statement);
+        add_actions(statement, &original);
         add_buckets(statement);
         widen_total_denial(statement);
     }
@@ -122,23 +127,71 @@ fn deny_administration(policy: &mut Value) {
     }
 }
 
-fn add_actions(statement: &mut Value) {
+/// Adds the implied actions to a statement of `policy`.
+///
+/// Version ids can be guessed in kvfs, but not in MinIO. So a statement gives access to versions
+/// only if the policy also lets its holder list them, and a bucket policy never does.
+fn add_actions(statement: &mut Value, policy: &Value) {
     for field in ["Action", "NotAction"] {
-        // Do not add implied actions to what a bucket policy grants. Version ids in kvfs can be
-        // guessed, so a public bucket would expose all its old versions.
         let grants_access = (statement["Effect"] == "Allow") == (field == "Action");
         if grants_access && statement.get("Principal").is_some() {
             continue;
         }
+        let covers_versions = !grants_access
+            || buckets_of(statement)
+                .iter()
+                .all(|bucket| allows_listing(policy, bucket));
+        let on_versions = IMPLIED_ON_VERSIONS.iter().filter(|_| covers_versions);
         let mut actions = texts(&statement[field]);
         let has = |action| actions.iter().any(|pattern| names_action(pattern, action));
-        let missing = IMPLIED.iter().filter(|pair| has(pair.0) && !has(pair.1));
+        let implied = on_versions.chain(&IMPLIED);
+        let missing = implied.filter(|pair| has(pair.0) && !has(pair.1));
         let missing: Vec<_> = missing.map(|pair| pair.1).collect();
         if !missing.is_empty() {
             actions.extend(missing);
             statement[field] = json!(actions);
         }
     }
+}
+
+/// Returns the patterns for the buckets that a statement can be about.
+fn buckets_of(statement: &Value) -> Vec<&str> {
+    if statement.get("NotResource").is_some() {
+        return vec!["*"];
+    }
+    let resources = texts(&statement["Resource"]).into_iter();
+    resources
+        .map(|resource| resource.strip_prefix(ARN).unwrap_or(resource))
+        .map(|path| path.split_once('/').map_or(path, |parts| parts.0))
+        .collect()
+}
+
+/// Returns whether a policy allows listing the buckets that match a pattern, at least in part.
+fn allows_listing(policy: &Value, buckets: &str) -> bool {
+    let is_about_listing = |statement: &&Value| {
+        let names = |field: &str, action: &str| {
+            let patterns = texts(&statement[field]);
+            patterns.iter().any(|pattern| names_action(pattern, action))
+        };
+        let has_action = if statement.get("NotAction").is_some() {
+            !names("NotAction", "s3:ListBucket")
+        } else {
+            names("Action", "s3:ListBucket") || names("Action", "s3:ListBucketVersions")
+        };
+        let covers = |pattern: &&str| match pattern.strip_suffix('*') {
+            Some(start) => buckets.starts_with(start),
+            None => *pattern == buckets,
+        };
+        has_action && buckets_of(statement).iter().any(covers)
+    };
+    let (allowing, denying): (Vec<_>, Vec<_>) = statements(policy)
+        .iter()
+        .filter(is_about_listing)
+        .partition(|statement| statement["Effect"] == "Allow");
+    !allowing.is_empty()
+        && denying
+            .iter()
+            .all(|denial| denial.get("Condition").is_some())
 }
 
 /// Adds the resource `BUCKET` beside each `BUCKET/*`, if the statement is about a bucket. MinIO
@@ -331,13 +384,13 @@ mod tests {
             // effect  field        of a bucket  actions            afterwards
             ("Deny",  "Action",    false, "s3:DeleteObject", "s3:DeleteObject s3:DeleteObjectVersion"),
             ("Deny",  "Action",    true,  "s3:Del*Object",   "s3:Del*Object s3:DeleteObjectVersion"),
-            ("Allow", "Action",    false, "s3:GetObject",    "s3:GetObject s3:GetObjectVersion"),
+            ("Allow", "Action",    false, "s3:GetObject",    "s3:GetObject"),
             ("Allow", "Action",    true,  "s3:GetObject",    "s3:GetObject"),
             ("Allow", "NotAction", true,  "s3:GetObject",    "s3:GetObject s3:GetObjectVersion"),
             ("Allow", "Action",    false, "s3:Get*",         "s3:Get*"),
         ];
         for (effect, field, is_of_bucket, before, after) in cases {
-            let mut statement = json!({"Effect": effect, field: before});
+            let mut statement = json!({"Effect": effect, field: before, "Resource": "*"});
             if is_of_bucket {
                 statement["Principal"] = "*".into();
             }

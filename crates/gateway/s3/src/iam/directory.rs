@@ -36,7 +36,7 @@ const BUILT_IN: [(&str, &[&str]); 9] = [
     ("IAMFullAccess", &["iam:*"]),
     ("IAMReadOnlyAccess", &["iam:Get*", "iam:List*", "iam:SimulatePrincipalPolicy"]),
     ("AdministratorAccess", &["s3:*", "iam:*", "sts:*"]),
-    ("ObjectReadAccess", &["s3:GetObject", "s3:GetObjectVersion", "s3:GetBucketLocation"]),
+    ("ObjectReadAccess", &["s3:GetObject", "s3:GetBucketLocation"]),
     ("ObjectWriteAccess", &["s3:PutObject"]),
     ("KvfsMonitor", &["kvfs:Monitor"]),
     ("KvfsOperator", &["kvfs:Monitor", "kvfs:Operate"]),

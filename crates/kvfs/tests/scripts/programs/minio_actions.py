@@ -26,6 +26,7 @@ PAGE = Path(os.environ["MANUAL"], "operations/reference/compatibility-with-minio
 DIFFERENCES = {
     "a put with tags": r"(Allow PutObject|Deny PutObjectTagging): \w+ with tags is refused",
     "an action for versions alone": r"Allow \w+Version\w*: \w+ of a version is allowed|Deny \w+Version\w*: (\w+ of a version|list_object_versions) is refused",
+    "access to versions": r"Allow (Get|Delete|Put)Object(Tagging)?: \w+ of a version is refused",
     "the attributes of a version": "Deny GetObject: get_object_attributes of a version is refused",
     "a `Deny` of `s3:ListBucket`": "Deny ListBucket: list_object_versions is refused",
     "the list of buckets": "(Allow GetBucketLocation|Deny ListAllMyBuckets): list_buckets is refused",

@@ -119,6 +119,7 @@ const WITH_ONE_SERVER: &[&str] = &[
     "providers.py",
     "restores.py",
     "restores_from_versions.py",
+    "safe_access.py",
     "search.py",
     "surprises.py",
     "everyday_tasks.py",

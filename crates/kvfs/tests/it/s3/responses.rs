@@ -5,6 +5,11 @@ use harness::scenario;
 use crate::scripts::{BENCHMARK, BOTO3, benchmark, python};
 
 #[test]
+fn defaults_neither_decrypt_nor_reveal() {
+    scenario::run(&[BOTO3], python("safe_access.py"));
+}
+
+#[test]
 fn responses_are_as_programs_expect() {
     scenario::run(&[BOTO3], python("expected_responses.py"));
 }

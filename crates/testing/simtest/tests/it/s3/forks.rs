@@ -60,6 +60,7 @@ fn fork_is_private_until_its_policy_grants_access() {
         }
         for line in [
             "alice PUT /docs x-amz-bucket-object-lock-enabled:true -> 200",
+            "alice DELETE /docs?publicAccessBlock -> 204",
             "alice PUT /docs/a x-amz-acl:public-read x-amz-object-lock-legal-hold:ON | hi -> 200",
             "bob GET /docs/a -> 200",
             "ann GET /docs/a -> 200",

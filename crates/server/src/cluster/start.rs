@@ -229,7 +229,7 @@ impl Listening {
                 "the store was recovered on another server, and may lack changes of this one";
             return generation::stay_stopped(state, reason).await;
         }
-        if start == Start::Create && !state.network.address_book.own().has_cluster {
+        if start == Start::Create {
             refuse_placeholders(state)?;
         }
         state.waiting.clear();

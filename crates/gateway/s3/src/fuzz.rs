@@ -2,7 +2,6 @@
 
 mod configurations;
 mod forms;
-mod key_files;
 mod sigv2;
 
 use std::collections::BTreeSet;

@@ -23,7 +23,6 @@ pub mod discovery;
 mod entities;
 pub mod issuers;
 mod jwt;
-pub mod key_file;
 mod keys;
 mod managed;
 pub mod minio_names;

@@ -21,6 +21,7 @@ mod errors;
 mod feed;
 mod history;
 mod identities;
+mod key_file;
 mod legacy;
 pub mod link;
 mod moment;

@@ -9,9 +9,10 @@ use api::keys::access_key_id;
 use bootstrap::{key_files, text};
 use clap::Args;
 use objects::encryption::MasterKeys;
-use s3::iam::key_file;
+use s3::iam::credentials::TEMPORARY;
 
 use crate::errors::WrongUsage;
+use crate::key_file;
 
 /// Maximum size of a key file in bytes. Without a limit, reading a device such as /dev/urandom
 /// would never end.
@@ -100,33 +101,42 @@ pub fn read_master_keys(path: &Path) -> Result<MasterKeys> {
     Ok(keys)
 }
 
-/// Returns the access key in a file. `-` is standard input.
+/// Returns the permanent access key in a file. `-` is standard input.
 pub(crate) fn read_access_key(path: &Path) -> Result<key_file::Key> {
     let bytes = read_key_file_or_stdin(path)?;
-    // Tolerate bytes that are not UTF-8, because the comments can have any encoding.
-    let content = text::decode(bytes.clone());
-    let content = content.unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into());
     let name = if path == Path::new("-") {
         ensure!(
-            !content.is_empty(),
+            !bytes.is_empty(),
             "standard input is empty. `docker exec` and `kubectl exec` pass it on only with -i"
         );
         "standard input".into()
     } else {
         path.to_string_lossy()
     };
-    let found = parse_access_key(&content).map_err(|problem| anyhow!("{name}: {problem}"))?;
-    found.with_context(|| {
+    let content = text::decode(bytes).with_context(|| name.to_string())?;
+    let found = parse_access_key(&content, &[key_file::AWS, key_file::KVFS]);
+    let key = found.with_context(|| name.to_string())?.with_context(|| {
         format!(
-            "{name} must contain ID:SECRET, the key that `kvfs user add` has printed, the \
-             variables of AWS, or its CSV file"
+            "{name} has none of the forms of a key file. Expected one line ID:SECRET with a single \
+             colon, the lines AWS_ACCESS_KEY_ID=ID and AWS_SECRET_ACCESS_KEY=SECRET, the output of \
+             `kvfs user add`, a profile of AWS or rclone, the JSON of AWS or MinIO, or the CSV of \
+             AWS with commas and with its header in the first line"
         )
-    })
+    })?;
+    ensure!(
+        key.session_token.is_none() && !key.id.starts_with(TEMPORARY),
+        "{name} has temporary credentials, which expire; expected a permanent key, such as one \
+         from `kvfs user add`"
+    );
+    Ok(key)
 }
 
-/// Returns the access key in the text of a file. Warns if the file also has others.
-pub(crate) fn parse_access_key(text: &str) -> Result<Option<key_file::Key>, key_file::Problem> {
-    let found = key_file::parse(text)?;
+/// Does the same as [`key_file::parse`], and warns if the file also has other keys.
+pub(crate) fn parse_access_key(
+    text: &str,
+    prefixes: &[&str],
+) -> Result<Option<key_file::Key>, key_file::Problem> {
+    let found = key_file::parse(text, prefixes)?;
     if let Some(key) = found.as_ref().filter(|key| key.has_alternatives) {
         eprintln!(
             "warning: the key file has several profiles; the first key is used, from line {}",

@@ -10,12 +10,12 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use bootstrap::{BackupKey, Secret, text};
 use membership::secret::forms;
-use s3::iam::key_file;
 use transfer::remote::Credentials;
 
 use crate::cluster::token;
 use crate::env_file;
 use crate::errors::WrongUsage;
+use crate::key_file;
 use crate::secrets::{parse_access_key, read_key_file_or_stdin};
 use crate::session::Session;
 
@@ -90,7 +90,8 @@ fn parse(text: &str) -> Result<EnvFileSecrets> {
         let secret = value.map(|value| Secret::new(&value));
         secret.transpose().context(name)
     };
-    let target_key = parse_access_key(text)?
+    // The variables of kvfs would name a key of the store itself, and not of the target.
+    let target_key = parse_access_key(text, &[key_file::AWS])?
         .map(|key| Credentials::fixed(key.id, key.secret).with_session_token(key.session_token));
     let given = EnvFileSecrets {
         cluster: secret(SECRET)?,

@@ -6,8 +6,9 @@ use anyhow::Result;
 use api::Clock;
 use bootstrap::SystemClock;
 use clap::{Args, ValueEnum};
+use client::iam::Node;
 use domain::sigv4::AccessKey;
-use domain::timestamp::rfc3339;
+use domain::timestamp::{parse_rfc3339, rfc3339};
 use serde_json::json;
 
 use super::iam::Iam;
@@ -29,6 +30,9 @@ pub struct NewKey {
     /// Note the purpose of the key.
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
+    /// The policy that limits the key.
+    #[arg(skip)]
+    policy: Option<String>,
 }
 
 /// The settings of a program.
@@ -43,6 +47,23 @@ pub enum Format {
 }
 
 impl NewKey {
+    /// Returns the options for the successor of a key that `ListAccessKeys` has described. It gets
+    /// the same policy and description, and stays valid for equally long.
+    pub(super) fn succeeding(old: &Node) -> Self {
+        let [created_s, end_s] =
+            ["CreateDate", "KvfsExpires"].map(|name| parse_rfc3339(old.get(name)));
+        let lifetime_s = end_s
+            .zip(created_s)
+            .map(|(end_s, created_s)| end_s.abs_diff(created_s));
+        let if_given = |text: String| Some(text).filter(|text| !text.is_empty());
+        Self {
+            format: None,
+            expires: lifetime_s.map(|seconds| SystemClock::new().wall_ms() + seconds * 1000),
+            description: if_given(old.get("Description").into()),
+            policy: if_given(old.policy("KvfsPolicy")),
+        }
+    }
+
     /// Creates the key, and prints it.
     pub(super) async fn create(
         &self,
@@ -58,6 +79,7 @@ impl NewKey {
                 .as_deref()
                 .map(|text| ("Description", text)),
         );
+        pairs.extend(self.policy.as_deref().map(|text| ("KvfsPolicy", text)));
         let result = iam.call("CreateAccessKey", &pairs).await?;
         let [id, secret] =
             ["AccessKeyId", "SecretAccessKey"].map(|field| result.child("AccessKey").get(field));

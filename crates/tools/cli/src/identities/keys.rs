@@ -15,7 +15,8 @@ use domain::sigv4::AccessKey;
 use membership::command_key;
 use serde_json::json;
 
-use super::key_format::Format;
+use super::iam::Iam;
+use super::key_format::{Format, NewKey};
 use super::{built_in_key, key_list, users};
 use crate::secrets::Existing;
 use crate::session::Session;
@@ -42,8 +43,8 @@ account read a bucket of another one.")]
         #[arg(long)]
         inherit: bool,
     },
-    /// Create another key for the account of a key, and print its secret. Both work until you
-    /// remove the old one.
+    /// Create another key for the account or the user of a key, and print its secret. Both work
+    /// until you remove the old one.
     Rotate {
         /// The old access key id.
         id: String,
@@ -87,22 +88,7 @@ impl Keys {
                 existing,
                 inherit,
             } => create(session, user, existing, inherit).await,
-            Self::Rotate { id } => {
-                let keys = session.admin()?.fetch(&ACCESS_KEYS).await?;
-                let old = keys.into_iter().find(|key| key.id == id);
-                let missing = || {
-                    AdminError::NotFound(format!(
-                        "there is no access key {id:?}; `kvfs keys list` shows the existing keys"
-                    ))
-                };
-                create(
-                    session,
-                    old.ok_or_else(missing)?.user,
-                    Existing::default(),
-                    false,
-                )
-                .await
-            }
+            Self::Rotate { id } => rotate(session, &id).await,
             Self::List { all } => key_list::show(session, all).await,
             Self::Disable { id } => set_enabled(session, &id, false).await,
             Self::Enable { id } => set_enabled(session, &id, true).await,
@@ -163,6 +149,36 @@ async fn create(
         writeln!(out, "secret access key:  {}", key.secret)?;
         writeln!(out, "Keep the secret. It is not shown again.")
     })
+}
+
+async fn rotate(session: &mut Session<'_>, id: &str) -> Result<()> {
+    let details = key_list::find(session, id).await.unwrap_or_default();
+    if let Some(user) = &details.user {
+        let iam = Iam::new(session.s3()?);
+        let known = iam
+            .list(
+                "ListAccessKeys",
+                &[("UserName", user.as_str())],
+                "AccessKeyMetadata",
+            )
+            .await?;
+        let old = known.iter().find(|key| key.get("AccessKeyId") == id).with_context(|| {
+            format!(
+                "that is a key of the user {user} in the account {}: sign in with a key of that \
+                 account, and run `kvfs user key {user}`",
+                details.account
+            )
+        })?;
+        return NewKey::succeeding(old).create(session, &iam, user).await;
+    }
+
+    let keys = session.admin()?.fetch(&ACCESS_KEYS).await?;
+    let old = keys.into_iter().find(|key| key.id == id).ok_or_else(|| {
+        AdminError::NotFound(format!(
+            "there is no access key {id:?}; `kvfs keys list` shows the existing keys"
+        ))
+    })?;
+    create(session, old.user, Existing::default(), false).await
 }
 
 async fn remove(session: &mut Session<'_>, id: &str) -> Result<()> {

@@ -242,9 +242,10 @@ def denials_of_impossible_buckets(_):
     for resource in [*impossible, "b/a b:*", "*", "*a b", "b-?/*", "${aws:username}/*"]:
         statement = {"Effect": "Deny", "Action": "s3:DeleteObject", "Resource": f"arn:aws:s3:::{resource}"}
         Path("deny.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": statement}))
-        assert ("no bucket can have" in run("user add careful --policy deny.json")) == (resource in impossible), (
-            resource
-        )
+        if resource in impossible:
+            run("user add careful --policy deny.json", "no bucket can have", code=1)
+        else:
+            run("user add careful --policy deny.json")
 
 
 @check

@@ -209,7 +209,7 @@ def arguments_without_effect(b):
         run(f"bucket access {b} --remove {name}", "changes nothing")
     denial = {"Effect": "Deny", "Action": "s3:*", "Resource": f"arn:aws:s3:::{b}/hr/"}
     Path("deny.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
-    run("user add denied --policy deny.json", "hr/*")
+    run("user add denied --policy deny.json", "hr/*", code=1)
 
 
 @check

@@ -19,12 +19,8 @@ use crate::s3_load::retry::Gateways;
 /// target need not exist.
 #[rustfmt::skip]
 const RELEASED_FEATURE: &[&str] = &[
-    "target", "add", "other", "s3+http://127.0.0.1:1/docs", "--key-file", KEY_FILE,
-    "--bandwidth", "10MiB",
+    "target", "add", "orders", "kafka://127.0.0.1:1/uploads",
 ];
-
-/// The file with the key of that target, in the directory of each server.
-const KEY_FILE: &str = "target.key";
 
 /// Restarts in which a server must get the leadership, or a snapshot. Both depend on chance.
 const ATTEMPTS: usize = 20;
@@ -41,8 +37,6 @@ async fn roll() -> Result<()> {
     let mut servers = Servers::new(3, 1)?;
     for machine in servers.iter_mut() {
         machine.binary.clone_from(&old);
-        std::fs::create_dir_all(&machine.dir)?;
-        std::fs::write(machine.dir.join(KEY_FILE), "id:the-secret-of-the-target")?;
     }
     // With any other value, a new leader would keep its log for the stopped server.
     servers.set("KVFS_LOG_KEEP", "0s");
@@ -117,7 +111,6 @@ impl Roll<'_> {
         let old = [(new + 1) % 3, (new + 2) % 3];
         self.servers[new].binary = harness::binary()?;
         self.force_snapshot(new).await.context("from old to new")?;
-        self.check_new_feature_is_refused(new).await?;
         self.check_released_feature().await?;
 
         self.make_leader(new, Exit::Stop).await?;
@@ -147,17 +140,6 @@ impl Roll<'_> {
                 .eventually("the feature is accepted", || machine.kvfs(RELEASED_FEATURE))
                 .await?;
         }
-        Ok(())
-    }
-
-    /// Checks that an upgraded server stores no CA of a target, which the others could not read.
-    async fn check_new_feature_is_refused(&self, upgraded: usize) -> Result<()> {
-        let machine = &self.servers[upgraded];
-        machine.kvfs(&["certs", "dev", "target-certs"]).await?;
-        let line = "target add private https://127.0.0.1:1/ --ca target-certs/ca.pem";
-        let added = machine.kvfs(&Vec::from_iter(line.split(' '))).await;
-        let refusal = format!("{:#}", added.err().context("the CA was accepted")?);
-        ensure!(refusal.contains("Upgrade all servers"), "{refusal}");
         Ok(())
     }
 

@@ -177,6 +177,7 @@ fn refused(error: ObjectError) -> S3Error {
         ObjectError::Key(KeyError::Disabled(_)) => {
             return S3Error::new(Code::AccessDenied, error.to_string());
         }
+        ObjectError::Key(KeyError::SecretUnconfirmed) => Code::InvalidRequest,
         ObjectError::Key(KeyError::Unknown(_) | KeyError::OfClient) => Code::InvalidArgument,
         ObjectError::Refused(Refusal::Feed { problem, why }) => {
             let code = match problem {

@@ -3,6 +3,8 @@
 //! cannot be recovered.
 //!
 //! [`membership::disks::secret_copies`] chooses the disks.
+//!
+//! In any other layout, a single server has only one copy, and [`guard_first_key`] applies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,10 +18,41 @@ use objects::Objects;
 
 use super::keys::Origin;
 use super::state::State;
-use super::{disk_labels, inspection, mounts};
+use super::{disk_labels, inspection, mounts, seed};
 
 /// Interval between attempts after a disk has failed to write or remove its copy.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
+
+/// Makes the object service refuse the first KMS key while the data disks would survive the only
+/// copy of the secret that encrypts it.
+pub fn guard_first_key(state: &Arc<State>, objects: &Objects) {
+    // The reference is weak, because the state owns the object service.
+    let state = Arc::downgrade(state);
+    objects.guard_first_key(Box::new(move || {
+        let state = state.upgrade();
+        Box::pin(async move {
+            let Some(state) = state.filter(|state| has_only_copy(state)) else {
+                return Ok(false);
+            };
+            let is_unconfirmed = seed::is_secret_unconfirmed(&state).await;
+            is_unconfirmed.map_err(|error| format!("{error:#}"))
+        })
+    }));
+}
+
+/// Returns whether the store has separate data disks, and neither they, nor the settings, nor
+/// another server have the secret.
+fn has_only_copy(state: &State) -> bool {
+    let disks = Vec::from_iter(state.server_file.lock().used().cloned());
+    let is_alone = state.process.objects.get().is_some_and(|objects| {
+        let is_own = |address: &str| names::server(address).is_none_or(|name| name == state.name);
+        objects.view().nodes.iter().all(|node| is_own(&node.addr))
+    });
+    is_alone
+        && state.keys.given.origin != Origin::Settings
+        && disks.iter().any(|disk| disk.path.is_some())
+        && !secret_copies::is_on_a_disk(&state.data_dir.path, &disks)
+}
 
 /// Tracks which disks have a copy of the secret.
 #[derive(Default)]

@@ -30,7 +30,7 @@ use super::extension::Added;
 use super::keys::Origin;
 use super::ports::{CAN_READ, Routers};
 use super::readiness::Readiness;
-use super::secret_copies::SecretCopies;
+use super::secret_copies::{SecretCopies, guard_first_key};
 use super::state::State;
 use super::store::Store;
 use super::{
@@ -153,6 +153,13 @@ impl Serving {
             added.store.get_or_init(|| store.clone());
         }
 
+        // A start must never be refused a key. If new buckets are encrypted, those of the settings
+        // still need one, so the guard then begins only after they exist.
+        let keys = objects.settings().keys.as_ref();
+        if !keys.is_some_and(|keys| keys.encrypts_new_buckets) {
+            guard_first_key(state, objects);
+        }
+
         // Serve clients before waiting for writes to work, because reads work even with too few
         // disks for writes.
         gateway.serve();
@@ -190,6 +197,7 @@ impl Serving {
                 .await;
             super::shared_settings::start(&store, extension).await;
         }
+        guard_first_key(state, objects);
 
         let is_unconfirmed = self
             .repeat("reading the keys", || seed::is_secret_unconfirmed(state))

@@ -19,6 +19,8 @@ mod streams;
 
 pub use cipher::BodyKey;
 pub(crate) use keyring::is_wrapped;
-pub use keyring::{KeyError, KeySettings, Keyring, MasterKeys, NamedKey, PeerKeys, Version};
+pub use keyring::{
+    KeyError, KeySettings, Keyring, MasterKeys, NamedKey, PeerKeys, SecretRisk, Version,
+};
 pub(crate) use known::KnownKeys;
 pub(crate) use streams::{decrypt, encrypt, plan};

@@ -19,7 +19,9 @@ use domain::encryption::{Cipher, ClientKey, DEFAULT_KEY, Encryption, Envelope, P
 use domain::secret::is_key_name;
 use futures_util::future::BoxFuture;
 
-use crate::encryption::{KeyError, KeySettings, Keyring, KnownKeys, PeerKeys, is_wrapped};
+use crate::encryption::{
+    KeyError, KeySettings, Keyring, KnownKeys, PeerKeys, SecretRisk, is_wrapped,
+};
 use crate::error::ObjectError;
 use crate::service::Objects;
 
@@ -65,6 +67,12 @@ impl Objects {
         *self.inner.peer_keys.lock() = peers;
     }
 
+    /// Refuses from now on the first key that the cluster secret would encrypt, for as long as
+    /// `risk` reports that the secret could be lost. Later calls change nothing.
+    pub fn guard_first_key(&self, risk: SecretRisk) {
+        self.inner.secret_risk.get_or_init(|| risk);
+    }
+
     /// Keeps the KMS keys up to date until the future is dropped, so that [`Self::not_ready`] can
     /// report a key that cannot be decrypted.
     pub fn follow_named_keys(&self) -> BoxFuture<'static, ()> {
@@ -97,9 +105,27 @@ impl Objects {
                 );
                 return Err(KeyError::Refused(text).into());
             }
+            self.check_first_key(change).await?;
             self.change_rows(&|keyring, settings| rows_of(change, keyring, settings))
                 .await
         })
+    }
+
+    /// Fails if `change` would make encrypted objects depend on a cluster secret that is at risk,
+    /// while none do yet. Giving up a master key is part of a recovery, and is always allowed.
+    async fn check_first_key(&self, change: &KeyChange) -> Result<(), ObjectError> {
+        let risk = self.inner.secret_risk.get();
+        let Some(risk) = risk.filter(|_| !matches!(change, KeyChange::GiveUp {})) else {
+            return Ok(());
+        };
+        let keyring = self.keyring(true).await?;
+        let rows = rows_of(change, &keyring, self.key_settings()?)?;
+        let is_first =
+            !keyring.needs_cluster_secret() && rows.iter().any(|(_, row)| row.secret.is_some());
+        if is_first && risk().await.map_err(ObjectError::NotReady)? {
+            return Err(KeyError::SecretUnconfirmed.into());
+        }
+        Ok(())
     }
 
     async fn change_rows(&self, plan: &Plan<'_>) -> Result<Arc<Keyring>, ObjectError> {

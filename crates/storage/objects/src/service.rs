@@ -4,8 +4,8 @@
 //! learns the nodes from the *view*, the coordinators' description of the cluster. A *body* is the
 //! content of an upload or download.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::background::essential;
@@ -30,7 +30,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use crate::compression::FrameMemory;
-use crate::encryption::{KeySettings, KnownKeys, PeerKeys};
+use crate::encryption::{KeySettings, KnownKeys, PeerKeys, SecretRisk};
 use crate::error::ObjectError;
 use crate::follow;
 use crate::full_buckets::FullBuckets;
@@ -158,6 +158,7 @@ pub(crate) struct Inner {
     pub level: AtomicU32,
     pub keys: api::sync::Mutex<Option<KnownKeys>>,
     pub peer_keys: api::sync::Mutex<PeerKeys>,
+    pub secret_risk: OnceLock<SecretRisk>,
     /// The newest version of the access and KMS keys that any response has reported. The version in
     /// the view can be older.
     pub newest_keys: api::sync::Mutex<KeysVersion>,
@@ -228,6 +229,7 @@ impl Objects {
             level: AtomicU32::new(0),
             keys: api::sync::Mutex::default(),
             peer_keys: api::sync::Mutex::default(),
+            secret_risk: OnceLock::new(),
             newest_keys: api::sync::Mutex::default(),
             view,
             _background: background,

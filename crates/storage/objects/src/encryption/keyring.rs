@@ -14,6 +14,7 @@ use api::kms::Root;
 use domain::config::{Config, Value};
 use domain::encryption::{Salt, key_path};
 use domain::id::{hex, unhex};
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use super::cipher::BodyKey;
@@ -133,6 +134,10 @@ pub struct PeerKeys {
     pub has_more: Option<String>,
 }
 
+/// Returns whether the cluster secret could be lost while the objects survive, or why that is
+/// unknown.
+pub type SecretRisk = Box<dyn Fn() -> BoxFuture<'static, Result<bool, String>> + Send + Sync>;
+
 /// Why a key cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
@@ -151,6 +156,13 @@ pub enum KeyError {
         key"
     )]
     OfClient,
+    /// The key would be the first that depends on a cluster secret without a second copy.
+    #[error(
+        "the only copy of the cluster secret is in the server's data directory, and encrypted \
+        objects would be lost with it. On the server, save the output of `kvfs cluster secret` to \
+        another machine, and then run `kvfs cluster secret --confirm`"
+    )]
+    SecretUnconfirmed,
     /// The requested change to a key is not allowed. The text says why.
     #[error("{0}")]
     Refused(String),
@@ -317,6 +329,12 @@ impl Keyring {
             versions.map(move |(number, _)| format!("{name}/{number}"))
         });
         found.collect()
+    }
+
+    /// Returns whether the cluster secret encrypts any version of a key.
+    pub(crate) fn needs_cluster_secret(&self) -> bool {
+        let mut versions = self.keys.values().flat_map(|key| key.versions.values());
+        versions.any(|version| version.root == Root::Cluster)
     }
 
     /// Returns the error of the first enabled key that cannot be opened.

@@ -11,16 +11,15 @@
 //! | no access key at all | a new key |
 //! | only other keys | none |
 //!
-//! A cluster secret that a person has chosen has two *forms*: stretched with a slow hash, and
-//! plain. An access key that was derived from the plain form is as guessable as the secret. Such a
-//! key is replaced when the secret changes, provided that clients have a root key to use instead.
+//! A change of the cluster secret replaces a key that was derived from the old secret, because
+//! anybody who has that secret can compute the key.
 
 use api::keys::{AccessKeyInfo, access_key_id};
 use api::warning::{Step, Warning, WarningCode};
 use bootstrap::Secret;
 
+use crate::credentials::{Rotation, access_key};
 use crate::rows::CommandKey;
-use crate::trust::derive;
 
 /// The command that gives the store a new built-in key.
 pub const ROTATE: &str = "kvfs cluster rotate-credentials";
@@ -35,8 +34,11 @@ pub struct Facts<'a> {
     pub stored: Option<&'a Secret>,
     /// All forms of the current and the earlier cluster secrets. The form in use comes first.
     pub secrets: &'a [Secret],
-    /// The forms of `KVFS_OLD_CLUSTER_SECRET`; see [`crate::secret::forms`].
-    pub old_forms: &'a [Secret],
+    /// The forms of the old cluster secret, if this start changes the secret; see
+    /// [`crate::secret::forms`].
+    pub replaced: &'a [Secret],
+    /// The last rotation of the credentials.
+    pub rotation: Option<&'a Rotation>,
     /// A random secret for a new key, or `None` if the settings have no root key. With a root key,
     /// the commands' key is not derived from the cluster secret. A person may have chosen that
     /// secret, and it would become a second, guessable password for the store.
@@ -45,10 +47,10 @@ pub struct Facts<'a> {
 
 /// Returns the row that the store should have. Its secret is `None` if commands get no key.
 pub fn choose(facts: &Facts<'_>) -> CommandKey {
-    let cluster_secret = &facts.secrets[0];
-    let new = || facts.random.cloned().unwrap_or(derived(cluster_secret));
+    let derived = access_key(&facts.secrets[0], facts.rotation);
+    let new = || facts.random.unwrap_or(&derived).clone();
     let is_registered = |key: &Secret| facts.registered.iter().any(|known| known.id == id(key));
-    let derivable = facts.secrets.iter().map(derived);
+    let derivable = facts.secrets.iter().map(|secret| access_key(secret, None));
     let mut earlier = facts.stored.cloned().into_iter().chain(derivable);
     let key = facts
         .row
@@ -57,14 +59,14 @@ pub fn choose(facts: &Facts<'_>) -> CommandKey {
         .or_else(|| earlier.find(is_registered))
         .or_else(|| facts.registered.is_empty().then(new));
 
-    // Replace a key that was derived from the plain form of the old secret. The pattern matches
-    // only a secret that a person has chosen, because only such a secret has two forms.
+    let is_derived = |key: &Secret| {
+        let gives = |old, rotation| *key == access_key(old, rotation);
+        let mut replaced = facts.replaced.iter();
+        replaced.any(|old| gives(old, None) || gives(old, facts.rotation))
+    };
     if let Some(key) = &key
-        && let [_, plain] = facts.old_forms
-        && facts.random.is_some()
-        && plain != cluster_secret
-        && *key == derived(plain)
-        && is_enabled(&id(key), facts.registered)
+        && is_derived(key)
+        && is_registered(key)
     {
         return CommandKey {
             secret: Some(new()),
@@ -123,10 +125,6 @@ fn problem(state: &str) -> String {
     )
 }
 
-fn derived(cluster_secret: &Secret) -> Secret {
-    derive(cluster_secret, "access key")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -139,7 +137,7 @@ mod tests {
     fn key(name: &str) -> Option<Secret> {
         match name {
             "" => None,
-            "new" | "old" => Some(derived(&secret(name))),
+            "new" | "old" => Some(access_key(&secret(name), None)),
             name => Some(secret(name)),
         }
     }
@@ -164,9 +162,10 @@ mod tests {
             ("a shared key",                 "row", "row",      "own",  true,  "row",    ""),
             ("a key from before the row",    "",    "own",      "own",  true,  "own",    ""),
             ("a removed key",                "",    "other",    "own",  false, "",       ""),
-            ("a key of the old secret",      "",    "old",      "",     false, "old",    ""),
+            ("a key of the old secret",      "",    "old",      "",     false, "new",    "old"),
             ("the same, with a root key",    "old", "old",      "",     true,  "random", "old"),
-            ("the same, but it is disabled", "old", "!old",     "",     true,  "old",    ""),
+            ("the same, but it is disabled", "old", "!old",     "",     true,  "random", "old"),
+            ("the same, but it was removed", "old", "other",    "",     true,  "old",    ""),
         ];
         for (case, row, listed, stored, has_root, chosen, replaces) in table {
             let found = choose(&Facts {
@@ -177,7 +176,8 @@ mod tests {
                 registered: registered(listed).as_slice(),
                 stored: key(stored).as_ref(),
                 secrets: &["new", "stretched", "old"].map(secret),
-                old_forms: &["stretched", "old"].map(secret),
+                replaced: &["stretched", "old"].map(secret),
+                rotation: None,
                 random: has_root.then(|| secret("random")).as_ref(),
             });
             let expected = CommandKey {

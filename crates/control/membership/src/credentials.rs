@@ -88,6 +88,22 @@ pub fn admin_token(
     }
 }
 
+/// Returns the URL key that a cluster secret gives after `rotation`.
+pub fn url_key(cluster_secret: &Secret, rotation: Option<&Rotation>) -> Secret {
+    match rotation {
+        Some(rotation) => rotation.url_key(cluster_secret).1,
+        None => derive(cluster_secret, "URL key"),
+    }
+}
+
+/// Returns the secret access key that a cluster secret gives after `rotation`.
+pub fn access_key(cluster_secret: &Secret, rotation: Option<&Rotation>) -> Secret {
+    match rotation {
+        Some(rotation) => rotation.access_key(cluster_secret),
+        None => derive(cluster_secret, "access key"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

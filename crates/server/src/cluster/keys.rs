@@ -123,7 +123,7 @@ impl Keys {
         let setting = secrets.admin_token.as_ref();
         Self {
             admin: credentials::admin_token(&cluster, setting, given.rotation.as_ref()),
-            url: derive(&cluster, "URL key"),
+            url: credentials::url_key(&cluster, None),
             cluster,
             given,
         }

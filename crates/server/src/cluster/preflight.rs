@@ -4,6 +4,7 @@
 //! provably conflicts. A missing disk or an unreachable server proves no conflict. A secret that
 //! decrypts the stored keys is always accepted.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -154,6 +155,8 @@ pub async fn check(
     if !start.more.is_empty() {
         creates_from = Instant::now() + wait;
     }
+    let is_change = start.has_old_secret(given.old.iter().filter(|old| **old != form));
+    server_file.is_changing_secret |= is_change;
     Ok(Checked {
         keys: Keys::new(given, form, &config.secrets),
         mounts,
@@ -306,9 +309,7 @@ impl Start<'_> {
             has_plain_peer = form == plain && responses.values().any(Result::is_ok);
         }
 
-        let is_change = old
-            .iter()
-            .any(|secret| evidence.accepts(secret) || Some(fingerprint(secret)) == *recorded);
+        let is_change = self.has_old_secret(old.iter());
         let newest = self
             .disk_labels
             .values()
@@ -334,6 +335,14 @@ impl Start<'_> {
                 self.data_dir.path.display()
             ),
         }
+    }
+
+    /// Returns whether the files of this server still depend on one of the `old` secrets.
+    fn has_old_secret<'a>(&self, mut old: impl Iterator<Item = &'a Secret>) -> bool {
+        // A start without an old secret need not open the tables.
+        let evidence = LazyCell::new(|| self.evidence());
+        let recorded = &self.server_file.secret_fingerprint;
+        old.any(|secret| Some(fingerprint(secret)) == *recorded || evidence.accepts(secret))
     }
 
     /// Returns the strongest local evidence of which secret the store uses.

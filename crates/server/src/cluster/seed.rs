@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use api::Query;
-use api::endpoints::requests::WhichAccessKey;
-use api::endpoints::{ACCESS_KEYS, PUT_ACCESS_KEY, REMOVE_ACCESS_KEY};
+use api::endpoints::requests::{AccessKeySwitch, WhichAccessKey};
+use api::endpoints::{
+    ACCESS_KEYS, PUT_ACCESS_KEY, REMOVE_ACCESS_KEY, ROTATE_URL_KEY, SWITCH_ACCESS_KEY,
+};
 use api::keys::NewAccessKey;
 use api::reads::Credential;
 use api::sync::watch;
@@ -19,8 +21,10 @@ use bootstrap::{BackupKey, Secret};
 use domain::level::{COMPRESSION_LEVEL, REDUNDANCY_LEVEL};
 use domain::policy;
 use domain::sigv4::AccessKey;
+use domain::urlkey::UrlKey;
 use domain::view::ClusterView;
 use membership::command_key;
+use membership::credentials::url_key;
 use membership::defaults::{self, CompressionAction, StoreCompression};
 use membership::rows::{
     CommandKey, Compression, DefaultHistory, Mark, Redundancy, SecretConfirmation,
@@ -39,13 +43,7 @@ use crate::data_dir::{ACCESS_KEY, add_first_key};
 pub async fn register(state: &State) -> Result<()> {
     // Decrypt the URL key, which signs URLs, before anything else. That fails if the cluster secret
     // is wrong, so nothing is ever encrypted with a wrong secret.
-    let url_key = state
-        .meta()
-        .url_keys()
-        .await?
-        .into_iter()
-        .find(|key| key.primary);
-    let url_key = url_key.context(keys::OTHER_SECRET)?;
+    primary_url_key(state).await?;
     state.change_server_file(|server_file| {
         server_file.secret_fingerprint = Some(fingerprint(&state.keys.cluster))
     })?;
@@ -56,7 +54,14 @@ pub async fn register(state: &State) -> Result<()> {
     compression(state).await?;
     mark_generated_secret(state).await?;
     default_history(state).await?;
-    let command_key = command_key(state).await?;
+
+    let replaced = replaced_secrets(state);
+    replace_derived_url_keys(state, &replaced).await?;
+    let command_key = command_key(state, &replaced).await?;
+    if state.server_file.lock().is_changing_secret {
+        state.change_server_file(|server_file| server_file.is_changing_secret = false)?;
+    }
+    let url_key = primary_url_key(state).await?;
     state.write_client_file(|file| {
         file.secret = secret_text(&url_key.secret);
         file.kid = url_key.kid;
@@ -76,7 +81,7 @@ pub async fn follow_keys(state: Arc<State>, mut views: watch::Receiver<Arc<Clust
         let current = revision(&views.get());
         let update = async {
             credentials::enforce(&state).await?;
-            check_command_key(&state).await?;
+            follow_command_key(&state).await?;
             replace_removed_url_key(&state).await
         };
         match update.await {
@@ -89,11 +94,66 @@ pub async fn follow_keys(state: Arc<State>, mut views: watch::Receiver<Arc<Clust
     }
 }
 
-async fn check_command_key(state: &State) -> Result<()> {
+async fn primary_url_key(state: &State) -> Result<UrlKey> {
+    let mut keys = state.meta().url_keys().await?.into_iter();
+    keys.find(|key| key.primary).context(keys::OTHER_SECRET)
+}
+
+/// Returns the forms of the old cluster secret if this start changes the secret. An old secret that
+/// has merely stayed in the settings does not count, so that clients keep their keys.
+fn replaced_secrets(state: &State) -> Vec<Secret> {
+    let is_changing = state.server_file.lock().is_changing_secret;
+    let old = state.keys.given.old.iter();
+    old.filter(|old| is_changing && **old != state.keys.cluster)
+        .cloned()
+        .collect()
+}
+
+/// Gives each URL key that was derived from a `replaced` secret a value from the current secret.
+/// All servers compute the same value, so they can run this at the same time.
+async fn replace_derived_url_keys(state: &State, replaced: &[Secret]) -> Result<()> {
+    let rotation = state.keys.given.rotation.as_ref();
+    let derivable = replaced
+        .iter()
+        .flat_map(|old| [url_key(old, None), url_key(old, rotation)]);
+    let derivable = Vec::from_iter(derivable);
+    if derivable.is_empty() {
+        return Ok(());
+    }
+    for key in state.meta().url_keys().await? {
+        if derivable.iter().any(|old| old.expose() == key.secret) {
+            let new = api::keys::Rotation {
+                kid: key.kid,
+                secret_hex: domain::id::hex(url_key(&state.keys.cluster, rotation).expose()),
+                is_primary: Some(key.primary),
+            };
+            state.leader.admin().send(&ROTATE_URL_KEY, &new).await?;
+            tracing::warn!(
+                kid = new.kid,
+                "replaced the URL key that was derived from the old secret; give its clients the \
+                 new key, which is in client.toml"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Warns if the built-in key does not work, and puts it into the client file if another server has
+/// replaced it.
+async fn follow_command_key(state: &State) -> Result<()> {
     let key = Row::read(state, CommandKey::path()).await?.value.secret;
     let registered = state.leader.admin().fetch(&ACCESS_KEYS).await?;
-    let warning = key.and_then(|key| command_key::warning(&command_key::id(&key), &registered));
+    let id = key.as_ref().map(command_key::id);
+    let warning = id.and_then(|id| command_key::warning(&id, &registered));
+    let working = key.filter(|_| warning.is_none());
     *state.warnings.built_in_key.lock() = warning;
+
+    if let Some(key) = working
+        && keys::read(&state.data_dir, ACCESS_KEY)?.as_ref() != Some(&key)
+    {
+        state.write_client_file(|file| file.access_secret = Some(key.expose_text()))?;
+        keys::write(&state.data_dir, ACCESS_KEY, &key)?;
+    }
     Ok(())
 }
 
@@ -266,7 +326,7 @@ fn pending_confirmation(state: &State) -> SecretConfirmation {
 }
 
 /// Returns the access key that local `kvfs` commands use, unless an operator has removed it.
-async fn command_key(state: &State) -> Result<Option<String>> {
+async fn command_key(state: &State, replaced: &[Secret]) -> Result<Option<String>> {
     let admin = state.leader.admin();
     // Read the keys before the row. The row is written before its key is registered, so in this
     // order every listed key already has its row.
@@ -281,7 +341,8 @@ async fn command_key(state: &State) -> Result<Option<String>> {
         registered: &registered,
         stored: stored.as_ref(),
         secrets: &secrets,
-        old_forms: &state.keys.given.old,
+        replaced,
+        rotation: state.keys.given.rotation.as_ref(),
         random: random.as_ref(),
     });
     let Some(key) = chosen.secret.clone() else {
@@ -293,7 +354,7 @@ async fn command_key(state: &State) -> Result<Option<String>> {
     }
 
     if let Some(replaced) = chosen.replaces
-        && command_key::is_enabled(&replaced, &registered)
+        && let Some(old) = registered.iter().find(|key| key.id == replaced)
     {
         let new = NewAccessKey {
             id: command_key::id(&key),
@@ -301,6 +362,13 @@ async fn command_key(state: &State) -> Result<Option<String>> {
             user: ADMIN.into(),
         };
         admin.send(&PUT_ACCESS_KEY, &new).await?;
+        if !old.is_enabled {
+            let switch = AccessKeySwitch {
+                id: new.id,
+                enabled: false,
+            };
+            admin.query(&SWITCH_ACCESS_KEY, &switch).await?;
+        }
         admin
             .query(&REMOVE_ACCESS_KEY, &WhichAccessKey::new(&replaced))
             .await?;

@@ -34,6 +34,10 @@ pub struct ServerFile {
     pub root_key_hash: Option<String>,
     /// The fingerprint of the cluster secret as the store uses it: plain, or after key stretching.
     pub secret_fingerprint: Option<String>,
+    /// Whether a change of the cluster secret has begun, and the keys that were derived from the
+    /// old secret may still exist.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_changing_secret: bool,
     /// Whether all servers of the cluster have been seen to support key stretching of the secret.
     pub can_stretch: bool,
     /// The address of another cluster that expects a server with this name.

@@ -32,6 +32,7 @@ env: {}
 
 # The text of a file for `kvfs apply`, which a Job runs after each install and upgrade. The Secret
 # needs KVFS_ROOT_USER, KVFS_ROOT_PASSWORD and each variable that the file names in `secret_env`.
+# Its lists `policies`, `groups` and `keys` replace those in the store.
 apply: ""
 # A ConfigMap whose key ca.crt has the CA of OIDC providers. For the tokens of this cluster's
 # service accounts, that is kube-root-ca.crt.

@@ -36,7 +36,8 @@ const MAX_VERSIONS: usize = 5;
 /// Set up the buckets, policies, groups, users, keys and targets of a file.
 #[derive(Args)]
 #[command(after_help = "\
-It can be repeated, and deletes no bucket, policy, group, user or key. An example of a file:
+It can be repeated, and deletes no bucket, managed policy, group, user or key. A list in the file \
+replaces the previous one, and `keys` disables the keys that it leaves out. An example of a file:
   [buckets.logs]
   quota = \"500GiB\"
   expire_days = 30
@@ -81,8 +82,8 @@ async fn apply(session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> 
         }
     }
 
-    // Find unknown policy names before the first change. Policies that the file is about to create
-    // have no ARN yet.
+    // Find unknown names and unsafe withdrawals before the first change. Policies that the file is
+    // about to create have no ARN yet.
     let mut all = permissions::all_policies(iam).await?;
     let is_own = |name: &str, policy: &(String, String)| {
         policy.0.eq_ignore_ascii_case(name) && !policy.1.starts_with("arn:aws:iam::aws:")
@@ -92,15 +93,22 @@ async fn apply(session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> 
             all.push((name.clone(), String::new()));
         }
     }
-    for (_, wanted) in &holders {
-        permissions::resolve(&all, &wanted.policies)?;
+    let mut withdrawals = Vec::new();
+    for (holder, wanted) in &holders {
+        withdrawals.push(holders::check(session, iam, *holder, wanted, &all).await?);
         for group in wanted
             .groups
             .iter()
+            .flatten()
             .filter(|group| !permissions::has_name(file.groups.keys(), group))
         {
             iam.call("GetGroup", &[("GroupName", group)]).await?;
         }
+    }
+
+    let mut unlisted_keys = Vec::new();
+    for (name, account) in &file.accounts {
+        unlisted_keys.extend(account.all_keys.check_for_account(session, name).await?);
     }
 
     let targets = Targets::read(session, file).await?;
@@ -109,9 +117,12 @@ async fn apply(session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> 
     // Set up these accounts, users and roles before the buckets, because a bucket policy can name
     // them.
     for (name, account) in &file.accounts {
-        for key in &account.keys {
+        for key in &account.all_keys.listed {
             key.set_for_account(session, iam, name).await?;
         }
+    }
+    for id in &unlisted_keys {
+        keys::disable_account_key(session, iam, id).await?;
     }
     let mut new_users = Vec::new();
     for (holder, wanted) in &holders {
@@ -150,8 +161,8 @@ async fn apply(session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> 
     if !iam.is_dry_run {
         all = permissions::all_policies(iam).await?;
     }
-    for (holder, wanted) in holders {
-        holders::set(session, iam, holder, wanted, &all, &new_buckets).await?;
+    for ((holder, wanted), withdrawn) in holders.into_iter().zip(&withdrawals) {
+        holders::set(session, iam, holder, wanted, withdrawn, &all, &new_buckets).await?;
     }
     Ok(())
 }

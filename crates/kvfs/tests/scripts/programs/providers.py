@@ -354,9 +354,23 @@ def added_again():
     subprocess.run([KVFS, "oidc", "remove", issuer.url], capture_output=True, check=True)
     issuer.add()
     assert outcome(issuer.token(groups=["again"])) != "again"
-    assert "IAMFullAccess" in issuer.add("--group=again=readonly")[1]
+    issuer.add("--group=again=readonly", "--group=again=write:logs")
     assert outcome(issuer.token(groups=["again"])) == "again"
     print("a role trusts a provider that was added again only when the command names it")
+
+    def permissions():
+        attached = iam.list_attached_role_policies(RoleName="again")["AttachedPolicies"]
+        buckets = iam.get_role_policy(RoleName="again", PolicyName="kvfs-buckets")["PolicyDocument"]
+        return [it["PolicyName"] for it in attached] + [it["Sid"] for it in buckets["Statement"]]
+
+    assert permissions() == ["AmazonS3ReadOnlyAccess", "kvfs-write logs"], permissions()
+    for effect, code in ("Allow", 2), ("Deny", 0):
+        document = json.dumps({"Statement": {"Effect": effect, "Action": "s3:*", "Resource": "*"}})
+        iam.put_role_policy(RoleName="again", PolicyName="own", PolicyDocument=document)
+        issuer.add("--group=again=read:logs", code=code)
+    assert permissions() == ["kvfs-read logs"], permissions()
+    assert "own" in iam.list_role_policies(RoleName="again")["PolicyNames"]
+    print("a repeated command replaces the permissions of a role, and keeps its Deny")
 
 
 def changed_issuer():

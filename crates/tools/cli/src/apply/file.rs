@@ -18,7 +18,7 @@ use s3::wire::{cors, lifecycle, replication};
 use serde::{Deserialize, Deserializer};
 
 use super::documents::Document;
-use super::keys::Key;
+use super::keys::{Key, Keys};
 use super::mistakes::explain;
 use super::policy::Policy;
 use super::values::{
@@ -29,7 +29,6 @@ use super::wanted_target::WantedTarget;
 use crate::bucket::replicate::WantedRule;
 use crate::bucket_settings::Settings;
 use crate::identities::iam::permissions;
-use crate::identities::user::check_key;
 use crate::objects::target::note_literal_prefix;
 
 #[derive(Default, Deserialize)]
@@ -107,19 +106,21 @@ pub(super) struct Bucket {
     pub replicate: Option<Vec<WantedRule>>,
 }
 
-/// A user, a group or a role.
+/// A user, a group or a role. A list replaces the one in the store, and `None` keeps that.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Entity {
     pub read: Vec<String>,
     pub write: Vec<String>,
-    pub policies: Vec<String>,
-    pub inline_policies: BTreeMap<String, Policy>,
+    pub policies: Option<Vec<String>>,
+    pub inline_policies: Option<BTreeMap<String, Policy>>,
 
-    pub groups: Vec<String>,
-    /// A single access key, which is moved into `keys` when the file is read.
+    pub groups: Option<Vec<String>>,
     key: Option<Key>,
-    pub keys: Vec<Key>,
+    keys: Option<Vec<Key>>,
+    /// The contents of `key` and `keys`.
+    #[serde(skip)]
+    pub all_keys: Keys,
     pub enabled: Option<bool>,
     /// All buckets into which another site may replicate with the user's access keys.
     pub replicate: Option<Vec<String>>,
@@ -139,7 +140,10 @@ pub(super) struct Entity {
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Account {
     key: Option<Key>,
-    pub keys: Vec<Key>,
+    keys: Option<Vec<Key>>,
+    /// The contents of `key` and `keys`.
+    #[serde(skip)]
+    pub all_keys: Keys,
 }
 
 impl File {
@@ -220,8 +224,11 @@ impl File {
             read.with_context(|| format!("targets.{name}"))?;
         }
 
-        let of_users = self.users.values().flat_map(|user| &user.keys);
-        let of_accounts = self.accounts.values().flat_map(|account| &account.keys);
+        let of_users = self.users.values().flat_map(|user| &user.all_keys.listed);
+        let of_accounts = self
+            .accounts
+            .values()
+            .flat_map(|account| &account.all_keys.listed);
         check_names("key ids", of_users.chain(of_accounts).map(|key| &key.id))
     }
 }
@@ -305,10 +312,9 @@ impl Bucket {
 
 impl Entity {
     fn complete(&mut self, section: &str, dir: &Path) -> Result<()> {
-        self.keys.extend(self.key.take());
+        let has_keys = self.key.is_some() || self.keys.is_some();
         let replicates = self.replicate.is_some() || self.replicate_site.is_some();
-        let is_plain =
-            self.groups.is_empty() && self.keys.is_empty() && self.enabled.is_none() && !replicates;
+        let is_plain = self.groups.is_none() && !has_keys && self.enabled.is_none() && !replicates;
         ensure!(
             is_plain || section == "users",
             "only users have groups and keys, and the fields `enabled` and `replicate`"
@@ -335,8 +341,11 @@ impl Entity {
             trust.read(dir)?;
             s3::access::policy::Policy::of_kind(Kind::Trust, &trust.text)?;
         }
-        check_names("inline_policies", self.inline_policies.keys())?;
-        for (name, policy) in &mut self.inline_policies {
+        check_names(
+            "inline_policies",
+            self.inline_policies.iter().flat_map(BTreeMap::keys),
+        )?;
+        for (name, policy) in self.inline_policies.iter_mut().flatten() {
             ensure!(
                 name != permissions::BUCKETS && name != DISABLED,
                 "kvfs writes the inline policy {name} itself; choose another name"
@@ -344,28 +353,22 @@ impl Entity {
             policy.read(dir)?;
             permissions::check_policy(&policy.text)?;
         }
-        complete_keys(&mut self.keys, dir)
+        self.all_keys = Keys::read(self.key.take(), self.keys.take(), dir)?;
+        Ok(())
     }
 }
 
 impl Account {
     fn complete(&mut self, dir: &Path) -> Result<()> {
-        self.keys.extend(self.key.take());
-        ensure!(!self.keys.is_empty(), "an account needs `key` or `keys`");
+        self.all_keys = Keys::read(self.key.take(), self.keys.take(), dir)?;
+        let keys = &self.all_keys.listed;
+        ensure!(!keys.is_empty(), "an account needs `key` or `keys`");
         ensure!(
-            !self.keys.iter().any(Key::needs_user),
+            !keys.iter().any(Key::needs_user),
             "only the keys of users have `expires`, `description` and `policy`"
         );
-        complete_keys(&mut self.keys, dir)
+        Ok(())
     }
-}
-
-fn complete_keys(keys: &mut [Key], dir: &Path) -> Result<()> {
-    for key in keys {
-        key.complete(dir)?;
-        check_key(&key.id, &key.secret)?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -9,14 +9,71 @@ use s3::iam::DISABLED;
 use s3::replicas::pairing::{SITE_POLICY_NAME, site_policy};
 
 use super::file::{Entity, File};
+use super::keys::switch_user_key;
 use crate::identities::iam::Iam;
-use crate::identities::iam::permissions::{self, BucketPermissions, Holder};
+use crate::identities::iam::permissions::{self, Holder};
+use crate::identities::iam::surplus::{Listed, Surplus};
 use crate::identities::replicate::ReplicationPermissions;
 use crate::identities::user::suspend;
 use crate::session::Session;
 
 /// The beginning of the names of the inline policies that let another site replicate.
 const REPLICATE: &str = "replicate-";
+
+/// The access that a user, a group or a role has, and that the lists in the file leave out.
+pub(super) struct Withdrawn {
+    permissions: Surplus,
+    key_ids: Vec<String>,
+}
+
+/// Finds the access that the file withdraws, and fails if the file cannot be applied safely. `all`
+/// lists the names and ARNs of the managed policies.
+pub(super) async fn check(
+    session: &Session<'_>,
+    iam: &Iam,
+    holder: Holder<'_>,
+    wanted: &Entity,
+    all: &[(String, String)],
+) -> Result<Withdrawn> {
+    let policies = wanted
+        .policies
+        .as_ref()
+        .map(|names| permissions::resolve(all, names));
+    let policies = policies.transpose()?;
+    let mut inline = None;
+    if let Some(listed) = &wanted.inline_policies {
+        let mut names = generated_policies(iam, holder).await?;
+        names.extend(listed.keys().cloned());
+        inline = Some(names);
+    }
+    let listed = Listed {
+        policies: policies.as_deref(),
+        inline: inline.as_deref(),
+        groups: wanted.groups.as_deref(),
+    };
+
+    if wanted.enabled == Some(false) {
+        suspend::refuse_own(session, iam, holder.name).await?;
+    }
+    let known = wanted.all_keys.of_user(iam, holder.name).await?;
+    Ok(Withdrawn {
+        permissions: Surplus::find(iam, holder, listed).await?,
+        key_ids: wanted.all_keys.check_for_user(session, &known).await?,
+    })
+}
+
+/// Returns the names of the inline policies that kvfs writes for other fields of the file.
+async fn generated_policies(iam: &Iam, holder: Holder<'_>) -> Result<Vec<String>> {
+    let mut names = Vec::from([permissions::BUCKETS, DISABLED, SITE_POLICY_NAME].map(String::from));
+    for name in holder.inline_names(iam).await? {
+        if let Some(bucket) = name.strip_prefix(REPLICATE)
+            && is_generated(bucket, holder.inline(iam, &name).await?)
+        {
+            names.push(name);
+        }
+    }
+    Ok(names)
+}
 
 /// Creates a role, or changes who may assume it and for how long.
 pub(super) async fn set_role(iam: &mut Iam, role: Holder<'_>, wanted: &Entity) -> Result<()> {
@@ -51,6 +108,7 @@ pub(super) async fn set(
     iam: &mut Iam,
     holder: Holder<'_>,
     wanted: &Entity,
+    withdrawn: &Withdrawn,
     all: &[(String, String)],
     new_buckets: &[&str],
 ) -> Result<()> {
@@ -61,45 +119,26 @@ pub(super) async fn set(
 
     // Set the policies before granting access to buckets. A policy can contain a `Deny`, and the
     // grants would be too broad until it is in place.
-    let policies = permissions::resolve(all, &wanted.policies)?;
+    let policies = permissions::resolve(all, wanted.policies.as_deref().unwrap_or_default())?;
     holder.attach(iam, &policies).await?;
-    for (name, policy) in &wanted.inline_policies {
+    for (name, policy) in wanted.inline_policies.iter().flatten() {
         holder.set_inline(iam, name, Some(&policy.text)).await?;
     }
-    let mut others: Vec<_> = holder.attached(iam).await?.into_keys().collect();
-    others.retain(|name| !permissions::has_name(policies.iter().map(|policy| &policy.0), name));
-    if holder.kind == "User" {
-        holder.join(iam, &wanted.groups).await?;
-        let groups = holder.groups(iam).await?.into_iter();
-        others.extend(groups.filter(|group| !permissions::has_name(&wanted.groups, group)));
+    if let Some(groups) = &wanted.groups {
+        holder.join(iam, groups).await?;
     }
+    withdrawn.permissions.remove(iam, holder).await?;
     let buckets = permissions::bucket_permissions(&wanted.read, &wanted.write)?;
-    let replace = |permissions: &mut BucketPermissions| {
-        permissions.clone_from(&buckets);
-        Ok(())
-    };
-    holder.edit_buckets(iam, replace).await?;
+    holder.set_buckets(iam, &buckets).await?;
     set_site_policy(iam, holder, wanted).await?;
     set_replicated_buckets(iam, holder, wanted, new_buckets).await?;
 
-    let mut known = Vec::new();
-    if !wanted.keys.is_empty() {
-        let user = [holder.pair()];
-        known = iam
-            .list("ListAccessKeys", &user, "AccessKeyMetadata")
-            .await?;
-    }
-    let ids = known.iter().map(|key| key.get("AccessKeyId").to_string());
-    others.extend(ids.filter(|id| wanted.keys.iter().all(|key| key.id != *id)));
-    if !others.is_empty() {
-        let others = others.join(", ");
-        eprintln!(
-            "warning: the {holder} keeps these policies, groups or keys, although the file does \
-             not list them: {others}"
-        );
-    }
-    for key in &wanted.keys {
+    let known = wanted.all_keys.of_user(iam, holder.name).await?;
+    for key in &wanted.all_keys.listed {
         key.set_for_user(session, iam, holder.name, &known).await?;
+    }
+    for id in &withdrawn.key_ids {
+        switch_user_key(iam, holder.name, id, false).await?;
     }
 
     if wanted.enabled == Some(true) && is_disabled {

@@ -11,15 +11,117 @@ use api::keys::NewAccessKey;
 use bootstrap::SystemClock;
 use client::ErrorCode;
 use client::iam::Node;
+use domain::secret::refuse_placeholder;
 use domain::timestamp::{parse_rfc3339, rfc3339};
 use serde::Deserialize;
 
 use super::policy::Policy;
-use crate::errors::is_unavailable;
+use crate::errors::{WrongUsage, is_unavailable};
 use crate::identities::iam::{Iam, has_code, permissions};
-use crate::identities::user::set_key;
+use crate::identities::user::{check_key, set_key};
 use crate::secrets::{read_access_key, read_given_secret};
 use crate::session::Session;
+
+/// The access keys that the file gives to a user or an account.
+#[derive(Default)]
+pub(super) struct Keys {
+    pub listed: Vec<Key>,
+    /// Whether the file has the list `keys`, so that all other keys are to be disabled.
+    is_complete: bool,
+}
+
+/// An access key that a user or an account already has.
+struct Stored<'a> {
+    id: &'a str,
+    is_enabled: bool,
+}
+
+impl Keys {
+    /// Joins the fields `key` and `keys`, and reads the secrets.
+    pub fn read(key: Option<Key>, keys: Option<Vec<Key>>, dir: &Path) -> Result<Self> {
+        let is_complete = keys.is_some();
+        let mut listed = Vec::from_iter(keys.into_iter().flatten().chain(key));
+        for key in &mut listed {
+            key.complete(dir)?;
+            check_key(&key.id, &key.secret)?;
+        }
+        Ok(Self {
+            listed,
+            is_complete,
+        })
+    }
+
+    /// Returns the stored keys of a user, or none if the file does not concern them.
+    pub async fn of_user(&self, iam: &Iam, user: &str) -> Result<Vec<Node>> {
+        if self.listed.is_empty() && !self.is_complete {
+            return Ok(Vec::new());
+        }
+        iam.list("ListAccessKeys", &[("UserName", user)], "AccessKeyMetadata")
+            .await
+    }
+
+    /// Does the same as [`Self::check`], for a user whose stored keys are `known`.
+    pub async fn check_for_user(
+        &self,
+        session: &Session<'_>,
+        known: &[Node],
+    ) -> Result<Vec<String>> {
+        let stored = known.iter().map(|key| Stored {
+            id: key.get("AccessKeyId"),
+            is_enabled: key.get("Status") == "Active",
+        });
+        self.check(session, &Vec::from_iter(stored)).await
+    }
+
+    /// Does the same as [`Self::check`], for an account. The root key and the built-in key belong
+    /// to the servers, so they stay enabled.
+    pub async fn check_for_account(
+        &self,
+        session: &Session<'_>,
+        account: &str,
+    ) -> Result<Vec<String>> {
+        let all = session.gateway_admin()?.fetch(&ALL_KEYS).await;
+        let mut all = all
+            .with_context(|| format!("list the keys of the account {account}"))?
+            .keys;
+        all.retain(|key| key.account == account && key.user.is_none());
+        all.retain(|key| !key.is_root && !key.is_built_in());
+        let stored = all.iter().map(|key| Stored {
+            id: &key.id,
+            is_enabled: key.is_enabled,
+        });
+        self.check(session, &Vec::from_iter(stored)).await
+    }
+
+    /// Returns the ids of the keys that are to be disabled because they are not listed. Fails if
+    /// the command would disable its own key, or if a new secret is a placeholder.
+    async fn check(&self, session: &Session<'_>, stored: &[Stored<'_>]) -> Result<Vec<String>> {
+        for key in &self.listed {
+            if let Err(placeholder) = refuse_placeholder(&key.secret)
+                && (stored.iter().all(|old| old.id != key.id)
+                    || key.has_other_secret(session).await?)
+            {
+                return Err(placeholder).context(format!("the key {}", key.id));
+            }
+        }
+
+        let is_unlisted = |id: &str| self.is_complete && self.listed.iter().all(|key| key.id != id);
+        let unlisted = stored
+            .iter()
+            .filter(|old| old.is_enabled && is_unlisted(old.id));
+        let unlisted = Vec::from_iter(unlisted.map(|old| old.id.to_string()));
+        let own = session.access_key()?.id;
+        let is_switched_off = |key: &Key| key.id == own && key.enabled == Some(false);
+        ensure!(
+            !unlisted.contains(&own) && !self.listed.iter().any(is_switched_off),
+            WrongUsage(format!(
+                "the file would disable the key {own}, with which you are signed in. List that key \
+                 in `keys` and leave it enabled, or sign in with another key"
+            ))
+        );
+        Ok(unlisted)
+    }
+}
 
 /// An access key. The store keeps the properties that the file does not name.
 #[derive(Default, Deserialize)]
@@ -129,10 +231,7 @@ impl Key {
 
         let was_enabled = old.is_none_or(|old| old.get("Status") == "Active");
         if let Some(is_enabled) = self.enabled.filter(|new| *new != was_enabled) {
-            let status = if is_enabled { "Active" } else { "Inactive" };
-            let pairs = [("UserName", user), ("AccessKeyId", id), ("Status", status)];
-            iam.change(switching(id, is_enabled), "UpdateAccessKey", &pairs)
-                .await?;
+            switch_user_key(iam, user, id, is_enabled).await?;
         }
         Ok(())
     }
@@ -178,15 +277,7 @@ impl Key {
             is_enabled = true;
         }
         if is_enabled && !wants_enabled {
-            let switch = AccessKeySwitch {
-                id: id.into(),
-                enabled: false,
-            };
-            if !iam.is_dry_run {
-                let sent = admin.call(&SWITCH_ACCESS_KEY, &switch, &Nothing {}).await;
-                sent.with_context(|| switching(id, false))?;
-            }
-            iam.changes.push(switching(id, false));
+            disable_account_key(session, iam, id).await?;
         }
         Ok(())
     }
@@ -201,6 +292,36 @@ impl Key {
             Err(error) => Ok(has_code(&error, ErrorCode::SignatureDoesNotMatch)),
         }
     }
+}
+
+pub(super) async fn switch_user_key(
+    iam: &mut Iam,
+    user: &str,
+    id: &str,
+    is_enabled: bool,
+) -> Result<()> {
+    let status = if is_enabled { "Active" } else { "Inactive" };
+    let pairs = [("UserName", user), ("AccessKeyId", id), ("Status", status)];
+    iam.change(switching(id, is_enabled), "UpdateAccessKey", &pairs)
+        .await
+}
+
+pub(super) async fn disable_account_key(
+    session: &Session<'_>,
+    iam: &mut Iam,
+    id: &str,
+) -> Result<()> {
+    let switch = AccessKeySwitch {
+        id: id.into(),
+        enabled: false,
+    };
+    if !iam.is_dry_run {
+        let admin = session.admin()?;
+        let sent = admin.call(&SWITCH_ACCESS_KEY, &switch, &Nothing {}).await;
+        sent.with_context(|| switching(id, false))?;
+    }
+    iam.changes.push(switching(id, false));
+    Ok(())
 }
 
 fn switching(id: &str, is_enabled: bool) -> String {

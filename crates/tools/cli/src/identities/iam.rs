@@ -1,6 +1,7 @@
 //! A client for the IAM API of the store.
 
 pub(crate) mod permissions;
+pub(crate) mod surplus;
 pub(crate) mod trust;
 
 use anyhow::{Context, Result};

@@ -29,7 +29,8 @@ pub enum Oidc {
     /// Let servers contact a provider, and create roles for its groups or subjects.
     #[command(after_help = "\
 PERMISSIONS lists, with commas: readonly, readwrite, admin, the name of a managed policy, \
-read:BUCKET and write:BUCKET. The command can be repeated, and removes no role or permission.
+read:BUCKET and write:BUCKET. The command can be repeated. It removes no role, but PERMISSIONS \
+replaces the earlier permissions of that group or subject.
 It keeps the console's client, secret and scopes, unless you give a secret or scopes for another \
 client. --allow-http must be repeated.
 In a GROUP or SUBJECT, * stands for any text, and \\* for the character itself.
@@ -136,7 +137,10 @@ impl Add {
             .subject
             .iter()
             .map(|text| Role::parse("sub", text, &all));
-        let roles = groups.chain(subjects).collect::<Result<Vec<_>>>()?;
+        let mut roles = Vec::new();
+        for role in groups.chain(subjects) {
+            role?.add_to(&mut roles);
+        }
         let url = self.put_issuer(session, &mut iam.changes).await?;
 
         let identity = iam.call("GetCallerIdentity", &[]).await?;
@@ -175,8 +179,7 @@ impl Add {
             eprintln!("{}", moves.join("\n"));
             anyhow::bail!(
                 "the roles above exist with another trust policy. To replace it, run those \
-                 commands with the AWS CLI set up for this store, and then repeat this command. \
-                 The roles keep their permissions"
+                 commands with the AWS CLI set up for this store, and then repeat this command"
             );
         }
         Ok(())

@@ -527,13 +527,7 @@ async fn detach(
     };
     user.edit_buckets(iam, remove).await?;
     for group in groups {
-        let what = format!("remove the {user} from the group {group}");
-        iam.change(
-            what,
-            "RemoveUserFromGroup",
-            &[user.pair(), ("GroupName", group)],
-        )
-        .await?;
+        user.leave(iam, group).await?;
     }
     for name in policies {
         let attached: Vec<_> = user.attached(iam).await?.into_iter().collect();

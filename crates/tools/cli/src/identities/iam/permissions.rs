@@ -161,10 +161,16 @@ impl<'a> Holder<'a> {
     /// Adds permissions for buckets. An existing permission to write is never reduced to reading.
     pub async fn add_buckets(self, iam: &mut Iam, new: &BucketPermissions) -> Result<()> {
         self.edit_buckets(iam, |permissions| {
-            for (place, permission) in new {
-                let known = permissions.entry(place.clone()).or_insert(*permission);
-                *known = (*known).max(*permission);
-            }
+            merge(permissions, new);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Replaces all permissions for buckets.
+    pub async fn set_buckets(self, iam: &mut Iam, new: &BucketPermissions) -> Result<()> {
+        self.edit_buckets(iam, |permissions| {
+            permissions.clone_from(new);
             Ok(())
         })
         .await
@@ -271,6 +277,17 @@ impl<'a> Holder<'a> {
         }
         Ok(())
     }
+
+    /// Removes a user from a group.
+    pub async fn leave(self, iam: &mut Iam, group: &str) -> Result<()> {
+        let what = format!("remove the {self} from the group {group}");
+        iam.change(
+            what,
+            "RemoveUserFromGroup",
+            &[self.pair(), ("GroupName", group)],
+        )
+        .await
+    }
 }
 
 /// Returns whether a name is in a list. IAM ignores the case of names.
@@ -286,6 +303,14 @@ pub(crate) fn bucket_permissions(read: &[String], write: &[String]) -> Result<Bu
     let all = read.chain(write.iter().map(|place| (place, Permission::Write)));
     all.map(|(text, permission)| Ok((place(text)?, permission)))
         .collect()
+}
+
+/// Adds permissions to others. Of two permissions for the same place, the wider one counts.
+pub(crate) fn merge(permissions: &mut BucketPermissions, new: &BucketPermissions) {
+    for (place, permission) in new {
+        let known = permissions.entry(place.clone()).or_insert(*permission);
+        *known = (*known).max(*permission);
+    }
 }
 
 /// Returns the usual spelling of `BUCKET` or `BUCKET/FOLDER/`.

@@ -2,12 +2,14 @@
 
 mod compat;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 
+use crate::errors::WrongUsage;
 use crate::identities::iam::Iam;
 use crate::identities::iam::permissions::{self, BucketPermissions, Holder};
+use crate::identities::iam::surplus::{Listed, Surplus, inline_has};
 use crate::identities::iam::trust::{Members, Trust};
 use crate::output::terminal::OneLine;
 
@@ -29,7 +31,7 @@ pub(super) struct Role<'a> {
 pub(super) enum Outcome {
     /// The role with this name is new.
     Created(String),
-    /// The role has existed, and now has the permissions.
+    /// The role has existed, and now has only the listed permissions.
     Updated,
     /// The role has another trust policy, and is unchanged. These shell lines replace that policy.
     TrustsOthers(String),
@@ -56,6 +58,16 @@ impl<'a> Role<'a> {
             buckets: permissions::bucket_permissions(&read, &write)?,
             policies: permissions::resolve(all, &names)?,
         })
+    }
+
+    /// Adds this role to `roles`. A group or subject that is named twice gets both lists.
+    pub fn add_to(self, roles: &mut Vec<Self>) {
+        let is_same = |known: &&mut Self| known.claim == self.claim && known.value == self.value;
+        let Some(known) = roles.iter_mut().find(is_same) else {
+            return roles.push(self);
+        };
+        permissions::merge(&mut known.buckets, &self.buckets);
+        known.policies.extend(self.policies);
     }
 
     /// Returns whether the condition on the claim is a pattern, and its value.
@@ -164,36 +176,34 @@ impl<'a> Role<'a> {
             }
             Some(_) => {
                 compat::save_trust_policy_again(iam, role, &text).await?;
-                self.warn_about_other_permissions(iam, role).await?;
+                self.remove_other_policies(iam, role).await?;
                 Outcome::Updated
             }
         };
-        role.add_buckets(iam, &self.buckets).await?;
         role.attach(iam, &self.policies).await?;
+        role.set_buckets(iam, &self.buckets).await?;
         Ok(outcome)
     }
 
-    /// Warns about the permissions of an existing role that the command line does not name. The
-    /// role can be left over from a provider that was removed.
-    async fn warn_about_other_permissions(&self, iam: &Iam, role: Holder<'_>) -> Result<()> {
-        let mut buckets = role.buckets(iam).await?;
-        buckets.retain(|place, permission| self.buckets.get(place) < Some(permission));
-        let mut attached = role.attached(iam).await?;
-        attached.retain(|_, arn| self.policies.iter().all(|policy| policy.1 != *arn));
-        let mut inline = role.inline_names(iam).await?;
-        inline.retain(|name| name != permissions::BUCKETS);
-
-        let policies = attached.into_keys().chain(inline);
-        let mut others: Vec<_> = policies.map(|name| format!("policy {name}")).collect();
-        others.extend((!buckets.is_empty()).then(|| permissions::describe(&buckets)));
-        if !others.is_empty() {
-            let others = OneLine(others.join(", "));
-            eprintln!(
-                "warning: the {role} also keeps these permissions: {others}. Remove them in the \
-                 console, or with `aws iam`"
+    /// Detaches the policies that the command line does not name. The command line cannot name an
+    /// inline policy, and its text exists nowhere else, so this fails if one allows something.
+    async fn remove_other_policies(&self, iam: &mut Iam, role: Holder<'_>) -> Result<()> {
+        for name in role.inline_names(iam).await? {
+            ensure!(
+                name == permissions::BUCKETS || !inline_has(iam, role, &name, "Allow").await?,
+                WrongUsage(format!(
+                    "the {role} would keep what its inline policy {name} allows. Remove that \
+                     policy in the console or with `aws iam`, or turn it into a managed policy and \
+                     list that"
+                ))
             );
         }
-        Ok(())
+        let listed = Listed {
+            policies: Some(&self.policies),
+            ..Listed::default()
+        };
+        let surplus = Surplus::find(iam, role, listed).await?;
+        surplus.remove(iam, role).await
     }
 }
 

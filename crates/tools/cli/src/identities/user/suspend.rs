@@ -2,7 +2,8 @@
 //!
 //! A disabled user has a policy that denies everything. This is better than disabling each access
 //! key: it is one atomic change, it covers keys that are created later, and enabling the user does
-//! not re-enable a key that was disabled because it had leaked.
+//! not re-enable a key that was disabled because it had leaked. The server ends the user's sessions
+//! when it stores that policy.
 
 use anyhow::{Result, ensure};
 use s3::iam::{DENY_ALL, DISABLED};
@@ -14,7 +15,8 @@ use crate::identities::iam::permissions::Holder;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 
-pub(crate) async fn disable(session: &Session<'_>, iam: &mut Iam, name: &str) -> Result<()> {
+/// Fails if the command signs with a key of this user.
+pub(crate) async fn refuse_own(session: &Session<'_>, iam: &Iam, name: &str) -> Result<()> {
     let ids = key_ids(iam, name).await?;
     ensure!(
         !ids.contains(&session.access_key()?.id),
@@ -22,6 +24,11 @@ pub(crate) async fn disable(session: &Session<'_>, iam: &mut Iam, name: &str) ->
             "you are signed in as {name}, so disabling that user would lock you out"
         ))
     );
+    Ok(())
+}
+
+pub(crate) async fn disable(session: &Session<'_>, iam: &mut Iam, name: &str) -> Result<()> {
+    refuse_own(session, iam, name).await?;
     let pairs = [
         ("UserName", name),
         ("PolicyName", DISABLED),

@@ -85,6 +85,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "offsite_into_bucket.py",
     "one_server.py",
     "online_restores.py",
+    "placeholders.py",
     "private_ca.py",
     "replication_rules.py",
     "reports.py",
@@ -109,7 +110,9 @@ const WITH_ONE_SERVER: &[&str] = &[
     "import_mock.py",
     "import_protections.py",
     "import_speed.py",
+    "key_files.py",
     "keycloak.py",
+    "listed_certificates.py",
     "minio_admin.py",
     "minio_drives.py",
     "minio_first_start.py",
@@ -124,6 +127,7 @@ const WITH_ONE_SERVER: &[&str] = &[
     "surprises.py",
     "everyday_tasks.py",
     "user_check.py",
+    "withdrawn_access.py",
 ];
 
 /// Runs a script with the system's Python.

@@ -16,6 +16,31 @@ fn users_and_temporary_credentials_work() {
 }
 
 #[test]
+fn key_files_give_the_right_key_or_an_error() {
+    scenario::run(&[BOTO3], scripts::python("key_files.py"));
+}
+
+#[test]
+fn placeholders_do_not_become_secrets() {
+    let modules = ["boto3", "cryptography", "argon2", "msgpack", "xxhash"];
+    scenario::run(
+        &modules.map(Need::Python),
+        scripts::python("placeholders.py"),
+    );
+}
+
+#[test]
+fn withdrawn_access_ends() {
+    scenario::run(&[BOTO3], scripts::python("withdrawn_access.py"));
+}
+
+#[test]
+fn certificates_of_targets_are_trusted_or_explained() {
+    let needs = [BOTO3, Need::Program("openssl")];
+    scenario::run(&needs, scripts::python("listed_certificates.py"));
+}
+
+#[test]
 fn revoked_credentials_fail_on_every_route() {
     let needs = [BOTO3, Need::Python("cryptography")];
     scenario::run(&needs, scripts::python("ended_access.py"));

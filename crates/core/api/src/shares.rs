@@ -12,7 +12,7 @@ use std::sync::Arc;
 use crate::sync::Mutex;
 
 /// The slots, and how many of them each caller holds.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Shares {
     total: usize,
     taken: Arc<Mutex<BTreeMap<String, usize>>>,

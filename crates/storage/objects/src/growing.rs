@@ -21,21 +21,26 @@
 //! steps, a *steady* upload, which averages at least 1 MiB/s, borrows their memory for a full-size
 //! buffer. The loan is reviewed every second, and ends if the upload is no longer steady or the
 //! steps have become scarce.
+//!
+//! An upload that begins fast and then slows down is only recognized when it holds memory. Three
+//! rules keep many such uploads from delaying others:
+//!
+//! - If a full-size buffer is late while most such buffers wait for their clients, the disks are
+//!   not the limit. All uploads then stop waiting for that memory, and write shorter chunks.
+//! - A buffer that has not filled a step in a second ends early if first steps are scarce.
+//! - The last sixteenth of the steps is [divided among clients](api::shares), so that no client
+//!   can take all first steps.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::pages::Gathered;
+use api::shares::Permit;
 use datapath::{KeepAlive, Reservation};
-use domain::stripe::SMALL_BODY_BYTES;
 use tokio::time::{Instant, timeout};
 
-use crate::memory::{Memory, SLOW_UPLOAD_AFTER};
-
-/// The step by which a buffer grows. It is also the minimum length of each chunk or stripe but the
-/// last. So it must exceed `SMALL_BODY_BYTES`, or a long upload whose first buffer ends early would
-/// be mistaken for a small one, which gets no stripes.
-const STEP_BYTES: usize = 2 * SMALL_BODY_BYTES as usize;
+use crate::key_check::KeyCheck;
+use crate::memory::{DIVIDED_STEPS, Memory, SLOW_UPLOAD_AFTER, STEP_BYTES};
 
 /// The length from which a buffer shows the speed of its client. The first few steps of data may
 /// have been waiting in the socket's buffers.
@@ -52,6 +57,10 @@ const FAST_RATE: f64 = (16 << 20) as f64;
 /// Maximum time that a fast upload waits for memory before it writes a shorter chunk or stripe.
 /// This is a third of the default time after which a wait for memory fails the request.
 const WHOLE_WITHIN: Duration = Duration::from_secs(10);
+
+/// Time after a late full-size buffer in which no upload waits for such a buffer. The next slow
+/// holder of that memory is late within this time too.
+const STALLED_FOR: Duration = SLOW_UPLOAD_AFTER.saturating_mul(2);
 
 /// The sizes of a full upload buffer, in bytes.
 #[derive(Clone, Copy)]
@@ -70,7 +79,13 @@ pub(crate) struct UploadBuffer {
     /// own, because one growing allocation would be copied to fresh pages again and again.
     steps: Vec<Gathered>,
     reservation: BufferReservation,
+    /// Counts the buffer in [`Memory::filling`] while its state is `Whole`.
+    filling: Option<Reservation>,
+    /// Lets the first step come from the part that is divided among clients.
+    _permit: Option<Permit>,
     state: State,
+    /// When a buffer that grows in steps is reviewed, unless it takes another step before.
+    step_due: Instant,
     /// Whether the client was slow in an earlier buffer, or has failed to fill a full-size buffer
     /// in time.
     was_slow: bool,
@@ -105,12 +120,19 @@ impl UploadBuffer {
     /// Waits for the memory of a new buffer's first step.
     pub async fn begin(memory: &Memory, size: BufferSize, was_slow: bool) -> Self {
         let step = size.payload.min(STEP_BYTES);
+        let client = KeyCheck::current().map(|check| check.client());
+        let permit = memory.divided_steps.try_take(&client.unwrap_or_default());
+        let leave = match permit {
+            Some(_) => 0,
+            None => memory.steps.capacity() / DIVIDED_STEPS,
+        };
         let reservation = BufferReservation {
-            part: memory.steps.reserve(step, 0).await,
+            part: memory.steps.reserve(step, leave).await,
             share: memory.uploads.reserve(step, last_eighth(memory)).await,
         };
         Self {
             was_slow,
+            _permit: permit,
             ..Self::new(memory, size, reservation, State::Steps(step))
         }
     }
@@ -139,7 +161,10 @@ impl UploadBuffer {
             bytes: Gathered::new(0),
             steps: Vec::new(),
             reservation,
+            filling: None,
+            _permit: None,
             state,
+            step_due: Instant::now() + SLOW_UPLOAD_AFTER,
             was_slow: false,
             has_asked_for_whole: false,
             prefers_steps: false,
@@ -193,18 +218,45 @@ impl UploadBuffer {
         }
     }
 
-    /// Returns the time at which to call [`Self::review`], if the buffer has its full size.
+    /// Returns the time at which to call [`Self::review`], if the buffer has memory to give back.
     pub fn review_at(&self) -> Option<Instant> {
         match self.state {
             State::Whole(until) | State::Borrowing(until) => Some(until),
-            State::Steps(_) | State::Ending(_) => None,
+            State::Steps(_) | State::Ending(_) => self.may_end().then_some(self.step_due),
         }
     }
 
-    /// Handles a full-size buffer that the client has not filled in time. The buffer leaves the
-    /// memory for fast uploads, and shrinks unless it may borrow the memory for steps.
-    pub fn review(&mut self) {
+    /// Handles a buffer that the client has not filled in time. Returns whether it must end now,
+    /// because others need its memory.
+    pub fn review(&mut self) -> bool {
+        if matches!(self.state, State::Whole(_) | State::Borrowing(_)) {
+            self.review_full_size();
+        }
+        self.step_due = Instant::now() + SLOW_UPLOAD_AFTER;
+        let steps = &self.memory.steps;
+        let is_needed = match self.state {
+            State::Steps(_) => steps.free() < steps.capacity() / DIVIDED_STEPS + STEP_BYTES,
+            State::Ending(_) => true,
+            State::Whole(_) | State::Borrowing(_) => false,
+        };
+        is_needed && self.may_end()
+    }
+
+    fn may_end(&self) -> bool {
+        self.length() >= STEP_BYTES
+    }
+
+    /// Takes a late buffer out of the memory for fast uploads. It shrinks unless it may borrow the
+    /// memory for steps.
+    fn review_full_size(&mut self) {
         self.was_slow = true;
+        let filling = &self.memory.filling;
+        if self.filling.is_some() && filling.free() <= filling.capacity() / 2 {
+            let until = Instant::now() + STALLED_FOR;
+            self.memory.whole_stalled_until.send_replace(Some(until));
+        }
+        self.filling = None;
+
         let steps = &self.memory.steps;
         let may_borrow = if !self.is_steady() {
             false
@@ -260,6 +312,7 @@ impl UploadBuffer {
     /// Returns the bytes in a buffer of `stored` bytes, together with its reservation. This only
     /// waits for memory whose holders need no further memory, so it cannot deadlock.
     pub async fn finish(mut self, stored: usize) -> (Gathered, KeepAlive) {
+        self.filling = None;
         if let State::Steps(covered) | State::Ending(covered) = self.state {
             let parity = stored
                 .saturating_sub(covered)
@@ -277,20 +330,27 @@ impl UploadBuffer {
     async fn grow(&mut self) {
         let memory = self.memory.clone();
         let bytes = self.size.stored.min(memory.whole.capacity());
-        let reserve_whole = || async {
+        let reserve = || async {
             BufferReservation {
                 part: memory.whole.reserve(bytes, 0).await,
                 share: memory.uploads.reserve(bytes, last_eighth(&memory)).await,
+            }
+        };
+        let reserve_whole = || async {
+            tokio::select! {
+                biased;
+                reservation = reserve() => Some(reservation),
+                () = until_whole_stalls(&memory) => None,
             }
         };
 
         let is_fast = !self.is_slow();
         let mut whole = None;
         if is_fast && !std::mem::replace(&mut self.has_asked_for_whole, true) {
-            whole = memory.while_others_advance(reserve_whole()).await;
+            whole = memory.while_others_advance(reserve_whole()).await.flatten();
         }
         if whole.is_none() && !self.borrow_full_size() && !self.take_step() && is_fast {
-            whole = timeout(WHOLE_WITHIN, reserve_whole()).await.ok();
+            whole = timeout(WHOLE_WITHIN, reserve_whole()).await.ok().flatten();
         }
         if let Some(reservation) = whole {
             self.reservation = reservation;
@@ -332,6 +392,7 @@ impl UploadBuffer {
             self.reservation.part.join(part);
             self.reservation.share.join(share);
             self.state = State::Steps(self.length() + step);
+            self.step_due = Instant::now() + SLOW_UPLOAD_AFTER;
             return true;
         }
         false
@@ -339,6 +400,7 @@ impl UploadBuffer {
 
     fn become_whole(&mut self) {
         self.memory.count_fast_buffer();
+        self.filling = self.memory.filling.try_reserve(self.size.stored, 0);
         self.state = State::Whole(Instant::now() + SLOW_UPLOAD_AFTER);
         self.move_to(Gathered::new(self.size.stored));
     }
@@ -350,6 +412,14 @@ impl UploadBuffer {
         }
         self.bytes = buffer;
     }
+}
+
+/// Waits until slow clients hold the memory for fast uploads.
+async fn until_whole_stalls(memory: &Memory) {
+    let mut stalled_until = memory.whole_stalled_until.subscribe();
+    let is_stalled = |until: &Option<Instant>| until.is_some_and(|until| Instant::now() < until);
+    // This cannot fail, because `memory` owns the sender.
+    stalled_until.wait_for(is_stalled).await.ok();
 }
 
 /// Returns the bytes of the uploads' share that incomplete buffers must leave free, so that

@@ -147,7 +147,8 @@ impl<'a> Incoming<'a> {
         self.obeys_marks && frame.is_empty() && length > 0
     }
 
-    /// Waits for the next frame, and reviews `upload_buffer` whenever its deadline passes.
+    /// Waits for the next frame, and reviews `upload_buffer` whenever its deadline passes. Returns
+    /// `None` at the end of the body, and if the buffer must end early.
     async fn next_frame_for(
         &mut self,
         upload_buffer: &mut UploadBuffer,
@@ -165,7 +166,8 @@ impl<'a> Incoming<'a> {
             }
             match arrived {
                 Some(frame) => return frame,
-                None => upload_buffer.review(),
+                None if upload_buffer.review() => return Ok(None),
+                None => {}
             }
         }
     }

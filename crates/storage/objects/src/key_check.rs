@@ -44,6 +44,11 @@ pub trait Credentials: Send + Sync + 'static {
     /// Returns whether the credentials still give the same permissions with keys of at least this
     /// version.
     fn recheck(&self, version: KeysVersion) -> BoxFuture<'_, Result<bool, MetaError>>;
+
+    /// Returns a name for the sender, so that its uploads leave memory for those of others.
+    fn client(&self) -> String {
+        String::new()
+    }
 }
 
 /// The keys with which one request was checked. Clones share their state.
@@ -90,6 +95,10 @@ impl KeyCheck {
 
     pub(crate) fn current() -> Option<Self> {
         CURRENT.try_with(Self::clone).ok()
+    }
+
+    pub(crate) fn client(&self) -> String {
+        self.0.credentials.client()
     }
 
     fn state(&self) -> State {

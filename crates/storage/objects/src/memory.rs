@@ -58,8 +58,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use api::shares::Shares;
 use api::sync::watch;
 use datapath::{ByteBudget, Reservation};
+use domain::stripe::SMALL_BODY_BYTES;
 use tokio::time::{Instant, timeout};
 
 /// Largest number of bytes in a small request. A connection may use the same amount for its
@@ -99,6 +101,14 @@ const STARVED_AFTER: Duration = Duration::from_secs(5);
 
 const QUARTERS: usize = 4;
 
+/// The step by which the buffer of an S3 upload grows. It is also the minimum length of each chunk
+/// or stripe but the last. So it must exceed `SMALL_BODY_BYTES`, or a long upload whose first buffer
+/// ends early would be mistaken for a small one, which gets no stripes.
+pub(crate) const STEP_BYTES: usize = 2 * SMALL_BODY_BYTES as usize;
+
+/// The fraction of the memory for steps that is divided among clients, as its denominator.
+pub(crate) const DIVIDED_STEPS: usize = 16;
+
 /// The shares of the budget.
 #[derive(Clone, Debug)]
 pub(crate) struct Memory {
@@ -111,8 +121,14 @@ pub(crate) struct Memory {
     pub uploads: ByteBudget,
     /// Counts the part of `uploads` that S3 uploads have reserved for full-size buffers.
     pub whole: ByteBudget,
+    /// Counts the part of `whole` whose buffers still wait for their bytes.
+    pub filling: ByteBudget,
+    /// Until this time, `whole` counts as held by slow clients, so that no upload waits for it.
+    pub whole_stalled_until: watch::Sender<Option<Instant>>,
     /// Counts the part of `uploads` that S3 uploads have reserved in steps.
     pub steps: ByteBudget,
+    /// The permits for the last first steps, of which no client gets all.
+    pub divided_steps: Shares,
     /// Number of upload buffers that have got memory for fast uploads so far.
     fast_buffers: Arc<AtomicU64>,
     /// Each read that has waited for [`STARVED_AFTER`] holds a receiver, so the number of receivers
@@ -124,6 +140,7 @@ impl Memory {
     /// Creates the shares of `budget_bytes`.
     pub fn new(budget_bytes: usize) -> Self {
         let sixteenth = budget_bytes / 16;
+        let steps_bytes = sixteenth * 9 / 2;
         Self {
             small: ByteBudget::new(sixteenth),
             reads: ByteBudget::new(sixteenth * 6),
@@ -131,7 +148,10 @@ impl Memory {
             backups: ByteBudget::new(sixteenth * 2),
             uploads: ByteBudget::new(sixteenth * 9),
             whole: ByteBudget::new(sixteenth * 3),
-            steps: ByteBudget::new(sixteenth * 9 / 2),
+            filling: ByteBudget::new(sixteenth * 3),
+            whole_stalled_until: watch::Sender::new(None),
+            steps: ByteBudget::new(steps_bytes),
+            divided_steps: Shares::new(steps_bytes / DIVIDED_STEPS / STEP_BYTES),
             fast_buffers: Arc::default(),
             starved: watch::Sender::new(()),
         }

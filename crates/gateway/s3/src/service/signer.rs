@@ -121,6 +121,14 @@ pub(super) struct RequestCredentials {
 }
 
 impl objects::Credentials for RequestCredentials {
+    fn client(&self) -> String {
+        let signer = self.signer.lock();
+        let caller = signer
+            .as_ref()
+            .map_or(&Caller::Anonymous, |signer| &signer.caller);
+        format!("{}/{}", caller.account().unwrap_or_default(), caller.name())
+    }
+
     fn recheck(&self, version: KeysVersion) -> BoxFuture<'_, std::result::Result<bool, MetaError>> {
         Box::pin(async move {
             self.store.catch_up(version).await?;

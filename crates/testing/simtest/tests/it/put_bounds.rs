@@ -2,6 +2,8 @@
 //! neither for a stopped server nor for slow clients.
 
 use api::ChunkStore;
+use api::endpoints::PUT_ACCESS_KEY;
+use api::keys::NewAccessKey;
 use bytes::Bytes;
 use client::Payload;
 use client::s3::S3Path;
@@ -13,6 +15,7 @@ use objects::Objects;
 use sim::cluster::on_one_thread;
 use sim::configs::SERVER_BUCKET;
 use sim::process_id::ProcessId::Server;
+use simtest::server_client::ServerClient;
 use simtest::site::{Shape, Site};
 
 use crate::support::{MS, SECOND, content, pass, timed, until};
@@ -80,6 +83,43 @@ fn slow_uploads_write_shorter_pieces_and_delay_no_fast_one() {
             let (beside, _) = tokio::join!(fast, slow);
             assert!(beside <= 2 * alone + 10 * MS, "{alone:?}, then {beside:?}");
             assert_eq!(gateway(&site, 0).budget_use(), (0, 0));
+        });
+    }
+}
+
+#[test]
+fn slowed_uploads_do_not_delay_the_puts_of_another_client() {
+    // (disks, uploads, KiB that each sends at once). The budget has 72 first steps.
+    for (disks, uploads, burst_kib) in [(&[1], 40, 1536), (&[6], 30, 700), (&[1], 100, 200)] {
+        on_one_thread(async {
+            let site = Site::start(1, Shape::of(disks)).await.unwrap();
+            site.cluster.configure(Server(0), |config| {
+                config.objects.as_mut().unwrap().budget_bytes = 32 << 20
+            });
+            site.restart(0).await;
+            site.clients[0].until_serving().await.unwrap();
+            let other = another_client(&site).await;
+
+            let slowed = join_all((0..uploads).map(|seed| slow_down(&site, seed, burst_kib << 10)));
+            let puts = async {
+                for seed in 1000..1004 {
+                    pass(500 * MS).await;
+                    let body = content(seed, 5 << 20);
+                    let sent = other.s3().send_request(
+                        Method::PUT,
+                        path("other", b"fast"),
+                        HeaderMap::new(),
+                        body,
+                    );
+                    let took = timed(async { drop(sent.await.unwrap()) }).await;
+                    assert!(took < 3 * SECOND, "beside {uploads}, put {seed}: {took:?}");
+                }
+            };
+            tokio::select! {
+                biased;
+                _ = slowed => panic!("the slowed uploads have ended"),
+                () = puts => {}
+            }
         });
     }
 }
@@ -175,11 +215,7 @@ async fn put(site: &Site, server: usize, body: &[u8]) {
 async fn put_slowly(site: &Site, seed: u64) {
     let body = Bytes::from(content(seed, 1_500_000));
     let key = seed.to_string();
-    let path = S3Path {
-        bucket: SERVER_BUCKET,
-        key: key.as_bytes(),
-        query: &[],
-    };
+    let path = path(SERVER_BUCKET, key.as_bytes());
     let mut headers = HeaderMap::from_iter([(header::CONTENT_LENGTH, body.len().into())]);
     if seed.is_multiple_of(2) {
         headers.insert("x-amz-server-side-encryption", "AES256".parse().unwrap());
@@ -207,6 +243,55 @@ async fn put_slowly(site: &Site, seed: u64) {
             .unwrap()
             == body
     );
+}
+
+/// Sends `burst` bytes of a long upload at once, and then 2 KiB/s.
+async fn slow_down(site: &Site, seed: u64, burst: usize) {
+    let key = seed.to_string();
+    let headers = HeaderMap::from_iter([(header::CONTENT_LENGTH, (64_u64 << 20).into())]);
+    let trickle = stream::repeat(()).then(|()| async {
+        pass(SECOND).await;
+        Bytes::from_static(&[7; 2048])
+    });
+    let frames = stream::iter([Bytes::from(content(seed, burst))]).chain(trickle);
+    let payload = Payload::stream(frames.map(std::io::Result::Ok));
+    let s3 = site.clients[0].s3();
+    let sent = s3.send(
+        Method::PUT,
+        path(SERVER_BUCKET, key.as_bytes()),
+        headers,
+        payload,
+    );
+    panic!(
+        "upload {seed} has ended: {:?}",
+        sent.await.map(|response| response.status)
+    );
+}
+
+fn path<'a>(bucket: &'a str, key: &'a [u8]) -> S3Path<'a> {
+    S3Path {
+        bucket,
+        key,
+        query: &[],
+    }
+}
+
+/// Returns the client of a second account, which owns the bucket `other`.
+async fn another_client(site: &Site) -> ServerClient {
+    let key = NewAccessKey {
+        id: "OTHER".into(),
+        secret: "the secret of the other account".into(),
+        user: "other".into(),
+    };
+    let admin = site.clients[0].admin();
+    admin.send(&PUT_ACCESS_KEY, &key).await.unwrap();
+    let client = ServerClient::with_key(&site.cluster, 0, &key.id, &key.secret);
+    let bucket = path("other", b"");
+    let created = client
+        .s3()
+        .send_request(Method::PUT, bucket, HeaderMap::new(), "");
+    created.await.unwrap();
+    client
 }
 
 fn followers(site: &Site) -> Vec<usize> {

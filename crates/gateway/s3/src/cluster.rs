@@ -43,6 +43,7 @@ use domain::change::{Outcome, Precondition, Refusal};
 use domain::encryption::{Encryption, Envelope};
 use domain::feed::Problem;
 
+pub use self::buckets::BucketRange;
 pub use ::objects::{ContentState, Healing};
 
 pub use self::attributes::attributes_of;

@@ -23,33 +23,75 @@ use crate::wire::error::{Code, Result, S3Error};
 /// Maximum number of buckets that a gateway remembers. Most have less than 1 KiB of settings.
 const MAX_RECENT: usize = 4096;
 
+/// A page of a list of buckets.
+#[derive(Clone, Copy)]
+pub struct BucketRange<'a> {
+    /// The text with which the names begin.
+    pub prefix: &'a str,
+    /// The last name of the previous page, or an empty text.
+    pub after: &'a str,
+    /// Maximum number of buckets, at least 1.
+    pub limit: usize,
+}
+
+/// Returns a text such that exactly the bucket names from `name` on sort behind it.
+fn just_before(name: &str) -> String {
+    let mut text = name.to_string();
+    let lower = text.pop().and_then(|last| ('\0'..last).next_back());
+    text.extend(lower.into_iter().flat_map(|lower| [lower, char::MAX]));
+    text
+}
+
 impl Cluster {
-    /// Returns the buckets of a user, in the order of their names.
-    pub async fn buckets_of(&self, owner: &str) -> Result<Vec<ListedBucket>> {
+    /// Returns the first `limit` buckets of a user that are wanted, in the order of their names. It
+    /// reads only names that begin with `prefix` and sort behind `after`.
+    pub async fn buckets_of(
+        &self,
+        owner: &str,
+        BucketRange {
+            prefix,
+            after,
+            limit,
+        }: BucketRange<'_>,
+        is_wanted: impl Fn(&ListedBucket) -> bool,
+    ) -> Result<Vec<ListedBucket>> {
         let mut own = Vec::new();
-        let mut page = self.buckets_after(None).await?;
+        let start = just_before(prefix).max(after.into());
+        let mut page = self.query(Query::buckets(Some(start))).await?;
         while !page.is_empty() {
-            own.extend(page.iter().filter_map(|found| {
+            for found in &page {
+                if !found.name.as_str().starts_with(prefix) {
+                    return Ok(own);
+                }
                 let outline = Outline::of(found);
-                (outline.acl.owner == owner).then(|| ListedBucket {
+                let bucket = ListedBucket {
                     name: found.name.clone(),
                     created_ms: found.row.created_ms,
                     location: outline.location,
-                })
-            }));
+                };
+                if outline.acl.owner == owner && is_wanted(&bucket) {
+                    own.push(bucket);
+                }
+                if own.len() == limit {
+                    return Ok(own);
+                }
+            }
             page = self.buckets_after(page.last()).await?;
         }
         Ok(own)
     }
 
-    /// Returns the usage and the quotas of a user's buckets, in the order of their names.
-    pub async fn usage_of(&self, owner: &str) -> Result<Vec<BucketUsage>> {
+    /// Returns the usage and the quotas of a user's buckets, in the order of their names. The list
+    /// covers at least the names from `first` to `last`.
+    pub async fn usage_of(&self, owner: &str, first: &str, last: &str) -> Result<Vec<BucketUsage>> {
         let mut own = Vec::new();
-        let mut after = None;
+        let mut after = Some(just_before(first));
         loop {
             let page = self.query(Query::usage(after)).await?;
-            let last = page.get(api::metadata::MAX_BUCKETS - 1);
-            after = last.map(|(name, _)| name.to_string());
+            let end = page.get(api::metadata::MAX_BUCKETS - 1);
+            after = end
+                .map(|(name, _)| name.to_string())
+                .filter(|name| name.as_str() < last);
             let rows = page.into_iter().filter(|(_, row)| row.owner == owner);
             own.extend(rows.map(|(name, row)| BucketUsage::of(&name, row)));
             if after.is_none() {

@@ -9,6 +9,7 @@ use axum::response::Response;
 use crate::access::acl::{Acl, Permission, write_user};
 use crate::access::lock::BucketLock;
 use crate::access::{Caller, Ownership, PublicAccess};
+use crate::cluster::BucketRange;
 use crate::iam::Identities;
 use crate::service::attributes::refuse_public;
 use crate::service::context::{RequestContext, Resource};
@@ -55,19 +56,22 @@ pub(in crate::service) async fn list(call: &RequestContext<'_>) -> Result<Respon
         let message = format!("max-buckets must be between 1 and {MAX_PAGE}.");
         return Err(S3Error::new(Code::InvalidArgument, message));
     }
-    let mut buckets = visible(call, user).await?;
-    let wanted = call
-        .parameter("bucket-region")
-        .filter(|region| !region.is_empty());
-    buckets.retain(|ListedBucket { name, location, .. }| {
-        name.as_str().starts_with(prefix)
-            && name.as_str() > after
-            && wanted.is_none_or(|wanted| wanted == region(call, location))
-    });
+    // One more bucket shows whether there is a next page.
+    let range = BucketRange {
+        prefix,
+        after,
+        limit: limit + 1,
+    };
+    let buckets = visible(call, user, range).await?;
     let next = buckets.get(limit).and(buckets.get(limit.saturating_sub(1)));
     let mut usage = Vec::new();
-    if call.header(WITH_USAGE) == Some("true") {
-        usage = call.store().usage_of(user).await?;
+    if call.header(WITH_USAGE) == Some("true")
+        && let (Some(first), Some(last)) = (buckets.first(), buckets.last())
+    {
+        let store = call.store();
+        usage = store
+            .usage_of(user, first.name.as_str(), last.name.as_str())
+            .await?;
     }
 
     let text = XmlWriter::document("ListAllMyBucketsResult", NAMESPACE, |xml| {
@@ -119,22 +123,41 @@ fn write_usage(xml: &mut XmlWriter, all: &[BucketUsage], bucket: &str) {
     }
 }
 
-/// Returns the buckets of an account that the caller may see. Without `s3:ListAllMyBuckets`, these
-/// are the ones in which its own policies let it list, as in MinIO.
-async fn visible(call: &RequestContext<'_>, account: &str) -> Result<Vec<ListedBucket>> {
+/// Returns a range of the buckets of an account that the caller may see, in the region that it asks
+/// for. Without `s3:ListAllMyBuckets`, it sees those in which its own policies let it list, as in
+/// MinIO, and is refused if there is none at all.
+async fn visible(
+    call: &RequestContext<'_>,
+    account: &str,
+    range: BucketRange<'_>,
+) -> Result<Vec<ListedBucket>> {
     let permission = call.own_permission("s3:ListAllMyBuckets", "*");
     if permission.is_denied() || call.caller.has_no_policies() {
         return Err(Code::AccessDenied.into());
     }
-    let mut buckets = call.store().buckets_of(account).await?;
-    if !permission.is_allowed() {
-        buckets.retain(|bucket| {
-            call.own_permission("s3:ListBucket", bucket.name.as_str())
+    let sees_all = permission.is_allowed();
+    let sees = |bucket: &ListedBucket| {
+        sees_all
+            || call
+                .own_permission("s3:ListBucket", bucket.name.as_str())
                 .is_allowed()
-        });
-        if buckets.is_empty() {
-            return Err(Code::AccessDenied.into());
-        }
+    };
+    let wanted_region = call
+        .parameter("bucket-region")
+        .filter(|region| !region.is_empty());
+    let is_wanted = |bucket: &ListedBucket| {
+        sees(bucket) && wanted_region.is_none_or(|wanted| wanted == region(call, &bucket.location))
+    };
+
+    let store = call.store();
+    let buckets = store.buckets_of(account, range, is_wanted).await?;
+    let any = BucketRange {
+        prefix: "",
+        after: "",
+        limit: 1,
+    };
+    if buckets.is_empty() && !sees_all && store.buckets_of(account, any, sees).await?.is_empty() {
+        return Err(Code::AccessDenied.into());
     }
     Ok(buckets)
 }

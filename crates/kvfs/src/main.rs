@@ -204,7 +204,10 @@ async fn run(
 }
 
 /// Runs a command that is not a server.
-async fn command(cli: Cli, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
+async fn command(mut cli: Cli, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
+    if matches!(cli.verb, Verb::Client(_) | Verb::Coord { .. }) {
+        cli.client.learn_own_urls().await;
+    }
     let mut out = Filter(std::io::BufWriter::new(std::io::stdout()));
     let session = &mut cli::Session {
         store: &cli.client,
@@ -222,7 +225,11 @@ async fn command(cli: Cli, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
     let done = match cli.verb {
         Verb::Demo { name, sabotage } => return demo::run(&name, sabotage, session.output).await,
         Verb::Lab { addr, verb } => lab::run(&addr, verb, session.out).await,
-        Verb::Client(command) => command.run(session).await,
+        Verb::Client(command) => command.run(session).await.inspect_err(|error| {
+            if let Some(note) = cli.client.note_on_unused_file(error) {
+                eprintln!("note: {note}");
+            }
+        }),
         Verb::Coord {
             verb: Some(verb), ..
         } => verb.run(session).await,

@@ -1,9 +1,10 @@
 //! The confirmation that each command needs before it destroys something.
 //!
-//! The command describes what it will delete, and adds its warnings. This module prints which store
-//! is affected, asks on a terminal, and refuses arguments that would delete what the user meant to
-//! keep. Without a terminal, a warning is only printed, so it never changes the effect or the exit
-//! code of a script. [`commands`] declares for each command whether it destroys data.
+//! The command describes what it will delete. This module prints which store is affected, and asks
+//! on a terminal. If there is a doubt about which store or which objects are meant, it refuses, with
+//! or without a terminal, and says how to be explicit. A warning is only for the consequences of
+//! what the user has plainly asked for. [`commands`] declares for each command whether it destroys
+//! data.
 
 pub mod commands;
 
@@ -25,11 +26,12 @@ pub(crate) struct Loss {
     pub what: Option<String>,
     /// The store, if the arguments name it. The default is the store of the session.
     pub store: Option<String>,
-    /// Warnings that the user may have meant something else.
+    /// Facts that may change the user's mind, such as the protection that a removal costs. They do
+    /// not stop a script, so a sign that the user means something else does not belong here.
     pub warnings: Vec<String>,
-    /// Messages about arguments that make the command refuse, because they would destroy what they
-    /// were meant to keep. An example is an `--exclude` pattern that the shell has expanded into
-    /// further paths to move. Each message includes the correction.
+    /// The doubts about which store or which objects are meant, which make the command refuse. An
+    /// example is an `--exclude` pattern that the shell has expanded into further paths to move.
+    /// Each message says how to be explicit.
     pub rejected_arguments: Vec<String>,
 }
 
@@ -90,14 +92,20 @@ impl Loss {
         }
     }
 
+    /// Makes the command refuse if there are any `doubts`.
+    pub fn reject(&mut self, doubts: impl IntoIterator<Item = impl ToString>) {
+        let messages = doubts.into_iter().map(|doubt| doubt.to_string());
+        self.rejected_arguments.extend(messages);
+    }
+
     /// Prints the warnings, and asks the user as `ask` says. Fails if the user declines, or if an
     /// argument is rejected.
     pub fn confirm(mut self, session: &Session<'_>, ask: Ask) -> Result<()> {
         if self.what.is_some() && self.store.is_none() {
             // If no store is configured, skip the confirmation. The command then fails by itself.
-            if let Ok((store, warnings)) = session.describe_store() {
+            if let Ok((store, doubts)) = session.describe_store() {
                 self.store = Some(store);
-                self.warnings.extend(warnings);
+                self.reject(doubts);
             }
         }
         for warning in &self.warnings {
@@ -126,7 +134,7 @@ impl Loss {
         Ok(())
     }
 
-    /// Offers a step that goes beyond what the user has asked for, and that therefore needs an
+    /// Offers a step that goes beyond what the user can have expected, and that therefore needs an
     /// explicit yes. Returns `false` if nobody can be asked. Fails if the user declines.
     pub fn offer(self, session: &Session<'_>, has_agreed: bool) -> Result<bool> {
         // `confirm` asks nothing if it cannot name the store, which must not count as a yes.

@@ -350,6 +350,11 @@ fn is_token_refused(error: &anyhow::Error) -> bool {
     )
 }
 
+/// Returns whether a command had no credentials, or the store has refused them.
+pub(crate) fn lacks_credentials(error: &anyhow::Error) -> bool {
+    error.is::<NoAccessKey>() || error.is::<NoKey>() || exit_code(error) == 4
+}
+
 /// Returns whether the store could not serve a request, as opposed to refusing it.
 pub(crate) fn is_unavailable(error: &anyhow::Error) -> bool {
     exit_code(error) == 5

@@ -6,10 +6,11 @@
 
 mod data_dir;
 pub(crate) mod login;
+mod own_addresses;
 mod sources;
 
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,6 +31,7 @@ use client::{
 use domain::sigv4::AccessKey;
 use serde::Serialize;
 
+pub(crate) use self::sources::StoreDoubt;
 use self::sources::{Found, Origin};
 use crate::errors::{NoAccessKey, NoKey, NoStore};
 use crate::link::{self, Link};
@@ -100,6 +102,9 @@ pub struct ClientOptions {
     /// settings. The command then never falls back to the server of the Debian package.
     #[arg(skip)]
     pub has_other_store: bool,
+    /// The URLs that [`Self::learn_own_urls`] has found.
+    #[arg(skip)]
+    pub own_urls: Vec<Endpoint>,
 }
 
 /// A client that takes the place of an address and a token.
@@ -120,12 +125,10 @@ impl ClientOptions {
 
     /// Returns the path of the client file: the one in the options, that of this container's
     /// server, that of this directory, that in `KVFS_DATA_DIR`, or that of the Debian package's
-    /// server.
+    /// server. A file that the options do not name applies only to its own addresses.
     pub(crate) fn client_path(&self) -> Option<PathBuf> {
-        let default = Path::new("kvfs-data").join("client.toml");
-        let default = Some(default).filter(|path| path.exists());
-        let named = self.client.clone();
-        let found = named.or_else(crate::container::client_file).or(default);
+        let nearby = || own_addresses::nearby_file().filter(|path| self.may_use(path));
+        let found = self.client.clone().or_else(nearby);
         // Ask even if a file was found, so that these two stay ruled out if that file vanishes.
         let last_resort = if self.names_store() {
             None
@@ -198,8 +201,8 @@ impl Session<'_> {
     }
 
     /// Returns the URL of the store, with the flag, variable or file that has named it. Also
-    /// returns warnings if the user may mean another store.
-    pub(crate) fn describe_store(&self) -> Result<(String, Vec<String>)> {
+    /// returns the signs that the user may mean another store.
+    pub(crate) fn describe_store(&self) -> Result<(String, Vec<StoreDoubt>)> {
         let found = self.found()?;
         if let Some(coord) = self
             .store
@@ -211,8 +214,8 @@ impl Session<'_> {
             return Ok((gateway.unwrap_or_default() + coord, Vec::new()));
         }
         let url = format!("{}://{}", self.scheme(), self.gateway()?.0);
-        let warnings = found.other_stores(self.store, &url);
-        Ok((format!("{url} (from {})", found.endpoint_from), warnings))
+        let doubts = found.doubts(self.store, &url);
+        Ok((format!("{url} (from {})", found.endpoint_from), doubts))
     }
 
     /// Returns the access key.

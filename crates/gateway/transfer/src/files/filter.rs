@@ -61,6 +61,23 @@ impl Filter {
             .map(Pattern::as_str)
     }
 
+    /// Returns `REST` if a pattern `--exclude '*/REST'` would exclude this name in any subfolder,
+    /// but the name is included because it is at the top level.
+    pub(super) fn misses_top_level(&self, name: &[u8]) -> Option<&str> {
+        if self.is_empty() || !self.admits(name) {
+            return None;
+        }
+        let name = String::from_utf8_lossy(name);
+        let below = format!("/{name}");
+        let last_first = self.0.iter().rev();
+        last_first
+            .take_while(|(pattern, _)| !pattern.matches(&name))
+            .filter(|(pattern, includes)| !includes && pattern.matches(&below))
+            .filter_map(|(pattern, _)| pattern.as_str().strip_prefix("*/"))
+            // `*/*` is the usual way to select only the top level.
+            .find(|rest| *rest != "*")
+    }
+
     /// Returns an `--exclude` pattern that matches only this folder's name, and so does not exclude
     /// the folder's contents.
     pub(super) fn names_folder(&self, folder: &str) -> Option<&str> {

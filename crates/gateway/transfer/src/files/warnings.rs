@@ -17,6 +17,12 @@ impl Plan {
     /// `deletes` that name, the warning also goes into `rejected_arguments`.
     pub(super) fn review(&mut self, name: &[u8], deletes: bool) {
         let filter = &self.rules.filter;
+        if deletes && let Some(bare) = filter.misses_top_level(name) {
+            self.rejected_arguments.insert(format!(
+                "'*/{bare}' does not match at the top level of the folder; add --exclude '{bare}' \
+                 to keep those files, or --include '{bare}' to delete them"
+            ));
+        }
         if filter.is_empty() || filter.matching(name).next().is_some() {
             return;
         }
@@ -33,21 +39,13 @@ impl Plan {
             };
             let explanation =
                 format!("--exclude {text} does not exclude the files below it; write {advice}");
-            // A pattern that matches files elsewhere may be meant for those, so it is not a certain
-            // mistake.
             if text == folder || !self.matched.contains(text) {
                 found.insert(explanation);
             } else if deletes {
-                self.warnings.insert(explanation);
-            }
-        }
-        for text in filter.matching(&[b"/", name].concat()) {
-            if deletes && let Some(bare) = text.strip_prefix("*/") {
-                let explanation = format!(
-                    "'{text}' does not match at the top level of the folder; add '{bare}' to \
-                     match there too"
-                );
-                self.warnings.insert(explanation);
+                // The pattern matches files elsewhere, and may be meant only for those.
+                found.insert(format!(
+                    "{explanation}, or add --include '{folder}/*' to delete those files"
+                ));
             }
         }
         found.extend(filter.lone_include().map(needs_exclude));
@@ -66,18 +64,28 @@ impl Plan {
         }
     }
 
-    /// Adds a warning for each pattern that had no effect. Call it after all names were seen.
+    /// Adds a warning for each pattern that had no effect, and rejects those whose author must have
+    /// meant other files than the run deletes. Call it after all names were seen.
     pub(super) fn review_patterns(&mut self) {
         let deletes = self.deleted_sizes().next().is_some();
-        for (nth, (text, includes)) in self.rules.filter.patterns().enumerate() {
-            let is_idle = nth == 0 || deletes && self.rules.filter.is_other_extension(nth);
+        let filter = &self.rules.filter;
+        for (nth, (text, includes)) in filter.patterns().enumerate() {
+            let is_idle = nth == 0 || deletes && filter.is_other_extension(nth);
             if includes && is_idle {
+                // If a later `--exclude` covers the pattern, the run deletes less than was meant.
+                if deletes && nth > 0 && filter.admits(text.as_bytes()) {
+                    self.rejected_arguments.insert(needs_exclude(text));
+                }
                 self.warnings.insert(needs_exclude(text));
-            } else if text.contains('{') && !self.matched.contains(text) {
-                self.warnings.insert(format!(
+            } else if has_alternatives(text) && !self.matched.contains(text) {
+                let explanation = format!(
                     "the pattern '{text}' matches nothing, because braces are ordinary characters; \
                      repeat the option for each alternative"
-                ));
+                );
+                if deletes {
+                    self.rejected_arguments.insert(explanation.clone());
+                }
+                self.warnings.insert(explanation);
             } else if deletes && !self.matched.contains(text) {
                 self.warnings.insert(format!(
                     "the pattern '{text}' matches nothing; it is compared with whole names below \
@@ -86,6 +94,15 @@ impl Plan {
             }
         }
     }
+}
+
+/// Returns whether a shell would expand the braces of a pattern, as in `*.{jpg,pdf}` or `{1..9}`.
+fn has_alternatives(text: &str) -> bool {
+    let mut braced = text
+        .split('{')
+        .skip(1)
+        .filter_map(|rest| rest.split_once('}'));
+    braced.any(|(inside, _)| inside.contains(',') || inside.contains(".."))
 }
 
 fn needs_exclude(text: &str) -> String {

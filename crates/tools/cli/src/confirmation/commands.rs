@@ -123,6 +123,19 @@ pub fn confirm_command(session: &Session<'_>, mut matches: &ArgMatches) -> Resul
         protect_package(session);
     }
 
+    // This command learns what it will destroy only between its changes, which is too late to refuse.
+    if command == "apply" {
+        let mut loss = Loss::default();
+        // If no store is configured, the command fails by itself.
+        loss.reject(
+            session
+                .describe_store()
+                .into_iter()
+                .flat_map(|store| store.1),
+        );
+        return loss.confirm(session, Ask::Never.or_dry_run(is_dry_run));
+    }
+
     let Some((_, argument, what)) = named else {
         return Ok(());
     };

@@ -54,8 +54,8 @@ Examples:
 The exit code is 10 if objects were not restored.
 To restore the whole store from a backup, see `kvfs cluster recover`.")]
 pub struct BucketRestore {
-    /// BUCKET for a whole bucket, or BUCKET/PREFIX for the keys with that prefix.
-    #[arg(value_name = "BUCKET[/PREFIX]", value_parser = Keys::parse)]
+    /// BUCKET for a whole bucket, or BUCKET/NAME for the object and the folder with that name.
+    #[arg(value_name = "BUCKET[/NAME]", value_parser = Keys::parse)]
     keys: Keys,
     #[command(flatten)]
     point: RestoreMoment,
@@ -260,30 +260,12 @@ impl BucketRestore {
     }
 
     fn loss(&self, plan: &BucketRestorePlan) -> Loss {
-        let Keys { bucket, prefix } = &self.keys;
+        let bucket = &self.keys.bucket;
         let count = plan.allowed().count() as u64;
-        let mut loss = Loss {
+        Loss {
             what: (count > 0).then(|| format!("revert {} in {bucket}", counted(count, "object"))),
             ..Loss::default()
-        };
-
-        // This command treats the argument as a plain prefix, whereas `rm -r` and `undo -r` treat
-        // it as a folder.
-        let folder = format!("{}/", prefix.trim_end_matches('/'));
-        let mut outside = plan
-            .allowed()
-            .map(|planned| &planned.key)
-            .filter(|key| *key != prefix && !key.starts_with(&folder));
-        if !prefix.is_empty()
-            && let Some(first) = outside.next()
-        {
-            loss.warnings.push(format!(
-                "{prefix} is a prefix, and also covers {} outside of the folder, such as {first}; \
-                 for the folder alone, write {bucket}/{folder}",
-                counted(outside.count() as u64 + 1, "key")
-            ));
         }
-        loss
     }
 
     /// Returns the query parameter that names the moment to restore.
@@ -341,6 +323,7 @@ impl BucketRestore {
         let deleted = page
             .changes
             .iter()
+            .filter(|change| self.keys.names(&change.key))
             .find(|change| change.time == time && is_delete(change));
         if let Some(change) = deleted {
             eprintln!(
@@ -386,7 +369,8 @@ impl BucketRestore {
             for change in page.changes {
                 let is_wanted = change.restored.is_some()
                     || !self.until.is_some_and(|until| until.only_restores);
-                if is_wanted && place(&change.cursor)?.after <= last {
+                if is_wanted && self.keys.names(&change.key) && place(&change.cursor)?.after <= last
+                {
                     changed.add(change);
                 }
             }
@@ -403,6 +387,14 @@ impl BucketRestore {
 }
 
 impl Keys {
+    /// Returns whether a key is the object with this name, or is in the folder with this name. So
+    /// `2026` names `2026/a`, but not `2026-drafts/a`.
+    fn names(&self, key: &str) -> bool {
+        let is_folder = self.prefix.is_empty() || self.prefix.ends_with('/');
+        key.strip_prefix(self.prefix.as_str())
+            .is_some_and(|rest| is_folder || rest.is_empty() || rest.starts_with('/'))
+    }
+
     /// Sends all keys of the plan to the store as a dry run, to find those that cannot be restored.
     pub(super) async fn check(
         &self,

@@ -68,6 +68,9 @@ Examples:
 Files are compared by their size and content. --delete removes nothing if the source is empty, or \
 cannot be listed completely.")]
 pub struct SyncFolder {
+    // Keep this field first, as in `Cp`.
+    #[command(flatten)]
+    filters: Filters,
     /// A local directory, or s3://BUCKET/FOLDER.
     source: String,
     /// s3://BUCKET/FOLDER, or a local directory.
@@ -81,8 +84,6 @@ pub struct SyncFolder {
     /// Follow symbolic links when uploading.
     #[arg(short = 'L', long)]
     follow_links: bool,
-    #[command(flatten)]
-    filters: Filters,
     /// Do not overwrite anything that exists at the destination.
     #[arg(long)]
     no_clobber: bool,
@@ -160,7 +161,7 @@ impl Cp {
         };
         let copying = Copying::plan(session, store, &sides, scope(self.recursive), rules).await?;
         let mut loss = copying.loss("in the way");
-        loss.warnings.extend(self.filters.expansion);
+        loss.reject(self.filters.expansion);
         loss.confirm(session, Ask::Never.or_dry_run(self.caution.dry_run))?;
         let options = CopyOptions {
             copies_equal: self.force,
@@ -192,7 +193,9 @@ impl SyncFolder {
         let mut copying = Copying::plan(session, store, &sides, Scope::Sync, rules).await?;
         copying.ask_to_create = Ask::IfPromptIsVisible.unless(self.consent.yes);
         let place = format!("that only {} has", self.destination);
-        copying.loss(&place).confirm(session, self.consent.ask())?;
+        let mut loss = copying.loss(&place);
+        loss.reject(self.filters.expansion);
+        loss.confirm(session, self.consent.ask())?;
         let options = CopyOptions {
             headers: self.attributes.headers()?,
             ..options(self.jobs, self.consent.dry_run)
@@ -215,11 +218,7 @@ impl Mv {
         };
         let copying = Copying::plan(session, store, &sides, scope(self.recursive), rules).await?;
         let mut loss = copying.loss(&format!("after the copy to {destination}"));
-        if self.filters.has_surplus_path {
-            loss.rejected_arguments.extend(self.filters.expansion);
-        } else {
-            loss.warnings.extend(self.filters.expansion);
-        }
+        loss.reject(self.filters.expansion);
         loss.confirm(session, Ask::IfWarned.or_dry_run(self.caution.dry_run))?;
         let options = CopyOptions {
             // Copy even if the destination has the same bytes. It may have other tags and metadata,

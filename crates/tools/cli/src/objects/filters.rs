@@ -12,9 +12,6 @@ pub(super) struct Filters {
     /// The advice to show if the shell seems to have expanded a pattern, so that its further
     /// matches became paths to copy.
     pub expansion: Option<String>,
-    /// Whether the command line has more paths than the two that every copy needs. Without such a
-    /// surplus path, `expansion` is only a suspicion.
-    pub has_surplus_path: bool,
 }
 
 impl Args for Filters {
@@ -57,11 +54,7 @@ impl FromArgMatches for Filters {
         for (_, text, includes) in patterns {
             filter.push(text, includes).map_err(|why| invalid(&why))?;
         }
-        Ok(Self {
-            filter,
-            expansion,
-            has_surplus_path: paths.len() > 2,
-        })
+        Ok(Self { filter, expansion })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {

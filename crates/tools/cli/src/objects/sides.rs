@@ -143,8 +143,8 @@ impl Sides {
                     // Rebuild the path from its components to drop a trailing slash. With the
                     // slash, `is_symlink` would look at the target of the link.
                     if moves && path.components().as_path().is_symlink() {
-                        plan.warnings.insert(format!(
-                            "{} is a symbolic link: the files are moved out of {}",
+                        plan.rejected_arguments.insert(format!(
+                            "{} is a symbolic link; to move the files out of its target, write {}",
                             path.display(),
                             path.canonicalize()?.display()
                         ));

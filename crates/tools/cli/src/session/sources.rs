@@ -4,7 +4,8 @@
 //! writes, and the default *profile* that `kvfs login` has saved. With `--store`, only the named
 //! profile replaces those three sources, so that the secrets of one store are never sent to another
 //! one. Temporary credentials in the variables of AWS apply only if there are no others. The client
-//! files in `KVFS_DATA_DIR` and of the Debian package's server are the last resort.
+//! files in `KVFS_DATA_DIR` and of the Debian package's server are the last resort. A client file or
+//! a profile that no option names applies only to its own addresses.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -21,6 +22,7 @@ use membership::credentials::{self, Rotation};
 use s3::iam::credentials::TEMPORARY;
 
 use super::ClientOptions;
+use super::own_addresses::{AWS_ENDPOINTS, is_same};
 use crate::profiles::{self, Profile};
 
 /// The place from which an address or a key comes.
@@ -44,6 +46,38 @@ impl fmt::Display for Origin {
             Self::Profile(name) => write!(f, "the profile {name}"),
             Self::ClientFile(path) => write!(f, "{}", path.display()),
             Self::Setting(name) => f.write_str(name),
+        }
+    }
+}
+
+/// A sign that the user may mean another store than the one that a command has found.
+pub enum StoreDoubt {
+    /// The variable of the AWS tools with this name has another address.
+    AwsVariable(UsedStore, &'static str, String),
+    /// A directory above the current one has this client file of another server.
+    ServerAbove(UsedStore, PathBuf),
+}
+
+/// The store that a command has found, and the option that names it explicitly.
+pub struct UsedStore {
+    url: String,
+    option: String,
+}
+
+impl fmt::Display for StoreDoubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::AwsVariable(UsedStore { url, option }, name, other) => write!(
+                f,
+                "{name} names {other}, but kvfs would use {url}; add {option} for the latter, or \
+                 name another store with --store, --client or --endpoint"
+            ),
+            Self::ServerAbove(UsedStore { url, option }, path) => write!(
+                f,
+                "kvfs would use the login at {url}; add {option} for that store, or --client {} \
+                 for the server above this directory",
+                path.display()
+            ),
         }
     }
 }
@@ -111,45 +145,43 @@ impl Found {
         }
     }
 
-    /// Returns a warning for each sign that the user may mean another store than `url`. Returns
-    /// none if the options have chosen the store explicitly.
-    pub fn other_stores(&self, options: &ClientOptions, url: &str) -> Vec<String> {
-        let mut warnings = Vec::new();
+    /// Returns each sign that the user may mean another store than `url`. Returns none if the
+    /// options have chosen the store explicitly.
+    pub fn doubts(&self, options: &ClientOptions, url: &str) -> Vec<StoreDoubt> {
+        let mut doubts = Vec::new();
         if options.profile.is_some() || options.endpoint.is_some() || options.client.is_some() {
-            return warnings;
+            return doubts;
         }
-        let address = |text: &str| {
-            let address = Endpoint::parse(text).map_or(text.into(), |endpoint| endpoint.address());
-            address.replace("localhost:", "127.0.0.1:")
+        let used = || UsedStore {
+            url: url.into(),
+            option: match &self.endpoint_from {
+                Origin::Profile(name) => format!("--store {name}"),
+                file => format!("--client {file}"),
+            },
         };
 
-        // Do not warn if the AWS variables have the access key of the client file. `kvfs keys env`
-        // exports that key together with the public address, which differs from `url` but names the
-        // same store.
+        // There is no doubt if the AWS variables have the access key of the client file. `kvfs keys
+        // env` exports that key together with the public address, which differs from `url` but names
+        // the same store.
         let secret = variable("AWS_SECRET_ACCESS_KEY").map(String::into_bytes);
-        let is_own = self.is_local && self.key.as_ref().map(|key| &key.secret) == secret.as_ref();
-        for name in ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"] {
-            if let Some(other) = variable(name).filter(|other| address(other) != address(url))
-                && !is_own
+        let has_own_key =
+            self.is_local && self.key.as_ref().map(|key| &key.secret) == secret.as_ref();
+        for name in AWS_ENDPOINTS {
+            if let Some(other) = variable(name)
+                && !(has_own_key || is_same(&other, url) || options.is_own_url(&other))
             {
-                warnings.push(format!(
-                    "{name} names {other}, but kvfs uses {url}; choose with --store or --endpoint"
-                ));
+                doubts.push(StoreDoubt::AwsVariable(used(), name, other));
             }
         }
 
         let here = std::env::current_dir().unwrap_or_default();
         for above in here.ancestors().filter(|_| !self.is_local) {
             let path = above.join("kvfs-data/client.toml");
-            if ClientFile::read(&path).is_ok_and(|file| address(&file.endpoint) != address(url)) {
-                warnings.push(format!(
-                    "this uses the login at {url}; for the server above this directory, add \
-                     --client {}",
-                    path.display()
-                ));
+            if ClientFile::read(&path).is_ok_and(|file| !is_same(&file.endpoint, url)) {
+                doubts.push(StoreDoubt::ServerAbove(used(), path));
             }
         }
-        warnings
+        doubts
     }
 
     fn of_surroundings(options: &ClientOptions) -> Result<Self> {

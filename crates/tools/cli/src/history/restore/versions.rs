@@ -77,6 +77,9 @@ impl Versions {
             if count.is_multiple_of(1000) {
                 progress.show(format_args!("read {count} versions"));
             }
+            if !keys.names(&version.key) {
+                continue;
+            }
             found.newest_ms = found.newest_ms.max(version.modified_ms);
             if let Some(done) = current_key.take_if(|key| key.current.key != version.key) {
                 found.add(done, moment_ms);

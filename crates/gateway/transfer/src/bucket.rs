@@ -66,12 +66,17 @@ pub async fn dated_buckets(store: &Remote) -> Result<Vec<(String, String)>> {
     }
 }
 
+impl Transfer {
+    /// Returns whether all versions of a bucket are copied, and not only the current ones.
+    pub(crate) async fn lists_versions(&self, bucket: &str) -> Result<bool> {
+        Ok(!self.options.skipped.contains(&Skipped::Versions)
+            && !settings::versioning(&self.source, bucket).await?.is_empty())
+    }
+}
+
 /// Returns the number and the size of the versions below `prefix` in the source.
 pub async fn count(transfer: &Transfer, bucket: &str, prefix: &str) -> Result<Amount> {
-    let has_versions = !transfer.options.skipped.contains(&Skipped::Versions)
-        && !settings::versioning(&transfer.source, bucket)
-            .await?
-            .is_empty();
+    let has_versions = transfer.lists_versions(bucket).await?;
     let mut listing = Listing::new(&transfer.source, bucket, prefix, has_versions);
     listing.wants_metadata = false;
     let mut amount = Amount::default();

@@ -368,8 +368,12 @@ impl KeyWork<'_> {
             .any(|pair| self.source[pair.0].identity() == mark.id);
         let conflict = if mark.is_changed && !options.overwrites {
             format!("{NOT_OURS}, so only an import with --delete --overwrite removes it")
-        } else if !options.deletes {
+        } else if !options.deletes && has_twin {
             "an import with --delete removes it from kvfs".into()
+        } else if !options.deletes {
+            "keep it if it was moved to kvfs, because this may be its only copy. Otherwise, an \
+             import with --delete removes it from kvfs"
+                .into()
         } else if !self.repairs {
             self.unrepaired().to_string()
         } else {

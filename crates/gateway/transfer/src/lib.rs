@@ -20,6 +20,7 @@
 
 mod bucket;
 mod content;
+mod deletions;
 mod encryption;
 mod encryption_choice;
 pub mod equality;
@@ -46,6 +47,7 @@ mod surplus;
 mod unfinished;
 
 pub use bucket::{buckets, count, dated_buckets, transfer};
+pub use deletions::{Deletions, mass_deletion};
 pub use error::TransferError;
 pub use job::{Options, SkipSyntax, Skipped, Transfer};
 pub use mirror::{Mirror, MirrorOptions, Round};

@@ -7,6 +7,7 @@ mod config;
 mod plan;
 mod proxies;
 pub(crate) mod quota;
+mod receipts;
 mod users;
 
 use std::sync::Arc;

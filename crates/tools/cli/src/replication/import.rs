@@ -3,13 +3,14 @@
 mod from_kvfs;
 mod progress;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use bootstrap::text::variable;
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -24,12 +25,12 @@ use transfer::{Options, Report, SkipSyntax, Skipped, Transfer};
 
 use self::from_kvfs::OtherKvfs;
 use crate::confirmation::{Ask, Loss};
-use crate::errors::DifferentCopies;
+use crate::errors::{DifferentCopies, WrongUsage};
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
 use crate::remotes::{OtherStore, own_store};
-use crate::session::Session;
+use crate::session::{Session, StoreDoubt};
 
 /// A warning about objects that MinIO leaves out of every listing, even one with the prefix `k/` of
 /// the example. An import cannot detect them.
@@ -86,6 +87,9 @@ pub struct Import {
     /// Delete imported versions that are gone from the other store.
     #[arg(long, conflicts_with = "compare")]
     delete: bool,
+    /// Let --delete remove more than half of a bucket without asking.
+    #[arg(short, long)]
+    yes: bool,
     /// Replace objects, tags, locks and settings that clients have changed in kvfs.
     #[arg(long, conflicts_with = "compare")]
     overwrite: bool,
@@ -135,13 +139,10 @@ impl Import {
         let buckets = self.buckets(&transfer.source).await?;
         if self.delete || self.overwrite {
             let sources = self.sources.join(", ");
-            let mut loss = Loss::of(format!(
+            let what = format!(
                 "delete or replace the copies in {sources} that differ from their originals"
-            ));
-            // Set the store's name here, so that the confirmation does not warn that the AWS
-            // variables point to another store. In an import, they are meant for the source.
-            loss.store = Some(session.describe_store()?.0);
-            loss.confirm(session, Ask::IfWarned)?;
+            );
+            loss(session, what)?.confirm(session, Ask::Never)?;
         }
 
         let is_text = session.output == Output::Text;
@@ -151,6 +152,9 @@ impl Import {
             let only = (!imports_all_buckets).then(|| buckets.clone());
             scan(volume, only, is_text.then_some(&progress)).await?;
         }
+        let uncounted = self
+            .confirm_deletions(session, &transfer, &buckets, &skips, &progress)
+            .await?;
         let extras = extras(session, &transfer, volume, &skips).await?;
         let bucket_names: Vec<&str> = buckets.iter().map(|bucket| bucket.0.as_str()).collect();
         if let Some(extras) = &extras {
@@ -183,6 +187,7 @@ impl Import {
         for (bucket, prefix) in &buckets {
             let mut transfer = transfer.clone();
             transfer.options.skipped = skips.of_bucket(bucket);
+            transfer.options.deletes &= !uncounted.contains(bucket);
             let mut report = copy(&transfer, extras.as_ref(), bucket, prefix).await;
             if let Some(kvfs) = &kvfs
                 && prefix.is_empty()
@@ -208,6 +213,57 @@ impl Import {
         }
         session.show(&reports, |_, _| Ok(()))?;
         ensure_equal(&reports)
+    }
+
+    /// Fails unless the user agrees to each deletion of more than half of a bucket. Returns the
+    /// buckets whose deletions could not be counted, and in which nothing may be deleted.
+    async fn confirm_deletions(
+        &self,
+        session: &Session<'_>,
+        transfer: &Transfer,
+        buckets: &[(String, String)],
+        skips: &Skips,
+        progress: &Progress,
+    ) -> Result<BTreeSet<String>> {
+        let mut prefixes = BTreeMap::<&str, Vec<&str>>::new();
+        for (bucket, prefix) in buckets.iter().filter(|_| self.delete && !self.yes) {
+            prefixes.entry(bucket).or_default().push(prefix);
+        }
+
+        let mut amounts = Vec::new();
+        let mut uncounted = BTreeSet::new();
+        for (bucket, prefixes) in prefixes {
+            let mut transfer = transfer.clone();
+            transfer.options.skipped = skips.of_bucket(bucket);
+            match transfer::mass_deletion(&transfer, bucket, &prefixes).await {
+                Ok(found) => amounts.extend(found.map(|found| {
+                    let total = counted(found.total, "version");
+                    format!("{} of {total} in {bucket}", found.deleted)
+                })),
+                Err(error) => {
+                    let note = format!("nothing is deleted in {bucket}, because {error}");
+                    progress.suspend(|| eprintln!("note: {}", OneLine(note)));
+                    uncounted.insert(bucket.to_string());
+                }
+            }
+        }
+        if amounts.is_empty() {
+            return Ok(uncounted);
+        }
+
+        let what = format!(
+            "delete {}, which the source no longer has, and of which kvfs may have the only copies",
+            amounts.join(" and ")
+        );
+        let loss = loss(session, what.clone())?;
+        ensure!(
+            progress.suspend(|| loss.offer(session, false))?,
+            WrongUsage(format!(
+                "the import would {what}. To keep them, leave out --delete. To delete them, add \
+                 --yes. Nothing was changed"
+            ))
+        );
+        Ok(uncounted)
     }
 
     fn volume(&self, skips: &Skips) -> Result<Option<Arc<Volume>>> {
@@ -256,6 +312,17 @@ impl Import {
         }
         Ok(buckets)
     }
+}
+
+/// Returns a loss in the store of the session. The variables of the AWS tools raise no doubt about
+/// that store, because in an import they are meant for the source.
+fn loss(session: &Session<'_>, what: String) -> Result<Loss> {
+    let (store, mut doubts) = session.describe_store()?;
+    doubts.retain(|doubt| !matches!(doubt, StoreDoubt::AwsVariable(..)));
+    let mut loss = Loss::of(what);
+    loss.store = Some(store);
+    loss.reject(doubts);
+    Ok(loss)
 }
 
 /// Fails unless both sides are equal.

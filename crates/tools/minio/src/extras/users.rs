@@ -3,7 +3,8 @@
 //! A user is copied only with all its policies and groups, because a missing one could have a
 //! `Deny`. Each copy gets an IAM path that marks it as imported, so that identities which were
 //! created in kvfs are never changed. An incomplete user has a different path, so that an
-//! interrupted import continues with that user.
+//! interrupted import continues with that user. A user that was [imported before](Receipts) and has
+//! since been removed in kvfs is a change like any other, which only `--overwrite` undoes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +14,7 @@ use transfer::{Options, Report};
 
 use super::Extras;
 use super::plan::{Plan, Wanted};
+use super::receipts::Receipts;
 use crate::account::Holder::{Group, User};
 use crate::account::{Account, IMPORTED, Key, OF_ROOT, canned_arn};
 use crate::error::{Refusal, Result};
@@ -28,6 +30,8 @@ enum Outcome {
     Copied,
     Replaced,
     Differs,
+    /// It was imported before, and has been removed in kvfs.
+    Removed,
 }
 
 struct Work<'a> {
@@ -38,6 +42,7 @@ struct Work<'a> {
     policies: BTreeMap<&'a str, Option<String>>,
     /// The groups that have an identical copy in kvfs.
     groups: BTreeSet<&'a str>,
+    receipts: Receipts,
     report: &'a mut Report,
 }
 
@@ -59,7 +64,12 @@ pub(super) async fn carry(extras: &Extras, source: &Identities, report: &mut Rep
     for line in &plan.left_behind {
         report.leave_behind(line);
     }
+    let receipts = match Receipts::read(&account, &extras.options).await {
+        Ok(receipts) => receipts,
+        Err(error) => return report.leave_behind(format!("users: this store returned {error}")),
+    };
     let mut work = Work {
+        receipts,
         account,
         options: &extras.options,
         policies: BTreeMap::new(),
@@ -106,13 +116,20 @@ impl Work<'_> {
                      it in kvfs"
                 ));
             }
+            Ok(Outcome::Removed) => {
+                report.differ(format!(
+                    "{what}: it was removed in kvfs; remove it in the source too, or pass {} or \
+                     --skip-item. An import with --overwrite brings it back",
+                    self.options.skip_syntax.word("users")
+                ));
+            }
             Err(error) if error.is_taken() => report.leave_behind(format!("{what}: {error}")),
             Err(error) => report.differ(format!(
                 "{what}: {error}; pass {} to import without users",
                 self.options.skip_syntax.word("users")
             )),
         }
-        !matches!(outcome, Ok(Outcome::Differs) | Err(_))
+        !matches!(outcome, Ok(Outcome::Differs | Outcome::Removed) | Err(_))
     }
 
     /// Returns what to do with an identity that is missing or different in kvfs. `path` is its IAM
@@ -152,7 +169,7 @@ impl Work<'_> {
                 account.0.iam("CreatePolicy", &pairs).await?;
             }
             Outcome::Replaced => account.put_policy(name, document).await?,
-            Outcome::Equal | Outcome::Differs => {}
+            Outcome::Equal | Outcome::Differs | Outcome::Removed => {}
         }
         Ok(outcome)
     }
@@ -202,10 +219,15 @@ impl Work<'_> {
         let found = account.find(User(name)).await?;
         let path = found.as_ref().map(|node| node.get("Path"));
         if path == Some(IMPORTED) && self.is_same(name, wanted, &arns).await? {
+            self.receipts.add(account, name).await?;
             return Ok(Outcome::Equal);
         }
 
-        let outcome = self.decide(path)?;
+        let outcome = match path {
+            None if self.receipts.has(name) && self.options.overwrites => Outcome::Replaced,
+            None if self.receipts.has(name) => Outcome::Removed,
+            _ => self.decide(path)?,
+        };
         if matches!(outcome, Outcome::Copied | Outcome::Replaced) {
             let (action, field) =
                 path.map_or(("CreateUser", "Path"), |_| ("UpdateUser", "NewPath"));
@@ -218,6 +240,7 @@ impl Work<'_> {
                 .0
                 .iam("UpdateUser", &[("UserName", name), ("NewPath", IMPORTED)])
                 .await?;
+            self.receipts.add(account, name).await?;
         }
         Ok(outcome)
     }
@@ -318,6 +341,7 @@ impl Work<'_> {
                 continue;
             }
             if self.options.deletes {
+                self.receipts.remove(&self.account, name).await?;
                 self.account.remove(User(name)).await?;
                 self.report.deleted += 1;
             } else {

@@ -43,6 +43,7 @@ mod landing;
 mod leader;
 mod links;
 mod master_keys;
+mod minio_drives;
 mod mounts;
 mod next_metadata;
 mod next_start;

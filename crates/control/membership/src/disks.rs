@@ -110,6 +110,8 @@ pub struct Inspection {
     pub is_dedicated: bool,
     /// Whether the path contains MinIO's directory `.minio.sys`.
     pub has_minio: bool,
+    /// The folder around the path that MinIO would list as a bucket, if the path is on its drive.
+    pub minio_folder: Option<PathBuf>,
     /// Whether the disk has the marker that a data node leaves after a failed sync.
     pub has_failed_sync: bool,
     /// The error behind `fault`.

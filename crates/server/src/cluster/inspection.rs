@@ -16,6 +16,7 @@ use membership::disks::new_drive::{self, OwnPaths};
 use membership::disks::{Drive, Inspection, Inspections};
 
 use super::disk_labels::{self, LABEL};
+use super::minio_drives;
 use crate::data_dir::DataDir;
 use crate::platform::Platform;
 
@@ -118,6 +119,10 @@ impl Inspector {
             drive: self.drive(&mount.path, may_be_new).ok(),
             ..found
         };
+        found.minio_folder = found
+            .drive
+            .as_ref()
+            .and_then(|drive| minio_drives::visible_folder(&*mount.disk, &drive.path));
         let data_dir = self.file_systems.resolve(&self.data_dir);
         found.has_data_dir = found.contains(&data_dir, system[1]);
         found
@@ -193,7 +198,7 @@ pub fn inspect(mount: &DataDir, system: &[Option<u64>]) -> io::Result<Inspection
         is_on_system_disk: file_system.is_some()
             && of_parent == file_system
             && system.contains(&file_system),
-        has_minio: disk.exists(&path.join(".minio.sys")),
+        has_minio: disk.exists(&path.join(minio_drives::SYSTEM)),
         ..of_error.unwrap_or_default()
     })
 }

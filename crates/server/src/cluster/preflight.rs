@@ -1,8 +1,8 @@
 //! Compares the settings of a start with the data directory, the disks and the cluster.
 //!
-//! This module writes nothing. It refuses a start only if the secret, the name or the cluster
-//! provably conflicts. A missing disk or an unreachable server proves no conflict. A secret that
-//! decrypts the stored keys is always accepted.
+//! This module writes nothing. It refuses a start only if a new directory is in an unsafe place, or
+//! if the secret, the name or the cluster provably conflicts. A missing disk or an unreachable
+//! server proves no conflict. A secret that decrypts the stored keys is always accepted.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use super::keys::{Given, Keys, MissingSecret, Origin};
 use super::links::{self, Links};
 use super::server_file::{ServerFile, node_directory};
-use super::{disk_labels, drives, inspection};
+use super::{disk_labels, drives, inspection, minio_drives};
 use crate::config::{ClusterConfig, Config};
 use crate::data_dir::DataDir;
 use crate::platform::Platform;
@@ -50,6 +50,8 @@ pub struct Checked {
     pub is_proven: bool,
     /// An empty server creates no cluster before this moment.
     pub creates_from: Instant,
+    /// Problems for the status that do not stop the start.
+    pub warnings: Vec<String>,
 }
 
 /// Runs all checks. Fails if the settings conflict with the data directory, the disks or the
@@ -84,6 +86,7 @@ pub async fn check(
     for (path, disk) in &mut found {
         disk.is_dedicated = dedicated_disks.contains(path);
     }
+    let warnings = minio_drives::check(platform, data_dir, &config.disks, &server_file, &found)?;
     let mounts = server_file.assign_slots(data_dir, &config.disks, &found, settings)?;
     server_file.name_itself(settings, &platform.host_name)?;
     data_dir.refuse_first_format()?;
@@ -167,6 +170,7 @@ pub async fn check(
         profile,
         is_proven,
         creates_from,
+        warnings,
     })
 }
 

@@ -169,7 +169,7 @@ impl Listening {
                 lost_changes: saved_changes::of_former_coordinators(&data_dir),
             },
             warnings: Warnings {
-                settings: Mutex::new(config.warnings.clone()),
+                settings: Mutex::new([config.warnings.clone(), checked.warnings].concat()),
                 ..Warnings::default()
             },
             local: OnceLock::new(),

@@ -66,7 +66,7 @@ pub(super) async fn carry(extras: &Extras, source: &Identities, report: &mut Rep
     }
     let receipts = match Receipts::read(&account, &extras.options).await {
         Ok(receipts) => receipts,
-        Err(error) => return report.leave_behind(format!("users: this store returned {error}")),
+        Err(error) => return report.differ(format!("the users of earlier imports: {error}")),
     };
     let mut work = Work {
         receipts,

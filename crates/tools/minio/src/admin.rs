@@ -29,7 +29,7 @@ pub(crate) use self::permissions::has_metrics_token;
 use crate::error::{Refusal, Result};
 
 /// The beginning of all paths.
-pub(crate) const PREFIX: &str = "/minio/admin/";
+const PREFIX: &str = "/minio/admin/";
 
 /// Who may make a call.
 enum Needs {
@@ -115,7 +115,14 @@ routes! {
     GET "info" Needs::Watching("admin:ServerInfo"), operator::info;
 }
 
-/// Responds to a request below [`PREFIX`]. `store` is `None` while the server starts.
+/// Returns whether a path belongs to the admin API, and not to an object in a bucket named `minio`.
+/// Newer clients try version 4 first.
+pub(crate) fn is_call(path: &str) -> bool {
+    let rest = path.strip_prefix(PREFIX);
+    rest.is_some_and(|rest| rest.starts_with("v3/") || rest.starts_with("v4/"))
+}
+
+/// Responds to a [call](is_call). `store` is `None` while the server starts.
 pub(crate) async fn respond(
     store: Option<&Store>,
     cipher: &Cipher,

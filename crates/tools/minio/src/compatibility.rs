@@ -1,6 +1,5 @@
 //! Plugs MinIO's APIs, and the migration from MinIO's drives, into a server.
 
-use std::sync::Once;
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context, Result, bail};
@@ -9,13 +8,11 @@ use api::kms::KeyChange;
 use async_trait::async_trait;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
-use domain::BucketName;
 use futures_util::future::BoxFuture;
 use http::StatusCode;
 use s3::iam::Identities;
 use s3::iam::declared_logins::Login;
 use s3::wire::address::bucket_in;
-use s3::wire::error::Code;
 use server::extension::{Extension, Respond, Store};
 
 use crate::admin::{self, Cipher};
@@ -39,7 +36,6 @@ pub(crate) fn is_early_check(path: &str) -> bool {
 /// The server plug-in. Its default value, which `kvfs server` uses, only serves MinIO's admin API.
 pub struct Compatibility {
     cipher: Cipher,
-    has_warned: Once,
     /// `None` unless the binary runs under the name `minio`.
     in_place: Option<InPlace>,
 }
@@ -72,7 +68,6 @@ impl Compatibility {
     pub(crate) fn new(in_place: Option<InPlace>) -> Self {
         Self {
             cipher: Cipher::default(),
-            has_warned: Once::new(),
             in_place,
         }
     }
@@ -91,29 +86,11 @@ impl Compatibility {
             let names = host.zip(store.settings().s3_service.domain.as_deref());
             let is_subdomain =
                 names.is_some_and(|(host, domain)| bucket_in(host, domain).is_some());
-            if is_subdomain || self.in_place.is_none() && self.has_bucket(store).await {
+            if is_subdomain {
                 return next.respond(request).await;
             }
         }
         admin::respond(store, &self.cipher, self.in_place.is_some(), request).await
-    }
-
-    /// Returns whether a bucket `minio` may exist. The paths of its objects below `admin/` are the
-    /// same as those of MinIO's admin API, and the objects take precedence.
-    async fn has_bucket(&self, store: &Store) -> bool {
-        let name = BucketName::parse("minio").expect("it is a valid name");
-        let found = store.buckets().bucket(&name).await;
-        if found.is_ok() {
-            self.has_warned.call_once(|| {
-                tracing::warn!(
-                    "requests below /minio/admin/ go to the bucket minio, so `mc admin` stores \
-                     objects there and changes no user"
-                );
-            });
-        }
-        found
-            .err()
-            .is_none_or(|error| error.code != Code::NoSuchBucket)
     }
 }
 
@@ -194,7 +171,7 @@ impl Extension for Compatibility {
         request: Request,
         next: &'a dyn Respond,
     ) -> BoxFuture<'a, Response> {
-        if request.uri().path().starts_with(admin::PREFIX) {
+        if admin::is_call(request.uri().path()) {
             return Box::pin(self.administer(store, request, next));
         }
         match &self.in_place {

@@ -87,7 +87,7 @@ pub struct GatewayConfig {
     /// The domain whose subdomains name the buckets on the website listener.
     pub website_domain: Option<String>,
     /// How long new buckets keep replaced and deleted objects. Zero means not at all.
-    pub default_history: Option<Duration>,
+    pub default_history: Option<bootstrap::durations::HistoryLength>,
     /// The compression that the store gets at this start. Without it, a new store compresses, and
     /// an existing store keeps its setting.
     pub compression: Option<domain::compression::CompressionMode>,

@@ -221,14 +221,10 @@ fn hosts_of(address: &str) -> Vec<String> {
     .concat()
 }
 
-fn history_of(text: &str) -> Option<std::time::Duration> {
-    if text.eq_ignore_ascii_case("off") {
-        return Some(std::time::Duration::ZERO);
-    }
-    let keep = durations::parse(text).ok()?;
-    (1..=36_500 * 86_400)
-        .contains(&keep.as_secs())
-        .then_some(keep)
+fn history_of(text: &str) -> Option<durations::HistoryLength> {
+    let is_off = text.eq_ignore_ascii_case("off");
+    let keep = durations::HistoryLength::parse(if is_off { "0" } else { text }).ok()?;
+    (is_off || (1..=36_500 * 86_400).contains(&keep.duration.as_secs())).then_some(keep)
 }
 
 fn cluster(

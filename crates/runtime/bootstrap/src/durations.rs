@@ -26,6 +26,38 @@ const LONGEST: Duration = Duration::from_hours(20_000 * 366 * 24);
 /// Description of valid durations, for error messages.
 pub const EXPECTATION: &str = "a duration such as 500ms, 10s, 1h30m, 7d or 0";
 
+/// The time for which a bucket's history keeps changes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HistoryLength {
+    /// The time, in which `m` counts as minutes.
+    pub duration: Duration,
+    /// The text, if its author may have meant `m` as months.
+    ambiguous_text: Option<String>,
+}
+
+impl HistoryLength {
+    /// Parses a duration as [`parse`] does.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let is_bare = units(text) == ["m"];
+        Ok(Self {
+            duration: parse(text)?,
+            ambiguous_text: (is_bare || may_mean_months(text)).then(|| text.into()),
+        })
+    }
+
+    /// Fails for a value such as `6m`, which would cut a history of months to minutes, unless the
+    /// history already has this length.
+    pub fn check(&self, current: Option<Duration>) -> Result<(), String> {
+        match &self.ambiguous_text {
+            Some(text) if current != Some(self.duration) => Err(format!(
+                "the m in {text:?} could mean minutes or months. Write months as days, such as \
+                 180d, and minutes as seconds, such as 360s"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
 /// Parses a duration: numbers with units, or `0`. Negative durations are invalid.
 pub fn parse(text: &str) -> Result<Duration, String> {
     let trimmed = crate::text::trimmed(text);
@@ -39,9 +71,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
 /// before weeks or days. Other backup programs read `1y6m` as a year and a half, but [`parse`]
 /// reads the `m` as minutes.
 pub fn may_mean_months(text: &str) -> bool {
-    let words = text.split(|character: char| !character.is_alphabetic());
-    let units = Vec::from_iter(words.filter(|unit| !unit.is_empty()));
-    units.windows(2).any(|pair| {
+    units(text).windows(2).any(|pair| {
         (pair[0].starts_with('y') && pair[1] == "m")
             || (pair[0] == "m" && pair[1].starts_with(['w', 'd']))
     })
@@ -52,6 +82,11 @@ pub fn months_warning(text: &str) -> Option<String> {
     (parse(text).is_ok() && may_mean_months(text)).then(|| {
         format!("the m in {text:?} is read as minutes. If you mean months, write days, as in 180d")
     })
+}
+
+fn units(text: &str) -> Vec<&str> {
+    let words = text.split(|character: char| !character.is_alphabetic());
+    words.filter(|unit| !unit.is_empty()).collect()
 }
 
 /// Parses the duration format of the Go language, such as `1h30m`, extended by days, weeks and

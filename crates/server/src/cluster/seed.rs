@@ -295,12 +295,19 @@ fn has_older_member(state: &State, level: u32) -> bool {
 /// A server without the setting changes nothing, so it cannot switch the protection off by
 /// accident.
 async fn default_history(state: &State) -> Result<()> {
-    let Some(keep) = state.gateway.default_history else {
+    let Some(keep) = &state.gateway.default_history else {
         return Ok(());
     };
-    let setting = DefaultHistory::new(keep);
+    let setting = DefaultHistory::new(keep.duration);
     let mut row = Row::read(state, DefaultHistory::path()).await?;
     if row.value == setting {
+        return Ok(());
+    }
+    // Only a new store refuses to start with such a value. An existing one keeps serving.
+    if let Err(why) = keep.check(None) {
+        let warning = format!("the store keeps its earlier KVFS_DEFAULT_HISTORY, because {why}");
+        tracing::warn!("{warning}");
+        state.warnings.settings.lock().push(warning);
         return Ok(());
     }
     row.value = setting;

@@ -231,6 +231,11 @@ impl Listening {
         }
         if start == Start::Create {
             refuse_placeholders(state)?;
+            if let Some(keep) = &state.gateway.default_history {
+                keep.check(None)
+                    .map_err(anyhow::Error::msg)
+                    .context("KVFS_DEFAULT_HISTORY")?;
+            }
         }
         state.waiting.clear();
         // The cluster secret must be durable before any key in the metadata is encrypted with it.

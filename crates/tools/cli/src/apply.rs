@@ -113,6 +113,7 @@ async fn apply(session: &Session<'_>, iam: &mut Iam, file: &File) -> Result<()> 
 
     let targets = Targets::read(session, file).await?;
     check_targets(file, &targets, iam.is_dry_run)?;
+    buckets::check_histories(session, file).await?;
 
     // Set up these accounts, users and roles before the buckets, because a bucket policy can name
     // them.

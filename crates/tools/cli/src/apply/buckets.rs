@@ -1,6 +1,7 @@
 //! The buckets of `kvfs apply`, and their settings.
 
 use anyhow::{Context, Result};
+use api::AdminError;
 use api::compression::{NewCompression, WhichCompression};
 use api::endpoints::requests::WhichBucket;
 use api::endpoints::{
@@ -308,6 +309,24 @@ async fn create(s3: &S3, bucket: &str) -> Result<()> {
     Ok(())
 }
 
+/// Fails if the file changes the length of a history to an ambiguous value, such as `6m`.
+pub(super) async fn check_histories(session: &Session<'_>, file: &File) -> Result<()> {
+    for (name, wanted) in &file.buckets {
+        if let Limit::Set(rule) = &wanted.history
+            && rule.keep.check(None).is_err()
+        {
+            let which = WhichBucket::new(&BucketName::parse(name)?);
+            let old = match session.admin()?.query(&HISTORY, &which).await {
+                Err(AdminError::NotFound(_)) => HistoryReport::default(),
+                found => found.map_err(needing_operator)?,
+            };
+            history::check_length(&rule.keep, &old)
+                .with_context(|| format!("buckets.{name}.history"))?;
+        }
+    }
+    Ok(())
+}
+
 async fn set_history(
     session: &Session<'_>,
     iam: &mut Iam,
@@ -336,7 +355,7 @@ async fn set_history(
             .after(has_history.then_some(old.max_changes));
         new = HistoryReport {
             restorable_since: Some(String::new()),
-            keep_seconds: rule.keep_seconds,
+            keep_seconds: rule.keep.duration.as_secs(),
             max_changes: max_changes.unwrap_or(feed::Rule::default().max_changes),
             max_bytes: rule
                 .max_bytes

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use bootstrap::durations::HistoryLength;
 use domain::compression::CompressionMode;
 use s3::access::acl::{Acl, Grantee, Permission};
 use s3::access::lock::{BucketLock, DefaultRetention, Mode};
@@ -106,9 +107,9 @@ pub(super) fn rate<'de, D: Deserializer<'de>>(from: D) -> Result<Limit<u64>, D::
     Limit::read(&value, bootstrap::sizes::parse_rate).map_err(Error::custom)
 }
 
-pub(super) fn seconds<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+fn history_length<'de, D: Deserializer<'de>>(from: D) -> Result<HistoryLength, D::Error> {
     let value = Value::deserialize(from)?;
-    bucket::history::seconds(value.as_str().unwrap_or_default()).map_err(Error::custom)
+    bucket::history::length(value.as_str().unwrap_or_default()).map_err(Error::custom)
 }
 
 /// Reads a compression setting. `"default"` removes it, so that the store's setting applies.
@@ -488,8 +489,8 @@ impl Notify {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct History {
-    #[serde(rename = "keep", deserialize_with = "seconds")]
-    pub keep_seconds: u64,
+    #[serde(deserialize_with = "history_length")]
+    pub keep: HistoryLength,
     #[serde(default, deserialize_with = "count")]
     pub max_changes: Limit<u64>,
     #[serde(default, deserialize_with = "size")]

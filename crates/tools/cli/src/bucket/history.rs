@@ -1,18 +1,19 @@
 //! `kvfs bucket history`: how long a bucket keeps what is replaced and deleted.
 
 use std::io::{self, Write};
+use std::time::Duration;
 
 use anyhow::Result;
 use api::endpoints::requests::WhichBucket;
 use api::endpoints::{CHANGE_HISTORY, HISTORY};
 use api::history::{GivingUp, HistoryChange, HistoryReport};
-use bootstrap::durations;
+use bootstrap::durations::HistoryLength;
 use clap::Args;
 use domain::BucketName;
 
 use super::quota::{NewLimit, count};
 use crate::confirmation::{Ask, Loss, amount, counted};
-use crate::errors::needing_operator;
+use crate::errors::{WrongUsage, needing_operator};
 use crate::history::describe;
 use crate::output::{human, span};
 use crate::session::Session;
@@ -40,8 +41,8 @@ pub struct History {
     /// Name of the bucket.
     bucket: String,
     /// Keep changes for this long, such as 36h or 7d.
-    #[arg(long, value_name = "DURATION", value_parser = seconds)]
-    keep: Option<u64>,
+    #[arg(long, value_name = "DURATION", value_parser = length)]
+    keep: Option<HistoryLength>,
     /// Keep at most this many changes. Default: ten million.
     #[arg(long, value_name = "NUMBER", value_parser = count)]
     max_changes: Option<u64>,
@@ -88,7 +89,7 @@ impl History {
             || self.now;
         let changes = [
             has_rule.then_some(HistoryChange::Keep {
-                seconds: self.keep,
+                seconds: self.keep.as_ref().map(|keep| keep.duration.as_secs()),
                 max_changes: self.max_changes,
                 is_strict,
                 max_bytes: self.max_bytes.map(|limit| limit.0.unwrap_or(0)),
@@ -107,6 +108,9 @@ impl History {
                 .query(&HISTORY, &bucket)
                 .await
                 .map_err(needing_operator)?;
+            if let Some(keep) = &self.keep {
+                check_length(keep, &before)?;
+            }
             if let Some((what, ask)) = loss(&self.bucket, change, &before) {
                 Loss::of(what).confirm(session, ask.unless(self.yes))?;
             }
@@ -172,16 +176,20 @@ fn bytes(text: &str) -> Result<u64> {
     Ok(bytes)
 }
 
-pub(crate) fn seconds(text: &str) -> Result<u64, &'static str> {
-    if let Some(warning) = durations::months_warning(text) {
-        eprintln!("warning: {warning}");
-    }
-    let seconds = durations::parse(text)
+pub(crate) fn length(text: &str) -> Result<HistoryLength, &'static str> {
+    HistoryLength::parse(text)
         .ok()
-        .map(|duration| duration.as_secs());
-    seconds
-        .filter(|seconds| *seconds > 0)
+        .filter(|length| length.duration.as_secs() > 0)
         .ok_or("expected hours, days or weeks, such as 36h, 7d or 2w")
+}
+
+/// Refuses an ambiguous length, unless the bucket's history has it already.
+pub(crate) fn check_length(new: &HistoryLength, before: &HistoryReport) -> Result<()> {
+    let current = Duration::from_secs(before.keep_seconds);
+    let has_history = before.restorable_since.is_some();
+    Ok(new
+        .check(has_history.then_some(current))
+        .map_err(WrongUsage)?)
 }
 
 fn show(out: &mut dyn Write, bucket: &str, report: &HistoryReport) -> io::Result<()> {
@@ -268,7 +276,7 @@ mod tests {
         let found = [
             "7d", "36h", "2 weeks", "1h30m", "7", "0s", "1 month", "2h ago",
         ]
-        .map(|text| seconds(text).ok());
+        .map(|text| Some(length(text).ok()?.duration.as_secs()));
         let expected = [604_800, 129_600, 1_209_600, 5400].map(Some);
         assert_eq!(found[..], [expected, [None; 4]].concat());
     }

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use api::endpoints::SWITCH_ACCESS_KEY;
+use api::endpoints::requests::AccessKeySwitch;
 use axum::Router;
 use axum::extract::Request;
 use axum::middleware::map_request;
@@ -14,9 +16,10 @@ use domain::sigv4::AccessKey;
 use http::Extensions;
 use objects::Objects;
 use s3::cluster::Cluster;
+use s3::iam::Identities;
 
 use super::state::State;
-use super::{calls, seed};
+use super::{calls, root_key, seed};
 use crate::config::GatewayConfig;
 use crate::routing::in_memory::InMemory;
 use crate::routing::metrics_route;
@@ -70,6 +73,21 @@ impl Store {
         seed::admin_key(&self.state).await?.context(
             "the account admin has no access key: set KVFS_ROOT_USER and a new KVFS_ROOT_PASSWORD",
         )
+    }
+
+    /// Disables the root key. Returns its id, unless the store has no enabled root key.
+    pub async fn disable_root_key(&self) -> Result<Option<String>> {
+        let Some(key) = root_key::current(&self.state).await? else {
+            return Ok(None);
+        };
+        let switch = AccessKeySwitch {
+            id: key.id,
+            enabled: false,
+        };
+        self.admin().query(&SWITCH_ACCESS_KEY, &switch).await?;
+        // Let this gateway refuse the key at once.
+        self.buckets.fresh_directory().await?;
+        Ok(Some(switch.id))
     }
 
     /// Returns a connector to S3 and IAM. `origin` has the HTTP extensions of a client's request.

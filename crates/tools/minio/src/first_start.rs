@@ -36,6 +36,7 @@ pub(crate) use self::prepare::{DEFAULT_RATE, RATE};
 use crate::blocker::Skips;
 use crate::extras::{Extras, Source, quota};
 use crate::folders;
+use crate::identities::is_root_disabled;
 use crate::volume::{Contents, OTHER_WAY, SYSTEM, Volume};
 
 /// The environment variable that lists the items to leave out, as `kvfs import --skip` does.
@@ -93,6 +94,13 @@ impl FirstStart {
         marks::write_note(&self.target.data_dir, String::new()).await;
         if self.only_prepares {
             store.set_mark(PREPARED, "").await?;
+        } else if self.blocking(|own| is_root_disabled(&own.volume)).await?
+            && let Some(id) = store.disable_root_key().await?
+        {
+            tracing::warn!(
+                "disabled the root key, because MinIO has root_access=off; `kvfs keys enable \
+                 {id}` enables it"
+            );
         }
 
         let written = self.volume.drives.last_write().unwrap_or_default();

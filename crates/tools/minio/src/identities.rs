@@ -15,6 +15,7 @@ use zip::ZipArchive;
 use crate::account::Key;
 use crate::blocker::{Blocker, Kind};
 use crate::policy;
+use crate::variables::is_off;
 use crate::volume::Volume;
 
 /// The longest file of an export, in bytes.
@@ -36,6 +37,8 @@ pub(crate) struct Identities {
     pub unreadable: Vec<Blocker>,
     /// The groups whose list of attached policies cannot be read.
     pub unreadable_mappings: BTreeSet<String>,
+    /// Whether MinIO refuses its root key, and the service accounts of that key.
+    pub is_root_disabled: bool,
 }
 
 #[derive(Deserialize)]
@@ -75,6 +78,21 @@ pub(crate) struct ServiceAccount {
     description: Option<String>,
 }
 
+/// Returns whether `mc admin config set` has stored `api root_access=off` in a volume, and the
+/// variable of that setting does not override it. It blocks.
+pub(crate) fn is_root_disabled(volume: &Volume) -> bool {
+    let variable = bootstrap::text::variable("MINIO_API_ROOT_ACCESS");
+    // The copy of the other settings reports a file that cannot be read.
+    let stored = volume.own_json("config/config.json").ok().flatten();
+    let stored = stored.unwrap_or_default();
+    let mut pairs = stored["api"]["_"].as_array().into_iter().flatten();
+    let setting = pairs.find(|pair| pair["key"] == "root_access");
+    let value = variable
+        .as_deref()
+        .or(setting.and_then(|pair| pair["value"].as_str()));
+    value.is_some_and(|value| is_off(&value.to_ascii_lowercase()))
+}
+
 impl Identities {
     /// Reads the response to `export-iam`.
     pub fn in_export(zip: &[u8]) -> Result<Self> {
@@ -92,7 +110,10 @@ impl Identities {
 
     /// Reads the objects in a volume. It blocks.
     pub fn in_volume(volume: &Volume) -> Result<Self> {
-        let mut all = Self::default();
+        let mut all = Self {
+            is_root_disabled: is_root_disabled(volume),
+            ..Self::default()
+        };
         for key in volume.own_keys(IN_VOLUME)? {
             let path = &key[IN_VOLUME.len()..];
             let Some((kind, name)) = item_at(path) else {

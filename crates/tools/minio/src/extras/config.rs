@@ -40,9 +40,6 @@ impl Config {
     fn add(&mut self, subsystem: &str, id: &str, settings: Settings) {
         let value = |name: &str| settings.get(name).map_or("", String::as_str);
         let mut leave = |text: &str| self.left_behind.push(format!("the setting {text}"));
-        if value("root_access") == "off" {
-            leave("api root_access=off: the root key works here");
-        }
         if !["", "*"].contains(&value("cors_allow_origin")) {
             leave("api cors_allow_origin: set KVFS_CORS_ORIGINS");
         }

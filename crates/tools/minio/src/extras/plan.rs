@@ -232,6 +232,9 @@ impl<'a> Planner<'a> {
             self.note(Kind::Key, id, reason);
             return Ok(Vec::new());
         };
+        if user == OF_ROOT && source.is_root_disabled {
+            key.is_enabled = false;
+        }
         // All other users are already planned. Only the user for the root key's service accounts is
         // created here.
         let wanted = self.plan.users.entry(user).or_insert_with(|| Wanted {

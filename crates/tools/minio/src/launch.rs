@@ -10,6 +10,7 @@ mod drive_list;
 mod encryption;
 mod ranges;
 mod redundancy;
+mod root_key;
 mod side_by_side;
 #[cfg(test)]
 mod tests;
@@ -36,7 +37,7 @@ use crate::first_start::{DEFAULT_RATE, FirstStart, KEEP, NoVolume, RATE, SKIP, T
 use crate::folders::Folders;
 use crate::notify::{BrokerVariables, Declared, NO_ID, WEBHOOK};
 use crate::openid;
-use crate::variables::{self as table, ALIASES, is_on, surprise_in, unquoted};
+use crate::variables::{self as table, is_on, surprise_in, unquoted};
 use crate::volume::{SYSTEM, Volume};
 
 /// The names under which the binary is `minio`. The image has links with these names.
@@ -101,6 +102,14 @@ pub struct Launch {
 /// Returns the line for standard error when the server is ready. Programs wait for it.
 pub fn ready_line(url: &str) -> String {
     format!("API: {url}")
+}
+
+/// Returns whether a variable only comes from MinIO's image, and names a file that does not exist.
+pub fn is_unused_default(name: &str, file: &str) -> bool {
+    let is_missing = |path: &Path| matches!(path.try_exists(), Ok(false));
+    DEFAULT_FILES.contains(&(name, file))
+        && is_missing(Path::new(file))
+        && is_missing(&Path::new(SECRETS).join(file))
 }
 
 /// Translates the words after the name of the program. Creates the directories of a new store.
@@ -178,16 +187,24 @@ fn translate_parsed(
             "--prepare works for one server; let others join after the move"
         );
     }
-    // If the cluster secret is set, fill in the peers first. The server then counts as joining, and
-    // does not give its cluster the default root key.
-    if let Some(cluster) = cluster.as_ref().filter(|_| variables.has_cluster_secret()) {
-        cluster.fill(&mut variables);
-    }
-    variables.root_key(&disks, first_start.is_some())?;
+    let has_other_origin = variables.has("KVFS_JOIN")
+        || (cluster.is_some() && variables.has_cluster_secret())
+        || variables
+            .peek("KVFS_AWAIT_RESTORE")
+            .is_some_and(|value| is_on(&value))
+        || arguments.only_restores;
+    let origin = if !disks.is_new || has_other_origin {
+        root_key::Origin::Store
+    } else if first_start.is_some() {
+        root_key::Origin::Volume
+    } else {
+        root_key::Origin::Nowhere
+    };
     if let Some(cluster) = &cluster {
         cluster.fill(&mut variables);
     }
     variables.listeners(&arguments);
+    variables.root_key(origin)?;
     let old_defaults = variables.old_defaults(&disks);
     let in_place = InPlace {
         first_start,
@@ -286,12 +303,7 @@ impl Variables {
 
     /// Removes those of [`DEFAULT_FILES`] whose files do not exist.
     fn drop_missing_defaults(&mut self) {
-        let is_missing = |path: &Path| matches!(path.try_exists(), Ok(false));
-        self.0.retain(|name, file| {
-            !(DEFAULT_FILES.contains(&(name.as_str(), file.as_str()))
-                && is_missing(Path::new(file.as_str()))
-                && is_missing(&Path::new(SECRETS).join(file.as_str())))
-        });
+        self.0.retain(|name, file| !is_unused_default(name, file));
     }
 
     /// Adds the lines `NAME=VALUE` of `MINIO_CONFIG_ENV_FILE`. They replace other variables.
@@ -349,8 +361,8 @@ impl Variables {
             "KVFS_DISKS",
             Vec::from_iter(disks.disks.iter().map(shown)).join(","),
         );
-        if let Some(named) = self.0.get("KVFS_DATA_DIR") {
-            disks.is_new &= !Path::new(named).join("server.toml").exists();
+        if let Some(named) = self.peek("KVFS_DATA_DIR") {
+            disks.is_new &= !Path::new(&named).join("server.toml").exists();
         }
         if !self.has("KVFS_DATA_DIR") {
             disks.check_one_data_dir()?;
@@ -415,7 +427,7 @@ impl Variables {
             opened => opened?,
         };
 
-        let value = |name: &str| self.0.get(name).filter(|value| !value.is_empty()).cloned();
+        let value = |name: &str| self.peek(name);
         let names_copies = self.has("KVFS_REPLICAS") || self.has("KVFS_QUORUM_WRITE");
         let redundancy = value("KVFS_REDUNDANCY")
             .or(value("MINIO_STORAGE_CLASS_STANDARD"))
@@ -441,40 +453,6 @@ impl Variables {
 
     fn has_cluster_secret(&self) -> bool {
         self.has("KVFS_CLUSTER_SECRET") || self.has("KVFS_CLUSTER_SECRET_FILE")
-    }
-
-    /// Gives a new store MinIO's default key, if nothing says that the user meant another one.
-    fn root_key(&mut self, disks: &Disks, has_volume: bool) -> Result<()> {
-        let names = ALIASES[..2]
-            .iter()
-            .flat_map(|(own, others)| std::iter::once(own).chain(*others));
-        let names: Vec<_> = names
-            .flat_map(|name| [name.to_string(), format!("{name}_FILE")])
-            .collect();
-        if names.iter().any(|name| self.has(name)) {
-            return Ok(());
-        }
-        // MinIO's image looks for secrets with these names.
-        if Path::new(SECRETS).join("access_key").exists() {
-            self.set("MINIO_ROOT_USER_FILE", format!("{SECRETS}/access_key"));
-            self.set("MINIO_ROOT_PASSWORD_FILE", format!("{SECRETS}/secret_key"));
-            return Ok(());
-        }
-        if let Some(empty) = names.iter().find(|name| self.0.contains_key(*name)) {
-            bail!("{empty} is empty; give it a value, or remove it");
-        }
-        if !disks.is_new || self.has("KVFS_JOIN") {
-            return Ok(());
-        }
-
-        ensure!(
-            !has_volume,
-            "set MINIO_ROOT_USER and MINIO_ROOT_PASSWORD: MinIO's volume does not say which key \
-             has protected it. If MinIO had none, set both to {DEFAULT_KEY}"
-        );
-        self.set("KVFS_ROOT_USER", DEFAULT_KEY);
-        self.set("KVFS_ROOT_PASSWORD", DEFAULT_KEY);
-        Ok(())
     }
 
     fn listeners(&mut self, arguments: &Arguments) {
@@ -518,8 +496,8 @@ impl Variables {
     /// Switches ACL grants off in a new store, and returns a warning for an older store. MinIO has
     /// no ACLs, so policies that were written for it do not deny them.
     fn acl_grants(&mut self, disks: &Disks) -> Option<&'static str> {
-        let ignores_headers = self.0.get("KVFS_IGNORE_ACL_HEADERS");
-        if self.has("KVFS_ACL_GRANTS") || !ignores_headers.is_some_and(|value| is_on(value)) {
+        let ignores_headers = self.peek("KVFS_IGNORE_ACL_HEADERS");
+        if self.has("KVFS_ACL_GRANTS") || !ignores_headers.is_some_and(|value| is_on(&value)) {
             return None;
         }
         if disks.has_new_defaults() {

@@ -1,6 +1,10 @@
 //! Tests of the translation, and the table of all settings that MinIO documents.
 
 use super::*;
+use crate::variables::ALIASES;
+
+/// An address with which a new store needs no root key.
+const LOOPBACK: (&str, &str) = ("KVFS_ADDR", "127.0.0.1:9000");
 
 /// Returns the variables after a translation, or the error. `files` exist in the directory.
 fn translated(files: &str, variables: &str) -> String {
@@ -13,7 +17,9 @@ fn translated(files: &str, variables: &str) -> String {
     let pairs = variables
         .split_whitespace()
         .map(|pair| pair.split_once('=').unwrap());
-    let variables = pairs
+    let variables = [LOOPBACK]
+        .into_iter()
+        .chain(pairs)
         .map(|(name, value)| (name.into(), value.into()))
         .collect();
     let words = ["server".into(), disk.path().display().to_string()];
@@ -29,11 +35,18 @@ fn translated(files: &str, variables: &str) -> String {
 }
 
 #[test]
-fn only_a_new_and_empty_store_gets_the_default_key() {
+fn only_a_new_and_empty_store_on_loopback_gets_the_default_key() {
     #[rustfmt::skip]
     let cases = [
         // files                   variables                     has it  error
         ("",                       "",                           true,   ""),
+        ("",                       "MINIO_ADDRESS=[::1]:9000",   true,   ""),
+        ("",                       "MINIO_ADDRESS=localhost:90", true,   ""),
+        ("",                       "MINIO_ADDRESS=:9000",        false,  "other machines"),
+        ("",                       "KVFS_ADDR=",                 false,  "other machines"),
+        ("",                       "KVFS_UI_ADDR=0.0.0.0:9001",  false,  "other machines"),
+        ("",                       "KVFS_AWAIT_RESTORE=true",    false,  ""),
+        (".kvfs/server.toml",      "MINIO_ADDRESS=:9000",        false,  ""),
         ("",                       "MINIO_ROOT_PASSWORD=secret", false,  ""),
         ("",                       "MINIO_ACCESS_KEY_FILE=f",    false,  ""),
         ("",                       "KVFS_JOIN=a",                false,  ""),
@@ -76,7 +89,7 @@ fn variables_are_translated_or_left_for_a_warning() {
         ("MINIO_CONFIG_ENV_FILE=config.env",      "KVFS_DISKS",                    "MINIO_"),
         ("MINIO_CONFIG_ENV_FILE=other.env",       "reading other.env",             "KVFS_"),
         ("MINIO_BROWSER=off",                     "KVFS_UI=false",                 "MINIO_"),
-        ("MINIO_CONSOLE_ADDRESS=\":9001\"",       "KVFS_UI_ADDR=:9001",            "MINIO_"),
+        ("MINIO_CONSOLE_ADDRESS=\"[::1]:9001\"",  "KVFS_UI_ADDR=[::1]:9001",       "MINIO_"),
         ("MINIO_KMS_AUTO_ENCRYPTION=on",          "KVFS_ENCRYPT_NEW_BUCKETS=true", "MINIO_"),
         ("MINIO_API_CORS_ALLOW_ORIGIN=http://a",  "ORIGIN=http://a",               "KVFS_CORS"),
         ("KVFS_UI_PLAIN_HTTP=false",              "KVFS_UI_PLAIN_HTTP=false",      "MINIO_"),
@@ -123,6 +136,8 @@ fn launch(files: &str, line: &str, file: &str) -> (Result<Box<Launch>>, String) 
         ("KVFS_IMAGE_VOLUME", "@/data"),
         ("HOME", "@"),
         ("MINIO_CI_CD", "1"),
+        ("KVFS_ROOT_USER", "boss"),
+        ("KVFS_ROOT_PASSWORD", "hidden"),
     ];
     let variables = variables.map(|(name, value)| (name.to_string(), value.replace('@', &root)));
     let line = format!("server {line}").replace('@', &root);
@@ -265,7 +280,7 @@ fn treatment(setting: &str) -> &'static str {
     }
     match table::support(&name["MINIO_".len()..], table::is_off(value)) {
         table::Support::Harmless => "is not needed",
-        table::Support::Unsupported(_) => "gets a warning",
+        table::Support::Unsupported(_) | table::Support::Source(_) => "gets a warning",
         table::Support::Protective(_) => "stops every start",
     }
 }

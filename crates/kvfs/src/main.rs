@@ -166,6 +166,7 @@ async fn run(
         .map_err(anyhow::Error::msg)?;
     if role != "server" {
         variables::warn_about_unknown();
+        ignored::refuse_misspelled(role)?;
     }
     api::background::on_panic(|name| {
         tracing::error!(name, "a background loop panicked, which is a bug; stopping");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use Support::{Harmless, Protective, Unsupported};
+use Support::{Harmless, Protective, Source, Unsupported};
 
 /// Other names of settings. The first one that is set counts.
 #[rustfmt::skip]
@@ -23,8 +23,11 @@ pub enum Support {
     Harmless,
     /// The variable gets a warning that names this replacement, unless that is empty.
     Unsupported(&'static str),
-    /// Like `Unsupported`, but the variable protects something, so `kvfs status` warns too until
-    /// the replacement is set.
+    /// Like `Unsupported`, but the variable names drives or further settings, so `kvfs status`
+    /// warns too until the replacement is set.
+    Source(&'static str),
+    /// The variable asks for a protection, so the server does not start until this replacement is
+    /// set, or the variable is removed.
     Protective(&'static str),
 }
 
@@ -57,10 +60,10 @@ const MINIO: &[(&str, Support)] = &[
     ("WORM",                        Protective("object lock")),
     ("SCHEME",                      Protective("KVFS_TLS_DIR")),
     ("CERT",                        Protective("KVFS_TLS_DIR")),
-    ("CONFIG_ENV_FILE",             Protective("variables, or KVFS_CONFIG")),
-    ("ARGS=",                       Protective("KVFS_DISKS")),
-    ("ENDPOINTS=",                  Protective("KVFS_DISKS")),
-    ("CONFIG=",                     Protective("KVFS_DISKS")),
+    ("CONFIG_ENV_FILE",             Source("variables, or KVFS_CONFIG")),
+    ("ARGS=",                       Source("KVFS_DISKS")),
+    ("ENDPOINTS=",                  Source("KVFS_DISKS")),
+    ("CONFIG=",                     Source("KVFS_DISKS")),
     ("STORAGE_CLASS_",              Unsupported("KVFS_REDUNDANCY")),
     ("COMPRESS",                    Unsupported("KVFS_COMPRESSION")),
     ("ADDRESS",                     Unsupported("KVFS_ADDR")),
@@ -173,7 +176,7 @@ pub fn is_off(value: &str) -> bool {
 pub fn support(name: &str, is_off: bool) -> Support {
     let entry = format!("{name}={}", if is_off { "off" } else { "" });
     match MINIO.iter().find(|(start, _)| entry.starts_with(start)) {
-        Some((start, Protective(_))) if is_off && !start.ends_with("=off") => Harmless,
+        Some((start, Protective(_) | Source(_))) if is_off && !start.ends_with("=off") => Harmless,
         Some((_, support)) => *support,
         None => Unsupported(""),
     }

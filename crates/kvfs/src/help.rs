@@ -3,11 +3,13 @@
 
 use std::ffi::OsStr;
 
+use bootstrap::text::trimmed;
 use clap::builder::{StringValueParser, TypedValueParser, ValueParser};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, CommandFactory};
 
 use crate::args::Cli;
+use crate::variables::padded::trim_variables;
 
 type Groups = [(&'static str, &'static [&'static str])];
 
@@ -102,8 +104,8 @@ pub fn command() -> Command {
     }
     text += "\n`kvfs help --all` lists all commands, and `kvfs help COMMAND` explains one.\n\
         `kvfs demo` and `kvfs lab` show how the store works, in the terminal and in your browser.";
-    let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
-    without_empty_variables(command, &is_empty)
+    let is_empty = |name: &OsStr| std::env::var(name).is_ok_and(|value| trimmed(&value).is_empty());
+    trim_variables(without_empty_variables(command, &is_empty))
         .help_template(text + "{after-help}")
         .mut_args(|argument| argument.hide(true))
         .mut_subcommands(with_spellings)

@@ -6,6 +6,7 @@
 //! check of its own.
 
 pub mod ignored;
+pub mod padded;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;

@@ -320,7 +320,7 @@ fn read_files(RoleReader { reader, .. }: &mut RoleReader, inputs: &mut Inputs) {
         let Some(path) = reader.optional_unlisted(&of_file) else {
             continue;
         };
-        let file = parts::secret_file(Path::new(&path));
+        let file = parts::secret_file(Path::new(text::trimmed_unless_path(&path)));
         match text::read(&file) {
             _ if reader.optional_unlisted(name).is_some() => {
                 reader.problem(&of_file, &path, &format!("either this or {name}"))

@@ -16,6 +16,16 @@ pub fn trimmed(value: &str) -> &str {
     value.strip_prefix(BYTE_ORDER_MARK).unwrap_or(value).trim()
 }
 
+/// Returns the [`trimmed`] value, unless a file has exactly this path. Blocks.
+pub fn trimmed_unless_path(value: &str) -> &str {
+    let short = trimmed(value);
+    if short != value && Path::new(value).exists() {
+        value
+    } else {
+        short
+    }
+}
+
 /// Returns the [`trimmed`] value of an environment variable. An empty one counts as unset.
 pub fn variable(name: &str) -> Option<String> {
     let value = std::env::var(name).ok()?;

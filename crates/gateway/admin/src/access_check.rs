@@ -10,15 +10,16 @@ use api::endpoints::{self, PLAN_REPAIRS, RECOVER, Route, STATUS};
 use api::routes::{ADMIN_PREFIX, CallerName};
 use api::shares::Shares;
 use api::{AdminCode, AdminError};
-use axum::body::{Bytes, to_bytes};
+use axum::body::Bytes;
 use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use bootstrap::Secret;
 use bootstrap::admin_router::ErrorResponse;
+use bootstrap::anonymous::mark_caller_known;
 use bootstrap::bearer::has_token;
 use bootstrap::respond::Respond;
+use bootstrap::{Secret, short_body};
 use futures_util::future::BoxFuture;
 use s3::service::{AdminCaller, S3Service, author, is_for_bucket, name_in_logs};
 use s3::wire::error::Code;
@@ -126,6 +127,7 @@ impl AccessCheck {
 
     /// Passes on a request that has the admin token, and names its caller and subject for the logs.
     async fn pass_with_token(&self, request: Request) -> Response {
+        mark_caller_known(request.extensions());
         let (parts, mut body) = request.into_parts();
         let uri = parts.uri.clone();
         let length = parts.headers.get(header::CONTENT_LENGTH);
@@ -135,7 +137,7 @@ impl AccessCheck {
         // unread.
         let mut bytes = Bytes::new();
         if length.is_some_and(|length| (1..=MAX_BODY).contains(&length)) {
-            let Ok(read) = to_bytes(body, MAX_BODY).await else {
+            let Some(read) = short_body::read(body, MAX_BODY).await else {
                 return refusal(StatusCode::BAD_REQUEST, "the body is incomplete");
             };
             body = read.clone().into();
@@ -150,7 +152,7 @@ impl AccessCheck {
 
     async fn admit(&self, route: &Route, request: Request) -> Response {
         let (parts, body) = request.into_parts();
-        let Ok(body) = to_bytes(body, MAX_BODY).await else {
+        let Some(body) = short_body::read(body, MAX_BODY).await else {
             let why = format!("the body is incomplete, or longer than {MAX_BODY} bytes");
             return refusal(StatusCode::BAD_REQUEST, &why);
         };
@@ -169,6 +171,7 @@ impl AccessCheck {
             }
             Err(error) => return refusal(StatusCode::UNAUTHORIZED, &error.message),
         };
+        mark_caller_known(&parts.extensions);
         let key = who.key.clone();
         let name = name_in_logs(&who.caller);
         let uri = parts.uri.clone();

@@ -7,6 +7,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderName, HeaderValue, Method, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
+use bootstrap::anonymous::mark_caller_known;
 use bootstrap::audit::{Action, reserve, to_its_end};
 use bootstrap::rebinding;
 
@@ -94,6 +95,7 @@ async fn dispatch(
         check.is_some() || matches!(edge.auth, Auth::Skip),
         "no path is looked up before the signature is checked"
     );
+    mark_caller_known(&parts.extensions);
     let response = std::pin::pin!(execute(edge, target?, parts, body));
     match check {
         Some(check) => check.scope(response).await,

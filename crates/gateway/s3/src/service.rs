@@ -203,6 +203,10 @@ async fn handle(listener: &Listener, request: Request) -> Response {
         ),
         Err(error) => (None, Err(error.into())),
     };
+    if result.is_err() && bootstrap::anonymous::was_refused(&parts.extensions) {
+        let message = "Too many clients without credentials are sending requests. Try again.";
+        result = Err(S3Error::new(Code::SlowDown, message));
+    }
     // Without the bucket's rules, a preflight can be neither allowed nor denied.
     if let Some(failure) = cors_failure
         && parts.method == Method::OPTIONS

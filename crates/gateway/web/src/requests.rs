@@ -467,10 +467,8 @@ async fn read<T: DeserializeOwned>(request: Request<Body>, expected: &str) -> Re
         let why = "this path supports only POST";
         return Err(Refusal::new(ErrorCode::MethodNotAllowed, why));
     }
-    let body = axum::body::to_bytes(request.into_body(), MOST_BYTES).await;
-    let value = body
-        .ok()
-        .and_then(|body| serde_json::from_slice(&body).ok());
+    let body = bootstrap::short_body::read(request.into_body(), MOST_BYTES).await;
+    let value = body.and_then(|body| serde_json::from_slice(&body).ok());
     value.ok_or_else(|| {
         let why = format!("expected a JSON body like {expected}");
         Refusal::new(ErrorCode::BadRequest, why)

@@ -23,6 +23,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use subtle::ConstantTimeEq;
 
+use crate::anonymous::mark_caller_known;
 use crate::{Secret, bearer, rebinding};
 
 /// The authentication of administrators.
@@ -210,7 +211,10 @@ pub fn failure(code: ErrorCode, message: &str) -> Response {
 
 async fn admin_only(State(auth): State<AdminAuth>, request: Request, next: Next) -> Response {
     match permitted(&auth, request.headers()) {
-        Ok(()) => next.run(request).await,
+        Ok(()) => {
+            mark_caller_known(request.extensions());
+            next.run(request).await
+        }
         Err((ErrorCode::Unsigned, why)) => {
             ErrorResponse::new(ErrorCode::Unsigned.response().0, why.into())
                 .with_code(AdminCode::WrongToken)

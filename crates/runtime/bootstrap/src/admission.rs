@@ -29,6 +29,8 @@ use http_body::{Frame, SizeHint};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
+use crate::anonymous::AnonymousBudget;
+
 /// Number of connections that may be open in addition to the busy ones. The value is a guess that
 /// fits into a limit of 1,024 open files.
 const PROBE_SLOTS: usize = 32;
@@ -41,6 +43,7 @@ pub(crate) struct Admission {
     max_busy: usize,
     sockets: Arc<Semaphore>,
     state: Mutex<State>,
+    anonymous_budget: Arc<AnonymousBudget>,
 }
 
 #[derive(Default)]
@@ -66,6 +69,7 @@ impl Admission {
             max_busy,
             sockets: Arc::new(Semaphore::new(max_busy + PROBE_SLOTS)),
             state: Mutex::default(),
+            anonymous_budget: Arc::default(),
         })
     }
 
@@ -118,6 +122,11 @@ impl Slot {
             self.ticket.store(BUSY, Relaxed);
         }
         Exchange(self.clone())
+    }
+
+    /// Returns the budget that the connections of the port share.
+    pub fn anonymous_budget(&self) -> Arc<AnonymousBudget> {
+        self.admission.anonymous_budget.clone()
     }
 
     /// Records that all written bytes have reached the socket. The end of a body is too early to

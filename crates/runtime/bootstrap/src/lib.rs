@@ -10,6 +10,7 @@
 pub mod access_log;
 pub mod admin_router;
 mod admission;
+pub mod anonymous;
 pub mod audit;
 pub mod backup_key;
 pub mod bearer;
@@ -47,6 +48,7 @@ pub mod seal;
 pub mod secrets;
 pub mod server;
 pub mod settings;
+pub mod short_body;
 pub mod shutdown;
 pub mod sizes;
 pub mod system;

@@ -16,13 +16,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use api::pace::{Pace, SLOWEST, TooSlow};
-use axum::body::Body;
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 
 use crate::admission::Slot;
+use crate::anonymous::ReadLimit;
 use crate::closing::{Linger, Unread};
 use crate::heads::HeadWatch;
 use crate::interim::Interim;
@@ -129,14 +129,14 @@ pub(crate) struct PacedBody {
 
 impl PacedBody {
     /// Wraps `inner`. [`SLOWEST`] bytes per second must arrive in each `window` of waiting.
-    pub(crate) fn body(inner: hyper::body::Incoming, window: Duration, unread: Unread) -> Body {
+    pub(crate) fn new(inner: hyper::body::Incoming, window: Duration, unread: Unread) -> Self {
         unread.set(false);
-        Body::new(Self {
+        Self {
             inner,
             watch: Watch::over(window, Slowest::default(), window),
             is_over: false,
             unread,
-        })
+        }
     }
 }
 
@@ -189,6 +189,7 @@ pub(crate) struct PacedStream<S> {
     slot: Arc<Slot>,
     pub(crate) interim: Interim,
     pub(crate) unread: Unread,
+    pub(crate) read_limit: ReadLimit,
     lingering: Option<Linger>,
 }
 
@@ -208,6 +209,7 @@ impl<S> PacedStream<S> {
             slot,
             interim: Interim::default(),
             unread: Unread::default(),
+            read_limit: ReadLimit::default(),
             lingering: None,
         }
     }
@@ -258,7 +260,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for PacedStream<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let polled = Pin::new(&mut self.inner).poll_read(context, buffer);
+        let polled = match self.read_limit.bytes() {
+            Some(limit) => Pin::new(&mut (&mut self.inner).take(limit)).poll_read(context, buffer),
+            None => Pin::new(&mut self.inner).poll_read(context, buffer),
+        };
         if self.heads.read(polled.is_ready(), context).is_ready() {
             let message = "the header of a request takes too long";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, message)));
@@ -317,6 +322,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use axum::Router;
+    use axum::body::Body;
     use axum::extract::Request;
     use axum::routing::{get, put};
     use futures_util::StreamExt;

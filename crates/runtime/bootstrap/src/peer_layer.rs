@@ -22,7 +22,7 @@ use api::{Clock, routes};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::middleware::{Next, from_fn_with_state};
+use axum::middleware::{Next, from_fn_with_state, map_request};
 use axum::response::{IntoResponse, Response};
 use domain::Crc32c;
 use domain::peer_auth::{self, PeerError, Signed};
@@ -30,12 +30,16 @@ use http::{HeaderMap, Method, StatusCode, header};
 use http_body_util::BodyExt;
 
 use crate::Secret;
+use crate::anonymous::mark_caller_known;
 use crate::checked_body::CheckedBody;
 
 /// Adds the check of `secret` to `inner`. Rejected requests reach no route and no fallback.
 pub fn guard(inner: Router, secret: Option<Secret>, clock: Arc<dyn Clock>) -> Router {
     let Some(secret) = secret else {
-        return inner;
+        return inner.layer(map_request(async |request: Request| {
+            mark_caller_known(request.extensions());
+            request
+        }));
     };
     let guard = Arc::new(Guard { secret, clock });
     Router::new()
@@ -69,6 +73,7 @@ async fn check(State(guard): State<Arc<Guard>>, mut request: Request, next: Next
     let signature = text(request.headers(), HEADER_AUTH);
     match verify(&guard.secret, &request, target, signature, now_ms) {
         Ok(()) => {
+            mark_caller_known(request.extensions());
             if request.headers().contains_key(header::UPGRADE) {
                 let opening = SignedOpening {
                     secret: guard.secret.clone(),
@@ -87,6 +92,7 @@ async fn check(State(guard): State<Arc<Guard>>, mut request: Request, next: Next
                 guard.secret.expose(),
                 &peer_auth::time_reply(target, now_ms, signature),
             );
+            mark_caller_known(request.extensions());
             drain(request.into_body()).await;
             (
                 [(HEADER_TIME, now_ms.to_string()), (HEADER_AUTH, ours)],

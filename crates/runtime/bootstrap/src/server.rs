@@ -2,9 +2,10 @@
 //!
 //! `axum::serve` has no limit for the number of connections and no timeout for headers, so this
 //! server uses hyper directly. It closes idle connections at the limit (see `admission`), those
-//! whose headers do not arrive soon (see `heads`), and those that are too slow (see `paced`). If a
-//! handler panics, the request gets status 500 and the process continues. At shutdown, the server
-//! accepts no more connections, closes idle ones, and gives running requests some time to finish.
+//! whose headers do not arrive soon (see `heads`), and those that are too slow (see `paced`). It
+//! limits the memory for the bodies of unknown callers (see `anonymous`). If a handler panics, the
+//! request gets status 500 and the process continues. At shutdown, the server accepts no more
+//! connections, closes idle ones, and gives running requests some time to finish.
 //!
 //! [`serve_stream`] works with any stream: a socket, or a `tokio::io::duplex` in tests.
 
@@ -33,6 +34,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::admission::{Admission, Slot};
+use crate::anonymous::Charge;
 use crate::date::DateHeader;
 use crate::half_close::HalfClose;
 use crate::handshake::handshake;
@@ -62,8 +64,8 @@ pub struct ServerOptions {
     pub send_timeout: Duration,
     /// Time for running requests to finish after the start of a shutdown.
     pub drain: Duration,
-    /// Size of a connection's read buffer. This also limits the request header: above about twice
-    /// this size, the response is 431. Bodies of responses are sent without being copied into a
+    /// Size of a connection's read buffer. This also limits the request header: above about this
+    /// size, the response is 431. Bodies of responses are sent without being copied into a
     /// buffer.
     pub buffer_bytes: usize,
     /// Whether the clients are external programs. Such clients must send a `Host`, and still get
@@ -388,6 +390,7 @@ async fn serve_with(
     };
     let next = takeover.next.clone();
     let (interim, unread) = (reader.interim.clone(), reader.unread.clone());
+    let read_limit = reader.read_limit.clone();
     let is_handling = Arc::new(AtomicBool::new(false));
     let handling = is_handling.clone();
     let last_id = Arc::new(Mutex::new(None));
@@ -401,7 +404,13 @@ async fn serve_with(
         let (turns, unread) = (turns.clone(), unread.clone());
         turns.step();
         let lacks_interim = expects_continue_without_body(&request) && !interim.queue();
-        let mut request = request.map(|body| PacedBody::body(body, window, unread.clone()));
+        let has_body = !http_body::Body::is_end_stream(request.body());
+        let charge = has_body.then(|| Charge::new(slot.anonymous_budget(), read_limit.clone()));
+        let request = request.map(|body| PacedBody::new(body, window, unread.clone()));
+        let mut request = match &charge {
+            Some(charge) => charge.attach(request),
+            None => request.map(Body::new),
+        };
         let may_half_close = options.is_public && request.method().is_safe();
         let exchange = slot.begin();
         let admitted = check_host(&request, options.is_public)
@@ -421,6 +430,9 @@ async fn serve_with(
                 .headers()
                 .get(const { http::HeaderName::from_static(HEADER_REQUEST_ID) })
                 .cloned();
+            if let Some(charge) = charge {
+                response = charge.correct(response);
+            }
             handling.store(false, Ordering::Relaxed);
             response.headers_mut().insert(header::DATE, date.now());
             if lacks_interim || unread.get() && response.status().as_u16() >= 400 {

@@ -13,9 +13,11 @@ use api::warning::WarningCode;
 use api::{AdminError, Query};
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::HeaderMap;
+use axum::http::request::Parts;
 use axum::routing::post;
 use axum::{Router, extract};
 use bootstrap::admin_router::ErrorResponse;
+use bootstrap::anonymous::mark_caller_known;
 use bootstrap::bearer;
 use datapath::KeepAlive;
 use domain::ChunkId;
@@ -111,12 +113,13 @@ async fn pull(state: SharedState, headers: HeaderMap, body: Body) -> HttpResult 
     }))
 }
 
-async fn order(state: SharedState, headers: HeaderMap, body: Body) -> HttpResult {
-    if !bearer::has_token(&headers, &state.keys.admin) {
+async fn order(state: SharedState, parts: Parts, body: Body) -> HttpResult {
+    if !bearer::has_token(&parts.headers, &state.keys.admin) {
         let why = "only the admin token may do this, so an access key is not enough: run the \
             command on a server, or set KVFS_ADMIN_TOKEN";
         return Err(AdminError::Refused(why.into()).into());
     }
+    mark_caller_known(&parts.extensions);
     let _reservation = reserve_memory(&state, body.size_hint().lower()).await?;
     forward_to_leader(&state, read_body(body, MAX_ORDER_BYTES).await?).await
 }
@@ -151,7 +154,10 @@ impl AsRef<[u8]> for ReservedResponse {
 
 async fn read_body(body: Body, limit: usize) -> HttpResult {
     let invalid = || AdminError::Invalid(format!("expected a whole body of up to {limit} bytes"));
-    let length = body.size_hint().lower().min(limit as u64);
+    let length = body.size_hint().lower();
+    if length > limit as u64 {
+        return Err(invalid().into());
+    }
     let mut message = Gathered::new(length as usize);
     let mut frames = body.into_data_stream();
     while let Some(frame) = frames.try_next().await.map_err(|_| invalid())? {

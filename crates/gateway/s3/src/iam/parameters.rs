@@ -12,6 +12,10 @@ use api::query;
 
 use crate::wire::error::{Code, Result, S3Error};
 
+/// Maximum number of parameters. They are parsed before the caller is known, and a short one takes
+/// far more memory than its text. A simulation of a policy needs the most, a few hundred.
+const MAX_PARAMETERS: usize = 1000;
+
 /// Decoded names and values, and whether each was read.
 pub struct Parameters(BTreeMap<String, (String, AtomicBool)>);
 
@@ -23,6 +27,11 @@ impl Parameters {
         let mut all = BTreeMap::new();
         let form = std::str::from_utf8(form).map_err(|_| not_text())?;
         for (name, value) in query::raw_pairs(form) {
+            if all.len() == MAX_PARAMETERS {
+                return Err(invalid(format!(
+                    "The request has more than {MAX_PARAMETERS} parameters."
+                )));
+            }
             let name = decode(name)?;
             let is_general = name == "Version" || name.to_ascii_lowercase().starts_with("x-amz-");
             let entry = (decode(value)?, AtomicBool::new(is_general));

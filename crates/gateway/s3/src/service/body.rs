@@ -160,9 +160,12 @@ impl CheckedBody {
         (incoming, outcome)
     }
 
-    /// Returns the length of the body, if the client has announced it.
-    pub fn length(&self) -> Option<u64> {
-        self.length
+    /// Returns the announced length of the body, or else `max`. Fails if the length exceeds `max`.
+    pub fn length_within(&self, max: usize) -> Result<usize> {
+        match self.length {
+            Some(length) if length > max as u64 => Err(too_long(max)),
+            length => Ok(length.map_or(max, |length| length as usize)),
+        }
     }
 
     /// Reads the whole body, which has at most `max` bytes.
@@ -171,8 +174,7 @@ impl CheckedBody {
         let mut all = Vec::new();
         while let Some(frame) = self.next(&outcome).await? {
             if all.len() + frame.len() > max {
-                let error = S3Error::from(Code::MaxMessageLengthExceeded);
-                return Err(error.detail("MaxMessageLengthBytes", max));
+                return Err(too_long(max));
             }
             all.extend_from_slice(&frame);
         }
@@ -252,6 +254,10 @@ impl CheckedBody {
         }
         Ok(())
     }
+}
+
+fn too_long(max: usize) -> S3Error {
+    S3Error::from(Code::MaxMessageLengthExceeded).detail("MaxMessageLengthBytes", max)
 }
 
 fn summary(digested: &Digested) -> Summary {

@@ -1,8 +1,8 @@
 //! Limits the memory of the documents that requests send, such as lists of keys to delete.
 //!
 //! A document is read whole, and often before the request is authorized, because the required
-//! permissions depend on its content. So any client can use up memory. Each caller therefore has a
-//! limited share, and all anonymous clients together are one caller.
+//! permissions depend on its content. So any user can use up memory, and each account has a limited
+//! share. The documents of anonymous clients count against [`bootstrap::anonymous`] instead.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -76,10 +76,10 @@ mod tests {
     fn one_caller_cannot_take_the_room_of_others() {
         let budget = DocumentBudget::default();
         let mut reservations: Vec<_> = (0..8)
-            .map(|_| budget.reserve("", 2 << 20).unwrap())
+            .map(|_| budget.reserve("e", 2 << 20).unwrap())
             .collect();
-        assert!(budget.reserve("", FREE_BYTES + 1).is_err());
-        assert!(budget.reserve("", FREE_BYTES).is_ok());
+        assert!(budget.reserve("e", FREE_BYTES + 1).is_err());
+        assert!(budget.reserve("e", FREE_BYTES).is_ok());
         reservations
             .extend(["a", "b", "c"].map(|user| budget.reserve(user, CALLER_BYTES).unwrap()));
         assert!(budget.reserve("d", 1 << 20).is_err());

@@ -11,8 +11,9 @@ use api::shares::Permit;
 use api::sign_on::REVOCATION_MARK;
 use api::sync::Mutex;
 use axum::body::{Body, BodyDataStream};
-use axum::http::HeaderMap;
 use axum::http::request::Parts;
+use axum::http::{Extensions, HeaderMap};
+use bootstrap::anonymous::mark_caller_known;
 use domain::change::Precondition;
 use domain::encryption::Envelope;
 use domain::record::ObjectName;
@@ -74,6 +75,7 @@ pub(super) struct RequestContext<'a> {
     pub signer: Option<Signer>,
     /// The request body, or `None` once a handler has taken it.
     body: &'a Mutex<Option<Body>>,
+    extensions: &'a Extensions,
     /// For the audit log.
     pub audit: &'a AuditContext,
     /// The tags that an object gets, if they are not in a header.
@@ -133,6 +135,7 @@ impl<'a> RequestContext<'a> {
             seed: None,
             signer: None,
             body,
+            extensions: &parts.extensions,
             audit,
             new_tags: Mutex::new(None),
             header_tags: OnceLock::new(),
@@ -257,6 +260,7 @@ impl<'a> RequestContext<'a> {
     }
 
     fn set_caller(&mut self, signer: Signer, signing: Signing) {
+        self.admit_body();
         self.audit.note_signer(&signer, signing.name());
         self.origin.signing = Some(signing);
         self.caller = signer.caller.clone();
@@ -309,6 +313,7 @@ impl<'a> RequestContext<'a> {
             seed: None,
             signer: None,
             body: self.body,
+            extensions: self.extensions,
             audit: self.audit,
             new_tags: Mutex::new(tags),
             header_tags: OnceLock::new(),
@@ -570,6 +575,12 @@ impl<'a> RequestContext<'a> {
         })
     }
 
+    /// Takes the body out of the budget for anonymous clients. That is right for a signed request,
+    /// and for an allowed upload, whose bytes count against the memory for object data.
+    pub fn admit_body(&self) {
+        mark_caller_known(self.extensions);
+    }
+
     /// Takes the raw body as a stream, without verifying it.
     pub fn take_frames(&self) -> BodyDataStream {
         self.body
@@ -587,9 +598,14 @@ impl<'a> RequestContext<'a> {
             && self.is_authorized(bucket, action, None, target)
     }
 
-    /// Takes the body. It is verified against all digests that the client has sent, and gets a
-    /// checksum of `algorithm`.
+    /// Takes the body of an upload that is allowed. It is verified against all digests that the
+    /// client has sent, and gets a checksum of `algorithm`.
     pub fn take_body(&self, algorithm: Option<Algorithm>) -> Result<CheckedBody> {
+        self.admit_body();
+        self.checked_body(algorithm)
+    }
+
+    fn checked_body(&self, algorithm: Option<Algorithm>) -> Result<CheckedBody> {
         let digests = if self.operation == Operation::CompleteMultipartUpload {
             Digests::of_document(self.headers, self.payload)?
         } else {
@@ -605,14 +621,12 @@ impl<'a> RequestContext<'a> {
         if let Some((document, _)) = self.document.get() {
             return Ok(document);
         }
-        let body = self.take_body(None)?;
-        let bytes = body
-            .length()
-            .map_or(max, |length| length.min(max as u64) as usize);
-        let reservation = self
-            .listener
-            .documents
-            .reserve(self.caller.account().unwrap_or_default(), bytes)?;
+        let body = self.checked_body(None)?;
+        let bytes = body.length_within(max)?;
+        let reservation = match self.caller.account() {
+            Some(account) => self.listener.documents.reserve(account, bytes)?,
+            None => None,
+        };
         let document = body.read(max).await?;
         Ok(&self.document.get_or_init(|| (document, reservation)).0)
     }

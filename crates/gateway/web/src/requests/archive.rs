@@ -9,13 +9,15 @@ use std::collections::HashSet;
 use std::io::{self, Write};
 use std::sync::{Arc, mpsc};
 
-use api::ErrorCode;
+use api::{ErrorCode, query};
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use bootstrap::anonymous::mark_caller_known;
 use bootstrap::respond::Service;
+use bootstrap::short_body;
 use futures_util::{StreamExt, stream};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use zip::write::{SimpleFileOptions, StreamWriter, ZipWriter};
@@ -65,13 +67,14 @@ pub(super) async fn respond(
             "expected a form of up to 1 MiB with session and bucket",
         )
     };
-    let body = to_bytes(body, MAX_FORM).await.map_err(|_| wrong())?;
-    let form: Vec<(String, String)> = serde_urlencoded::from_bytes(&body).map_err(|_| wrong())?;
-    let field = |name: &str| {
-        form.iter()
-            .find(|field| field.0 == name)
-            .map(|field| field.1.as_str())
+    let body = short_body::read(body, MAX_FORM).await.ok_or_else(wrong)?;
+    let form = std::str::from_utf8(&body).map_err(|_| wrong())?;
+    // Decode only the fields that are used, because anybody can send half a million others.
+    let values = |name: &'static str| {
+        let fields = query::raw_pairs(form).filter(move |field| field.0 == name);
+        fields.map(|field| String::from_utf8_lossy(&query::decode(field.1)).into_owned())
     };
+    let field = |name| values(name).next();
 
     let session = HeaderValue::try_from(format!("Bearer {}", field("session").ok_or_else(wrong)?));
     let kept = [header::HOST, header::USER_AGENT, header::REFERER].into_iter();
@@ -83,12 +86,13 @@ pub(super) async fn respond(
         .insert(header::AUTHORIZATION, session.map_err(|_| wrong())?);
     parts.method = Method::GET;
     let subject = server.subject(&parts.headers).await?.ok_or_else(wrong)?;
+    mark_caller_known(&parts.extensions);
     let place = server.archives.try_take(&share_of(&server, &subject));
     let place = place.ok_or_else(|| Refusal::new(ErrorCode::Busy, "too many ZIP files at once"))?;
 
     let bucket =
-        domain::BucketName::parse(field("bucket").ok_or_else(wrong)?).map_err(|_| wrong())?;
-    let prefix = field("prefix").unwrap_or_default().to_string();
+        domain::BucketName::parse(&field("bucket").ok_or_else(wrong)?).map_err(|_| wrong())?;
+    let prefix = field("prefix").unwrap_or_default();
     let title = prefix
         .rsplit('/')
         .find(|segment| !segment.is_empty())
@@ -104,11 +108,8 @@ pub(super) async fn respond(
         bucket: encode(bucket.as_str().as_bytes()),
         prefix,
     };
-    let names: Vec<&str> = form
-        .iter()
-        .filter(|field| field.0 == "name")
-        .map(|field| field.1.as_str())
-        .collect();
+    let names: Vec<String> = values("name").collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let keys = source
         .keys(if names.is_empty() { &[""] } else { &names })
         .await?;

@@ -3,6 +3,8 @@
 use axum::body::Bytes;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
+use bootstrap::anonymous::mark_caller_known;
+use bootstrap::short_body;
 use domain::ChunkId;
 use domain::sigv4::AccessKey;
 use s3::access::Caller;
@@ -61,8 +63,9 @@ impl<'a> Call<'a> {
             Ok(found)
         };
         verify().await?;
+        mark_caller_known(&parts.extensions);
 
-        let body = axum::body::to_bytes(body, MAX_BODY).await.map_err(|_| {
+        let body = short_body::read(body, MAX_BODY).await.ok_or_else(|| {
             Refusal::invalid(format!(
                 "The body is incomplete, or longer than {MAX_BODY} bytes."
             ))

@@ -9,6 +9,8 @@ use axum::body::{Body, Bytes};
 use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::Response;
+use bootstrap::anonymous::mark_caller_known;
+use bootstrap::short_body;
 use domain::BucketName;
 use domain::id::hex;
 use sha2::{Digest, Sha256};
@@ -69,8 +71,8 @@ pub(in crate::service) async fn respond_to(
 ) -> Result<Response> {
     headers::admit(&parts.headers, parts.uri.query().unwrap_or_default())?;
     let body = body.lock().take().unwrap_or_default();
-    let body = axum::body::to_bytes(body, MAX_BODY).await;
-    let body = body.map_err(|_| {
+    let body = short_body::read(body, MAX_BODY).await;
+    let body = body.ok_or_else(|| {
         invalid(format!(
             "The body is incomplete, or longer than {MAX_BODY} bytes."
         ))
@@ -99,6 +101,7 @@ pub(in crate::service) async fn respond_to(
         let caller = signer.caller.clone();
         (Some(signer), caller)
     };
+    mark_caller_known(&parts.extensions);
     let buckets = match action.name {
         "SimulatePrincipalPolicy" => buckets_in(s3_service, &parameters).await?,
         _ => BTreeMap::new(),

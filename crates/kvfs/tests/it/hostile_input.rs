@@ -6,6 +6,7 @@ mod fuzz;
 mod hostile;
 mod idle;
 mod internal_requests;
+mod limits;
 mod not_http;
 mod requests;
 pub mod wire;

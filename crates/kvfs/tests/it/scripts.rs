@@ -62,6 +62,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "identity_speed.py",
     "installed_wheel.py",
     "internal_provider.py",
+    "limits.py",
     "minio_actions.py",
     "minio_cluster.py",
     "minio_console.py",

@@ -190,9 +190,7 @@ async fn observe_bucket(store: &Cluster, name: Name, found: &store::Bucket) -> R
         }
     }
 
-    let all = store
-        .usage_of(&bucket.owner, name.as_str(), name.as_str())
-        .await?;
+    let all = store.usage_of(&bucket.owner, name, name).await?;
     let usage = all.iter().find(|usage| usage.bucket == name);
     let Some(usage) = usage.filter(|usage| [usage.bytes, usage.objects] == bucket.usage()) else {
         let message = format!(

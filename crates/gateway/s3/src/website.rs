@@ -330,3 +330,44 @@ fn page(code: Code, text: &'static str) -> Response {
     response.extensions_mut().insert(code);
     response
 }
+
+#[cfg(test)]
+mod fuzz {
+    use testkit::fuzz::spell;
+    use testkit::fuzz_target;
+
+    use super::*;
+
+    #[test]
+    fn visitors_cannot_redirect_to_another_site() {
+        let words = [
+            "/",
+            "\\",
+            "%2F",
+            "%5C",
+            "%09",
+            "%ff",
+            "%",
+            "?",
+            "#",
+            "..",
+            "evil.example",
+        ];
+        fuzz_target!(|input: &[u8]| {
+            let text = String::from_utf8_lossy(&spell(input, &words)).into_owned();
+            let (path, query) = text.split_once('?').unwrap_or((&text, ""));
+            let location = redirects::to_folder(Url {
+                scheme: "http",
+                host: "site.example",
+                key: &key_in(&format!("/{path}")),
+                query: Some(query),
+            });
+            let rest = location.strip_prefix('/').unwrap();
+            assert!(!rest.starts_with(['/', '\\']), "{location}");
+            assert!(
+                location.bytes().all(|byte| byte.is_ascii_graphic()),
+                "{location}"
+            );
+        });
+    }
+}

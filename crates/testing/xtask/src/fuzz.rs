@@ -68,23 +68,35 @@ pub fn run(root: &Path, words: &[&str]) -> Result<bool> {
 }
 
 /// The targets whose parsers read a request before its sender is authenticated.
-const BEFORE_AUTHENTICATION: [&str; 13] = [
+const BEFORE_AUTHENTICATION: [&str; 23] = [
+    // api and membership, tested in simtest
+    "backup_requests_are_decoded_or_refused",
+    "no_admission_succeeds_without_the_root_key",
     // bootstrap
     "clients_cannot_override_their_proxy",
+    "no_peer_is_accepted_without_the_secret",
     // edge
     "only_the_correct_signature_is_accepted",
     "paths_name_at_most_one_resource",
+    "ranges_are_within_the_object",
+    // minio
+    "no_changed_metrics_token_is_accepted",
     // s3, and its tests in simtest
+    "chunked_bodies_decode_in_the_same_way_in_any_pieces",
+    "documents_are_parsed_or_refused",
     "form_policies_allow_only_what_was_signed",
     "forms_decode_in_the_same_way_in_any_pieces",
     "no_changed_token_is_accepted",
     "no_form_causes_a_server_error",
     "no_signature_is_accepted_without_the_secret",
+    "no_unsigned_token_is_accepted",
     "paths_and_queries_name_at_most_one_operation",
     "preflights_allow_only_what_a_rule_names",
     "sigv2_allows_only_what_was_signed",
     "times_and_digests_are_read_or_refused",
+    "visitors_cannot_redirect_to_another_site",
     // web
+    "console_refuses_every_body_without_a_secret",
     "only_issued_sessions_are_accepted",
 ];
 

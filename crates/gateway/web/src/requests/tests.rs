@@ -264,3 +264,38 @@ async fn paused_zip_downloads_leave_room_for_others() {
         }
     }
 }
+
+mod fuzz {
+    use std::panic::AssertUnwindSafe;
+
+    use testkit::fuzz::edit;
+    use testkit::fuzz_target;
+
+    use super::*;
+
+    #[test]
+    fn console_refuses_every_body_without_a_secret() {
+        #[rustfmt::skip]
+        let samples = [
+            (SESSION,  r#"{|"id"|:|"KV2"|,|"time_s"|:|1790000000|,|"signature"|:|"00"|}"#),
+            (SESSION,  r#"{|"link"|:|"kvfs-link.admin.1.00"|,|"wants_link"|:|false|}"#),
+            (PROVIDER, r#"{|"issuer"|:|"a"|,"redirect_uri":"b","state":"c","nonce":"d"|,"verifier":"e"|}"#),
+            (ZIP,      "session|=|kvfs-session|.|admin|.|1|.|00|&|bucket|=|docs|&|name|=|a%2F"),
+        ];
+        #[rustfmt::skip]
+        let words = [
+            "\"token\"", "\"secret\"", "\"$serde_json::private::RawValue\"", "{", "[", "\"", ":", ",",
+            "null", "18446744073709551615", "&", "=", "%", "%ff", "%0a", "+",
+        ];
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_time().build().unwrap();
+        let runtime = AssertUnwindSafe(&runtime);
+        fuzz_target!(|input: &[u8]| {
+            let (nth, input) = input.split_first().unwrap_or((&0, &[]));
+            let (path, sample) = samples[usize::from(*nth) % samples.len()];
+            let request = Request::post(path).body(Body::from(edit(sample, input, &words)));
+            let response = runtime.block_on(console().oneshot(request.unwrap()));
+            assert!(response.unwrap().status().is_client_error());
+        });
+    }
+}

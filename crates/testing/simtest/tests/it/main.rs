@@ -11,6 +11,7 @@ mod deletes;
 mod durability;
 mod elections;
 mod fallback;
+mod fuzz;
 mod hanging_nodes;
 mod healing;
 mod histories;

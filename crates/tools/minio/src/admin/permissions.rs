@@ -66,22 +66,31 @@ fn caller_of_token(store: &Store, headers: &HeaderMap) -> Option<Caller> {
         .to_str()
         .ok()?
         .strip_prefix("Bearer ")?;
+    let keys = store.buckets();
+    let find = |id: &str| {
+        let found = identify(keys, id, None, keys.now_ms()).ok()?;
+        Some((found.caller, found.secret))
+    };
+    verify_token(token, keys.now_ms() / 1000, find)
+}
+
+/// Returns the holder of a valid token. `find` returns the holder and the secret of an access key.
+fn verify_token<T>(
+    token: &str,
+    now_s: u64,
+    find: impl FnOnce(&str) -> Option<(T, Vec<u8>)>,
+) -> Option<T> {
     let (signed, signature) = token.rsplit_once('.')?;
     let claims = URL_SAFE_NO_PAD.decode(signed.split_once('.')?.1).ok()?;
     let claims: Value = serde_json::from_slice(&claims).ok()?;
-    let keys = store.buckets();
-    let found = identify(keys, claims["sub"].as_str()?, None, keys.now_ms()).ok()?;
+    let (holder, secret) = find(claims["sub"].as_str()?)?;
 
     // The algorithm is fixed, whatever the token's header says.
-    let key = hmac::Key::new(hmac::HMAC_SHA512, &found.secret);
-    hmac::verify(
-        &key,
-        signed.as_bytes(),
-        &URL_SAFE_NO_PAD.decode(signature).ok()?,
-    )
-    .ok()?;
-    let is_valid = claims["iss"] == "prometheus" && claims["exp"].as_u64()? > keys.now_ms() / 1000;
-    is_valid.then_some(found.caller)
+    let key = hmac::Key::new(hmac::HMAC_SHA512, &secret);
+    let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
+    hmac::verify(&key, signed.as_bytes(), &signature).ok()?;
+    let is_valid = claims["iss"] == "prometheus" && claims["exp"].as_u64()? > now_s;
+    is_valid.then_some(holder)
 }
 
 fn may_deny(all: &[Value], action: &str) -> bool {
@@ -109,4 +118,39 @@ fn statements_in(policy: &Policy) -> Vec<Value> {
     // IAM stores only valid JSON.
     let document: Value = serde_json::from_str(policy.text()).unwrap_or_default();
     statements(&document).to_vec()
+}
+
+#[cfg(test)]
+mod fuzz {
+    use testkit::fuzz::{damage, edit};
+    use testkit::fuzz_target;
+
+    use super::*;
+
+    #[test]
+    fn no_changed_metrics_token_is_accepted() {
+        let claims = r#"{|"sub"|:|"key"|,|"iss"|:|"prometheus"|,|"exp"|:|9|}"#;
+        let words = [
+            "[",
+            "{",
+            "\"",
+            ":",
+            ",",
+            "null",
+            "\"$serde_json::private::RawValue\"",
+        ];
+        let signed = |claims| format!("e30.{}", URL_SAFE_NO_PAD.encode::<Vec<u8>>(claims));
+        let original = signed(edit(claims, &[], &[]));
+        let key = hmac::Key::new(hmac::HMAC_SHA512, b"secret");
+        let signature = URL_SAFE_NO_PAD.encode(hmac::sign(&key, original.as_bytes()));
+        let issued = format!("{original}.{signature}");
+        fuzz_target!(|input: &[u8]| {
+            let edited = format!("{}.{signature}", signed(edit(claims, input, &words)));
+            let damaged = String::from_utf8_lossy(&damage(issued.as_bytes(), input)).into_owned();
+            for token in [edited, damaged] {
+                let holder = verify_token(&token, 0, |_| Some(((), b"secret".to_vec())));
+                assert_eq!(holder.is_some(), token == issued, "{token}");
+            }
+        });
+    }
 }

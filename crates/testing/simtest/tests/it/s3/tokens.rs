@@ -9,7 +9,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use s3::iam::oidc::Providers;
 use s3::iam::{Identities, credentials, issuers, rows};
 use serde_json::Value;
-use testkit::fuzz::{damage, spell};
+use testkit::fuzz::{damage, edit, spell};
 use testkit::fuzz_target;
 
 use super::*;
@@ -366,6 +366,29 @@ mod fuzz {
             let token = changed(&jwt);
             let found = runtime.block_on(providers.verify(&store.directory(), "alice", &token));
             assert_eq!(found.is_ok(), token.trim() == jwt, "{token}");
+        });
+    }
+
+    #[test]
+    fn no_unsigned_token_is_accepted() {
+        let runtime = runtime();
+        let _context = runtime.enter();
+        let (run, store) = runtime.block_on(store());
+        let all = AssertUnwindSafe((&runtime, providers(run.clock.clone()), store));
+        let header = r#"{|"alg"|:|"EdDSA"|,|"kid"|:|"0"|}"#;
+        let claims = r#"{|"iss"|:|"https://id.test"|,|"aud"|:|"kvfs"|,|"exp"|:|9999999999|}"#;
+        #[rustfmt::skip]
+        let words = [
+            "\"none\"", "\"HS256\"", "\"ES512\"", "\"hmac\"", "\"crit\"", "\"jwk\"", "[", "{", "\"",
+            ":", ",", "null", "\"$serde_json::private::RawValue\"",
+        ];
+        fuzz_target!(|input: &[u8]| {
+            let (runtime, providers, store) = &*all;
+            let (first, second) = input.split_at(input.len() / 2);
+            let part = |sample, input| URL_SAFE_NO_PAD.encode(edit(sample, input, &words));
+            let token = format!("{}.{}.", part(header, first), part(claims, second));
+            let found = runtime.block_on(providers.verify(&store.directory(), "alice", &token));
+            assert!(found.is_err(), "{token}");
         });
     }
 

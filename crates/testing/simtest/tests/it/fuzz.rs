@@ -6,7 +6,7 @@ use api::offsite::{self, BackupRequest};
 use bootstrap::seal::{Purpose, Sealer};
 use bytes::Bytes;
 use membership::admission::{Request, RootKey};
-use simio::SeededEntropy;
+use simio::entropy::SeededEntropy;
 use testkit::fuzz::damage;
 use testkit::fuzz_target;
 

@@ -5,6 +5,7 @@
 
 mod accidents;
 mod admin_api;
+mod bucket_pages;
 mod connections;
 mod date_header;
 mod deletes;

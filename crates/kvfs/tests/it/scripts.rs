@@ -106,6 +106,7 @@ const WITHOUT_SERVER: &[&str] = &[
 /// Scripts that test a command or an API, and not the cluster. All others get three servers.
 const WITH_ONE_SERVER: &[&str] = &[
     "common_runtime.py",
+    "doubts.py",
     "encryption.py",
     "identities.py",
     "import_mock.py",

@@ -12,6 +12,11 @@ fn commands_have_no_surprises() {
 }
 
 #[test]
+fn doubts_are_refusals() {
+    scenario::run(&[BOTO3], scripts::python("doubts.py"));
+}
+
+#[test]
 fn everyday_tasks_need_no_guesses() {
     scenario::run(&[BOTO3], scripts::python("everyday_tasks.py"));
 }

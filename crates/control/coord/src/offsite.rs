@@ -48,7 +48,12 @@ impl Coordinator {
                 }
                 OperatorRequest::Remove(name) => (name, OffsiteChange::Remove),
                 OperatorRequest::DataRestored => (String::new(), OffsiteChange::DataRestored),
-                OperatorRequest::Resume => (String::new(), OffsiteChange::Resume),
+                OperatorRequest::Resume => {
+                    let pending_rollback = meta::sites::pending_rollback(&core.read().await?);
+                    let pending_rollback = pending_rollback.map_err(api::MetaError::from)?;
+                    api::restore::ensure_chosen(pending_rollback.as_ref(), None)?;
+                    (String::new(), OffsiteChange::Resume)
+                }
                 OperatorRequest::ResumeWithChoice(choice) => {
                     (String::new(), OffsiteChange::ResumeWithChoice(choice))
                 }

@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use domain::feed::sites::RollbackChoice;
+use domain::feed::sites::{RollbackChoice, RollbackRow};
 use http::Method;
 use serde::{Deserialize, Serialize};
 
@@ -244,6 +244,23 @@ pub struct Blocker {
     pub text: String,
     /// Whether `--force` accepts the problem.
     pub is_forceable: bool,
+}
+
+/// Fails if `pending` is a rollback of a store with another site, and the operator has named no
+/// `choice`. Catching up would undo the rollback, so it is never the default.
+pub fn ensure_chosen(
+    pending: Option<&RollbackRow>,
+    choice: Option<RollbackChoice>,
+) -> Result<(), crate::AdminError> {
+    if choice.is_some() || !pending.is_some_and(|rollback| rollback.has_sites) {
+        return Ok(());
+    }
+    Err(crate::AdminError::Conflict(
+        "this store was rolled back, and has another site, so nothing was changed. To return the \
+         other site to the restore point too, pass --keep-rollback. To take its later changes \
+         instead, pass --catch-up"
+            .into(),
+    ))
 }
 
 /// The request that ends the pause after a restore. It resumes events, replication and lifecycle

@@ -123,8 +123,8 @@ pub enum Action {
         /// entries from before this time are ignored.
         since_ms: u64,
     },
-    /// Lets the bucket accept replicas again after a rollback, because an operator has asked the
-    /// sender to compare and resend everything (a resync).
+    /// Changes nothing, and is refused while the receiver awaits its operator's choice after a
+    /// restore. Senders of 0.8 and 0.9 begin a resync with it.
     CatchUp,
     /// Restores lost content of a version. The bytes that [`Reply::ContentLost`] has named follow
     /// the item.
@@ -255,9 +255,7 @@ impl Action {
     /// That applies to steps that can change a version.
     pub fn is_blocked_by(&self, suspension: Suspension) -> bool {
         match self {
-            Self::Inspect(_) | Self::ListReceived { .. } | Self::ListEarlier(_) | Self::CatchUp => {
-                false
-            }
+            Self::Inspect(_) | Self::ListReceived { .. } | Self::ListEarlier(_) => false,
             // Allow this step while the receiver keeps its rollback. Otherwise two sites that both
             // keep a rollback would wait for each other. The step only copies a version that the
             // receiver already has, so it cannot undo the receiver's rollback.

@@ -11,8 +11,7 @@ use api::space::RewritePlan;
 use api::summary::{BucketSummary, Holder};
 use client::{NativeError, Reply};
 use http::StatusCode;
-use s3::wire::replication::{CatchUp, RuleReport};
-use serde::Deserialize;
+use s3::wire::replication::RuleReport;
 
 /// Returns whether the access summary of a bucket leaves out users and roles. Release 0.7 says so
 /// only in a note.
@@ -139,14 +138,6 @@ pub(crate) fn destination_of<'a>(rule: &'a RuleReport, in_url: &'a str) -> &'a s
 /// Last needed by release 0.7.
 pub(crate) fn prefixes_of(rule: &RuleReport) -> impl Iterator<Item = &String> {
     rule.prefixes.iter().chain([&rule.prefix])
-}
-
-/// Reads from the response to a resync whether the target catches up. Release 0.8 sends no such
-/// field, and a missing or unreadable field counts as [`CatchUp::Needless`].
-///
-/// Last needed by release 0.8.
-pub(crate) fn catch_up_in(response: &serde_json::Value) -> CatchUp {
-    CatchUp::deserialize(&response["catch_up"]).unwrap_or(CatchUp::Needless)
 }
 
 /// Returns an empty plan if the server cannot estimate a rewrite. Release 0.5 lacks the endpoint,

@@ -97,15 +97,10 @@ async fn check_preconditions(store: &StoreClient, request: Resume) -> Result<()>
     );
 
     let rollback = pending_rollback(store).await?;
-    let needs_choice = rollback.is_some_and(|rollback| rollback.has_sites);
-    let undecided_message = "this store was rolled back, and has another site, so nothing was \
-        changed. To return the other site to the restore point too, pass --keep-rollback. To take \
-        its later changes instead, pass --catch-up";
-    ensure!(
-        request.choice.is_some() || !needs_choice,
-        AdminError::Conflict(undecided_message.into())
-    );
-    Ok(())
+    Ok(api::restore::ensure_chosen(
+        rollback.as_ref(),
+        request.choice,
+    )?)
 }
 
 /// Lets the store compare its disks with its metadata if a restore holds its deletes. Returns the

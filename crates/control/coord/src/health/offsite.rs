@@ -4,7 +4,6 @@ use api::MetaError;
 use api::admin::OffsiteInfo;
 use api::warning::{Step, Warning, WarningCode as Code};
 use domain::feed::sites::RollbackRow;
-use domain::plural::counted;
 use meta::Tables;
 use meta::offsite::BackupRegistration;
 
@@ -19,9 +18,6 @@ const DAILY_OVERDUE: u64 = 30 * HOUR;
 
 /// The age at which the daily check is overdue.
 const CHECK_OVERDUE: u64 = 72 * HOUR;
-
-/// Maximum number of buckets that are named in the warning about a rollback to an older backup.
-const SHOWN_BUCKETS: usize = 10;
 
 /// Returns the state of each backup, and the warnings.
 pub(crate) fn report(
@@ -114,30 +110,11 @@ fn rollback_warning(rollback: &RollbackRow, resume: &str) -> Warning {
     } else {
         "the store was restored"
     };
-    if rollback.caught_up.is_empty() {
-        let text = format!(
-            "{event}, so it accepts no changes from other sites, and its notifications, \
-             replication and lifecycle rules are paused"
-        );
-        return Warning::new(Code::RulesPaused, "", text).then(Step::by_hand(choice));
-    }
-
-    let shown = rollback.caught_up.iter().take(SHOWN_BUCKETS);
-    let mut names = Vec::from_iter(shown.map(ToString::to_string)).join(", ");
-    if rollback.caught_up.len() > SHOWN_BUCKETS {
-        names += &format!(" and {} more", rollback.caught_up.len() - SHOWN_BUCKETS);
-    }
     let text = format!(
-        "{event}, but a resync at another site has chosen catching up for {} ({names}). All other \
-         buckets refuse the changes of other sites, and the store's notifications, replication \
-         and lifecycle rules are paused",
-        counted(rollback.caught_up.len(), "bucket")
+        "{event}, so it accepts no changes from other sites, and its notifications, replication \
+         and lifecycle rules are paused"
     );
-    let step = Step::by_hand(format!(
-        "{choice}. A bucket that has caught up keeps its later changes in both cases. To take them \
-         back, use `kvfs undo -r BUCKET/ --since TIME`"
-    ));
-    Warning::new(Code::RulesPaused, "", text).then(step)
+    Warning::new(Code::RulesPaused, "", text).then(Step::by_hand(choice))
 }
 
 fn problem(

@@ -135,8 +135,8 @@ pub struct RollbackRow {
     /// Whether the operator must name a choice, because the restore is a rollback and the store
     /// replicates with another site. Otherwise, a plain resume catches up.
     pub has_sites: bool,
-    /// The buckets that accept replicas again before this store's operator has chosen, because an
-    /// operator of another site has started a resync to them.
+    /// The buckets that accept replicas before this store's operator has chosen. Only gateways of
+    /// 0.8 and 0.9 add to this set, when another site begins a resync.
     pub caught_up: BTreeSet<BucketName>,
 }
 

@@ -20,7 +20,7 @@ use crate::iam::Identities;
 use crate::iam::targets::{Site, SiteAddress};
 use crate::store::{Bucket, ListRequest, Listed};
 use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::replication::{CatchUp, Rule};
+use crate::wire::replication::Rule;
 
 /// Timeout for contacting a target. It is short, because a client is waiting, and an unreachable
 /// target only causes a warning.
@@ -91,15 +91,6 @@ pub trait TargetClient: Send + Sync {
         rule: &'a Rule,
         state: &'a RuleState,
     ) -> BoxFuture<'a, std::result::Result<(), String>>;
-
-    /// Lets the target accept the changes of `source` again, if it waits for that choice after a
-    /// restore.
-    fn catch_up<'a>(
-        &'a self,
-        site: &'a Site,
-        source: &'a BucketName,
-        rule: Rule,
-    ) -> BoxFuture<'a, CatchUp>;
 }
 
 /// Says whether the first versions below a prefix were written at this site or replicated to it.
@@ -192,44 +183,6 @@ impl Cluster {
                 .ok();
         }
         Ok(Some(problem))
-    }
-
-    /// Calls [`TargetClient::catch_up`] with a timeout, for a resync that is being requested right
-    /// now. Nothing may repeat this later, because the target could have been restored meanwhile.
-    pub async fn ask_to_catch_up(
-        &self,
-        name: &BucketName,
-        bucket: &Bucket,
-        rule: Rule,
-    ) -> Result<CatchUp> {
-        let states = self.rule_states(Some(name), FailureQuery::Nothing).await?;
-        let state = states
-            .iter()
-            .find(|state| state.progress.scope.target == rule.target);
-        let state = state.ok_or(Code::OperationAborted)?;
-        if state.progress.peer.is_some() && !state.progress.has_versions() {
-            return Ok(CatchUp::Needless);
-        }
-        // A store that is paused may be a test of a restore, which must not reach the real sites.
-        if state.is_paused || state.progress.scope.is_disabled {
-            return Ok(CatchUp::Unasked(state.blocker().unwrap_or_default().into()));
-        }
-        let site = self
-            .fresh_directory()
-            .await?
-            .site(&rule.target, &bucket.acl.owner);
-        let client = self.target_client.lock().as_ref().and_then(Weak::upgrade);
-        Ok(match (site, client) {
-            (Err(why), _) => CatchUp::Unasked(why),
-            (_, None) => CatchUp::Unasked(NO_CLIENT.into()),
-            (Ok(site), Some(client)) => {
-                let asked =
-                    tokio::time::timeout(CONFIRM_WITHIN, client.catch_up(&site, name, rule));
-                asked
-                    .await
-                    .unwrap_or_else(|_| CatchUp::Unasked(late(CONFIRM_WITHIN)))
-            }
-        })
     }
 
     /// Looks at the first versions whose keys begin with `prefix`.

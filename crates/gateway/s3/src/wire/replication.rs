@@ -82,19 +82,6 @@ pub struct Report {
     pub rules: Vec<RuleReport>,
 }
 
-/// The result of asking the target of a resync to catch up, in case it waits for that choice after
-/// a restore. The response to `PUT /BUCKET?replication-reset` has it in the field `catch_up`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum CatchUp {
-    /// The target was not waiting for a choice.
-    Needless,
-    /// The target was waiting, and now accepts changes for the bucket.
-    Chosen,
-    /// The target could not be asked, for this reason.
-    Unasked(String),
-}
-
 /// The progress of the rules for one target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuleReport {

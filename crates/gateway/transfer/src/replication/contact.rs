@@ -3,13 +3,11 @@
 //!
 //! At a whole site, the rule must first be [paired](s3::replicas::pairing) with the bucket of the
 //! same name. Any gateway can also inspect a target without changing it: to check a new rule, or to
-//! confirm a rule's progress for a client that waits for the replication. The gateway that
-//! accepts a resync also tells a restored target to catch up.
+//! confirm a rule's progress for a client that waits for the replication.
 
 use api::history::NewTarget;
 use domain::BucketName;
 use domain::feed::replication::{ComparisonDepth, PeerBucket, RuleState, RuleStep};
-use domain::feed::sites::Suspension;
 use futures_util::future::BoxFuture;
 use http::Method;
 use s3::cluster::{FoundObjects, TargetClient, TargetInspection};
@@ -19,7 +17,7 @@ use s3::replicas::pairing::{
 };
 use s3::replicas::{TARGET_ROOT_ELEMENT, describe_suspension};
 use s3::store::Bucket;
-use s3::wire::replication::{CatchUp, Rule};
+use s3::wire::replication::Rule;
 use s3::wire::xml::Element;
 
 use super::{Replicator, RuleLink, target_detection, versions};
@@ -147,43 +145,9 @@ impl TargetClient for Replicator {
             checked.map_err(|error| error.to_string())
         })
     }
-
-    fn catch_up<'a>(
-        &'a self,
-        site: &'a Site,
-        source: &'a BucketName,
-        rule: Rule,
-    ) -> BoxFuture<'a, CatchUp> {
-        Box::pin(async move {
-            let result = self.ask_to_catch_up(site, source, rule).await;
-            result.unwrap_or_else(|error| CatchUp::Unasked(error.to_string()))
-        })
-    }
 }
 
 impl Replicator {
-    async fn ask_to_catch_up(
-        &self,
-        site: &Site,
-        source: &BucketName,
-        rule: Rule,
-    ) -> Result<CatchUp> {
-        let store = self.store.upgrade().ok_or_else(stopping_error)?;
-        let settings = store.bucket(source).await?;
-        let link = self.link(&store, source, &settings, rule, site).await?;
-        if link.source_bucket_id.is_some() {
-            pair(&link, site, None).await?;
-        }
-        let target_state = versions::probe(&link).await?;
-        if target_state.and_then(|target_state| target_state.suspension)
-            != Some(Suspension::Undecided)
-        {
-            return Ok(CatchUp::Needless);
-        }
-        versions::ask_to_catch_up(&link).await?;
-        Ok(CatchUp::Chosen)
-    }
-
     async fn check_progress(&self, site: &Site, rule: &Rule, state: &RuleState) -> Result<()> {
         let store = self.store.upgrade().ok_or_else(stopping_error)?;
         let settings = store.bucket(&state.bucket).await?;

@@ -13,10 +13,14 @@
 //!    never gives up an old version before it has the version that has replaced it (`deletes`).
 //! 4. A comparison checks that the current objects are equal (`verification`).
 //!
-//! A new replica is not sent on, which keeps a version from circling between the sites. Deletes
-//! differ. If two sites replicate to each other, the site that receives a delete sends it back
-//! once. That removes the version at the first site again if a copy was on its way there during the
-//! delete. The exchange then stops, because deleting a missing version adds no change to the feed.
+//! A new replica is not sent on, which keeps a version from circling between the sites. The
+//! exception is a version that this site wrote, lost in a restore, and has got back. No other site
+//! forwards it, so it is offered to all targets.
+//!
+//! Deletes differ. If two sites replicate to each other, the site that receives a delete sends it
+//! back once. That removes the version at the first site again if a copy was on its way there
+//! during the delete. The exchange then stops, because deleting a missing version adds no change to
+//! the feed.
 
 mod comparison;
 mod compat;
@@ -207,15 +211,6 @@ async fn expiry_of(
     Ok(action.map(|action| OutgoingItem::of_entry(&marker, action)))
 }
 
-/// Asks a target that was restored from a backup to accept replicas again.
-pub(super) async fn ask_to_catch_up(link: &RuleLink) -> Result<()> {
-    let item = Item {
-        key: placeholder_key(link),
-        action: Action::CatchUp,
-    };
-    requests::expect_done(requests::send_item(link, None, &item).await?)
-}
-
 /// Returns a key that stands for all keys of the rule, for an item that concerns no single key.
 fn placeholder_key(link: &RuleLink) -> ObjectKey {
     ObjectKey::parse(link.rule.prefixes()[0].as_bytes())
@@ -311,11 +306,12 @@ async fn read(link: &RuleLink, wanted: &WantedVersion) -> Result<Option<(Outgoin
 
     // Offer a replica's attributes, but do not copy its content. Otherwise, tagging a replica here
     // could bring the version back at the site that wrote it and has since deleted it.
-    let may_copy = wanted.with_replicas || !local.origin.is_replica;
+    let may_copy = wanted.with_replicas || is_written_here(link, &local);
+    // At least the target that has sent a version back already has it.
+    let is_new = wanted.is_new && (wanted.with_replicas || !local.origin.is_replica);
     let mut outgoing = item_without_content(link, &local);
     if let Action::Offer(version) = &outgoing.item.action
-        && wanted.is_new
-        && may_copy
+        && is_new
         && link.target().space().may_fit(version.size)
         && let Some(bytes) = batchable_content(&content, version.size).await
     {
@@ -338,8 +334,15 @@ async fn batchable_content(content: &Reader, size: u64) -> Option<Vec<u8>> {
 /// Returns whether the rule sends a version. A replica that a client has changed here is offered,
 /// because no other site knows of that change.
 fn should_send(link: &RuleLink, local: &LocalVersion, with_replicas: bool) -> bool {
-    let is_unknown_elsewhere = !local.origin.is_replica || local.origin.has_local_change;
+    let is_unknown_elsewhere = is_written_here(link, local) || local.origin.has_local_change;
     !is_local_only_marker(link, local) && (is_unknown_elsewhere || with_replicas)
+}
+
+/// Returns whether this site is the author of a version, even if the version is a replica because
+/// another site has sent it back.
+fn is_written_here(link: &RuleLink, local: &LocalVersion) -> bool {
+    let own_id = link.site_id.as_deref();
+    !local.origin.is_replica || own_id.is_some_and(|id| local.is_from(id))
 }
 
 /// Returns whether `local` is a delete marker that the rule never sends as an ordinary one. That

@@ -1,7 +1,7 @@
 """Rolls one of two sites back after ransomware, twice: its operator first keeps the rollback, and then catches up.
 
 With `online`, the server keeps running during its rollback, and a drill on another machine follows. With `rebuilt`,
-the site is restored on a new machine from its newest point, and fails back as the manuals of 0.7 and 0.8 describe.
+the site is restored on a new machine from its newest point, and fails back with and without a resync.
 """
 
 import json
@@ -89,7 +89,10 @@ def check_offline():
     assert objects(a) == objects(b) == {"report": b"good", "of-b": b"new"}
 
     attack_and_roll_back()
-    assert "will now catch up" in kvfs(a, "backup resume").stderr
+    assert "--keep-rollback" in kvfs(a, "backup resume", 4).stderr
+    assert "was rolled back" in kvfs(b, "bucket replicate docs --resync --wait 2s", 1).stdout
+    assert objects(a)["report"] == b"good"
+    kvfs(a, "backup resume --catch-up")
     kvfs(b, "bucket replicate docs --wait 2m")
     assert objects(a) == objects(b) == {"report": b"bad", "ransom": b"pay", "of-b": b"new"}
 
@@ -101,6 +104,7 @@ def check_online():
     assert "--catch-up" in refused and "--keep-rollback" in refused, refused
     status = a.kvfs("status")
     assert status["hold_deletes"] and "rules-paused" in str(status["warnings"]), status
+    kvfs(b, "bucket replicate --to other --resync --wait 2s", 1)
     assert objects(a) == {"report": b"good"} and objects(b)["report"] == b"bad"
 
     assert a.kvfs("cluster", "resume", "--keep-rollback")["rollback"] == "keep"
@@ -156,18 +160,18 @@ def check_keeping_the_newest_point():
 
 
 def check_failbacks():
-    resync = (b, "bucket replicate docs --to other --resync --wait 2m")
+    resync = (b, "bucket replicate docs --to other --resync")
     for name, steps in {
-        "0.7": [resync, (a, "backup resume")],
-        "0.8": [(a, "cluster resume --catch-up"), resync],
+        "resync first": [resync, (a, "backup resume")],
+        "resync last": [(a, "cluster resume --catch-up"), resync],
         "plain": [(a, "cluster resume")],
     }.items():
         back_up()
         put(b, name, b"later")
         rebuild()
         assert name not in objects(a)
-        notes = "".join(kvfs(machine, line).stderr for machine, line in steps)
-        assert ("has chosen catching up" in notes) == (name == "0.7"), notes
+        for machine, line in steps:
+            kvfs(machine, line)
         for machine in (b, a):
             kvfs(machine, "bucket replicate docs --wait 2m")
         assert objects(a) == objects(b) and name in objects(a)

@@ -18,8 +18,8 @@ type AdminResult<T> = Result<T, AdminError>;
 /// The facts that decide whether the pause may end.
 struct ResumeFacts {
     lacks_data: bool,
-    /// Whether the store was rolled back, replicates with another site, and has not chosen yet.
-    needs_rollback_choice: bool,
+    /// The restore that awaits the operator's choice about the other sites.
+    rollback: Option<RollbackRow>,
     /// Whether deletes are on hold because of a restore. The other fields describe the comparison
     /// of the disks that must precede the end of that hold.
     has_hold: bool,
@@ -43,7 +43,7 @@ pub async fn resume(leader: &HttpAdmin, request: Resume) -> AdminResult<Resumed>
     }
     let facts = ResumeFacts {
         lacks_data: has_warning(WarningCode::DataRestoreNeeded),
-        needs_rollback_choice: rollback.is_some_and(|rollback| rollback.has_sites),
+        rollback,
         has_hold: matches!(
             inventory.hold.as_deref().map(HoldCause::parse),
             Some(HoldCause::ClusterRestore | HoldCause::BackupRestore)
@@ -87,14 +87,7 @@ fn ensure_may_resume(facts: &ResumeFacts, request: Resume) -> AdminResult<()> {
                 .into(),
         );
     }
-    if facts.needs_rollback_choice && request.choice.is_none() {
-        return refuse(
-            "the store was rolled back, and replicates with another site. To take the later \
-             changes from that site, add --catch-up. To return that site to the restore point too, \
-             add --keep-rollback"
-                .into(),
-        );
-    }
+    api::restore::ensure_chosen(facts.rollback.as_ref(), request.choice)?;
     if facts.has_hold && !facts.has_compared_disks {
         let why = "the comparison of the disks with the metadata has not finished; try again";
         return Err(AdminError::Unavailable(why.into()));
@@ -151,7 +144,11 @@ mod tests {
             let has = |word: &str| words.contains(word);
             let facts = ResumeFacts {
                 lacks_data: has("lacking"),
-                needs_rollback_choice: has("sites"),
+                rollback: Some(RollbackRow {
+                    point_ms: 0,
+                    has_sites: has("sites"),
+                    caught_up: Default::default(),
+                }),
                 has_hold: has("hold"),
                 has_compared_disks: has("compared"),
                 damaged_objects: has("hurt").into(),

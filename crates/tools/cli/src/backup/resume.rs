@@ -12,7 +12,6 @@ use domain::feed::sites::{RollbackChoice, RollbackRow};
 use offsite::StoreClient;
 use serde_json::json;
 
-use crate::confirmation::{Ask, confirm};
 use crate::session::Session;
 
 /// The advice that follows a restore, for a store that may have other sites.
@@ -24,8 +23,8 @@ pub(crate) const ROLLBACK_CHOICE_ADVICE: &str = "If another site replicates to t
 #[derive(Args)]
 #[command(after_help = "\
 After a restore, the store accepts no changes from other sites until you run this command. \
-Without an option, it chooses --catch-up; after a rollback, it asks first on a terminal. It leaves \
-deletes on hold, whereas `kvfs cluster resume` also ends that hold.")]
+If it was rolled back and has another site, you must pass --catch-up or --keep-rollback. \
+It leaves deletes on hold, whereas `kvfs cluster resume` also ends that hold.")]
 pub struct Resume {
     #[command(flatten)]
     choice: RollbackFlags,
@@ -48,20 +47,10 @@ impl Resume {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let store = StoreClient(session.admin()?);
         let pending = offsite::pending_rollback(&store).await?;
-        let needs_choice = pending.as_ref().is_some_and(|rollback| rollback.has_sites);
-        warn_about_resyncs(pending.as_ref());
         let chosen = self.choice.chosen();
         self.choice.check(&store, false).await?;
-        if needs_choice && chosen.is_none() {
-            let notice = "this store was rolled back, and will now catch up: the other sites send \
-                back the changes that the rollback has removed. To prevent that, use \
-                --keep-rollback";
-            if Ask::IfPromptIsVisible.prompts() {
-                confirm(&format!("{notice}. Catch up?"))?;
-            } else {
-                eprintln!("warning: {notice}");
-            }
-        } else if self
+        api::restore::ensure_chosen(pending.as_ref(), chosen)?;
+        if self
             .choice
             .is_default_catch_up(&store, pending.as_ref())
             .await?
@@ -73,9 +62,7 @@ impl Resume {
         store
             .order::<()>(&chosen.map_or(OperatorRequest::Resume, OperatorRequest::ResumeWithChoice))
             .await?;
-        let choice = chosen
-            .filter(|_| pending.is_some() || cancels_rollback)
-            .or(needs_choice.then_some(RollbackChoice::CatchUp));
+        let choice = chosen.filter(|_| pending.is_some() || cancels_rollback);
         let value = json!({ "resumed": true, "rollback": choice.map(choice_name) });
         session.show(&value, |out, _| {
             writeln!(out, "replication, notifications and lifecycle rules run")?;
@@ -130,16 +117,6 @@ impl RollbackFlags {
         );
         eprintln!("warning: {problem}");
         Ok(())
-    }
-}
-
-/// Warns about each bucket for which another site has already made the choice.
-pub(crate) fn warn_about_resyncs(pending: Option<&RollbackRow>) {
-    for bucket in pending.iter().flat_map(|rollback| &rollback.caught_up) {
-        eprintln!(
-            "warning: the bucket {bucket} has already caught up, because the other site has run a \
-             resync. To take its later changes back, use `kvfs undo -r {bucket}/ --since TIME`"
-        );
     }
 }
 

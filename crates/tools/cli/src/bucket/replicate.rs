@@ -12,14 +12,13 @@ use clap::Args;
 use client::S3;
 use client::s3::S3Path;
 use http::{HeaderMap, Method};
-use s3::wire::replication::{CatchUp, Report, Rule, RuleReport, arn_of};
+use s3::wire::replication::{Report, Rule, RuleReport, arn_of};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
 use self::all::{AllRules, SiteChange};
 use crate::bucket_settings::{Change, Settings};
-use crate::compat;
 use crate::errors::NotFound;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
@@ -75,7 +74,7 @@ pub struct Replicate {
     #[arg(default_missing_value = "true")]
     no_tags: Option<bool>,
     /// Compare all objects with the target again, including those that came from other sites. An
-    /// existing rule does not change. A target that is paused after a restore catches up.
+    /// existing rule does not change.
     #[arg(long, conflicts_with_all = ["prefix", "delete_versions"])]
     resync: bool,
     /// Remove the rule. The target keeps the objects that it has.
@@ -345,8 +344,7 @@ impl Replicate {
     }
 }
 
-/// Lets the rule of a bucket compare all objects with its target, and says what that means for a
-/// target that was restored.
+/// Lets the rule of a bucket compare all objects with its target.
 pub(super) async fn begin_resync(s3: &S3, bucket: &str, target: &str) -> Result<()> {
     let arn = arn_of(target);
     let path = S3Path {
@@ -354,23 +352,8 @@ pub(super) async fn begin_resync(s3: &S3, bucket: &str, target: &str) -> Result<
         key: b"",
         query: &[("replication-reset", ""), ("arn", arn.as_str())],
     };
-    let (_, body) = s3
-        .send_request(Method::PUT, path, HeaderMap::new(), "")
+    s3.send_request(Method::PUT, path, HeaderMap::new(), "")
         .await?;
-    let response: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-    let target = OneLine(target);
-    match compat::catch_up_in(&response) {
-        CatchUp::Chosen => eprintln!(
-            "note: {target} was restored, and this resync has chosen catching up for {bucket}"
-        ),
-        CatchUp::Unasked(why) => eprintln!(
-            "warning: the resync of {bucket} is stored, but {target} could not be asked to catch \
-             up ({}). If that site is paused after a restore, repeat this command, or run `kvfs \
-             cluster resume` there",
-            OneLine(&why)
-        ),
-        CatchUp::Needless => {}
-    }
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use api::restore::Resumed;
 use clap::Args;
 use offsite::StoreClient;
 
-use crate::backup::resume::{RollbackFlags, choice_name, show_choice, warn_about_resyncs};
+use crate::backup::resume::{RollbackFlags, choice_name, show_choice};
 use crate::confirmation::{Ask, Loss, counted};
 use crate::output::progress::Progress;
 use crate::session::Session;
@@ -36,7 +36,6 @@ impl Resume {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let store = StoreClient(session.admin()?);
         let pending = offsite::pending_rollback(&store).await?;
-        warn_about_resyncs(pending.as_ref());
         self.choice.check(&store, self.force).await?;
 
         let request = api::restore::Resume {

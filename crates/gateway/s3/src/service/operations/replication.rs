@@ -169,13 +169,11 @@ pub(in crate::service) async fn resync(call: &RequestContext<'_>) -> Result<Resp
     }
     let arn = call.parameter("arn").unwrap_or_default();
     let target = replication::target_name_in_arn(arn)?;
-    let rule = Rule::merged(&bucket.replication, target);
-    let rule = rule.ok_or(Code::ReplicationConfigurationNotFoundError)?;
-    let (store, name) = (call.store(), call.bucket_name()?);
-    let catch_up = store.ask_to_catch_up(name, &bucket, rule).await?;
-    store.resync(name, target, bucket.changed_at).await?;
+    Rule::merged(&bucket.replication, target).ok_or(Code::ReplicationConfigurationNotFoundError)?;
+    let name = call.bucket_name()?;
+    call.store().resync(name, target, bucket.changed_at).await?;
     let id = call.parameter("reset-id").unwrap_or_default();
-    json(&serde_json::json!({ "target": [{ "arn": arn, "resetid": id }], "catch_up": catch_up }))
+    json(&serde_json::json!({ "target": [{ "arn": arn, "resetid": id }] }))
 }
 
 /// Responds with the progress of the rules. If the parameter `contact` names a target, the gateway

@@ -92,11 +92,7 @@ impl Receiver<'_> {
             Action::ListReceived { after, since_ms } => self.list_received(after, since_ms).await,
             Action::ListEarlier(below) => self.list_earlier(below).await,
             Action::MakeCurrentAgain(id) => self.reinstate(id).await,
-            Action::CatchUp => {
-                let step = SiteStep::CatchUp;
-                store.change_site(&self.name.bucket, None, step).await?;
-                Ok(Reply::Done)
-            }
+            Action::CatchUp => Ok(Reply::Done),
         }
     }
 

@@ -334,12 +334,17 @@ fn a_site_that_has_forgotten_its_removals_gets_only_what_it_never_had() {
     });
 }
 
-/// Sends an item as release 0.7 does, without naming a site.
-async fn send_as_outdated_site(site: &Site, action: Action) -> Reply {
+/// Sends an item for the key `k`, without naming a site.
+pub(super) async fn post_item(site: &Site, action: Action) -> super::Response {
     let key = ObjectKey::parse(b"k").unwrap();
     let batch = codec::encode(&Item { key, action });
     let head = format!("POST /docs?kvfs-replicas=1&digest={}", digest(&batch));
-    let body = site.send_as("ann", &head, batch).await.body;
+    site.send_as("ann", &head, batch).await
+}
+
+/// Sends an item as release 0.7 does.
+async fn send_as_outdated_site(site: &Site, action: Action) -> Reply {
+    let body = post_item(site, action).await.body;
     codec::decode::<Vec<Reply>>(body.as_bytes())
         .unwrap()
         .remove(0)

@@ -8,15 +8,21 @@ use api::Disk;
 use api::offsite::{OperatorRequest, encode};
 use api::warning::WarningCode;
 use domain::BucketName;
-use domain::feed::sites::RollbackChoice;
+use domain::feed::sites::{RollbackChoice, RollbackRow};
+use s3::replicas::Action;
 use sim::cluster::{META, on_one_thread};
 use sim::process_id::ProcessId;
 use simio::sim_disk::SimDisk;
 
 use super::expiries::{EXPIRE, OLD_VERSIONS};
 use super::prefixes::set_rules;
+use super::removals::post_item;
 use super::{Site, Sites, secret};
 use crate::support::{MS, SECOND, leader, pass, status, until};
+
+/// The request of `kvfs cluster resume --catch-up`.
+pub(super) const CATCH_UP: OperatorRequest =
+    OperatorRequest::ResumeWithChoice(RollbackChoice::CatchUp);
 
 /// The metadata of a site at one moment.
 pub struct RestorePoint {
@@ -41,6 +47,15 @@ impl Site {
     pub(super) async fn order(&self, order: OperatorRequest) -> bool {
         let admin = leader(&self.cluster).await;
         admin.serve_offsite(encode(&order, &[])).await.is_ok()
+    }
+
+    /// Returns whether the site was rolled back, so that its operator must name a choice.
+    pub(super) async fn needs_choice(&self) -> bool {
+        let admin = leader(&self.cluster).await;
+        let request = encode(&OperatorRequest::DescribeRollback, &[]);
+        let response = admin.serve_offsite(request).await.unwrap();
+        let pending: Option<RollbackRow> = api::offsite::decode(&response).unwrap().0;
+        pending.is_some_and(|rollback| rollback.has_sites)
     }
 
     /// Returns the buckets for which `--keep-rollback` would be refused.
@@ -186,7 +201,7 @@ fn a_site_that_only_tests_a_restored_bucket_is_no_sender() {
 }
 
 #[test]
-fn the_other_site_waits_for_the_choice_and_a_plain_resume_catches_up() {
+fn the_other_site_waits_until_the_operator_names_a_choice() {
     on_one_thread(async {
         let sites = Sites::rolled_back().await;
         sites.all[1].put("later", "x").await;
@@ -197,7 +212,8 @@ fn the_other_site_waits_for_the_choice_and_a_plain_resume_catches_up() {
         let outdated = sites.all[0].send_as("ann", "GET /docs?kvfs-replicas=1", Vec::new());
         assert_eq!(outdated.await.status, 409);
 
-        assert!(sites.all[0].order(OperatorRequest::Resume).await);
+        assert!(!sites.all[0].order(OperatorRequest::Resume).await);
+        assert!(sites.all[0].order(CATCH_UP).await);
         sites.settle_after_probes().await;
         assert_eq!(sites.all[0].content("k").await, "bad");
         sites.compare().await.unwrap();
@@ -210,14 +226,78 @@ fn the_other_site_waits_for_the_choice_and_a_plain_resume_catches_up() {
 }
 
 #[test]
-fn a_resync_at_the_other_site_chooses_catching_up() {
+fn a_resync_at_the_other_site_waits_for_the_choice() {
+    let keep = OperatorRequest::ResumeWithChoice(RollbackChoice::Keep);
+    for (order, expected) in [(CATCH_UP, "bad"), (keep, "good")] {
+        on_one_thread(async {
+            let sites = Sites::rolled_back().await;
+            let reset = "PUT /docs?replication-reset&arn=arn:kvfs:s3:::site-0";
+            sites.all[1].ok(reset, "").await;
+            pass(40 * SECOND).await;
+            assert_eq!(sites.all[0].content("k").await, "good");
+            let problem = sites.all[1].rules().await.remove(0).problem.unwrap();
+            assert!(problem.contains("--keep-rollback"), "{problem}");
+
+            assert!(sites.all[0].order(order).await);
+            sites.settle_after_probes().await;
+            for site in &sites.all {
+                assert_eq!(site.content("k").await, expected);
+            }
+        });
+    }
+}
+
+#[test]
+fn no_request_of_a_sender_ends_the_pause() {
     on_one_thread(async {
         let sites = Sites::rolled_back().await;
-        let reset = "PUT /docs?replication-reset&arn=arn:kvfs:s3:::site-0";
-        sites.all[1].ok(reset, "").await;
-        pass(40 * SECOND).await;
-        assert_eq!(sites.all[0].content("k").await, "bad");
+        let response = post_item(&sites.all[0], Action::CatchUp).await;
+        assert_eq!(response.status, 409, "{}", response.body);
+        pass(70 * SECOND).await;
+        assert_eq!(sites.all[0].content("k").await, "good");
     });
+}
+
+#[test]
+fn a_write_that_returns_after_a_restore_reaches_the_third_site() {
+    for is_delete in [false, true] {
+        on_one_thread(async {
+            let mut sites = Sites::start(1, 3, 1).await;
+            sites.connect(false).await;
+            sites.all[0].put("k", "old").await;
+            sites.settle().await;
+            let point = sites.all[0].restore_point().await;
+
+            // Only the second site gets the change.
+            sites.links.cut(0, 2);
+            let expected = if is_delete {
+                sites.all[0].ok("DELETE /docs/k", "").await;
+                "404"
+            } else {
+                sites.all[0].put("k", "new").await;
+                "new"
+            };
+            let has_arrived = async |site: &Site| site.content("k").await == expected;
+            until("the second site has it", async || {
+                has_arrived(&sites.all[1]).await
+            })
+            .await;
+
+            // The restored site has compared itself with the third before the change returns.
+            sites.all[1].replicator.abort();
+            sites.restore_first(&point, true).await;
+            sites.links.mend();
+            assert!(sites.all[0].order(CATCH_UP).await);
+            pass(70 * SECOND).await;
+            assert_eq!(sites.all[2].content("k").await, "old");
+
+            sites.all[1] = sites.serve(1, sites.all[1].cluster.clone()).await;
+            sites.settle_after_probes().await;
+            for site in &sites.all {
+                assert_eq!(site.content("k").await, expected);
+            }
+        });
+    }
 }
 
 #[test]
@@ -250,112 +330,18 @@ fn the_newest_point_waits_too_and_allows_both_choices() {
 }
 
 #[test]
-fn a_resync_asks_its_target_only_once_and_says_so() {
+fn the_status_of_a_rollback_names_only_the_pause() {
     on_one_thread(async {
         let sites = Sites::rolled_back().await;
-        let reset = "PUT /docs?replication-reset&arn=arn:kvfs:s3:::site-0";
-        sites.links.cut(0, 1);
-        let failed = sites.all[1].ok(reset, "").await.body;
-        sites.links.mend();
-        pass(70 * SECOND).await;
-        assert!(
-            sites.all[1]
-                .confirmed_report("docs")
-                .await
-                .problem
-                .is_some()
-        );
-        assert_eq!(sites.all[0].content("k").await, "good");
-        assert!(failed.contains(r#""catch_up":{"unasked":"#), "{failed}");
-
-        for outcome in ["chosen", "needless"] {
-            let body = sites.all[1].ok(reset, "").await.body;
-            assert!(
-                body.contains(&format!(r#""catch_up":"{outcome}""#)),
-                "{body}"
-            );
-        }
-    });
-}
-
-#[test]
-fn a_resync_at_a_paused_store_asks_nobody() {
-    on_one_thread(async {
-        let sites = Sites::rolled_back().await;
-        sites.all[1].replicator.abort();
-        pass(SECOND).await;
-        let requests = || sites.links.state.lock().probes;
-        let before = requests();
-        let reset = "PUT /docs?replication-reset&arn=arn:kvfs:s3:::site-1";
-        sites.all[0].ok(reset, "").await;
-        assert_eq!(requests(), before);
-    });
-}
-
-#[test]
-fn a_choice_from_before_the_restore_point_does_not_count() {
-    on_one_thread(async {
-        let mut sites = Sites::rolled_back().await;
-        let reset = "PUT /docs?replication-reset&arn=arn:kvfs:s3:::site-0";
-        sites.all[1].ok(reset, "").await;
-        pass(20 * SECOND).await;
-        let point = sites.all[0].restore_point().await;
-        sites.all[1].put("later", "x").await;
-        pass(10 * SECOND).await;
-
-        sites.restore_first(&point, false).await;
-        pass(70 * SECOND).await;
-        assert_eq!(sites.all[0].content("later").await, "404");
-    });
-}
-
-#[test]
-fn the_status_of_a_rollback_names_the_buckets_that_have_caught_up() {
-    on_one_thread(async {
-        let sites = Sites::rolled_back().await;
-        let warning = async || {
-            let mut all = status(&sites.all[0].cluster).await.warnings;
-            // The rules are paused on purpose, so it is no further problem that they have lost
-            // their position in the list of changes.
-            let is_lost = all
-                .iter()
-                .any(|other| other.text.contains("lost its place"));
-            assert!(!is_lost, "{all:?}");
-            all.retain(|other| other.code == WarningCode::RulesPaused);
-            all.remove(0).text
-        };
-        let text = warning().await;
-        assert!(text.contains("accepts no changes"), "{text}");
-
-        let reset = "PUT /docs?replication-reset&arn=arn:kvfs:s3:::site-0";
-        sites.all[1].ok(reset, "").await;
-        pass(40 * SECOND).await;
-        let text = warning().await;
-        assert!(!text.contains("accepts no changes"), "{text}");
-        assert!(text.contains("catching up for 1 bucket (docs)"), "{text}");
-        assert!(text.contains("kvfs undo"), "{text}");
-    });
-}
-
-#[test]
-fn a_resync_chooses_catching_up_although_a_probe_is_on_its_way() {
-    on_one_thread(async {
-        let sites = Sites::rolled_back().await;
-        let held = &sites.links.held;
-        *held.lock() = Some(Default::default());
-        pass(3 * SECOND).await;
-        sites.all[1].put("other", "x").await;
-        let is_probing = async || held.lock().iter().flatten().any(|request| request.is_probe);
-        until("the second site checks its target", is_probing).await;
-
-        let reset = "PUT /docs?replication-reset&arn=arn:kvfs:s3:::site-0";
-        let requests = held.lock().take().unwrap();
-        sites.all[1].ok(reset, "").await;
-        for request in requests {
-            request.deliver().await;
-        }
-        pass(40 * SECOND).await;
-        assert_eq!(sites.all[0].content("k").await, "bad");
+        let mut all = status(&sites.all[0].cluster).await.warnings;
+        // The rules are paused on purpose, so it is no further problem that they have lost their
+        // position in the list of changes.
+        let is_lost = all
+            .iter()
+            .any(|other| other.text.contains("lost its place"));
+        assert!(!is_lost, "{all:?}");
+        all.retain(|other| other.code == WarningCode::RulesPaused);
+        assert!(all[0].text.contains("accepts no changes"), "{all:?}");
     });
 }
 

@@ -3,7 +3,6 @@
 //! copies or because an operator has named them.
 
 use api::history::{NewTarget, SiteRule, Target};
-use api::offsite::OperatorRequest;
 use domain::change::replica::Replica;
 use domain::version::number::VersionNumber;
 use domain::{BucketName, ObjectKey, codec};
@@ -419,7 +418,7 @@ fn a_rollback_pairs_no_other_bucket_and_gets_no_copy_before_the_choice() {
         sites.restore_first(&point, true).await;
         look_again().await;
         assert_eq!(sites.both("later").await, ["-", "l"]);
-        assert!(sites.all[0].order(OperatorRequest::Resume).await);
+        assert!(sites.all[0].order(super::rollbacks::CATCH_UP).await);
         look_again().await;
         assert_eq!(sites.both("later").await, ["l", "l"]);
         assert_eq!(sites.both("photos").await, ["a", "new"]);

@@ -13,6 +13,7 @@ use super::Program;
 use super::oracle::{Author, Cause, Reinstated};
 use super::view::{Read, Version};
 use super::violation::Kind;
+use crate::s3::sites::rollbacks::CATCH_UP;
 
 /// A key at the moment in which the operator chooses to keep the rollback.
 struct KeyBefore {
@@ -41,12 +42,17 @@ impl Program {
         }
     }
 
-    async fn choose_catching_up(&mut self, nth: usize) {
-        let orders = [
-            OperatorRequest::Resume,
-            OperatorRequest::ResumeWithChoice(RollbackChoice::CatchUp),
-        ];
-        let order = self.random.pick(&orders).clone();
+    pub(super) async fn choose_catching_up(&mut self, nth: usize) {
+        let orders = [OperatorRequest::Resume, CATCH_UP];
+        let mut order = self.random.pick(&orders).clone();
+        let site = &self.sites.all[nth];
+        if matches!(order, OperatorRequest::Resume) && site.needs_choice().await {
+            assert!(
+                !site.order(order).await,
+                "a plain resume has undone a rollback"
+            );
+            order = CATCH_UP;
+        }
         self.resume(nth, order).await;
     }
 

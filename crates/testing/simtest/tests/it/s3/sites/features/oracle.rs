@@ -54,9 +54,6 @@ pub struct SiteModel {
     pub view: View,
     /// Every version that the site has or once had.
     pub had: BTreeSet<Version>,
-    /// The entries that the site has got from other sites. They include its own writes that have
-    /// returned after a restore, which it does not forward.
-    pub received: BTreeSet<Version>,
     /// The versions that the site no longer has.
     pub removed: BTreeMap<Version, Remover>,
     /// Whether the site was restored, and its operator has not chosen yet.
@@ -131,7 +128,6 @@ impl SiteModel {
             settings,
             view: View::default(),
             had: BTreeSet::new(),
-            received: BTreeSet::new(),
             removed: BTreeMap::new(),
             awaits_choice: false,
             own_expiries: BTreeSet::new(),
@@ -377,7 +373,6 @@ impl Oracle {
         }
         for version in &change.added {
             if !self.sites[to].had.contains(version) {
-                self.sites[to].received.insert(version.clone());
                 let entries = self.sites[from].view.versions.iter();
                 let above =
                     entries.filter(|entry| entry.is_marker && version.is_object_below(entry));

@@ -58,15 +58,17 @@ impl Program {
         if self.paused.contains(&from) {
             self.choose(from).await;
         }
-        // If the target was restored from a backup, an explicit resync counts as the operator's
-        // choice that it catches up.
-        self.oracle.sites[to].awaits_choice = false;
         let resync = Resync {
             target_before: self.oracle.sites[to].view.clone(),
             unfinished: None,
             disturbed: BTreeSet::new(),
         };
         self.request_resync(from, to, resync).await;
+        if self.paused.contains(&to) {
+            // The oracle reports whatever the resync delivers before the operator has chosen.
+            self.deliver_for(2 * SECOND).await;
+            self.choose_catching_up(to).await;
+        }
         if !self.wait_until_idle(&[(from, to)]).await {
             return;
         }
@@ -209,7 +211,6 @@ impl Program {
         let is_owed = |version: &&Version| {
             oracle.authors.get(*version) == Some(&Author::Client(from))
                 && !status.failed_keys.contains(&version.key)
-                && !sender.received.contains(*version)
                 && !target.had.contains(*version)
         };
         let mut found = Vec::new();

@@ -1,7 +1,10 @@
-//! Tables whose columns are as wide as their contents.
+//! Tables whose columns are as wide as their contents on a terminal, where a Chinese or Korean
+//! character takes two cells.
 
 use std::fmt::Display;
 use std::io::{self, Write};
+
+use console::{Alignment, measure_text_width, pad_str};
 
 use crate::output::terminal::OneLine;
 
@@ -54,7 +57,7 @@ impl<'a> Table<'a> {
             .collect();
         assert_eq!(cells.len(), self.columns.len());
         for (width, cell) in self.widths.iter_mut().zip(&cells) {
-            *width = cell.chars().count().max(*width);
+            *width = measure_text_width(cell).max(*width);
         }
         self.lines.push(Line::Cells(cells));
     }
@@ -73,12 +76,13 @@ impl<'a> Table<'a> {
 
     fn align(&self, cells: &[String]) -> String {
         let columns = self.columns.iter().zip(&self.widths);
-        let padded = columns
-            .zip(cells)
-            .map(|((column, &width), cell)| match column {
-                Column::Left(_) => format!("{cell:<width$}  "),
-                Column::Right(_) => format!("{cell:>width$}  "),
-            });
+        let padded = columns.zip(cells).map(|((column, &width), cell)| {
+            let alignment = match column {
+                Column::Left(_) => Alignment::Left,
+                Column::Right(_) => Alignment::Right,
+            };
+            format!("{}  ", pad_str(cell, width, alignment, None))
+        });
         padded.collect()
     }
 }
@@ -87,6 +91,18 @@ impl<'a> Table<'a> {
 mod tests {
     use super::Column::{Left, Right};
     use super::*;
+
+    #[test]
+    fn wide_characters_take_two_cells() {
+        let mut table = Table::new(&[Left("NAME"), Right("OWNER")]);
+        table.row(&[&"사진첩", &"ann"]);
+        table.row(&[&"docs", &"王伟"]);
+
+        let mut out = Vec::new();
+        table.write(&mut out).unwrap();
+        let expected = "NAME    OWNER\n사진첩    ann\ndocs     王伟\n";
+        assert_eq!(String::from_utf8(out).unwrap(), expected);
+    }
 
     #[test]
     fn columns_fit_their_escaped_cells() {

@@ -81,7 +81,7 @@ fn is_same_text(one: &[u8], other: &[u8]) -> bool {
 }
 
 /// Returns the text for which a value stands.
-fn text_of(value: &[u8]) -> String {
+pub(crate) fn text_of(value: &[u8]) -> String {
     let mut text = String::new();
     let mut follows_encoded = false;
     for (index, word) in plain_text(value).split(' ').enumerate() {

@@ -4,6 +4,8 @@ use s3::wire::error::Result as Parsed;
 use s3::wire::query::pairs;
 use s3::wire::xml::Element;
 
+use crate::headers::text_of;
+
 /// The beginning of the name of each header with user metadata.
 const USER_METADATA: &str = "x-amz-meta-";
 
@@ -13,7 +15,8 @@ const USER_METADATA: &str = "x-amz-meta-";
 #[expect(missing_docs)]
 pub struct Labels {
     pub tags: Option<Vec<(String, String)>>,
-    /// The names are in lowercase, and without `x-amz-meta-`.
+    /// The user metadata without `x-amz-meta-`, and the other headers, such as `content-type`. The
+    /// names are in lowercase. A value in the encoded words of RFC 2047 also appears decoded.
     pub metadata: Option<Vec<(String, String)>>,
 }
 
@@ -30,12 +33,17 @@ impl Labels {
         let is_hidden = entry.flag("KvfsMetadataHidden")?;
         let headers = entry.child("UserMetadata")?.filter(|_| !is_hidden);
         let metadata = headers.map(|headers| {
-            let user_metadata = headers.children.iter().filter_map(|header| {
+            let mut labels = Vec::new();
+            for header in &headers.children {
                 let name = header.name.to_ascii_lowercase();
-                let name = name.strip_prefix(USER_METADATA)?;
-                Some((name.to_string(), header.text.to_string()))
-            });
-            user_metadata.collect()
+                let name = name.strip_prefix(USER_METADATA).unwrap_or(&name);
+                let decoded = text_of(header.text.as_bytes());
+                if decoded != header.text {
+                    labels.push((name.to_string(), decoded));
+                }
+                labels.push((name.to_string(), header.text.to_string()));
+            }
+            labels
         });
         Ok(Self { tags, metadata })
     }

@@ -28,7 +28,7 @@ NATIVE = BELOW_SERVER.parent
 class Object(NamedTuple):
     key: str
     size: int
-    seconds: int
+    seconds: float
     tags: dict
     meta: dict
 
@@ -54,7 +54,7 @@ def fill(bucket, objects):
     def backdate(request, **_):
         key = urllib.parse.unquote(request.url.split(f"/{bucket}/")[1])
         request.headers["x-amz-kvfs-source"] = "elsewhere"
-        request.headers["x-amz-kvfs-source-time"] = str(times[key] * 1000)
+        request.headers["x-amz-kvfs-source-time"] = str(int(times[key] * 1000))
 
     def upload(it):
         tags = urllib.parse.urlencode(it.tags, quote_via=urllib.parse.quote)
@@ -183,10 +183,13 @@ def flags_are_checked_and_only_list(b):
         ("--meta X-Amz-Meta-State=new --limit 1", "a"),
         ("--tag state=new --folders", "a"),
         ("--sort largest --folders", "a"),
-        # There are no patterns and no alternatives.
-        *((f"--tag 'state={pattern}'", "") for pattern in ["n*", "n.w", "new|old", "new,old", "ne"]),
+        *((f"--tag 'state={pattern}'", "") for pattern in ["n.w", "new,old", "ne"]),
     ]:
         assert run(f"ls {b} {flags}").split() == expected.split(), flags
+    # There are no patterns, no alternatives and no lists.
+    for flags in ["--tag 'state=n*'", "--tag 'state=new|old'", "--meta state=new,other=1", "--meta other="]:
+        code, output, messages = ls(f"{b} {flags}")
+        assert (code, output) == (0, "") and "no patterns and no lists" in messages, (flags, messages)
     assert len(json.loads(run(f"ls {b} --versions --limit 2 --json"))) == 2
 
     for line, part in [
@@ -223,6 +226,41 @@ def unusual_names_and_encodings_are_found(b):
         request = urllib.request.Request(f"{STORE.url}/{b}/{encoding}", b"", headers, method="PUT")
         urllib.request.urlopen(request).close()
     assert run(f"ls {b} --meta city=Köln").split() == encodings
+
+
+@check
+def encoded_words_are_found(b):
+    S3.put_object(Bucket=b, Key="base64", Metadata={"place": "=?UTF-8?B?S8O2bG4=?="})
+    S3.put_object(Bucket=b, Key="quoted", Metadata={"place": "=?iso-8859-1?Q?K=F6ln?="})
+    assert run(f"ls {b} --meta place=Köln").split() == ["base64", "quoted"]
+    assert ls(f"{b} --meta 'place==?UTF-8?B?S8O2bG4=?='") == (0, "base64\n", "")
+
+
+@check
+def standard_headers_are_found(b):
+    S3.put_object(Bucket=b, Key="table", ContentType="text/csv")
+    S3.put_object(Bucket=b, Key="cached", CacheControl="max-age=60")
+    assert run(f"ls {b} --meta content-type=text/csv") == "table\n"
+    assert run(f"ls {b} --meta Cache-Control=max-age=60") == "cached\n"
+
+
+@check
+def a_list_of_tags_is_refused(b):
+    Path("photo").write_text("x")
+    put(b, "tagged")
+    run(f"cp photo s3://{b}/ --tag country=FR,year=1999", "repeat the argument", code=2)
+    run(f"tag {b}/tagged 'country=FR&year=1999'", "repeat the argument", code=2)
+    run(f"tag {b}/tagged hash=YQ==", "hash=YQ==")
+    assert keys(b) == ["tagged"]
+
+
+@check
+def objects_of_one_second_are_sorted(b):
+    fill(b, [Object(f"k{digit}", 0, 1_600_000_000 + nth / 8, {}, {}) for nth, digit in enumerate("31402")])
+    assert run(f"ls {b} --sort newest --limit 2").split() == ["k2", "k0"]
+    assert run(f"ls {b} --sort oldest --limit 2").split() == ["k3", "k1"]
+    # For other clients, a list agrees with the header `Last-Modified`.
+    assert {it["LastModified"].microsecond for it in S3.list_objects_v2(Bucket=b)["Contents"]} == {0}
 
 
 @contextlib.contextmanager

@@ -46,9 +46,25 @@ impl Attributes {
 }
 
 /// Parses `NAME=VALUE`.
-pub(super) fn split_tag(text: &str) -> Result<(String, String), &'static str> {
+pub(super) fn split_pair(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     Ok((name.into(), value.into()))
+}
+
+/// Returns whether the value of a pair continues with further pairs, as `FR,year=1999` does. Other
+/// programs take such lists, and AWS allows none of their separators in a tag.
+pub(super) fn is_list(value: &str) -> bool {
+    let rest = value.split_once([',', '&', ';']);
+    rest.is_some_and(|(_, rest)| rest.contains('='))
+}
+
+/// Parses a tag that an object gets.
+pub(super) fn split_tag(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = split_pair(text)?;
+    if is_list(&value) {
+        return Err("expected one NAME=VALUE, and not a list; repeat the argument for each tag");
+    }
+    Ok((name, value))
 }
 
 fn encoded_tag(text: &str) -> Result<String, &'static str> {

@@ -90,7 +90,7 @@ impl Ls {
             );
         }
         if results.has_no_match()
-            && let Some(note) = self.search.note_on_wildcards(&target.key_text())
+            && let Some(note) = self.search.note_on_no_match(&target.key_text())
         {
             eprintln!("note: {note}");
         }
@@ -139,7 +139,11 @@ impl Ls {
             } else {
                 Objects::current
             };
-            let objects = list(store, &target.bucket, prefix);
+            let mut objects = list(store, &target.bucket, prefix);
+            // The commands that restore versions compare whole seconds.
+            if !self.versions {
+                objects = objects.with_exact_times();
+            }
             if self.search.needs_labels() {
                 objects.with_labels()
             } else if output == Output::Json {

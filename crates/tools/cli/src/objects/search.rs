@@ -10,10 +10,13 @@ use jiff::Timestamp;
 use s3::wire::pattern::matches;
 use transfer::files::Labels;
 
-use super::attributes::split_tag;
+use super::attributes::{is_list, split_pair};
 use super::ranking::{MAX_SORTED, Order};
 use crate::errors::WrongUsage;
 use crate::moment::{Moment, duration_unless_time};
+
+/// The characters besides `*` that have a meaning in the patterns of other programs.
+const SPECIAL: &str = "?[{|^$\\";
 
 #[derive(clap::Args)]
 #[group(multiple = true, requires = "target")]
@@ -37,7 +40,8 @@ pub(super) struct Search {
     /// Show only objects that have exactly this tag. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = tag, conflicts_with = "versions")]
     tag: Vec<Label>,
-    /// Show only objects whose header x-amz-meta-NAME has exactly this value. Can be repeated.
+    /// Show only objects whose header x-amz-meta-NAME, or NAME such as content-type, has exactly
+    /// this value. Can be repeated.
     #[arg(long, value_name = "NAME=VALUE", value_parser = metadata, conflicts_with = "versions")]
     meta: Vec<Label>,
     /// Show the first 1000 objects in this order, and no folders. Equal values are ordered by key.
@@ -159,15 +163,33 @@ impl Search {
         !conditions.contains(&Some(false))
     }
 
-    /// Returns a note for an empty result, if `--name` or `prefix` has a character such as `?` or
-    /// `[`. The user has probably meant it as a wildcard, but it is matched literally.
-    pub fn note_on_wildcards(&self, prefix: &str) -> Option<String> {
+    /// Returns a note for an empty result, if the user has probably meant a condition differently.
+    pub fn note_on_no_match(&self, prefix: &str) -> Option<String> {
+        self.note_on_wildcards(prefix)
+            .or_else(|| self.note_on_labels())
+    }
+
+    /// Explains a value of `--tag` or `--meta` that `mc find` would take for a pattern, a list or
+    /// an absent label.
+    fn note_on_labels(&self) -> Option<String> {
+        let mut values = self.tag.iter().chain(&self.meta).map(|label| &label.1);
+        let is_pattern =
+            |value: &str| value.contains(|found| found == '*' || SPECIAL.contains(found));
+        let value = values.find(|value| value.is_empty() || is_pattern(value) || is_list(value))?;
+        Some(format!(
+            "nothing was found with exactly the value {value:?}. --tag and --meta take no patterns \
+             and no lists. For several conditions, repeat the option"
+        ))
+    }
+
+    /// Explains a character such as `?` or `[` in `--name` or `prefix`, which is no wildcard here.
+    fn note_on_wildcards(&self, prefix: &str) -> Option<String> {
         let mut characters = self
             .name
             .iter()
             .flat_map(|name| name.chars())
             .chain(prefix.chars());
-        let literal = characters.find(|character| "?[{|^$\\".contains(*character))?;
+        let literal = characters.find(|character| SPECIAL.contains(*character))?;
         Some(format!(
             "nothing was found. `{literal}` is an ordinary character here, and the only wildcard \
              is `*` in --name. To search for several patterns, run the command once for each"
@@ -184,7 +206,7 @@ fn has_label(labels: &[Label], wanted: &Label) -> bool {
 }
 
 fn tag(text: &str) -> Result<Label, &'static str> {
-    let (name, value) = split_tag(text)?;
+    let (name, value) = split_pair(text)?;
     if name.is_empty() {
         return Err("the name before `=` is missing");
     }

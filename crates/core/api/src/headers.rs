@@ -13,6 +13,10 @@ pub const WANT_LENGTH: &str = "x-kvfs-want-length";
 /// decompresses the body adapts the original header, but passes this one on unchanged.
 pub const CONTENT_LENGTH_COPY: &str = "x-kvfs-content-length";
 
+/// The request header with which a client asks for milliseconds in a list of objects, whose times
+/// are otherwise whole seconds. Its value is ignored.
+pub const WANT_EXACT_TIMES: &str = "x-kvfs-want-exact-times";
+
 /// Fast lookups for the headers that are checked in every request. They ignore the case of the
 /// name.
 pub trait Named {

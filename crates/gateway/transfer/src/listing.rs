@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 
+use api::headers::WANT_EXACT_TIMES;
 use domain::timestamp::{parse_http_date, parse_rfc3339_ms};
 use http::{HeaderMap, Method};
 use s3::store::SourceMark;
@@ -60,6 +61,8 @@ pub(crate) struct Listing {
     pub wants_metadata: bool,
     /// Whether each version keeps its tags and user metadata. This needs `wants_metadata`.
     pub wants_labels: bool,
+    /// Whether kvfs is asked for times with milliseconds.
+    pub wants_exact_times: bool,
     /// Whether the list includes the objects in which `kvfs mirror` keeps its own records.
     pub shows_own_keys: bool,
     /// Whether each folder is listed as one entry, with an empty version. This is used only with
@@ -84,6 +87,7 @@ impl Listing {
             has_versions,
             wants_metadata: true,
             wants_labels: false,
+            wants_exact_times: false,
             shows_own_keys: false,
             groups_folders: false,
             read: VecDeque::new(),
@@ -201,6 +205,9 @@ impl Listing {
         let groups_folders = self.groups_folders;
         if groups_folders {
             request = request.with("delimiter", "/");
+        }
+        if self.wants_exact_times {
+            request = request.header(WANT_EXACT_TIMES, "true")?;
         }
         request.query.extend(position.clone());
         let wants_labels = self.wants_labels;

@@ -29,7 +29,10 @@ export async function listPage(bucket, { prefix, delimiter, hasVersions, hasTags
   const kind = hasVersions ? { versions: '' } : { 'list-type': 2 };
   const details = hasTags ? { metadata: 'true' } : {};
   const parameters = { ...kind, prefix, delimiter, 'encoding-type': 'url', ...details, ...after };
-  const response = await send('GET', bucket, '', { parameters, signal });
+  // Milliseconds order the files of one second. The restores of versions compare whole seconds.
+  /** @type {Record<string, string>} */
+  const headers = hasVersions ? {} : { 'x-kvfs-want-exact-times': 'true' };
+  const response = await send('GET', bucket, '', { parameters, headers, signal });
   const page = response.responseXML?.documentElement ?? parseXml(response.responseText);
 
   const folders = [...page.querySelectorAll('CommonPrefixes')].map(it => ({

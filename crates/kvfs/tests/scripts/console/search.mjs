@@ -38,6 +38,21 @@ export async function search({ tab, store, step }) {
     await tab.shows('.strip', /^The first 1,000 items/);
   });
 
+  await step('the files of one second are sorted by their milliseconds', async () => {
+    await store.bucket('timed');
+    for (const [nth, key] of ['k3', 'k1', 'k4', 'k0', 'k2'].entries()) {
+      const time = String(1_600_000_000_000 + nth);
+      await store.ok('PUT', `/timed/${key}`, '', { 'x-amz-kvfs-source': 'elsewhere', 'x-amz-kvfs-source-time': time });
+    }
+    await tab.open('/buckets/timed/');
+    await tab.press('Sort by Changed');
+    await tab.shows('.objects a', /^k2\nk0\nk4\nk1\nk3$/);
+    await tab.press('Sort by Changed');
+    await tab.shows('.objects a', /^k3\nk1\nk4\nk0\nk2$/);
+    await tab.press('Sort by Name');
+    await tab.open('/buckets/found/');
+  });
+
   await step('the search finds a tag in all subfolders', async () => {
     await tagged('open/a', 'state=in%20review&team=web');
     await tagged('open/b', 'state=in%20review%202');

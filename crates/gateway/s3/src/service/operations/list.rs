@@ -4,6 +4,7 @@
 //! that was a key or a common prefix. So concurrent changes cannot shift the pages: keys that exist
 //! during the whole list appear exactly once.
 
+use api::headers::WANT_EXACT_TIMES;
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -33,15 +34,26 @@ const TOKEN: char = '1';
 /// The sort position that precedes all versions of a key in a list.
 const BEFORE_NEWEST: LogPosition = LogPosition(u64::MAX);
 
-/// How keys and prefixes are encoded in the response.
+/// How keys, prefixes and times are encoded in the response.
 #[derive(Clone, Copy)]
 struct Encoding {
     /// Whether the client has asked for `encoding-type=url`. It is the only way to get names with
     /// control characters, which XML cannot contain.
     is_url: bool,
+    has_exact_times: bool,
 }
 
 impl Encoding {
+    /// By default, rounds down to whole seconds, so that the time equals the object's
+    /// `Last-Modified` header.
+    fn time(self, ms: u64) -> String {
+        rfc3339(if self.has_exact_times {
+            ms
+        } else {
+            ms / 1000 * 1000
+        })
+    }
+
     fn name(self, bytes: &[u8]) -> String {
         if self.is_url {
             percent_encode(bytes, ENCODED_PATH).to_string()
@@ -71,7 +83,10 @@ pub(in crate::service) async fn list(call: &RequestContext<'_>) -> Result<Respon
             ));
         }
     };
-    let encoding = Encoding { is_url };
+    let encoding = Encoding {
+        is_url,
+        has_exact_times: call.header(WANT_EXACT_TIMES).is_some(),
+    };
     let query = query(call, what).await?;
     let mut page = call.store().browse(call.bucket_name()?, &query).await?;
 
@@ -177,7 +192,10 @@ fn write_head(
     // it unencoded there.
     let is_plain = call.operation == Operation::ListObjects;
     let prefix = if is_plain {
-        Encoding { is_url: false }
+        Encoding {
+            is_url: false,
+            ..encoding
+        }
     } else {
         encoding
     };
@@ -214,8 +232,7 @@ fn write_groups(encoding: Encoding, page: &Page, xml: &mut XmlWriter) {
 
 fn write_object(encoding: Encoding, key: &[u8], object: &Object, xml: &mut XmlWriter) {
     xml.text("Key", encoding.name(key));
-    // Round down to whole seconds, so that the time equals the object's `Last-Modified` header.
-    xml.text("LastModified", rfc3339(object.modified_ms / 1000 * 1000));
+    xml.text("LastModified", encoding.time(object.modified_ms));
     xml.text("ETag", format_args!("\"{}\"", object.etag));
     xml.text("Size", object.size);
     xml.text("StorageClass", object.attributes.storage_class());
@@ -344,7 +361,7 @@ fn versions(
                         xml.text("Key", encoding.name(key));
                         xml.text("VersionId", version);
                         xml.text("IsLatest", is_latest);
-                        xml.text("LastModified", rfc3339(modified_ms / 1000 * 1000));
+                        xml.text("LastModified", encoding.time(*modified_ms));
                         write_user(xml, "Owner", owner);
                         source_marks::write(
                             source.as_ref().filter(|_| call.asks_for("metadata")),

@@ -117,6 +117,7 @@ const CONSOLE: &[PageFile] = files![
     "bucket/timeline.js": "text/javascript; charset=utf-8",
     "bucket/upload.js": "text/javascript; charset=utf-8",
     "bucket/replication.js": "text/javascript; charset=utf-8",
+    "bucket/version-acl.js": "text/javascript; charset=utf-8",
     "bucket/version-dialogs.js": "text/javascript; charset=utf-8",
     "bucket/version-plan.js": "text/javascript; charset=utf-8",
     "bucket/version-restore.js": "text/javascript; charset=utf-8",

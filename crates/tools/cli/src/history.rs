@@ -1,6 +1,7 @@
 //! The commands that read the change feed of a bucket, which is the ordered list of changes to its
 //! objects, and what these commands share.
 
+mod old_version;
 pub(crate) mod restore;
 pub(crate) mod snapshot;
 pub(crate) mod undo;

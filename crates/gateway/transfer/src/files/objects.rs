@@ -7,6 +7,7 @@ use client::Payload;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, Method, StatusCode};
 use md5::{Digest, Md5};
+use s3::store::STORAGE_CLASS;
 use s3::wire::query::{encode, pairs};
 use s3::wire::website::REDIRECT_LOCATION;
 
@@ -79,6 +80,12 @@ impl Objects {
         }
     }
 
+    /// Asks for times with milliseconds. S3 lists whole seconds.
+    pub fn with_exact_times(mut self) -> Self {
+        self.listing.wants_exact_times = true;
+        self
+    }
+
     /// Also asks for the media types.
     pub fn with_types(mut self) -> Self {
         self.listing.wants_metadata = true;
@@ -122,7 +129,7 @@ impl Objects {
 }
 
 impl Listed {
-    fn request<'a>(&'a self, method: Method, bucket: &'a str) -> Request<'a> {
+    pub(super) fn request<'a>(&'a self, method: Method, bucket: &'a str) -> Request<'a> {
         let request = Request::new(method, bucket, &self.key);
         match &self.version_id {
             Some(id) => request.with("versionId", id),
@@ -149,7 +156,7 @@ impl Remote {
         bucket: &'a str,
         object: &'a Listed,
     ) -> BoxFuture<'a, Result<HeaderMap>> {
-        Box::pin(async move { self.call(&object.request(Method::HEAD, bucket), b"").await })
+        Box::pin(async move { self.call_head(&object.request(Method::HEAD, bucket)).await })
     }
 
     /// Returns the tags of an object.
@@ -171,8 +178,8 @@ impl Remote {
         })
     }
 
-    /// Returns whether `copy` has all that a [copy](Self::copy_with) of `original` would have:
-    /// its content, headers, tags and encryption.
+    /// Returns whether `copy` has all that [a restore](Self::restore_version) of `original` would
+    /// have: its content, headers, tags, encryption and ACL.
     pub fn is_copy<'a>(
         &'a self,
         bucket: &'a str,
@@ -193,7 +200,9 @@ impl Remote {
             // The copy of an unencrypted object gets the default encryption of the bucket.
             let wanted = Encryption::of_object(&theirs);
             if other_header(&theirs, &ours).is_some()
+                || theirs.get(STORAGE_CLASS) != ours.get(STORAGE_CLASS)
                 || (wanted.is_some() && wanted != Encryption::of_object(&ours))
+                || !self.shares_alike(bucket, copy, original).await?
             {
                 return Ok(false);
             }
@@ -242,52 +251,43 @@ impl Remote {
         })
     }
 
-    /// Makes a copy of an old `version` the current object of its key, provided that `current`, an
-    /// object or a delete marker, is still the newest entry. Otherwise it fails with an error for
-    /// which [`is_overtaken`](crate::TransferError::is_overtaken) holds.
-    pub fn restore_version<'a>(
-        &'a self,
-        bucket: &'a str,
-        version: &'a Listed,
-        current: &'a Listed,
-    ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async move {
-            let put = Request::new(Method::PUT, bucket, &version.key);
-            let put = if current.is_marker {
-                put.header("if-none-match", "*")?
-            } else {
-                put.header("if-match", &format!("\"{}\"", current.etag))?
-            };
-            self.copy_with(bucket, version, (bucket, &version.key), put.headers)
-                .await
-        })
-    }
-
     /// Asks the store to copy an object of `bucket`, with its metadata, tags and encryption, and
     /// with further `headers`. This is a single request, because kvfs has no size limit for a copy.
     pub fn copy_with<'a>(
         &'a self,
         bucket: &'a str,
         object: &'a Listed,
-        (to_bucket, to_key): (&'a str, &'a str),
+        to: (&'a str, &'a str),
         headers: HeaderMap,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let found = self.head(bucket, object).await?;
-            let mut request = Request::new(Method::PUT, to_bucket, to_key);
-            request.headers = headers;
-            request.work_time = Duration::from_secs(object.bytes / MIN_COPY_RATE);
-            // `CopyObject` drops the object's website redirect, so set it again.
-            if let Some(location) = found.get(REDIRECT_LOCATION) {
-                request = request.header(
-                    REDIRECT_LOCATION,
-                    &String::from_utf8_lossy(location.as_bytes()),
-                )?;
-            }
-            let request = Encryption::of_object(&found).add_to(request)?;
-            self.call(&object.copied_by(request, bucket)?, b"")
-                .await
-                .map(drop)
+            let copied = self.copy_found(bucket, object, &found, to, headers);
+            copied.await.map(drop)
         })
+    }
+
+    /// Like [`Self::copy_with`], for an object whose headers are `found`. Returns the headers of
+    /// the response.
+    pub(super) async fn copy_found(
+        &self,
+        bucket: &str,
+        object: &Listed,
+        found: &HeaderMap,
+        (to_bucket, to_key): (&str, &str),
+        headers: HeaderMap,
+    ) -> Result<HeaderMap> {
+        let mut request = Request::new(Method::PUT, to_bucket, to_key);
+        request.headers = headers;
+        request.work_time = Duration::from_secs(object.bytes / MIN_COPY_RATE);
+        // `CopyObject` drops these headers, so set them again.
+        for name in [REDIRECT_LOCATION, STORAGE_CLASS] {
+            if let Some(value) = found.get(name) {
+                request.headers.insert(name, value.clone());
+            }
+        }
+        let request = Encryption::of_object(found).add_to(request)?;
+        let request = object.copied_by(request, bucket)?;
+        self.commit(&request, b"", "CopyObjectResult").await
     }
 }

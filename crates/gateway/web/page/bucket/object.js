@@ -6,6 +6,7 @@ import { ask } from '../dialog.js';
 import { ifAllowed } from '../iam.js';
 import { command, uri, visible } from '../names.js';
 import { isAway } from '../node.js';
+import { enqueue } from '../queue.js';
 import { link, path } from '../requests.js';
 import { squares } from '../squares.js';
 import { attempt, state } from '../state.js';
@@ -195,7 +196,10 @@ function versionsView(chosen, versions) {
         `${bucket}/${key}?versionId=${entry.version}`,
         await carriedFlags(bucket, key, entry),
       ),
-      run: () => restoreVersion(bucket, entry, versions[0]).finally(reload),
+      run: async () => {
+        const { gaps = [] } = await restoreVersion(bucket, entry, versions[0]).finally(reload);
+        if (gaps.length) enqueue(`Restored ${key}`, async job => Object.assign(job, { problem: gaps.join(' ') }));
+      },
     });
   /** @param {Entry} entry */
   const remove = ({ version, changed, isOld, isDeleted }) =>

@@ -6,12 +6,12 @@ import { failure, send } from '../api.js';
 import { ifAllowed } from '../iam.js';
 import { command } from '../names.js';
 import { enqueue } from '../queue.js';
-import { encode, path, text } from '../requests.js';
+import { encode, etagOfCopy, path } from '../requests.js';
 import { count, number } from '../text.js';
-import { parseXml } from '../xml.js';
 import { exactKey, pages } from './listing.js';
 import { carriedHeaders } from './move.js';
 import { placeOf } from './place.js';
+import { aclHeaders, aclOf, sharesAlike } from './version-acl.js';
 import { addLosses, seriesOf } from './version-plan.js';
 
 /** @typedef {import('./listing.js').Entry} Entry */
@@ -28,6 +28,11 @@ import { addLosses, seriesOf } from './version-plan.js';
  * @property {string} [error] Why the key cannot be restored.
  */
 
+/** @typedef {Entry & { gaps?: string[] }} Written A new entry, with a sentence for each property that it lacks. */
+
+/** This gap usually concerns all files, most of which were private. So a restore names it only once. */
+const UNREADABLE_ACL = 'Files whose ACL you may not read come back private.';
+
 /** The most keys in a plan, and the most versions of one key. */
 const MOST = 200_000;
 
@@ -36,7 +41,7 @@ const CHECKS = 4;
 
 /** The headers that the author of an object chooses. */
 const OWN_HEADER =
-  /^(cache-control|content-(disposition|encoding|language|type)|expires|x-amz-(meta-.*|website-redirect-location)):/;
+  /^(cache-control|content-(disposition|encoding|language|type)|expires|x-amz-(meta-.*|storage-class|website-redirect-location)):/;
 
 /** @param {Place} place Throws if a write would keep no version of what it replaces. */
 export async function refuseSuspended({ bucket, prefix }) {
@@ -108,6 +113,7 @@ export async function carryOut(job, place, steps) {
   /** @type {Step[]} */
   const reverse = [];
   let deleted = 0;
+  let note = '';
   await job.each(writes, async ({ key, current, source }) => {
     const written = source ? await restoreVersion(place.bucket, source, current) : await hide(place.bucket, current);
     reverse.push(
@@ -115,9 +121,13 @@ export async function carryOut(job, place, steps) {
         ? { key, action: 'delete', current: written }
         : { key, action: 'revert', current: written, source: current },
     );
+    for (const gap of written.gaps ?? []) {
+      if (gap === UNREADABLE_ACL) note = ` ${gap}`;
+      else job.fail(key, gap);
+    }
     if (!source) deleted += 1;
     job.advance(1);
-    job.result = `Restored ${count(job.done - deleted, 'file')}${deleted ? `, and deleted ${number(deleted)}` : ''}.`;
+    job.result = `Restored ${count(job.done - deleted, 'file')}${deleted ? `, and deleted ${number(deleted)}` : ''}.${note}`;
     job.offers.Undo = () => enqueue('Undo the restore', undo => carryOut(undo, place, reverse));
   });
 }
@@ -125,21 +135,50 @@ export async function carryOut(job, place, steps) {
 /**
  * Makes a copy of `source` the current version, unless a client has changed the key since `current`. Returns the copy.
  * The requests cannot be cancelled, because their effect would be unknown.
- * @type {(bucket: string, source: Entry, current: Entry) => Promise<Entry>}
+ * @type {(bucket: string, source: Entry, current: Entry) => Promise<Written>}
  */
 export async function restoreVersion(bucket, source, current) {
   const { key, size, version } = source;
+  const original = await head(bucket, source, null);
+  const acl = await aclOf(bucket, source, null);
   const headers = {
-    ...carriedHeaders(await head(bucket, source, null)),
+    ...carriedHeaders(original),
     'x-amz-copy-source': `${path(bucket, key)}?versionId=${encode(version)}`,
     ...conditionOf(current),
   };
-  const response = await send('PUT', bucket, key, { headers }).catch(explainConflict);
-  const etag = text(parseXml(response.responseText), 'ETag');
-  return { key, size, etag, version: response.getResponseHeader('x-amz-version-id') ?? undefined };
+  const response = await send('PUT', bucket, key, { headers: { ...headers, ...(acl && aclHeaders(acl)) } })
+    .catch(error => {
+      // The content matters more than its ACL, which the bucket or a policy may forbid.
+      if (!acl?.shared.length || ![400, 403].includes(error.status)) throw error;
+      return send('PUT', bucket, key, { headers });
+    })
+    .catch(explainConflict);
+  const id = response.getResponseHeader('x-amz-version-id') ?? undefined;
+  const copy = { key, size, etag: etagOfCopy(response), version: id };
+  return { ...copy, gaps: await gapsOf(bucket, copy, original, acl) };
 }
 
-/** @type {(bucket: string, current: Entry) => Promise<Entry>} Adds a delete marker, and returns it. */
+/**
+ * Names the properties that a new copy lacks. A lock is never copied, because it could be impossible to remove.
+ * @type {(bucket: string, copy: Entry, original: XMLHttpRequest, acl?: import('./version-acl.js').Acl) => Promise<string[]>}
+ */
+async function gapsOf(bucket, copy, original, acl) {
+  const gaps = acl ? [] : [UNREADABLE_ACL];
+  // The copy exists, so a failed check must not hide it from the undo. It counts as a gap.
+  const found = acl?.owner ? await aclOf(bucket, copy, null).catch(() => undefined) : undefined;
+  if (acl?.owner && !sharesAlike(acl, found)) gaps.push('It is restored without its ACL.');
+  if (found && found.owner !== acl?.owner) gaps.push(`It is restored, but does not belong to ${acl?.owner}.`);
+
+  /** @param {XMLHttpRequest} [response] */
+  const until = response => Date.parse(response?.getResponseHeader('x-amz-object-lock-retain-until-date') ?? '') || 0;
+  const lacksLock =
+    original.getResponseHeader('x-amz-object-lock-legal-hold') === 'ON' ||
+    (until(original) > Date.now() && until(original) > until(await head(bucket, copy, null).catch(() => undefined)));
+  if (lacksLock) gaps.push('It is restored, but its retention or legal hold protects only the old version.');
+  return gaps;
+}
+
+/** @type {(bucket: string, current: Entry) => Promise<Written>} Adds a delete marker, and returns it. */
 async function hide(bucket, current) {
   await send('DELETE', bucket, current.key, { headers: conditionOf(current) }).catch(explainConflict);
   return { key: current.key, size: 0, isDeleted: true };
@@ -217,7 +256,7 @@ const head = (bucket, entry, signal) =>
   });
 
 /**
- * Returns whether `current`, which has the content of `source`, also has its headers, encryption and tags.
+ * Returns whether `current`, which has the content of `source`, also has its headers, encryption, ACL and tags.
  * @type {(bucket: string, current: Entry, source: Entry, original: XMLHttpRequest, signal: AbortSignal) => Promise<boolean>}
  */
 async function isCopy(bucket, current, source, original, signal) {
@@ -226,6 +265,9 @@ async function isCopy(bucket, current, source, original, signal) {
   if (!copy || ownHeaders(copy) !== ownHeaders(original)) return false;
   // The copy of an unencrypted object gets the default encryption of the bucket.
   if (Object.entries(carriedHeaders(original)).some(([name, it]) => copy.getResponseHeader(name) !== it)) return false;
+
+  const acl = await aclOf(bucket, source, signal);
+  if (acl && !sharesAlike(acl, await aclOf(bucket, current, signal))) return false;
 
   const [ours, theirs] = await Promise.all(
     [current, source].map(({ key, version }) =>

@@ -154,6 +154,32 @@ export async function versions({ tab, store, step, isLong }) {
     }
   });
 
+  await step('a restore brings back the ACL, or says that it could not', async () => {
+    const grantsOf = async key => (await store.ok('GET', `/shared/${key}?acl`)).match(/(?<=global\/)\w+/g);
+    await store.bucket('shared', {}, { hasVersions: true });
+    await store.ok('PUT', '/shared/logo', '1', { 'x-amz-acl': 'public-read' });
+    const staff = 'uri="http://acs.amazonaws.com/groups/global/AuthenticatedUsers"';
+    await store.ok('PUT', '/shared/menu', '2', { 'x-amz-grant-read-acp': staff });
+    await store.write('shared', { logo: null, menu: null });
+    await tab.open('/buckets/shared/');
+    await tab.press('Restore deleted files', 'Restore 2 files');
+    await tab.ended(/Restored 2 files/);
+    assert.deepEqual([await grantsOf('logo'), await grantsOf('menu')], [['AllUsers'], ['AuthenticatedUsers']]);
+    await tab.press('Dismiss');
+
+    const block = '<BlockPublicAcls>true</BlockPublicAcls>';
+    await store.ok(
+      'PUT',
+      '/shared?publicAccessBlock',
+      `<PublicAccessBlockConfiguration>${block}</PublicAccessBlockConfiguration>`,
+    );
+    await store.write('shared', { logo: null });
+    await tab.open('/buckets/shared/');
+    await tab.press('Restore deleted files', 'Restore 1 file');
+    await tab.ended(/Restored 1 file.*logo It is restored without its ACL/);
+    await tab.press('Dismiss');
+  });
+
   await step('suspended versioning refuses a restore, also after its preview', async () => {
     await store.write('busy', { quiet: null });
     await tab.open('/buckets/busy/');

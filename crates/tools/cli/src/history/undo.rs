@@ -12,10 +12,11 @@ use clap::Args;
 use client::{NativeError, S3};
 use http::Method;
 use serde::Serialize;
+use transfer::TransferError;
 use transfer::files::Objects;
 
 use super::restore::COPY_TIMEOUT;
-use super::{Keys, OVERTAKEN};
+use super::{Keys, old_version};
 use crate::errors::NotFound;
 use crate::feed::protection::{Protection, refuse_suspended};
 use crate::objects::target::RemotePath;
@@ -31,6 +32,7 @@ const SEARCHES: [u32; 3] = [1000, 100_000, i32::MAX as u32];
 #[derive(Args)]
 #[command(after_help = "\
 The bucket needs a history (`kvfs bucket history BUCKET --keep 7d`) or versioning. The restored \
+object has its headers, tags and ACL, and the command names whatever it could not bring back. That \
 object becomes the newest state, so a second undo reverses the first.
 
 With -r, the command takes back the last deletion in a folder, and changes no existing object. \
@@ -206,12 +208,17 @@ impl Undo {
             // Copy the old version instead of deleting the newer one. A copy needs no permission to
             // delete versions, and works with object lock.
             if !self.dry_run {
-                let copied = store.restore_version(&target.bucket, &version, current);
-                match copied.await {
-                    Err(error) if error.is_overtaken() => bail!(AdminError::Conflict(format!(
-                        "{} was not restored: {OVERTAKEN}",
-                        OneLine(target)
-                    ))),
+                match old_version::restore(&store, &target.bucket, &version, current).await {
+                    Err(error)
+                        if error.is_overtaken()
+                            || matches!(error, TransferError::NeedsClientKey) =>
+                    {
+                        let reason = old_version::explain(&error, &target.bucket, current);
+                        let name = OneLine(target);
+                        bail!(AdminError::Conflict(format!(
+                            "{name} was not restored: {reason}"
+                        )))
+                    }
                     copied => copied?,
                 }
             }

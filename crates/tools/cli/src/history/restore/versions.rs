@@ -18,13 +18,12 @@ use anyhow::Result;
 use api::changes::RevertError;
 use api::restore_plan::{Action, BucketRestorePlan, PlannedKey};
 use futures_util::future::join_all;
-use http::StatusCode;
 use transfer::TransferError;
 use transfer::files::{Listed, Objects};
 use transfer::remote::Remote;
 
 use crate::feed::Keys;
-use crate::history::OVERTAKEN;
+use crate::history::old_version;
 use crate::output::progress::Progress;
 
 /// Number of keys that are checked or restored at once. It is a guess that hides the latency of a
@@ -162,6 +161,7 @@ impl Versions {
     /// if the key needs no change.
     async fn check(&self, planned: &PlannedKey) -> Result<Option<PlannedKey>> {
         let mut planned = planned.clone();
+        let bucket = self.bucket.as_str();
         let KeyVersions {
             current,
             past_state,
@@ -177,15 +177,11 @@ impl Versions {
                 });
             }
             (Action::Undelete | Action::Revert, Some(past_state)) => {
-                if let Err(error) = self.store.head(&self.bucket, past_state).await {
-                    planned.error = Some(head_error(error)?);
-                } else if planned.action == Action::Revert {
-                    match self.store.is_copy(&self.bucket, current, past_state).await {
-                        Ok(true) => return Ok(None),
-                        Err(error) if error.is_transient() => return Err(error.into()),
-                        // A current version that cannot be read is no copy of a readable one.
-                        Ok(false) | Err(_) => {}
-                    }
+                if let Err(error) = self.store.head(bucket, past_state).await {
+                    planned.error = Some(key_error(error, bucket, current)?);
+                } else if old_version::is_restored(&self.store, bucket, past_state, current).await?
+                {
+                    return Ok(None);
                 }
             }
             _ => {}
@@ -208,9 +204,7 @@ impl Versions {
             .as_ref()
             .filter(|past_state| !past_state.is_marker)
         {
-            self.store
-                .restore_version(bucket, past_state, current)
-                .await
+            old_version::restore(&self.store, bucket, past_state, current).await
         } else {
             assert_eq!(
                 planned.action,
@@ -225,7 +219,7 @@ impl Versions {
             self.store.delete(bucket, &object).await
         };
         if let Err(error) = written {
-            planned.error = Some(key_error(error)?);
+            planned.error = Some(key_error(error, bucket, current)?);
         }
         Ok(())
     }
@@ -266,37 +260,17 @@ impl KeyVersions {
     }
 }
 
-/// Explains why a version cannot be read. The response to a HEAD request has no message.
-fn head_error(error: TransferError) -> Result<RevertError> {
-    let needs_key = error.status() == Some(StatusCode::BAD_REQUEST);
-    let mut reason = key_error(error)?;
-    if needs_key {
-        reason.message += ". If it is encrypted with a customer's key (SSE-C), copy that version \
-                           with an S3 client that has the key";
-    }
-    Ok(reason)
-}
-
-/// Converts an error that concerns one key. Fails for any other error, which ends the restore.
-fn key_error(error: TransferError) -> Result<RevertError> {
-    if error.is_transient() {
-        return Err(error.into());
-    }
+/// Converts an error that concerns one key, whose newest entry is `current`. Fails for any other
+/// error, which ends the restore.
+fn key_error(error: TransferError, bucket: &str, current: &Listed) -> Result<RevertError> {
     let code = match &error {
+        _ if error.is_transient() => return Err(error.into()),
+        _ if error.is_overtaken() => "PreconditionFailed".into(),
         TransferError::Refused { code, .. } => code.to_string(),
         _ => "InvalidRequest".into(),
     };
-    Ok(if error.is_overtaken() {
-        RevertError {
-            code: "PreconditionFailed".into(),
-            message: OVERTAKEN.into(),
-        }
-    } else {
-        RevertError {
-            code,
-            message: error.to_string(),
-        }
-    })
+    let message = old_version::explain(&error, bucket, current);
+    Ok(RevertError { code, message })
 }
 
 #[cfg(test)]

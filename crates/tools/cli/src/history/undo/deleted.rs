@@ -23,7 +23,7 @@ use crate::confirmation::amount;
 use crate::errors::{NotFound, NotRestored};
 use crate::feed::protection::{Protection, refuse_suspended};
 use crate::feed::{Keys, is_delete};
-use crate::history::OVERTAKEN;
+use crate::history::old_version;
 use crate::history::restore::place;
 use crate::moment::{Moment, unix_ms};
 use crate::output::Output;
@@ -212,15 +212,15 @@ impl Undeletion {
             return Ok(());
         };
 
-        let marker = Listed {
-            is_marker: true,
-            ..Listed::default()
-        };
+        let mut newest = Listed::default();
         let mut versions = Objects::versions(&store, bucket, prefix);
         // Whether all versions of the current key so far, newest first, are delete markers from
         // `since_ms` or later. If so, the next real version is the one to restore.
         let mut is_wanted = false;
         while let Some(version) = versions.read().await? {
+            if version.is_latest {
+                newest = version.clone();
+            }
             if version.is_marker {
                 is_wanted = (is_wanted || version.is_latest) && version.modified_ms >= since_ms;
                 continue;
@@ -233,13 +233,12 @@ impl Undeletion {
             let copied = if self.is_dry_run {
                 Ok(())
             } else {
-                store.restore_version(bucket, &version, &marker).await
+                old_version::restore(&store, bucket, &version, &newest).await
             };
             match copied {
                 Ok(()) => self.add(session, folder, key, version.bytes)?,
                 Err(error) if error.is_transient() => return Err(error.into()),
-                Err(error) if error.is_overtaken() => self.fail(key, OVERTAKEN),
-                Err(error) => self.fail(key, &error.to_string()),
+                Err(error) => self.fail(key, &old_version::explain(&error, bucket, &newest)),
             }
         }
         crate::objects::ls::note_left_out(&versions);

@@ -1,20 +1,21 @@
 //! `kvfs undo -r --since`: gives each object of a folder the version that it had before a time.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use serde_json::json;
 use transfer::files::Objects;
 
 use crate::errors::{NotFound, NotRestored};
 use crate::feed::protection::refuse_suspended;
-use crate::history::OVERTAKEN;
+use crate::history::old_version;
 use crate::moment::Moment;
 use crate::objects::target::RemotePath;
 use crate::output::terminal::{OneLine, quoted};
 use crate::output::{Output, human};
 use crate::session::Session;
 
-/// Restores the objects of a folder. Skips objects that already have their old content, so a second
-/// run continues an interrupted one. An object that a client changes meanwhile keeps that change.
+/// Restores the objects of a folder. Skips objects that already equal their old version, so a
+/// second run continues an interrupted one. An object that a client changes meanwhile keeps that
+/// change.
 pub(super) async fn undo(
     session: &mut Session<'_>,
     target: &RemotePath,
@@ -55,20 +56,25 @@ pub(super) async fn undo(
         let Some(current) = current.take_if(|_| version.modified_ms < since_ms) else {
             continue;
         };
-        if version.is_marker || current.etag == version.etag {
+        if version.is_marker
+            || version.is_latest
+            || old_version::is_restored(&store, bucket, &version, &current).await?
+        {
             continue;
         }
 
         let key = &version.key;
-        if !is_dry_run {
-            match store.restore_version(bucket, &version, &current).await {
-                Err(error) if error.is_overtaken() => {
-                    eprintln!("failed: {}: {OVERTAKEN}", OneLine(key));
-                    failed += 1;
-                    continue;
-                }
-                copied => copied.with_context(|| format!("restoring {}", OneLine(key)))?,
+        if !is_dry_run
+            && let Err(error) = old_version::restore(&store, bucket, &version, &current).await
+        {
+            if error.is_transient() {
+                let context = format!("restoring {}", OneLine(key));
+                return Err(anyhow::Error::from(error).context(context));
             }
+            let reason = old_version::explain(&error, bucket, &current);
+            eprintln!("failed: {}: {}", OneLine(key), OneLine(reason));
+            failed += 1;
+            continue;
         }
         if session.output == Output::Text {
             writeln!(session.out, "{verb} {bucket}/{}", OneLine(key))?;

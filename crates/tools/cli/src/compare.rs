@@ -32,8 +32,8 @@ use crate::session::{ClientOptions, Session, parse_store_name};
 The command changes nothing, and prints no secret. It also lists the buckets that no replication \
 rule protects. It does not compare objects. To remove the differences, describe both sites in one \
 file, and run `kvfs apply` at each of them.
-The exit code is 0 if the sites are equal, and 10 if they differ. It is 12 if no difference was \
-found, but something could not be read.
+The exit code is 0 if the sites are equal, and 10 if they differ or a replication rule fails. \
+It is 12 if no difference was found, but something could not be read.
 Example:
   kvfs login --store a https://a.example.org:9000
   kvfs login --store b https://b.example.org:9000
@@ -154,7 +154,7 @@ impl Report {
             );
         }
 
-        let result = if !differences.is_empty() {
+        let result = if count_differences(&differences, &unprotected) > 0 {
             Outcome::Different
         } else if unknown.is_empty() {
             Outcome::Equal
@@ -176,7 +176,7 @@ impl Report {
         for difference in &self.differences {
             self.write_difference(out, difference)?;
         }
-        for Unprotected { bucket, reason } in &self.unprotected {
+        for Unprotected { bucket, reason, .. } in &self.unprotected {
             line(out, "unprotected", &format!("{bucket}: {reason}"))?;
         }
         for (label, texts) in [("unknown", &self.unknown), ("note", &self.notes)] {
@@ -187,7 +187,10 @@ impl Report {
         let mut result = match self.result {
             Outcome::Equal => format!("{sites} have the same buckets, users, keys and settings"),
             Outcome::Different => {
-                let count = counted(self.differences.len(), "difference");
+                let count = counted(
+                    count_differences(&self.differences, &self.unprotected),
+                    "difference",
+                );
                 format!("{sites} have {count}")
             }
             Outcome::Incomplete => format!("{sites} are equal as far as they could be read"),
@@ -222,6 +225,15 @@ impl Report {
         }
         Ok(())
     }
+}
+
+/// Counts each failing rule as a difference, because its target lacks objects.
+fn count_differences(differences: &[Difference], unprotected: &[Unprotected]) -> usize {
+    differences.len()
+        + unprotected
+            .iter()
+            .filter(|bucket| bucket.is_failing)
+            .count()
 }
 
 fn line(out: &mut dyn Write, label: &str, text: &str) -> io::Result<()> {

@@ -21,6 +21,9 @@ use crate::session::Session;
 pub(super) struct Unprotected {
     pub bucket: String,
     pub reason: String,
+    /// Whether the bucket has a rule that does not do its work, which counts as a difference.
+    #[serde(skip)]
+    pub is_failing: bool,
 }
 
 /// The replication rules of a site, and where they lead.
@@ -45,8 +48,11 @@ struct Destination {
 /// How well the replication rules of one site protect a bucket.
 enum Cover {
     Complete,
-    /// There is a rule for the other site, which falls short for this reason.
-    Flawed(String),
+    /// A rule for the other site does not do its work, for this reason.
+    Failing(String),
+    /// A rule for the other site works, but is set up to copy less than the whole bucket to the
+    /// bucket of the same name.
+    Limited(String),
     Nothing,
     Unknown,
 }
@@ -114,10 +120,13 @@ impl Links {
             if is_elsewhere {
                 continue;
             }
-            let Some(flaw) = flaw(bucket, rule, target) else {
-                return Cover::Complete;
-            };
-            cover = Cover::Flawed(format!("its rule at {} {flaw}", self.site));
+            let describe = |flaw| format!("its rule at {} {flaw}", self.site);
+            match (failure(rule), limit(bucket, rule, target)) {
+                (None, None) => return Cover::Complete,
+                (Some(failure), _) => cover = Cover::Failing(describe(failure)),
+                (None, Some(_)) if matches!(cover, Cover::Failing(_)) => {}
+                (None, Some(limit)) => cover = Cover::Limited(describe(limit)),
+            }
         }
         cover
     }
@@ -142,8 +151,11 @@ pub(super) fn judge(first: &Links, second: &Links) -> (Vec<Unprotected>, Vec<Str
     let mut only_from_first = Vec::new();
     let mut only_from_second = Vec::new();
     for bucket in buckets {
-        let reason = match (first.cover(bucket, second), second.cover(bucket, first)) {
-            (Cover::Flawed(reason), _) | (_, Cover::Flawed(reason)) => reason,
+        let covers = (first.cover(bucket, second), second.cover(bucket, first));
+        let is_failing = matches!(covers, (Cover::Failing(_), _) | (_, Cover::Failing(_)));
+        let reason = match covers {
+            (Cover::Failing(reason), _) | (_, Cover::Failing(reason)) => reason,
+            (Cover::Limited(reason), _) | (_, Cover::Limited(reason)) => reason,
             (Cover::Nothing, Cover::Nothing) => "no rule replicates it between these sites".into(),
             (Cover::Complete, Cover::Nothing) => {
                 only_from_first.push(bucket);
@@ -158,6 +170,7 @@ pub(super) fn judge(first: &Links, second: &Links) -> (Vec<Unprotected>, Vec<Str
         unprotected.push(Unprotected {
             bucket: bucket.clone(),
             reason,
+            is_failing,
         });
     }
 
@@ -196,21 +209,27 @@ async fn rules_of(s3: &S3, bucket: &str) -> Result<Vec<RuleReport>> {
     Ok(report.rules)
 }
 
-/// Says why a rule does not keep a complete copy in the bucket of the same name.
-fn flaw(bucket: &str, rule: &RuleReport, target: Option<&Destination>) -> Option<String> {
-    let in_url = target.map_or("", |target| target.bucket.as_str());
-    let destination = compat::destination_of(rule, in_url);
-    let mut prefixes = compat::prefixes_of(rule);
-    if !destination.is_empty() && destination != bucket {
-        Some(format!("copies it to the bucket {destination}"))
-    } else if let Some(problem) = &rule.problem {
+/// Says why the target of a rule lacks objects that the rule covers.
+fn failure(rule: &RuleReport) -> Option<String> {
+    if let Some(problem) = &rule.problem {
         Some(format!("copies nothing at the moment: {problem}"))
     } else if rule.failed > 0 {
         Some(format!("could not copy {} of its objects", rule.failed))
-    } else if prefixes.any(|prefix| !prefix.is_empty()) {
-        Some("covers only some prefixes".into())
     } else if rule.is_comparing || rule.has_versions.is_none() {
         Some("has not copied all existing objects yet".into())
+    } else {
+        None
+    }
+}
+
+/// Says why a working rule does not keep a complete copy in the bucket of the same name.
+fn limit(bucket: &str, rule: &RuleReport, target: Option<&Destination>) -> Option<String> {
+    let in_url = target.map_or("", |target| target.bucket.as_str());
+    let destination = compat::destination_of(rule, in_url);
+    if !destination.is_empty() && destination != bucket {
+        Some(format!("copies it to the bucket {destination}"))
+    } else if compat::prefixes_of(rule).any(|prefix| !prefix.is_empty()) {
+        Some("covers only some prefixes".into())
     } else {
         None
     }

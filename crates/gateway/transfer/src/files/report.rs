@@ -42,9 +42,6 @@ pub struct CopyReport {
     /// The error that has ended the copy early, because the store does not respond.
     #[serde(skip)]
     pub failure: Option<TransferError>,
-    /// The error since which the native API has taken the uploads that were meant for S3.
-    #[serde(skip)]
-    pub s3_failure: Option<TransferError>,
 }
 
 /// An entry of the source that is not copied.

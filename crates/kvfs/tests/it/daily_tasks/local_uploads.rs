@@ -14,7 +14,7 @@ use http::{HeaderMap, Method};
 use super::Site;
 use crate::support::{noise, until, wait};
 
-const FALLBACK: &str = "used the native API";
+const FALLBACK: &str = "use the native API";
 
 #[test]
 fn cp_prefers_s3_and_keeps_what_only_the_native_api_accepts() {
@@ -24,7 +24,7 @@ fn cp_prefers_s3_and_keeps_what_only_the_native_api_accepts() {
     skips_equal_files_of_both_apis(&site);
     accepts_native_names(&site);
     keeps_the_output_for_standard_input(&site);
-    works_although_s3_refuses(&site);
+    works_if_the_key_cannot_serve(&site);
     works_behind_a_proxy_without_s3(&site);
 }
 
@@ -103,14 +103,15 @@ fn keeps_the_output_for_standard_input(site: &Site) {
     assert!(stored["version"].is_u64(), "{stored}");
 }
 
-fn works_although_s3_refuses(site: &Site) {
+fn works_if_the_key_cannot_serve(site: &Site) {
     let key = site.remote.json("user create reader --read docs");
     let [id, secret] = ["id", "secret"].map(|field| key[field].as_str().unwrap());
-    for (name, secret) in [("stale", "a former secret"), ("denied", secret)] {
-        let shell = site.local.with_key(id, secret);
-        shell.says(&format!("cp file s3://docs/{name}"), 0, FALLBACK);
-        assert_eq!(site.remote.run(&format!("get docs/{name}")), "content");
-    }
+    let stale = site.local.with_key(id, "a former secret");
+    stale.says("cp file s3://docs/stale", 0, FALLBACK);
+    assert_eq!(site.remote.run("get docs/stale"), "content");
+    // The refusal of a valid key is final.
+    let reader = site.local.with_key(id, secret);
+    reader.says("cp file s3://docs/denied", 1, "AccessDenied");
     site.remote.run(&format!("keys disable {id}"));
     let shell = site.local.with_key(id, secret);
     shell.says("cp file s3://docs/disabled", 0, FALLBACK);

@@ -105,7 +105,7 @@ fn store_says_how_to_replace_its_built_in_key() {
         for verb in ["disable", "remove"] {
             says_remedy(&servers[0], &format!("keys {verb} {id}"), true).await?;
             all_say_remedy(&servers[0]).await?;
-            // This upload falls back to the native API.
+            // This upload uses the native API.
             std::fs::write(servers[0].dir.join(verb), "content")?;
             says_remedy(&servers[0], &format!("cp {verb} s3://{BUCKET}/"), true).await?;
         }

@@ -13,7 +13,6 @@ use transfer::remote::Remote;
 
 use crate::confirmation::{Ask, confirm};
 use crate::errors::{NotFound, WrongUsage};
-use crate::output::terminal::OneLine;
 use crate::remotes::own_store;
 use crate::session::Session;
 
@@ -26,15 +25,12 @@ pub(crate) fn store(session: &Session<'_>) -> Result<Store> {
     client(session).map(Store::Native)
 }
 
-/// Like [`store`], for the uploads of `kvfs cp`. If the session has keys for both APIs, it also
-/// returns the client for S3, with which each upload is tried first.
-pub(crate) fn store_for_uploads(session: &Session<'_>) -> Result<(Store, Option<Remote>)> {
-    if !session.uses_s3()?
-        && let Ok(remote) = s3(session)
-    {
-        return Ok((Store::Native(session.native()?), Some(remote)));
+/// Like [`store`], for the uploads of `kvfs cp`, which prefer S3 and so ignore no access key.
+pub(crate) fn store_for_uploads(session: &Session<'_>) -> Result<Store> {
+    if !session.uses_s3()? && s3(session).is_ok() {
+        return Ok(Store::Native(session.native()?));
     }
-    Ok((store(session)?, None))
+    store(session)
 }
 
 /// Returns the store for a command that needs S3.
@@ -129,15 +125,6 @@ pub(crate) async fn note_copies(
              store's {scheme}. `kvfs bucket rewrite {bucket}` converts them"
         );
     }
-}
-
-/// Tells the user why uploads that were meant for S3 were left to the native API.
-pub(crate) fn note_s3_failure(failure: &TransferError) {
-    eprintln!(
-        "note: an upload over S3 failed, so this command then used the native API, which skips \
-         compression and the store's erasure code. The error was: {}",
-        OneLine(failure)
-    );
 }
 
 /// Turns a 404 into "object not found". The response to a HEAD has no body that could give the

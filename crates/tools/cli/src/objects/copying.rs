@@ -5,17 +5,21 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Result, anyhow, ensure};
+use client::NativeError;
+use http::StatusCode;
 use serde::Serialize;
-use transfer::files::{CopyOptions, CopyReport, Plan, Rules, Step, Store};
+use transfer::files::{CopyOptions, CopyReport, Plan, Rules, S3Uploads, Step, Store};
 
 use super::api;
 use super::files::media_type;
 use super::sides::{Scope, Sides};
+use super::upload_api::UploadApi;
 use crate::confirmation::{Ask, Loss, amount};
 use crate::identities::built_in_key;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
+use crate::remotes::own_store;
 use crate::session::Session;
 
 /// A copy that is planned.
@@ -107,24 +111,16 @@ impl Copying {
             mut summary,
             ..
         } = self;
-        let mut new_bucket = None;
         let written = self
             .bucket
             .filter(|_| !options.is_dry_run && !plan.is_empty());
-        if let Some(bucket) = &written
-            && api::provide_bucket(&store, bucket, self.ask_to_create).await?
-        {
-            new_bucket = Some(bucket);
-        }
-        let prefers_s3 = options.preferred_s3.is_some();
-        let is_created = match (&store, new_bucket) {
-            // An S3 upload does not create its bucket, and S3 accepts fewer names for a new one. If
-            // this request fails, the uploads go to the native API, which reports any error.
-            (Store::Native(native), Some(bucket)) if prefers_s3 => {
-                native.create_bucket(bucket).await.is_ok()
+        if let Some(bucket) = &written {
+            provide_bucket(&store, bucket, self.ask_to_create).await?;
+            if let Store::Native(_) = &store {
+                options.s3_uploads = s3_uploads(session, bucket).await?;
             }
-            _ => matches!(store, Store::S3(_)),
-        };
+        }
+        let uploads_over_s3 = options.s3_uploads.is_some();
 
         let begun = Instant::now();
         let verb = match (self.moves, options.is_dry_run) {
@@ -147,22 +143,10 @@ impl Copying {
         progress.end();
         report.seconds = begun.elapsed().as_secs_f64();
 
-        if let Some(bucket) = new_bucket
-            && (report.copied > 0 || is_created)
+        if let Some(bucket) = written.filter(|_| report.copied > 0 && report.failure.is_none())
+            && !uploads_over_s3
         {
-            api::note_new_bucket(bucket);
-        }
-        if let Some(bucket) = written.filter(|_| report.copied > 0 && report.failure.is_none()) {
-            if let Some(failure) = &report.s3_failure {
-                api::note_s3_failure(failure);
-                if session.signs_with_client_file()
-                    && let Err(problem) = built_in_key::check(session).await
-                {
-                    eprintln!("note: {problem}");
-                }
-            } else if !prefers_s3 {
-                api::note_copies(session, &store, &bucket, longest).await;
-            }
+            api::note_copies(session, &store, &bucket, longest).await;
         }
         summary.report = report;
         session.show(&summary, |out, summary| show(out, &summary.report, verb))?;
@@ -187,6 +171,51 @@ impl Copying {
     }
 }
 
+/// Creates the bucket of the destination if it is missing, and says so.
+async fn provide_bucket(store: &Store, bucket: &str, ask: Ask) -> Result<()> {
+    if !api::provide_bucket(store, bucket, ask).await? {
+        return Ok(());
+    }
+    // An upload over S3 does not create its bucket, and S3 accepts fewer names for a new one.
+    if let Store::Native(native) = store {
+        match native.create_bucket(bucket).await {
+            // Another command has created it meanwhile.
+            Err(NativeError::Refused {
+                status: StatusCode::CONFLICT,
+                ..
+            }) => return Ok(()),
+            created => created?,
+        }
+    }
+    api::note_new_bucket(bucket);
+    Ok(())
+}
+
+/// Returns the client for the uploads of a copy whose plan uses the native API, or `None` if S3
+/// cannot take them.
+async fn s3_uploads(session: &Session<'_>, bucket: &str) -> Result<Option<S3Uploads>> {
+    let is_required = match UploadApi::of(session, bucket).await? {
+        UploadApi::Either => false,
+        UploadApi::S3ByPolicy | UploadApi::Unknown => true,
+        UploadApi::Native(None) => return Ok(None),
+        UploadApi::Native(Some(reason)) => {
+            eprintln!(
+                "note: S3 cannot take these uploads, so they use the native API, which skips \
+                 compression and the store's erasure code. The reason is: {}",
+                OneLine(reason)
+            );
+            if session.signs_with_client_file()
+                && let Err(problem) = built_in_key::check(session).await
+            {
+                eprintln!("note: {problem}");
+            }
+            return Ok(None);
+        }
+    };
+    let store = own_store(session)?;
+    Ok(Some(S3Uploads { store, is_required }))
+}
+
 /// Prints the result of a `put --no-clobber` that the store has refused because the object exists.
 pub(super) fn show_kept(session: &mut Session<'_>, sides: &Sides) -> Result<()> {
     let mut summary = Summary::new(session, sides)?;
@@ -204,7 +233,7 @@ pub(super) fn options(jobs: u16, is_dry_run: bool) -> CopyOptions {
         is_dry_run,
         media_type,
         headers: http::HeaderMap::new(),
-        preferred_s3: None,
+        s3_uploads: None,
         observer: Arc::new(drop),
     }
 }

@@ -147,12 +147,12 @@ impl Cp {
         let mut sides = Sides::parse(&sources, &destination, false)?;
         sides.follows_links = self.follow_links;
         self.attributes.check(&sides)?;
-        let (store, preferred_s3) = if sides.are_both_remote() || self.attributes.is_set() {
-            (Store::S3(api::s3(session)?), None)
+        let store = if sides.are_both_remote() || self.attributes.is_set() {
+            Store::S3(api::s3(session)?)
         } else if sides.destination.remote().is_some() {
             api::store_for_uploads(session)?
         } else {
-            (api::store(session)?, None)
+            api::store(session)?
         };
         let rules = Rules {
             filter: self.filters.filter,
@@ -165,7 +165,6 @@ impl Cp {
         loss.confirm(session, Ask::Never.or_dry_run(self.caution.dry_run))?;
         let options = CopyOptions {
             copies_equal: self.force,
-            preferred_s3,
             headers: self.attributes.headers()?,
             ..options(self.jobs, self.caution.dry_run)
         };

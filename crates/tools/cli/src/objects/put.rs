@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context, Result, bail, ensure};
+use api::AdminError;
 use clap::Args;
 use client::Native;
 use http::{HeaderMap, HeaderName, HeaderValue};
@@ -25,6 +26,7 @@ use crate::objects::copying::{Caution, show_kept};
 use crate::objects::files::{media_type, pieces};
 use crate::objects::sides::{Place, STREAM, Sides};
 use crate::objects::target::RemotePath;
+use crate::objects::upload_api::UploadApi;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
@@ -70,7 +72,7 @@ impl Put {
 
     /// Returns when the gateway has acknowledged the object.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let store = if self.attributes.is_set() {
+        let mut store = if self.attributes.is_set() {
             Store::S3(s3(session)?)
         } else {
             store(session)?
@@ -113,6 +115,19 @@ impl Put {
             target.key = sides.destination_of(&sides.sources[0])?.key();
         }
 
+        if let Store::Native(_) = &store
+            && let UploadApi::S3ByPolicy = UploadApi::of(session, &target.bucket).await?
+        {
+            ensure!(
+                !self.has_native_flag(),
+                AdminError::Refused(format!(
+                    "the policy of {} denies some uploads, so this one must use S3, which has no \
+                     --ec, --chunk-mode or --write-quorum",
+                    target.bucket
+                ))
+            );
+            store = Store::S3(s3(session)?);
+        }
         let is_new = provide_bucket(&store, &target.bucket, Ask::IfPromptIsVisible).await?;
         let progress = Progress::of_one(file.as_ref().map(SourceFile::size));
         // The JSON of a striped object has no chunks, and another ETag. Programs rely on both.

@@ -23,6 +23,21 @@ pub enum TransferError {
         /// foreign one.
         is_own_store: bool,
     },
+    /// Something else than a store has responded with a successful status, such as a maintenance
+    /// page. Another attempt may succeed.
+    #[error("{store}: {}", client::not_a_store(*status))]
+    NotAStore {
+        /// The name of the store in messages.
+        store: String,
+        /// The HTTP status.
+        status: StatusCode,
+    },
+    /// The object cannot be read without the key of the client that has written it.
+    #[error(
+        "it is encrypted with a customer's key (SSE-C), so only an S3 client that has this key can \
+         read or copy it"
+    )]
+    NeedsClientKey,
     /// The store has responded with an error.
     #[error(
         "{store} answers {request} with {code}{}{message}",
@@ -116,7 +131,10 @@ impl TransferError {
         let status = self.status().map(|status| status.as_u16());
         matches!(
             (self, status),
-            (Self::Broken { .. } | Self::Gateway(_), None)
+            (
+                Self::Broken { .. } | Self::NotAStore { .. } | Self::Gateway(_),
+                None
+            )
         ) || matches!(status, Some(200 | 408 | 429 | 500 | 502..=504))
             || self.is_one_of(&[
                 ErrorCode::ExpiredToken,

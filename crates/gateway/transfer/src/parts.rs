@@ -1,5 +1,6 @@
 //! The steps of a multipart upload, and the lengths of its parts.
 
+use client::bare_etag;
 use domain::id::{hex, unhex};
 use http::{HeaderMap, Method};
 use md5::{Digest, Md5};
@@ -106,9 +107,14 @@ impl<'a> Upload<'a> {
                 });
             }
         });
+        let root = "CompleteMultipartUploadResult";
+        let headers = self
+            .store
+            .commit(request, document.as_bytes(), root)
+            .await?;
         Ok(Written {
             etag: tag_of_parts(tags),
-            ..written(&self.store.call(request, document.as_bytes()).await?)
+            ..written(&headers)
         })
     }
 
@@ -136,10 +142,7 @@ pub(crate) fn written(headers: &HeaderMap) -> Written {
     Written {
         is_hashed: is_hashed(headers),
         id: text(headers, "x-amz-version-id").map(str::to_string),
-        etag: text(headers, "etag")
-            .unwrap_or_default()
-            .trim_matches('"')
-            .into(),
+        etag: bare_etag(text(headers, "etag").unwrap_or_default()).into(),
     }
 }
 

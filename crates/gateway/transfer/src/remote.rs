@@ -377,6 +377,46 @@ impl Remote {
         self.retrying(attempt).await
     }
 
+    /// Like [`Self::call`], for a copy or the completion of an upload. Their status comes before
+    /// their work, so only the document `root` with an ETag proves that the object exists.
+    pub(crate) async fn commit(
+        &self,
+        request: &Request<'_>,
+        document: &[u8],
+        root: &str,
+    ) -> Result<HeaderMap> {
+        let attempt = || async {
+            let (headers, body) = self.exchange(request, document).await?;
+            let result = Element::parse(body.trim_ascii_start(), root);
+            if result.is_ok_and(|result| result.required("ETag").is_ok()) {
+                Ok(headers)
+            } else {
+                Err(self.not_a_store(StatusCode::OK))
+            }
+        };
+        self.retrying(attempt).await
+    }
+
+    /// Sends a HEAD request for an object. Its response has no body, so after status 400 a GET
+    /// finds out the cause.
+    pub(crate) async fn call_head(&self, request: &Request<'_>) -> Result<HeaderMap> {
+        let unexplained = match self.call(request, b"").await {
+            Err(error) if error.status() == Some(StatusCode::BAD_REQUEST) => error,
+            found => return found,
+        };
+        let get = Request {
+            method: Method::GET,
+            ..request.clone()
+        };
+        // A plain read can be invalid in only one way.
+        let invalid = [ErrorCode::Other("InvalidRequest".into())];
+        Err(match self.send(&get, Payload::EMPTY).await {
+            Err(error) if error.is_one_of(&invalid) => TransferError::NeedsClientKey,
+            Err(error) => error,
+            Ok(_) => unexplained,
+        })
+    }
+
     /// Like [`Self::call`], with one attempt.
     pub(crate) async fn exchange(
         &self,
@@ -533,6 +573,11 @@ impl Remote {
         }
     }
 
+    pub(crate) fn not_a_store(&self, status: StatusCode) -> TransferError {
+        let store = self.0.settings.name.clone();
+        TransferError::NotAStore { store, status }
+    }
+
     /// Describes a failed request to this store.
     pub(crate) fn failed(&self, error: HttpError) -> TransferError {
         match error {
@@ -543,6 +588,7 @@ impl Remote {
             HttpError::Connect { reason, .. } | HttpError::Broken { reason, .. } => {
                 self.broken(format!("the connection failed: {reason}"))
             }
+            HttpError::NotAStore { status, .. } => self.not_a_store(status),
             HttpError::Invalid { reason, .. } => {
                 TransferError::Invalid(format!("{}: {reason}", self.0.settings.name))
             }

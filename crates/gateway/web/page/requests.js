@@ -6,6 +6,8 @@ import { parseXml } from './xml.js';
 
 const TOKEN = 'session';
 
+const NOT_THE_STORE = 'The response does not come from the store. A proxy may have answered by itself.';
+
 /** Why a request failed. `status` is 0 if there was no response. */
 export class Failure extends Error {
   constructor(status, message, leader) {
@@ -134,6 +136,10 @@ export function s3(method, target, options = {}) {
     request.onload = () => {
       // A long copy reports its error after the status 200.
       const isError = /^\s*(<\?xml[^>]*>)?\s*<(Error|ErrorResponse)\b.*<\/\2>\s*$/s.test(request.responseText);
+      // A maintenance page answers every request with 200. The store responds to a write with XML, JSON or nothing.
+      const isWrite = method !== 'GET' && method !== 'HEAD';
+      const isPage = isWrite && request.responseText && !/xml|json/.test(request.getResponseHeader('content-type') ?? '');
+      if (request.status < 300 && isPage) return failed(new Failure(502, NOT_THE_STORE));
       if (request.status < 300 && (method === 'GET' || !isError)) return done(request);
       const error = isError && parseXml(request.responseText).parentNode.querySelector('Error');
       const status = error && text(error, 'Code') === 'PreconditionFailed' ? 412 : request.status;
@@ -146,6 +152,13 @@ export function s3(method, target, options = {}) {
     request.onloadend = () => signal?.removeEventListener('abort', abort);
     request.send(body);
   });
+}
+
+/** Returns the ETag in the response to a copy. Throws without one, because only it proves that the copy exists. */
+export function etagOfCopy(response) {
+  const etag = /<CopyObjectResult/.test(response.responseText) && text(parseXml(response.responseText), 'ETag');
+  if (!etag) throw new Failure(502, NOT_THE_STORE);
+  return etag;
 }
 
 /** Returns the text of an element in a document of S3. */

@@ -27,6 +27,8 @@ pub struct Download {
     /// Headers of the response.
     pub headers: HeaderMap,
     body: Incoming,
+    /// The bytes that [`Self::peek`] has taken from the body.
+    peeked: Option<Bytes>,
     address: String,
     timeout: Duration,
     pieces_received: Option<Arc<AtomicU64>>,
@@ -59,6 +61,7 @@ impl Download {
             status: head.status,
             headers: head.headers,
             body,
+            peeked: None,
             address: address.into(),
             timeout: request.timeout,
             pieces_received: request.pieces_received.clone(),
@@ -75,7 +78,7 @@ impl Download {
     /// Expects the size that a listing has shown, unless the object has been replaced since then.
     /// This protects downloads from older servers, which do not repeat the length.
     pub fn expect_listed(&mut self, etag: &str, bytes: u64) {
-        let found = self.etag().trim_start_matches("W/").trim_matches('"');
+        let found = bare_etag(self.etag());
         if !etag.is_empty() && found == etag {
             self.stored_length.get_or_insert(bytes);
         }
@@ -93,7 +96,21 @@ impl Download {
         Ok(piece)
     }
 
+    /// Returns the first bytes of the body, and leaves them for [`Self::next`]. They are empty only
+    /// if the body is.
+    pub(crate) async fn peek(&mut self) -> Result<&[u8], HttpError> {
+        self.peeked = self.receive().await?;
+        Ok(self.peeked.as_deref().unwrap_or_default())
+    }
+
+    pub(crate) fn address(&self) -> &str {
+        &self.address
+    }
+
     async fn receive(&mut self) -> Result<Option<Bytes>, HttpError> {
+        if self.peeked.is_some() {
+            return Ok(self.peeked.take());
+        }
         loop {
             let frame = tokio::time::timeout(self.timeout, self.body.frame()).await;
             let silent = |_| HttpError::Silent {
@@ -172,7 +189,7 @@ impl Download {
         })
     }
 
-    fn etag(&self) -> &str {
+    pub(crate) fn etag(&self) -> &str {
         let etag = self.headers.get(header::ETAG);
         etag.and_then(|etag| etag.to_str().ok()).unwrap_or_default()
     }
@@ -189,6 +206,11 @@ impl Download {
             reason: format!("the reply is longer than {limit} bytes"),
         }
     }
+}
+
+/// Returns an ETag without its quotes, and without the mark with which a proxy has weakened it.
+pub fn bare_etag(etag: &str) -> &str {
+    etag.trim_start_matches("W/").trim_matches('"')
 }
 
 fn number(value: &HeaderValue) -> Option<u64> {

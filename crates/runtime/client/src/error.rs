@@ -149,6 +149,9 @@ impl ErrorDocument<'_> {
 /// Returns the response of a gateway, if there is one and its status means success.
 pub(crate) async fn successful(sent: Result<Download, HttpError>) -> Result<Download, NativeError> {
     let response = sent.map_err(|error| {
+        if matches!(error, HttpError::NotAStore { .. }) {
+            return error.into();
+        }
         let (address, reason) = address_and_reason(error);
         NativeError::Unreachable { address, reason }
     })?;
@@ -188,6 +191,7 @@ fn address_and_reason(error: HttpError) -> (String, String) {
             address,
             format!("no progress for {}", durations::show(waited)),
         ),
+        HttpError::NotAStore { address, status } => (address, crate::not_a_store(status)),
         HttpError::Connect { address, reason }
         | HttpError::Broken { address, reason }
         | HttpError::Invalid { address, reason } => (address, reason),

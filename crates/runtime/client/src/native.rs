@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::connect::Connector;
 use crate::download::Download;
 use crate::error::{ErrorCode, NativeError, successful};
+use crate::evidence::Expected;
 use crate::request::HttpRequest;
 use crate::s3::{GOOD_FOR_S, MAX_RESPONSE_BYTES, PATH, S3, S3Path, Settings};
 use crate::transport::{Payload, Transport};
@@ -255,7 +256,16 @@ impl Native {
         bucket: &'a str,
         key: &'a [u8],
     ) -> BoxFuture<'a, Result<HeaderMap, NativeError>> {
-        Box::pin(async move { Ok(self.plain(Method::HEAD, bucket, Some(key)).await?.headers) })
+        Box::pin(async move {
+            match self.plain(Method::HEAD, bucket, Some(key)).await {
+                // Only the response to a GET has a body with the cause, such as SSE-C.
+                Err(error) if error.code() == Some(&ErrorCode::Status(StatusCode::BAD_REQUEST)) => {
+                    self.plain(Method::GET, bucket, Some(key)).await?;
+                    Err(error)
+                }
+                found => Ok(found?.headers),
+            }
+        })
     }
 
     /// Deletes an object.
@@ -356,15 +366,16 @@ impl Native {
             }
         };
         let target = self.sign(method.as_str(), &path, GOOD_FOR_S.into());
+        let expected = Expected::of_native(&method);
         let ask = HttpRequest::public(method, target, headers);
-        self.send_signed(ask, payload).await
+        self.send_signed(ask, payload, expected).await
     }
 
     async fn json<T: DeserializeOwned>(&self, path: &str, query: &str) -> Result<T, NativeError> {
         let target = self.sign("GET", path, GOOD_FOR_S.into()) + query;
         let request = HttpRequest::public(Method::GET, target, HeaderMap::new());
-        self.parse(self.send_signed(request, Payload::EMPTY).await?)
-            .await
+        let response = self.send_signed(request, Payload::EMPTY, Expected::Json);
+        self.parse(response.await?).await
     }
 
     /// Sends a request to the native API. Without a key, a refusal names that as its cause.
@@ -372,8 +383,13 @@ impl Native {
         &self,
         request: HttpRequest,
         payload: Payload,
+        expected: Expected,
     ) -> Result<Download, NativeError> {
-        match successful(self.transport.send(&self.address, request, payload).await).await {
+        let sending = async {
+            let response = self.transport.send(&self.address, request, payload).await?;
+            expected.check(response).await
+        };
+        match successful(sending.await).await {
             Err(NativeError::Refused {
                 status: status @ StatusCode::UNAUTHORIZED,
                 ..

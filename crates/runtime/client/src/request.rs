@@ -161,6 +161,15 @@ pub enum HttpError {
         /// Cause.
         reason: String,
     },
+    /// Something else than a store has responded with a successful status, such as a maintenance
+    /// page. The request was probably not executed.
+    #[error("{address}: {}", crate::not_a_store(*status))]
+    NotAStore {
+        /// Address of the other process.
+        address: String,
+        /// Status of the response.
+        status: StatusCode,
+    },
     /// The address is invalid, or the response is too long.
     #[error("{address}: {reason}")]
     Invalid {

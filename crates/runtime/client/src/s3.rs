@@ -16,6 +16,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use crate::connect::Connector;
 use crate::download::Download;
 use crate::error::{ErrorCode, NativeError, successful};
+use crate::evidence::Expected;
 use crate::request::{GATEWAY_TIMEOUT, HttpError, HttpRequest};
 use crate::transport::{Payload, Transport};
 
@@ -192,7 +193,7 @@ impl S3 {
     }
 
     /// Sends a request. Returns as soon as the head of the response has arrived, whatever its
-    /// status.
+    /// status. Fails if a successful response does not come from a store.
     pub async fn send(
         &self,
         method: Method,
@@ -200,8 +201,13 @@ impl S3 {
         headers: HeaderMap,
         payload: Payload,
     ) -> Result<Download, HttpError> {
+        let expected = Expected::of_s3(&method, target, &headers);
         let request = self.sign(method, target, headers)?;
-        self.transport.send(self.address(), request, payload).await
+        let response = self
+            .transport
+            .send(self.address(), request, payload)
+            .await?;
+        expected.check(response).await
     }
 
     /// Returns the address of the store.

@@ -68,7 +68,7 @@ async fn ask_s3(server: Arc<Server>, method: Method) -> NativeError {
 async fn stall_in_any_part_of_a_response_ends_after_a_minute() {
     for response in [
         "",
-        "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf",
+        "HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{half",
         "HTTP/1.1 503 Busy\r\ncontent-length: 9\r\n\r\nhalf",
     ] {
         let server = server(Some(response));

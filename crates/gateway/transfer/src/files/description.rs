@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use client::{NativeError, Payload};
+use client::{NativeError, Payload, bare_etag};
 use domain::encryption::Encryption;
 use domain::version::VersionRow;
 use futures_util::future::BoxFuture;
@@ -182,7 +182,7 @@ impl Description {
     }
 
     fn compare_etag(&self, quoted: &str) -> Likeness {
-        let etag = quoted.trim_matches('"');
+        let etag = bare_etag(quoted);
         // Over S3, the native ETag of an object with one chunk is shown with the suffix `-1`.
         if etag == self.etag || etag.strip_suffix("-1") == Some(self.etag.as_str()) {
             Likeness::Equal
@@ -190,7 +190,7 @@ impl Description {
             Likeness::Different("content".into())
         } else {
             Likeness::Undecided {
-                etag: quoted.into(),
+                etag: format!("\"{etag}\""),
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::mem::take;
 use std::sync::Arc;
 
-use client::{HttpError, NativeError};
+use client::{HttpError, NativeError, bare_etag};
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, header};
 use tokio::io::AsyncWriteExt;
@@ -11,13 +11,16 @@ use tokio::task::JoinSet;
 
 use super::directory::{Directory, ancestors};
 use super::plan::{Item, Plan};
-use super::preferred_s3::{Attempt, PreferredS3};
+use super::proof::Proof;
 use super::report::Change;
 use super::store::{Store, utf8};
 use super::{CopyReport, Side, SourceFile, Uploader, blocking, etag};
 use crate::error::{Result, TransferError};
 use crate::remote::{Remote, text};
 use crate::unfinished;
+
+/// The media type that the native API gives to an object without one. S3 has another default.
+const UNKNOWN_TYPE: &str = "application/octet-stream";
 
 /// The options of a copy.
 pub struct CopyOptions {
@@ -31,10 +34,20 @@ pub struct CopyOptions {
     pub media_type: fn(&[u8]) -> Option<&'static str>,
     /// Further headers of each upload.
     pub headers: HeaderMap,
-    /// If the plan uses the native API, each upload is first tried with this client for S3.
-    pub preferred_s3: Option<Remote>,
+    /// Sends the uploads over S3, although the plan uses the native API.
+    pub s3_uploads: Option<S3Uploads>,
     /// Shows the progress.
     pub observer: Arc<dyn Fn(Step) + Send + Sync>,
+}
+
+/// The client for uploads over S3. Unlike the native API, S3 obeys policies, compresses, and uses
+/// the store's erasure code.
+pub struct S3Uploads {
+    /// The client.
+    pub store: Remote,
+    /// Whether a file fails if S3 cannot name it, because its name is not UTF-8. Otherwise, such a
+    /// file uses the native API.
+    pub is_required: bool,
 }
 
 /// A step of the progress.
@@ -66,9 +79,8 @@ enum Outcome {
 struct Worker {
     plan: Plan,
     options: CopyOptions,
-    /// Uploads over S3. `None` if the store is used through the native API of kvfs.
+    /// Uploads over S3. `None` if all uploads use the native API of kvfs.
     uploader: Option<Uploader>,
-    preferred_s3: Option<PreferredS3>,
 }
 
 impl Plan {
@@ -85,20 +97,14 @@ impl Plan {
 
             let observer = options.observer.clone();
             let on_sent = move |bytes| observer(Step::Moved(bytes));
-            let preferred_s3 = options
-                .preferred_s3
-                .clone()
-                .map(|remote| PreferredS3::new(remote, on_sent.clone()));
-            let uploader = self
-                .store
-                .s3()
-                .ok()
+            let for_uploads = options.s3_uploads.as_ref().map(|uploads| &uploads.store);
+            let uploader = for_uploads
+                .or(self.store.s3().ok())
                 .map(|remote| Uploader::new(remote.clone(), on_sent));
             let worker = Arc::new(Worker {
                 plan: self,
                 options,
                 uploader,
-                preferred_s3,
             });
             worker.all(Action::Delete, conflicts, &mut report).await;
             let local = surplus
@@ -122,8 +128,6 @@ impl Plan {
             if report.failed == 0 {
                 worker.all(Action::MoveMarker, markers, &mut report).await;
             }
-            let preferred_s3 = worker.preferred_s3.as_ref();
-            report.s3_failure = preferred_s3.and_then(PreferredS3::failure).cloned();
             report.sort_changes();
             report
         })
@@ -306,20 +310,17 @@ impl Worker {
         headers.extend(
             media.map(|media_type| (header::CONTENT_TYPE, HeaderValue::from_static(media_type))),
         );
-        let mut file = SourceFile::new(with_file(directory, name, Directory::open).await?)?;
-        if let Some(s3) = &self.preferred_s3 {
-            debug_assert!(!self.plan.rules.moves, "a move checks its file again below");
-            match s3.put(bucket, &key, headers.clone(), file).await? {
-                Attempt::Stored => return Ok(()),
-                // Open the file again, because the attempt may have read some of it.
-                Attempt::LeftToNativeApi => {
-                    file = SourceFile::new(with_file(directory, name, Directory::open).await?)?;
-                }
-            }
+        if let Store::Native(_) = &self.plan.store {
+            let unknown = HeaderValue::from_static(UNKNOWN_TYPE);
+            headers.entry(header::CONTENT_TYPE).or_insert(unknown);
         }
+        let file = SourceFile::new(with_file(directory, name, Directory::open).await?)?;
         let length = Some(file.size());
 
-        if let Some(uploader) = &self.uploader {
+        let s3_uploads = self.options.s3_uploads.as_ref();
+        let is_left_to_native =
+            utf8(&key).is_err() && s3_uploads.is_some_and(|uploads| !uploads.is_required);
+        if let Some(uploader) = self.uploader.as_ref().filter(|_| !is_left_to_native) {
             uploader
                 .put(bucket, utf8(&key)?, headers, Box::new(file.clone()), length)
                 .await?;
@@ -360,10 +361,15 @@ impl Worker {
             HttpError::Invalid { reason, .. } => TransferError::Invalid(reason),
             error => NativeError::from(error).into(),
         };
+        let mut proof = Proof::of(&found.headers).filter(|_| self.plan.rules.moves);
         while let Some(piece) = found.next().await.map_err(failed)? {
+            if let Some(proof) = &mut proof {
+                proof.update(&piece);
+            }
             new.file.write_all(&piece).await?;
             (self.options.observer)(Step::Moved(piece.len() as u64));
         }
+        proof.map_or(Ok(()), Proof::finish)?;
         new.finish(!self.plan.rules.keeps_existing).await?;
         if self.plan.rules.moves {
             with_file(directory, &item.to.name, Directory::make_durable).await?;
@@ -375,13 +381,13 @@ impl Worker {
     /// one from its cache. A copy accepts an object that has replaced the listed one. A move does
     /// not, because it goes on to delete the listed one.
     async fn check_version(&self, item: &Item, etag: &str) -> Result<()> {
-        let listed = bare_etag(&item.entry.etag);
+        let listed = item.entry.etag.as_str();
         if bare_etag(etag) == listed {
             return Ok(());
         }
         if !self.plan.rules.moves {
             let current = item.from.entry(&self.plan.store).await;
-            if !current.is_ok_and(|current| bare_etag(&current.etag) == listed) {
+            if !current.is_ok_and(|current| current.etag == listed) {
                 return Ok(());
             }
         }
@@ -404,11 +410,6 @@ impl Worker {
             }
         }
     }
-}
-
-/// Returns an ETag without its quotes, and without the prefix of a weak one.
-fn bare_etag(etag: &str) -> &str {
-    etag.trim_start_matches("W/").trim_matches('"')
 }
 
 /// Returns the names that must be synced to make the copied files durable. On Linux, one name in

@@ -1,7 +1,7 @@
 //! Sends the requests of a file copy over either API of kvfs: S3, or its native HTTP API.
 
 use api::headers::CONTENT_LENGTH_COPY;
-use client::{Download, Native, NativeError, Payload};
+use client::{Download, Native, NativeError, Payload, bare_etag};
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, Method};
 
@@ -74,7 +74,7 @@ impl Store {
         let found = match self {
             Self::S3(store) => {
                 let request = Request::new(Method::HEAD, bucket, utf8(key)?).for_stored_bytes();
-                store.call(&request, b"").await?
+                store.call_head(&request).await?
             }
             Self::Native(native) => native.head(bucket, key).await?,
         };
@@ -82,15 +82,16 @@ impl Store {
         let length = text(&found, CONTENT_LENGTH_COPY).unwrap_or(value("content-length"));
         Ok(Entry {
             bytes: length.parse().unwrap_or(0),
-            etag: value("etag").trim_matches('"').into(),
+            etag: bare_etag(value("etag")).into(),
         })
     }
 
-    /// Begins a download, with one attempt.
+    /// Begins a download, with one attempt. Its headers include the checksum of the object.
     pub(super) async fn get(&self, bucket: &str, key: &[u8]) -> Result<Download> {
         match self {
             Self::S3(store) => {
                 let request = Request::new(Method::GET, bucket, utf8(key)?).for_stored_bytes();
+                let request = request.header("x-amz-checksum-mode", "ENABLED")?;
                 store.send(&request, Payload::EMPTY).await
             }
             Self::Native(native) => Ok(native.get(bucket, key, HeaderMap::new()).await?),

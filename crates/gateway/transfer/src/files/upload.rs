@@ -3,13 +3,14 @@
 use std::io::Read;
 
 use bytes::Bytes;
+use domain::id::hex;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use http::{HeaderMap, Method, header};
+use http::{HeaderMap, Method, StatusCode, header};
 use md5::{Digest, Md5};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::blocking;
+use super::{blocking, is_md5};
 use crate::error::{Result, TransferError};
 use crate::parts::{MAX_PARTS, MIN_PART, PARTS_AT_ONCE, USUAL_PART, Upload, Written, written};
 use crate::remote::{Remote, Request};
@@ -193,8 +194,18 @@ impl Uploader {
             .insert(header::CONTENT_LENGTH, part.bytes.len().into());
         let attempt = || self.store.exchange_bytes(&request, part.bytes.clone());
         let (headers, _) = self.store.retrying(attempt).await?;
+        let written = written(&headers);
+
+        // A store has compared the content with `Content-MD5`, so its ETag cannot be another MD5.
+        // Only the ETag of an encrypted object can merely look like one.
+        let mut names = headers.keys();
+        let is_encrypted =
+            names.any(|name| name.as_str().starts_with(s3::wire::encryption::TARGET));
+        if !is_encrypted && is_md5(&written.etag) && written.etag != hex(&part.md5) {
+            return Err(self.store.not_a_store(StatusCode::OK));
+        }
         (self.on_sent)(part.bytes.len() as u64);
-        Ok(written(&headers))
+        Ok(written)
     }
 }
 

@@ -55,6 +55,8 @@ impl Remote {
                 _ if error.is_one_of(&[ErrorCode::NoSuchKey]) => Ok(Ranged::Absent),
                 _ if error.is_one_of(&[ErrorCode::InvalidObjectState]) => Ok(Ranged::Failed(error)),
                 Some(416) => Ok(Ranged::Absent),
+                // A maintenance page says nothing about this object.
+                _ if matches!(error, TransferError::NotAStore { .. }) => Err(error),
                 // Do not take a bare 404 for a missing object. A proxy sends one while the store
                 // behind it is down.
                 _ if error.is_one_of(&[ErrorCode::Status(StatusCode::NOT_FOUND)]) => {

@@ -4,7 +4,7 @@ import { send } from '../api.js';
 import { ask, field } from '../dialog.js';
 import { command, uri, visible } from '../names.js';
 import { enqueue } from '../queue.js';
-import { path } from '../requests.js';
+import { etagOfCopy, path } from '../requests.js';
 import { split } from '../rights.js';
 import { count, number } from '../text.js';
 import { exactKey, objectsOf } from './listing.js';
@@ -112,7 +112,8 @@ async function transferAll(job, bucket, selection, target, mode) {
 /** @type {(from: Name, to: Name, deletes: boolean) => Promise<void>} It cannot be cancelled, so that no object stays in both places. */
 async function transferOne(from, to, deletes) {
   const head = await send('HEAD', from.bucket, from.key, { signal: null });
-  const etag = head.getResponseHeader('etag') ?? '';
+  // A proxy that compresses responses marks their ETags as weak.
+  const etag = head.getResponseHeader('etag')?.replace(/^W\//, '') ?? '';
   const isMarker = from.key.endsWith('/') && head.getResponseHeader('content-length') === '0';
   const headers = {
     ...carriedHeaders(head),
@@ -121,7 +122,7 @@ async function transferOne(from, to, deletes) {
     'if-none-match': '*',
   };
   if (to.key) {
-    await send('PUT', to.bucket, to.key, { headers }).catch(error => {
+    await send('PUT', to.bucket, to.key, { headers }).then(etagOfCopy, error => {
       if (error.status !== 412) throw error;
       if (!isMarker) throw new Error('Its new name already exists, or it has just changed.');
     });

@@ -29,7 +29,7 @@ class Bucket(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         status, data, headers = self.server.fault(self, path) or self.serve(path, parse_qs(url.query), body)
         self.send_response(status)
-        for name, value in ({"Content-Length": len(data), "Connection": "close"} | headers).items():
+        for name, value in ({"Content-Length": len(data), "Connection": "close", "x-amz-request-id": "1"} | headers).items():
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(data)
@@ -46,7 +46,7 @@ class Bucket(BaseHTTPRequestHandler):
         if self.command == "PUT":
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(body)
-            return 200, b"", {}
+            return 200, b"", {"ETag": '"mock"'}
         if self.command == "DELETE":
             path.unlink(missing_ok=True)
             return 204, b"", {"x-amz-delete-marker": "true"}

@@ -56,7 +56,7 @@ class Handler(BaseHTTPRequestHandler):
     def reply(self, status, body="", headers=None):
         body = body.encode() if isinstance(body, str) else body
         self.send_response(status)
-        for name, value in {"content-length": len(body), **(headers or {})}.items():
+        for name, value in {"content-length": len(body), "x-amz-request-id": "strict", **(headers or {})}.items():
             self.send_header(name, value)
         self.end_headers()
         if self.command != "HEAD":
@@ -170,6 +170,9 @@ class Handler(BaseHTTPRequestHandler):
         if "replacing" in self.rules:
             self.objects.pop(key.rpartition("/")[0], None)
         self.objects[key] = new
+        if "uploadId" in self.query:
+            result = f"<CompleteMultipartUploadResult><ETag>{new.headers['etag']}</ETag></CompleteMultipartUploadResult>"
+            return self.reply(200, result, said)
         return self.reply(200, "", said)
 
 

@@ -146,7 +146,8 @@ mod tests {
             let (near, mut far) = tokio::io::duplex(4096);
             tokio::spawn(async move {
                 far.read_u8().await?;
-                let response = b"HTTP/1.1 200 OK\r\ncontent-length: 8\r\n\r\nhalf";
+                let response =
+                    b"HTTP/1.1 200 OK\r\nx-kvfs-version: 1\r\ncontent-length: 8\r\n\r\nhalf";
                 far.write_all(response).await?;
                 far.read_to_end(&mut Vec::new()).await
             });

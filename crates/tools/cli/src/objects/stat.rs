@@ -88,7 +88,7 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
         size: text("content-length").parse().unwrap_or(0),
         version: text(api::routes::HEADER_VERSION).parse().ok(),
         version_id: version_id.map(Into::into),
-        etag: text("etag").trim_matches('"').to_string(),
+        etag: ::client::bare_etag(&text("etag")).into(),
         content_type: text("content-type"),
         last_modified: text("last-modified"),
         chunks: text(api::routes::HEADER_CHUNKS).parse().ok(),

@@ -110,8 +110,11 @@ async fn respond(State(source): State<Arc<Source>>, request: Request) -> Respons
     let read = disk::run(&RealDisk, move || Ok(source.respond(&parts))).await;
     // Use a status that the client does not retry, as it would retry a server error.
     let failed = |error| refusal(StatusCode::CONFLICT, "Unreadable", &format!("{error:#}"));
-    read.unwrap_or_else(|error| Err(error.into()))
-        .unwrap_or_else(failed)
+    let response = read
+        .unwrap_or_else(|error| Err(error.into()))
+        .unwrap_or_else(failed);
+    // The client recognizes a store by this header, whatever ETag an object has.
+    ([("x-amz-request-id", "volume")], response).into_response()
 }
 
 impl Source {

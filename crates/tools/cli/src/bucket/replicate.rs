@@ -82,7 +82,7 @@ pub struct Replicate {
     #[arg(conflicts_with_all = ["prefix", "delete_versions", "resync", "wait"])]
     off: bool,
     /// Wait for up to this long until the targets confirm that they have all earlier changes, or
-    /// else fail.
+    /// else fail. This never enables a rule, and without further options it changes none.
     #[arg(long, value_name = "DURATION", value_parser = durations::parse)]
     wait: Option<Duration>,
 }
@@ -262,6 +262,14 @@ impl Replicate {
         }
     }
 
+    /// Returns whether the command names a target only to wait for it, so that an existing rule
+    /// stays as it is.
+    fn only_waits(&self) -> bool {
+        let names_destination = self.to.as_ref().is_some_and(|to| to.contains('/'));
+        let has_options = self.delete_versions || self.no_tags.is_some() || !self.prefix.is_empty();
+        self.wait.is_some() && !names_destination && !has_options
+    }
+
     /// Changes the rules for a target, and prints the warnings of the server.
     async fn change(&self, s3: &S3, bucket: &str, to: &str) -> Result<()> {
         let target = target_of(to);
@@ -274,6 +282,9 @@ impl Replicate {
         }
         if self.resync && at.is_some() {
             return begin_resync(s3, bucket, target).await;
+        }
+        if self.only_waits() && at.is_some() {
+            return Ok(());
         }
         let mut notes = Vec::new();
         if self.off {
@@ -340,6 +351,10 @@ impl Replicate {
                 new.is_disabled = old.is_disabled;
             }
         }
+        // Waiting must not restart a replication that its owner has stopped.
+        if self.wait.is_some() && !old.is_empty() && old.iter().all(|rule| rule.is_disabled) {
+            new.iter_mut().for_each(|rule| rule.is_disabled = true);
+        }
         new
     }
 }
@@ -379,7 +394,7 @@ fn side_effects(bucket: &str, target: &str, old: &[Rule], new: &[Rule]) -> Vec<S
              not given"
         ));
     }
-    if old.is_disabled {
+    if old.is_disabled && !new.is_disabled {
         notes.push(format!(
             "the rule for {target} was disabled, and is now enabled"
         ));

@@ -155,7 +155,8 @@ impl AllRules {
             ));
         };
 
-        let keep_options = self.resync && old.is_some();
+        let only_waits = self.wait.is_some() && !deletes_versions && except.is_empty();
+        let keep_options = (self.resync || only_waits) && old.is_some();
         if keep_options && except.is_empty() {
             return Ok(Some(before));
         }

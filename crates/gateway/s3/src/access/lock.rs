@@ -127,6 +127,7 @@ impl BucketLock {
         rule.only(&["DefaultRetention"])?;
         let default = rule.child("DefaultRetention")?;
         let default = default.ok_or_else(|| malformed("Rule has no DefaultRetention"))?;
+        default.lacks(&["DefaultEventHold"])?;
         default.only(&["Mode", "Days", "Years"])?;
         let (length, in_years) = match (default.text_of("Days")?, default.text_of("Years")?) {
             (Some(days), None) => (days, false),
@@ -186,6 +187,7 @@ impl Retention {
     /// Parses the document of `PutObjectRetention`. An empty one removes the retention.
     pub fn parse(document: &[u8]) -> Result<Option<Self>> {
         let root = Element::parse(document, "Retention")?;
+        root.lacks(&["EventHold", "EventHoldDuration"])?;
         root.only(&["Mode", "RetainUntilDate"])?;
         if root.child("Mode")?.is_none() && root.child("RetainUntilDate")?.is_none() {
             return Ok(None);

@@ -197,6 +197,14 @@ impl Rule {
         let is_allowed = |event: &String| is_sent(event) || allows_silent && is_silent(event);
         match self.events.iter().find(|event| !is_allowed(event)) {
             None => Ok(()),
+            // The feed does not record whether a client or a lifecycle rule has made a delete.
+            Some(pattern) if pattern.starts_with("s3:LifecycleExpiration:") => Err(S3Error::new(
+                Code::NotImplemented,
+                format!(
+                    "This store sends no event {pattern}. Use s3:ObjectRemoved:*, which includes \
+                     the deletes of lifecycle rules."
+                ),
+            )),
             Some(pattern) => Err(invalid(format!(
                 "This store sends no event {pattern}. It has s3:ObjectCreated:*, \
                  s3:ObjectRemoved:*, s3:ObjectTagging:* and s3:ObjectAcl:Put."

@@ -345,9 +345,11 @@ impl Rule {
 fn prefix_in(rule: &Element<'_>) -> Result<String> {
     let mut prefix_parents = vec![rule];
     if let Some(filter) = rule.child("Filter")? {
+        filter.lacks(&["Not"])?;
         filter.only(&["Prefix", "And", "Tag"])?;
         prefix_parents.push(filter);
         if let Some(and) = filter.child("And")? {
+            and.lacks(&["Not"])?;
             and.only(&["Prefix", "Tag"])?;
             prefix_parents.push(and);
         }

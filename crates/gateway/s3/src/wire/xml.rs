@@ -129,6 +129,17 @@ impl<'a> Element<'a> {
         }
     }
 
+    /// Refuses children that are valid in AWS and ask for a feature that this store lacks.
+    pub fn lacks(&self, names: &[&str]) -> Result<()> {
+        match names.iter().find(|name| self.all(name).next().is_some()) {
+            None => Ok(()),
+            Some(name) => Err(S3Error::new(
+                Code::NotImplemented,
+                format!("This store does not support {name} in {}.", self.name),
+            )),
+        }
+    }
+
     /// Refuses text, and children with other names. Otherwise, a setting that is not supported
     /// would be ignored, and the client would believe that it is in effect.
     pub fn only(&self, names: &[&str]) -> Result<()> {

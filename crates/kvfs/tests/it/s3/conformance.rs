@@ -48,6 +48,10 @@ const EXPECTED_FAILURES: &[(&str, &[&str])] = &[
         "test_delete_object_if_match", "test_delete_object_current_if_match",
         "test_delete_object_version_if_match",
     ]),
+    ("expects the number of parts in a checksum of GetObjectAttributes; AWS leaves it out", &[
+        "test_get_multipart_checksum_object_attributes", "test_multipart_use_cksum_helper_sha256",
+        "test_multipart_use_cksum_helper_sha1",
+    ]),
     ("expects that an account can lock itself out of a bucket policy", &[
         "test_bucket_policy_deny_self_denied_policy_confirm_header",
     ]),

@@ -406,7 +406,11 @@ pub(in crate::service) async fn attributes(call: &RequestContext<'_>) -> Result<
         }
         if let (true, Some(checksum)) = (names.contains(&"Checksum"), &object.checksum) {
             xml.element("Checksum", |xml| {
-                write_checksum(xml, Some(checksum));
+                // In this one operation, AWS leaves out the number of parts, such as `-2`.
+                let mut bare = checksum.clone();
+                bare.value
+                    .truncate(bare.value.find('-').unwrap_or(bare.value.len()));
+                write_checksum(xml, Some(&bare));
                 xml.text("ChecksumType", checksum_type(checksum.is_composite));
             });
         }

@@ -124,6 +124,8 @@ const WITH_ONE_SERVER: &[&str] = &[
     "providers.py",
     "restores.py",
     "restores_from_versions.py",
+    "proved_copies.py",
+    "whole_versions.py",
     "safe_access.py",
     "search.py",
     "surprises.py",

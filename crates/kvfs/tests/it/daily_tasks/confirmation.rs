@@ -27,6 +27,16 @@ fn a_search_finds_what_a_full_listing_has() {
 }
 
 #[test]
+fn a_source_is_deleted_only_after_its_copy_is_proved() {
+    scenario::run(&[BOTO3], scripts::python("proved_copies.py"));
+}
+
+#[test]
+fn an_undo_brings_back_the_whole_version() {
+    scenario::run(&[BOTO3], scripts::python("whole_versions.py"));
+}
+
+#[test]
 fn a_folder_is_restored_from_its_versions() {
     scenario::run(&[BOTO3], scripts::python("restores_from_versions.py"));
 }

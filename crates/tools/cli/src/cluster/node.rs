@@ -47,6 +47,10 @@ files. Then run this command, so that kvfs uses that directory.")]
     Replace {
         /// host:port.
         addr: String,
+        /// Continue even if the old directory may hold the only copies of some objects. Those
+        /// objects then stay unreadable.
+        #[arg(long)]
+        force: bool,
     },
     /// Change a data node's storage class, failure domain or weight.
     #[command(after_help = "\
@@ -161,7 +165,7 @@ impl Node {
         match self {
             Node::Add { addr } => node_add(session, &addr).await,
             Node::Remove { addr } => node_remove(session, &addr).await,
-            Node::Replace { addr } => node_replace(session, &addr).await,
+            Node::Replace { addr, force } => node_replace(session, &addr, force).await,
             Node::Relabel { addr, labels } => node_label(session, &addr, &labels.into()).await,
             Node::Move { addr, to } => node_move(session, &addr, &to).await,
             Node::Drain { addr, wait, undo } => node_drain(session, &addr, wait, !undo).await,
@@ -217,8 +221,20 @@ async fn node_remove(session: &mut Session<'_>, addr: &str) -> Result<()> {
 }
 
 /// Registers a node again whose data directory was replaced by a new one.
-async fn node_replace(session: &mut Session<'_>, addr: &str) -> Result<()> {
+async fn node_replace(session: &mut Session<'_>, addr: &str, force: bool) -> Result<()> {
     let admin = session.admin()?;
+    if !force && !super::check::has_all_data(&admin).await? {
+        let nodes = admin.fetch(&STATUS).await?.nodes;
+        let mut named = nodes
+            .iter()
+            .filter(|node| node.addr == addr || node.name == addr);
+        if named.any(super::replace::drops_copies) {
+            bail!(api::AdminError::Conflict(format!(
+                "the old directory of {addr} may have the last copies of some objects. Nothing was \
+                 changed: bring it back, or accept this with --force"
+            )));
+        }
+    }
     let node = admin.send(&REPLACE_NODE, &WhichNode::new(addr)).await?;
     session.show(&node, |out, node| {
         writeln!(

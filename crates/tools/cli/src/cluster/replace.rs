@@ -89,7 +89,6 @@ fn mount_of<'a>(server: &'a Server, disk: &NodeInfo) -> Option<&'a Mount> {
 /// Returns the reasons to refuse that `--force` overrides. The loss of last copies comes first, so
 /// that nobody accepts it unseen while overriding a harmless reason.
 fn blocker(server: &Server, has_all_data: bool) -> Option<String> {
-    let changed = || server.disks.iter().filter(|disk| disk.directory.is_some());
     let warning = server.disks.iter().find_map(|disk| {
         let mount = mount_of(server, disk)?;
         // A running server reports an unmounted disk before the leader has probed its directory.
@@ -99,14 +98,16 @@ fn blocker(server: &Server, has_all_data: bool) -> Option<String> {
     let mut left_out = server.mounts.iter().filter(|mount| mount.slot == 0);
     let warning = warning.or(left_out.find_map(|mount| mount.warning.clone()));
 
-    // A disk that was only set back to an older state loses no copies here, because its files are
-    // used again.
-    let drops_copies =
-        changed().any(|disk| disk.copies > 0 && disk.directory != Some(WrongDirectory::Other));
-    let last_copies = (drops_copies && !has_all_data)
+    let last_copies = (server.disks.iter().any(drops_copies) && !has_all_data)
         .then(|| "the old disks may have the last copies of some objects".to_string());
     let reasons = Vec::from_iter(last_copies.into_iter().chain(warning));
     (!reasons.is_empty()).then(|| reasons.join(". Besides, "))
+}
+
+/// Returns whether accepting the new directory of a disk gives up copies. A disk that was only set
+/// back to an older state loses none, because its files are used again.
+pub(super) fn drops_copies(disk: &NodeInfo) -> bool {
+    disk.copies > 0 && disk.directory.is_some() && disk.directory != Some(WrongDirectory::Other)
 }
 
 /// Returns a reason to refuse that `--force` does not override, because the server cannot use the

@@ -53,7 +53,7 @@ fn copies_say_what_they_understood_and_left_out() {
     filters_copies_and_deletes(&site.remote);
     names_what_is_left_out(&site.remote);
     takes_unusual_arguments(&site);
-    warns_about_a_move_through_a_link(&site.remote);
+    refuses_a_move_through_a_link(&site.remote);
 }
 
 fn keeps_pipes_and_modes(shell: &Shell) {
@@ -232,17 +232,18 @@ fn takes_unusual_arguments(site: &Site) {
     assert_eq!(shell.read("redirected"), b"b");
 }
 
-fn warns_about_a_move_through_a_link(shell: &Shell) {
+fn refuses_a_move_through_a_link(shell: &Shell) {
     symlink("linked-folder", shell.dir.join("shortcut")).unwrap();
     for source in ["shortcut", "shortcut/"] {
         shell.write("linked-folder/a", "a");
         shell.says(
             &format!("mv -r {source} s3://box/moved"),
-            0,
-            "/linked-folder\n",
+            2,
+            "/linked-folder. Nothing was changed",
         );
-        assert!(!shell.has("linked-folder/a"));
+        assert!(shell.has("linked-folder/a"));
     }
+    shell.run("mv -r linked-folder s3://box/moved");
 }
 
 fn replaces_only_if_it_may(shell: &Shell) {

@@ -4,7 +4,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
 
-use super::Site;
+use super::{Shell, Site};
 
 const STORED: &str = "the stored bytes";
 const CHANGED: &str = "a proxy has changed the download";
@@ -41,7 +41,7 @@ pub(super) fn downloads_are_exact(site: &Site) {
     ] {
         let endpoint = format!("--endpoint {}", start(proxy, &site.servers[0].address));
         // The first shell uses S3, and the second one the native API.
-        for shell in [&site.remote, &site.local] {
+        for shell in [&site.remote, &with_client_file(site)] {
             let file = "fetched/packed";
             std::fs::create_dir_all(shell.dir.join("fetched")).unwrap();
             for (command, failure) in [
@@ -75,10 +75,22 @@ pub(super) fn downloads_are_exact(site: &Site) {
     ignored_range_is_refused(site);
 }
 
+/// Returns a local shell that names the client file, which a proxy's address would not get otherwise.
+fn with_client_file(site: &Site) -> Shell {
+    let mut shell = site.local.clone();
+    shell
+        .variables
+        .push(("KVFS_CLIENT", "kvfs-data/client.toml".into()));
+    shell
+}
+
 fn older_object_is_refused(site: &Site) {
     let proxy = start(Proxy::ServesOlderObject, &site.servers[0].address);
     for (shell, command) in [
-        (&site.local, "cp s3://proxied/packed fetched/packed"),
+        (
+            &with_client_file(site),
+            "cp s3://proxied/packed fetched/packed",
+        ),
         (&site.remote, "cp -r s3://proxied fetched"),
         (&site.remote, "mv s3://proxied/packed fetched/packed"),
     ] {
@@ -91,7 +103,7 @@ fn older_object_is_refused(site: &Site) {
 fn ignored_range_is_refused(site: &Site) {
     let proxy = start(Proxy::IgnoresRange, &site.servers[0].address);
     let get = format!("get proxied/packed --endpoint {proxy}");
-    for shell in [&site.remote, &site.local] {
+    for shell in [&site.remote, &with_client_file(site)] {
         for range in ["4-9", "-5"] {
             shell.says(&format!("{get} --range={range}"), 1, CHANGED);
         }

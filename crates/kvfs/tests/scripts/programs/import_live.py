@@ -247,7 +247,7 @@ def mistakes(source):
         assert another.imported("--delete", "s3://short-lived", code=10)["short-lived"]["deleted"] == 0
     source.s3.delete_bucket(Bucket="short-lived")
     report = source.imported("--delete", "s3://", code=10)["short-lived"]
-    assert report["different"] == 1 and "`kvfs rb short-lived --force`" in str(report["differences"]), report
+    assert report["different"] == 1 and "the only copies" in str(report["differences"]), report
 
     source.s3.delete_bucket_lifecycle(Bucket="plain")
     assert "lifecycle" in source.imported("s3://plain", code=10)["plain"]["differences"][0]

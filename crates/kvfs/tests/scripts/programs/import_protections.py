@@ -137,16 +137,16 @@ def undeletable_copies():
         else:
             deny(bucket, {"Action": "s3:Delete*"})
 
-        report = source.imported("--delete", "--overwrite", "--skip", "settings", f"s3://{bucket}", code=10)[bucket]
+        report = source.imported("--delete", "--yes", "--overwrite", "--skip", "settings", f"s3://{bucket}", code=10)[bucket]
         assert "it stays in kvfs: " in str(report["differences"]), report
         assert here.s3.get_object_legal_hold(**name)["LegalHold"]["Status"] == "ON", bucket
 
     for bucket in "denied", "tagged":
         here.s3.delete_bucket_policy(Bucket=bucket)
-    assert source.imported("--delete", "s3://denied")["denied"]["deleted"] == 1
+    assert source.imported("--delete", "--yes", "s3://denied")["denied"]["deleted"] == 1
     # After the failed delete, the client's change still protects the copy.
-    assert source.imported("--delete", "s3://tagged", code=10)["tagged"]["deleted"] == 0
-    assert source.imported("--delete", "--overwrite", "s3://tagged")["tagged"]["deleted"] == 1
+    assert source.imported("--delete", "--yes", "s3://tagged", code=10)["tagged"]["deleted"] == 0
+    assert source.imported("--delete", "--yes", "--overwrite", "s3://tagged")["tagged"]["deleted"] == 1
 
 
 def hold_that_stays_lifted():
@@ -154,7 +154,7 @@ def hold_that_stays_lifted():
     name = surplus_copy_with_hold("lifted")
     sets_hold = {"StringEquals": {"s3:object-lock-legal-hold": "ON"}}
     deny("lifted", {"Action": "s3:Delete*"}, {"Action": "s3:PutObjectLegalHold", "Condition": sets_hold})
-    report = source.imported("--delete", "--skip", "settings", "s3://lifted", code=10)["lifted"]
+    report = source.imported("--delete", "--yes", "--skip", "settings", "s3://lifted", code=10)["lifted"]
     assert here.s3.get_object_legal_hold(**name)["LegalHold"]["Status"] == "OFF"
     assert "set the hold again" in str(report["not_carried"]), report
 
@@ -163,7 +163,7 @@ def hold_below_a_delete_marker():
     """Without versions, an import adds only a delete marker, so the hold of the copy stays."""
     name = surplus_copy_with_hold("marked", "--skip", "versions")
     version = here.s3.head_object(**name)["VersionId"]
-    assert source.imported("--delete", "--skip", "versions", "s3://marked")["marked"]["deleted"] == 1
+    assert source.imported("--delete", "--yes", "--skip", "versions", "s3://marked")["marked"]["deleted"] == 1
     assert here.s3.get_object_legal_hold(**name, VersionId=version)["LegalHold"]["Status"] == "ON"
 
 

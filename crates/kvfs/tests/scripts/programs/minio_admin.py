@@ -203,6 +203,13 @@ for create in by_python, by_mc:
         mc(source, "admin user remove s writer")
         assert source.imported("s3://", code=10)["(users)"]["different"] == 2
         compare(expected, responses(here()), "imported")
-        source.imported("--overwrite", "--delete", "--skip", "versions,settings", "s3://")
+
+        # A user that was removed in kvfs stays removed, with its service accounts.
+        subprocess.run([KVFS, "user", "remove", "reader"], check=True, capture_output=True)
+        for flags in [], ["--delete", "--yes"]:
+            report = source.imported(*flags, "--skip", "versions,settings", "s3://", code=10)["(users)"]
+            assert "the user reader: it was removed in kvfs" in str(report["differences"]), report
+            assert status(with_key(here(), "reader", "another-secret").s3.get_object, Bucket="docs", Key="top") == 403
+        source.imported("--overwrite", "--delete", "--yes", "--skip", "versions,settings", "s3://")
         for key, secret, code in ("reader", "another-secret", 200), ("reader", None, 403), ("writer", None, 403):
             assert status(with_key(here(), key, secret).s3.get_object, Bucket="docs", Key="top") == code

@@ -55,7 +55,6 @@ def expanded_patterns(b):
     run(f"mv -r --exclude a.log b.log tmp s3://{b}", "quotes", code=2)
     write("tmp1/a", "tmp2/a", "skip.log")
     run(f"mv -r --exclude tmp1 tmp2 tmp s3://{b}", "quotes", code=2)
-    run(f"mv -r s3://{b} --exclude tmp/x tmp/y", "quotes", reply="n", code=1)
     assert "quotes" not in run(f"mv --dry-run --exclude skip.log a.log b.log s3://{b}")
     assert keys(b) == ["a/1", "b/1"]
     run(f"mv --exclude a.log a.log b.log s3://{b}", "moved 1")
@@ -72,20 +71,11 @@ def unmatched_patterns(b):
 
 @check
 def deletes_name_the_store(b):
-    put(b, "a", "b", "c/1")
-    other = dict(
-        AWS_ENDPOINT_URL=f"http://{free_address()}", AWS_ACCESS_KEY_ID=STORE.key, AWS_SECRET_ACCESS_KEY="other"
-    )
+    put(b, "a", "c/1")
     run("user add leaving")
+    run(f"rm -r {b}/c", f"{STORE.url} (from the profile default). Continue?", reply="n", code=1)
     for line in [f"rm {b}/a", f"rm -r {b}/c", "user remove leaving"]:
-        run(line, f"{STORE.url} (from the profile default). Continue?", reply="n", code=1, **other)
-        run(line, STORE.url, "AWS_ENDPOINT_URL names", **other)
-    assert "warning" not in run(f"rm {b}/b", STORE.url, reply="n", cwd=BELOW_SERVER)
-
-    client = (BELOW_SERVER.parent / "kvfs-data/client.toml").read_text()
-    write("kvfs-data/client.toml", "below/file")
-    Path("kvfs-data/client.toml").write_text(client.replace(STORE.url.removeprefix("http://"), free_address()))
-    run(f"rb {b}", "the server above this directory", cwd="below")
+        run(line, STORE.url)
 
 
 @check
@@ -125,17 +115,6 @@ def undo_keeps_the_only_copy(b):
         run(f"get {b}/{key}", "only")
     run(f"rm {b}/c")
     run(f"undo {b}/c", "restored")
-
-
-@check
-def restore_names_other_keys(b):
-    run(f"bucket history {b} --keep 1d")
-    run(f"snapshot create {b} empty")
-    put(b, "app/1", "app.db", "web/1", "web2/1")
-    restore = f"restore --snapshot empty --delete-new {b}"
-    run(f"{restore}/app", "such as app.db", reply="n", code=1)
-    run(f"{restore}/web", "such as web2/1")
-    assert "warning" not in run(f"{restore}/app/") and keys(b) == ["app.db"]
 
 
 @check

@@ -47,12 +47,8 @@ def start() -> None:
     until(lambda: send("GET", "/readyz")[0] == 200 and server.store().s3.list_buckets())
 
 
-def send(
-    method: str, path: str, body: str = "", headers: dict[str, str] | None = None
-) -> tuple[int, str]:
-    with contextlib.closing(
-        http.client.HTTPConnection(HOST, timeout=100)
-    ) as connection:
+def send(method: str, path: str, body: str = "", headers: dict[str, str] | None = None) -> tuple[int, str]:
+    with contextlib.closing(http.client.HTTPConnection(HOST, timeout=100)) as connection:
         connection.request(method, path, body.encode(), headers or {})
         response = connection.getresponse()
         return response.status, response.read().decode(errors="replace")
@@ -71,15 +67,8 @@ def connect(address: str) -> socket.socket:
 
 
 def head(line: str, length: int | None, headers: dict[str, str]) -> bytes:
-    framing = (
-        {"Transfer-Encoding": "chunked"}
-        if length is None
-        else {"Content-Length": length}
-    )
-    lines = [
-        f"{name}: {value}\r\n"
-        for name, value in ({"Host": HOST} | framing | headers).items()
-    ]
+    framing = {"Transfer-Encoding": "chunked"} if length is None else {"Content-Length": length}
+    lines = [f"{name}: {value}\r\n" for name, value in ({"Host": HOST} | framing | headers).items()]
     return f"{line} HTTP/1.1\r\n{''.join(lines)}\r\n".encode()
 
 
@@ -88,19 +77,12 @@ def field(name: str, value: str) -> str:
 
 
 def web_identity(token: str) -> tuple[int, str]:
-    form = dict(
-        Action="AssumeRoleWithWebIdentity",
-        WebIdentityToken=token,
-        RoleSessionName="job",
-    )
+    form = dict(Action="AssumeRoleWithWebIdentity", WebIdentityToken=token, RoleSessionName="job")
     return send("POST", "/", urllib.parse.urlencode(form), URL_ENCODED)
 
 
 def jwt(header: str, claims: str) -> str:
-    return ".".join(
-        base64.urlsafe_b64encode(it.encode()).decode().rstrip("=")
-        for it in (header, claims, "x")
-    )
+    return ".".join(base64.urlsafe_b64encode(it.encode()).decode().rstrip("=") for it in (header, claims, "x"))
 
 
 def nested(levels: int, brackets: int) -> str:
@@ -108,11 +90,7 @@ def nested(levels: int, brackets: int) -> str:
     text = "0"
     for _ in range(levels):
         inner = text.replace("\\", "\\u005c").replace('"', "\\u0022")
-        text = (
-            "[" * brackets
-            + f'{{"$serde_json::private::RawValue":"{inner}"}}'
-            + "]" * brackets
-        )
+        text = "[" * brackets + f'{{"$serde_json::private::RawValue":"{inner}"}}' + "]" * brackets
     return text
 
 
@@ -136,14 +114,10 @@ class Provider(http.server.BaseHTTPRequestHandler):
 
 def check_nested_json() -> None:
     provider = free_address()
-    mock = http.server.ThreadingHTTPServer(
-        ("127.0.0.1", int(provider.split(":")[1])), Provider
-    )
+    mock = http.server.ThreadingHTTPServer(("127.0.0.1", int(provider.split(":")[1])), Provider)
     threading.Thread(target=mock.serve_forever, daemon=True).start()
     server.store().s3.create_bucket(Bucket="docs")
-    root = dict(
-        aws_access_key_id=ROOT_KEY.access_key, aws_secret_access_key=ROOT_KEY.secret_key
-    )
+    root = dict(aws_access_key_id=ROOT_KEY.access_key, aws_secret_access_key=ROOT_KEY.secret_key)
     iam = boto3.client("iam", endpoint_url=f"http://{HOST}", **root)
     iam.create_user(UserName="nobody")
     created = iam.create_access_key(UserName="nobody")["AccessKey"]
@@ -159,52 +133,32 @@ def check_nested_json() -> None:
         request = AWSRequest()
         request.context["timestamp"] = time
         signer = SigV4Auth(powerless, "s3", "us-east-1")
-        fields = {
-            "key": "k",
-            "policy": policy,
-            "x-amz-algorithm": "AWS4-HMAC-SHA256",
-            "x-amz-date": time,
-        }
-        fields |= {
-            "x-amz-credential": signer.scope(request),
-            "x-amz-signature": signer.signature(policy, request),
-        }
-        body = (
-            "".join(field(*it) for it in (fields | {"file": ""}).items()) + "--b--\r\n"
-        )
+        fields = {"key": "k", "policy": policy, "x-amz-algorithm": "AWS4-HMAC-SHA256", "x-amz-date": time}
+        fields |= {"x-amz-credential": signer.scope(request), "x-amz-signature": signer.signature(policy, request)}
+        body = "".join(field(*it) for it in (fields | {"file": ""}).items()) + "--b--\r\n"
         return send("POST", "/docs", body, {"Content-Type": FORM})
 
     def from_provider(status: int, text: str) -> tuple[int, str]:
         issuer = next(issuers)
         Provider.keys = (200, '{"keys": []}')
         server.binary, as_minio = KVFS, server.binary
-        server.kvfs(
-            "oidc", "add", issuer, "--client-id", "kvfs", **server.store().as_own()
-        )
+        server.kvfs("oidc", "add", issuer, "--client-id", "kvfs", **server.store().as_own())
         server.binary = as_minio
         Provider.keys = (status, text)
         # A new process has no cached keys.
         server.kill()
         start()
-        return web_identity(
-            jwt('{"alg":"RS256","kid":"new"}', json.dumps(dict(iss=issuer, aud="kvfs")))
-        )
+        return web_identity(jwt('{"alg":"RS256","kid":"new"}', json.dumps(dict(iss=issuer, aud="kvfs"))))
 
     entry_points = {
         "token header": lambda text: web_identity(jwt(text, "{}")),
-        "token claims": lambda text: web_identity(
-            jwt('{"alg":"RS256"}', f'{{"a":{text}}}')
-        ),
+        "token claims": lambda text: web_identity(jwt('{"alg":"RS256"}', f'{{"a":{text}}}')),
         "metrics token": lambda text: send(
-            "GET",
-            "/minio/v2/metrics/cluster",
-            headers={"Authorization": f"Bearer {jwt('{}', text)}"},
+            "GET", "/minio/v2/metrics/cluster", headers={"Authorization": f"Bearer {jwt('{}', text)}"}
         ),
         "form policy": post_policy,
         "repair plan": call("POST", "/v1/admin/repair/plan", powerless),
-        "canned policy": call(
-            "PUT", "/minio/admin/v3/add-canned-policy?name=p", ROOT_KEY
-        ),
+        "canned policy": call("PUT", "/minio/admin/v3/add-canned-policy?name=p", ROOT_KEY),
         "group members": call("PUT", "/minio/admin/v3/update-group-members", ROOT_KEY),
         "key set": lambda text: from_provider(200, f'{{"keys":[{text}]}}'),
         "error of a provider": lambda text: from_provider(500, text),
@@ -242,36 +196,23 @@ def check_unfinished_requests() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     server.store().s3.create_bucket(Bucket="docs")
 
-    def unfinished(
-        line: str, length: int, headers: dict[str, str] | None = None, begin: str = ""
-    ) -> bytes:
-        return head(line, length, headers or {}) + begin.encode().ljust(
-            length - 10, b"x"
-        )
+    def unfinished(line: str, length: int, headers: dict[str, str] | None = None, begin: str = "") -> bytes:
+        return head(line, length, headers or {}) + begin.encode().ljust(length - 10, b"x")
 
     def forged(line: str) -> bytes:
-        return unfinished(
-            line,
-            131_000,
-            signed(*line.split(), "", Credentials(ROOT_KEY.access_key, "forged")),
-        )
+        return unfinished(line, 131_000, signed(*line.split(), "", Credentials(ROOT_KEY.access_key, "forged")))
 
     routes = {
         "ZIP form": unfinished("POST /v1/session/zip", 1_000_000),
-        "ZIP form in tiny chunks": head("POST /v1/session/zip", None, {})
-        + b"1\r\nx\r\n" * 1000,
+        "ZIP form in tiny chunks": head("POST /v1/session/zip", None, {}) + b"1\r\nx\r\n" * 1000,
         "sign-in": unfinished("POST /v1/session", 16_000),
         "single sign-on": unfinished("POST /v1/session/provider", 16_000),
         "STS": unfinished("POST /", 131_000, URL_ENCODED),
-        "POST form": unfinished(
-            "POST /docs", 65_000, {"Content-Type": FORM}, field("policy", "")
-        ),
+        "POST form": unfinished("POST /docs", 65_000, {"Content-Type": FORM}, field("policy", "")),
         "DeleteObjects": unfinished("POST /docs?delete", 200_000),
         "PutObject": unfinished("PUT /docs/k", 200_000),
         "admin API": forged("POST /v1/admin/repair/plan"),
-        "backup API": unfinished(
-            "POST /v1/backup", 65_000, {"Authorization": "Bearer forged"}
-        ),
+        "backup API": unfinished("POST /v1/backup", 65_000, {"Authorization": "Bearer forged"}),
         "MinIO's API": forged("PUT /minio/admin/v3/add-canned-policy?name=p"),
         "native API": unfinished("PUT /v1/o/docs/k", 200_000),
         "cluster port": unfinished("POST /v1/coord/raft", 200_000),
@@ -301,9 +242,7 @@ def check_sign_in() -> None:
     credentials = json.dumps(dict(id=ROOT_KEY.access_key, secret=ROOT_KEY.secret_key))
     status, response = send("POST", "/v1/session", credentials)
     assert status == 200, response
-    form = dict(
-        session=json.loads(response)["session"], bucket="docs", padding="x" * 500_000
-    )
+    form = dict(session=json.loads(response)["session"], bucket="docs", padding="x" * 500_000)
     status, response = send("POST", "/v1/session/zip", urllib.parse.urlencode(form))
     assert status == 200, response
     assert "InvalidIdentityToken" in web_identity("x" * 19_000)[1]
@@ -313,10 +252,7 @@ def check_surplus_requests() -> None:
     """The oldest unfinished body gets 503, and the uploads of known callers do not count."""
     s3 = server.store().s3
     s3.create_bucket(Bucket="docs")
-    for line, expected in (
-        ("POST /v1/session/zip", "try again"),
-        ("POST /docs?delete", "<Code>SlowDown<"),
-    ):
+    for line, expected in ("POST /v1/session/zip", "try again"), ("POST /docs?delete", "<Code>SlowDown<"):
         with contextlib.ExitStack() as held:
             connections = [held.enter_context(connect(HOST)) for _ in range(20)]
             for connection in connections:
@@ -325,21 +261,13 @@ def check_surplus_requests() -> None:
             response = http.client.HTTPResponse(connections[0])
             connections[0].sendall(b"x" * 10)
             response.begin()
-            assert response.status == 503 and expected in response.read().decode(), (
-                line,
-                response.status,
-            )
+            assert response.status == 503 and expected in response.read().decode(), (line, response.status)
 
     large = "x" * (20 << 20)
     s3.put_object(Bucket="docs", Key="signed", Body=large)
     with contextlib.suppress(s3.exceptions.ClientError):
         s3.delete_public_access_block(Bucket="docs")
-    statement = dict(
-        Effect="Allow",
-        Principal="*",
-        Action="s3:PutObject",
-        Resource="arn:aws:s3:::docs/*",
-    )
+    statement = dict(Effect="Allow", Principal="*", Action="s3:PutObject", Resource="arn:aws:s3:::docs/*")
     s3.put_bucket_policy(Bucket="docs", Policy=json.dumps(dict(Statement=[statement])))
     assert send("PUT", "/docs/public", large)[0] == 200
     form = field("key", "form") + field("file", large) + "--b--\r\n"
@@ -352,30 +280,20 @@ def check_short_fields() -> None:
     idle = memory_mib("RssAnon") + memory_mib("RssFile")
     assert send("POST", "/v1/session/zip", "a&" * 500_000)[0] == 400
     assert memory_mib("VmHWM") - idle < 16, memory_mib("VmHWM") - idle
-    status, response = send(
-        "POST", "/", "&".join(f"{nth}" for nth in range(20_000)), URL_ENCODED
-    )
+    status, response = send("POST", "/", "&".join(f"{nth}" for nth in range(20_000)), URL_ENCODED)
     assert status == 400 and "more than 1000 parameters" in response, response
 
 
 def check_early_refusals() -> None:
     server.store().s3.create_bucket(Bucket="docs")
     first_lines = {}
-    for line in (
-        "POST /docs?delete",
-        "POST /",
-        "POST /v1/session",
-        "POST /v1/session/zip",
-    ):
+    for line in "POST /docs?delete", "POST /", "POST /v1/session", "POST /v1/session/zip":
         with connect(HOST) as connection:
             connection.sendall(head(line, 1 << 30, {"Expect": "100-continue"}))
             first_lines[line] = connection.makefile().readline().strip()
     assert set(first_lines.values()) == {"HTTP/1.1 400 Bad Request"}, first_lines
 
-    assert (
-        "RequestHeaderSectionTooLarge"
-        in send("GET", "/docs", headers={"a": "x" * 60_000})[1]
-    )
+    assert "RequestHeaderSectionTooLarge" in send("GET", "/docs", headers={"a": "x" * 60_000})[1]
     assert send("GET", "/docs", headers={"a": "x" * 200_000})[0] == 431
 
 
@@ -399,14 +317,8 @@ def check_newer_elements() -> None:
     for path, steps, document in cases:
         # A step is the name of a parent, or a complete sibling.
         for step in reversed(re.split("(?<!<)/", steps)):
-            document = (
-                step + document
-                if step.startswith("<")
-                else f"<{step}>{document}</{step}>"
-            )
-        statuses.append(
-            send("PUT", path, document, signed("PUT", path, document, ROOT_KEY))[0]
-        )
+            document = step + document if step.startswith("<") else f"<{step}>{document}</{step}>"
+        statuses.append(send("PUT", path, document, signed("PUT", path, document, ROOT_KEY))[0])
     assert set(statuses) == {501}, statuses
 
 

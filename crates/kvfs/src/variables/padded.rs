@@ -88,7 +88,7 @@ impl<T: Clone + Send + Sync + 'static> TypedValueParser for Trimming<T> {
     fn parse_ref(&self, _: &Command, flag: Option<&Arg>, value: &OsStr) -> Result<T, Error> {
         let is_variable = value == self.padded.as_str();
         let value = if is_variable {
-            text::trimmed(&self.padded).as_ref()
+            OsStr::new(text::trimmed(&self.padded))
         } else {
             value
         };

@@ -22,6 +22,7 @@ mod recoveries;
 mod redundancy;
 mod reporting;
 mod rolls;
+mod safe_starts;
 mod slow_uploads;
 mod starts;
 mod stress;

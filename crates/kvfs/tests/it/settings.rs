@@ -267,7 +267,7 @@ fn up_shows_the_warning_and_its_processes_add_none() {
 }
 
 #[test]
-fn server_warns_about_variables_of_other_roles_and_of_minio() {
+fn server_names_its_setting_for_variables_of_other_roles_and_of_minio() {
     let quiet = [
         ("MINIO_PORT", "tcp://127.0.0.1:9000"),
         ("MINIO_REGION", "eu-west-1"),

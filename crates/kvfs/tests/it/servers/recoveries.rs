@@ -329,6 +329,7 @@ async fn grown_from_up() -> Result<()> {
         })
         .await?;
     put(&servers[0], 0..100).await?;
+    servers[0].kvfs(&["cluster", "secret", "--confirm"]).await?;
     // A new key replaces the backups from the first seconds, which repair would move later.
     contents::put_encrypted(&servers[0], 100..101).await?;
     servers.until_safe().await?;

@@ -44,6 +44,7 @@ async fn wrong_starts() -> Result<()> {
     other[0].set(SECRET, &secret).spawn()?;
     let own = &mut servers[0];
     put(own, 0..3).await?;
+    own.kvfs(&["cluster", "secret", "--confirm"]).await?;
     put_encrypted(own, 3..6).await?;
     own.kill();
 
@@ -75,7 +76,6 @@ async fn wrong_starts() -> Result<()> {
 
     own.start().await?;
     check(own, 0..6).await?;
-    own.kvfs(&["cluster", "secret", "--confirm"]).await?;
     own.stop().await?;
     own.lose_data_dir()?;
     refused(own, &[], "set KVFS_CLUSTER_SECRET").await?;

@@ -106,6 +106,9 @@ async fn cell(shape: Shape, procedure: Procedure) -> Result<()> {
     let mut servers = Servers::new(shape.servers, shape.disks)?;
     let mut secret = servers.start_from_token().await?;
     put(&servers[0], PLAIN).await?;
+    if shape.servers == 1 {
+        create_key_in_a_start(&mut servers[0]).await?;
+    }
     put_encrypted(&servers[0], ENCRYPTED).await?;
     let user = servers[0]
         .kvfs(&["user", "add", "ann", "--read", BUCKET])
@@ -159,6 +162,16 @@ async fn cell(shape: Shape, procedure: Procedure) -> Result<()> {
         &format!("{}×{}, {procedure:?}", shape.servers, shape.disks),
         format!("on the disks after {lag:.1?}, recovered in {took:.1?}"),
     );
+    Ok(())
+}
+
+/// Gives a single server its first KMS key in the only way that leaves its secret unconfirmed.
+async fn create_key_in_a_start(machine: &mut Machine) -> Result<()> {
+    let usual = machine.variables.clone();
+    machine.stop().await?;
+    machine.set("KVFS_ENCRYPT_NEW_BUCKETS", "true");
+    machine.set("KVFS_BUCKETS", "encrypted").start().await?;
+    machine.variables = usual;
     Ok(())
 }
 

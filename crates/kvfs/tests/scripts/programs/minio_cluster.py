@@ -38,9 +38,9 @@ class Server:
         self.store = Store(f"http://{self.place.s3}", *KEY)
         self.log.write_text("")
         settings = dict(PATH=os.environ["PATH"], HOME=os.getcwd(), KVFS_RESERVE_BYTES="0")
+        settings |= dict(MINIO_ROOT_USER=KEY[0], MINIO_ROOT_PASSWORD=KEY[1])
         if HAS_URLS:
             host, words = self.name, f"'http://minio{{1...{SERVERS}}}/run/volumes/data{{1...{DRIVES}}}'"
-            settings |= dict(MINIO_ROOT_USER=KEY[0], MINIO_ROOT_PASSWORD=KEY[1])
         else:
             host, words = "0123abcd", ""
             settings |= dict(

@@ -277,12 +277,9 @@ with InPlace("new", MINIO_STORAGE_CLASS_STANDARD="EC:x") as server:
 with InPlace("refused", MINIO_AUDIT_WEBHOOK_ENABLE="on") as server:
     assert "MINIO_AUDIT_WEBHOOK_ENABLE" in server.refusal()
 
-# `kvfs server` has the calls too, until it has a bucket `minio`. It has no root key here.
+# `kvfs server` has the calls too. It has no root key here.
 here = stores.here()
 add_user(here, "ann", "readwrite").s3.create_bucket(Bucket="docs")
 null_is_an_absent_field(here)
 assert admin(here, "GET info")[0] == admin(with_key(here, "ann"), "PUT add-service-account")[0] == 403
-here.s3.create_bucket(Bucket="minio")
-here.s3.put_object(Bucket="minio", Key="admin/v3/groups", Body=b"an object")
-assert admin(here, "GET groups")[1] == b"an object"
 print("each call needs its right, and a key keeps its limits")

@@ -28,6 +28,7 @@ from minio_setups_checks import (
 HOME = "/root"
 ROOT = ("keeper", "orchard-gate-42")
 ROOT_VARIABLES = {"MINIO_ROOT_USER": ROOT[0], "MINIO_ROOT_PASSWORD": ROOT[1]}
+DEFAULT_VARIABLES = {"MINIO_ROOT_USER": "minioadmin", "MINIO_ROOT_PASSWORD": "minioadmin"}
 GENERATED = ("ops+s3@example.org", "q8/Zk+3vT1x=@Lm0pW==")
 APP = ("gallery", "gallery-secret-7")
 SERVICE = ("GALLERYWORKER0000001", "worker-secret-0123456789")
@@ -63,7 +64,7 @@ CI = [
     Setup(
         "testcontainers-log-line",
         command="server /data",
-        variables={"MINIO_CONSOLE_ADDRESS": ":9001"},
+        variables=DEFAULT_VARIABLES | {"MINIO_CONSOLE_ADDRESS": ":9001"},
         health=Prints(r"^API: http://"),
         creates_bucket=True,
         checks=CONSOLE,
@@ -139,6 +140,7 @@ COMMAND_LINES = [
     Setup(
         "mkdir-after-start",
         command="server /data",
+        variables=DEFAULT_VARIABLES,
         health=LIVE,
         inside="mkdir -p /data/uploads",
     ),
@@ -155,6 +157,7 @@ COMMAND_LINES = [
     Setup(
         "mc-makes-a-directory",
         entrypoint="""sh -c 'mc mb -p /data/uploads && exec /usr/bin/docker-entrypoint.sh minio server --console-address :9001 /data/'""",
+        variables=DEFAULT_VARIABLES,
         health=MC_READY,
     ),
     Setup(
@@ -198,7 +201,7 @@ COMMAND_LINES = [
     Setup(
         "four-directories-in-one-volume",
         command="server /data/drive{1...4}",
-        variables={"MINIO_CI_CD": "on"},
+        variables=DEFAULT_VARIABLES | {"MINIO_CI_CD": "on"},
         health=MC_READY,
         creates_bucket=True,
     ),
@@ -247,6 +250,7 @@ COMMAND_LINES = [
     Setup(
         "folder-of-a-user",
         entrypoint="sh -c 'mkdir -p /data/uploads && exec minio server /data'",
+        variables=DEFAULT_VARIABLES,
         user=1000,
         volumes=(),
         folders=("/data",),
@@ -268,6 +272,7 @@ COMMAND_LINES = [
     Setup(
         "certs-dir",
         command="server --certs-dir /certs /data",
+        variables=DEFAULT_VARIABLES,
         files={"/certs/public.crt": CERTIFICATE, "/certs/private.key": PRIVATE_KEY},
         health=Succeeds("curl -f --cacert /certs/public.crt https://localhost:9000/minio/health/live"),
         creates_bucket=True,
@@ -284,7 +289,8 @@ COMMAND_LINES = [
     Setup(
         "webhook-variables",
         command=SERVER,
-        variables={
+        variables=DEFAULT_VARIABLES
+        | {
             "MINIO_NOTIFY_WEBHOOK_ENABLE_THUMBS": "on",
             "MINIO_NOTIFY_WEBHOOK_ENDPOINT_THUMBS": "http://app:8080/events",
             "MINIO_NOTIFY_WEBHOOK_AUTH_TOKEN_THUMBS": "Bearer thumbs-token",
@@ -443,11 +449,7 @@ SAMPLE = [
     Setup(
         "bitnami-with-the-default-key",
         is_bitnami=True,
-        variables={
-            "MINIO_ROOT_USER": "minioadmin",
-            "MINIO_ROOT_PASSWORD": "minioadmin",
-            "MINIO_DEFAULT_BUCKETS": "uploads",
-        },
+        variables=DEFAULT_VARIABLES | {"MINIO_DEFAULT_BUCKETS": "uploads"},
         volumes=("/bitnami/minio/data",),
         health=CURL_LIVE,
         checks=(PRIVATE,),

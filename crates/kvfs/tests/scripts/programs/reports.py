@@ -10,6 +10,7 @@ from stores import refusal
 atexit.register(machines.end_all)
 one = Machine("one", 1, **ROOT, KVFS_BUCKETS="site:public,later,kept,keys")
 s3 = one.start().ready().store().s3
+one.kvfs("cluster", "secret", "--confirm")
 KMS = {"Bucket": "keys", "ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "finance"}
 
 

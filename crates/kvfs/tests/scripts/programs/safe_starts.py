@@ -153,13 +153,17 @@ def root_access():
         write(root / ".minio.sys/config/config.json", json.dumps(config).encode())
         job = dict(accessKey="job", secretKey="secret-of-job", status="on", parentUser="ops@example.org")
         job["sessionToken"] = "x.e30.y"
-        write(root / ".minio.sys/config/iam/service-accounts/job/identity.json", json.dumps({"credentials": job}).encode())
+        write(
+            root / ".minio.sys/config/iam/service-accounts/job/identity.json", json.dumps({"credentials": job}).encode()
+        )
         (root / ".minio.sys/format.json").write_text('{"format": "xl-single", "id": "0a", "xl": {"sets": [["0b"]]}}')
         return root
 
     def reads(server):
         until(server.is_live)
-        return [status(it.s3.get_object, Bucket="docs", Key="a") for it in (server.store, with_key(server.store, "job"))]
+        return [
+            status(it.s3.get_object, Bucket="docs", Key="a") for it in (server.store, with_key(server.store, "job"))
+        ]
 
     root = volume("off", "off")
     for _ in range(2):

@@ -213,10 +213,10 @@ fn clients(assessment: &Assessment, status: &ClusterStatus) -> String {
         }
         Access::NoUploads(why) => format!("{reads}, and cannot write: {}", outage(why)),
         Access::Stopped(why) => format!("can neither read nor write: {}", outage(why)),
-        Access::OldStateOnly => "can read only an old state, and cannot write: the servers run on \
-            an outdated copy of the metadata. A get of an object that this copy lacks fails with \
-            HTTP status 503, but listings leave the object out. Stop all clients that synchronize \
-            with deletes, because they would delete their own copies of such objects"
+        Access::OldStateOnly => "can read only public objects, and cannot write: the servers run \
+            on an outdated copy of the metadata, so listings and requests with an access key fail \
+            with HTTP status 503. On a server, `kvfs ls` and `kvfs cp -r` still read that old \
+            state"
             .into(),
         Access::Unsettled => {
             "may have to wait, because too few servers have been heard from".into()

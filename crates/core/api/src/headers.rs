@@ -17,6 +17,10 @@ pub const CONTENT_LENGTH_COPY: &str = "x-kvfs-content-length";
 /// are otherwise whole seconds. Its value is ignored.
 pub const WANT_EXACT_TIMES: &str = "x-kvfs-want-exact-times";
 
+/// The request header with which a client accepts a listing from metadata that is known to be
+/// outdated, because it deletes nothing on account of that listing. Its value is ignored.
+pub const ACCEPT_OUTDATED: &str = "x-kvfs-accept-outdated";
+
 /// Fast lookups for the headers that are checked in every request. They ignore the case of the
 /// name.
 pub trait Named {

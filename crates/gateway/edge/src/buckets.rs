@@ -31,6 +31,7 @@ pub(crate) async fn remove(edge: &Edge, bucket: BucketName) -> Result<Response, 
 /// Handles `GET /v1/b?after=`. Returns a page of buckets in order of their names. `next` is the
 /// `after` parameter for the next page, and is missing on the last page.
 pub(crate) async fn list(edge: &Edge, parts: &Parts) -> Result<Response, Failure> {
+    crate::list::ensure_may_list(edge, parts)?;
     let query = parts.uri.query().unwrap_or_default();
     let after = query_pairs(query)
         .find(|(key, _)| key == "after")

@@ -1,5 +1,7 @@
 //! Handler for lists of objects, in pages.
 
+use api::ErrorCode;
+use api::headers::ACCEPT_OUTDATED;
 use api::metadata::{ListQuery, MAX_LIST};
 use api::query::{decode, raw_pairs};
 use axum::Json;
@@ -9,6 +11,7 @@ use domain::BucketName;
 use domain::id::hex;
 use domain::record::{ObjectName, ObjectRow};
 use domain::timestamp::rfc3339;
+use objects::OUTDATED_METADATA;
 use serde::Serialize;
 
 use crate::reply::Failure;
@@ -37,6 +40,7 @@ pub(crate) async fn list(
     bucket: BucketName,
     parts: &Parts,
 ) -> Result<Response, Failure> {
+    ensure_may_list(edge, parts)?;
     let query = parse(bucket, parts.uri.query().unwrap_or_default())?;
     debug_assert!(
         (1..=MAX_LIST).contains(&query.limit),
@@ -62,6 +66,15 @@ pub(crate) async fn list(
     });
 
     Ok(Json(body).into_response())
+}
+
+/// Fails if the metadata is outdated, unless the client accepts that. A client that synchronizes
+/// with the listing would delete its copies of the newer objects.
+pub(crate) fn ensure_may_list(edge: &Edge, parts: &Parts) -> Result<(), Failure> {
+    if edge.objects.is_metadata_outdated() && !parts.headers.contains_key(ACCEPT_OUTDATED) {
+        return Err(Failure::new(ErrorCode::Unavailable, OUTDATED_METADATA));
+    }
+    Ok(())
 }
 
 fn parse(bucket: BucketName, query: &str) -> Result<ListQuery, Failure> {

@@ -326,6 +326,10 @@ async fn verify_and_dispatch(
     let headers = headers::with_query(&parts.headers, parts.uri.query().unwrap_or_default())?;
     let begin = || RequestContext::begin(listener, parts, &headers, body, audit);
     let call = with_new_keys(&listener.service, begin).await?;
+    if call.store().is_metadata_outdated() {
+        // Boxed, so that the future of each request stays small.
+        Box::pin(outdated::admit(&call)).await?;
+    }
 
     let mut attempt = 1;
     let mut turn = None;

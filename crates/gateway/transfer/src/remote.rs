@@ -118,6 +118,7 @@ struct Shared {
     is_kvfs: AtomicBool,
     /// Whether this is the kvfs store that the `kvfs` command is signed in to.
     is_own_store: AtomicBool,
+    accepts_outdated: AtomicBool,
     /// Whether the store has refused a list with the parameter `metadata`.
     has_plain_lists: AtomicBool,
     space: Space,
@@ -166,6 +167,7 @@ impl Remote {
             is_unordered: AtomicBool::new(false),
             is_kvfs: AtomicBool::new(false),
             is_own_store: AtomicBool::new(false),
+            accepts_outdated: AtomicBool::new(false),
             has_plain_lists: AtomicBool::new(false),
             space,
             throttle: OnceLock::new(),
@@ -197,6 +199,12 @@ impl Remote {
     /// say so.
     pub fn into_own_store(self) -> Self {
         self.0.is_own_store.store(true, Ordering::Relaxed);
+        self
+    }
+
+    /// Lets this client and its clones list a kvfs store whose metadata is outdated.
+    pub(crate) fn accepting_outdated(self) -> Self {
+        self.0.accepts_outdated.store(true, Ordering::Relaxed);
         self
     }
 
@@ -511,6 +519,12 @@ impl Remote {
     ) -> Result<Download> {
         let key = self.0.settings.credentials.get().await?;
         let mut headers = request.headers.clone();
+        if self.0.accepts_outdated.load(Ordering::Relaxed) {
+            headers.insert(
+                api::headers::ACCEPT_OUTDATED,
+                HeaderValue::from_static("true"),
+            );
+        }
         let timeout = match payload {
             Payload::Bytes(_) => self.0.settings.timeout + request.work_time,
             // A streamed body is read from another store. Double the timeout, so that the timeout

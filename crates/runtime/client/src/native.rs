@@ -35,6 +35,7 @@ pub struct Native {
     secret: Arc<[u8]>,
     /// The settings for the S3 API, if requests about objects and buckets go there.
     s3: Option<Arc<Settings>>,
+    accepts_outdated: bool,
     clock: Arc<dyn Clock>,
 }
 
@@ -144,6 +145,7 @@ impl Native {
             kid: kid.into(),
             secret: secret.into(),
             s3: None,
+            accepts_outdated: false,
             clock,
         }
     }
@@ -154,6 +156,12 @@ impl Native {
             s3: Some(Arc::new(Settings::gateway(self.address.clone(), key))),
             ..self.clone()
         }
+    }
+
+    /// Lets the client list a store whose metadata is outdated.
+    pub fn accepting_outdated(mut self) -> Self {
+        self.accepts_outdated = true;
+        self
     }
 
     /// Adds the session token for the key of [`Self::over_s3`].
@@ -373,7 +381,10 @@ impl Native {
 
     async fn json<T: DeserializeOwned>(&self, path: &str, query: &str) -> Result<T, NativeError> {
         let target = self.sign("GET", path, GOOD_FOR_S.into()) + query;
-        let request = HttpRequest::public(Method::GET, target, HeaderMap::new());
+        let mut request = HttpRequest::public(Method::GET, target, HeaderMap::new());
+        if self.accepts_outdated {
+            request = request.header(api::headers::ACCEPT_OUTDATED, "true");
+        }
         let response = self.send_signed(request, Payload::EMPTY, Expected::Json);
         self.parse(response.await?).await
     }

@@ -9,10 +9,10 @@ use domain::quorum::QuorumError;
 
 use crate::encryption::KeyError;
 
-/// The message that a client gets in place of "not found" while the metadata is
-/// [outdated](crate::Objects::is_metadata_outdated).
+/// The message that a client gets in place of a listing, an object or "not found" while the
+/// metadata is [outdated](crate::Objects::is_metadata_outdated).
 pub const OUTDATED_METADATA: &str = "the store runs on an outdated copy of the metadata, so it \
-    cannot tell whether the requested object or bucket exists; `kvfs status` shows the next step";
+    cannot tell which objects exist or which keys are valid; `kvfs status` shows the next step";
 
 /// The reason why the content of an upload ended early.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,31 +1,53 @@
-//! Keeps a store whose metadata is outdated from saying that an object does not exist.
+//! Keeps a store whose metadata is outdated from misleading its clients.
 //!
-//! After a rollback, the store can know that newer metadata exists, without having it. Clients take
-//! 404 for proof that an object is gone, and may then delete their own copy. So they get 503
-//! instead, and only requests that have already failed pay for the check.
+//! After a regression, the store can know that newer metadata exists, without having it. Clients
+//! take a 404 or a listing for proof that an object is gone, and may then delete their own copy.
+//! And each access key may have been revoked in the newer metadata. So such requests get 503.
 //!
-//! Listings and the objects that the store has are served as usual, because an operator needs them
-//! to save those objects before a recovery. For the same reason, a bucket still reports the
-//! settings that it lacks with 404.
+//! The operator must still be able to save the objects that only this metadata has. So the built-in
+//! key can read. Applications use that key too, so it can list only with [`ACCEPT_OUTDATED`].
 
 use ::objects::OUTDATED_METADATA;
+use api::headers::ACCEPT_OUTDATED;
 
 use super::context::{RequestContext, Resource};
+use super::signer::Signer;
+use crate::access::Caller;
 use crate::access::acl::Permission;
+use crate::cluster::Cluster;
 use crate::store::Bucket;
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::operation::Operation;
 
+/// Fails unless the request may be served from outdated metadata.
+pub(super) async fn admit(call: &RequestContext<'_>) -> Result<()> {
+    let may_list = call.signer.is_some() && call.header(ACCEPT_OUTDATED).is_some();
+    if is_listing(call.operation) && !may_list {
+        return Err(unavailable());
+    }
+    match &call.signer {
+        Some(signer) => admit_signer(call.store(), signer).await,
+        None => Ok(()),
+    }
+}
+
+/// Fails if the metadata is outdated, unless the signer has the built-in key.
+pub(super) async fn admit_signer(store: &Cluster, signer: &Signer) -> Result<()> {
+    if !store.is_metadata_outdated() {
+        return Ok(());
+    }
+    let is_account = matches!(signer.caller, Caller::Account(_));
+    if is_account && store.command_key_id().await?.as_ref() == Some(&signer.id) {
+        return Ok(());
+    }
+    Err(unavailable())
+}
+
 /// Returns whether an error of this operation tells the client that a bucket, an object or an
-/// upload does not exist. Listings do not count.
+/// upload does not exist. Listings do not count, because [`admit`] has decided about them.
 pub(super) fn reports_absence(operation: Operation, code: Code) -> bool {
     use Code::{NoSuchBucket, NoSuchKey, NoSuchUpload, NoSuchVersion};
-    use Operation::{ListMultipartUploads, ListObjectVersions, ListObjects, ListObjectsV2};
-    let is_listing = matches!(
-        operation,
-        ListObjects | ListObjectsV2 | ListObjectVersions | ListMultipartUploads
-    );
-    !is_listing && [NoSuchBucket, NoSuchKey, NoSuchUpload, NoSuchVersion].contains(&code)
+    !is_listing(operation) && [NoSuchBucket, NoSuchKey, NoSuchUpload, NoSuchVersion].contains(&code)
 }
 
 /// Fails if the metadata is outdated. Call it before a response that relies on the absence of
@@ -53,6 +75,20 @@ pub(super) fn access_denied(
         return unavailable();
     }
     Code::AccessDenied.into()
+}
+
+fn is_listing(operation: Operation) -> bool {
+    use Operation::*;
+    matches!(
+        operation,
+        ListBuckets
+            | ListObjects
+            | ListObjectsV2
+            | ListObjectVersions
+            | ListMultipartUploads
+            | ListParts
+            | ListChanges
+    )
 }
 
 fn unavailable() -> S3Error {

@@ -21,6 +21,15 @@ pub enum Store {
 }
 
 impl Store {
+    /// Lets the client list a store whose metadata is outdated. Such a listing lacks the newer
+    /// objects, so the caller must delete nothing on account of it.
+    pub fn accepting_outdated(self) -> Self {
+        match self {
+            Self::S3(store) => Self::S3(store.accepting_outdated()),
+            Self::Native(native) => Self::Native(native.accepting_outdated()),
+        }
+    }
+
     /// Creates the bucket for a put if it is missing, and returns whether it is new. The native API
     /// creates the bucket during the put itself.
     pub fn provide_bucket<'a>(&'a self, bucket: &'a str) -> BoxFuture<'a, Result<bool>> {

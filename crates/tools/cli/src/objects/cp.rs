@@ -159,6 +159,8 @@ impl Cp {
             keeps_existing: self.caution.no_clobber,
             ..Rules::default()
         };
+        // A copy deletes nothing, so it can save the objects of an outdated store.
+        let store = store.accepting_outdated();
         let copying = Copying::plan(session, store, &sides, scope(self.recursive), rules).await?;
         let mut loss = copying.loss("in the way");
         loss.reject(self.filters.expansion);

@@ -56,6 +56,7 @@ impl Ls {
         } else {
             api::store(session)?
         };
+        let store = store.accepting_outdated();
         let Some(target) = self.target.as_ref().filter(|target| *target != "s3://") else {
             let search = &self.search;
             ensure!(

@@ -98,6 +98,7 @@ pub(in crate::service) async fn respond_to(
         (None, caller)
     } else {
         let signer = authenticate(s3_service, parts, &body, audit).await?;
+        crate::service::outdated::admit_signer(&s3_service.store, &signer).await?;
         let caller = signer.caller.clone();
         (Some(signer), caller)
     };

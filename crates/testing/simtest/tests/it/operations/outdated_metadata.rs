@@ -1,11 +1,11 @@
-//! A store whose metadata is outdated still serves what it has, but never says that an object does
-//! not exist.
+//! A store whose metadata is outdated lets its operator save what it has, but never suggests that an
+//! object does not exist, and accepts no key that may have been revoked.
 
 use std::path::Path;
 
 use bootstrap::client_file::ClientFile;
 use client::s3::S3Path;
-use client::{Http, HttpRequest, Native, NativeError};
+use client::{Http, HttpRequest, Native, NativeError, S3};
 use http::HeaderMap;
 use sim::cluster::on_one_thread;
 use sim::configs::SERVER_BUCKET;
@@ -69,20 +69,25 @@ fn operator_rescues_both_histories_from_outdated_metadata() {
         let status = site.run(0, "kvfs status").await.text;
         let sentences = Vec::from_iter(status.split_whitespace()).join(" ");
         for part in [
-            "clients can read only an old state, and cannot write",
+            "clients can read only public objects, and cannot write",
             "HTTP status 503",
-            "Stop all clients that synchronize with deletes",
+            "`kvfs cp -r`",
         ] {
             assert!(sentences.contains(part), "{status}");
         }
         assert_eq!(simtest::health::contradiction(&status), None);
 
         for server in 0..3 {
-            let listing = send(&site, server, "GET /data?list-type=2", "").await.text;
+            let listing = rescue(&site, server, "GET /data?list-type=2 outdated")
+                .await
+                .text;
             let is_listed = |nth: u64| listing.contains(&format!("<Key>{nth}</Key>"));
             assert!(LATER.into_iter().all(is_listed), "{listing}");
             assert!(!LOST.into_iter().any(is_listed), "{listing}");
-            read(&site, server, LATER).await;
+            for nth in LATER {
+                let object = rescue(&site, server, &format!("GET /data/{nth}")).await;
+                assert_eq!(object.status, 200, "{object:?}");
+            }
         }
         let recover = "kvfs cluster recover --history earlier";
         expect(&site, 0, recover, 0, "is given up").await;
@@ -190,17 +195,25 @@ async fn signed_requests(site: &Site, server: usize, lost_version: &str) -> Vec<
         ("GET /lost/key",                     503),
         ("HEAD /lost",                        503),
         ("GET /lost?location",                503),
-        // Programs that copy a bucket need its listings, and must learn which settings it lacks.
-        ("GET /",                             200),
-        ("GET /data?list-type=2&prefix=100",  200),
-        ("GET /data?versions",                200),
-        ("GET /lost?list-type=2",             404),
+        ("GET /",                             503),
+        ("GET /data?list-type=2&prefix=100",  503),
+        ("GET /data",                         503),
+        ("GET /data?versions",                503),
+        ("GET /data?uploads",                 503),
+        ("GET /lost?list-type=2",             503),
+        // A rescue needs listings, and must learn which settings a bucket lacks.
+        ("GET / outdated",                    200),
+        ("GET /data?list-type=2 outdated",    200),
+        ("GET /data?versions outdated",       200),
+        ("GET /lost?list-type=2 outdated",    404),
         ("GET /data?lifecycle",               404),
     ];
     let mut cases = Vec::new();
     for (request, status) in requests {
-        let response = send(site, server, request, "").await;
-        cases.push((request.into(), status, response));
+        let built_in = rescue(site, server, request).await;
+        cases.push((format!("built-in key: {request}"), status, built_in));
+        let root = send(site, server, request, "").await;
+        cases.push((format!("root key: {request}"), 503, root));
     }
     cases
 }
@@ -214,6 +227,7 @@ async fn anonymous_requests(site: &Site, server: usize) -> Vec<Case> {
         // That caller still cannot tell a missing key from a private object.
         (S3_PORT,      "store", "/data/100",         503),
         (S3_PORT,      "store", "/data/1",           503),
+        (S3_PORT,      "store", "/listed",           503),
         // For a caller who may list, 403 never stands for a missing key.
         (S3_PORT,      "store", "/listed/private",   403),
         (S3_PORT,      "store", "/listed/missing",   503),
@@ -238,9 +252,7 @@ async fn anonymous_requests(site: &Site, server: usize) -> Vec<Case> {
 }
 
 async fn native_requests(site: &Site, server: usize) -> Vec<Case> {
-    let path = Path::new(SERVER_DIR).join("client.toml");
-    let text = String::from_utf8(api::disk::read(site.files(0), &path).unwrap()).unwrap();
-    let file = ClientFile::parse(&text).unwrap();
+    let file = client_file(site);
     let native = Native::new(
         site.cluster.connector(),
         site.cluster.clock().clone(),
@@ -257,7 +269,27 @@ async fn native_requests(site: &Site, server: usize) -> Vec<Case> {
         let head = response(head.map(|_| String::new()));
         cases.push((format!("native HEAD {bucket}/{key}"), status, head));
     }
+    for (native, status) in [(native.clone(), 503), (native.accepting_outdated(), 200)] {
+        let objects = native.list("data", b"", None).await;
+        cases.push((
+            "native objects".into(),
+            status,
+            response(objects.map(|_| String::new())),
+        ));
+        let buckets = native.buckets(None).await;
+        cases.push((
+            "native buckets".into(),
+            status,
+            response(buckets.map(|_| String::new())),
+        ));
+    }
     cases
+}
+
+fn client_file(site: &Site) -> ClientFile {
+    let path = Path::new(SERVER_DIR).join("client.toml");
+    let text = String::from_utf8(api::disk::read(site.files(0), &path).unwrap()).unwrap();
+    ClientFile::parse(&text).unwrap()
 }
 
 async fn change(site: &Site, request: &str, body: &'static str) {
@@ -265,9 +297,26 @@ async fn change(site: &Site, request: &str, body: &'static str) {
     assert_eq!(response.status, 200, "{request}: {response:?}");
 }
 
-/// Sends a request such as `GET /bucket/key?query` with the root key. The request can end with
-/// `from` and the source of a copy, or with `of-size` and the size that the object must have.
+/// Sends a request with the root key.
 async fn send(site: &Site, server: usize, request: &str, body: &'static str) -> Response {
+    send_with(site.clients[server].s3(), request, body).await
+}
+
+/// Sends a request with the built-in key.
+async fn rescue(site: &Site, server: usize, request: &str) -> Response {
+    let secret = client_file(site).access_secret.unwrap();
+    let id = api::keys::access_key_id(&secret);
+    let s3 = site.clients[server]
+        .s3()
+        .clone()
+        .with_key(&id, secret.as_bytes());
+    send_with(&s3, request, "").await
+}
+
+/// Sends a request such as `GET /bucket/key?query`. The request can end with `from` and the source
+/// of a copy, with `of-size` and the size that the object must have, or with `outdated`, which
+/// accepts an outdated listing.
+async fn send_with(s3: &S3, request: &str, body: &'static str) -> Response {
     let words = Vec::from_iter(request.split(' '));
     let (path, query) = words[1].split_once('?').unwrap_or((words[1], ""));
     let (bucket, key) = path[1..].split_once('/').unwrap_or((&path[1..], ""));
@@ -276,6 +325,7 @@ async fn send(site: &Site, server: usize, request: &str, body: &'static str) -> 
     let header = match words[2..] {
         ["from", source] => Some(("x-amz-copy-source", source)),
         ["of-size", size] => Some(("x-amz-if-match-size", size)),
+        ["outdated"] => Some((api::headers::ACCEPT_OUTDATED, "true")),
         _ if query == "attributes" => Some(("x-amz-object-attributes", "ETag")),
         _ => None,
     };
@@ -289,7 +339,6 @@ async fn send(site: &Site, server: usize, request: &str, body: &'static str) -> 
         key: key.as_bytes(),
         query: &pairs,
     };
-    let s3 = site.clients[server].s3();
     let sent = s3.send_request(words[0].parse().unwrap(), target, headers, body);
     let sent = sent.await;
     response(sent.map(|(_, body)| String::from_utf8_lossy(&body).into()))

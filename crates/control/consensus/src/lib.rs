@@ -98,7 +98,7 @@ pub use runtime::seed_elections;
 pub use settings::{Settings, Timers};
 pub use tables::Snapshot;
 pub use tables::offline::OfflineTables;
-pub use tables::peek::peek;
+pub use tables::peek::{peek, peek_newest};
 pub use wire::{ClusterKey, MemberState, name_of};
 
 /// The largest log entry, in bytes. The limit of 4 MiB keeps one entry from delaying the others for

@@ -21,6 +21,7 @@ pub mod plan;
 mod proof;
 mod restore_client;
 pub mod restore_record;
+pub mod revocations;
 pub mod settled_changes;
 mod source;
 mod survey;

@@ -205,6 +205,9 @@ pub struct RecoveryPlan {
     pub saved_changes_server: Option<String>,
     /// The KMS keys that the given secrets cannot decrypt.
     pub lost_keys: Vec<String>,
+    /// The access keys that the recovery disables, because the metadata that it gives up has
+    /// revoked them.
+    pub disabled_keys: Vec<String>,
     /// Number of chunks on the disks that this metadata does not know, from later writes or
     /// interrupted uploads. They will be deleted.
     pub unknown_chunks: u64,

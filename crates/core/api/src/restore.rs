@@ -218,7 +218,10 @@ pub struct RestorePlan {
     pub later_objects: u64,
     /// The names of the first hundred of them.
     pub later_names: Vec<String>,
-    /// The access keys that were removed or disabled after the restore point, and work again.
+    /// The access keys that were revoked after the restore point, and that the restore disables.
+    pub disabled_keys: Vec<String>,
+    /// The root key and the built-in key, if they were revoked after the restore point. They work
+    /// again.
     pub returning_keys: Vec<String>,
     /// The keys in the restore point that the secrets of the server cannot decrypt.
     pub lost_keys: Vec<String>,

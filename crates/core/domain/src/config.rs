@@ -86,6 +86,13 @@ pub const IDENTITIES: &str = "iam/";
 /// The prefix of the paths of users' access keys. The id of the key follows.
 pub const USER_KEYS: &str = "iam//key/";
 
+/// The path of the row whose secret signs the tokens of all sessions.
+pub const SESSION_KEY: &str = "iam//token/key";
+
+/// The name of the inline policy that suspends a user. `kvfs user disable` and MinIO's admin API
+/// use the same name, so that each of them shows what the other has done.
+pub const DISABLED_USER_POLICY: &str = "minio-disabled";
+
 /// The prefix of the paths of the targets of notifications. The name of the target follows.
 pub const TARGETS: &str = "iam//target/";
 

@@ -59,9 +59,8 @@ pub(crate) use self::sts::{is_role_for_minio, token_parameter};
 use crate::access::arn::is_account;
 use crate::wire::error::{Code, Result, S3Error};
 
-/// The name of the inline policy that suspends a user. `kvfs user disable` and MinIO's admin API
-/// use the same name, so that each of them shows what the other has done.
-pub const DISABLED: &str = "minio-disabled";
+/// The name of the inline policy that suspends a user.
+pub const DISABLED: &str = domain::config::DISABLED_USER_POLICY;
 
 /// The text of the policy [`DISABLED`].
 pub const DENY_ALL: &str =

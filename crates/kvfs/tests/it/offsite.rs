@@ -30,6 +30,42 @@ fn two_commands_roll_back_and_restore_three_servers() {
 }
 
 #[test]
+fn rollback_of_a_running_store_keeps_revocations() {
+    scenario::run(&[BOTO3], scripts::python("safe_rollbacks.py running_store"));
+}
+
+#[test]
+fn rollback_of_a_crashed_store_keeps_revocations() {
+    scenario::run(&[BOTO3], scripts::python("safe_rollbacks.py crashed_store"));
+}
+
+#[test]
+fn restores_of_a_file_and_of_an_entry_keep_revocations() {
+    scenario::run(
+        &[BOTO3],
+        scripts::python("safe_rollbacks.py backup_file_and_entry"),
+    );
+}
+
+#[test]
+fn outdated_store_serves_only_its_rescue() {
+    scenario::run(
+        &[BOTO3],
+        scripts::python("safe_rollbacks.py outdated_store"),
+    );
+}
+
+#[test]
+fn no_command_for_a_new_disk_gives_up_last_copies() {
+    scenario::run(&[BOTO3], scripts::python("safe_rollbacks.py last_copies"));
+}
+
+#[test]
+fn waiting_for_a_rule_does_not_change_it() {
+    scenario::run(&[BOTO3], scripts::python("rolled_back_site.py waiting"));
+}
+
+#[test]
 fn other_site_is_left_alone_until_the_last_command() {
     scenario::run(&[BOTO3], scripts::python("rolled_back_site.py online"));
 }

@@ -92,6 +92,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "reports.py",
     "rolled_back_site.py",
     "rollout.py",
+    "safe_rollbacks.py",
     "safe_starts.py",
     "sdks.py",
     "systemd_swap.py",

@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use ::recovery::histories::{Histories, HistoryChoice};
 use ::recovery::plan::{self, Planner, UnusedMetadata};
+use ::recovery::revocations::{Access, Relation, Revocations};
 use ::recovery::{
     CandidateTables, MetadataSource, Progress, Survey, SurvivingCoordinator, WantedMetadata,
     Workspace, lost_keys,
@@ -271,10 +272,12 @@ impl Recovery {
                 .map(|file| file.end.index)
                 .max(),
         );
+        let revocations = revocations(state, &source, unused.as_ref())?;
         let planner = planner(state, &source, &phases).await?;
         let mut plan = plan::make(&planner, &survey, &source, unused, options).await?;
         plan.saved_changes_server = saved_by;
         plan.blockers.extend(blockers);
+        plan.disabled_keys.clone_from(&revocations.disabled_keys);
         let may_apply = !options.dry_run && (options.force || plan.blockers.is_empty());
         if may_apply && plan.source == RecoverySource::AlreadyRestored {
             // The metadata stays in place, so no new generation records this choice.
@@ -282,7 +285,7 @@ impl Recovery {
         }
         let completeness = source.completeness.clone().and_then(Result::ok);
         if let Some(candidate) = source.into_candidate().filter(|_| may_apply) {
-            plan.first_index = self.stage(candidate, replaced).await?;
+            plan.first_index = self.stage(candidate, replaced, revocations).await?;
             if let Some(replica_set) = completeness {
                 let path = self
                     .scratch()
@@ -439,6 +442,7 @@ impl Recovery {
         &self,
         mut candidate: CandidateTables,
         replaced: ReplacedGeneration,
+        revocations: Revocations,
     ) -> Result<u64> {
         let state = self.state.clone();
         let now_ms = state.platform.clock.wall_ms();
@@ -464,6 +468,7 @@ impl Recovery {
             progress(0);
             let edit_tables = |_: &Summary, tables: &mut dyn TablesMut| {
                 phases.set_progress("verifying the metadata", 0, 0);
+                revocations.apply(tables).map_err(std::io::Error::other)?;
                 lost_keys::retire(tables, &state.keys.sealer(), &*state.platform.entropy)
                     .map_err(std::io::Error::other)?;
                 if let Some(index) = replaced.discarded_history_end {
@@ -569,6 +574,29 @@ impl Job {
         );
         Ok(())
     }
+}
+
+/// Returns the access in `source` that the `unused` metadata has revoked.
+fn revocations(
+    state: &State,
+    source: &MetadataSource,
+    unused: Option<&UnusedMetadata>,
+) -> Result<Revocations> {
+    // Metadata that stays in place is not rewritten.
+    let (unused, relation) = match unused.filter(|_| source.kind != RecoverySource::AlreadyRestored)
+    {
+        None => return Ok(Revocations::default()),
+        Some(UnusedMetadata::Newer(newer)) => (newer, Relation::Successor),
+        Some(UnusedMetadata::OtherHistory(other)) => (other, Relation::Diverged),
+        Some(UnusedMetadata::RejectedHistory(other)) => (&other.source, Relation::Diverged),
+    };
+    let unused = Access::read(&unused.tables)?;
+    Ok(Revocations::find(
+        &source.tables,
+        &unused,
+        relation,
+        &state.keys.sealer(),
+    )?)
 }
 
 fn survivor(state: &State) -> Option<SurvivingCoordinator<'_>> {

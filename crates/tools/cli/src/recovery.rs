@@ -8,9 +8,43 @@ pub(crate) mod offline;
 pub(crate) mod recovery_keys;
 pub(crate) mod restore;
 
-/// The warning after a restore. Restored metadata lacks the revocations since the backup, and
-/// nothing else would show that.
-pub(crate) const REVOKE_AGAIN_WARNING: &str = "access that was ended since then works again, so \
-    revoke it again. This applies to removed or disabled access keys, URL keys and KMS keys, \
-    changed secrets, removed users, accounts and OIDC providers, revoked sessions, and tightened \
-    policies and ACLs";
+use std::io::{self, Write};
+
+use crate::output::terminal::{OneLine, quoted};
+
+/// Says which revoked access a restore brings back. `disabled_keys` is `None` if the restore cannot
+/// read the metadata that it replaces.
+pub(crate) fn show_revocations(
+    out: &mut dyn Write,
+    disabled_keys: Option<&[String]>,
+) -> io::Result<()> {
+    let Some(disabled_keys) = disabled_keys else {
+        return writeln!(
+            out,
+            "note      access that was ended since then works again, so revoke it again. This \
+             applies to access keys, URL keys, KMS keys, users, OIDC providers, sessions, policies \
+             and ACLs"
+        );
+    };
+    show_disabled_keys(out, disabled_keys)?;
+    writeln!(
+        out,
+        "note      policies, ACLs, URL keys, KMS keys and OIDC providers are those of that time, \
+         so repeat your later restrictions"
+    )
+}
+
+/// Prints the command that enables each of the keys that a restore disables.
+pub(crate) fn show_disabled_keys(out: &mut dyn Write, ids: &[String]) -> io::Result<()> {
+    if !ids.is_empty() {
+        writeln!(
+            out,
+            "keys      the access keys that were revoked since then stay disabled. To accept one \
+             that has not leaked, run:"
+        )?;
+    }
+    for id in ids {
+        writeln!(out, "            kvfs keys enable {}", OneLine(quoted(id)))?;
+    }
+    Ok(())
+}

@@ -11,12 +11,14 @@ use anyhow::{Context as _, Result, bail, ensure};
 use api::offsite::SpaceNeeded;
 use api::{AdminError, disk};
 use async_trait::async_trait;
+use bootstrap::seal::Sealer;
 use bootstrap::sizes::human;
 use consensus::snapshot::Summary;
 use domain::backup::Succession;
 use domain::plural::counted_as;
 use domain::timestamp::rfc3339;
 use meta::{Table, Tables, TablesMut, query};
+use recovery::revocations::{Access, Relation, Revocations};
 use recovery::{BackupSource, Backups, CandidateTables, Workspace, losses};
 use serde::{Deserialize, Serialize};
 
@@ -64,15 +66,20 @@ pub struct OfflineRestoreReport {
     /// The directory to which the replaced metadata was moved, if there was any.
     #[serde(rename = "kept")]
     pub old_metadata_dir: Option<PathBuf>,
+    /// The access keys that were revoked after the restore point, and are disabled. `None` if there
+    /// was no readable metadata that could tell.
+    pub disabled_keys: Option<Vec<String>>,
 }
 
 /// Writes the metadata of a point into the data directory of a server that does not run. With
-/// `force`, this replaces existing metadata, and accepts lost objects.
+/// `force`, this replaces existing metadata, and accepts lost objects. `sealer` has the cluster
+/// secrets.
 pub async fn restore(
     repository: &Repository,
     point: FileName,
     data_dir: &Path,
     force: bool,
+    sealer: Sealer,
 ) -> Result<OfflineRestoreReport> {
     let context = repository.context.clone();
     let settings = consensus::Settings::new(data_dir.join("meta"));
@@ -106,7 +113,14 @@ pub async fn restore(
     let write = move || {
         let tables = candidate.tables()?;
         let rows = meta::passes::row_count(&tables)?;
+        // Damaged metadata must not prevent the restore that replaces it.
+        let replaced = consensus::peek_newest(&settings.dir, &context.disk, Access::read).ok();
+        let find = |replaced| Revocations::find(&tables, &replaced, Relation::Successor, &sealer);
+        let revocations = replaced.map(find).transpose()?;
         let change = |summary: &Summary, tables: &mut dyn TablesMut| {
+            if let Some(revocations) = &revocations {
+                revocations.apply(tables).map_err(io::Error::other)?;
+            }
             let at = (summary.header.index(), now_ms);
             let progress =
                 |done| context.show_progress(format!("giving up the old disks: {done} records"));
@@ -136,6 +150,7 @@ pub async fn restore(
             lost_names,
             is_in_place,
             old_metadata_dir: restore_result.old_files_dir,
+            disabled_keys: revocations.map(|found| found.disabled_keys),
         })
     };
     disk::run(&*repository.context.disk, move || Ok({ write }())).await?

@@ -6,13 +6,16 @@
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
+use std::sync::Arc;
 
 use api::disk::{Disk, DiskFile};
 use api::sync::Mutex;
+use meta::placements::Placements;
 use meta::{StorageError, Tables};
 use redb::{Builder, StorageBackend};
 
-use super::{FILE, read_rows};
+use super::{FILE, Snapshot, read_rows, step};
+use crate::log::{self, salvage};
 use crate::record::damaged;
 
 /// Calls `read` with the tables in `dir` as of their last checkpoint. Nothing is verified, so the
@@ -21,6 +24,35 @@ pub fn peek<T>(
     dir: &Path,
     disk: &dyn Disk,
     read: impl FnOnce(&dyn Tables) -> Result<T, StorageError>,
+) -> io::Result<T> {
+    with_rows(dir, disk, |rows| read(&rows).map_err(io::Error::other))
+}
+
+/// Like [`peek`], but also applies the rest of the log in memory, as far as it is readable. After a
+/// crash, the newest changes are only there.
+pub fn peek_newest<T>(
+    dir: &Path,
+    disk: &Arc<dyn Disk>,
+    read: impl FnOnce(&dyn Tables) -> Result<T, StorageError>,
+) -> io::Result<T> {
+    with_rows(dir, &**disk, |rows| {
+        let mut rows = Arc::unwrap_or_clone(rows.0);
+        let mut applied = rows.applied.clone();
+        // Without a log, the tables are the newest state that is left.
+        let (entries, _) = salvage::entries_after(disk, &dir.join(log::DIRECTORY), applied.index())
+            .unwrap_or_default();
+        for entry in &entries {
+            step(&mut rows, entry, &mut applied, &mut Placements::default())?;
+            rows.applied.clone_from(&applied);
+        }
+        read(&rows).map_err(io::Error::other)
+    })
+}
+
+fn with_rows<T>(
+    dir: &Path,
+    disk: &dyn Disk,
+    read: impl FnOnce(Snapshot) -> io::Result<T>,
 ) -> io::Result<T> {
     let file = disk.open(&dir.join(FILE))?;
     let overlay = Overlay {
@@ -37,7 +69,7 @@ pub fn peek<T>(
         let database = builder
             .create_with_backend(overlay)
             .map_err(io::Error::other)?;
-        read(&read_rows(&database)?).map_err(io::Error::other)
+        read(read_rows(&database)?)
     }));
     peeked.unwrap_or_else(|_| Err(damaged(format!("{FILE} is damaged"))))
 }

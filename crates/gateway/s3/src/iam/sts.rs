@@ -320,7 +320,7 @@ pub(super) fn issue(
     let mut rows = Vec::new();
     let key = directory.token_key.clone().unwrap_or_else(|| {
         let key = store.generate().to_vec();
-        let path = rows::path("", "token", "key");
+        let path = domain::config::SESSION_KEY.into();
         rows.push(rows::row(path, &serde_json::json!({}), Some(key.clone())));
         key
     });

@@ -65,6 +65,17 @@ def refuses(text, *parts, code=1):
     says("apply wrong.toml --store a --dry-run", *parts, code=code)
 
 
+def wait_for_rules():
+    for site in "a", "b":
+        run(f"bucket replicate --store {site} --wait 2m")
+
+
+def unprotected():
+    """Returns the reason for each unprotected bucket, once the rules have done their work."""
+    wait_for_rules()
+    return {it["bucket"]: it["reason"] for it in result("compare a b")["unprotected"]}
+
+
 def differences(code=10):
     return {(it["kind"], it["name"], it["setting"]) for it in result("compare a b", code)["differences"]}
 
@@ -172,7 +183,7 @@ def one_file_makes_both_sites_equal():
     says("compare a b", "b lacks the bucket photos", "a and b have 10 differences", code=10)
 
     apply("b", FILE)
-    until(lambda: [it["bucket"] for it in result("compare a b")["unprotected"]] == ["site"])
+    assert unprotected() == {"site": "no rule replicates it between these sites"}
     says("compare a b", "site: no rule", "can only replicate: from-b", "secrets are not compared for 3 access keys")
 
     # The application's key works at both sites, and so does the replication.
@@ -214,9 +225,17 @@ def a_changed_key_of_a_target_is_listed_and_tried():
     # The rule is idle, so only a contact with its target shows that the key has stopped working.
     run("bucket replicate photos --store a --wait 2m")
     run("user disable from-a --store b")
-    assert "copies nothing at the moment" in result("compare a b")["unprotected"][0]["reason"]
+    says("compare a b", "photos: its rule at a copies nothing at the moment", "a and b have 1 difference", code=10)
     run("user enable from-a --store b")
     run("bucket replicate photos --store a --wait 2m")
+
+    # A rule of the other direction counts too, and so does one that was disabled.
+    rules = b.s3.get_bucket_replication(Bucket="photos")["ReplicationConfiguration"]
+    disabled = rules | {"Rules": [rule | {"Status": "Disabled"} for rule in rules["Rules"]]}
+    b.s3.put_bucket_replication(Bucket="photos", ReplicationConfiguration=disabled)
+    says("compare a b", "photos: its rule at b copies nothing at the moment", code=10)
+    b.s3.put_bucket_replication(Bucket="photos", ReplicationConfiguration=rules)
+    assert list(unprotected()) == ["site"]
 
 
 def each_setting_is_compared_and_restored():
@@ -303,7 +322,7 @@ def the_server_checks_the_rules_of_a_plan():
     Path("rule.toml").write_text(rule)
     says("apply rule.toml --store a --dry-run", "you probably mean the prefix", "copy photos/d/* to other")
     says("apply rule.toml --store a", "you probably mean the prefix")
-    assert "covers only some prefixes" in result("compare a b")["unprotected"][0]["reason"]
+    assert "covers only some prefixes" in unprotected()["photos"]
     says("status --store a", "1 bucket is replicated only in part")
     apply("a", FILE)
 
@@ -332,7 +351,7 @@ key = {{ id = "all-of-{there}", secret_env = "{there.upper()}_TO_{here.upper()}"
     a.s3.put_object(Bucket="docs", Key="a", Body=b"a")
     run("bucket replicate docs --store a --wait 2m")
     assert b.s3.get_object(Bucket="docs", Key="a")["Body"].read() == b"a"
-    until(lambda: [it["bucket"] for it in result("compare a b")["unprotected"]] == ["scratch", "site"])
+    assert list(unprotected()) == ["scratch", "site"]
 
     # Both targets lead to one site, which gets one line.
     until(lambda: "other and whole: 2 buckets are up to date" in says("status --store a"))

@@ -34,6 +34,8 @@ def restore_with_two_commands(site, flags, expected):
 
     for server in site:
         server.ready()
+    for key in restored["plan"]["disabled_keys"]:
+        site[0].run(f"keys enable {key}")
     properties.compare(site[0], expected)
     for server in site:
         assert refusal(server.store().s3.head_object, Bucket="later", Key="after") == "404"
@@ -82,7 +84,7 @@ first.run("gc --apply")
 first.pull(more="--keep 1d")
 check_refusals(first, point)
 plan = restore_with_two_commands(site, f"--at {point} --rollback", expected)
-assert plan["is_rollback"] and "later/after" in plan["later_names"] and "ann-key" in plan["returning_keys"], plan
+assert plan["is_rollback"] and "later/after" in plan["later_names"] and "ann-key" in plan["disabled_keys"], plan
 check_repetition(first, f"--at {point} --rollback")
 
 for server in site:

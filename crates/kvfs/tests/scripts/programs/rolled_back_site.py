@@ -1,7 +1,8 @@
 """Rolls one of two sites back after ransomware, twice: its operator first keeps the rollback, and then catches up.
 
 With `online`, the server keeps running during its rollback, and a drill on another machine follows. With `rebuilt`,
-the site is restored on a new machine from its newest point, and fails back with and without a resync.
+the site is restored on a new machine from its newest point, and fails back with and without a resync. With `waiting`,
+nothing is restored, and the operator only waits for a rule.
 """
 
 import json
@@ -187,6 +188,26 @@ def check_site_that_only_receives():
     assert "would catch up: docs" in kvfs(a, "cluster resume --keep-rollback --force").stderr
 
 
+def check_waiting():
+    s3 = a.store().s3
+
+    def rules():
+        return s3.get_bucket_replication(Bucket="docs")["ReplicationConfiguration"]
+
+    kvfs(a, "bucket replicate docs --to other --delete-versions")
+    before = rules()
+    kvfs(a, "bucket replicate docs --to other --wait 2m")
+    assert rules() == before
+
+    before["Rules"][0]["Status"] = "Disabled"
+    s3.put_bucket_replication(Bucket="docs", ReplicationConfiguration=before)
+    for options in ("", "--delete-versions", "--prefix re"):
+        assert "disabled" in kvfs(a, f"bucket replicate docs --to other --wait 1s {options}", 1).stdout
+        assert [rule["Status"] for rule in rules()["Rules"]] == ["Disabled"], options
+    kvfs(a, "bucket replicate docs --to other")
+    kvfs(a, "bucket replicate docs --to other --wait 2m")
+
+
 def check_drill():
     """A socket takes the place of site B, and shows whether the restored store connects to it."""
     a.kill()
@@ -218,6 +239,8 @@ put(a, "report", b"good")
 if "online" in sys.argv:
     check_online()
     check_drill()
+elif "waiting" in sys.argv:
+    check_waiting()
 elif "rebuilt" in sys.argv:
     check_keeping_the_newest_point()
     check_failbacks()

@@ -1,6 +1,7 @@
 //! The facts of the current state that a rollback must not forget. Everything else returns to the
 //! restore point.
 
+use ::recovery::revocations::{Access, Relation, Revocations};
 use anyhow::Result;
 use domain::backup::Succession;
 use meta::{Tables, TablesMut, query};
@@ -14,6 +15,17 @@ pub fn carry_over(
     current: Option<&dyn Tables>,
     restored: &mut dyn TablesMut,
 ) -> Result<()> {
+    if let Some(current) = current {
+        let current = Access::read(current)?;
+        Revocations::find(
+            &*restored,
+            &current,
+            Relation::Successor,
+            &state.keys.sealer(),
+        )?
+        .apply(restored)?;
+    }
+
     // Record which generation the operator has given up, and until when. A server that was declared
     // lost and returns then joins by itself, unless it has served clients since.
     let own_lineage = state.network.gossiper.lineage();

@@ -4,32 +4,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use ::recovery::revocations::{Access, Relation, Revocations};
 use ::recovery::{CandidateTables, Progress, Survey, Workspace, losses};
 use anyhow::{Context, Result, ensure};
 use api::AdminError::Unavailable;
 use api::restore::{Blocker, RestoreOptions, RestorePlan};
-use bootstrap::seal::Purpose;
 use bootstrap::sizes::human;
 use consensus::Snapshot;
-use domain::config::{USER_KEYS, Value};
-use domain::secret::CredentialState;
 use membership::generations::Lineage;
+use membership::names;
 use membership::restore_rules::{self, PlannedServers};
-use membership::rows::{CommandKey, Content, RotationRecord, RowPath, RowType};
 use membership::secret::fingerprint;
 use membership::secret_form::Evidence;
-use membership::{command_key, names};
 use meta::{Table, Tables, query};
-use s3::iam::rows::UserKey;
 
 use super::phases::PhaseProgress;
 use super::{FIRST_PHASE, situation, survey};
 use crate::cluster::calls::{self, Request};
 use crate::cluster::state::State;
 use crate::cluster::{generation, inspection, master_keys};
-
-/// Maximum number of returning access keys that a plan names.
-const MAX_NAMES: usize = 100;
 
 /// A plan, and what its switch must know besides.
 pub struct PreparedPlan {
@@ -212,58 +205,12 @@ async fn add_losses(
 ) -> Result<()> {
     plan.knows_losses = true;
     (plan.later_objects, plan.later_names) = losses::later_objects(point, current).await?;
-    let mut reactivated = active_keys(point)?;
-    let active = active_keys(current)?;
-    let revoked = revoked_keys(state, point)?;
-    reactivated.retain(|id| !active.contains(id) && !revoked.contains(id));
-    plan.returning_keys = reactivated.into_iter().take(MAX_NAMES).collect();
+    let current = Access::read(current)?;
+    let revocations =
+        Revocations::find(point, &current, Relation::Successor, &state.keys.sealer())?;
+    plan.disabled_keys = revocations.disabled_keys;
+    plan.returning_keys = revocations.returning_keys;
     Ok(())
-}
-
-/// Returns the ids of the access keys that the servers remove from the restore point before they
-/// serve it, because the point lacks their last rotation of the credentials.
-fn revoked_keys(state: &State, point: &Snapshot) -> Result<Vec<String>> {
-    let own_rotation = state.keys.given.rotation.as_ref();
-    let record = read_row(state, point, &RotationRecord::path())?;
-    let applied_rotation = record.rotation.as_ref().filter(|_| record.is_applied);
-    if own_rotation <= applied_rotation {
-        return Ok(Vec::new());
-    }
-    let key = read_row(state, point, &CommandKey::path())?;
-    let id = key.secret.as_ref().map(command_key::id);
-    Ok(id.into_iter().chain(key.replaces).collect())
-}
-
-/// Reads a row of the restore point. A secret that this server cannot decrypt is left out.
-fn read_row<T: RowType>(state: &State, point: &Snapshot, path: &RowPath<T>) -> Result<T> {
-    let mut rows = query::config(point)?.into_iter();
-    let Some((path, row)) = rows.find(|(row_path, _)| row_path.as_str() == path.as_str()) else {
-        return Ok(T::load(None));
-    };
-    let sealer = state.keys.sealer();
-    let sealed = row.value.secret;
-    let value = Value {
-        document: row.value.document,
-        secret: sealed.and_then(|sealed| sealer.open(Purpose::Config, &path, &sealed).ok()),
-    };
-    Ok(T::load(Some(&Content::parse(value)?)))
-}
-
-/// Returns the ids of the enabled access keys of all accounts and users.
-fn active_keys(tables: &Snapshot) -> Result<BTreeSet<String>> {
-    let mut ids = BTreeSet::new();
-    for (id, row) in query::credentials(tables, None, usize::MAX)? {
-        ids.extend((row.state == CredentialState::Active).then_some(id));
-    }
-    for (path, row) in query::config(tables)? {
-        if let Some(id) = path.strip_prefix(USER_KEYS)
-            && let Ok(key) = serde_json::from_slice::<UserKey>(&row.value.document)
-            && key.is_active
-        {
-            ids.insert(id.to_string());
-        }
-    }
-    Ok(ids)
 }
 
 async fn add_lost_keys(plan: &mut RestorePlan, state: &State, point: &Snapshot) -> Result<()> {

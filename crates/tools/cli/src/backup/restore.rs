@@ -5,6 +5,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use bootstrap::seal::Sealer;
+use bootstrap::{BackupKey, Secret};
 use clap::Args;
 use domain::plural::counted_as;
 use fsck::Verdict;
@@ -16,7 +18,7 @@ use crate::errors::{BackupFault, Incomplete, WrongUsage};
 use crate::output::human;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
-use crate::recovery::{REVOKE_AGAIN_WARNING, node_backups, offline};
+use crate::recovery::{node_backups, offline, show_revocations};
 use crate::session::Session;
 
 /// The arguments of `restore`.
@@ -74,7 +76,7 @@ impl BackupRestore {
         let force = self.destination.force;
         let data_dir = self.destination.data_dir.as_deref();
         let data_dir = data_dir.context("name the data directory with --data-dir")?;
-        let secrets = node_backups::keys(session)?;
+        let secrets = node_backups::secrets(session)?;
         let missing =
             "set KVFS_CLUSTER_SECRET to the secret of the store, which the server needs too";
         ensure!(!secrets.is_empty(), WrongUsage(missing.into()));
@@ -84,7 +86,8 @@ impl BackupRestore {
         let scratch = data_dir.join("meta.restoring");
         // Decrypt only with the cluster secrets. With the key file from `kvfs backup add`, a wrong
         // secret would go unnoticed until the server starts.
-        context.keys = secrets;
+        context.keys = secrets.iter().map(BackupKey::derive).collect();
+        let sealer = Sealer::new(secrets.iter().map(Secret::expose));
         context.scratch.clone_from(&scratch);
 
         let repository = Repository::open(context).await?;
@@ -102,7 +105,7 @@ impl BackupRestore {
             progress.suspend(|| loss.confirm(session, Ask::IfPromptIsVisible))?;
         }
 
-        let restored = offsite::restore(&repository, name, data_dir, force).await;
+        let restored = offsite::restore(&repository, name, data_dir, force, sealer).await;
         // Ignore errors: if the restore failed early, the scratch directory does not exist.
         std::fs::remove_dir_all(scratch).ok();
         progress.end();
@@ -162,7 +165,7 @@ impl BackupRestore {
         if let Some(kept) = &restored.old_metadata_dir {
             writeln!(out, "kept      the former metadata, in {}", kept.display())?;
         }
-        writeln!(out, "note      {REVOKE_AGAIN_WARNING}")?;
+        show_revocations(out, restored.disabled_keys.as_deref())?;
         let keys = if point.master_key_digest.is_some() {
             "secret and its master key"
         } else {

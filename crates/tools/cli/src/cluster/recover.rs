@@ -464,6 +464,7 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
         &format!("lost      {} keys:", plan.lost_keys.len()),
         &plan.lost_keys,
     )?;
+    crate::recovery::show_disabled_keys(out, &plan.disabled_keys)?;
     if plan.unknown_chunks > 0 && !plan.is_complete {
         writeln!(
             out,

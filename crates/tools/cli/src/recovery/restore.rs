@@ -18,6 +18,7 @@ use domain::secret::Sealed;
 use domain::timestamp;
 use futures_util::future::join_all;
 use meta::lost_secrets::{self, SecretKind};
+use recovery::revocations::{Access, Relation, Revocations};
 use recovery::{BackupSource, Backups, LoadedBackup};
 use serde_json::{Value, json};
 
@@ -29,7 +30,7 @@ use crate::session::Session;
 
 /// Restore a backup into a directory of metadata. Its server must not be running.
 ///
-/// Buckets, objects and keys are as they were when the backup was made. Later changes are lost.
+/// Buckets and objects are as they were when the backup was made. Later changes are lost.
 /// No chunk is deleted until `kvfs meta release-hold` has checked all copies. Data nodes stay
 /// as they are. Stop all old coordinators: the nodes refuse them.
 ///
@@ -83,6 +84,8 @@ struct MetaRestoreResult {
     lost_keys: Vec<String>,
     /// Addresses of the nodes in the restored metadata.
     nodes: Vec<String>,
+    /// The access keys that the replaced metadata has revoked. `None` if it could not be read.
+    disabled_keys: Option<Vec<String>>,
 }
 
 impl MetaRestore {
@@ -102,7 +105,7 @@ impl MetaRestore {
         let Some(from) = &self.from else {
             return self.restore_from_nodes(session, now_ms).await;
         };
-        let result = self.restore(from, now_ms, None)?;
+        let result = self.restore(session, from, now_ms, None)?;
         let other_backups = self.later_backups(session, &result).await;
         let value = json!({ "from": from, "other_backups": last_indexes(&other_backups) });
         session.show(&self.describe(&result, value), |out, _| {
@@ -184,7 +187,7 @@ impl MetaRestore {
             .map(|backup| backup.state_after_replay().index);
         let last_index = indexes.fold(loaded_backup.info.index, u64::max);
         let start_ms = now_ms.max(consensus::restored_at_ms((last_index >> 16) + 1));
-        let result = saved.and_then(|()| self.restore(&temporary, start_ms, sealer));
+        let result = saved.and_then(|()| self.restore(session, &temporary, start_ms, sealer));
         let removed = std::fs::remove_file(&temporary);
         let result = result?;
         removed.with_context(|| format!("removing {}", temporary.display()))?;
@@ -306,10 +309,24 @@ impl MetaRestore {
         }
     }
 
+    /// Returns a sealer with each secret that may have encrypted the keys of the store: those from
+    /// the environment, from the coordinator's directory, and from the server's data directory.
+    fn all_secrets(&self, session: &Session<'_>) -> Result<Sealer> {
+        let mut all = node_backups::secrets(session)?;
+        all.extend(self.key_file()?);
+        for name in ["cluster", "cluster.old"] {
+            // These files exist only if the server has generated its secret.
+            let generated = secrets::read(&self.data_dir.join("../secrets").join(name)).ok();
+            all.extend(generated.iter().flat_map(membership::secret::forms));
+        }
+        Ok(Sealer::new(all.iter().map(Secret::expose)))
+    }
+
     /// Restores the backup in `file`. If there is a `sealer`, removes the URL keys and credentials
     /// that it cannot decrypt.
     fn restore(
         &self,
+        session: &Session<'_>,
         file: &Path,
         now_ms: u64,
         sealer: Option<&Sealer>,
@@ -331,9 +348,17 @@ impl MetaRestore {
             now_ms,
             own_address: self.self_url.as_deref().map(host_port),
         };
+        // Damaged metadata must not prevent the restore that replaces it.
+        let read_replaced = || consensus::peek_newest(dir, &disk, Access::read).ok();
+        let replaced = self.force.then(read_replaced).flatten();
+        let all_secrets = self.all_secrets(session)?;
+        let mut disabled_keys = None;
         let (mut lost_keys, mut nodes) = (Vec::new(), Vec::new());
         let restored =
             consensus::restore_and_edit(&Settings::new(dir), &disk, &params, |summary, rows| {
+                if let Some(replaced) = &replaced {
+                    disabled_keys = Some(keep_revocations(rows, replaced, &all_secrets)?);
+                }
                 lost_keys = lost_secrets::remove(rows, &can_open).map_err(io::Error::other)?;
                 nodes = meta::query::nodes(rows).map_err(io::Error::other)?;
                 Ok(hold_reason(summary, now_ms))
@@ -349,6 +374,7 @@ impl MetaRestore {
             restored,
             lost_keys,
             nodes: nodes.into_iter().map(|(_, row)| row.addr).collect(),
+            disabled_keys,
         })
     }
 
@@ -366,6 +392,7 @@ impl MetaRestore {
             "leases_ended": restored.new_generation.leases,
             "uploads_ended": restored.new_generation.bodies,
             "hold_deletes": cluster.hold_deletes,
+            "disabled_keys": result.disabled_keys,
         });
         if let (Value::Object(value), Value::Object(extra_fields)) = (&mut value, extra_fields) {
             value.extend(extra_fields);
@@ -383,7 +410,7 @@ impl MetaRestore {
             restored.new_generation.cluster.generation
         )?;
         writeln!(out, "changes after that time are lost")?;
-        writeln!(out, "{}", super::REVOKE_AGAIN_WARNING)?;
+        super::show_revocations(out, result.disabled_keys.as_deref())?;
         if let Some(kept) = &restored.old_files_dir {
             writeln!(out, "the former metadata was moved to {}", kept.display())?;
         }
@@ -398,6 +425,26 @@ impl MetaRestore {
             "no chunk is deleted from any disk until that command has finished"
         )
     }
+}
+
+/// Ends the access in the `restored` tables that the `replaced` metadata has revoked, and returns
+/// the ids of the disabled keys.
+fn keep_revocations(
+    restored: &mut dyn meta::TablesMut,
+    replaced: &Access,
+    sealer: &Sealer,
+) -> io::Result<Vec<String>> {
+    let revocations = Revocations::find(&*restored, replaced, Relation::Successor, sealer)
+        .map_err(io::Error::other)?;
+    if revocations.lacks_secret {
+        return Err(io::Error::other(
+            "access keys have changed since this backup, and only the cluster secret shows which \
+             of them must stay disabled, so nothing was changed. Set KVFS_CLUSTER_SECRET, and \
+             KVFS_OLD_CLUSTER_SECRET if the store had another secret at the time of the backup",
+        ));
+    }
+    revocations.apply(restored).map_err(io::Error::other)?;
+    Ok(revocations.disabled_keys)
 }
 
 fn show_lost_keys(out: &mut dyn Write, lost: &[String]) -> io::Result<()> {

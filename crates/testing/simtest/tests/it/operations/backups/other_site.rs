@@ -141,7 +141,9 @@ impl OtherSite {
             ..self.context.clone()
         };
         let repository = Repository::open(context).await?;
-        offsite::restore(&repository, point, Path::new(SERVER_DIR), force).await
+        // No key changes in these tests, so the restore need not decrypt any.
+        let sealer = bootstrap::seal::Sealer::default();
+        offsite::restore(&repository, point, Path::new(SERVER_DIR), force, sealer).await
     }
 
     /// Asserts that the target has all chunks of each point that it lists.

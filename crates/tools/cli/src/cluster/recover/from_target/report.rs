@@ -12,7 +12,7 @@ use crate::cluster::recover::show_names;
 use crate::confirmation::amount;
 use crate::output::human;
 use crate::output::terminal::OneLine;
-use crate::recovery::REVOKE_AGAIN_WARNING;
+use crate::recovery::show_revocations;
 
 /// Returns the id under which `kvfs backup list` shows a point.
 pub(super) fn id(point: &RestorePoint) -> String {
@@ -89,10 +89,10 @@ pub(super) fn show_plan(
     )?;
     show_names(
         out,
-        "keys      these revoked access keys work again:",
+        "keys      the root key and the built-in key are never disabled, so these work again:",
         &plan.returning_keys,
     )?;
-    writeln!(out, "note      {REVOKE_AGAIN_WARNING}")?;
+    show_revocations(out, plan.knows_losses.then_some(&plan.disabled_keys[..]))?;
 
     for blocker in &plan.blockers {
         writeln!(out, "obstacle  {}", OneLine(&blocker.text))?;

@@ -291,6 +291,7 @@ enabled = true
     statement = json.loads(a.s3.get_bucket_policy(Bucket="site")["Policy"])["Statement"][0]
     respelled = statement | {"Sid": "cdn", "Principal": {"AWS": ["*"]}, "Action": ["s3:getobject"]}
     b.s3.put_bucket_policy(Bucket="site", Policy=json.dumps(json.loads(policy(respelled)), indent=2))
+    wait_for_rules()
     assert differences(code=0) == set()
 
 

@@ -3,7 +3,6 @@
 import shutil
 import signal
 import sys
-import tomllib
 from pathlib import Path
 from time import sleep
 
@@ -112,7 +111,7 @@ def backup_file_and_entry():
         return server.run("meta restore --from file --data-dir kvfs-data/meta --force", code, **variables)
 
     def later_entries():
-        backups = server.run("meta history")["node_backups"]
+        backups = server.run("meta history")["on_nodes"]["history"]
         return [backup["index"] for backup in backups if backup["index"] >= first_index]
 
     # A restored store writes a full backup to its disks at once.
@@ -151,8 +150,8 @@ def outdated_store():
     server.start().until("it notices the snapshot", lambda status: status.get("outdated"), "status")
     until(lambda: status_of(client("s3", "root", "8 bytes!").head_object, Bucket="docs", Key="new") == 503)
 
-    file = tomllib.loads((home / "client.toml").read_text())
-    built_in = file["access_key"], file["access_secret"]
+    variables = server.run("keys env")
+    built_in = variables["AWS_ACCESS_KEY_ID"], variables["AWS_SECRET_ACCESS_KEY"]
     for key in [built_in, ("kept-key",), ("root", "8 bytes!")]:
         s3 = client("s3", *key)
         assert status_of(s3.list_objects_v2, Bucket="docs") == status_of(s3.list_buckets) == 503, key

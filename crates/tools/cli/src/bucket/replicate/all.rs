@@ -100,7 +100,6 @@ impl AllRules {
         let mut overview = self.read_overview(&s3, &buckets).await?;
         note_changed_options(&before, &overview);
         if self.resync {
-            // Each request waits for its target, which may not respond.
             for group in overview.buckets.chunks(CONCURRENT_BUCKETS) {
                 let mut resyncs = Vec::new();
                 for ReplicatedBucket { bucket, rules, .. } in group {

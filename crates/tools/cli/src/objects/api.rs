@@ -4,7 +4,7 @@ use anyhow::{Result, anyhow, ensure};
 use api::endpoints::requests::WhichBucket;
 use api::endpoints::{BUCKET_POLICY, STORE_REDUNDANCY};
 use bootstrap::text::variable;
-use client::Native;
+use client::{Native, NativeError};
 use domain::redundancy::COPIED_BYTES;
 use http::StatusCode;
 use transfer::TransferError;
@@ -70,31 +70,42 @@ pub(crate) fn check_native_flag(
     Ok(())
 }
 
-/// Prepares a bucket for an upload, and returns whether the bucket is new. On a terminal, it asks
-/// before it creates a bucket, because the name may be mistyped.
-pub(crate) async fn provide_bucket(store: &Store, bucket: &str, ask: Ask) -> Result<bool> {
+/// Creates the bucket of an upload if it is missing, and says so. On a terminal, it asks first,
+/// because the name may be mistyped.
+pub(crate) async fn provide_bucket(store: &Store, bucket: &str, ask: Ask) -> Result<()> {
     if ask.prompts() && lacks_bucket(store, bucket).await {
         confirm(&format!("There is no bucket {bucket}. Create it?"))?;
     }
-    Ok(store.provide_bucket(bucket).await?)
+    if !store.provide_bucket(bucket).await? {
+        return Ok(());
+    }
+    // Do not leave this to the upload. One over S3 creates no bucket, and a native one creates it
+    // without a public access block.
+    if let Store::Native(native) = store {
+        match native.create_bucket(bucket).await {
+            // Another command has created it meanwhile.
+            Err(NativeError::Refused {
+                status: StatusCode::CONFLICT,
+                ..
+            }) => return Ok(()),
+            created => created?,
+        }
+    }
+    eprintln!("created the bucket {bucket}");
+    Ok(())
 }
 
 /// Returns whether a bucket is known to be missing. Other errors are ignored, because the caller
 /// may be allowed to upload without being allowed to list.
 async fn lacks_bucket(store: &Store, bucket: &str) -> bool {
     match store {
-        // With the native API, this call only checks for the bucket, and the upload creates it.
+        // With the native API, this call only checks for the bucket.
         Store::Native(_) => store.provide_bucket(bucket).await.unwrap_or(false),
         Store::S3(_) => {
             let listed = store.has_prefix(bucket, "").await;
             listed.is_err_and(|error| error.status() == Some(StatusCode::NOT_FOUND))
         }
     }
-}
-
-/// Tells the user that a command has created a bucket as a side effect.
-pub(crate) fn note_new_bucket(bucket: &str) {
-    eprintln!("created the bucket {bucket}");
 }
 
 /// Tells the user if an upload with the native API was stored as full copies, whereas an upload

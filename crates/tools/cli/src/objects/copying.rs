@@ -5,8 +5,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Result, anyhow, ensure};
-use client::NativeError;
-use http::StatusCode;
 use serde::Serialize;
 use transfer::files::{CopyOptions, CopyReport, Plan, Rules, S3Uploads, Step, Store};
 
@@ -115,7 +113,7 @@ impl Copying {
             .bucket
             .filter(|_| !options.is_dry_run && !plan.is_empty());
         if let Some(bucket) = &written {
-            provide_bucket(&store, bucket, self.ask_to_create).await?;
+            api::provide_bucket(&store, bucket, self.ask_to_create).await?;
             if let Store::Native(_) = &store {
                 options.s3_uploads = s3_uploads(session, bucket).await?;
             }
@@ -169,26 +167,6 @@ impl Copying {
         );
         Ok(())
     }
-}
-
-/// Creates the bucket of the destination if it is missing, and says so.
-async fn provide_bucket(store: &Store, bucket: &str, ask: Ask) -> Result<()> {
-    if !api::provide_bucket(store, bucket, ask).await? {
-        return Ok(());
-    }
-    // An upload over S3 does not create its bucket, and S3 accepts fewer names for a new one.
-    if let Store::Native(native) = store {
-        match native.create_bucket(bucket).await {
-            // Another command has created it meanwhile.
-            Err(NativeError::Refused {
-                status: StatusCode::CONFLICT,
-                ..
-            }) => return Ok(()),
-            created => created?,
-        }
-    }
-    api::note_new_bucket(bucket);
-    Ok(())
 }
 
 /// Returns the client for the uploads of a copy whose plan uses the native API, or `None` if S3

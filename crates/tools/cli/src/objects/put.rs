@@ -18,9 +18,7 @@ use transfer::remote::Remote;
 
 use crate::confirmation::Ask;
 use crate::errors::WrongUsage;
-use crate::objects::api::{
-    check_native_flag, note_copies, note_new_bucket, provide_bucket, s3, store,
-};
+use crate::objects::api::{check_native_flag, note_copies, provide_bucket, s3, store};
 use crate::objects::attributes::Attributes;
 use crate::objects::copying::{Caution, show_kept};
 use crate::objects::files::{media_type, pieces};
@@ -128,7 +126,7 @@ impl Put {
             );
             store = Store::S3(s3(session)?);
         }
-        let is_new = provide_bucket(&store, &target.bucket, Ask::IfPromptIsVisible).await?;
+        provide_bucket(&store, &target.bucket, Ask::IfPromptIsVisible).await?;
         let progress = Progress::of_one(file.as_ref().map(SourceFile::size));
         // The JSON of a striped object has no chunks, and another ETag. Programs rely on both.
         let accepts_store_scheme = !self.has_native_flag() && session.output == Output::Text;
@@ -147,9 +145,6 @@ impl Put {
             Store::S3(store) => self.put_s3(store, &target, file, &progress).await,
         };
         progress.end();
-        if is_new && (stored.is_ok() || matches!(store, Store::S3(_))) {
-            note_new_bucket(&target.bucket);
-        }
 
         // The check for `--no-clobber` above misses an existing object if the caller may not read
         // it. The conditional put then fails, which is reported as a kept object instead of an

@@ -27,7 +27,7 @@ use transfer::remote::Remote;
 
 use super::source::{PointReader, SaveOutcome, SkippedObject, to_skipped_object};
 use crate::confirmation::{Ask, Loss};
-use crate::objects::api::{note_new_bucket, provide_bucket};
+use crate::objects::api::provide_bucket;
 use crate::objects::target::RemotePath;
 use crate::output::progress::Progress;
 use crate::remotes::own_store;
@@ -78,9 +78,7 @@ impl BucketWriter {
             Loss::of(what).confirm(session, Ask::IfWarned)?;
         }
         let store = Store::S3(self.store.clone());
-        if provide_bucket(&store, &self.path.bucket, Ask::IfPromptIsVisible).await? {
-            note_new_bucket(&self.path.bucket);
-        }
+        provide_bucket(&store, &self.path.bucket, Ask::IfPromptIsVisible).await?;
         Ok(())
     }
 

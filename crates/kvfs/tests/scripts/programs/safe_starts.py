@@ -7,7 +7,9 @@ import subprocess
 import sys
 from pathlib import Path
 
+from botocore.client import BaseClient
 from machines import ROOT, Machine
+from minio_shards import write
 from minio_tools import InPlace, admin, send, status, with_key
 from stores import KVFS, free_address, refusal, start_server, until
 
@@ -15,7 +17,7 @@ OLD, NEW = "0123456789abcdef" * 4, "fedcba9876543210" * 4
 CONFIRM = "kvfs cluster secret --confirm"
 
 
-def refused(machine):
+def refused(machine: Machine) -> str:
     """Returns the log of a start that must fail."""
     process = machine.start().process
     until(lambda: process.poll() is not None or "kvfs is ready" in machine.log())
@@ -23,7 +25,7 @@ def refused(machine):
     return machine.log()
 
 
-def first_key():
+def first_key() -> None:
     one = Machine("one", 2, **ROOT, KVFS_BUCKETS="docs").start().ready()
     s3 = one.store().s3
     upload = dict(Bucket="docs", Key="a", Body=b"a", ServerSideEncryption="AES256")
@@ -52,12 +54,12 @@ def first_key():
     assert at_start.store().s3.put_object(Bucket="docs", Key="a")["ServerSideEncryption"] == "AES256"
 
 
-def changed_secret():
-    def credentials(machine):
+def changed_secret() -> None:
+    def credentials(machine: Machine) -> BaseClient:
         key = machine.kvfs("keys", "env")
         return machine.store(key["AWS_ACCESS_KEY_ID"], key["AWS_SECRET_ACCESS_KEY"]).s3
 
-    def reads(client):
+    def reads(client: str) -> bytes:
         return subprocess.run([KVFS, "--client", client, "get", "docs/a", "-"], capture_output=True, check=False).stdout
 
     # The second store has derived its keys again, in a rotation.
@@ -95,10 +97,10 @@ def changed_secret():
         assert Path(own).read_text() == replaced
 
 
-def default_key():
+def default_key() -> None:
     Path("minio").symlink_to(KVFS)
 
-    def start(directory, *flags, **variables):
+    def start(directory: str, *flags: str, **variables: str) -> str | None:
         """Returns the error of a start, or `None` if the server becomes ready."""
         log = Path(f"{directory}.log")
         log.write_text("")
@@ -121,7 +123,7 @@ def default_key():
         assert start(directory, "--address", address, **variables) is None
 
 
-def ignored_protection():
+def ignored_protection() -> None:
     for nth, (name, value) in enumerate(
         [
             ("MINIO_KMS_AUTO_ENCRYPTION", "on"),
@@ -143,10 +145,8 @@ def ignored_protection():
     Machine("right", 1, **harmless, **replaced).start().ready().stop()
 
 
-def root_access():
-    from minio_shards import write
-
-    def volume(name, access):
+def root_access() -> None:
+    def volume(name: str, access: str) -> Path:
         root = Path(name)
         write(root / "docs/a", b"a")
         config = {"api": {"_": [{"key": "root_access", "value": access}]}}
@@ -159,7 +159,7 @@ def root_access():
         (root / ".minio.sys/format.json").write_text('{"format": "xl-single", "id": "0a", "xl": {"sets": [["0b"]]}}')
         return root
 
-    def reads(server):
+    def reads(server: InPlace) -> list[int]:
         until(server.is_live)
         return [
             status(it.s3.get_object, Bucket="docs", Key="a") for it in (server.store, with_key(server.store, "job"))
@@ -179,7 +179,7 @@ def root_access():
             assert reads(server) == [200, 200]
 
 
-def bucket_named_minio():
+def bucket_named_minio() -> None:
     one = Machine("one", **ROOT, KVFS_BUCKETS="minio,docs").start().ready()
     root = one.store()
     Path("one/ann.key").write_text("secret-of-ann")
@@ -195,7 +195,7 @@ def bucket_named_minio():
     assert root.s3.get_object(Bucket="minio", Key="admin/notes.txt")["Body"].read() == b"an object"
 
 
-def visible_folder():
+def visible_folder() -> None:
     drive = Path("drive").absolute()
     (drive / ".minio.sys").mkdir(parents=True)
     (drive / "kvfs/below").mkdir(parents=True)
@@ -227,7 +227,7 @@ def visible_folder():
     assert "MinIO" not in str(old.kvfs("status")["warnings"])
 
 
-def padded_variables():
+def padded_variables() -> None:
     one = Machine("one", KVFS_ROOT_USER="root ", KVFS_ROOT_PASSWORD_FILE="password\n", KVFS_BUCKETS="docs")
     one.settings["KVFS_LOG_FORMAT"] = "text "
     Path("one/password").write_text("8 bytes!")

@@ -112,7 +112,7 @@ def backup_file_and_entry():
 
     def later_entries():
         backups = server.run("meta history")["on_nodes"]["history"]
-        return [backup["index"] for backup in backups if backup["index"] >= first_index]
+        return [backup["index"] for backup in backups if backup["index"] >= first_index and backup["nodes"]]
 
     # A restored store writes a full backup to its disks at once.
     server.run("meta backup --out file")

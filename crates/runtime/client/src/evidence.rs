@@ -15,6 +15,7 @@ use ::http::{HeaderMap, Method, StatusCode, header};
 use api::routes::HEADER_REQUEST_ID;
 
 use crate::download::{Download, bare_etag};
+use crate::error::ErrorDocument;
 use crate::request::HttpError;
 use crate::s3::S3Path;
 
@@ -106,7 +107,12 @@ impl Expected {
 
         Ok(match self {
             Self::Object => has_store_header || is_hash(response.etag()),
-            Self::Upload => !response.etag().is_empty() && response.peek().await?.is_empty(),
+            Self::Upload => {
+                let has_etag = !response.etag().is_empty();
+                let start = response.peek().await?;
+                // A store can report an error after the status 200. The caller reads that error.
+                has_etag && start.is_empty() || ErrorDocument(start).field("Code").is_some()
+            }
             Self::Json => is_json,
             Self::Status(status) => response.status == status,
             Self::Admin => !is_page,

@@ -29,7 +29,9 @@ class Bucket(BaseHTTPRequestHandler):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         status, data, headers = self.server.fault(self, path) or self.serve(path, parse_qs(url.query), body)
         self.send_response(status)
-        for name, value in ({"Content-Length": len(data), "Connection": "close", "x-amz-request-id": "1"} | headers).items():
+        for name, value in (
+            {"Content-Length": len(data), "Connection": "close", "x-amz-request-id": "1"} | headers
+        ).items():
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(data)

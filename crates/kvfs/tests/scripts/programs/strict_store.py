@@ -171,7 +171,9 @@ class Handler(BaseHTTPRequestHandler):
             self.objects.pop(key.rpartition("/")[0], None)
         self.objects[key] = new
         if "uploadId" in self.query:
-            result = f"<CompleteMultipartUploadResult><ETag>{new.headers['etag']}</ETag></CompleteMultipartUploadResult>"
+            result = (
+                f"<CompleteMultipartUploadResult><ETag>{new.headers['etag']}</ETag></CompleteMultipartUploadResult>"
+            )
             return self.reply(200, result, said)
         return self.reply(200, "", said)
 

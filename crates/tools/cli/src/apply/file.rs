@@ -234,7 +234,7 @@ impl File {
 }
 
 fn session_seconds<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
-    values::seconds(from).map(Some)
+    Ok(Some(values::length(from)?.duration.as_secs()))
 }
 
 /// Fails if IAM would refuse a name, or would treat two names as the same.

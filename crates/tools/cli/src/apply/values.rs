@@ -107,7 +107,7 @@ pub(super) fn rate<'de, D: Deserializer<'de>>(from: D) -> Result<Limit<u64>, D::
     Limit::read(&value, bootstrap::sizes::parse_rate).map_err(Error::custom)
 }
 
-fn history_length<'de, D: Deserializer<'de>>(from: D) -> Result<HistoryLength, D::Error> {
+pub(super) fn length<'de, D: Deserializer<'de>>(from: D) -> Result<HistoryLength, D::Error> {
     let value = Value::deserialize(from)?;
     bucket::history::length(value.as_str().unwrap_or_default()).map_err(Error::custom)
 }
@@ -489,7 +489,7 @@ impl Notify {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct History {
-    #[serde(deserialize_with = "history_length")]
+    #[serde(deserialize_with = "length")]
     pub keep: HistoryLength,
     #[serde(default, deserialize_with = "count")]
     pub max_changes: Limit<u64>,

@@ -136,7 +136,8 @@ fn works_behind_a_proxy_without_s3(site: &Site) {
             thread::spawn(move || serve(near, &server));
         }
     });
-    let line = format!("cp file s3://docs/proxied --endpoint {address}");
+    let line =
+        format!("cp file s3://docs/proxied --endpoint {address} --client kvfs-data/client.toml");
     site.local.says(&line, 0, FALLBACK);
     assert_eq!(site.remote.run("get docs/proxied"), "content");
 }

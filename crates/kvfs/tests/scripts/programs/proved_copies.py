@@ -103,7 +103,7 @@ def no_command_takes_a_website_for_a_store(b):
             for line in lines:
                 run(line, FOREIGN, code=5, **variables)
                 # On a server, these commands use the native API.
-                run(f"{line} --endpoint {url}", FOREIGN, code=5, cwd=SERVER)
+                run(f"{line} --endpoint {url} --client kvfs-data/client.toml", FOREIGN, code=5, cwd=SERVER)
             aws = {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}
             run(f"import --from {url} s3://{b}", FOREIGN, code=5, **aws)
             run(f"mirror --once --from {STORE.url}/{b} --to {url}/{b}", FOREIGN, code=5, **aws)

@@ -106,14 +106,13 @@ def copies_of_buckets_follow_their_source(_):
             other.s3.create_bucket(Bucket=name)
             S3.create_bucket(Bucket=f"sent-{name}")
             run(f"bucket versions sent-{name} on")
-        other.s3.put_public_access_block(Bucket=names[0], PublicAccessBlockConfiguration={"IgnorePublicAcls": True})
         other.s3.delete_public_access_block(Bucket=names[1])
         other.imported(*(f"s3://{name}" for name in names), variables=other.variables() | STORE.as_own())
         assert [publishes(STORE, name) for name in names] == [False, True]
 
         S3.delete_public_access_block(Bucket=f"sent-{names[1]}")
         Path("site.key").write_text(stores.operate("user", "add", "site", "--replicate-site", "--output", "json"))
-        run(f"target add other {other.url} --key-file site.key")
+        run(f"target add other s3+{other.url} --key-file site.key")
         for name in names:
             run(f"bucket replicate sent-{name} --to other")
             until(lambda name=name: other.s3.head_bucket(Bucket=f"sent-{name}"))
@@ -133,11 +132,10 @@ def old_urls_list_nothing(b):
 
 
 @check
-def old_urls_keep_their_operation(b):
-    """botocore does not sign these subresources, so the URLs are valid without them."""
-    assert send(old_url("get_bucket_encryption", Bucket=b).replace("encryption&", ""))[0] == 403
-    url = old_url("put_public_access_block", Bucket="unborn", PublicAccessBlockConfiguration={})
-    assert send(url.replace("publicAccessBlock&", ""), "PUT")[0] == 403
+def old_urls_create_nothing(b):
+    """botocore can give a URL for a bucket's setting the same signature as these."""
+    assert send(old_url("create_bucket", Bucket="unborn"), "PUT")[0] == 403
+    assert send(old_url("delete_bucket", Bucket=b), "DELETE")[0] == 403
 
 
 @check

@@ -10,9 +10,11 @@ import os
 import re
 import resource
 import socket
+import subprocess
 import sys
 import threading
 import urllib.parse
+from collections.abc import Callable
 from pathlib import Path
 
 import boto3
@@ -124,7 +126,7 @@ def check_nested_json() -> None:
     powerless = Credentials(created["AccessKeyId"], created["SecretAccessKey"])
     issuers = (f"http://{provider}/{nth}" for nth in range(100))
 
-    def call(method: str, path: str, key: Credentials):
+    def call(method: str, path: str, key: Credentials) -> Callable[[str], tuple[int, str]]:
         return lambda text: send(method, path, text, signed(method, path, text, key))
 
     def post_policy(text: str) -> tuple[int, str]:
@@ -140,10 +142,18 @@ def check_nested_json() -> None:
 
     def from_provider(status: int, text: str) -> tuple[int, str]:
         issuer = next(issuers)
-        Provider.keys = (200, '{"keys": []}')
-        server.binary, as_minio = KVFS, server.binary
-        server.kvfs("oidc", "add", issuer, "--client-id", "kvfs", **server.store().as_own())
-        server.binary = as_minio
+        Provider.keys = (200, json.dumps(dict(keys=[dict(kty="OKP", crv="Ed25519", kid="old", x="A" * 43)])))
+        command = [
+            KVFS,
+            "oidc",
+            "add",
+            issuer,
+            "--client-id=kvfs",
+            "--allow-http",
+            "--no-console",
+            f"--group={Path(issuer).name}=readonly",
+        ]
+        subprocess.run(command, env=server.store().as_own(), stdout=subprocess.DEVNULL, check=True)
         Provider.keys = (status, text)
         # A new process has no cached keys.
         server.kill()
@@ -165,7 +175,7 @@ def check_nested_json() -> None:
     }
     failed = []
     for name, request in entry_points.items():
-        for text in nested(50, 120), f'{{"Statement":{nested(54, 100)}}}':
+        for text in nested(55, 120), f'{{"Statement":{nested(55, 121)}}}':
             try:
                 status, response = request(text)
                 assert status in (400, 403), (name, status, response[:500])

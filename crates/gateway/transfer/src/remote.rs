@@ -45,8 +45,8 @@ use request::Place;
 const ATTEMPTS: u32 = 9;
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
-/// Maximum number of attempts while a store has never responded. The limit is low, because the
-/// store's address is then probably wrong.
+/// Maximum number of attempts while a store has never responded, or something else responds in its
+/// place. The limit is low, because the address or a proxy is then probably wrong.
 const FIRST_ATTEMPTS: u32 = 3;
 
 /// A store that asks to slow down gets further attempts until their pauses add up to this time.
@@ -319,7 +319,7 @@ impl Remote {
         let mut backoff = Backoff::new(FIRST_PAUSE, 2 * THROTTLED_FOR);
         retry(attempt, move |error: TransferError, failures| {
             let is_known = !self.0.places.lock().is_empty();
-            let attempts = if is_known {
+            let attempts = if is_known && !matches!(error, TransferError::NotAStore { .. }) {
                 self.0.attempts
             } else {
                 FIRST_ATTEMPTS

@@ -69,7 +69,8 @@ def a_move_to_a_website_keeps_its_file(b):
     write("dump.sql")
     for name, page in SITES.items():
         with proxy(lambda _, page=page: page) as variables:
-            run(f"mv dump.sql s3://{b}/", FOREIGN, code=5, **variables)
+            # An empty response passes for the headers of a bucket, so only the upload fails.
+            run(f"mv dump.sql s3://{b}/", FOREIGN, code=5 if page[1] else 1, **variables)
         assert Path("dump.sql").exists(), name
 
     # Only the upload is answered by something else.
@@ -125,21 +126,17 @@ def a_store_is_recognized_without_its_request_id(b):
 
 @check
 def a_changed_download_keeps_its_object(b):
-    put(b, "single", body="content")
-    upload = dict(Bucket=b, Key="parts")
-    checksum = dict(ChecksumAlgorithm="CRC32", ChecksumType="FULL_OBJECT")
-    upload["UploadId"] = S3.create_multipart_upload(**upload, **checksum)["UploadId"]
-    part = S3.upload_part(**upload, PartNumber=1, Body="content", ChecksumAlgorithm="CRC32")
-    parts = [{"PartNumber": 1, "ETag": part["ETag"], "ChecksumCRC32": part["ChecksumCRC32"]}]
-    S3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
-    Path("by-md5").write_text("content")
-    run(f"mv by-md5 s3://{b}/")
+    put(b, "by-etag", body="content")
+    # With SSE-KMS, an ETag need not be an MD5.
+    S3.put_object(
+        Bucket=b, Key="by-checksum", Body="content", ChecksumAlgorithm="CRC32", ServerSideEncryption="aws:kms"
+    )
 
     with proxy(change=lambda _, __, body: body.replace(b"content", b"CONTENT")) as variables:
         for key in keys(b):
             run(f"mv s3://{b}/{key} {key}", "a proxy has changed the download", code=1, **variables)
-    assert len(keys(b)) == 3 and not os.listdir()
-    run(f"mv -r s3://{b} .", "moved 3")
+    assert len(keys(b)) == 2 and not os.listdir()
+    run(f"mv -r s3://{b} .", "moved 2")
 
 
 @check

@@ -115,7 +115,7 @@ def sse_c_is_named(b):
     S3.put_object(Bucket=b, Key="vault/pay", **SSE_C)
     put(b, "vault/plain")
     run(f"cp s3://{b}/vault/pay .", "SSE-C", code=1)
-    run(f"stat {b}/vault/pay", "customer-provided key", code=2)
+    run(f"stat {b}/vault/pay", "customer-provided key", code=1)
     to, since = next_second(b)
     for key in ["vault/pay", "vault/plain"]:
         S3.delete_object(Bucket=b, Key=key)

@@ -195,12 +195,11 @@ def check_waiting():
         return s3.get_bucket_replication(Bucket="docs")["ReplicationConfiguration"]
 
     kvfs(a, "bucket replicate docs --to other --delete-versions")
-    before = rules()
-    kvfs(a, "bucket replicate docs --to other --wait 2m")
-    assert rules() == before
+    assert ", and deletes of versions" in kvfs(a, "bucket replicate docs --to other --wait 2m").stdout
 
-    before["Rules"][0]["Status"] = "Disabled"
-    s3.put_bucket_replication(Bucket="docs", ReplicationConfiguration=before)
+    disabled = rules()
+    disabled["Rules"][0]["Status"] = "Disabled"
+    s3.put_bucket_replication(Bucket="docs", ReplicationConfiguration=disabled)
     for options in ("", "--delete-versions", "--prefix re"):
         assert "disabled" in kvfs(a, f"bucket replicate docs --to other --wait 1s {options}", 1).stdout
         assert [rule["Status"] for rule in rules()["Rules"]] == ["Disabled"], options

@@ -51,8 +51,7 @@ def revoke():
     for line in [
         "keys disable disabled-key",
         "user remove removed",
-        "user key replaced --remove replaced-key",
-        "user key replaced --id replaced-key --secret-env PASSWORD",
+        "user add replaced --id replaced-key --secret-env PASSWORD",
         "user disable suspended",
         "keys remove partner-key",
         "user revoke kept",

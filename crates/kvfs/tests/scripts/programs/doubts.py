@@ -184,29 +184,13 @@ def months_as_minutes(b):
     for keep in "6m", "1y6m":
         run(f"bucket history {b} --keep {keep}", "180d", code=2)
         apply(keep, "180d", code=2)
-    run(f"bucket history {b}", "for 30d")
+    run(f"bucket history {b}", "for 30 days")
     assert "a-first" not in run("ls")
 
     run(f"bucket history {b} --keep 1h30m")
     run(f"bucket history {b} --keep 360s")
     run(f"bucket history {b} --keep 6m")
     apply("6m")
-
-
-@check
-def months_in_the_default_history(_):
-    server = Machine("a", **ROOT)
-    try:
-        server.settings["KVFS_DEFAULT_HISTORY"] = "6m"
-        assert "180d" in server.refusal()
-        for nth, keep in enumerate(["360s", "6m", "3m"]):
-            server.settings["KVFS_DEFAULT_HISTORY"] = keep
-            server.start().ready().kvfs("mb", f"new{nth}")
-            assert server.kvfs("bucket", "history", f"new{nth}")["keep_seconds"] == 360
-            assert ("keeps its earlier KVFS_DEFAULT_HISTORY" in server.log()) == (keep == "3m")
-            server.stop()
-    finally:
-        server.kill()
 
 
 @check
@@ -239,6 +223,22 @@ def import_deletes_most_of_a_bucket(b):
         source.s3.delete_object(Bucket=b, Key="2021/b")
         imported(f"--delete --yes s3://{b}")
         assert (keys("moved-versions"), keys(b)) == (["2021/b"], [])
+
+
+@check
+def months_in_the_default_history(_):
+    server = Machine("a", **ROOT)
+    try:
+        server.settings["KVFS_DEFAULT_HISTORY"] = "6m"
+        assert "180d" in server.refusal()
+        for nth, keep in enumerate(["360s", "6m", "3m"]):
+            server.settings["KVFS_DEFAULT_HISTORY"] = keep
+            server.start().ready().kvfs("mb", f"new{nth}")
+            assert server.kvfs("bucket", "history", f"new{nth}")["keep_seconds"] == 360
+            assert ("keeps its earlier KVFS_DEFAULT_HISTORY" in server.log()) == (keep == "3m")
+            server.stop()
+    finally:
+        server.kill()
 
 
 run_checks()

@@ -4,18 +4,16 @@ import contextlib
 import functools
 import json
 import os
-import pty
 import select
 import socket
 import socketserver
-import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from datetime import datetime, timezone
 from urllib.parse import urlsplit
 
-from command_checks import PLAIN, S3, STORE, check, keys, put, run, run_checks
-from stores import KVFS, until
+from command_checks import S3, STORE, check, keys, put, run, run_checks
+from stores import until
 
 
 def contents(bucket):
@@ -108,29 +106,22 @@ def writes_of_clients_win(b):
     S3.delete_object(Bucket=b, Key="d/deleted")
     put(b, "d/replaced", "d/removed", "d/new", "d2", body="new")
 
-    # The prefix covers more than the folder, so the command asks after it has made its plan.
-    ours, theirs = pty.openpty()
-    words = [KVFS, "restore", f"{b}/d", "--to", time, "--delete-new"]
-    with subprocess.Popen(words, stdin=theirs, stdout=theirs, stderr=theirs, env=PLAIN) as process:
-        os.close(theirs)
-        text = b""
-        while b"[y/N]" not in text:
-            text += os.read(ours, 4096)
+    def clients_write():
         put(b, "d/deleted", "d/replaced", "d/new", body="client")
         S3.delete_object(Bucket=b, Key="d/removed")
-        os.write(ours, b"y\n")
-        while b"not restored" not in text:
-            text += os.read(ours, 4096)
-    os.close(ours)
-    assert process.returncode == 10 and text.count(b"a client has changed it") == 4, text
-    assert contents(b) == {"d/deleted": "client", "d/replaced": "client", "d/new": "client", "d2": "old"}
+
+    with before_the_first_write(clients_write) as home:
+        text = run(f"restore {b}/d --to {time} --delete-new", "not restored", code=10, **home)
+    assert text.count("a client has changed it") == 4, text
+    assert contents(b) == {"d/deleted": "client", "d/replaced": "client", "d/new": "client", "d2": "new"}
 
 
 @contextlib.contextmanager
-def before_the_first_copy(write: Callable[[], object]) -> Iterator[dict[str, str]]:
-    """Yields the variables for commands whose first copy reaches the store only after `write` has run."""
+def before_the_first_write(write: Callable[[], object]) -> Iterator[dict[str, str]]:
+    """Yields the variables for commands whose copies and deletes reach the store only after `write` has run."""
     store = urlsplit(STORE.url)
     waiting = [write]
+    lock = threading.Lock()
 
     class Relay(socketserver.BaseRequestHandler):
         def handle(self) -> None:
@@ -140,8 +131,10 @@ def before_the_first_copy(write: Callable[[], object]) -> Iterator[dict[str, str
                     ready = select.select(list(other), [], [])[0][0]
                     if not (piece := ready.recv(65536)):
                         return
-                    if waiting and b"x-amz-copy-source" in piece:
-                        waiting.pop()()
+                    if b"x-amz-copy-source" in piece or piece.startswith(b"DELETE "):
+                        with lock:
+                            if waiting:
+                                waiting.pop()()
                     other[ready].sendall(piece)
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as relay:
@@ -171,13 +164,13 @@ def writes_of_clients_survive_an_undo(b: str) -> None:
     since = datetime.fromtimestamp(datetime.strptime(time, "%Y-%m-%dT%H:%M:%S%z").timestamp() + 1, timezone.utc)
     for name, (damage, newer) in cases.items():
         change(f"{name}/single", damage)
-        with before_the_first_copy(functools.partial(change, f"{name}/single", newer)) as home:
+        with before_the_first_write(functools.partial(change, f"{name}/single", newer)) as home:
             run(f"undo {b}/{name}/single", "a client has changed it", code=4, **home)
         assert contents(b).get(f"{name}/single") == newer
 
         change(f"{name}/a", damage)
         change(f"{name}/b", damage)
-        with before_the_first_copy(functools.partial(change, f"{name}/a", newer)) as home:
+        with before_the_first_write(functools.partial(change, f"{name}/a", newer)) as home:
             line = f"undo -r {b}/{name} --since {since:%Y-%m-%dT%H:%M:%SZ}"
             run(line, f"failed: {name}/a: a client has changed it", f"restored {b}/{name}/b", code=10, **home)
         assert [contents(b).get(f"{name}/{key}") for key in "ab"] == [newer, "old"]

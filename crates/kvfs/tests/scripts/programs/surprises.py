@@ -29,7 +29,7 @@ def misread_filters(b):
         run(f"mv -r w s3://{b} {flag}", fix, code=2)
     for pattern, fix in [("*.git", "'*.git/*'"), ("**/.git", "'.git/*' and")]:
         run(f"sync s3://{b} w --delete --exclude {pattern}", fix, code=2)
-    run(f"sync s3://{b} w --delete --exclude **/.git/* --dry-run", "add '.git/*'")
+    run(f"sync s3://{b} w --delete --exclude **/.git/* --dry-run", "is refused", "add --exclude '.git/*'")
     run(f"mv -r s3://{b} w --exclude *.tmp --include *.log --dry-run", "earlier --exclude")
     run(f"sync s3://{b} w --delete --exclude .git --dry-run", "is refused")
     run(f"sync s3://{b} w --delete --exclude .git/* --exclude */node_modules/*")

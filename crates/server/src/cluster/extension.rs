@@ -57,6 +57,12 @@ pub(super) struct Added {
     pub store: OnceLock<Store>,
 }
 
+impl Added {
+    pub fn takes_over_store(&self) -> bool {
+        self.extension.takes_over_store()
+    }
+}
+
 /// The router of the S3 port, which offers each request to the extension first.
 pub(super) struct Extended {
     pub added: Arc<Added>,

@@ -132,8 +132,7 @@ impl Listening {
         links.gossiper.report.lock().generation = identity.map(|identity| identity.key.generation);
         links.gossiper.report.lock().is_secret_set = checked.keys.given.origin == Origin::Settings;
         links.gossiper.report.lock().can_restore = true;
-        let proven = proof::read(&data_dir);
-        links.gossiper.report.lock().proven_replica_set = proven;
+        links.gossiper.report.lock().proven_replica_set = proof::read(&data_dir);
         let root = settings.root.as_ref().filter(|_| settings.list.is_some());
         links.gossiper.report.lock().root_key = root.map(|key| root_key::keyed_hash(secret, key));
         sockets.cluster = sockets.cluster.with_tls(links.listener_tls);
@@ -162,9 +161,7 @@ impl Listening {
                 disk_labels: checked.disk_labels,
                 mounts: checked.mounts,
                 dedicated_disks: checked.dedicated_disks,
-                takes_over_store: added
-                    .as_ref()
-                    .is_some_and(|added| added.extension.takes_over_store()),
+                takes_over_store: added.as_deref().is_some_and(Added::takes_over_store),
                 notes: notes.chain(next_metadata::notes(&data_dir)).collect(),
                 lost_changes: saved_changes::of_former_coordinators(&data_dir),
             },

@@ -100,7 +100,7 @@ pub(crate) fn describe(response: &mut Response, head: &ObjectHead) {
     for (name, value) in pairs.into_iter().chain(pieces) {
         // Stored values were valid headers when they were written. Skip any that are invalid now,
         // so that damaged metadata cannot cause a panic.
-        if let Ok(value) = HeaderValue::try_from(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             response.headers_mut().insert(name, value);
         }
     }

@@ -311,7 +311,7 @@ fn redirect_of(object: &Response) -> Option<Response> {
 fn redirect(status: u16, location: &str) -> Response {
     match (
         StatusCode::from_u16(status),
-        HeaderValue::from_str(location),
+        HeaderValue::from_bytes(location.as_bytes()),
     ) {
         (Ok(status), Ok(location)) => (status, [(header::LOCATION, location)]).into_response(),
         _ => page(Code::InternalError, "The redirect is invalid."),

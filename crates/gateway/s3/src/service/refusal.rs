@@ -54,7 +54,7 @@ pub(super) fn refusal(
         );
     }
     for (name, value) in error.headers {
-        if let Ok(value) = HeaderValue::try_from(value) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             headers.insert(name, value);
         }
     }

@@ -76,8 +76,10 @@ impl<'a> Request<'a> {
     /// value.
     pub fn header(mut self, name: &'static str, value: &str) -> Result<Self> {
         let invalid = |_| TransferError::Invalid(format!("{value:?} cannot be sent as {name}"));
-        self.headers
-            .insert(name, HeaderValue::try_from(value).map_err(invalid)?);
+        self.headers.insert(
+            name,
+            HeaderValue::from_bytes(value.as_bytes()).map_err(invalid)?,
+        );
         Ok(self)
     }
 }

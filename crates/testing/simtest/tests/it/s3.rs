@@ -288,7 +288,7 @@ impl Run {
         let given = given.chain([("host", "localhost"), ("content-length", &length)]);
         for (name, value) in given {
             let name: HeaderName = name.parse().unwrap();
-            let value = HeaderValue::try_from(value.replace('~', " ")).unwrap();
+            let value = HeaderValue::from_bytes(value.replace('~', " ").as_bytes()).unwrap();
             request.headers_mut().append(name, value);
         }
         if user != "-" {

@@ -27,10 +27,16 @@ impl Attributes {
     pub fn headers(&self) -> Result<HeaderMap> {
         let mut headers = HeaderMap::new();
         if !self.tag.is_empty() {
-            headers.insert("x-amz-tagging", HeaderValue::from_str(&self.tag.join("&"))?);
+            headers.insert(
+                "x-amz-tagging",
+                HeaderValue::from_bytes(self.tag.join("&").as_bytes())?,
+            );
         }
         if let Some(value) = &self.cache_control {
-            headers.insert(header::CACHE_CONTROL, HeaderValue::from_str(value)?);
+            headers.insert(
+                header::CACHE_CONTROL,
+                HeaderValue::from_bytes(value.as_bytes())?,
+            );
         }
         Ok(headers)
     }

@@ -264,7 +264,7 @@ impl Put {
         let mut map = self.attributes.headers()?;
         for (name, value) in headers {
             let Some(value) = value else { continue };
-            let value = HeaderValue::from_str(value)
+            let value = HeaderValue::from_bytes(value.as_bytes())
                 .with_context(|| format!("{value:?} cannot be sent as {name}"))?;
             map.insert(HeaderName::from_static(name), value);
         }

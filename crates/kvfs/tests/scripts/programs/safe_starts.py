@@ -1,5 +1,6 @@
 """The default settings of a start lose no data, and let nobody in. The argument names the check."""
 
+import base64
 import json
 import os
 import shutil
@@ -152,7 +153,8 @@ def root_access() -> None:
         config = {"api": {"_": [{"key": "root_access", "value": access}]}}
         write(root / ".minio.sys/config/config.json", json.dumps(config).encode())
         job = dict(accessKey="job", secretKey="secret-of-job", status="on", parentUser="ops@example.org")
-        job["sessionToken"] = "x.e30.y"
+        claims = base64.urlsafe_b64encode(b'{"sa-policy": "inherited-policy"}').decode().rstrip("=")
+        job["sessionToken"] = f"x.{claims}.y"
         write(
             root / ".minio.sys/config/iam/service-accounts/job/identity.json", json.dumps({"credentials": job}).encode()
         )
@@ -160,7 +162,7 @@ def root_access() -> None:
         return root
 
     def reads(server: InPlace) -> list[int]:
-        until(server.is_live)
+        until(lambda: server.is_live() or server.process.poll())
         return [
             status(it.s3.get_object, Bucket="docs", Key="a") for it in (server.store, with_key(server.store, "job"))
         ]

@@ -137,7 +137,9 @@ def undeletable_copies():
         else:
             deny(bucket, {"Action": "s3:Delete*"})
 
-        report = source.imported("--delete", "--yes", "--overwrite", "--skip", "settings", f"s3://{bucket}", code=10)[bucket]
+        report = source.imported("--delete", "--yes", "--overwrite", "--skip", "settings", f"s3://{bucket}", code=10)[
+            bucket
+        ]
         assert "it stays in kvfs: " in str(report["differences"]), report
         assert here.s3.get_object_legal_hold(**name)["LegalHold"]["Status"] == "ON", bucket
 

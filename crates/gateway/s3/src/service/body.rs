@@ -5,6 +5,7 @@ use api::pace::TooSlow;
 use api::sync::Mutex;
 use axum::body::{Body, BodyDataStream, HttpBody};
 use axum::http::HeaderMap;
+use bootstrap::short_body::Blocks;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::try_unfold;
@@ -171,14 +172,11 @@ impl CheckedBody {
     /// Reads the whole body, which has at most `max` bytes.
     pub async fn read(mut self, max: usize) -> Result<Vec<u8>> {
         let outcome = Outcome::default();
-        let mut all = Vec::new();
+        let mut all = Blocks::default();
         while let Some(frame) = self.next(&outcome).await? {
-            if all.len() + frame.len() > max {
-                return Err(too_long(max));
-            }
-            all.extend_from_slice(&frame);
+            all.push(&frame, max).ok_or_else(|| too_long(max))?;
         }
-        Ok(all)
+        Ok(all.join())
     }
 
     /// Returns the next bytes, or `None` at the end, after all checks.

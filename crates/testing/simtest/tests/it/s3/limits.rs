@@ -97,12 +97,12 @@ fn each_change_has_a_line_with_its_keys() {
 }
 
 #[test]
-fn long_documents_without_a_key_do_not_take_the_room_of_users() {
+fn long_documents_of_one_account_do_not_take_the_room_of_others() {
     on_one_thread(async {
         let mut run = Run::dated(None).await;
         run.line("alice PUT /docs -> 200").await;
         let endless = || {
-            let request = run.request("- POST /docs?delete", vec![b' '; 2 << 20]);
+            let request = run.request("bob POST /docs?delete", vec![b' '; 2 << 20]);
             let body = Body::from_stream(stream::pending::<std::io::Result<Bytes>>().boxed());
             let (mut head, _) = request.into_parts();
             // Without this header, the gateway would wait for the rest of the body before it

@@ -62,30 +62,9 @@ pub async fn check(
     data_dir: &DataDir,
     settings: &ClusterConfig,
 ) -> Result<Checked> {
-    // Find the drives that are whole file systems before inspecting any disk. If a drive is mounted
-    // during the later checks, the running server then sees it as newly mounted, and restarts to
-    // read it.
-    let mut dedicated_disks = Vec::new();
-    if settings.refills_drives {
-        dedicated_disks = drives::dedicated(platform, config).await;
-    }
     let mut server_file = ServerFile::read(data_dir)?;
-    let known = server_file
-        .disks
-        .iter()
-        .filter_map(|disk| disk.path.as_ref());
-    let given = config.disks.iter().filter(|path| **path != data_dir.path);
-    let paths = known.chain(given).cloned().collect();
-    let mut found = inspection::all(platform, data_dir, paths).await;
-    // Without MinIO's settings, the drives only matter for a directory whose record is lost.
-    let lacks_record = server_file.name.is_empty() || !server_file.unmounted.is_empty();
-    let labelled = found.values().filter(|disk| disk.label.is_some()).count();
-    if !settings.refills_drives && lacks_record && (1..found.len()).contains(&labelled) {
-        dedicated_disks = drives::dedicated(platform, config).await;
-    }
-    for (path, disk) in &mut found {
-        disk.is_dedicated = dedicated_disks.contains(path);
-    }
+    let (mut found, dedicated_disks) =
+        inspect_disks(platform, config, data_dir, settings, &server_file).await;
     let warnings = minio_drives::check(platform, data_dir, &config.disks, &server_file, &found)?;
     let mounts = server_file.assign_slots(data_dir, &config.disks, &found, settings)?;
     server_file.name_itself(settings, &platform.host_name)?;
@@ -172,6 +151,41 @@ pub async fn check(
         creates_from,
         warnings,
     })
+}
+
+/// Inspects the disks of the settings and of `server_file`. Also returns those that are known to be
+/// whole file systems.
+async fn inspect_disks(
+    platform: &Platform,
+    config: &Config,
+    data_dir: &DataDir,
+    settings: &ClusterConfig,
+    server_file: &ServerFile,
+) -> (Inspections, Vec<PathBuf>) {
+    // Find the drives that are whole file systems before inspecting any disk. If a drive is mounted
+    // during the later checks, the running server then sees it as newly mounted, and restarts to
+    // read it.
+    let mut dedicated_disks = Vec::new();
+    if settings.refills_drives {
+        dedicated_disks = drives::dedicated(platform, config).await;
+    }
+    let known = server_file
+        .disks
+        .iter()
+        .filter_map(|disk| disk.path.as_ref());
+    let given = config.disks.iter().filter(|path| **path != data_dir.path);
+    let paths = known.chain(given).cloned().collect();
+    let mut found = inspection::all(platform, data_dir, paths).await;
+    // Without MinIO's settings, the drives only matter for a directory whose record is lost.
+    let lacks_record = server_file.name.is_empty() || !server_file.unmounted.is_empty();
+    let labelled = found.values().filter(|disk| disk.label.is_some()).count();
+    if !settings.refills_drives && lacks_record && (1..found.len()).contains(&labelled) {
+        dedicated_disks = drives::dedicated(platform, config).await;
+    }
+    for (path, disk) in &mut found {
+        disk.is_dedicated = dedicated_disks.contains(path);
+    }
+    (found, dedicated_disks)
 }
 
 /// Returns the labels of each disk that is in use and has any.

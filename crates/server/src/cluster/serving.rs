@@ -172,25 +172,7 @@ impl Serving {
         loops.spawn("readiness", readiness.clone().follow());
         loops.spawn("growth", super::growth::follow(state.clone()));
         let readable = read_checks(objects, readiness);
-        let since = Instant::now();
-        let is_writable = || async {
-            let Some(reason) = objects.not_ready() else {
-                return Ok(());
-            };
-            // Normally no health check passes before the configured buckets exist. Creating them
-            // needs writes, so if writes stay impossible, let the checks for reads pass.
-            if since.elapsed() > STEP_TIMEOUT {
-                self.routers.readable.set(readable.clone());
-            }
-            if objects.view().outdated.is_some() {
-                anyhow::bail!(
-                    "the disks have seen newer metadata: mount the newest data directory, or run \
-                    `kvfs cluster recover`"
-                );
-            }
-            Err(anyhow::anyhow!(reason))
-        };
-        self.repeat("waiting to serve", is_writable).await;
+        self.until_writable(objects, &readable).await;
         self.create_buckets(&store).await?;
         if let Some(Added { extension, .. }) = self.added.as_deref() {
             self.repeat("applying the settings", || extension.configure(&store))
@@ -214,6 +196,29 @@ impl Serving {
         // the first "ready" counts this server.
         report::refresh(state);
         Ok(())
+    }
+
+    /// Waits until the store accepts writes. `readable` has the health checks for reads.
+    async fn until_writable(&self, objects: &Objects, readable: &Router) {
+        let since = Instant::now();
+        let is_writable = || async {
+            let Some(reason) = objects.not_ready() else {
+                return Ok(());
+            };
+            // Normally no health check passes before the configured buckets exist. Creating them
+            // needs writes, so if writes stay impossible, let the checks for reads pass.
+            if since.elapsed() > STEP_TIMEOUT {
+                self.routers.readable.set(readable.clone());
+            }
+            if objects.view().outdated.is_some() {
+                anyhow::bail!(
+                    "the disks have seen newer metadata: mount the newest data directory, or run \
+                    `kvfs cluster recover`"
+                );
+            }
+            Err(anyhow::anyhow!(reason))
+        };
+        self.repeat("waiting to serve", is_writable).await;
     }
 
     /// Starts the loops that exchange disks, and those for the servers of a MinIO command line.

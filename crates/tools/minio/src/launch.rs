@@ -187,19 +187,8 @@ fn translate_parsed(
             "--prepare works for one server; let others join after the move"
         );
     }
-    let has_other_origin = variables.has("KVFS_JOIN")
-        || (cluster.is_some() && variables.has_cluster_secret())
-        || variables
-            .peek("KVFS_AWAIT_RESTORE")
-            .is_some_and(|value| is_on(&value))
-        || arguments.only_restores;
-    let origin = if !disks.is_new || has_other_origin {
-        root_key::Origin::Store
-    } else if first_start.is_some() {
-        root_key::Origin::Volume
-    } else {
-        root_key::Origin::Nowhere
-    };
+    let has_store = !disks.is_new || arguments.only_restores;
+    let origin = variables.key_origin(has_store, cluster.is_some(), first_start.is_some());
     if let Some(cluster) = &cluster {
         cluster.fill(&mut variables);
     }

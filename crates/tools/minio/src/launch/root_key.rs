@@ -10,7 +10,7 @@ use anyhow::{Result, bail, ensure};
 
 use super::{SECRETS, Variables};
 use crate::compatibility::DEFAULT_KEY;
-use crate::variables::ALIASES;
+use crate::variables::{ALIASES, is_on};
 
 /// Where the root key of a store comes from, if the settings have none.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -24,6 +24,20 @@ pub(super) enum Origin {
 }
 
 impl Variables {
+    /// Returns where the root key comes from. Call it before the servers of a command line are
+    /// filled in as peers, because only a server with the cluster secret counts as joining them.
+    pub(super) fn key_origin(&self, has_store: bool, is_listed: bool, has_volume: bool) -> Origin {
+        let joins = self.has("KVFS_JOIN") || (is_listed && self.has_cluster_secret());
+        let awaits_restore = self.peek("KVFS_AWAIT_RESTORE");
+        if has_store || joins || awaits_restore.is_some_and(|value| is_on(&value)) {
+            Origin::Store
+        } else if has_volume {
+            Origin::Volume
+        } else {
+            Origin::Nowhere
+        }
+    }
+
     /// Fails if a new store would lack a root key of its own. Call [`Self::listeners`] first.
     pub(super) fn root_key(&mut self, origin: Origin) -> Result<()> {
         let names = ALIASES[..2]

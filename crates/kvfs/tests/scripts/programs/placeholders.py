@@ -30,6 +30,7 @@ def commands():
     threading.Thread(target=provider.serve_forever, daemon=True).start()
     for text in PLACEHOLDERS:
         Path("a/secret").write_text(text)
+        Path("a/secret").chmod(0o600)
         Path("a/bearer").write_text(f"Bearer {text}")
         Path("a/pair").write_text(f"id:{text}")
         for line in (
@@ -98,7 +99,8 @@ def secrets_in_use():
         with InPlace(root, MINIO_ROOT_PASSWORD=of_root) as server:
             until(server.is_live)
             assert works(server.store, server.store.key, of_root) and works(server.store, "ann", of_ann)
-            assert server.kvfs("apply", "store.toml") == (0, "nothing to change\n")
+            code, output = server.kvfs("apply", "store.toml")
+            assert code == 0 and "nothing to change" in output, output
 
 
 failed = []

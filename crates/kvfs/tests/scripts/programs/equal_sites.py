@@ -180,7 +180,8 @@ def one_file_makes_both_sites_equal():
     names = {"bucket": "photos site", "policy": "keep", "group": "apps", "role": "reader", "user": "app gone"}
     names |= {"access-key": "app second", "account-key": "partner"}
     assert differences() == {(kind, name, None) for kind, all_names in names.items() for name in all_names.split()}
-    says("compare a b", "b lacks the bucket photos", "a and b have 10 differences", code=10)
+    # The eleventh difference is the rule, which fails as soon as it tries the key that b lacks.
+    until(lambda: "a and b have 11 differences" in says("compare a b", "b lacks the bucket photos", code=10))
 
     apply("b", FILE)
     assert unprotected() == {"site": "no rule replicates it between these sites"}

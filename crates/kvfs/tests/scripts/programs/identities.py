@@ -186,8 +186,8 @@ key = {{ id = "app", secret_env = "SECRET" }}
     assert refusal(app.put_object, Bucket="data", Key="b", Body=b"0123456789") == "QuotaExceeded"
     assert refusal(app.delete_object, Bucket="data", Key="a") == "AccessDenied"
     assert refusal(app.get_object, Bucket="data", Key="a") == "AccessDenied"
-    for nth in range(6):
-        assert run(text.replace("DeleteObject", f"Other{nth}"))[-1] == "change the policy keep"
+    for subject in "Acl", "Tagging", "Retention", "LegalHold", "VersionAcl", "VersionTagging":
+        assert run(text.replace("DeleteObject", f"PutObject{subject}"))[-1] == "change the policy keep"
     app.delete_object(Bucket="data", Key="a")
     assert "set the key app of the user app" in run(text, "--dry-run", secret="a new secret")
     run(text, secret="a new secret")

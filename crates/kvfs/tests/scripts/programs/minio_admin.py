@@ -31,7 +31,7 @@ DIFFERENCES = {
     "a put with tags": "(limited|folder|writer): put with tags",
     "a `Deny` of `s3:ListBucket`": "guarded: list versions",
     "the list of buckets": "reader: list buckets",
-    "access to versions": "reader: get a version",
+    "access to versions": "(reader|limited|folder): get a version",
     "HeadBucket": "reader: head bucket",
 }
 

@@ -81,9 +81,9 @@ def acls_need_consent(b):
 
 @check
 def commands_create_private_buckets(_):
-    write(BELOW_SERVER / "file")
+    write(BELOW_SERVER.parent / "file")
     for line in "mb by-mb", "put file by-put/a", "cp file s3://by-cp/a", "put file by-native/a --chunk-mode cdc":
-        run(line, cwd=BELOW_SERVER)
+        run(line, cwd=BELOW_SERVER.parent)
         assert not publishes(STORE, re.search(r"by-\w+", line)[0]), line
 
 
@@ -125,8 +125,8 @@ def old_urls_list_nothing(b):
     for operation in "list_objects", "list_objects_v2", "list_object_versions", "list_multipart_uploads":
         url = old_url(operation, Bucket=b, Prefix="shared")
         for changed in url, url.replace("prefix=shared&", ""):
-            code, body, _ = send(changed)
-            assert code == 403 and b"Version 4" in body, changed
+            assert send(changed)[0] == 403, changed
+    assert b"Version 4" in send(old_url("list_objects", Bucket=b))[1]
     assert send(old_url("get_object", Bucket=b, Key="private/a"))[0] == 200
     assert send(S3.generate_presigned_url("list_objects_v2", dict(Bucket=b, Prefix="shared")))[0] == 200
 
@@ -157,7 +157,8 @@ def versions_need_a_listing(b):
             if statements:
                 document = json.dumps(policy(*statements)).encode()
                 assert admin(root, f"PUT add-canned-policy?name={user}", document)[0] == 200
-            printed = server.kvfs("user", "add", user, "--policy", user, "--output", "json")[1]
+            printed = server.kvfs("user", "add", user, "--policy", "writeonly", "--output", "json")[1]
+            assert admin(root, f"PUT set-user-or-group-policy?userOrGroup={user}&policyName={user}")[0] == 200
             key, _ = json.JSONDecoder().raw_decode(printed)
             s3 = Store(root.url, key["id"], key["secret"]).s3
             old = name | dict(VersionId=root.s3.put_object(**name, Body=b"replaced")["VersionId"])

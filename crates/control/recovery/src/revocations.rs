@@ -7,26 +7,38 @@
 //! |---|---|
 //! | a key was removed, disabled, or given another secret or owner | the key is disabled |
 //! | a user was disabled | the user is disabled |
+//! | a URL key or the key of a backup was removed or replaced | it is removed |
 //! | a session was ended | all sessions end |
 //! | the servers got another root key | that key replaces the root key |
 //!
-//! No other key of the later metadata is taken over, because the intruder may have created it. The
-//! root key and the built-in key are never disabled, because the intruder may have removed them,
-//! and the owner needs them to enable the others.
+//! No other access key of the later metadata is taken over, because the intruder may have created
+//! it. The root key and the built-in key are never disabled, because the intruder may have removed
+//! them, and the owner needs them to enable the others.
+//!
+//! A rollback also drops the keys that are newer than its restore point. It records them in the row
+//! [`WITHDRAWN_KEYS`], so that a second rollback, to a later point, does not take them for revoked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::keys::access_key_id;
 use bootstrap::seal::{Purpose, Sealer};
 use domain::codec;
 use domain::config::{
     COMMAND_KEY, ConfigRow, DISABLED_USER_POLICY, IDENTITIES, NAME_TOMBSTONES, REVOKED_TOKENS,
-    ROOT_KEYS, SESSION_KEY, USER_KEYS, root_key_hash,
+    ROOT_KEYS, SESSION_KEY, SealedValue, USER_KEYS, root_key_hash,
 };
-use domain::secret::{CredentialRow, CredentialState, Sealed};
+use domain::secret::{CredentialRow, CredentialState, Sealed, UrlKeyRow};
 use domain::tombstones::{Holder, NameTombstone};
+use meta::offsite::OffsiteRow;
 use meta::{StorageError, Table, Tables, TablesMut, query};
 use serde_json::Value;
+
+/// The path of the row with the fingerprints of the working keys that rollbacks have dropped, as a
+/// JSON array. No command reads it, so it is safe to write while servers run an older release.
+const WITHDRAWN_KEYS: &str = "servers/withdrawn-keys";
+
+/// The number of fingerprints that fit into that row. Further keys count as revoked.
+const MAX_WITHDRAWN_KEYS: usize = 200;
 
 /// The keys and identities in one state of the metadata.
 pub struct Access {
@@ -35,6 +47,8 @@ pub struct Access {
     position: (u64, u64),
     account_keys: BTreeMap<String, CredentialRow>,
     config: BTreeMap<String, ConfigRow>,
+    url_keys: BTreeMap<String, UrlKeyRow>,
+    offsite: OffsiteRow,
 }
 
 /// How the replaced metadata relates to the restored one.
@@ -57,7 +71,7 @@ pub struct Revocations {
     /// Whether a secret could not be decrypted, so that `disabled_keys` may have too many keys.
     pub lacks_secret: bool,
     /// The rows to write. `None` deletes a row.
-    rows: Vec<(Table, String, Option<Vec<u8>>)>,
+    rows: Vec<(Table, Vec<u8>, Option<Vec<u8>>)>,
 }
 
 /// An access key of an account or of a user.
@@ -75,6 +89,8 @@ struct Comparison<'a> {
     replaced: &'a Access,
     relation: Relation,
     sealer: &'a Sealer,
+    /// The fingerprints of the keys that `replaced` lacks only because of an earlier rollback.
+    withdrawn: Vec<String>,
     found: Revocations,
 }
 
@@ -87,6 +103,8 @@ impl Access {
             position: cluster.map_or((0, 0), |row| (row.generation, row.keys_revision)),
             account_keys: BTreeMap::from_iter(query::credentials(tables, None, usize::MAX)?),
             config: BTreeMap::from_iter(query::config(tables)?),
+            url_keys: BTreeMap::from_iter(query::url_keys(tables)?),
+            offsite: meta::offsite::row(tables)?,
         })
     }
 
@@ -109,6 +127,34 @@ impl Access {
             secret: row.value.secret.as_ref(),
             seal: (Purpose::Config, path.into()),
         })
+    }
+
+    /// Returns the fingerprints of the enabled keys of accounts and of enabled users.
+    fn working_keys(&self) -> BTreeMap<&str, String> {
+        let mut keys = BTreeMap::new();
+        for id in self.account_keys.keys() {
+            keys.insert(id.as_str(), self.account_key(id));
+        }
+        let mut disabled_users = BTreeSet::new();
+        for (path, row) in &self.config {
+            if let Some(id) = path.strip_prefix(USER_KEYS) {
+                keys.insert(id, self.user_key(path));
+            } else if let Some(user) = document(row)
+                && user["inline"].get(DISABLED_USER_POLICY).is_some()
+            {
+                disabled_users.extend(user["id"].as_str().map(String::from));
+            }
+        }
+        let works = |key: &Key<'_>| key.is_enabled && !disabled_users.contains(&key.owner);
+        keys.into_iter()
+            .filter_map(|(id, key)| Some((id, key.filter(works)?.fingerprint()?)))
+            .collect()
+    }
+
+    fn withdrawn_keys(&self) -> Vec<String> {
+        let row = self.config.get(WITHDRAWN_KEYS);
+        let parsed = row.and_then(|row| serde_json::from_slice(&row.value.document).ok());
+        parsed.unwrap_or_default()
     }
 
     /// Returns the last time at which a key was removed, replaced, or had its sessions ended.
@@ -149,6 +195,14 @@ impl Access {
     }
 }
 
+impl Key<'_> {
+    /// Returns a short hash of the sealed secret, which each registration of a key changes.
+    fn fingerprint(&self) -> Option<String> {
+        let hash = domain::ChunkId::of(&self.secret?.0);
+        Some(domain::id::hex(&hash.as_bytes()[..8]))
+    }
+}
+
 impl Revocations {
     /// Finds what `replaced` has revoked of the access in `restored`. Metadata of another store,
     /// or from before the restore point, has revoked nothing. Blocks.
@@ -168,11 +222,17 @@ impl Revocations {
             replaced,
             relation,
             sealer,
+            withdrawn: replaced.withdrawn_keys(),
             found: Self::default(),
         };
         comparison.compare_account_keys();
         comparison.compare_identities();
         comparison.compare_sessions();
+        if relation == Relation::Successor {
+            comparison.compare_url_keys();
+            comparison.compare_backups();
+            comparison.record_withdrawn_keys();
+        }
         Ok(comparison.found)
     }
 
@@ -180,8 +240,8 @@ impl Revocations {
     pub fn apply(&self, restored: &mut dyn TablesMut) -> Result<(), StorageError> {
         for (table, key, value) in &self.rows {
             match value {
-                Some(value) => restored.put(*table, key.as_bytes(), value)?,
-                None => restored.delete(*table, key.as_bytes())?,
+                Some(value) => restored.put(*table, key, value)?,
+                None => restored.delete(*table, key)?,
             };
         }
         Ok(())
@@ -204,11 +264,15 @@ impl Comparison<'_> {
                 && restored.secret(path, sealer).is_none()
         };
         let knows_owner_keys = ![ROOT_KEYS, COMMAND_KEY].iter().any(is_unreadable);
-        let new_root = self.take_over_root_key();
+        let new_root_hash = replaced.root_key_hash(sealer);
+        let is_root_replaced = self.relation == Relation::Successor
+            && new_root_hash.is_some()
+            && new_root_hash != restored.root_key_hash(sealer);
+        let new_root = is_root_replaced.then(|| self.replace_root_key()).flatten();
 
         for (id, row) in &restored.account_keys {
             if Some(id) == new_root.as_ref()
-                || Some(id) == root && new_root.is_some()
+                || Some(id) == root && is_root_replaced
                 || !self.is_revoked(id, restored.account_key(id), replaced.account_key(id))
             {
                 continue;
@@ -232,24 +296,22 @@ impl Comparison<'_> {
         }
     }
 
-    /// Replaces the root key if the servers have registered another one since, which only their
-    /// settings can cause. Returns the id of that key.
-    fn take_over_root_key(&mut self) -> Option<String> {
+    /// Replaces the root key with the one that the servers have registered since, which only their
+    /// settings can cause, and returns its id. If that key was removed, the servers register it
+    /// again from their settings.
+    fn replace_root_key(&mut self) -> Option<String> {
         let Self {
             restored,
             replaced,
             sealer,
             ..
         } = *self;
-        let id = replaced.root_key_id(sealer)?;
-        if self.relation == Relation::Diverged
-            || replaced.root_key_hash(sealer) == restored.root_key_hash(sealer)
-            || restored.config.contains_key(&format!("{USER_KEYS}{id}"))
-        {
-            return None;
-        }
         if let Some(former) = restored.root_key_id(sealer) {
             self.write(Table::Credentials, former, None);
+        }
+        let id = replaced.root_key_id(sealer)?;
+        if restored.config.contains_key(&format!("{USER_KEYS}{id}")) {
+            return None;
         }
         let key = codec::encode(&replaced.account_keys[id]);
         self.write(Table::Credentials, id, Some(key));
@@ -302,6 +364,72 @@ impl Comparison<'_> {
         }
     }
 
+    /// Removes the revoked URL keys. A store needs a primary one, so if none is left, it keeps that
+    /// of the replaced metadata.
+    fn compare_url_keys(&mut self) {
+        let Self {
+            restored, replaced, ..
+        } = *self;
+        let mut kept = Vec::new();
+        for (kid, row) in &restored.url_keys {
+            let later = replaced.url_keys.get(kid);
+            if later
+                .is_some_and(|later| self.has_same_secret(&url_key(kid, row), &url_key(kid, later)))
+            {
+                kept.push((kid, row));
+            } else {
+                self.write(Table::UrlKeys, kid, None);
+            }
+        }
+        if kept.iter().all(|(_, row)| !row.primary) {
+            let later_primary = replaced.url_keys.iter().filter(|(_, row)| row.primary);
+            if let Some((kid, row)) = kept.into_iter().chain(later_primary).next() {
+                let primary = UrlKeyRow {
+                    primary: true,
+                    ..row.clone()
+                };
+                self.write(Table::UrlKeys, kid, Some(codec::encode(&primary)));
+            }
+        }
+    }
+
+    /// Removes the backups whose key was revoked, because such a key can copy the whole store.
+    fn compare_backups(&mut self) {
+        let mut row = self.restored.offsite.clone();
+        row.backups.retain(|name, backup| {
+            let later = self.replaced.offsite.backups.get(name);
+            later.is_some_and(|later| later.token_hash == backup.token_hash)
+        });
+        if row.backups.len() < self.restored.offsite.backups.len() {
+            self.write(
+                Table::Cluster,
+                meta::keys::OFFSITE,
+                Some(codec::encode(&row)),
+            );
+        }
+    }
+
+    fn record_withdrawn_keys(&mut self) {
+        // Leave out the keys that are back, so that their next removal counts.
+        let restored = BTreeSet::from_iter(self.restored.working_keys().into_values());
+        let mut withdrawn = Vec::from_iter(self.replaced.working_keys().into_values());
+        withdrawn.append(&mut self.withdrawn);
+        withdrawn.retain(|fingerprint| !restored.contains(fingerprint));
+        withdrawn.truncate(MAX_WITHDRAWN_KEYS);
+        let row = (!withdrawn.is_empty()).then(|| ConfigRow {
+            created_ms: 0,
+            value: SealedValue {
+                document: Value::from(withdrawn).to_string().into_bytes(),
+                secret: None,
+            },
+        });
+        self.write(
+            Table::Config,
+            WITHDRAWN_KEYS,
+            row.as_ref().map(codec::encode),
+        );
+    }
+
     /// Returns whether a key works in the restored metadata, and was revoked in the replaced one.
     fn is_revoked(&mut self, id: &str, restored: Option<Key<'_>>, later: Option<Key<'_>>) -> bool {
         let Some(restored) = restored.filter(|key| key.is_enabled) else {
@@ -314,6 +442,11 @@ impl Comparison<'_> {
             if later.owner == restored.owner && self.has_same_secret(&restored, &later) {
                 return false;
             }
+        } else if restored
+            .fingerprint()
+            .is_some_and(|found| self.withdrawn.contains(&found))
+        {
+            return false;
         }
         self.relation == Relation::Successor
             || self.replaced.tombstone_ms(id) > self.restored.tombstone_ms(id)
@@ -330,8 +463,17 @@ impl Comparison<'_> {
         secrets.is_some_and(|(one, other)| one == other)
     }
 
-    fn write(&mut self, table: Table, key: &str, value: Option<Vec<u8>>) {
-        self.found.rows.push((table, key.into(), value));
+    fn write(&mut self, table: Table, key: impl AsRef<[u8]>, value: Option<Vec<u8>>) {
+        self.found.rows.push((table, key.as_ref().into(), value));
+    }
+}
+
+fn url_key<'a>(kid: &str, row: &'a UrlKeyRow) -> Key<'a> {
+    Key {
+        owner: String::new(),
+        is_enabled: true,
+        secret: Some(&row.secret),
+        seal: (Purpose::UrlKey, kid.into()),
     }
 }
 

@@ -35,6 +35,11 @@ fn rollback_of_a_running_store_keeps_revocations() {
 }
 
 #[test]
+fn rollbacks_remove_revoked_keys_of_other_kinds_and_keep_later_ones() {
+    scenario::run(&[BOTO3], scripts::python("safe_rollbacks.py other_keys"));
+}
+
+#[test]
 fn rollback_of_a_crashed_store_keeps_revocations() {
     scenario::run(&[BOTO3], scripts::python("safe_rollbacks.py crashed_store"));
 }

@@ -29,8 +29,8 @@ pub(crate) fn show_revocations(
     show_disabled_keys(out, disabled_keys)?;
     writeln!(
         out,
-        "note      policies, ACLs, URL keys, KMS keys and OIDC providers are those of that time, \
-         so repeat your later restrictions"
+        "note      URL keys and backups that were removed since then stay removed. Policies, \
+         ACLs, KMS keys and OIDC providers are those of that time, so repeat your later restrictions"
     )
 }
 

@@ -3,6 +3,7 @@
 import shutil
 import signal
 import sys
+import tomllib
 from pathlib import Path
 from time import sleep
 
@@ -89,14 +90,47 @@ def running_store():
     server.run("cluster resume")
 
 
+def other_keys():
+    """Rolls back to the first of two points, and then to the second."""
+
+    def roll_back(point):
+        line = f"cluster recover --from ../target --rollback --at {point['id']}"
+        plan = server.run(line, KVFS_CLUSTER_SECRET=SECRET)["plan"]
+        server.ready()
+        return plan
+
+    leaked = Path(server.name, "leaked.toml")
+    shutil.copy(Path(server.name, "kvfs-data/client.toml"), leaked)
+    server.add()
+    server.add("stolen")
+    server.pull()
+    for name in ("later", "later-suspended"):
+        server.run(f"user add {name} --read docs --id {name}-key --secret-env PASSWORD", PASSWORD=PASSWORD)
+    server.pull(more="--keep 1d")
+    first, second = server.backup("list ../target")["points"]
+
+    server.run("user disable later-suspended")
+    server.run("backup remove stolen")
+    server.run(f"urlkey rotate --kid second --secret {'ab' * 32}")
+    server.run(f"urlkey remove {tomllib.loads(leaked.read_text())['kid']}")
+    roll_back(first)
+    server.run("stat docs/old")
+    server.run("stat docs/old --client leaked.toml", 6)
+    server.pull("../stolen", "stolen", code=6)
+
+    assert roll_back(second)["disabled_keys"] == ["later-suspended-key"]
+    until(lambda: reads("later-key") == 200)
+
+
 def crashed_store():
-    """The revocations are only in the log, and the root key has got another id."""
+    """The revocations are only in the log, and the root key was replaced by one that was then removed."""
     server.add()
     server.pull()
     revoke()
     server.stop()
     server.settings["KVFS_ROOT_USER"] = "new-root"
     server.start().ready().run("keys disable kept-key")
+    server.run("keys remove new-root")
     server.kill()
     report = server.backup("restore ../target --force")
     server.start().until_fill_needed().fill()

@@ -9,7 +9,7 @@ use bootstrap::settings::{Origin, Resolved};
 use bootstrap::text;
 use minio::launch::is_unused_default;
 use minio::variables::Support::{Harmless, Protective, Source, Unsupported};
-use minio::variables::{UNREAD_DRIVES, support};
+use minio::variables::{UNREAD_DRIVES, is_switched_off, support};
 use server::data_dir::DataDir;
 
 use crate::settings::Read;
@@ -103,19 +103,23 @@ fn find(resolved: &[Resolved], all: BTreeMap<String, String>) -> Vec<Ignored> {
         known: variables::known(),
         chosen: chosen.map(|setting| setting.name.clone()).collect(),
     };
-    let found = variables::present(all).filter_map(|(name, value)| names.check(&name, &value));
+    let all = BTreeMap::from_iter(variables::present(all));
+    let found = all
+        .iter()
+        .filter(|(name, _)| !(name.starts_with("MINIO_") && is_switched_off(name, &all)))
+        .filter_map(|(name, value)| names.check(name, value));
     found.chain(names.certificate_of_minio()).collect()
 }
 
 /// Other names for the settings of a server, without their prefixes: those of other roles, and
 /// those that people guess.
 #[rustfmt::skip]
-const RENAMED: [(&str, &str); 14] = [
+const RENAMED: [(&str, &str); 15] = [
     ("TLS_CERT", "TLS_DIR"), ("TLS_KEY", "TLS_DIR"), ("PEERS", "JOIN"), ("COORD_URL", "JOIN"),
     ("SELF_URL", "ADVERTISE"), ("ID", "NAME"), ("DNS", "DISKS"), ("NODES", "DISKS"),
     ("QUEUE_BYTES", "BODY_BUDGET"), ("TLS", "TLS_DIR"), ("AUDIT_LOG", "S3_AUDIT_LOG"),
     ("ENCRYPT", "ENCRYPT_NEW_BUCKETS"), ("ENCRYPTION", "ENCRYPT_NEW_BUCKETS"),
-    ("MASTER_KEY", "MASTER_KEY_FILE"),
+    ("MASTER_KEY", "MASTER_KEY_FILE"), ("TRUSTED_PROXY", "TRUSTED_PROXIES"),
 ];
 
 /// The settings that give encryption, TLS, backups, an audit log or a limit on access, unless they
@@ -150,10 +154,25 @@ fn protects(name: &str, is_off: bool) -> bool {
 
 /// Returns the setting for a protection that `name` may misspell. Both are without their prefixes.
 fn misspelled_protection(name: &str) -> Option<&'static str> {
+    let all = || PROTECTIVE.into_iter().chain([PROTECTIVE_IF_OFF]);
+    let mut spellings = all().map(|own| (own, own)).chain(RENAMED);
+    let same = spellings.find(|(spelling, _)| stem(spelling) == stem(name));
+    if let Some((_, own)) = same.filter(|(_, own)| all().any(|known| known == *own)) {
+        return Some(own);
+    }
+
     let distance = |other: &&str| strsim::osa_distance(name, other);
-    let all = PROTECTIVE.into_iter().chain([PROTECTIVE_IF_OFF]);
-    all.min_by_key(distance)
-        .filter(|nearest| distance(nearest) <= MAX_EDITS)
+    // Two edits turn `WAL` into many other words, such as `CA`.
+    let limit = |other: &str| if other == "WAL_PATH" { 1 } else { MAX_EDITS };
+    all()
+        .min_by_key(distance)
+        .filter(|nearest| distance(nearest) <= limit(nearest))
+}
+
+/// Returns a name without its underscores, and without an ending that only says that it is a path.
+fn stem(name: &str) -> String {
+    let short = name.strip_suffix("_FILE").or(name.strip_suffix("_PATH"));
+    short.unwrap_or(name).replace('_', "")
 }
 
 fn is_off(value: &str) -> bool {
@@ -321,6 +340,11 @@ mod tests {
             ("EDGE_TLS_CLIENT_CA=x",             Some(("another role", Refusal))),
             ("KVSF_TLS_DIR=x",                   Some(("KVFS_TLS_DIR", Refusal))),
             ("kvfs_tls_dir=x",                   Some(("KVFS_TLS_DIR", Refusal))),
+            ("KVFS_TLS_CERT_FILE=x",             Some(("KVFS_TLS_DIR", Refusal))),
+            ("KVFS_MASTERKEY=x",                 Some(("KVFS_MASTER_KEY_FILE", Refusal))),
+            ("KVFS_TRUSTED_PROXY=x",             Some(("KVFS_TRUSTED_PROXIES", Refusal))),
+            ("KVFS_ENCRYPTION=none",             Some(("KVFS_ENCRYPT_NEW_BUCKETS", Log))),
+            ("KVFS_CA_PATH=x",                   Some(("KVFS_WAL_PATH", Log))),
             ("ZFS_SNAPSHOT_DIR=x",               None),
             ("MINIO_ANYTHING=x",                 Some(("no such setting", Log))),
         ];

@@ -178,14 +178,8 @@ fn translate_parsed(
     }
     let (first_start, no_volume) = variables.first_start(&disks, &arguments)?;
     if arguments.only_prepares {
-        ensure!(
-            first_start.is_some(),
-            "--prepare: these directories have no files of MinIO"
-        );
-        ensure!(
-            cluster.is_none() && !variables.has("KVFS_JOIN"),
-            "--prepare works for one server; let others join after the move"
-        );
+        let is_alone = cluster.is_none() && !variables.has("KVFS_JOIN");
+        check_prepare(first_start.is_some(), is_alone)?;
     }
     let has_store = !disks.is_new || arguments.only_restores;
     let origin = variables.key_origin(has_store, cluster.is_some(), first_start.is_some());
@@ -245,6 +239,19 @@ fn translate_parsed(
         tolerance_of_minio: parity.map(|parity| parity.of_minio),
         extension: Arc::new(Compatibility::new(Some(in_place))),
     })))
+}
+
+/// Fails unless `--prepare` has drives of MinIO to copy, on a single server.
+fn check_prepare(has_volume: bool, is_alone: bool) -> Result<()> {
+    ensure!(
+        has_volume,
+        "--prepare: these directories have no files of MinIO"
+    );
+    ensure!(
+        is_alone,
+        "--prepare works for one server; let others join after the move"
+    );
+    Ok(())
 }
 
 /// Fails the first start of a new store if there are `blockers`: settings that kvfs cannot honour.

@@ -147,6 +147,7 @@ pub(crate) fn take_blockers(
         } else if with_protective
             && let Protective(instead) = support(rest, is_off(&value))
             && value_of(instead).is_none()
+            && !is_switched_off(name, &given)
             // Kubernetes adds such variables for a service with a name like `minio-kms`.
             && !["_PORT", "_SERVICE_"].iter().any(|link| name.contains(link))
         {
@@ -169,7 +170,20 @@ fn allows_our_sessions(value: &str) -> bool {
 
 /// Returns whether a value in lower case switches its setting off.
 pub fn is_off(value: &str) -> bool {
-    ["off", "false", "no", "0", "disabled", "http"].contains(&value)
+    ["off", "false", "no", "none", "0", "disabled", "http"].contains(&value)
+}
+
+/// Returns whether `name` is a detail of a subsystem whose switch is off among `all` variables, as
+/// `MINIO_AUDIT_WEBHOOK_ENDPOINT` is beside `MINIO_AUDIT_WEBHOOK_ENABLE=off`.
+pub fn is_switched_off(name: &str, all: &BTreeMap<String, String>) -> bool {
+    let switches_off = |(switch, value): (&String, &String)| {
+        let subsystem = switch.split_once("_ENABLE").map(|(subsystem, _)| subsystem);
+        let value = unquoted(bootstrap::text::trimmed(value)).to_ascii_lowercase();
+        // A subsystem has two words after `MINIO_`. A shorter name may be an application's.
+        subsystem.is_some_and(|start| start.matches('_').count() >= 2 && name.starts_with(start))
+            && is_off(&value)
+    };
+    !name.contains("_ENABLE") && all.iter().any(switches_off)
 }
 
 /// Returns the treatment of a name without `MINIO_`.

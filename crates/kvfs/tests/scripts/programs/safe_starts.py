@@ -132,6 +132,7 @@ def ignored_protection() -> None:
             ("KVFS_ENCRYPT_NEW_BUCKET", "true"),
             ("KVSF_S3_AUDIT_LOG", "audit.log"),
             ("KVFS_ACL_GRANT", "false"),
+            ("KVFS_AUDIT_LOG_FILE", "audit.log"),
         ]
     ):
         assert name in refused(Machine(f"wrong{nth}", **{name: value}))
@@ -144,6 +145,8 @@ def ignored_protection() -> None:
     harmless = dict(MINIO_ARGS="/data", MINIO_KMS_AUTO_ENCRYPTION="off", KVFS_REPAIR_AFTR="1m", ZFS_SNAPSHOT_DIR="/z")
     replaced = dict(EDGE_S3_AUDIT_LOG="old.log", KVFS_S3_AUDIT_LOG="audit.log")
     Machine("right", 1, **harmless, **replaced).start().ready().stop()
+    switched_off = dict(MINIO_AUDIT_WEBHOOK_ENABLE="off", MINIO_AUDIT_WEBHOOK_ENDPOINT="http://127.0.0.1:1")
+    Machine("off", **switched_off, KVFS_ENCRYPTION="none", KVFS_CA_PATH="ca.pem").start().ready().stop()
 
 
 def root_access() -> None:

@@ -46,6 +46,7 @@ use bootstrap::audit::{Audit, Unwritable, reserve, to_its_end};
 use bootstrap::header_case::spell_like_aws;
 use bootstrap::respond::{Respond, Service};
 use futures_util::future::BoxFuture;
+use tokio::sync::Semaphore;
 
 use crate::cluster::Cluster;
 use crate::iam::oidc::Providers;
@@ -132,10 +133,16 @@ const ATTEMPTS: usize = 20;
 /// feed five times a second. One account gets at most half of them.
 const MAX_WATCHERS: usize = 512;
 
+/// The memory for object data for each anonymous upload that may run at the same time. Such an
+/// upload also takes about 150 KiB for its connection, which no budget counts.
+const BYTES_PER_ANONYMOUS_UPLOAD: usize = 2 << 20;
+
 /// A listener with the state that its requests share.
 struct Listener {
     service: S3Service,
     documents: DocumentBudget,
+    /// Limits the long uploads of anonymous clients.
+    anonymous_uploads: Arc<Semaphore>,
     /// Limits the requests that wait for changes.
     watchers: Shares,
     /// Held while a request is retried, so that the retries in one gateway do not conflict with
@@ -145,8 +152,10 @@ struct Listener {
 
 /// Returns an S3 listener. It responds to every path.
 pub fn service(service: S3Service) -> Service {
+    let uploads = service.store.budget_bytes() / BYTES_PER_ANONYMOUS_UPLOAD;
     Arc::new(SharedListener(Arc::new(Listener {
         service,
+        anonymous_uploads: Arc::new(Semaphore::new(uploads.max(1))),
         documents: DocumentBudget::default(),
         watchers: Shares::new(MAX_WATCHERS),
         turn: tokio::sync::Mutex::default(),

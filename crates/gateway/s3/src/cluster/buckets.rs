@@ -100,6 +100,11 @@ impl Cluster {
         }
     }
 
+    /// Returns the size of the gateway's memory for object data.
+    pub(crate) fn budget_bytes(&self) -> usize {
+        self.objects.settings().budget_bytes
+    }
+
     /// Returns the cached settings of a bucket, which may be stale. A put that relies on them is
     /// refused at its commit if the settings have changed.
     pub fn recent_bucket(&self, name: &BucketName) -> Option<Arc<Bucket>> {

@@ -19,6 +19,7 @@ use domain::encryption::Envelope;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 use percent_encoding::percent_encode;
+use tokio::sync::OwnedSemaphorePermit;
 
 pub(super) use self::permissions::Described;
 use super::audit::AuditContext;
@@ -59,6 +60,9 @@ pub(super) struct Resource<'a> {
 /// The header with the owner that the client expects.
 pub(super) const EXPECTED_OWNER: &str = "x-amz-expected-bucket-owner";
 
+/// An anonymous upload of at most this many bytes stays in the budget for anonymous clients.
+const SHORT_UPLOAD_BYTES: u64 = 64 << 10;
+
 /// A request whose signature was checked.
 pub(super) struct RequestContext<'a> {
     pub s3_service: &'a S3Service,
@@ -98,6 +102,8 @@ pub(super) struct RequestContext<'a> {
     /// share the limit.
     budget: Arc<Budget>,
     listener: &'a Listener,
+    /// The place of a long anonymous upload.
+    upload_permit: OnceLock<OwnedSemaphorePermit>,
     /// The body, once it was read as a document.
     document: OnceLock<(Vec<u8>, Option<DocumentPermit>)>,
 }
@@ -145,6 +151,7 @@ impl<'a> RequestContext<'a> {
             is_paired: AtomicBool::new(false),
             budget: Arc::default(),
             listener,
+            upload_permit: OnceLock::new(),
             document: OnceLock::new(),
         };
 
@@ -260,7 +267,7 @@ impl<'a> RequestContext<'a> {
     }
 
     fn set_caller(&mut self, signer: Signer, signing: Signing) {
-        self.admit_body();
+        mark_caller_known(self.extensions);
         self.audit.note_signer(&signer, signing.name());
         self.origin.signing = Some(signing);
         self.caller = signer.caller.clone();
@@ -323,6 +330,7 @@ impl<'a> RequestContext<'a> {
             is_paired: AtomicBool::new(self.is_paired()),
             budget: self.budget.clone(),
             listener: self.listener,
+            upload_permit: OnceLock::new(),
             document: OnceLock::new(),
         })
     }
@@ -575,10 +583,26 @@ impl<'a> RequestContext<'a> {
         })
     }
 
-    /// Takes the body out of the budget for anonymous clients. That is right for a signed request,
-    /// and for an allowed upload, whose bytes count against the memory for object data.
-    pub fn admit_body(&self) {
+    /// Takes the body of an allowed upload out of the budget for anonymous clients, because it
+    /// counts against the memory for object data. Fails if there are too many anonymous uploads.
+    pub fn admit_upload(&self, is_signed: bool) -> Result<()> {
+        if !is_signed {
+            let length = self
+                .header("content-length")
+                .and_then(|text| text.parse().ok());
+            if length.is_some_and(|length: u64| length <= SHORT_UPLOAD_BYTES) {
+                return Ok(());
+            }
+            let places = self.listener.anonymous_uploads.clone();
+            let permit = places.try_acquire_owned().map_err(|_| {
+                let message = "Too many anonymous uploads are running. Try again.";
+                S3Error::new(Code::SlowDown, message)
+            })?;
+            // A request takes its body only once, so this cannot fail.
+            self.upload_permit.set(permit).ok();
+        }
         mark_caller_known(self.extensions);
+        Ok(())
     }
 
     /// Takes the raw body as a stream, without verifying it.
@@ -601,7 +625,7 @@ impl<'a> RequestContext<'a> {
     /// Takes the body of an upload that is allowed. It is verified against all digests that the
     /// client has sent, and gets a checksum of `algorithm`.
     pub fn take_body(&self, algorithm: Option<Algorithm>) -> Result<CheckedBody> {
-        self.admit_body();
+        self.admit_upload(self.signer.is_some())?;
         self.checked_body(algorithm)
     }
 

@@ -201,10 +201,21 @@ def has_read_all(address: str) -> bool:
     return True
 
 
+def create_public_bucket() -> None:
+    """Creates the bucket `drop`, to which everybody may upload."""
+    s3 = server.store().s3
+    s3.create_bucket(Bucket="drop")
+    with contextlib.suppress(s3.exceptions.ClientError):
+        s3.delete_public_access_block(Bucket="drop")
+    statement = dict(Effect="Allow", Principal="*", Action="s3:PutObject", Resource="arn:aws:s3:::drop/*")
+    s3.put_bucket_policy(Bucket="drop", Policy=json.dumps(dict(Statement=[statement])))
+
+
 def check_unfinished_requests() -> None:
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     server.store().s3.create_bucket(Bucket="docs")
+    create_public_bucket()
 
     def unfinished(line: str, length: int, headers: dict[str, str] | None = None, begin: str = "") -> bytes:
         return head(line, length, headers or {}) + begin.encode().ljust(length - 10, b"x")
@@ -221,6 +232,11 @@ def check_unfinished_requests() -> None:
         "POST form": unfinished("POST /docs", 65_000, {"Content-Type": FORM}, field("policy", "")),
         "DeleteObjects": unfinished("POST /docs?delete", 200_000),
         "PutObject": unfinished("PUT /docs/k", 200_000),
+        "public PutObject": unfinished("PUT /drop/k", 200_000),
+        "short public PutObject": unfinished("PUT /drop/k", 65_000),
+        "public POST form": unfinished(
+            "POST /drop", 200_000, {"Content-Type": FORM}, field("key", "k") + field("file", "")
+        ),
         "admin API": forged("POST /v1/admin/repair/plan"),
         "backup API": unfinished("POST /v1/backup", 65_000, {"Authorization": "Bearer forged"}),
         "MinIO's API": forged("PUT /minio/admin/v3/add-canned-policy?name=p"),
@@ -275,13 +291,10 @@ def check_surplus_requests() -> None:
 
     large = "x" * (20 << 20)
     s3.put_object(Bucket="docs", Key="signed", Body=large)
-    with contextlib.suppress(s3.exceptions.ClientError):
-        s3.delete_public_access_block(Bucket="docs")
-    statement = dict(Effect="Allow", Principal="*", Action="s3:PutObject", Resource="arn:aws:s3:::docs/*")
-    s3.put_bucket_policy(Bucket="docs", Policy=json.dumps(dict(Statement=[statement])))
-    assert send("PUT", "/docs/public", large)[0] == 200
+    create_public_bucket()
+    assert send("PUT", "/drop/k", large)[0] == 200
     form = field("key", "form") + field("file", large) + "--b--\r\n"
-    assert send("POST", "/docs", form, {"Content-Type": FORM})[0] == 204
+    assert send("POST", "/drop", form, {"Content-Type": FORM})[0] == 204
 
 
 def check_short_fields() -> None:

@@ -81,7 +81,7 @@ pub(in crate::service) async fn post(call: &RequestContext<'_>) -> Result<Respon
         key,
     )?;
     let bucket = put.bucket("s3:PutObject", Some(Permission::Write)).await?;
-    call.admit_body();
+    call.admit_upload(signer.is_some())?;
     let mut attributes = attributes(&put, &bucket)?;
     attributes.is_from_form = true;
 

@@ -1,9 +1,9 @@
 //! Limits the memory of request bodies that are read before their caller is known.
 //!
-//! A sign-in, a POST form and a signed admin request carry their credentials in the body, so anybody
-//! can make the server hold such a body. The server therefore charges each byte that a handler reads
-//! to one budget of its port, until the handler calls [`mark_caller_known`]. A route that forgets
-//! this call is limited like an anonymous client, and never the other way round.
+//! A sign-in, a POST form and a signed admin request need their body to prove who sent them, so
+//! anybody can make the server hold such a body. The server therefore charges each byte that a
+//! handler reads to one budget of its port, until the handler calls [`mark_caller_known`]. A route
+//! that forgets this call is limited like an anonymous client.
 //!
 //! When the budget is full, the oldest unfinished bodies fail, and their clients get 503. Refusing
 //! the newest would let a few idle connections lock everybody out. A short body that arrives in one
@@ -20,13 +20,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::task::{Context, Poll, Waker};
 
 use api::sync::Mutex;
+use axum::BoxError;
 use axum::body::Body;
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use http::{Extensions, Request, Response, StatusCode, header};
 use http_body::{Frame, SizeHint};
-
-use crate::paced::PacedBody;
 
 /// The budget of a port. Eight `DeleteObjects` documents of the maximum size nearly fill it.
 const BUDGET_BYTES: usize = 16 << 20;
@@ -42,8 +41,8 @@ const FRAME_OVERHEAD_BYTES: usize = 64;
 /// after each read that fills it, and keeps that buffer until the connection is closed.
 const READ_BYTES: u64 = 8 << 10;
 
-/// Takes the body of a request out of the budget. Call it when the credentials are verified, or when
-/// another limit takes over. `extensions` are those of the request.
+/// Takes the body of a request out of the budget. Call it when the credentials are verified, or
+/// when another limit takes over. `extensions` are those of the request.
 pub fn mark_caller_known(extensions: &Extensions) {
     if let Some(charge) = extensions.get::<Arc<Charge>>() {
         charge.is_known.store(true, Relaxed);
@@ -133,7 +132,10 @@ impl Charge {
     }
 
     /// Returns the request with a body that is charged as it is read.
-    pub fn attach(self: &Arc<Self>, mut request: Request<PacedBody>) -> Request<Body> {
+    pub fn attach<B>(self: &Arc<Self>, mut request: Request<B>) -> Request<Body>
+    where
+        B: http_body::Body<Data = Bytes, Error = BoxError> + Send + Unpin + 'static,
+    {
         request.extensions_mut().insert(self.clone());
         let charge = self.clone();
         request.map(|inner| Body::new(ChargedBody { inner, charge }))
@@ -194,14 +196,16 @@ impl Drop for Charge {
     }
 }
 
-struct ChargedBody {
-    inner: PacedBody,
+struct ChargedBody<B> {
+    inner: B,
     charge: Arc<Charge>,
 }
 
-impl http_body::Body for ChargedBody {
+impl<B: http_body::Body<Data = Bytes, Error = BoxError> + Unpin> http_body::Body
+    for ChargedBody<B>
+{
     type Data = Bytes;
-    type Error = Box<dyn std::error::Error + Send + Sync>;
+    type Error = BoxError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,

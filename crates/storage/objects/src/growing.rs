@@ -39,7 +39,6 @@ use api::shares::Permit;
 use datapath::{KeepAlive, Reservation};
 use tokio::time::{Instant, timeout};
 
-use crate::key_check::KeyCheck;
 use crate::memory::{DIVIDED_STEPS, Memory, SLOW_UPLOAD_AFTER, STEP_BYTES};
 
 /// The length from which a buffer shows the speed of its client. The first few steps of data may
@@ -117,11 +116,10 @@ struct BufferReservation {
 }
 
 impl UploadBuffer {
-    /// Waits for the memory of a new buffer's first step.
-    pub async fn begin(memory: &Memory, size: BufferSize, was_slow: bool) -> Self {
+    /// Waits for the memory of a new buffer's first step. `client` names the sender.
+    pub async fn begin(memory: &Memory, size: BufferSize, was_slow: bool, client: &str) -> Self {
         let step = size.payload.min(STEP_BYTES);
-        let client = KeyCheck::current().map(|check| check.client());
-        let permit = memory.divided_steps.try_take(&client.unwrap_or_default());
+        let permit = memory.divided_steps.try_take(client);
         let leave = match permit {
             Some(_) => 0,
             None => memory.steps.capacity() / DIVIDED_STEPS,
@@ -439,7 +437,7 @@ mod tests {
 
     /// Returns a buffer with `length` bytes, of a client that was slow in its previous buffer.
     async fn after_a_slow_buffer(memory: &Memory, length: usize, waited: Duration) -> UploadBuffer {
-        let mut buffer = UploadBuffer::begin(memory, LOAN, true).await;
+        let mut buffer = UploadBuffer::begin(memory, LOAN, true, "").await;
         buffer.waited = waited;
         fill(&mut buffer, length).await;
         buffer

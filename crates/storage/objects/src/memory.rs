@@ -102,8 +102,8 @@ const STARVED_AFTER: Duration = Duration::from_secs(5);
 const QUARTERS: usize = 4;
 
 /// The step by which the buffer of an S3 upload grows. It is also the minimum length of each chunk
-/// or stripe but the last. So it must exceed `SMALL_BODY_BYTES`, or a long upload whose first buffer
-/// ends early would be mistaken for a small one, which gets no stripes.
+/// or stripe but the last. So it must exceed `SMALL_BODY_BYTES`, or a long upload whose first
+/// buffer ends early would be mistaken for a small one, which gets no stripes.
 pub(crate) const STEP_BYTES: usize = 2 * SMALL_BODY_BYTES as usize;
 
 /// The fraction of the memory for steps that is divided among clients, as its denominator.

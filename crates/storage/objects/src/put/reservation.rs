@@ -14,6 +14,7 @@ use super::{Api, Upload};
 use crate::error::ObjectError;
 use crate::growing::{BufferSize, UploadBuffer};
 use crate::incoming::Incoming;
+use crate::key_check::KeyCheck;
 use crate::memory::{SHORT_UPLOAD_BYTES, UploadReservation};
 
 /// Number of chunks of a body that are written at the same time.
@@ -123,7 +124,9 @@ impl Upload<'_> {
         let mut upload_buffer = match whole {
             Some(upload_buffer) => upload_buffer,
             None => {
-                self.in_time(UploadBuffer::begin(memory, size, self.is_slow))
+                let client = KeyCheck::current().map(|check| check.client());
+                let client = client.unwrap_or_default();
+                self.in_time(UploadBuffer::begin(memory, size, self.is_slow, &client))
                     .await?
             }
         };

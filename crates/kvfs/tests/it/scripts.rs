@@ -107,8 +107,8 @@ const WITHOUT_SERVER: &[&str] = &[
 
 /// Scripts that test a command or an API, and not the cluster. All others get three servers.
 const WITH_ONE_SERVER: &[&str] = &[
+    "ambiguities.py",
     "common_runtime.py",
-    "doubts.py",
     "encryption.py",
     "identities.py",
     "import_mock.py",

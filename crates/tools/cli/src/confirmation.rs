@@ -1,7 +1,7 @@
 //! The confirmation that each command needs before it destroys something.
 //!
 //! The command describes what it will delete. This module prints which store is affected, and asks
-//! on a terminal. If there is a doubt about which store or which objects are meant, it refuses, with
+//! on a terminal. If it is unclear which store or which objects are meant, it refuses, with
 //! or without a terminal, and says how to be explicit. A warning is only for the consequences of
 //! what the user has plainly asked for. [`commands`] declares for each command whether it destroys
 //! data.
@@ -29,8 +29,8 @@ pub(crate) struct Loss {
     /// Facts that may change the user's mind, such as the protection that a removal costs. They do
     /// not stop a script, so a sign that the user means something else does not belong here.
     pub warnings: Vec<String>,
-    /// The doubts about which store or which objects are meant, which make the command refuse. An
-    /// example is an `--exclude` pattern that the shell has expanded into further paths to move.
+    /// The ambiguities about which store or which objects are meant, which make the command refuse.
+    /// An example is an `--exclude` pattern that the shell has expanded into further paths to move.
     /// Each message says how to be explicit.
     pub rejected_arguments: Vec<String>,
 }
@@ -92,9 +92,11 @@ impl Loss {
         }
     }
 
-    /// Makes the command refuse if there are any `doubts`.
-    pub fn reject(&mut self, doubts: impl IntoIterator<Item = impl ToString>) {
-        let messages = doubts.into_iter().map(|doubt| doubt.to_string());
+    /// Makes the command refuse if there are any `ambiguities`.
+    pub fn reject(&mut self, ambiguities: impl IntoIterator<Item = impl ToString>) {
+        let messages = ambiguities
+            .into_iter()
+            .map(|ambiguity| ambiguity.to_string());
         self.rejected_arguments.extend(messages);
     }
 
@@ -103,9 +105,9 @@ impl Loss {
     pub fn confirm(mut self, session: &Session<'_>, ask: Ask) -> Result<()> {
         if self.what.is_some() && self.store.is_none() {
             // If no store is configured, skip the confirmation. The command then fails by itself.
-            if let Ok((store, doubts)) = session.describe_store() {
+            if let Ok((store, ambiguities)) = session.describe_store() {
                 self.store = Some(store);
-                self.reject(doubts);
+                self.reject(ambiguities);
             }
         }
         for warning in &self.warnings {

@@ -30,7 +30,8 @@ pub(crate) fn show_revocations(
     writeln!(
         out,
         "note      URL keys and backups that were removed since then stay removed. Policies, \
-         ACLs, KMS keys and OIDC providers are those of that time, so repeat your later restrictions"
+         ACLs, KMS keys and OIDC providers are those of that time, so repeat your later \
+         restrictions"
     )
 }
 

@@ -31,7 +31,7 @@ use client::{
 use domain::sigv4::AccessKey;
 use serde::Serialize;
 
-pub(crate) use self::sources::StoreDoubt;
+pub(crate) use self::sources::StoreAmbiguity;
 use self::sources::{Found, Origin};
 use crate::errors::{NoAccessKey, NoKey, NoStore};
 use crate::link::{self, Link};
@@ -202,7 +202,7 @@ impl Session<'_> {
 
     /// Returns the URL of the store, with the flag, variable or file that has named it. Also
     /// returns the signs that the user may mean another store.
-    pub(crate) fn describe_store(&self) -> Result<(String, Vec<StoreDoubt>)> {
+    pub(crate) fn describe_store(&self) -> Result<(String, Vec<StoreAmbiguity>)> {
         let found = self.found()?;
         if let Some(coord) = self
             .store
@@ -214,8 +214,8 @@ impl Session<'_> {
             return Ok((gateway.unwrap_or_default() + coord, Vec::new()));
         }
         let url = format!("{}://{}", self.scheme(), self.gateway()?.0);
-        let doubts = found.doubts(self.store, &url);
-        Ok((format!("{url} (from {})", found.endpoint_from), doubts))
+        let ambiguities = found.ambiguities(self.store, &url);
+        Ok((format!("{url} (from {})", found.endpoint_from), ambiguities))
     }
 
     /// Returns the access key.

@@ -75,7 +75,8 @@ pub(super) fn downloads_are_exact(site: &Site) {
     ignored_range_is_refused(site);
 }
 
-/// Returns a local shell that names the client file, which a proxy's address would not get otherwise.
+/// Returns a local shell that names the client file, which a proxy's address would not get
+/// otherwise.
 fn with_client_file(site: &Site) -> Shell {
     let mut shell = site.local.clone();
     shell

@@ -12,8 +12,8 @@ fn commands_have_no_surprises() {
 }
 
 #[test]
-fn doubts_are_refusals() {
-    scenario::run(&[BOTO3], scripts::python("doubts.py"));
+fn ambiguities_are_refusals() {
+    scenario::run(&[BOTO3], scripts::python("ambiguities.py"));
 }
 
 #[test]

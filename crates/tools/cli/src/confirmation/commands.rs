@@ -123,7 +123,8 @@ pub fn confirm_command(session: &Session<'_>, mut matches: &ArgMatches) -> Resul
         protect_package(session);
     }
 
-    // This command learns what it will destroy only between its changes, which is too late to refuse.
+    // This command learns what it will destroy only between its changes, which is too late to
+    // refuse.
     if command == "apply" {
         let mut loss = Loss::default();
         // If no store is configured, the command fails by itself.

@@ -30,7 +30,7 @@ use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human};
 use crate::remotes::{OtherStore, own_store};
-use crate::session::{Session, StoreDoubt};
+use crate::session::{Session, StoreAmbiguity};
 
 /// A warning about objects that MinIO leaves out of every listing, even one with the prefix `k/` of
 /// the example. An import cannot detect them.
@@ -314,14 +314,14 @@ impl Import {
     }
 }
 
-/// Returns a loss in the store of the session. The variables of the AWS tools raise no doubt about
-/// that store, because in an import they are meant for the source.
+/// Returns a loss in the store of the session. The variables of the AWS tools cause no ambiguity
+/// about that store, because in an import they are meant for the source.
 fn loss(session: &Session<'_>, what: String) -> Result<Loss> {
-    let (store, mut doubts) = session.describe_store()?;
-    doubts.retain(|doubt| !matches!(doubt, StoreDoubt::AwsVariable(..)));
+    let (store, mut ambiguities) = session.describe_store()?;
+    ambiguities.retain(|ambiguity| !matches!(ambiguity, StoreAmbiguity::AwsVariable(..)));
     let mut loss = Loss::of(what);
     loss.store = Some(store);
-    loss.reject(doubts);
+    loss.reject(ambiguities);
     Ok(loss)
 }
 

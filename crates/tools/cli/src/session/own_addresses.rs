@@ -21,8 +21,8 @@ use crate::errors::lacks_credentials;
 pub(super) const AWS_ENDPOINTS: [&str; 2] = ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"];
 
 impl ClientOptions {
-    /// Asks the nearby server for its URLs, if an option or a variable has an address that its client
-    /// file lacks. Call this before the command looks for its store.
+    /// Asks the nearby server for its URLs, if an option or a variable has an address that its
+    /// client file lacks. Call this before the command looks for its store.
     pub async fn learn_own_urls(&mut self) {
         let mut addresses = self.addresses();
         if addresses.is_empty() {

@@ -4,8 +4,8 @@
 //! writes, and the default *profile* that `kvfs login` has saved. With `--store`, only the named
 //! profile replaces those three sources, so that the secrets of one store are never sent to another
 //! one. Temporary credentials in the variables of AWS apply only if there are no others. The client
-//! files in `KVFS_DATA_DIR` and of the Debian package's server are the last resort. A client file or
-//! a profile that no option names applies only to its own addresses.
+//! files in `KVFS_DATA_DIR` and of the Debian package's server are the last resort. A client file
+//! or a profile that no option names applies only to its own addresses.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -51,7 +51,7 @@ impl fmt::Display for Origin {
 }
 
 /// A sign that the user may mean another store than the one that a command has found.
-pub enum StoreDoubt {
+pub enum StoreAmbiguity {
     /// The variable of the AWS tools with this name has another address.
     AwsVariable(UsedStore, &'static str, String),
     /// A directory above the current one has this client file of another server.
@@ -64,7 +64,7 @@ pub struct UsedStore {
     option: String,
 }
 
-impl fmt::Display for StoreDoubt {
+impl fmt::Display for StoreAmbiguity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::AwsVariable(UsedStore { url, option }, name, other) => write!(
@@ -147,10 +147,10 @@ impl Found {
 
     /// Returns each sign that the user may mean another store than `url`. Returns none if the
     /// options have chosen the store explicitly.
-    pub fn doubts(&self, options: &ClientOptions, url: &str) -> Vec<StoreDoubt> {
-        let mut doubts = Vec::new();
+    pub fn ambiguities(&self, options: &ClientOptions, url: &str) -> Vec<StoreAmbiguity> {
+        let mut ambiguities = Vec::new();
         if options.profile.is_some() || options.endpoint.is_some() || options.client.is_some() {
-            return doubts;
+            return ambiguities;
         }
         let used = || UsedStore {
             url: url.into(),
@@ -160,9 +160,9 @@ impl Found {
             },
         };
 
-        // There is no doubt if the AWS variables have the access key of the client file. `kvfs keys
-        // env` exports that key together with the public address, which differs from `url` but names
-        // the same store.
+        // There is no ambiguity if the AWS variables have the access key of the client file. `kvfs
+        // keys env` exports that key together with the public address, which differs from `url` but
+        // names the same store.
         let secret = variable("AWS_SECRET_ACCESS_KEY").map(String::into_bytes);
         let has_own_key =
             self.is_local && self.key.as_ref().map(|key| &key.secret) == secret.as_ref();
@@ -170,7 +170,7 @@ impl Found {
             if let Some(other) = variable(name)
                 && !(has_own_key || is_same(&other, url) || options.is_own_url(&other))
             {
-                doubts.push(StoreDoubt::AwsVariable(used(), name, other));
+                ambiguities.push(StoreAmbiguity::AwsVariable(used(), name, other));
             }
         }
 
@@ -178,10 +178,10 @@ impl Found {
         for above in here.ancestors().filter(|_| !self.is_local) {
             let path = above.join("kvfs-data/client.toml");
             if ClientFile::read(&path).is_ok_and(|file| !is_same(&file.endpoint, url)) {
-                doubts.push(StoreDoubt::ServerAbove(used(), path));
+                ambiguities.push(StoreAmbiguity::ServerAbove(used(), path));
             }
         }
-        doubts
+        ambiguities
     }
 
     fn of_surroundings(options: &ClientOptions) -> Result<Self> {

@@ -1,5 +1,5 @@
-//! Records which users an import has copied, so that a later run can tell a user that was removed in
-//! kvfs from one that is new in MinIO.
+//! Records which users an import has copied, so that a later run can tell a user that was removed
+//! in kvfs from one that is new in MinIO.
 //!
 //! A *receipt* must outlast its user. It is an instance profile without a role, because that is the
 //! only named item of IAM which gives no permission, and which no list of users, groups or policies

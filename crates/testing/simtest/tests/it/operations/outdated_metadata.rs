@@ -1,5 +1,5 @@
-//! A store whose metadata is outdated lets its operator save what it has, but never suggests that an
-//! object does not exist, and accepts no key that may have been revoked.
+//! A store whose metadata is outdated lets its operator save what it has, but never suggests that
+//! an object does not exist, and accepts no key that may have been revoked.
 
 use std::path::Path;
 

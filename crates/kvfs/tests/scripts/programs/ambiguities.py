@@ -145,7 +145,7 @@ def filter_misses_the_top_level(b):
 
 
 @check
-def other_doubts_about_files(b):
+def other_ambiguities_about_files(b):
     put(b, "a.bak", "old.bak/1", "c.txt")
     write("site/index.html", "tmp/x/1", "tmp/y/1")
     run(f"sync site s3://{b} --delete --exclude *.bak", "--include 'old.bak/*'", code=2)

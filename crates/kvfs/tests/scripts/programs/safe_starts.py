@@ -31,7 +31,7 @@ def first_key() -> None:
     s3 = one.store().s3
     upload = dict(Bucket="docs", Key="a", Body=b"a", ServerSideEncryption="AES256")
     assert refusal(s3.put_object, **upload) == "InvalidRequest"
-    assert CONFIRM in one.kvfs("kms", "create", "finance", code=5)
+    assert CONFIRM in one.kvfs("kms", "create", "finance", code=4)
     assert not one.kvfs("kms", "list")["keys"]
 
     # A master key needs no confirmation, but the way back to the cluster secret does.
@@ -40,7 +40,7 @@ def first_key() -> None:
     one.settings["KVFS_MASTER_KEY_FILE"] = os.path.abspath("master.key")
     one.start().ready()
     s3.put_object(**upload)
-    assert CONFIRM in one.kvfs("kms", "rewrap", "--root", "cluster", code=5)
+    assert CONFIRM in one.kvfs("kms", "rewrap", "--root", "cluster", code=4)
     one.stop()
 
     confirmed = Machine("confirmed", 2).start().ready()

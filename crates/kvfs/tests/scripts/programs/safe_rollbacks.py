@@ -111,12 +111,12 @@ def other_keys():
 
     server.run("user disable later-suspended")
     server.run("backup remove stolen")
-    server.run(f"urlkey rotate --kid second --secret {'ab' * 32}")
+    server.run("urlkey rotate")
     server.run(f"urlkey remove {tomllib.loads(leaked.read_text())['kid']}")
     roll_back(first)
     server.run("stat docs/old")
-    server.run("stat docs/old --client leaked.toml", 6)
-    server.pull("../stolen", "stolen", code=6)
+    server.run("stat docs/old --client leaked.toml", 4)
+    server.pull("../stolen", "stolen", code=4)
 
     assert roll_back(second)["disabled_keys"] == ["later-suspended-key"]
     until(lambda: reads("later-key") == 200)

@@ -6,7 +6,7 @@ use ::http::StatusCode;
 use bootstrap::durations;
 
 use crate::download::Download;
-use crate::request::HttpError;
+use crate::request::{HttpError, not_a_store};
 
 /// The longest error document that is read, in bytes.
 pub const MAX_ERROR_BYTES: usize = 64 << 10;
@@ -191,7 +191,7 @@ fn address_and_reason(error: HttpError) -> (String, String) {
             address,
             format!("no progress for {}", durations::show(waited)),
         ),
-        HttpError::NotAStore { address, status } => (address, crate::not_a_store(status)),
+        HttpError::NotAStore { address, status } => (address, not_a_store(status)),
         HttpError::Connect { address, reason }
         | HttpError::Broken { address, reason }
         | HttpError::Invalid { address, reason } => (address, reason),

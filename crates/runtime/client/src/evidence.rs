@@ -1,8 +1,8 @@
 //! Decides whether a response with a successful status comes from a store.
 //!
-//! A maintenance page or the default site of a proxy answers any request with status 200. A command
-//! that took this for success would report a write that has not happened, and might then delete its
-//! source.
+//! A maintenance page or the default site of a proxy responds to any request with status 200. A
+//! command that took this for success would report a write that has not happened, and might then
+//! delete its source.
 //!
 //! No single header proves the origin: some stores send no request id, proxies remove headers, and
 //! a website can itself be served from a bucket. So a response must have the form that its request
@@ -123,15 +123,6 @@ impl Expected {
             Self::Change => has_hint && response.peek().await?.is_empty(),
         })
     }
-}
-
-/// Describes a successful status that does not come from a store.
-pub fn not_a_store(status: StatusCode) -> String {
-    format!(
-        "the response with status {} does not come from an S3 store. Check the address, and that \
-         no proxy answers by itself",
-        status.as_u16()
-    )
 }
 
 fn has_type(headers: &HeaderMap, part: &str) -> bool {

@@ -163,7 +163,7 @@ pub enum HttpError {
     },
     /// Something else than a store has responded with a successful status, such as a maintenance
     /// page. The request was probably not executed.
-    #[error("{address}: {}", crate::not_a_store(*status))]
+    #[error("{address}: {}", not_a_store(*status))]
     NotAStore {
         /// Address of the other process.
         address: String,
@@ -178,6 +178,15 @@ pub enum HttpError {
         /// Cause.
         reason: String,
     },
+}
+
+/// Describes a successful status that does not come from a store.
+pub fn not_a_store(status: StatusCode) -> String {
+    format!(
+        "the response with status {} does not come from an S3 store. Check the address, and that \
+         no proxy responds by itself",
+        status.as_u16()
+    )
 }
 
 /// Returns the message of the innermost cause. The outer errors of hyper only say that something

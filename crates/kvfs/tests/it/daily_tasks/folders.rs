@@ -74,7 +74,7 @@ fn a_folder_is_undone_from_versions() {
     // Write until the time in the list has advanced.
     let write = || {
         site.put("docs/a/new", &[], "new");
-        shell.json("ls docs/a/new")[0]["created_at"].clone()
+        shell.json("ls --versions docs/a/new")[0]["created_at"].clone()
     };
     let before = write();
     let since = std::iter::repeat_with(write)

@@ -379,7 +379,8 @@ impl Server {
 
         let token = self.console.admin_token.as_deref();
         let token = token.filter(|_| matches!(subject, Subject::Admin | Subject::Root));
-        let token = token.and_then(|token| HeaderValue::try_from(format!("Bearer {token}")).ok());
+        let bearer = token.map(|token| format!("Bearer {token}"));
+        let token = bearer.and_then(|bearer| HeaderValue::from_bytes(bearer.as_bytes()).ok());
         let Some(mut token) = token else {
             let why = "only administrators may do this: sign in with the admin token";
             return Err(Refusal::new(ErrorCode::Forbidden, why));

@@ -44,9 +44,9 @@ impl HttpRequest {
     }
 
     /// Adds a header. Skips values that are invalid in a header. That cannot happen for those that
-    /// kvfs sends: hex, numbers and constants.
+    /// kvfs sends: hex, numbers, constants and tokens in UTF-8.
     pub fn header(mut self, name: &'static str, value: impl AsRef<str>) -> Self {
-        if let Ok(value) = HeaderValue::from_str(value.as_ref()) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_ref().as_bytes()) {
             self.headers.insert(HeaderName::from_static(name), value);
         }
         self

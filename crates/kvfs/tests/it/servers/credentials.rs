@@ -14,7 +14,9 @@ use super::contents::{BUCKET, check, put, put_and_back_up, put_encrypted, warnin
 
 const ROTATE: [&str; 2] = ["cluster", "rotate-credentials"];
 const ROLL_BACK: [&str; 5] = ["cluster", "recover", "--from", "target", "--rollback"];
-const TOKEN: &str = "the admin token in the settings";
+
+/// A token can have characters beyond ASCII.
+const TOKEN: &str = "the admin token in the settings of Köln";
 
 #[test]
 fn rotation_needs_the_secret_and_reaches_a_server_that_was_off() {

@@ -32,10 +32,11 @@ mod walk;
 mod warnings;
 
 pub use crate::labels::Labels;
+pub use crate::parts::is_md5;
 pub use crate::unfinished::{Unfinished, clean_up};
 pub use description::{Description, Likeness};
 pub use directory::Directory;
-pub use etag::{has_etag, is_md5};
+pub use etag::has_etag;
 pub use filter::Filter;
 pub use new_file::NewFile;
 pub use objects::{Listed, Objects};

@@ -24,6 +24,9 @@ pub(crate) const USUAL_PART: u64 = 64 << 20;
 /// After an error, such a request is sent again as a whole.
 pub(crate) const MAX_WHOLE: u64 = 5 << 30;
 
+/// The length of an MD5 in hexadecimal. The tags of the native API are longer.
+pub(crate) const MD5_DIGITS: usize = 32;
+
 /// The id and the ETag of a new version.
 #[derive(Clone)]
 pub struct Written {
@@ -131,6 +134,11 @@ async fn abort(store: &Remote, bucket: &str, key: &str, id: &str) {
     let request = Request::new(Method::DELETE, bucket, key).with("uploadId", id);
     // If this fails too, the upload stays until a lifecycle rule removes it.
     store.call(&request, b"").await.ok();
+}
+
+/// Returns whether an ETag has the form of a plain MD5, which does not depend on parts or chunks.
+pub fn is_md5(etag: &str) -> bool {
+    etag.len() == MD5_DIGITS
 }
 
 /// Returns whether the ETag can be a hash of the content. With some encryption it is not.

@@ -17,7 +17,6 @@ use api::routes::HEADER_REQUEST_ID;
 use crate::download::{Download, bare_etag};
 use crate::error::ErrorDocument;
 use crate::request::HttpError;
-use crate::s3::S3Path;
 
 /// The beginnings of header names that only stores send.
 const STORE_HEADERS: [&str; 4] = ["x-amz-", "x-kvfs-", "x-goog-", "x-guploader-"];
@@ -48,13 +47,19 @@ pub(crate) enum Expected {
 
 impl Expected {
     /// Returns the form for a request to S3.
-    pub fn of_s3(method: &Method, target: S3Path<'_>, headers: &HeaderMap) -> Self {
-        let has_only = |names: &[&str]| target.query.iter().all(|pair| names.contains(&pair.0));
-        let is_about_object = !target.key.is_empty();
+    pub fn of_s3(
+        method: &Method,
+        bucket: &str,
+        key: &[u8],
+        query: &[(&str, &str)],
+        headers: &HeaderMap,
+    ) -> Self {
+        let has_only = |names: &[&str]| query.iter().all(|pair| names.contains(&pair.0));
+        let is_about_object = !key.is_empty();
         let is_read = matches!(*method, Method::GET | Method::HEAD);
         let is_put = *method == Method::PUT;
 
-        if matches!(target.bucket, "v1" | "minio") && target.key.starts_with(b"admin/") {
+        if matches!(bucket, "v1" | "minio") && key.starts_with(b"admin/") {
             Self::Admin
         } else if is_about_object && is_read && has_only(&["versionId", "partNumber"]) {
             Self::Object

@@ -201,7 +201,7 @@ impl S3 {
         headers: HeaderMap,
         payload: Payload,
     ) -> Result<Download, HttpError> {
-        let expected = Expected::of_s3(&method, target, &headers);
+        let expected = Expected::of_s3(&method, target.bucket, target.key, target.query, &headers);
         let request = self.sign(method, target, headers)?;
         let response = self
             .transport

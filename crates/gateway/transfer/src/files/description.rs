@@ -16,9 +16,9 @@ use s3::wire::query::encode;
 use sha2::{Digest, Sha256};
 
 use super::Listed;
-use super::etag::is_md5;
 use crate::error::{Result, TransferError};
 use crate::headers::other_header;
+use crate::parts::is_md5;
 use crate::remote::{Remote, Request, text};
 
 /// Everything that a copy of an object keeps, besides its content. ACLs and locks are not kept.

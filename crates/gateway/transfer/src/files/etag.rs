@@ -16,18 +16,10 @@ use md5::{Digest, Md5};
 
 use super::Entry;
 use super::upload::part_bytes;
-use crate::parts::{MIN_PART, USUAL_PART, tag_of_parts};
-
-/// The length of an MD5 in hexadecimal. The tags of the native API are longer.
-const MD5_DIGITS: usize = 32;
+use crate::parts::{MD5_DIGITS, MIN_PART, USUAL_PART, is_md5, tag_of_parts};
 
 /// The length of the parts that the tools of AWS send.
 const AWS_PART: u64 = 8 << 20;
-
-/// Returns whether an ETag has the form of a plain MD5, which does not depend on parts or chunks.
-pub fn is_md5(etag: &str) -> bool {
-    etag.len() == MD5_DIGITS
-}
 
 /// Returns whether a file is known to have the content of an object with this size and ETag.
 pub fn has_etag(file: &File, bytes: u64, etag: String) -> io::Result<bool> {

@@ -6,9 +6,8 @@ use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use s3::wire::checksum::{Algorithm, Checksum, Hasher};
 
-use super::is_md5;
 use crate::error::{Result, TransferError};
-use crate::parts::is_hashed;
+use crate::parts::{is_hashed, is_md5};
 use crate::remote::text;
 
 /// The expected digest of a download, and the hash of its bytes so far.

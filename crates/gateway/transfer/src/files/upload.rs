@@ -10,9 +10,11 @@ use http::{HeaderMap, Method, StatusCode, header};
 use md5::{Digest, Md5};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::{blocking, is_md5};
+use super::blocking;
 use crate::error::{Result, TransferError};
-use crate::parts::{MAX_PARTS, MIN_PART, PARTS_AT_ONCE, USUAL_PART, Upload, Written, written};
+use crate::parts::{
+    MAX_PARTS, MIN_PART, PARTS_AT_ONCE, USUAL_PART, Upload, Written, is_md5, written,
+};
 use crate::remote::{Remote, Request};
 
 /// The length of parts, as in MinIO's client. Shorter files need one request.

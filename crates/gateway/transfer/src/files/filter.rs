@@ -74,8 +74,8 @@ impl Filter {
             .take_while(|(pattern, _)| !pattern.matches(&name))
             .filter(|(pattern, includes)| !includes && pattern.matches(&below))
             .filter_map(|(pattern, _)| pattern.as_str().strip_prefix("*/"))
-            // `*/*` is the usual way to select only the top level.
-            .find(|rest| *rest != "*")
+            // `*/*` and `*/*/*` are the usual way to limit the depth.
+            .find(|rest| rest.contains(|character| !"*/".contains(character)))
     }
 
     /// Returns an `--exclude` pattern that matches only this folder's name, and so does not exclude

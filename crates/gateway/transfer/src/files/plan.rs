@@ -193,6 +193,11 @@ impl Plan {
         self.items.is_empty() && self.markers.is_empty()
     }
 
+    /// Returns whether the destination already has a file that would be written.
+    pub fn replaces_files(&self) -> bool {
+        self.items.iter().any(|item| item.present.is_some())
+    }
+
     /// Returns the size of each file in the source.
     pub fn sizes(&self) -> impl Iterator<Item = u64> {
         self.items.iter().map(|item| item.entry.bytes)

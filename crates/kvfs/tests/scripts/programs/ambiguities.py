@@ -54,8 +54,12 @@ def variable_names_another_store(b):
             run(line, "AWS_ENDPOINT_URL names", "--store default", code=2, reply=reply, **other)
     run(f"rm {b}/a", "--client kvfs-data/client.toml", code=2, cwd=SERVER, AWS_ENDPOINT_URL_S3="https://s3.test")
     run(f"rm -r {b}/c --dry-run", "is refused", **other)
+    write("over/a")
+    for line in f"cp over/a s3://{b}/a", f"sync over s3://{b}":
+        run(line, "AWS_ENDPOINT_URL names", code=2, **other)
     assert keys(b) == ["a", "c/1", "d/1", "e/1"]
 
+    run(f"cp over/a s3://{b}/a", AWS_ENDPOINT_URL_S3=STORE.url, **other)
     run(f"rm -r {b}/c --store default", **other)
     run(f"rm -r {b}/d", **other, **STORE.as_own())
     run(f"rm -r {b}/e --client {CLIENT}", **other)
@@ -140,6 +144,8 @@ def filter_misses_the_top_level(b):
     run(f"{sync} --exclude */uploads/* --exclude uploads/*")
     assert keys(b) == ["index.pdf", "uploads/a.pdf", "x/uploads/b.pdf"]
     run(f"{sync} --exclude */uploads/* --include uploads/*", "1 deleted")
+    put(b, "y/c.pdf")
+    run(f"mv -r s3://{b} deep --exclude */*/* --exclude index.pdf", "moved 1")
     run(f"mv -r s3://{b} moved --exclude */*", "moved 1")
     assert keys(b) == ["x/uploads/b.pdf"]
 

@@ -29,6 +29,8 @@ pub(super) struct Copying {
     /// The bucket of the destination.
     bucket: Option<String>,
     moves: bool,
+    /// Why the objects that the plan replaces may be in another store than the user means.
+    ambiguities: Vec<String>,
     summary: Summary,
 }
 
@@ -78,7 +80,12 @@ impl Copying {
             );
         }
         let bucket = sides.destination.remote().map(|path| path.bucket.clone());
+        let mut ambiguities = Vec::new();
+        if bucket.is_some() && plan.replaces_files() {
+            ambiguities.extend(session.describe_store()?.1.iter().map(ToString::to_string));
+        }
         Ok(Self {
+            ambiguities,
             plan,
             store,
             ask_to_create: Ask::IfPromptIsVisible,
@@ -93,12 +100,17 @@ impl Copying {
         let plan = &self.plan;
         let count = plan.deleted_sizes().count() as u64;
         let amount = amount(count, "file", plan.deleted_sizes().sum());
-        Loss {
+        let mut loss = Loss {
             what: (count > 0).then(|| format!("delete {amount} {which}")),
             store: None,
             warnings: plan.warnings.iter().cloned().collect(),
             rejected_arguments: plan.rejected_arguments.iter().cloned().collect(),
+        };
+        // A loss that deletes something checks the store by itself.
+        if count == 0 {
+            loss.reject(&self.ambiguities);
         }
+        loss
     }
 
     /// Runs the plan, and prints the result.

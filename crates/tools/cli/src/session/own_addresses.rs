@@ -18,7 +18,7 @@ use super::{ClientOptions, URL_WITHIN};
 use crate::errors::lacks_credentials;
 
 /// The variables with which the AWS tools name a store.
-pub(super) const AWS_ENDPOINTS: [&str; 2] = ["AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"];
+pub(super) const AWS_ENDPOINTS: [&str; 2] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"];
 
 impl ClientOptions {
     /// Asks the nearby server for its URLs, if an option or a variable has an address that its

@@ -166,12 +166,12 @@ impl Found {
         let secret = variable("AWS_SECRET_ACCESS_KEY").map(String::into_bytes);
         let has_own_key =
             self.is_local && self.key.as_ref().map(|key| &key.secret) == secret.as_ref();
-        for name in AWS_ENDPOINTS {
-            if let Some(other) = variable(name)
-                && !(has_own_key || is_same(&other, url) || options.is_own_url(&other))
-            {
-                ambiguities.push(StoreAmbiguity::AwsVariable(used(), name, other));
-            }
+        // As in the AWS tools, the variable for S3 takes precedence over the general one.
+        let mut names = AWS_ENDPOINTS.into_iter();
+        if let Some((name, other)) = names.find_map(|name| Some((name, variable(name)?)))
+            && !(has_own_key || is_same(&other, url) || options.is_own_url(&other))
+        {
+            ambiguities.push(StoreAmbiguity::AwsVariable(used(), name, other));
         }
 
         let here = std::env::current_dir().unwrap_or_default();

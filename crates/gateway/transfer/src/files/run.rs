@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use super::directory::{Directory, ancestors};
 use super::plan::{Item, Plan};
-use super::proof::Proof;
+use super::proof::{Proof, part_lengths};
 use super::report::Change;
 use super::store::{Store, utf8};
 use super::{CopyReport, Side, SourceFile, Uploader, blocking, etag};
@@ -351,6 +351,12 @@ impl Worker {
 
     async fn download(&self, bucket: &str, directory: &Directory, item: &Item) -> Result<()> {
         let key = item.from.key();
+        let mut parts = None;
+        if self.plan.rules.moves {
+            let store = self.plan.store.s3()?;
+            let name = (bucket, utf8(&key)?);
+            parts = part_lengths(store, name, &item.entry.etag, item.entry.bytes).await?;
+        }
         let mut found = self.plan.store.get(bucket, &key).await?;
         let etag = text(&found.headers, "etag").unwrap_or_default().to_string();
         self.check_version(item, &etag).await?;
@@ -361,7 +367,7 @@ impl Worker {
             HttpError::Invalid { reason, .. } => TransferError::Invalid(reason),
             error => NativeError::from(error).into(),
         };
-        let mut proof = Proof::of(&found.headers).filter(|_| self.plan.rules.moves);
+        let mut proof = Proof::of(&found.headers, parts).filter(|_| self.plan.rules.moves);
         while let Some(piece) = found.next().await.map_err(failed)? {
             if let Some(proof) = &mut proof {
                 proof.update(&piece);

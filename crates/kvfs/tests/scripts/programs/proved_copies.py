@@ -105,6 +105,7 @@ def no_command_takes_a_website_for_a_store(b):
                 run(line, FOREIGN, code=5, **variables)
                 # On a server, these commands use the native API.
                 run(f"{line} --endpoint {url} --client kvfs-data/client.toml", FOREIGN, code=5, cwd=SERVER)
+            run("ready", FOREIGN, code=5, **variables)
             aws = {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}
             run(f"import --from {url} s3://{b}", FOREIGN, code=5, **aws)
             run(f"mirror --once --from {STORE.url}/{b} --to {url}/{b}", FOREIGN, code=5, **aws)
@@ -127,6 +128,13 @@ def a_store_is_recognized_without_its_request_id(b):
 @check
 def a_changed_download_keeps_its_object(b):
     put(b, "by-etag", body="content")
+    upload = dict(Bucket=b, Key="by-parts")
+    upload["UploadId"] = S3.create_multipart_upload(**upload)["UploadId"]
+    parts = [
+        {"PartNumber": number, "ETag": S3.upload_part(**upload, PartNumber=number, Body=body)["ETag"]}
+        for number, body in [(1, bytes((5 << 20) + 1)), (2, b"content")]
+    ]
+    S3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
     # With SSE-KMS, an ETag need not be an MD5.
     S3.put_object(
         Bucket=b, Key="by-checksum", Body="content", ChecksumAlgorithm="CRC32", ServerSideEncryption="aws:kms"
@@ -135,8 +143,8 @@ def a_changed_download_keeps_its_object(b):
     with proxy(change=lambda _, __, body: body.replace(b"content", b"CONTENT")) as variables:
         for key in keys(b):
             run(f"mv s3://{b}/{key} {key}", "a proxy has changed the download", code=1, **variables)
-    assert len(keys(b)) == 2 and not os.listdir()
-    run(f"mv -r s3://{b} .", "moved 2")
+    assert len(keys(b)) == 3 and not os.listdir()
+    run(f"mv -r s3://{b} .", "moved 3")
 
 
 @check

@@ -55,6 +55,12 @@ async fn send_request(session: &Session<'_>) -> Result<()> {
     };
     let mut reply = get("/readyz").await?;
     if reply.status.is_success() {
+        // A maintenance page has the status 200 too.
+        let body: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
+        if body["status"] != "ready" {
+            let reason = format!("{address}: {}", client::not_a_store(reply.status));
+            return Err(AdminError::Unavailable(reason).into());
+        }
         reply = get(api::routes::SERVING).await?;
         // Only a 5xx means "not ready". Older servers, and processes other than `kvfs server`, lack
         // this route and respond with a 4xx.

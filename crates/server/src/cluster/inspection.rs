@@ -16,7 +16,6 @@ use membership::disks::new_drive::{self, OwnPaths};
 use membership::disks::{Drive, Inspection, Inspections};
 
 use super::disk_labels::{self, LABEL};
-use super::minio_drives;
 use crate::data_dir::DataDir;
 use crate::platform::Platform;
 
@@ -26,6 +25,9 @@ pub const RESPONDS_WITHIN: Duration = Duration::from_secs(5);
 
 /// Name of the data node's directory below the mount point of its disk.
 pub const NODE_DIR: &str = "kvfs";
+
+/// The directory by which a drive of MinIO is recognized.
+const MINIO_DIR: &str = ".minio.sys";
 
 /// Maximum number of names that are read from a directory to see whether a drive is new. A new
 /// drive has far fewer in each directory.
@@ -122,7 +124,7 @@ impl Inspector {
         found.minio_folder = found
             .drive
             .as_ref()
-            .and_then(|drive| minio_drives::visible_folder(&*mount.disk, &drive.path));
+            .and_then(|drive| visible_folder(&*mount.disk, &drive.path));
         let data_dir = self.file_systems.resolve(&self.data_dir);
         found.has_data_dir = found.contains(&data_dir, system[1]);
         found
@@ -198,9 +200,20 @@ pub fn inspect(mount: &DataDir, system: &[Option<u64>]) -> io::Result<Inspection
         is_on_system_disk: file_system.is_some()
             && of_parent == file_system
             && system.contains(&file_system),
-        has_minio: disk.exists(&path.join(minio_drives::SYSTEM)),
+        has_minio: disk.exists(&path.join(MINIO_DIR)),
         ..of_error.unwrap_or_default()
     })
+}
+
+/// Returns the visible folder on a drive of MinIO that is or contains `path`, which must be
+/// absolute and without symbolic links. Blocks.
+pub fn visible_folder(disk: &dyn Disk, path: &Path) -> Option<PathBuf> {
+    let is_visible = |folder: &&Path| {
+        let name = folder.file_name();
+        name.is_some_and(|name| !name.as_encoded_bytes().starts_with(b"."))
+            && disk.exists(&folder.with_file_name(MINIO_DIR))
+    };
+    path.ancestors().find(is_visible).map(PathBuf::from)
 }
 
 /// Returns the inspection of a disk that cannot be read.

@@ -3,32 +3,18 @@
 //! MinIO lists such a folder as an empty bucket, which `mc rb` deletes without `--force`. It
 //! ignores a folder whose name begins with a dot.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use api::Disk;
 use membership::disks::Inspections;
 
+use super::inspection::visible_folder;
 use super::server_file::ServerFile;
 use crate::data_dir::DataDir;
 use crate::platform::Platform;
 
-/// The directory by which a drive of MinIO is recognized.
-pub const SYSTEM: &str = ".minio.sys";
-
 /// The suggested name of the folder.
 const HIDDEN: &str = ".kvfs";
-
-/// Returns the visible folder on a drive of MinIO that is or contains `path`, which must be
-/// absolute and without symbolic links. Blocks.
-pub fn visible_folder(disk: &dyn Disk, path: &Path) -> Option<PathBuf> {
-    let is_visible = |folder: &&Path| {
-        let name = folder.file_name();
-        name.is_some_and(|name| !name.as_encoded_bytes().starts_with(b"."))
-            && disk.exists(&folder.with_file_name(SYSTEM))
-    };
-    path.ancestors().find(is_visible).map(PathBuf::from)
-}
 
 /// Fails if the data directory or one of the `disks` is new, and in a visible folder. Returns a
 /// warning for each such folder that the server already uses. `recorded` must not have the slots of

@@ -406,7 +406,7 @@ impl Listening {
     }
 }
 
-/// Fails if the settings would give a new store a placeholder as a password or a token.
+/// Fails if the settings would give a new store a placeholder as a secret, a password or a token.
 fn refuse_placeholders(state: &State) -> Result<()> {
     let config = &state.process.config;
     let root = state.settings.root.as_ref();
@@ -414,6 +414,7 @@ fn refuse_placeholders(state: &State) -> Result<()> {
         refuse_placeholder(&key.secret).context("KVFS_ROOT_PASSWORD or MINIO_ROOT_PASSWORD")?;
     }
     for (name, token) in [
+        ("KVFS_CLUSTER_SECRET", &config.secrets.cluster),
         ("KVFS_ADMIN_TOKEN", &config.secrets.admin_token),
         ("KVFS_METRICS_TOKEN", &config.metrics.token),
     ] {

@@ -67,8 +67,9 @@ def admin_apis():
 
 
 def new_stores():
-    for nth, name in enumerate(["KVFS_ROOT_PASSWORD", "KVFS_ADMIN_TOKEN"]):
-        server = Machine(f"new-{nth}", **ROOT | {name: PLACEHOLDERS[nth]})
+    texts = *PLACEHOLDERS, "{{ vault_kvfs_cluster_secret_production }}"
+    for nth, name in enumerate(["KVFS_ROOT_PASSWORD", "KVFS_ADMIN_TOKEN", "KVFS_CLUSTER_SECRET"]):
+        server = Machine(f"new-{nth}", **ROOT | {name: texts[nth]})
         output = server.refusal()
         assert name in output and "placeholder" in output, output
 

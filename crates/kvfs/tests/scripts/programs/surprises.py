@@ -189,6 +189,8 @@ def arguments_without_effect(b):
     denial = {"Effect": "Deny", "Action": "s3:*", "Resource": f"arn:aws:s3:::{b}/hr/"}
     Path("deny.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
     run("user add denied --policy deny.json", "hr/*", code=1)
+    Path("deny.json").write_text(json.dumps({"Statement": denial | {"Action": "s3:DeleteObject"}}))
+    run("user add denied --policy deny.json", "hr/*")
 
 
 @check

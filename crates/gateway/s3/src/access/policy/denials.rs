@@ -38,12 +38,26 @@ impl Policy {
     /// Returns warnings about the parts of an identity policy that have no effect, probably by
     /// mistake. `others` are the actions of IAM and STS.
     pub fn warnings(&self, others: &[&str]) -> Vec<String> {
-        self.warnings_about(|_| true, others)
+        self.warnings_about(|_| true, |_| true, others)
     }
 
     /// Returns those of the [`Self::warnings`] that concern a `Deny`.
     pub fn ineffective_denials(&self, others: &[&str]) -> Vec<String> {
-        self.warnings_about(|statement| statement.effect == Effect::Deny, others)
+        self.warnings_about(
+            |statement| statement.effect == Effect::Deny,
+            |_| true,
+            others,
+        )
+    }
+
+    /// Returns those of the [`Self::ineffective_denials`] that cannot be intended. A `Deny` of
+    /// writes to `folder/` can be meant to protect the empty object that marks the folder.
+    pub fn mistaken_denials(&self, others: &[&str]) -> Vec<String> {
+        self.warnings_about(
+            |statement| statement.effect == Effect::Deny,
+            |statement| statement.actions.has_action("s3:GetObject"),
+            others,
+        )
     }
 
     /// Describes the first statement that tests `aws:SourceIp` with a string operator. Such a test
@@ -56,7 +70,12 @@ impl Policy {
         Some(self.describe(at))
     }
 
-    fn warnings_about(&self, is_chosen: fn(&Statement) -> bool, others: &[&str]) -> Vec<String> {
+    fn warnings_about(
+        &self,
+        is_chosen: fn(&Statement) -> bool,
+        checks_folders: fn(&Statement) -> bool,
+        others: &[&str],
+    ) -> Vec<String> {
         let mut warnings = Vec::new();
         let statements = self.statements().iter().enumerate();
         for (at, statement) in statements.filter(|(_, statement)| is_chosen(statement)) {
@@ -77,7 +96,7 @@ impl Policy {
                 let resources = || statement.resources.patterns.iter().map(Template::text);
                 for folder in resources().filter(|resource| resource.ends_with('/')) {
                     let all = format!("{folder}*");
-                    if !resources().any(|resource| *resource == *all) {
+                    if checks_folders(statement) && !resources().any(|resource| *resource == *all) {
                         warnings.push(format!(
                             "{}: the Deny of {folder} covers no key below it; write {all}",
                             self.describe(at)

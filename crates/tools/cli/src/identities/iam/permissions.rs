@@ -399,7 +399,7 @@ pub(crate) fn check_policy(text: &str) -> Result<()> {
         .map(|action| action.permission)
         .collect();
     let policy = Policy::of_kind(Kind::Identity, text)?;
-    let ineffective = policy.ineffective_denials(&others);
+    let ineffective = policy.mistaken_denials(&others);
     anyhow::ensure!(
         ineffective.is_empty(),
         "a Deny would not protect anything: {}",

@@ -61,7 +61,7 @@ pub(super) struct Resource<'a> {
 pub(super) const EXPECTED_OWNER: &str = "x-amz-expected-bucket-owner";
 
 /// An anonymous upload of at most this many bytes stays in the budget for anonymous clients.
-const SHORT_UPLOAD_BYTES: u64 = 64 << 10;
+const SHORT_UPLOAD_BYTES: u64 = 16 << 10;
 
 /// A request whose signature was checked.
 pub(super) struct RequestContext<'a> {

@@ -233,7 +233,7 @@ def check_unfinished_requests() -> None:
         "DeleteObjects": unfinished("POST /docs?delete", 200_000),
         "PutObject": unfinished("PUT /docs/k", 200_000),
         "public PutObject": unfinished("PUT /drop/k", 200_000),
-        "short public PutObject": unfinished("PUT /drop/k", 65_000),
+        "short public PutObject": unfinished("PUT /drop/k", 16_000),
         "public POST form": unfinished(
             "POST /drop", 200_000, {"Content-Type": FORM}, field("key", "k") + field("file", "")
         ),

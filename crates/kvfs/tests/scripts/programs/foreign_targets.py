@@ -226,7 +226,7 @@ def bandwidth():
     begun = time.monotonic()
     replicate("limited")
     assert time.monotonic() - begun > 3.5 and len(target.objects) == 4
-    assert "at most" not in add_target("limited", target)
+    assert "at most" not in add_target("limited", target, "--bandwidth", "none")
 
 
 def expiry():

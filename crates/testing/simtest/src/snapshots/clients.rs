@@ -2,12 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::Path;
 
+use api::headers::ACCEPT_OUTDATED;
+use api::keys::access_key_id;
+use bootstrap::client_file::ClientFile;
 use bytes::Bytes;
 use client::NativeError;
 use client::s3::S3Path;
-use http::{HeaderMap, Method, StatusCode};
-use sim::configs::SERVER_BUCKET;
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use sim::configs::{SERVER_BUCKET, SERVER_DIR};
 use sim::process_id::ProcessId::Server;
 use tokio::time::timeout;
 
@@ -130,8 +134,16 @@ impl Run<'_> {
             key: b"",
             query: &[("list-type", "2")],
         };
-        let s3 = self.site.clients[server].s3();
-        let request = s3.send_request(Method::GET, target, HeaderMap::new(), "");
+        // List as `kvfs ls` does on a server, which works even if the metadata is outdated.
+        let path = Path::new(SERVER_DIR).join("client.toml");
+        let file = String::from_utf8(api::disk::read(self.site.files(server), &path).ok()?).ok()?;
+        let secret = ClientFile::parse(&file).ok()?.access_secret?;
+        let s3 = self.site.clients[server].s3().clone();
+        let s3 = s3.with_key(&access_key_id(&secret), secret.as_bytes());
+        let mut headers = HeaderMap::new();
+        headers.insert(ACCEPT_OUTDATED, HeaderValue::from_static("true"));
+
+        let request = s3.send_request(Method::GET, target, headers, "");
         let (_, body) = timeout(seconds(REQUEST_SECONDS), request)
             .await
             .ok()?

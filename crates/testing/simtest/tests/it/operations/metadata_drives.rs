@@ -308,7 +308,11 @@ fn replace_first_drive(site: &Site, nth: usize) -> PathBuf {
 /// Replaces all drives of three of four servers, one server after the other. Returns where their
 /// old directories are.
 async fn replace_three_servers() -> (Site, Vec<[PathBuf; 3]>) {
-    let site = start(listed(&[2; 4])).await;
+    // The metadata backups that are written meanwhile have three copies. With this seed, the fourth
+    // server gets one copy of each, so that none is lost with the new drives.
+    let site = Site::start(2, listed(&[2; 4])).await.unwrap();
+    put(&site, 0, 0..5).await;
+    pass(10 * SECOND).await;
     let mut old = Vec::new();
     for nth in 0..3 {
         old.push(ALL_DIRECTORIES.map(|path| site.take_away(nth, path.as_ref())));

@@ -161,7 +161,8 @@ impl Links {
             (Some(Fault::Cut), Some(Bug::IgnoresErrors)) if !is_post => {}
             (Some(Fault::Cut), Some(Bug::IgnoresErrors)) if !is_stream => {
                 let replies = vec![Reply::Done; parse_batch(&body).unwrap().len()];
-                return codec::encode(&replies).into_response();
+                let of_store = [("x-amz-request-id", "1")];
+                return (of_store, codec::encode(&replies)).into_response();
             }
             (Some(Fault::Cut), _) => return StatusCode::BAD_GATEWAY.into_response(),
             (Some(Fault::DamagesStreams), _) if is_stream => {

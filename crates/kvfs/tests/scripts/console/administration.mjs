@@ -35,12 +35,12 @@ export async function administration({ tab, store, step }) {
   });
 
   await step('a user is disabled and enabled', async () => {
-    const session = await store.signIn(key);
+    let session = await store.signIn(key);
     const reads = status =>
       eventually(async () => assert.equal((await store.send('GET', '/albums/a', { session })).status, status));
     await tab.dialog('Disable loki');
     assert.equal(tab.command, 'kvfs user disable loki');
-    await reads(403);
+    await reads(401);
     assert.doesNotMatch(await tab.shows('main', /This user is disabled/), /minio|not in force/);
     await tab.inspect('disabled-user');
     assert.match(await store.shell('kvfs user info loki'), /disabled until/);
@@ -49,7 +49,11 @@ export async function administration({ tab, store, step }) {
 
     await tab.open('/access/users/loki');
     await tab.dialog('Enable loki');
-    await reads(200);
+    await reads(401);
+    await eventually(async () => {
+      session = await store.signIn(key);
+      assert.equal((await store.send('GET', '/albums/a', { session })).status, 200);
+    });
     await tab.lacks('main .banner');
   });
 

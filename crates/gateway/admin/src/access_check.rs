@@ -171,6 +171,10 @@ impl AccessCheck {
             }
             Err(error) => return refusal(StatusCode::UNAUTHORIZED, &error.message),
         };
+        // The newer metadata may have revoked this key. Let it only see the problem, and recover.
+        if !is_urgent && self.named_keys.objects.is_metadata_outdated() {
+            return refusal(StatusCode::SERVICE_UNAVAILABLE, objects::OUTDATED_METADATA);
+        }
         mark_caller_known(&parts.extensions);
         let key = who.key.clone();
         let name = name_in_logs(&who.caller);

@@ -325,6 +325,8 @@ impl Store {
         let run = ["backup", "run", "other", "--key", "other.key", "--from", &from, "--once"];
         first.kvfs(&run).await?;
         put(first, ROLLED_BACK, 30, false).await?;
+        // Since 0.10, a rollback records each key that it drops.
+        first.kvfs(&["user", "add", "dropped"]).await?;
 
         let mut restore = tokio::process::Command::from(kvfs(&first.dir));
         restore

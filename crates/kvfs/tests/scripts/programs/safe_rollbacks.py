@@ -192,10 +192,15 @@ def outdated_store():
     assert reads("removed-key") == status_of(client("iam", "root", "8 bytes!").list_users) == 503
     assert "outdated" in server.run("sync s3://docs copy --delete --yes", 5)
     assert Path(server.name, "copy/new").exists()
+    Path("laptop").mkdir()
+    remote = dict(KVFS_ENDPOINT=server.store().url, KVFS_ACCESS_KEY_ID="root", KVFS_SECRET_ACCESS_KEY="8 bytes!")
+    for line in ["meta backup stolen.kvfs", "keys create intruder"]:
+        assert "outdated" in server.run(line, 5, "laptop", **remote), line
+    assert server.run("status", 0, "laptop", **remote)["outdated"]
 
     # The rescue of the manual works on the server, and the recovery ends the problem.
     assert reads(*built_in) == 200
-    for line in ["ls", "ls docs", "ls docs --versions", "user list"]:
+    for line in ["ls", "ls docs", "ls docs --versions", "user list", "keys list"]:
         assert server.run(line), line
     server.run("cp -r s3://docs/ saved")
     assert Path(server.name, "saved/old").read_text() == "old"

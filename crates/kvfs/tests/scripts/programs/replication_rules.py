@@ -108,7 +108,9 @@ def options():
     assert keys(target, "options") == ["in/old", "mail/a"]
 
     assert "note:" not in replicate("--resync")
-    assert "deletes of versions are no longer sent" in replicate()
+    assert "note:" not in replicate() and rules("options")[0]["deletes_versions"], "waiting changes no rule"
+    changed = run(KVFS, "bucket", "replicate", "options", "--to", "options", with_notes=True)
+    assert "deletes of versions are no longer sent" in changed
     assert [(it["prefixes"], it["deletes_versions"]) for it in rules("options")] == [(["in/", "mail/"], False)]
     assert "options/in/* is no longer replicated" in replicate("--prefix", "mail/")
 

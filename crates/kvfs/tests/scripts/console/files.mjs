@@ -207,7 +207,7 @@ async function rights({ tab, store, step }) {
     await tab.open('/buckets/seeded/?access');
     await tab.dialog('Make private');
     assert.equal((await store.send('GET', '/seeded/a', { session: null })).status, 403);
-    await tab.shows('main', /Private\..*kvfs bucket access seeded --block-public/s);
+    await tab.shows('main', /Private\..*Public ACLs.*have no effect/s);
 
     const Statement = {
       Sid: 'theirs',

@@ -194,7 +194,7 @@ def outdated_store():
     assert Path(server.name, "copy/new").exists()
     Path("laptop").mkdir()
     remote = dict(KVFS_ENDPOINT=server.store().url, KVFS_ACCESS_KEY_ID="root", KVFS_SECRET_ACCESS_KEY="8 bytes!")
-    for line in ["meta backup stolen.kvfs", "keys create intruder"]:
+    for line in ["meta backup --out stolen.kvfs", "keys create intruder"]:
         assert "outdated" in server.run(line, 5, "laptop", **remote), line
     assert server.run("status", 0, "laptop", **remote)["outdated"]
 

@@ -6,9 +6,9 @@ mod commands;
 mod help;
 #[cfg(test)]
 mod interface;
-mod legacy;
 #[cfg(test)]
 mod reference;
+mod roles;
 mod runtime;
 mod settings;
 mod signals;
@@ -26,7 +26,8 @@ use cli::terminal::Filter;
 
 use crate::args::{CertsVerb, Cli, ConfigVerb, LogFormat, Verb};
 use crate::commands::{config_show, demo, lab, manual, owner, restore, serve, server};
-use crate::legacy::{certs, processes, roles, up};
+use crate::roles::config::{coord, dn, edge};
+use crate::roles::{certs, processes, up};
 use crate::settings::Read;
 use crate::variables::ignored;
 
@@ -192,11 +193,9 @@ async fn run(
             flags,
             processes: true,
         } => processes::run(flags.sources(config)?).await,
-        Verb::Dn(flags) => serve::role(roles::dn(flags.sources(config)?)).await,
-        Verb::Coord { flags, verb: None } => {
-            serve::role(roles::coord(flags.sources(config)?)).await
-        }
-        Verb::Edge(flags) => serve::role(roles::edge(flags.sources(config)?)).await,
+        Verb::Dn(flags) => serve::role(dn(flags.sources(config)?)).await,
+        Verb::Coord { flags, verb: None } => serve::role(coord(flags.sources(config)?)).await,
+        Verb::Edge(flags) => serve::role(edge(flags.sources(config)?)).await,
         _ => Ok(ExitCode::SUCCESS),
     };
 

@@ -16,7 +16,7 @@ use bootstrap::settings::Sources;
 use clap::{Command, CommandFactory};
 
 use crate::args::Cli;
-use crate::legacy::roles;
+use crate::roles;
 use crate::settings::server;
 
 /// Set if this command runs inside a network namespace that was created for it.
@@ -110,10 +110,10 @@ pub fn has_our_prefix(name: &str) -> bool {
 pub fn known() -> BTreeSet<String> {
     read_by(|sources| {
         server::read(sources()).ok();
-        roles::up(sources()).ok();
-        roles::dn(sources()).ok();
-        roles::coord(sources()).ok();
-        roles::edge(sources()).ok();
+        roles::config::up(sources()).ok();
+        roles::config::dn(sources()).ok();
+        roles::config::coord(sources()).ok();
+        roles::config::edge(sources()).ok();
     })
 }
 

@@ -6,7 +6,7 @@
 //! | Command | Disks | Coordinator | Gateway | [`Peers`] |
 //! |---|---|---|---|---|
 //! | `server` | any | yes | yes | found by gossip (`cluster`) |
-//! | `up` | several | yes | yes | none (`legacy`) |
+//! | `up` | several | yes | yes | none (`roles`) |
 //! | `dn` | one | | | fixed |
 //! | `coord` | | yes | | fixed |
 //! | `edge` | | optional | yes | fixed |
@@ -21,10 +21,10 @@ pub mod data_dir;
 mod disks;
 mod gateway;
 mod handle;
-mod legacy;
 mod measure;
 mod platform;
 mod process;
+mod roles;
 mod routing;
 mod tasks;
 
@@ -72,7 +72,7 @@ async fn run(
 
     let serving = async {
         match &process.config.peers {
-            Peers::Fixed(peers) => legacy::run(&process, &platform, peers).await,
+            Peers::Fixed(peers) => roles::run(&process, &platform, peers).await,
             Peers::Gossip(settings) => {
                 cluster::run(&process, &platform, settings, extension, &member).await
             }

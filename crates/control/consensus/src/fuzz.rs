@@ -4,8 +4,8 @@ use raft_log::codeq::{Decode, Encode};
 use testkit::fuzz::damage;
 use testkit::fuzz_target;
 
-use crate::legacy::old_log::Payload;
 use crate::log::frame::{Operation, encode, scan};
+use crate::migration::old_log::Payload;
 use crate::record::{EntryId, Kind, StoredVote};
 use crate::snapshot::{Reader, SnapshotError, Summary};
 

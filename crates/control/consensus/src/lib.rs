@@ -52,7 +52,7 @@
 //! | `group` | the handle: proposals, reads, members, status |
 //! | `formation` | how coordinators become members of one group |
 //! | `recovery` | restore, recovery from a single survivor, replay of the JSON change log |
-//! | `legacy` | converts directories and backups of format 1 |
+//! | `migration` | converts directories and backups of format 1, and logs of `raft-log` |
 //!
 //! Source: Ongaro & Ousterhout, "In Search of an Understandable Consensus Algorithm", ATC 2014;
 //! read index: Ongaro's dissertation, §6.4.
@@ -68,8 +68,8 @@ mod fuzz;
 mod group;
 mod growth;
 mod identity;
-pub mod legacy;
 mod log;
+pub mod migration;
 pub mod passes;
 mod progress;
 mod raft;

@@ -145,7 +145,7 @@ pub(crate) fn open(settings: &Settings, disk: &Arc<dyn Disk>) -> io::Result<Arc<
     disk.create_dir_all(&dir)?;
     disk.sync_dir(&settings.dir)?;
     settle(disk.as_ref(), &dir)?;
-    crate::legacy::old_log::convert(&dir, settings, disk)?;
+    crate::migration::old_log::convert(&dir, settings, disk)?;
     Log::open(&dir, settings, disk)
 }
 

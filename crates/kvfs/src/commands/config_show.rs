@@ -6,7 +6,7 @@ use anyhow::Result;
 use cli::Session;
 
 use crate::args;
-use crate::legacy::roles::{coord, dn, edge, up};
+use crate::roles::config::{coord, dn, edge, up};
 use crate::settings::{declared, server};
 use crate::variables::ignored;
 

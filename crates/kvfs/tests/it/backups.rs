@@ -4,7 +4,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::process::Output;
 
-use harness::LegacyCluster;
+use harness::RoleCluster;
 use serde_json::Value;
 
 use super::support::{self, Requests, chunks, exchange, nodes, stop, until};
@@ -14,7 +14,7 @@ fn json(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-fn put(store: &LegacyCluster, key: &str, bytes: &[u8]) {
+fn put(store: &RoleCluster, key: &str, bytes: &[u8]) {
     assert_eq!(
         store
             .send_request("PUT", &format!("/v1/o/b/{key}"), &[], bytes)
@@ -163,7 +163,7 @@ fn scheduled_backups_are_created_and_pruned() {
 }
 
 /// Returns the number of chunks on all nodes.
-fn copies(store: &LegacyCluster) -> usize {
+fn copies(store: &RoleCluster) -> usize {
     chunks(&nodes(&store.dir, 3)).len()
 }
 

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use harness::LegacyCluster;
+use harness::RoleCluster;
 use serde_json::Value;
 
 use super::support::{self, Requests, noise, until};
 
 fn put(
-    store: &LegacyCluster,
+    store: &RoleCluster,
     key: &str,
     headers: &[(&str, &str)],
     body: &[u8],
@@ -32,7 +32,7 @@ fn put(
         .collect()
 }
 
-fn totals(store: &LegacyCluster) -> [u64; 3] {
+fn totals(store: &RoleCluster) -> [u64; 3] {
     let output = store.run(&["stat", "--output", "json"]);
     assert!(output.status.success(), "{output:?}");
     let totals: Value = serde_json::from_slice(&output.stdout).unwrap();

@@ -19,7 +19,7 @@ use std::path::Path;
 use std::process::Output;
 
 use api::endpoints::USAGE;
-use harness::LegacyCluster;
+use harness::RoleCluster;
 use tempfile::TempDir;
 
 use super::support::{self, Requests, kvfs, noise};
@@ -119,7 +119,7 @@ fn opens(dir: TempDir) {
 }
 
 /// Waits until all buckets are counted, and compares the usage of one with its objects.
-fn is_counted(store: &LegacyCluster) {
+fn is_counted(store: &RoleCluster) {
     let mut deadline = harness::Deadline::default();
     let buckets = loop {
         let report =
@@ -138,7 +138,7 @@ fn is_counted(store: &LegacyCluster) {
 }
 
 /// Starts `kvfs up` with small chunks, so that small objects have several.
-fn start(dir: TempDir, variables: &[(&str, &str)]) -> LegacyCluster {
+fn start(dir: TempDir, variables: &[(&str, &str)]) -> RoleCluster {
     let variables = [variables, &[("UP_CHUNK_SIZE", "4096")]].concat();
     support::up_in(dir, &[], &variables)
 }

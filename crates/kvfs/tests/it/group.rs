@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use harness::{LegacyCluster, Role, Shape};
+use harness::{Role, RoleCluster, Shape};
 
 use super::support::{self, SECRETS, kvfs};
 
@@ -20,7 +20,7 @@ fn until_done(dir: &Path, arguments: &[&str]) -> String {
 
 #[test]
 fn keys_and_labels_outlive_the_leader() {
-    let builder = LegacyCluster::of(Shape {
+    let builder = RoleCluster::of(Shape {
         coords: 3,
         edges: 1,
         nodes: 1,

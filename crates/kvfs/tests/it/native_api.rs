@@ -1,6 +1,6 @@
 //! The native API, by its exact responses.
 
-use harness::LegacyCluster;
+use harness::RoleCluster;
 
 use super::support::{self, Requests};
 
@@ -17,7 +17,7 @@ fn requests_for_one_key_get_exact_responses() {
     bodies_cut_short_commit_nothing(&store);
 }
 
-fn an_object_from_put_to_delete(store: &LegacyCluster) {
+fn an_object_from_put_to_delete(store: &RoleCluster) {
     let put = store.send_request("PUT", KEY, &[("Content-Type", "text/x-test")], b"hello");
     assert_eq!(put.status, 201, "{put:?}");
     let chunk = "2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824";
@@ -74,7 +74,7 @@ fn an_object_from_put_to_delete(store: &LegacyCluster) {
     }
 }
 
-fn wrong_requests_get_specific_errors(store: &LegacyCluster) {
+fn wrong_requests_get_specific_errors(store: &RoleCluster) {
     store.send_request("PUT", KEY, &[], b"hello");
     let long = format!("/v1/o/b/{}", "k".repeat(1025));
     // (method, path, headers, status, part of the message)
@@ -196,7 +196,7 @@ fn wrong_requests_get_specific_errors(store: &LegacyCluster) {
     );
 }
 
-fn bad_signature_reveals_nothing(store: &LegacyCluster) {
+fn bad_signature_reveals_nothing(store: &RoleCluster) {
     store.send_request("PUT", KEY, &[], b"hello");
     let good = store.signed("GET", KEY);
     let (path, query) = good.split_once('?').unwrap();
@@ -252,7 +252,7 @@ fn bad_signature_reveals_nothing(store: &LegacyCluster) {
     assert_eq!(store.ask_admin("GET", "/v1/admin/status", b"").status, 200);
 }
 
-fn ranges_and_conditions(store: &LegacyCluster) {
+fn ranges_and_conditions(store: &RoleCluster) {
     let body: Vec<u8> = (0..9 << 20).map(|i: u32| (i ^ (i >> 8)) as u8).collect();
     let put = store.send_request("PUT", KEY, &[], &body);
     assert_eq!(
@@ -408,7 +408,7 @@ fn keys_are_bytes_and_lists_have_pages() {
     );
 }
 
-fn bodies_cut_short_commit_nothing(store: &LegacyCluster) {
+fn bodies_cut_short_commit_nothing(store: &RoleCluster) {
     store.send_request("PUT", KEY, &[], b"before");
     let target = store.signed("PUT", KEY);
     let head = format!("PUT {target} HTTP/1.1\r\nHost: kvfs\r\n");
@@ -444,7 +444,7 @@ fn bodies_cut_short_commit_nothing(store: &LegacyCluster) {
 
 /// Sends a request, closes the sending half, and returns the status of the response, or 0 if there
 /// is none.
-fn half_closed(store: &LegacyCluster, request: &[u8]) -> u16 {
+fn half_closed(store: &RoleCluster, request: &[u8]) -> u16 {
     use std::io::{Read, Write};
     let mut stream = std::net::TcpStream::connect(&store.edge().address).unwrap();
     stream.write_all(request).unwrap();

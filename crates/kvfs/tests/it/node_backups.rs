@@ -6,19 +6,19 @@ use std::process::Output;
 use api::endpoints::{BACKUP_HISTORY, STATUS};
 use domain::backup::{BackupRef, decode_list};
 use domain::record::ChunkRef;
-use harness::{LegacyCluster, Role, Shape};
+use harness::{Role, RoleCluster, Shape};
 use needs::Need;
 use serde_json::Value;
 
 use super::support::{self, FAKETIME, Requests, SECRETS, kvfs, noise, wait};
 
 /// Starts three data nodes, a coordinator without a group, and a gateway.
-fn start() -> LegacyCluster {
+fn start() -> RoleCluster {
     start_with("100ms")
 }
 
 /// Does the same with this interval between full backups.
-fn start_with(interval: &str) -> LegacyCluster {
+fn start_with(interval: &str) -> RoleCluster {
     let shape = Shape {
         coords: 1,
         edges: 1,
@@ -32,14 +32,14 @@ fn start_with(interval: &str) -> LegacyCluster {
         ("COORD_GC_INTERVAL", "100ms"),
         ("COORD_GC_DELAY", "0s"),
     ];
-    let builder = LegacyCluster::of(shape).variables(Role::Coord, &variables);
+    let builder = RoleCluster::of(shape).variables(Role::Coord, &variables);
     // Each chunk is a file, so that a test can remove it.
     let builder = builder.variables(Role::Node, &[("DN_SEGMENTS", "false")]);
     support::cluster(builder, tempfile::tempdir().unwrap())
 }
 
 /// Starts three data nodes and a gateway that hosts the coordinator, without a cluster secret.
-fn start_open() -> LegacyCluster {
+fn start_open() -> RoleCluster {
     let no_secret = (SECRETS[0].0, "");
     let variables = [
         no_secret,
@@ -48,7 +48,7 @@ fn start_open() -> LegacyCluster {
         ("EDGE_GC_INTERVAL", "100ms"),
         ("EDGE_GC_DELAY", "0s"),
     ];
-    let builder = LegacyCluster::hosted(3).variables(Role::Node, &[no_secret]);
+    let builder = RoleCluster::hosted(3).variables(Role::Node, &[no_secret]);
     support::cluster(
         builder.variables(Role::Edge, &variables),
         tempfile::tempdir().unwrap(),
@@ -56,7 +56,7 @@ fn start_open() -> LegacyCluster {
 }
 
 /// Returns the address of the process with the coordinator.
-fn host(cluster: &LegacyCluster) -> &str {
+fn host(cluster: &RoleCluster) -> &str {
     cluster
         .coord_addrs
         .first()
@@ -64,7 +64,7 @@ fn host(cluster: &LegacyCluster) -> &str {
 }
 
 /// Runs a command without an address.
-fn offline(cluster: &LegacyCluster, arguments: &[&str]) -> Output {
+fn offline(cluster: &RoleCluster, arguments: &[&str]) -> Output {
     let is_open = cluster.coords.is_empty();
     let secrets = if is_open { &SECRETS[1..] } else { &SECRETS };
     let mut command = kvfs(&cluster.dir);
@@ -73,19 +73,19 @@ fn offline(cluster: &LegacyCluster, arguments: &[&str]) -> Output {
 }
 
 /// Asks the coordinator for a JSON value.
-fn send_request(cluster: &LegacyCluster, arguments: &[&str]) -> Value {
+fn send_request(cluster: &RoleCluster, arguments: &[&str]) -> Value {
     let more = ["--output", "json", "--coord", host(cluster)];
     json(&offline(cluster, &[arguments, &more].concat()))
 }
 
 /// Returns the backups on the nodes. It starts no process, because tests poll it.
-fn history(cluster: &LegacyCluster) -> Value {
+fn history(cluster: &RoleCluster) -> Value {
     let history = wait(async { Ok(cluster.admin().fetch(&BACKUP_HISTORY).await?) });
     serde_json::to_value(history.on_nodes).unwrap()
 }
 
 /// Waits until all nodes know a backup with everything up to now.
-fn until_backed_up(cluster: &LegacyCluster) {
+fn until_backed_up(cluster: &RoleCluster) {
     let now = send_request(cluster, &["meta", "hash"])["index"].as_u64();
     let mut deadline = harness::Deadline::default();
     loop {
@@ -98,7 +98,7 @@ fn until_backed_up(cluster: &LegacyCluster) {
     }
 }
 
-fn restore(cluster: &LegacyCluster, nodes: &[&str]) -> Output {
+fn restore(cluster: &RoleCluster, nodes: &[&str]) -> Output {
     let mut arguments = vec!["meta", "restore", "--data-dir", "meta", "--output", "json"];
     arguments.push("--from-nodes");
     arguments.extend(nodes);
@@ -228,7 +228,7 @@ fn lost_coordinator_is_restored_from_the_nodes() {
 #[test]
 fn restore_without_a_cluster_secret_renews_the_keys() {
     let mut cluster = start_open();
-    let run = |cluster: &LegacyCluster, arguments: &[&str]| {
+    let run = |cluster: &RoleCluster, arguments: &[&str]| {
         let endpoint = ["--endpoint", host(cluster)];
         offline(cluster, &[arguments, &endpoint].concat())
     };
@@ -262,9 +262,9 @@ fn restore_without_a_cluster_secret_renews_the_keys() {
 #[test]
 fn new_nodes_replace_backups_with_too_few_copies() {
     let variables = [("EDGE_NODE_BACKUPS", "1h"), ("EDGE_REPLICAS", "1")];
-    let builder = LegacyCluster::hosted(1).variables(Role::Edge, &variables);
+    let builder = RoleCluster::hosted(1).variables(Role::Edge, &variables);
     let mut cluster = support::cluster(builder, tempfile::tempdir().unwrap());
-    let until_listed_on = |cluster: &LegacyCluster, expected: &[u64]| {
+    let until_listed_on = |cluster: &RoleCluster, expected: &[u64]| {
         let mut deadline = harness::Deadline::default();
         loop {
             let history = send_request(cluster, &["meta", "history"]);
@@ -291,7 +291,7 @@ fn new_nodes_replace_backups_with_too_few_copies() {
 fn log_on_the_nodes_restores_what_no_full_backup_has() {
     let mut cluster = start_with("1h");
     let endpoint = cluster.edge().address.clone();
-    let run = |cluster: &LegacyCluster, arguments: &[&str]| {
+    let run = |cluster: &RoleCluster, arguments: &[&str]| {
         offline(cluster, &[arguments, &["--endpoint", &endpoint]].concat())
     };
     let mut deadline = harness::Deadline::default();
@@ -380,7 +380,7 @@ fn second_restore_works_with_a_clock_that_is_behind_soak() {
 }
 
 /// Changes the metadata until the first node lists a backup with a log, and returns that backup.
-fn backup_with_log(cluster: &LegacyCluster) -> BackupRef {
+fn backup_with_log(cluster: &RoleCluster) -> BackupRef {
     let mut deadline = harness::Deadline::default();
     loop {
         for method in ["PUT", "DELETE"] {
@@ -396,13 +396,13 @@ fn backup_with_log(cluster: &LegacyCluster) -> BackupRef {
 }
 
 /// Returns the newest backup in the list of a node.
-fn listed(cluster: &LegacyCluster, node: usize) -> Option<BackupRef> {
+fn listed(cluster: &RoleCluster, node: usize) -> Option<BackupRef> {
     let list = std::fs::read(cluster.node_dir(node).join("backups")).ok()?;
     decode_list(&list).ok()?.into_iter().next()
 }
 
 /// Removes all three copies of a chunk.
-fn lose(cluster: &LegacyCluster, chunk: ChunkRef) {
+fn lose(cluster: &RoleCluster, chunk: ChunkRef) {
     let id = chunk.id.to_string();
     for nth in 0..3 {
         let file = cluster.node_dir(nth).join("chunks");

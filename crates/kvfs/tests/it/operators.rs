@@ -2,12 +2,12 @@
 //! of the older Go program that is also called kvfs.
 
 use api::endpoints::{self, ServedBy};
-use harness::LegacyCluster;
+use harness::RoleCluster;
 use serde_json::{Value, json};
 
 use super::support::{self, HttpResponse, Requests, exchange, until};
 
-fn json_of(store: &LegacyCluster, arguments: &[&str]) -> Value {
+fn json_of(store: &RoleCluster, arguments: &[&str]) -> Value {
     let output = store.run(&[arguments, &["--output", "json"]].concat());
     assert!(output.status.success(), "{arguments:?}: {output:?}");
     serde_json::from_slice(&output.stdout)
@@ -219,7 +219,7 @@ fn nodes_and_objects_can_be_inspected() {
     );
 }
 
-fn send_request(store: &LegacyCluster, method: &str, path: &str, body: &Value) -> HttpResponse {
+fn send_request(store: &RoleCluster, method: &str, path: &str, body: &Value) -> HttpResponse {
     let body = if body.is_null() {
         String::new()
     } else {

@@ -1,14 +1,14 @@
 //! Usage and quotas in a real store: the commands, the errors of both APIs, and the metrics.
 
 use client::s3::S3Path;
-use harness::LegacyCluster;
+use harness::RoleCluster;
 use http::{HeaderMap, Method};
 use serde_json::{Value, json};
 
 use crate::support::{self, Requests, noise};
 
 /// Runs a command that must succeed, and returns its JSON.
-fn kvfs(store: &LegacyCluster, line: &str) -> Value {
+fn kvfs(store: &RoleCluster, line: &str) -> Value {
     let arguments: Vec<_> = line.split(' ').chain(["--output", "json"]).collect();
     let output = store.run(&arguments);
     assert!(output.status.success(), "{line}: {output:?}");
@@ -16,14 +16,14 @@ fn kvfs(store: &LegacyCluster, line: &str) -> Value {
 }
 
 /// Runs a command that must fail, and returns its error.
-fn refused(store: &LegacyCluster, line: &str) -> String {
+fn refused(store: &RoleCluster, line: &str) -> String {
     let output = store.run(&line.split(' ').collect::<Vec<_>>());
     assert!(!output.status.success(), "{line}: {output:?}");
     String::from_utf8(output.stderr).unwrap()
 }
 
 /// Sends a put to S3 that must fail. Returns the error with its status and code.
-fn refused_by_s3(store: &LegacyCluster, bucket: &str, key: &str, body: &'static str) -> String {
+fn refused_by_s3(store: &RoleCluster, bucket: &str, key: &str, body: &'static str) -> String {
     support::wait(async {
         let (s3, key, query) = (store.s3().await?, key.as_bytes(), &[]);
         let target = S3Path { bucket, key, query };
@@ -34,7 +34,7 @@ fn refused_by_s3(store: &LegacyCluster, bucket: &str, key: &str, body: &'static 
     })
 }
 
-fn metrics(store: &LegacyCluster) -> String {
+fn metrics(store: &RoleCluster) -> String {
     String::from_utf8(store.raw("GET", "/metrics", &[], b"").body).unwrap()
 }
 

@@ -3,14 +3,14 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 
-use harness::LegacyCluster;
+use harness::RoleCluster;
 use serde_json::{Value, json};
 
 use crate::s3_guards::{User, expect, run, start_with, text, with_bucket};
 use crate::support::{self, Requests, kvfs};
 
 /// Lets everybody read and write `docs`, under a condition.
-fn share(store: &LegacyCluster, condition: &Value) {
+fn share(store: &RoleCluster, condition: &Value) {
     let policy = json!({ "Statement": {
         "Effect": "Allow", "Principal": "*", "Action": ["s3:GetObject", "s3:PutObject"],
         "Resource": "arn:aws:s3:::docs/*", "Condition": condition,
@@ -20,7 +20,7 @@ fn share(store: &LegacyCluster, condition: &Value) {
 }
 
 /// Sends all bytes, closes the sending side, and returns everything that comes back.
-fn half_closed(store: &LegacyCluster, request: &[u8]) -> String {
+fn half_closed(store: &RoleCluster, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(&store.edge().address).unwrap();
     stream.write_all(request).unwrap();
     stream.shutdown(Shutdown::Write).unwrap();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use api::endpoints::STATUS;
 use bootstrap::RealDisk;
-use harness::{LegacyCluster, Role};
+use harness::{Role, RoleCluster};
 use serde_json::Value;
 
 use super::support::{self, Requests, SECRETS, kvfs, noise, wait};
@@ -31,13 +31,13 @@ fn content(nth: u64) -> Vec<u8> {
 }
 
 /// Starts data nodes, and a gateway with its own coordinator.
-fn start() -> LegacyCluster {
-    let builder = LegacyCluster::hosted(NODES).variables(Role::Edge, &EAGER);
+fn start() -> RoleCluster {
+    let builder = RoleCluster::hosted(NODES).variables(Role::Edge, &EAGER);
     support::cluster(builder, tempfile::tempdir().unwrap())
 }
 
 /// Runs a command and returns its output, which must be a success.
-fn run(cluster: &LegacyCluster, arguments: &[&str]) -> Vec<u8> {
+fn run(cluster: &RoleCluster, arguments: &[&str]) -> Vec<u8> {
     let mut command = kvfs(&cluster.dir);
     let command = command.args(arguments).envs(SECRETS);
     let output = command
@@ -49,7 +49,7 @@ fn run(cluster: &LegacyCluster, arguments: &[&str]) -> Vec<u8> {
 }
 
 /// Stores 20 objects, half of them in stripes. All shards of the last one are equal.
-fn fill(cluster: &LegacyCluster) {
+fn fill(cluster: &RoleCluster) {
     for nth in 0..20 {
         let scheme = (nth % 2 == 1).then_some(("X-KVFS-EC", "4+2"));
         let path = format!("/v1/o/b/file{nth}");
@@ -58,7 +58,7 @@ fn fill(cluster: &LegacyCluster) {
     }
 }
 
-fn check(cluster: &LegacyCluster) {
+fn check(cluster: &RoleCluster) {
     for nth in 0..20 {
         let got = cluster.send_request("GET", &format!("/v1/o/b/file{nth}"), &[], b"");
         assert!(got.body == content(nth), "file{nth}: {}", got.error());
@@ -66,7 +66,7 @@ fn check(cluster: &LegacyCluster) {
 }
 
 /// Waits until the status is as expected.
-fn until(cluster: &LegacyCluster, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+fn until(cluster: &RoleCluster, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
     let mut deadline = harness::Deadline::default();
     loop {
         let status = wait(async { Ok(cluster.admin().fetch(&STATUS).await?) });
@@ -79,7 +79,7 @@ fn until(cluster: &LegacyCluster, what: &str, holds: impl Fn(&Value) -> bool) ->
 }
 
 /// Stops everything, and compares all records with all files.
-fn fsck(mut cluster: LegacyCluster) -> Value {
+fn fsck(mut cluster: RoleCluster) -> Value {
     run(&cluster, &["meta", "backup", "--out", "backup"]);
     let running = (0..cluster.nodes.len()).filter(|nth| cluster.nodes[*nth].is_some());
     let mut fsck = kvfs(&cluster.dir);

@@ -1,18 +1,18 @@
 //! A restore never destroys the only copy of what is newer than its backup.
 
 use api::endpoints::STATUS;
-use harness::{LegacyCluster, Role};
+use harness::{Role, RoleCluster};
 use serde_json::Value;
 
 use super::support::{self, Requests, SECRETS, kvfs, wait};
 
-fn start(variables: &[(&str, &str)]) -> LegacyCluster {
-    let builder = LegacyCluster::hosted(3).variables(Role::Edge, variables);
+fn start(variables: &[(&str, &str)]) -> RoleCluster {
+    let builder = RoleCluster::hosted(3).variables(Role::Edge, variables);
     support::cluster(builder, tempfile::tempdir().unwrap())
 }
 
 /// Runs a command. Returns its exit code and its JSON.
-fn run(cluster: &LegacyCluster, line: &str) -> (Option<i32>, Value) {
+fn run(cluster: &RoleCluster, line: &str) -> (Option<i32>, Value) {
     let mut command = kvfs(&cluster.dir);
     command.args(line.split(' ')).args(["--output", "json"]);
     command.env("KVFS_ENDPOINT", &cluster.edge().address);
@@ -23,26 +23,26 @@ fn run(cluster: &LegacyCluster, line: &str) -> (Option<i32>, Value) {
 }
 
 #[track_caller]
-fn succeed(cluster: &LegacyCluster, line: &str) -> Value {
+fn succeed(cluster: &RoleCluster, line: &str) -> Value {
     let (code, value) = run(cluster, line);
     assert_eq!(code, Some(0), "{line}: {value}");
     value
 }
 
-fn put(cluster: &LegacyCluster, key: &str) {
+fn put(cluster: &RoleCluster, key: &str) {
     let path = format!("/v1/o/b/{key}");
     let put = cluster.send_request("PUT", &path, &[("X-KVFS-W", "3")], key.as_bytes());
     assert_eq!(put.status, 201, "{}", put.error());
 }
 
-fn get(cluster: &LegacyCluster, key: &str) -> u16 {
+fn get(cluster: &RoleCluster, key: &str) -> u16 {
     cluster
         .send_request("GET", &format!("/v1/o/b/{key}"), &[], b"")
         .status
 }
 
 /// Waits until all nodes know a backup with everything up to now.
-fn until_backed_up(cluster: &LegacyCluster) {
+fn until_backed_up(cluster: &RoleCluster) {
     let now = succeed(cluster, "meta hash")["index"].as_u64();
     let mut deadline = harness::Deadline::default();
     loop {
@@ -56,7 +56,7 @@ fn until_backed_up(cluster: &LegacyCluster) {
 }
 
 /// Kills the coordinator, and gives it a new file system.
-fn lose_metadata(cluster: &mut LegacyCluster) {
+fn lose_metadata(cluster: &mut RoleCluster) {
     wait(cluster.kill_edge(0));
     std::fs::remove_dir_all(cluster.dir.join("edge")).unwrap();
     std::fs::create_dir_all(cluster.dir.join("edge/lost+found")).unwrap();
@@ -93,7 +93,7 @@ fn restore_of_an_old_file_keeps_the_newer_backups() {
 fn nodes_that_are_newer_than_the_backup_keep_their_numbers() {
     let mut cluster = start(&[]);
     succeed(&cluster, "meta backup --out old.kvfs");
-    let add = |cluster: &LegacyCluster, nth: usize| {
+    let add = |cluster: &RoleCluster, nth: usize| {
         let address = &cluster.node_addrs[nth];
         succeed(cluster, &format!("node add {address}"));
         let is_formatted = |node: &api::admin::NodeInfo| node.incarnation.is_some();

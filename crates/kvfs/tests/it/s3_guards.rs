@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use domain::sigv4::{AccessKey, Unsigned};
-use harness::LegacyCluster;
+use harness::RoleCluster;
 use serde_json::{Value, json};
 
 use crate::support::{self, HttpResponse, Requests, kvfs, send};
@@ -14,13 +14,13 @@ type Headers<'a> = &'a [(&'a str, &'a str)];
 
 /// A user with an access key.
 pub struct User<'a> {
-    store: &'a LegacyCluster,
+    store: &'a RoleCluster,
     pub key: AccessKey,
     host: &'a str,
 }
 
 impl<'a> User<'a> {
-    fn with_secret(store: &'a LegacyCluster, secret: &str) -> Self {
+    fn with_secret(store: &'a RoleCluster, secret: &str) -> Self {
         let key = AccessKey {
             id: api::keys::access_key_id(secret),
             secret: secret.into(),
@@ -30,12 +30,12 @@ impl<'a> User<'a> {
         Self { store, key, host }
     }
 
-    pub fn admin(store: &'a LegacyCluster) -> Self {
+    pub fn admin(store: &'a RoleCluster) -> Self {
         let path = store.dir.join("kvfs-data/secrets/access-key");
         Self::with_secret(store, &std::fs::read_to_string(path).unwrap())
     }
 
-    fn create(store: &'a LegacyCluster, name: &str) -> Self {
+    fn create(store: &'a RoleCluster, name: &str) -> Self {
         let key = json_of(store, &format!("keys create {name}"));
         Self::with_secret(store, key["secret"].as_str().unwrap())
     }
@@ -76,18 +76,18 @@ impl<'a> User<'a> {
     }
 }
 
-pub fn start_with(variables: Headers<'_>) -> LegacyCluster {
+pub fn start_with(variables: Headers<'_>) -> RoleCluster {
     support::up_in(tempfile::tempdir().unwrap(), &[], variables)
 }
 
 /// Runs a command that must succeed. Returns its stdout and its stderr.
-pub fn run(store: &LegacyCluster, line: &str) -> (String, String) {
+pub fn run(store: &RoleCluster, line: &str) -> (String, String) {
     let output = store.run(&line.split(' ').collect::<Vec<_>>());
     assert!(output.status.success(), "{line}: {output:?}");
     (text(&output.stdout), text(&output.stderr))
 }
 
-fn json_of(store: &LegacyCluster, line: &str) -> Value {
+fn json_of(store: &RoleCluster, line: &str) -> Value {
     serde_json::from_str(&run(store, &format!("{line} --output json")).0).unwrap()
 }
 
@@ -103,7 +103,7 @@ pub fn expect(response: &HttpResponse, status: u16, word: &str) {
 }
 
 /// Starts a store with the bucket `docs`.
-pub fn with_bucket() -> LegacyCluster {
+pub fn with_bucket() -> RoleCluster {
     let store = support::up();
     run(&store, "mb docs");
     store
@@ -123,7 +123,7 @@ fn unusual_requests_are_handled_safely() {
     a_form_is_no_copy(&store);
 }
 
-fn a_header_cannot_be_signed_twice(store: &LegacyCluster) {
+fn a_header_cannot_be_signed_twice(store: &RoleCluster) {
     let unsigned = Unsigned {
         method: "GET",
         host: "kvfs",
@@ -140,7 +140,7 @@ fn a_header_cannot_be_signed_twice(store: &LegacyCluster) {
     expect(&response, 400, "contains a twice");
 }
 
-fn headers_and_query_have_a_limit_that_real_clients_fit(store: &LegacyCluster) {
+fn headers_and_query_have_a_limit_that_real_clients_fit(store: &RoleCluster) {
     let admin = User::admin(store);
     let long = "x".repeat(16 << 10);
     for response in [
@@ -171,7 +171,7 @@ fn headers_and_query_have_a_limit_that_real_clients_fit(store: &LegacyCluster) {
     expect(&copied, 200, "CopyObjectResult");
 }
 
-fn session_tokens_are_refused(store: &LegacyCluster) {
+fn session_tokens_are_refused(store: &RoleCluster) {
     let admin = User::admin(store);
     let with = |token| admin.send_request("GET /docs", &[("x-amz-security-token", token)], "");
     expect(&with("t"), 400, "AWS_SESSION_TOKEN");
@@ -179,7 +179,7 @@ fn session_tokens_are_refused(store: &LegacyCluster) {
     assert_eq!(admin.status("GET /docs?X-Amz-Security-Token=t"), 400);
 }
 
-fn a_batch_deletes_exactly_its_keys(store: &LegacyCluster) {
+fn a_batch_deletes_exactly_its_keys(store: &RoleCluster) {
     let admin = User::admin(store);
     for key in ["report", "report%09"] {
         assert_eq!(admin.status(&format!("PUT /docs/{key}")), 200);
@@ -333,13 +333,13 @@ fn a_name_that_is_used_again_gets_a_warning() {
     assert_eq!(without_token.status, 401);
 }
 
-fn no_user_is_named_public(store: &LegacyCluster) {
+fn no_user_is_named_public(store: &RoleCluster) {
     let output = store.run(&["keys", "create", "public"]);
     let error = text(&output.stderr);
     assert!(error.contains("means everybody"), "{output:?}");
 }
 
-fn keys_stay_text_in_the_output_of_commands(store: &LegacyCluster) {
+fn keys_stay_text_in_the_output_of_commands(store: &RoleCluster) {
     let key = "a\nb\u{1b}[2J\u{9b}";
     let put = User::admin(store).status("PUT /docs/a%0Ab%1B%5B2J%C2%9B");
     assert_eq!(put, 200);
@@ -434,7 +434,7 @@ fn every_path_of_a_subdomain_is_a_key() {
     }
 }
 
-fn a_form_is_no_copy(store: &LegacyCluster) {
+fn a_form_is_no_copy(store: &RoleCluster) {
     let policy = json!({ "Statement": {
         "Effect": "Allow", "Principal": "*", "Action": "s3:PutObject",
         "Resource": "arn:aws:s3:::docs/*",
@@ -452,7 +452,7 @@ fn a_form_is_no_copy(store: &LegacyCluster) {
     expect(&response, 403, "AccessDenied");
 }
 
-fn a_download_can_have_any_file_name(store: &LegacyCluster) {
+fn a_download_can_have_any_file_name(store: &RoleCluster) {
     let admin = User::admin(store);
     assert_eq!(admin.status("PUT /docs/k"), 200);
     let line = "GET /docs/k?response-content-disposition=%ED%95%9C%EA%B8%80.txt";

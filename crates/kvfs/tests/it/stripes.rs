@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use harness::LegacyCluster;
+use harness::RoleCluster;
 use serde_json::Value;
 
 use super::support::{self, HttpResponse, Requests, noise, until};
@@ -10,18 +10,18 @@ use super::support::{self, HttpResponse, Requests, noise, until};
 const EC: (&str, &str) = ("X-KVFS-EC", "4+2");
 
 /// Starts a store in which each chunk has a file, so that tests can take single shards away.
-fn start(variables: &[(&str, &str)]) -> LegacyCluster {
+fn start(variables: &[(&str, &str)]) -> RoleCluster {
     let variables = [&[("UP_SEGMENTS", "false")], variables].concat();
     support::up_in(tempfile::tempdir().unwrap(), &["--nodes", "6"], &variables)
 }
 
-fn put(store: &LegacyCluster, key: &str, headers: &[(&str, &str)], body: &[u8]) -> Value {
+fn put(store: &RoleCluster, key: &str, headers: &[(&str, &str)], body: &[u8]) -> Value {
     let response = store.send_request("PUT", &format!("/v1/o/b/{key}"), headers, body);
     assert_eq!(response.status, 201, "{}", response.error());
     response.json()
 }
 
-fn get(store: &LegacyCluster, key: &str) -> HttpResponse {
+fn get(store: &RoleCluster, key: &str) -> HttpResponse {
     store.send_request("GET", &format!("/v1/o/b/{key}"), &[], &[])
 }
 
@@ -35,7 +35,7 @@ fn shards(put: &Value, index: usize) -> Vec<String> {
 }
 
 /// The files of a chunk, on all nodes.
-fn files(store: &LegacyCluster, id: &str) -> Vec<PathBuf> {
+fn files(store: &RoleCluster, id: &str) -> Vec<PathBuf> {
     let nodes = std::fs::read_dir(store.dir.join("kvfs-data/nodes")).unwrap();
     let file = |node: &Path| node.join("chunks").join(&id[..2]).join(&id[2..]);
     nodes
@@ -48,7 +48,7 @@ fn files(store: &LegacyCluster, id: &str) -> Vec<PathBuf> {
 struct Away(Vec<PathBuf>);
 
 impl Away {
-    fn take(store: &LegacyCluster, ids: &[&String]) -> Self {
+    fn take(store: &RoleCluster, ids: &[&String]) -> Self {
         let found: Vec<_> = ids.iter().flat_map(|id| files(store, id)).collect();
         assert_eq!(found.len(), ids.len(), "each shard has one copy");
         found
@@ -66,7 +66,7 @@ impl Drop for Away {
     }
 }
 
-fn counter(store: &LegacyCluster, name: &str) -> u64 {
+fn counter(store: &RoleCluster, name: &str) -> u64 {
     let text = String::from_utf8(store.raw("GET", "/metrics", &[], &[]).body).unwrap();
     let line = text
         .lines()

@@ -11,7 +11,7 @@ use api::NodeDirectory;
 use bootstrap::{Process, RealDisk};
 use domain::ChunkId;
 pub use harness::SECRETS;
-use harness::{Builder, LegacyCluster, Role, Slot};
+use harness::{Builder, Role, RoleCluster, Slot};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -106,30 +106,30 @@ pub fn wait<T>(future: impl Future<Output = anyhow::Result<T>>) -> T {
 }
 
 /// Starts a cluster of the `kvfs` under test in `home`.
-pub fn cluster(builder: Builder, home: TempDir) -> LegacyCluster {
+pub fn cluster(builder: Builder, home: TempDir) -> RoleCluster {
     wait(builder.binary(binary()).start_in(home))
 }
 
 /// Starts a `kvfs up` in a new directory.
-pub fn up() -> LegacyCluster {
+pub fn up() -> RoleCluster {
     up_in(tempfile::tempdir().unwrap(), &[], &[])
 }
 
 /// Starts a `kvfs up` in `home`, which may have its data already.
-pub fn up_in(home: TempDir, arguments: &[&str], variables: &[(&str, &str)]) -> LegacyCluster {
+pub fn up_in(home: TempDir, arguments: &[&str], variables: &[(&str, &str)]) -> RoleCluster {
     // Tests only read what this process logs.
     std::fs::remove_file(home.path().join("up.log")).ok();
-    let builder = LegacyCluster::up().arguments(arguments);
+    let builder = RoleCluster::up().arguments(arguments);
     cluster(builder.variables(Role::Up, variables), home)
 }
 
 /// Returns the directory and the process of a `kvfs up`.
-pub fn take_apart(mut store: LegacyCluster) -> (TempDir, Process) {
+pub fn take_apart(mut store: RoleCluster) -> (TempDir, Process) {
     (store.home.take().unwrap(), store.edges.remove(0))
 }
 
 /// Stops or kills a `kvfs up`, and starts it again without arguments and variables.
-pub fn restart(store: LegacyCluster, gracefully: bool) -> LegacyCluster {
+pub fn restart(store: RoleCluster, gracefully: bool) -> RoleCluster {
     let (home, process) = take_apart(store);
     if gracefully {
         stop(process);
@@ -139,15 +139,15 @@ pub fn restart(store: LegacyCluster, gracefully: bool) -> LegacyCluster {
     up_in(home, &[], &[])
 }
 
-impl Requests for LegacyCluster {
-    fn cluster(&self) -> &LegacyCluster {
+impl Requests for RoleCluster {
+    fn cluster(&self) -> &RoleCluster {
         self
     }
 }
 
 /// Requests as bytes to the first gateway of a cluster, and commands in its directory.
 pub trait Requests {
-    fn cluster(&self) -> &LegacyCluster;
+    fn cluster(&self) -> &RoleCluster;
 
     /// Returns the encoded `path`, signed for `method` and valid for ten minutes.
     fn signed(&self, method: &str, path: &str) -> String {
@@ -317,7 +317,7 @@ pub fn noise(bytes: usize, seed: u64) -> Vec<u8> {
 }
 
 /// Writes a backup of the metadata, once the last copy of each put has its record.
-pub fn back_up(store: &LegacyCluster, file: &str) {
+pub fn back_up(store: &RoleCluster, file: &str) {
     until("all copies are recorded", || {
         wait(async { Ok(store.admin().fetch(&api::endpoints::STATUS).await?) }).degraded == 0
     });

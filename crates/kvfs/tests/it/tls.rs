@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bootstrap::Process;
 use bootstrap::tls::{ClientFiles, ClientTls, Pair};
 use client::TlsConnector;
-use harness::{LegacyCluster, Role, Shape, USUAL};
+use harness::{Role, RoleCluster, Shape, USUAL};
 use rustix::process::Signal;
 
 use super::support::{self, SECRETS, exchange, kvfs, until};
@@ -50,7 +50,7 @@ fn start(dir: &Path, name: &str, role: &str, more: &[(&str, &str)]) -> Process {
 }
 
 /// Starts three data nodes, three coordinators and a gateway.
-fn start_group() -> LegacyCluster {
+fn start_group() -> RoleCluster {
     let home = tempfile::tempdir().unwrap();
     make_certificates(home.path(), "certs");
     let [ca, cert, key] = LINKS.map(|(_, path)| home.path().join(path));
@@ -58,7 +58,7 @@ fn start_group() -> LegacyCluster {
     let tls = ClientTls::open(ClientFiles { ca, pair }).unwrap();
     let connector = Arc::new(TlsConnector::new(move || tls.current()));
 
-    let mut builder = LegacyCluster::of(Shape { edges: 1, ..USUAL }).tls(connector);
+    let mut builder = RoleCluster::of(Shape { edges: 1, ..USUAL }).tls(connector);
     for (role, prefix) in [
         (Role::Node, "DN"),
         (Role::Coord, "COORD"),

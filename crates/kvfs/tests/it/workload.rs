@@ -6,7 +6,7 @@ use std::ops::Range;
 use anyhow::Result;
 use client::{Native, NativeError};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use harness::LegacyCluster;
+use harness::RoleCluster;
 use harness::content::Content;
 use http::StatusCode;
 
@@ -35,18 +35,18 @@ pub async fn is_there(native: &Native, nth: u64) -> Result<bool> {
 }
 
 /// Puts small objects, through the gateways in turn.
-pub async fn put_all(cluster: &LegacyCluster, which: Range<u64>) -> Result<()> {
+pub async fn put_all(cluster: &RoleCluster, which: Range<u64>) -> Result<()> {
     put_each(cluster, which, small).await
 }
 
 /// Reads small objects, which must be there.
-pub async fn get_all(cluster: &LegacyCluster, which: Range<u64>) -> Result<()> {
+pub async fn get_all(cluster: &RoleCluster, which: Range<u64>) -> Result<()> {
     get_each(cluster, which, small).await
 }
 
 /// Does the same as [`put_all`] with other contents.
 pub async fn put_each(
-    cluster: &LegacyCluster,
+    cluster: &RoleCluster,
     which: Range<u64>,
     content: fn(u64) -> Content,
 ) -> Result<()> {
@@ -60,7 +60,7 @@ pub async fn put_each(
 
 /// Does the same as [`get_all`] with other contents.
 pub async fn get_each(
-    cluster: &LegacyCluster,
+    cluster: &RoleCluster,
     which: Range<u64>,
     content: fn(u64) -> Content,
 ) -> Result<()> {
@@ -88,7 +88,7 @@ fn small(nth: u64) -> Content {
     }
 }
 
-fn gateway(cluster: &LegacyCluster, nth: u64) -> &Native {
+fn gateway(cluster: &RoleCluster, nth: u64) -> &Native {
     &cluster.natives[nth as usize % cluster.natives.len()]
 }
 

@@ -29,12 +29,12 @@ const QUIET: &str = "openraft=error,raft_log=warn,chunked_wal=warn";
 /// Former and current paths of modules. Existing log filters of operators still use the former
 /// paths.
 const MOVED: [(&str, &str); 11] = [
-    ("kvfs::processes", "kvfs::legacy::processes"),
-    ("kvfs::commands::processes", "kvfs::legacy::processes"),
-    ("kvfs::commands::up", "kvfs::legacy::up"),
-    ("kvfs::settings::go_settings", "kvfs::legacy::go_settings"),
-    ("server::fixed", "server::legacy"),
-    ("consensus::log::old", "consensus::legacy::old_log"),
+    ("kvfs::processes", "kvfs::roles::processes"),
+    ("kvfs::commands::processes", "kvfs::roles::processes"),
+    ("kvfs::commands::up", "kvfs::roles::up"),
+    ("kvfs::settings::go_settings", "kvfs::roles::go_settings"),
+    ("server::fixed", "server::roles"),
+    ("consensus::log::old", "consensus::migration::old_log"),
     ("kvfs::gateway_admin", "admin"),
     ("server::gateway", "admin"),
     ("kvfs::tls", "kvfs::settings::tls"),
@@ -43,7 +43,8 @@ const MOVED: [(&str, &str); 11] = [
 ];
 
 /// Former and current paths of modules that have a new name, but the same parent and submodules.
-const RENAMED: [(&str, &str); 10] = [
+const RENAMED: [(&str, &str); 13] = [
+    ("consensus::legacy", "consensus::migration"),
     ("consensus::raft::rollback", "consensus::raft::regression"),
     (
         "consensus::tables::audit_log",
@@ -54,16 +55,18 @@ const RENAMED: [(&str, &str); 10] = [
     ("coord::repair::audit", "coord::repair::inventory_check"),
     ("dn::stamp", "dn::disk_header"),
     ("dn::tail", "dn::log_replica"),
+    ("kvfs::legacy", "kvfs::roles"),
     ("objects::put::room", "objects::put::reservation"),
     ("s3::front", "s3::service"),
     ("server::cluster::rollback", "server::cluster::regression"),
+    ("server::legacy", "server::roles"),
 ];
 
 /// Each role once had a module of its own, such as `kvfs::dn_role`, and these shared modules have
 /// replaced them. A log filter that names the old module also applies to these.
 const OF_ALL_ROLES: [&str; 4] = [
     "server::",
-    "kvfs::legacy",
+    "kvfs::roles",
     "kvfs::commands",
     "kvfs::settings",
 ];

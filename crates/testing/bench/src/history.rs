@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use client::S3;
 use client::s3::S3Path;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use harness::LegacyCluster;
+use harness::RoleCluster;
 use harness::report::goal;
 use http::{HeaderMap, Method};
 use serde_json::Value;
@@ -26,7 +26,7 @@ const CHANGES: u64 = 1000;
 
 pub async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let store = LegacyCluster::up().start(home.path()).await?;
+    let store = RoleCluster::up().start(home.path()).await?;
     let s3 = store.s3().await?;
     let kvfs = async |line: &str| store.kvfs(&line.split(' ').collect::<Vec<_>>()).await;
     for bucket in ["plain", "kept", "small", "large"] {

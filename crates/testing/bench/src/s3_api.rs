@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
 use harness::report::goal;
-use harness::{LegacyCluster, Role, binary};
+use harness::{Role, RoleCluster, binary};
 use serde::Deserialize;
 use tokio::process::Command;
 
@@ -33,7 +33,7 @@ struct Measured {
 
 pub async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let _up = LegacyCluster::up().start(home.path()).await?;
+    let _up = RoleCluster::up().start(home.path()).await?;
     for size in ["4KiB", "64MiB"] {
         let (mut native, mut s3) = (Vec::new(), Vec::new());
         for _ in 0..TURNS {
@@ -57,8 +57,8 @@ pub async fn run() -> Result<()> {
 /// Compares a store that encrypts each new bucket with one that does not.
 pub async fn encrypted() -> Result<()> {
     let homes = [tempfile::tempdir()?, tempfile::tempdir()?];
-    let _plain = LegacyCluster::up().start(homes[0].path()).await?;
-    let encrypting = LegacyCluster::up().variables(Role::Up, &[("UP_ENCRYPT_NEW_BUCKETS", "true")]);
+    let _plain = RoleCluster::up().start(homes[0].path()).await?;
+    let encrypting = RoleCluster::up().variables(Role::Up, &[("UP_ENCRYPT_NEW_BUCKETS", "true")]);
     let _encrypting = encrypting.start(homes[1].path()).await?;
     for (size, limit) in [("4KiB", 0.9), ("64MiB", 0.8)] {
         let (mut plain, mut encrypted) = (Vec::new(), Vec::new());

@@ -7,7 +7,7 @@ use anyhow::Result;
 use harness::content::Content;
 use harness::proxy::{LinkFaults, Proxy};
 use harness::report::{number, within};
-use harness::{LegacyCluster, Role, free_port};
+use harness::{Role, RoleCluster, free_port};
 use http::HeaderMap;
 
 /// Delay of the node in each direction.
@@ -21,10 +21,10 @@ const FIRST: u64 = 40;
 const LONGER: Duration = Duration::from_millis(20);
 
 /// Starts a gateway with three data nodes. The first node is behind the proxy, which can delay it.
-pub async fn start(home: &Path) -> Result<(LegacyCluster, Proxy)> {
+pub async fn start(home: &Path) -> Result<(RoleCluster, Proxy)> {
     let address = format!("127.0.0.1:{}", free_port()?);
     let proxy = Proxy::start("127.0.0.1", address.clone()).await?;
-    let builder = LegacyCluster::hosted(3)
+    let builder = RoleCluster::hosted(3)
         .address(Role::Node, 0, &address)
         .proxy(Role::Node, 0, &proxy.address);
     // Switch repairs off, so that only the gateway under test records the slow node's late copies

@@ -20,7 +20,7 @@ use client::Native;
 use harness::measure::{SMALL, measure_for, median};
 use harness::report::{goal, number};
 use harness::scenario::block_on;
-use harness::{LegacyCluster, Shape};
+use harness::{RoleCluster, Shape};
 use needs::Need;
 
 use self::bare_server::BareServer;
@@ -225,7 +225,7 @@ async fn small() -> Result<()> {
         drop(bare);
 
         let home = tempfile::tempdir()?;
-        let fleet = LegacyCluster::hosted(3).start(home.path()).await?;
+        let fleet = RoleCluster::hosted(3).start(home.path()).await?;
         for (connections, at) in [(16, 0), (64, 2)] {
             let found = measure(fleet.native(), (SMALL, connections), false).await?;
             ratios[at].add(found[0].per_second, limit_put.per_second);
@@ -250,7 +250,7 @@ async fn large() -> Result<()> {
         let [_, limit_get, _] = measure(&bare.native, load, true).await?;
         drop(bare);
 
-        let fleet = LegacyCluster::hosted(3).start(home.path()).await?;
+        let fleet = RoleCluster::hosted(3).start(home.path()).await?;
         let found = measure(fleet.native(), load, false).await?;
         puts.add(found[0].mib_per_second, writers);
         gets.add(found[2].mib_per_second, limit_get.mib_per_second);
@@ -273,7 +273,7 @@ async fn coordinators() -> Result<()> {
             edges: 1,
             nodes: 3,
         };
-        let group = LegacyCluster::of(shape).start(home.path()).await?;
+        let group = RoleCluster::of(shape).start(home.path()).await?;
         let found = measure(&group.natives[0], (SMALL, 16), false).await?;
         puts.add(found[0].per_second, limit_put.per_second);
         gets.add(found[2].per_second, limit_get.per_second);

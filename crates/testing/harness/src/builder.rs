@@ -8,14 +8,14 @@ use client::Connector;
 use futures_util::future::BoxFuture;
 use tempfile::TempDir;
 
-use crate::cluster::LegacyCluster;
+use crate::cluster::RoleCluster;
 use crate::plan::{Plan, Role, Shape, Variable};
 
 /// The description of a cluster that has not started yet.
 #[must_use]
 pub struct Builder(Plan);
 
-impl LegacyCluster {
+impl RoleCluster {
     /// Describes a `kvfs up`. Its process is the only gateway of the cluster.
     pub fn up() -> Builder {
         Builder(Plan::default())
@@ -72,7 +72,7 @@ impl Builder {
     }
 
     /// Runs this `kvfs` binary instead of [`binary`](crate::binary), until
-    /// [`LegacyCluster::upgrade`] is called.
+    /// [`RoleCluster::upgrade`] is called.
     pub fn binary(mut self, binary: PathBuf) -> Self {
         self.0.binary = Some(binary);
         self
@@ -91,19 +91,19 @@ impl Builder {
         self
     }
 
-    /// Makes `strace` write the syncs of each coordinator to [`LegacyCluster::trace_of`].
+    /// Makes `strace` write the syncs of each coordinator to [`RoleCluster::trace_of`].
     pub fn trace_syncs(mut self) -> Self {
         self.0.traces_syncs = true;
         self
     }
 
     /// Starts the cluster in `dir`. A `kvfs up` continues with the data that it finds there.
-    pub fn start(self, dir: &Path) -> BoxFuture<'_, Result<LegacyCluster>> {
-        Box::pin(LegacyCluster::start(self.0, dir))
+    pub fn start(self, dir: &Path) -> BoxFuture<'_, Result<RoleCluster>> {
+        Box::pin(RoleCluster::start(self.0, dir))
     }
 
     /// Starts the cluster in a temporary directory, which is deleted with it.
-    pub async fn start_in(self, home: TempDir) -> Result<LegacyCluster> {
+    pub async fn start_in(self, home: TempDir) -> Result<RoleCluster> {
         let mut cluster = self.start(home.path()).await?;
         cluster.home = Some(home);
         Ok(cluster)

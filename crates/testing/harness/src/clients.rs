@@ -13,7 +13,7 @@ use domain::sigv4::AccessKey;
 use s3::cluster::ADMIN;
 use tokio::process::Command;
 
-use crate::cluster::LegacyCluster;
+use crate::cluster::RoleCluster;
 use crate::launch::SECRETS;
 use crate::operator::Operator;
 
@@ -34,7 +34,7 @@ pub fn s3(address: &str, key: &AccessKey) -> S3 {
     S3::new(Arc::new(TcpConnector), clock, address, key.clone())
 }
 
-impl LegacyCluster {
+impl RoleCluster {
     /// Returns a client of the first gateway.
     pub fn native(&self) -> &Native {
         &self.natives[0]

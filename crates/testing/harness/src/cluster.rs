@@ -29,7 +29,7 @@ const STRACE: [&str; 8] = [
 ];
 
 /// Running processes. Their logs and data directories are named `dnN`, `coordN` and `edgeN`.
-pub struct LegacyCluster {
+pub struct RoleCluster {
     /// The gateways.
     pub edges: Vec<Process>,
     /// The coordinators that are processes of their own. An entry is `None` while its process is
@@ -58,7 +58,7 @@ pub struct LegacyCluster {
     pub(crate) http: Http,
 }
 
-impl LegacyCluster {
+impl RoleCluster {
     /// Returns the first gateway, or the process of `kvfs up`.
     pub fn edge(&self) -> &Process {
         &self.edges[0]

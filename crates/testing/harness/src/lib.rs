@@ -4,12 +4,12 @@
 //! [`eventually`].
 //!
 //! A [`Builder`] describes the other kinds of cluster: a `kvfs up`, or separate data nodes,
-//! coordinators and gateways. The [`LegacyCluster`] that it starts can stop, kill and restart each
+//! coordinators and gateways. The [`RoleCluster`] that it starts can stop, kill and restart each
 //! process, and has clients for the native API, S3 and the admin API. Dropping it kills the
 //! processes.
 //!
 //! ```text
-//! let mut cluster = LegacyCluster::of(USUAL)
+//! let mut cluster = RoleCluster::of(USUAL)
 //!     .variables(Role::Coord, &[("COORD_GC_DELAY", "5s")])
 //!     .start(dir)
 //!     .await?;
@@ -46,7 +46,7 @@ pub use self::servers::{RANDOM_SECRET, Servers};
 pub use bootstrap::ports::free_port;
 pub use builder::Builder;
 pub use clients::{native, s3};
-pub use cluster::LegacyCluster;
+pub use cluster::RoleCluster;
 pub use launch::{
     ADMIN_TOKEN, CLUSTER_SECRET, SECRETS, URL_SECRET, binary, launch, launch_of, processes_below,
     start, start_by,

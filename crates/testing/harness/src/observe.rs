@@ -10,11 +10,11 @@ use domain::view::Health;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::{Method, StatusCode};
 
-use crate::cluster::LegacyCluster;
+use crate::cluster::RoleCluster;
 use crate::plan::Role;
 use crate::wait::eventually;
 
-impl LegacyCluster {
+impl RoleCluster {
     /// Waits until the coordinators say that node `nth` is up.
     pub async fn until_up(&self, nth: usize) -> Result<()> {
         let address = self.plan.known_as(Role::Node, nth, &self.node_addrs[nth]);

@@ -14,14 +14,14 @@ use domain::{BucketName, ObjectKey};
 use http::{HeaderMap, HeaderValue, Method, header};
 
 use crate::content::Content;
-use crate::{LegacyCluster, Role, Shape, eventually};
+use crate::{Role, RoleCluster, Shape, eventually};
 
 /// The bucket that objects are in.
 pub const BUCKET: &str = "striped";
 
 /// Starts a cluster with one file for each chunk, so that single ones can be taken away. Checks
 /// that the gateway writes whole stripes of `scheme`.
-pub async fn start(dir: &Path, nodes: usize, scheme: &str) -> Result<LegacyCluster> {
+pub async fn start(dir: &Path, nodes: usize, scheme: &str) -> Result<RoleCluster> {
     start_with(dir, nodes, scheme, &[]).await
 }
 
@@ -31,13 +31,13 @@ pub async fn start_with(
     nodes: usize,
     scheme: &str,
     settings: &[(&str, &str)],
-) -> Result<LegacyCluster> {
+) -> Result<RoleCluster> {
     let shape = Shape {
         coords: 1,
         edges: 1,
         nodes,
     };
-    let builder = LegacyCluster::of(shape).variables(Role::Node, &[("DN_SEGMENTS", "0")]);
+    let builder = RoleCluster::of(shape).variables(Role::Node, &[("DN_SEGMENTS", "0")]);
     let cluster = builder.variables(Role::Coord, settings).start(dir).await?;
     let first = Content {
         seed: 0,
@@ -55,7 +55,7 @@ pub async fn start_with(
 /// Puts an object in stripes of `scheme`. If `scheme` is empty, stores it as copies, and waits
 /// until all three are durable.
 pub async fn put(
-    cluster: &LegacyCluster,
+    cluster: &RoleCluster,
     key: &str,
     scheme: &str,
     content: Content,
@@ -80,7 +80,7 @@ pub async fn put(
 
 /// Asks for an object, or for these bytes of it.
 pub async fn get(
-    cluster: &LegacyCluster,
+    cluster: &RoleCluster,
     key: &str,
     range: Option<std::ops::Range<u64>>,
 ) -> Result<Download> {
@@ -96,7 +96,7 @@ pub async fn get(
 }
 
 /// Reads an object and compares it.
-pub async fn read(cluster: &LegacyCluster, key: &str, content: Content) -> Result<()> {
+pub async fn read(cluster: &RoleCluster, key: &str, content: Content) -> Result<()> {
     ensure!(
         content.same(get(cluster, key, None).await?).await?,
         "{key}: other bytes came than were put"
@@ -105,7 +105,7 @@ pub async fn read(cluster: &LegacyCluster, key: &str, content: Content) -> Resul
 }
 
 /// The gateway's metrics.
-pub async fn metrics(cluster: &LegacyCluster) -> Result<String> {
+pub async fn metrics(cluster: &RoleCluster) -> Result<String> {
     let request = HttpRequest::new(Method::GET, "/metrics");
     let reply = cluster
         .http()
@@ -115,7 +115,7 @@ pub async fn metrics(cluster: &LegacyCluster) -> Result<String> {
 }
 
 /// Returns the records of an object's stripes.
-pub async fn stripes(cluster: &LegacyCluster, key: &str) -> Result<Vec<StripeRecord>> {
+pub async fn stripes(cluster: &RoleCluster, key: &str) -> Result<Vec<StripeRecord>> {
     let name = ObjectName {
         bucket: BucketName::parse(BUCKET)?,
         key: ObjectKey::parse(key.as_bytes())?,
@@ -127,13 +127,13 @@ pub async fn stripes(cluster: &LegacyCluster, key: &str) -> Result<Vec<StripeRec
 
 /// Returns the number of stripes and chunks that the metadata lists as degraded, except those with
 /// a copy on a node that does not respond right now.
-pub async fn degraded(cluster: &LegacyCluster) -> Result<u64> {
+pub async fn degraded(cluster: &RoleCluster) -> Result<u64> {
     let status = cluster.admin().fetch(&STATUS).await?;
     Ok(status.degraded - status.unreachable)
 }
 
 /// Waits until all chunks have enough good copies.
-pub async fn until_nothing_is_degraded(cluster: &LegacyCluster) -> Result<()> {
+pub async fn until_nothing_is_degraded(cluster: &RoleCluster) -> Result<()> {
     cluster
         .operator()
         .until("nothing is degraded", |status| status.degraded == 0)
@@ -142,13 +142,13 @@ pub async fn until_nothing_is_degraded(cluster: &LegacyCluster) -> Result<()> {
 }
 
 /// Number of the node at an address.
-pub fn node_at(cluster: &LegacyCluster, address: &str) -> Result<usize> {
+pub fn node_at(cluster: &RoleCluster, address: &str) -> Result<usize> {
     let found = cluster.node_addrs.iter().position(|known| known == address);
     found.with_context(|| format!("no node listens at {address}"))
 }
 
 /// Moves the files of these shards of a stripe aside, until the result is dropped.
-pub fn lose(cluster: &LegacyCluster, stripe: &StripeRecord, shards: &[usize]) -> Result<Away> {
+pub fn lose(cluster: &RoleCluster, stripe: &StripeRecord, shards: &[usize]) -> Result<Away> {
     let mut away = Away(Vec::new());
     for shard in shards.iter().map(|shard| &stripe.shards[*shard]) {
         for address in &shard.replicas {
@@ -167,7 +167,7 @@ pub fn lose(cluster: &LegacyCluster, stripe: &StripeRecord, shards: &[usize]) ->
 }
 
 /// Returns the lengths of all chunk files on all nodes together.
-pub fn bytes_on_disk(cluster: &LegacyCluster) -> Result<u64> {
+pub fn bytes_on_disk(cluster: &RoleCluster) -> Result<u64> {
     let mut bytes = 0;
     for nth in 0..cluster.node_addrs.len() {
         for bucket in std::fs::read_dir(cluster.node_dir(nth).join("chunks"))? {

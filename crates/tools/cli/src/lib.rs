@@ -22,8 +22,8 @@ mod feed;
 mod history;
 mod identities;
 mod key_file;
-mod legacy;
 pub mod link;
+mod migration;
 mod moment;
 mod objects;
 pub mod output;
@@ -45,7 +45,6 @@ pub use backup::Destination;
 pub use cluster::recover::automatic::recover_if_complete;
 pub use errors::{exit_code, hint};
 pub use identities::vault::{Vault, VaultOptions};
-pub use legacy::migrate;
 pub use objects::target::RemotePath;
 pub use output::{Output, progress, terminal};
 pub use secrets::read_master_keys;
@@ -201,7 +200,7 @@ pub enum Command {
     /// `kvfs cluster recover`.
     Recover(recovery::fsck::Recover),
     /// Convert a directory or a backup that the first release wrote (format 1).
-    Migrate(legacy::migrate::Migrate),
+    Migrate(migration::Migrate),
     /// Simulate the placement of chunks, and count how many would move if nodes were added, removed
     /// or relabelled.
     PlacementSim(cluster::placement_sim::PlacementSim),

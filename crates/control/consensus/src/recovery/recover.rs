@@ -28,8 +28,8 @@ use crate::error::ConsensusError;
 use crate::failure::Failure;
 use crate::group::opening::{ensure_no_unfinished_restore, open};
 use crate::identity::Identity;
-use crate::legacy::old_log;
 use crate::log::{self, Log, salvage};
+use crate::migration::old_log;
 use crate::record::damaged;
 use crate::recovery::restore::{
     RestoreError, RestoreParams, RestoreReport, restore, temporary_backup_path,

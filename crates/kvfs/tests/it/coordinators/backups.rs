@@ -12,7 +12,7 @@ use client::Native;
 use domain::ChunkId;
 use harness::content::Content;
 use harness::report::number;
-use harness::{LegacyCluster, Scale, Shape, binary, eventually, scenario, until_counted};
+use harness::{RoleCluster, Scale, Shape, binary, eventually, scenario, until_counted};
 use testkit::entropy::split_mix;
 
 use crate::files::chunks;
@@ -42,7 +42,7 @@ async fn run(scale: Scale) -> Result<()> {
         (3_000, 1_000)
     };
     let home = tempfile::tempdir()?;
-    let mut group = LegacyCluster::of(Shape {
+    let mut group = RoleCluster::of(Shape {
         coords: 3,
         edges: 1,
         nodes: 3,
@@ -58,7 +58,7 @@ async fn run(scale: Scale) -> Result<()> {
 
 /// Makes a backup while a writer adds objects. Returns how many were acknowledged before it began,
 /// and how many were begun before it ended.
-async fn under_load(group: &LegacyCluster, first: u64) -> Result<(u64, u64)> {
+async fn under_load(group: &RoleCluster, first: u64) -> Result<(u64, u64)> {
     let (acknowledged, stop) = (
         Arc::new(AtomicU64::new(first)),
         Arc::new(AtomicBool::new(false)),
@@ -102,7 +102,7 @@ async fn under_load(group: &LegacyCluster, first: u64) -> Result<(u64, u64)> {
 }
 
 /// Flips one byte at each of many places, and checks that `kvfs meta verify` finds every flip.
-async fn flipped(group: &LegacyCluster, flips: u64) -> Result<()> {
+async fn flipped(group: &RoleCluster, flips: u64) -> Result<()> {
     let (backup, spoilt) = (group.dir.join("backup.kvfs"), group.dir.join("spoilt.kvfs"));
     let mut bytes = std::fs::read(&backup)?;
     ensure!(
@@ -142,7 +142,7 @@ async fn verifies(file: &Path) -> Result<bool> {
 /// Restores a backup while the nodes have newer data. Checks that the state is that of one log
 /// position, that nothing is deleted until the operator allows deletes again, and that missing
 /// objects are named.
-async fn restored(group: &mut LegacyCluster, objects: u64, before: u64, after: u64) -> Result<()> {
+async fn restored(group: &mut RoleCluster, objects: u64, before: u64, after: u64) -> Result<()> {
     put_all(group, after + 1_000..after + 1_020).await?;
     for nth in 0..3 {
         group.stop_coord(nth).await?;
@@ -205,7 +205,7 @@ async fn restored(group: &mut LegacyCluster, objects: u64, before: u64, after: u
 /// Checks that the restored objects are a prefix of those written, and returns its length. That
 /// length must be between `before`, the number acknowledged when the backup began, and `after`, the
 /// number begun when it ended.
-async fn prefix(group: &LegacyCluster, objects: u64, before: u64, after: u64) -> Result<u64> {
+async fn prefix(group: &RoleCluster, objects: u64, before: u64, after: u64) -> Result<u64> {
     let native = &group.natives[0];
     let mut last = None;
     for nth in (objects..after + 20).chain(after + 1_000..after + 1_020) {
@@ -235,13 +235,13 @@ async fn told(native: &Native, nth: u64) -> Result<bool> {
 }
 
 /// Returns the ids of the chunks on each node.
-fn copies(group: &LegacyCluster) -> Result<Vec<Vec<ChunkId>>> {
+fn copies(group: &RoleCluster) -> Result<Vec<Vec<ChunkId>>> {
     let nodes = 0..group.node_addrs.len();
     nodes.map(|nth| chunks(&group.node_dir(nth))).collect()
 }
 
 /// Removes every copy of [`LARGE`].
-fn lose_large(group: &LegacyCluster) -> Result<()> {
+fn lose_large(group: &RoleCluster) -> Result<()> {
     let id = ChunkId::of(&LARGE.bytes());
     let mut lost = 0;
     for (node, held) in copies(group)?.iter().enumerate() {

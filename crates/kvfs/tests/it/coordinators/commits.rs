@@ -4,7 +4,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use harness::report::{goal, number};
-use harness::{LegacyCluster, Shape, scenario};
+use harness::{RoleCluster, Shape, scenario};
 use needs::Need;
 use serde::Deserialize;
 
@@ -50,7 +50,7 @@ async fn run() -> Result<()> {
 /// Measures the duration of a commit, alone and with others.
 async fn latency(coords: usize) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let group = LegacyCluster::of(Shape {
+    let group = RoleCluster::of(Shape {
         coords,
         edges: 1,
         nodes: 3,
@@ -108,7 +108,7 @@ async fn syncs(coords: usize) -> Result<()> {
         edges: 1,
         nodes: 3,
     };
-    let group = LegacyCluster::of(shape)
+    let group = RoleCluster::of(shape)
         .trace_syncs()
         .start(home.path())
         .await?;
@@ -151,7 +151,7 @@ async fn syncs(coords: usize) -> Result<()> {
 }
 
 /// Runs `kvfs bench meta` against the group. `limit` is the flag that ends each measurement.
-async fn bench(group: &LegacyCluster, limit: &str, at_once: &[usize]) -> Result<Vec<Measured>> {
+async fn bench(group: &RoleCluster, limit: &str, at_once: &[usize]) -> Result<Vec<Measured>> {
     let at_once: Vec<_> = at_once.iter().map(usize::to_string).collect();
     let (at_once, coords) = (at_once.join(","), group.coord_addrs.join(","));
     let wanted = [

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use harness::report::{number, within};
-use harness::{LegacyCluster, Role, Scale, Stopwatch, USUAL, scenario};
+use harness::{Role, RoleCluster, Scale, Stopwatch, USUAL, scenario};
 
 use crate::s3_load::S3Load;
 use crate::workload::{get_all, put};
@@ -26,7 +26,7 @@ async fn run(scale: Scale) -> Result<()> {
     let kills = if scale.is_small() { 2 } else { 120 };
     let home = tempfile::tempdir()?;
     // Garbage is collected meanwhile. Under kills, it must delete nothing that an object needs.
-    let builder = LegacyCluster::of(USUAL).variables(Role::Coord, &[("COORD_GC_DELAY", "5s")]);
+    let builder = RoleCluster::of(USUAL).variables(Role::Coord, &[("COORD_GC_DELAY", "5s")]);
     let mut group = builder.start(home.path()).await?;
     let mut load = S3Load::start(group.s3_clients().await?, WRITERS).await?;
 

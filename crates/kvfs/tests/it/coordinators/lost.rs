@@ -9,7 +9,7 @@ use api::endpoints::{CHANGE_MEMBERS, STATUS};
 use bytes::Bytes;
 use harness::report::number;
 use harness::{
-    LegacyCluster, Role, Scale, Stopwatch, USUAL, eventually, eventually_within, scenario,
+    Role, RoleCluster, Scale, Stopwatch, USUAL, eventually, eventually_within, scenario,
 };
 use http::HeaderMap;
 
@@ -25,7 +25,7 @@ fn coordinators_recover_from_lost_disks_soak() {
 }
 
 /// One of three coordinators loses its disk. It is replaced with a new id while writes continue.
-pub async fn one(group: &mut LegacyCluster, begin: u64) -> Result<()> {
+pub async fn one(group: &mut RoleCluster, begin: u64) -> Result<()> {
     let leader = group.until_led().await?;
     let lost = (leader + 1) % group.coords.len();
     let address = group.coord_addrs[lost].clone();
@@ -129,7 +129,7 @@ pub async fn one(group: &mut LegacyCluster, begin: u64) -> Result<()> {
 
 /// Two of three coordinators lose their disks and start empty. They must not form a second group,
 /// they must report the problem clearly, and the third coordinator must keep its data.
-pub async fn two(group: &mut LegacyCluster) -> Result<()> {
+pub async fn two(group: &mut RoleCluster) -> Result<()> {
     put(group, 1_000_000).await?;
     // A change that only the two lost coordinators have would be lost. So wait until the survivor
     // has all changes.
@@ -181,7 +181,7 @@ pub async fn two(group: &mut LegacyCluster) -> Result<()> {
 }
 
 /// Follows the procedure that `kvfs coord members recover --help` describes.
-async fn recover(group: &mut LegacyCluster) -> Result<()> {
+async fn recover(group: &mut RoleCluster) -> Result<()> {
     let survivor = 2;
     let address = group.coord_addrs[survivor].clone();
     group.kill_coord(survivor).await?;
@@ -277,7 +277,7 @@ async fn run(scale: Scale) -> Result<()> {
         ("COORD_LOG_KEEP", "5s"),
         ("KVFS_LOG", "warn,consensus=info"),
     ];
-    let builder = LegacyCluster::of(USUAL).variables(Role::Coord, &short);
+    let builder = RoleCluster::of(USUAL).variables(Role::Coord, &short);
     let mut group = builder.start(home.path()).await?;
     fill(&group, scale).await.context("filling")?;
     one(&mut group, if scale.is_small() { 50 } else { 2_000 })
@@ -288,7 +288,7 @@ async fn run(scale: Scale) -> Result<()> {
 
 /// Writes enough objects for a large snapshot, and waits until the log no longer has its first
 /// entries.
-async fn fill(group: &LegacyCluster, scale: Scale) -> Result<()> {
+async fn fill(group: &RoleCluster, scale: Scale) -> Result<()> {
     let (objects, chunks, at_once) = if scale.is_small() {
         ("2000", "50", "32")
     } else {
@@ -351,7 +351,7 @@ fn mib(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
 
-async fn number_of(group: &LegacyCluster, address: &str) -> Result<u64> {
+async fn number_of(group: &RoleCluster, address: &str) -> Result<u64> {
     let members = group.admin().coordinators().await?;
     let member = members.iter().find(|member| member.addr == address);
     Ok(member
@@ -359,7 +359,7 @@ async fn number_of(group: &LegacyCluster, address: &str) -> Result<u64> {
         .node)
 }
 
-async fn put(group: &LegacyCluster, nth: u64) -> Result<()> {
+async fn put(group: &RoleCluster, nth: u64) -> Result<()> {
     let bytes = Bytes::from(format!("object {nth}"));
     let body = futures_util::stream::iter([Ok::<_, std::io::Error>(bytes.clone())]);
     let native = &group.natives[nth as usize % group.natives.len()];
@@ -376,7 +376,7 @@ async fn put(group: &LegacyCluster, nth: u64) -> Result<()> {
         .with_context(|| format!("putting object {nth}"))
 }
 
-async fn get(group: &LegacyCluster, nth: u64) -> Result<()> {
+async fn get(group: &RoleCluster, nth: u64) -> Result<()> {
     let native = &group.natives[nth as usize % group.natives.len()];
     let mut download = native
         .get(BUCKET, format!("{nth:07}").as_bytes(), HeaderMap::new())

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use client::{Native, NativeError};
 use harness::report::number;
-use harness::{LegacyCluster, Scale, Shape, USUAL, scenario};
+use harness::{RoleCluster, Scale, Shape, USUAL, scenario};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use testkit::entropy::split_mix;
 use tokio::sync::Barrier;
@@ -27,7 +27,7 @@ fn one_conditional_s3_put_wins_soak() {
 /// winner's object.
 async fn run(scale: Scale) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut group = LegacyCluster::of(Shape { edges: 3, ..USUAL })
+    let mut group = RoleCluster::of(Shape { edges: 3, ..USUAL })
         .start(home.path())
         .await?;
     let key = group.access_key().await?;
@@ -37,7 +37,7 @@ async fn run(scale: Scale) -> Result<()> {
     compete(group, scale).await
 }
 
-async fn compete(mut group: LegacyCluster, scale: Scale) -> Result<()> {
+async fn compete(mut group: RoleCluster, scale: Scale) -> Result<()> {
     let rounds = if scale.is_small() { 20 } else { 200 };
     let mut random = 11;
     let mut kills = 0;
@@ -153,7 +153,7 @@ async fn write(native: &Native, key: &str, writer: usize, when: Condition) -> Re
 }
 
 /// Checks at each gateway that the winner's contents are there.
-async fn check(group: &LegacyCluster, key: &str, winner: usize) -> Result<()> {
+async fn check(group: &RoleCluster, key: &str, winner: usize) -> Result<()> {
     for native in &group.natives {
         let mut download = native.get(BUCKET, key.as_bytes(), HeaderMap::new()).await?;
         let mut bytes = Vec::new();

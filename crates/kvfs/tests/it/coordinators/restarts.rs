@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use api::admin::{ClusterStatus, NodeInfo};
 use api::endpoints::STATUS;
 use harness::report::number;
-use harness::{LegacyCluster, Scale, Shape, scenario};
+use harness::{RoleCluster, Scale, Shape, scenario};
 
 use crate::files::copy_dir;
 use crate::workload::{get_all, put_all};
@@ -24,7 +24,7 @@ fn objects_survive_restarts_of_all_processes_soak() {
 async fn run(scale: Scale) -> Result<()> {
     let objects = if scale.is_small() { 60 } else { 1_000 };
     let home = tempfile::tempdir()?;
-    let mut group = LegacyCluster::of(Shape {
+    let mut group = RoleCluster::of(Shape {
         coords: 3,
         edges: 2,
         nodes: 4,
@@ -59,7 +59,7 @@ async fn run(scale: Scale) -> Result<()> {
     Ok(())
 }
 
-async fn rolling(group: &mut LegacyCluster, objects: u64) -> Result<()> {
+async fn rolling(group: &mut RoleCluster, objects: u64) -> Result<()> {
     for nth in 0..group.coords.len() {
         group.stop_coord(nth).await?;
         group.restart_coord(nth).await?;
@@ -79,7 +79,7 @@ async fn rolling(group: &mut LegacyCluster, objects: u64) -> Result<()> {
     get_all(group, 0..objects).await
 }
 
-async fn all_at_once(group: &mut LegacyCluster, objects: u64) -> Result<()> {
+async fn all_at_once(group: &mut RoleCluster, objects: u64) -> Result<()> {
     group.stop_everything().await?;
     group.start_everything().await?;
     group.until_led().await?;
@@ -121,7 +121,7 @@ enum Damage {
 /// right reason. Each case gets its own cluster, in which all chunks are healthy at first.
 async fn directory(damage: Damage, objects: u64) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut group = LegacyCluster::of(Shape {
+    let mut group = RoleCluster::of(Shape {
         coords: 3,
         edges: 1,
         nodes: 4,
@@ -186,7 +186,7 @@ async fn directory(damage: Damage, objects: u64) -> Result<()> {
 
 /// Starts node 0 on its current directory. Checks that it is refused with a reason that contains
 /// `why`, and that its copies count as missing.
-async fn refused(group: &mut LegacyCluster, why: &str) -> Result<()> {
+async fn refused(group: &mut RoleCluster, why: &str) -> Result<()> {
     group.restart_node(0).await?;
     let is_refused = |status: &ClusterStatus| {
         find(status, &group.node_addrs[0]).is_ok_and(|node| {
@@ -205,7 +205,7 @@ async fn refused(group: &mut LegacyCluster, why: &str) -> Result<()> {
 }
 
 /// Returns the number of chunks that node 0 reported at its last probe.
-async fn chunks(group: &LegacyCluster) -> Result<u64> {
+async fn chunks(group: &RoleCluster) -> Result<u64> {
     Ok(
         find(&group.admin().fetch(&STATUS).await?, &group.node_addrs[0])?
             .chunks

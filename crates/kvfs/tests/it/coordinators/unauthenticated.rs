@@ -20,9 +20,7 @@ use domain::peer_auth::Signed;
 use domain::{ChunkId, Crc32c, codec};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::report::number;
-use harness::{
-    ADMIN_TOKEN, CLUSTER_SECRET, LegacyCluster, Scale, Shape, USUAL, free_port, scenario,
-};
+use harness::{ADMIN_TOKEN, CLUSTER_SECRET, RoleCluster, Scale, Shape, USUAL, free_port, scenario};
 use http::{HeaderMap, Method};
 use serde::Serialize;
 
@@ -108,7 +106,7 @@ fn every_route_refuses_wrong_credentials_soak() {
 
 async fn run(scale: Scale) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let group = LegacyCluster::of(Shape { edges: 1, ..USUAL })
+    let group = RoleCluster::of(Shape { edges: 1, ..USUAL })
         .start(home.path())
         .await?;
     let headers = HeaderMap::new();
@@ -384,7 +382,7 @@ enum Question {
 
 /// Sends forged messages with a valid signature: messages for another cluster, for the metadata of
 /// another restore, or for the wrong addressee or member of the group, and garbage.
-async fn messages(group: &LegacyCluster) -> Result<()> {
+async fn messages(group: &RoleCluster) -> Result<()> {
     let secret: Arc<[u8]> = CLUSTER_SECRET.as_bytes().into();
     let http = Http::new(
         Arc::new(TcpConnector),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use harness::content::Content;
 use harness::report::{number, within};
-use harness::{LegacyCluster, Scale, Stopwatch, scenario};
+use harness::{RoleCluster, Scale, Stopwatch, scenario};
 use rustix::process::Signal;
 use testkit::entropy::split_mix;
 use tokio::task::JoinSet;
@@ -44,7 +44,7 @@ async fn run(scale: Scale) -> Result<()> {
         (1_500, 15)
     };
     let home = tempfile::tempdir()?;
-    let mut fleet = LegacyCluster::hosted(NODES).start(home.path()).await?;
+    let mut fleet = RoleCluster::hosted(NODES).start(home.path()).await?;
     put_each(&fleet, 0..objects, content).await?;
     // Two faults at once need all three copies.
     fleet
@@ -123,7 +123,7 @@ fn content(index: u64) -> Content {
 }
 
 /// Runs readers and writers for `phase`; no request may fail.
-async fn under_load(fleet: &LegacyCluster, objects: u64, phase: Duration) -> Result<Measured> {
+async fn under_load(fleet: &RoleCluster, objects: u64, phase: Duration) -> Result<Measured> {
     static WRITTEN: AtomicU64 = AtomicU64::new(0);
     let stop = Arc::new(AtomicBool::new(false));
     let mut load = JoinSet::new();

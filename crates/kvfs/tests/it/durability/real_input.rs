@@ -9,7 +9,7 @@ use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::content::{Content, digest};
 use harness::report::number;
-use harness::{LegacyCluster, Scale, Stopwatch, scenario};
+use harness::{RoleCluster, Scale, Stopwatch, scenario};
 use http::HeaderMap;
 use sha2::{Digest, Sha256};
 
@@ -45,7 +45,7 @@ async fn run(scale: Scale) -> Result<()> {
 
 async fn one_large_stream(size: u64) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let up = LegacyCluster::up().start(home.path()).await?;
+    let up = RoleCluster::up().start(home.path()).await?;
     let content = Content { seed: 77, size };
     let begun = Stopwatch::start();
     up.native()
@@ -73,7 +73,7 @@ async fn one_large_stream(size: u64) -> Result<()> {
 
 async fn many_streams(size: u64) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let up = LegacyCluster::up().start(home.path()).await?;
+    let up = RoleCluster::up().start(home.path()).await?;
     let begun = Stopwatch::start();
     let put = |seed| {
         let (native, content) = (up.native().clone(), Content { seed, size });
@@ -127,7 +127,7 @@ async fn many_streams(size: u64) -> Result<()> {
     up.stop().await
 }
 
-async fn bounded(up: &LegacyCluster, what: &str, limit_mib: u64) -> Result<()> {
+async fn bounded(up: &RoleCluster, what: &str, limit_mib: u64) -> Result<()> {
     let peak = up.edge().memory_kib("VmHWM")? / 1024;
     number(
         &format!("peak resident memory, {what}"),
@@ -144,7 +144,7 @@ async fn a_tree(wanted: usize) -> Result<()> {
     let files = files_below(Path::new("/usr"), wanted)?;
     ensure!(files.len() == wanted, "/usr has only {} files", files.len());
     let home = tempfile::tempdir()?;
-    let up = LegacyCluster::up().start(home.path()).await?;
+    let up = RoleCluster::up().start(home.path()).await?;
     let begun = Stopwatch::start();
     let hashes: BTreeMap<String, [u8; 32]> = stream::iter(files)
         .map(|file| store_file(up.native().clone(), file))

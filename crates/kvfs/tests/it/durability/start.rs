@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use harness::content::Content;
 use harness::report::{number, within};
-use harness::{LegacyCluster, Stopwatch, binary, eventually, free_port, scenario};
+use harness::{RoleCluster, Stopwatch, binary, eventually, free_port, scenario};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 
@@ -70,7 +70,7 @@ async fn run() -> Result<()> {
     );
     daemon.stop().await?;
 
-    let again = LegacyCluster::up().start(dir).await?;
+    let again = RoleCluster::up().start(dir).await?;
     let found = again
         .native()
         .get("demo", b"notes.txt", http::HeaderMap::new())

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use harness::report::number;
-use harness::{LegacyCluster, binary, scenario};
+use harness::{RoleCluster, binary, scenario};
 use http::{HeaderMap, HeaderValue};
 use serde_json::Value;
 use tokio_util::io::ReaderStream;
@@ -29,7 +29,7 @@ async fn run() -> Result<()> {
     for release in RELEASES {
         archives.push(archive(home.path(), release)?);
     }
-    let up = LegacyCluster::up().start(home.path()).await?;
+    let up = RoleCluster::up().start(home.path()).await?;
     let bytes = archives
         .iter()
         .map(|archive| Ok(archive.metadata()?.len()))
@@ -111,7 +111,7 @@ fn archive(home: &Path, release: &str) -> Result<PathBuf> {
 /// Stores the archives with this kind of chunking. Returns the size of all objects, and the size of
 /// their distinct chunks.
 async fn stored(
-    up: &LegacyCluster,
+    up: &RoleCluster,
     home: &Path,
     mode: &'static str,
     archives: &[PathBuf],

@@ -6,7 +6,7 @@ use client::NativeError;
 use harness::content::Content;
 use harness::report::number;
 use harness::striped::{self, Sampler, choices};
-use harness::{LegacyCluster, Scale, scenario};
+use harness::{RoleCluster, Scale, scenario};
 use http::StatusCode;
 
 /// Memory limit for the gateway, in KiB.
@@ -105,7 +105,7 @@ async fn one(scheme: &str, k: usize, m: usize, scale: Scale) -> Result<()> {
 ///
 /// This uses an object of its own. The other object is still being repaired, and a repair could
 /// restore a shard that is removed here.
-async fn one_too_many(cluster: &LegacyCluster, scheme: &str, k: usize, m: usize) -> Result<()> {
+async fn one_too_many(cluster: &RoleCluster, scheme: &str, k: usize, m: usize) -> Result<()> {
     let content = Content {
         seed: 70 + k as u64,
         size: 64 << 20,

@@ -10,7 +10,7 @@ use api::endpoints::{ADD_NODE, REPLACE_NODE};
 use domain::ChunkId;
 use domain::view::Health;
 use harness::report::number;
-use harness::{LegacyCluster, Role, scenario};
+use harness::{Role, RoleCluster, scenario};
 
 use super::restored_metadata::EAGER;
 use crate::files::chunks;
@@ -25,7 +25,7 @@ async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
     let dir = home.path();
     let objects = 30;
-    let mut fleet = LegacyCluster::hosted(3)
+    let mut fleet = RoleCluster::hosted(3)
         .variables(Role::Edge, &EAGER)
         .start(dir)
         .await?;

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
 use harness::content::Content;
 use harness::report::{number, within};
-use harness::{LegacyCluster, Scale, Stopwatch, scenario};
+use harness::{RoleCluster, Scale, Stopwatch, scenario};
 use http::{HeaderMap, HeaderValue};
 use rustix::process::Signal;
 
@@ -43,7 +43,7 @@ fn large_downloads_have_low_read_amplification_timed_soak() {
 
 async fn run(scale: Scale) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let fleet = LegacyCluster::hosted(3).start(home.path()).await?;
+    let fleet = RoleCluster::hosted(3).start(home.path()).await?;
     let put = async |key: &str, content: Content| {
         let mut headers = HeaderMap::new();
         headers.insert(api::routes::HEADER_W, HeaderValue::from_static("3"));
@@ -133,7 +133,7 @@ async fn run(scale: Scale) -> Result<()> {
 
 /// Returns how many bytes all nodes have read from files so far. Sockets do not count, since they
 /// are not read with `read`.
-fn bytes_read(fleet: &LegacyCluster) -> Result<u64> {
+fn bytes_read(fleet: &RoleCluster) -> Result<u64> {
     let mut sum = 0;
     for nth in 0..fleet.nodes.len() {
         let text = std::fs::read_to_string(format!("/proc/{}/io", fleet.node(nth)?.id()))?;

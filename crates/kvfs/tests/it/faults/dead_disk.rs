@@ -8,7 +8,7 @@ use api::admin::{ClusterStatus, NodeInfo};
 use api::repair::DataState;
 use domain::view::Health;
 use harness::report::{number, within};
-use harness::{LegacyCluster, Role, Scale, Stopwatch, scenario};
+use harness::{Role, RoleCluster, Scale, Stopwatch, scenario};
 use needs::Need;
 
 use crate::files::chunks;
@@ -40,7 +40,7 @@ async fn run(scale: Scale) -> Result<()> {
     for nth in 0..NODES {
         disks.push(Mount::create(home.path(), &format!("dn{nth}"), 512 << 20, &[]).await?);
     }
-    let cluster = LegacyCluster::hosted(NODES)
+    let cluster = RoleCluster::hosted(NODES)
         .variables(Role::Edge, &[("EDGE_REPAIR_AFTER", "8s")])
         .start(home.path())
         .await?;

@@ -7,7 +7,7 @@ use api::endpoints::ADD_NODE;
 use api::endpoints::requests::WhichNode;
 use domain::view::Health;
 use harness::report::{number, within};
-use harness::{DEADLINE, LegacyCluster, Stopwatch, scenario};
+use harness::{DEADLINE, RoleCluster, Stopwatch, scenario};
 use needs::Need;
 
 use crate::mount::Mount;
@@ -34,7 +34,7 @@ fn hung_disks_are_reported_timed_soak() {
 async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
     let disk = Mount::create(home.path(), "dn3", DISK_BYTES, &[]).await?;
-    let mut fleet = LegacyCluster::hosted(3).start(home.path()).await?;
+    let mut fleet = RoleCluster::hosted(3).start(home.path()).await?;
     let operator = fleet.operator();
     let added = fleet.start_another().await?;
     let (new, killed) = (fleet.node_addrs[added].clone(), fleet.node_addrs[0].clone());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use harness::report::{number, within};
-use harness::{LegacyCluster, Role, Scale, Shape, Stopwatch, eventually, scenario};
+use harness::{Role, RoleCluster, Scale, Shape, Stopwatch, eventually, scenario};
 use needs::Need;
 
 use crate::mount::Mount;
@@ -33,7 +33,7 @@ async fn run(scale: Scale) -> Result<()> {
         disks.push(Mount::create(home.path(), &format!("coord{nth}"), 512 << 20, &[]).await?);
     }
     // Declared after the disks, so that its processes are killed before the file systems go.
-    let group = LegacyCluster::of(Shape {
+    let group = RoleCluster::of(Shape {
         coords: 3,
         edges: 1,
         nodes: 1,
@@ -62,7 +62,7 @@ async fn run(scale: Scale) -> Result<()> {
 }
 
 /// Puts and gets while the disk of `leader` hangs.
-async fn load(group: &LegacyCluster, leader: usize, objects: u64) -> Result<()> {
+async fn load(group: &RoleCluster, leader: usize, objects: u64) -> Result<()> {
     let frozen = Stopwatch::start();
     eventually("a put succeeds", || workload::put(group.native(), 1)).await?;
     eventually("a get succeeds", || workload::get_all(group, 0..2)).await?;

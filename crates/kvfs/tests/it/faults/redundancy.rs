@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use api::endpoints::STATUS;
 use domain::view::Health;
 use harness::report::number;
-use harness::{LegacyCluster, scenario};
+use harness::{RoleCluster, scenario};
 
 use crate::files::chunks;
 use crate::workload::put;
@@ -16,7 +16,7 @@ fn status_counts_the_chunks_of_a_down_node() {
 
 async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut fleet = LegacyCluster::hosted(4).start(home.path()).await?;
+    let mut fleet = RoleCluster::hosted(4).start(home.path()).await?;
     let operator = fleet.operator();
     for nth in 0..12 {
         put(fleet.native(), nth).await?;

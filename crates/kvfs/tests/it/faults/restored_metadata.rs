@@ -15,7 +15,7 @@ use bootstrap::SystemClock;
 use client::{Http, HttpChunkStore, TcpConnector};
 use harness::report::number;
 use harness::{
-    ADMIN_TOKEN, CLUSTER_SECRET, LegacyCluster, Operator, Role, Shape, binary, eventually, scenario,
+    ADMIN_TOKEN, CLUSTER_SECRET, Operator, Role, RoleCluster, Shape, binary, eventually, scenario,
 };
 use tokio::process::Command;
 
@@ -50,7 +50,7 @@ async fn run() -> Result<()> {
         dir.join("edge.image"),
         dir.join("edge.newest"),
     );
-    let mut fleet = LegacyCluster::hosted(3)
+    let mut fleet = RoleCluster::hosted(3)
         .variables(Role::Edge, &EAGER)
         .start(dir)
         .await?;
@@ -140,7 +140,7 @@ async fn run() -> Result<()> {
 }
 
 /// Runs a second coordinator on an older copy of the first one's directory, over the same nodes.
-async fn twin(fleet: &LegacyCluster, dir: &Path, image: &Path) -> Result<()> {
+async fn twin(fleet: &RoleCluster, dir: &Path, image: &Path) -> Result<()> {
     let copy = dir.join("twin");
     copy_dir(image, &copy)?;
     let nodes: Vec<_> = (0..3)
@@ -172,7 +172,7 @@ async fn twin(fleet: &LegacyCluster, dir: &Path, image: &Path) -> Result<()> {
 /// image, and coordinator 0 is down. So the remaining two lack acknowledged changes.
 async fn restored_member() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut group = LegacyCluster::of(Shape {
+    let mut group = RoleCluster::of(Shape {
         coords: 3,
         edges: 1,
         nodes: 3,
@@ -216,7 +216,7 @@ async fn restored_member() -> Result<()> {
 }
 
 /// Returns the regression counter of each node.
-async fn regression_counters(group: &LegacyCluster) -> Result<Vec<u64>> {
+async fn regression_counters(group: &RoleCluster) -> Result<Vec<u64>> {
     let secret = Some(Arc::from(CLUSTER_SECRET.as_bytes()));
     let http = Http::new(Arc::new(TcpConnector), Arc::new(SystemClock::new()), secret);
     let mut regression_counters = Vec::new();
@@ -254,7 +254,7 @@ async fn recover(dir: &Path) -> Result<()> {
     Ok(())
 }
 
-async fn put_range(fleet: &LegacyCluster, which: std::ops::Range<u64>) -> Result<()> {
+async fn put_range(fleet: &RoleCluster, which: std::ops::Range<u64>) -> Result<()> {
     for nth in which {
         put(fleet.native(), nth).await?;
     }
@@ -262,7 +262,7 @@ async fn put_range(fleet: &LegacyCluster, which: std::ops::Range<u64>) -> Result
 }
 
 /// Returns the number of chunks on all nodes.
-fn copies(fleet: &LegacyCluster) -> Result<usize> {
+fn copies(fleet: &RoleCluster) -> Result<usize> {
     let mut copies = 0;
     for index in 0..3 {
         copies += chunks(&fleet.node_dir(index))?.len();

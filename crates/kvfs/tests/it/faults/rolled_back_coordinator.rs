@@ -3,7 +3,7 @@
 
 use anyhow::{Context, Result, ensure};
 use harness::report::number;
-use harness::{LegacyCluster, Scale, Shape, Stopwatch, eventually, scenario};
+use harness::{RoleCluster, Scale, Shape, Stopwatch, eventually, scenario};
 
 use crate::files::copy_dir;
 use crate::workload;
@@ -22,7 +22,7 @@ fn rollback_is_detected_soak() {
 /// Only the soak test replaces the coordinator.
 async fn run(scale: Scale) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let mut group = LegacyCluster::of(Shape {
+    let mut group = RoleCluster::of(Shape {
         coords: 3,
         edges: 1,
         nodes: 3,
@@ -78,7 +78,7 @@ async fn run(scale: Scale) -> Result<()> {
 
 /// Empties the directory of coordinator `nth`, and adds it to the group as a new member that
 /// replaces the old one.
-async fn replace(group: &mut LegacyCluster, nth: usize, coords: &str) -> Result<()> {
+async fn replace(group: &mut RoleCluster, nth: usize, coords: &str) -> Result<()> {
     let address = group.coord_addrs[nth].clone();
     let old = group
         .admin()
@@ -108,7 +108,7 @@ async fn replace(group: &mut LegacyCluster, nth: usize, coords: &str) -> Result<
 }
 
 /// Waits until no coordinator lacks more than a few entries.
-async fn until_followed(group: &LegacyCluster) -> Result<()> {
+async fn until_followed(group: &RoleCluster) -> Result<()> {
     eventually("no coordinator lags", || async {
         let members = group.admin().coordinators().await?;
         ensure!(

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use harness::report::number;
-use harness::{LegacyCluster, Role, Scale, Shape, Stopwatch, scenario};
+use harness::{Role, RoleCluster, Scale, Shape, Stopwatch, scenario};
 
 use crate::mount::command;
 use crate::workload::{get_all, put_all};
@@ -46,7 +46,7 @@ async fn run(scale: Scale) -> Result<()> {
     let name_server = std::net::UdpSocket::bind("127.0.0.1:53")?;
     name_server.set_nonblocking(true)?;
 
-    let mut builder = LegacyCluster::of(SHAPE).variables(Role::Edge, &[("EDGE_REPLICAS", "1")]);
+    let mut builder = RoleCluster::of(SHAPE).variables(Role::Edge, &[("EDGE_REPLICAS", "1")]);
     let mut named = Vec::new();
     for nth in 0..SHAPE.coords {
         let port = harness::free_port()?;

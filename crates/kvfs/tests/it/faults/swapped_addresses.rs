@@ -14,7 +14,7 @@ use api::warning::WarningCode;
 use domain::registry::NodeLabels;
 use domain::view::Health;
 use harness::report::{number, within};
-use harness::{LegacyCluster, Role, Shape, eventually, scenario};
+use harness::{Role, RoleCluster, Shape, eventually, scenario};
 
 use crate::workload::{is_there, put};
 
@@ -46,7 +46,7 @@ async fn changed_addresses() -> Result<()> {
         edges: 1,
         nodes: 3,
     };
-    let mut fleet = LegacyCluster::of(shape).start(home.path()).await?;
+    let mut fleet = RoleCluster::of(shape).start(home.path()).await?;
     for nth in 0..OBJECTS {
         put(fleet.native(), nth).await?;
     }
@@ -76,7 +76,7 @@ async fn changed_addresses() -> Result<()> {
 }
 
 /// Waits until the cluster has exactly its current addresses, and all nodes are up.
-async fn until_complete(fleet: &LegacyCluster) -> Result<()> {
+async fn until_complete(fleet: &RoleCluster) -> Result<()> {
     let operator = fleet.operator();
     let is_complete = |status: &ClusterStatus| {
         let nodes = status.nodes.iter().filter(|node| node.health == Health::Up);
@@ -108,7 +108,7 @@ fn on_host(address: &str, host: &str) -> String {
 
 async fn shared_hosts() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let builder = LegacyCluster::hosted(3).variables_of(Role::Node, 2, &[("DN_DOMAIN", "rack-2")]);
+    let builder = RoleCluster::hosted(3).variables_of(Role::Node, 2, &[("DN_DOMAIN", "rack-2")]);
     let mut fleet = builder.start(home.path()).await?;
     let operator = fleet.operator();
     let has_domains = |wanted: [&'static str; 3]| {
@@ -164,7 +164,7 @@ async fn missing_directory() -> Result<()> {
         home.path().join("kvfs-data/nodes/node-2"),
         home.path().join("dn2"),
     );
-    let up = LegacyCluster::up().start(home.path()).await?;
+    let up = RoleCluster::up().start(home.path()).await?;
     put(up.native(), 0).await?;
     up.stop().await?;
 
@@ -174,7 +174,7 @@ async fn missing_directory() -> Result<()> {
         node.display()
     );
     std::fs::rename(&node, &aside)?;
-    let up = LegacyCluster::up()
+    let up = RoleCluster::up()
         .start(home.path())
         .await
         .context("starting without the directory")?;
@@ -189,7 +189,7 @@ async fn missing_directory() -> Result<()> {
 
     std::fs::remove_dir_all(&node)?;
     std::fs::rename(&aside, &node)?;
-    let up = LegacyCluster::up()
+    let up = RoleCluster::up()
         .start(home.path())
         .await
         .context("starting with the directory again")?;

@@ -12,7 +12,7 @@ use client::s3::S3Path;
 use client::{NativeError, S3, TcpConnector};
 use domain::ChunkId;
 use domain::sigv4::AccessKey;
-use harness::LegacyCluster;
+use harness::RoleCluster;
 use http::{HeaderMap, HeaderName};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -64,7 +64,7 @@ struct Exchange {
 }
 
 /// Sends the requests in order, and returns the contents of [`FILE`].
-pub fn record(store: &LegacyCluster, requests: Vec<Request>) -> String {
+pub fn record(store: &RoleCluster, requests: Vec<Request>) -> String {
     let line = |request: Request| {
         let response = send(store, &request);
         serde_json::to_string(&Exchange { request, response }).unwrap() + "\n"
@@ -73,7 +73,7 @@ pub fn record(store: &LegacyCluster, requests: Vec<Request>) -> String {
 }
 
 /// Repeats the recorded requests, if the store has any.
-pub fn check(store: &LegacyCluster) {
+pub fn check(store: &RoleCluster) {
     let Ok(file) = fs::File::open(store.dir.join("kvfs-data").join(FILE)) else {
         return;
     };
@@ -103,7 +103,7 @@ fn contains(found: &Value, recorded: &Value) -> bool {
     }
 }
 
-fn send(store: &LegacyCluster, request: &Request) -> Value {
+fn send(store: &RoleCluster, request: &Request) -> Value {
     let mut response = match request {
         Request::Command(arguments) => {
             let arguments = arguments.iter().map(String::as_str);
@@ -125,12 +125,12 @@ fn send(store: &LegacyCluster, request: &Request) -> Value {
 
 impl S3Request {
     /// Sends the request, and describes the response.
-    pub fn send(&self, store: &LegacyCluster) -> Value {
+    pub fn send(&self, store: &RoleCluster) -> Value {
         self.send_bytes(store, self.body.clone().into_bytes())
     }
 
     /// Like [`Self::send`], with a body that need not be text.
-    pub fn send_bytes(&self, store: &LegacyCluster, body: Vec<u8>) -> Value {
+    pub fn send_bytes(&self, store: &RoleCluster, body: Vec<u8>) -> Value {
         let key = AccessKey {
             id: self.key.0.clone(),
             secret: self.key.1.clone().into_bytes(),

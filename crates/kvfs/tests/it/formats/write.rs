@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use super::responses::{self, Request, S3Request};
 use super::{FIRST, NESTED, OBJECTS, copy, run, start};
-use harness::LegacyCluster;
+use harness::RoleCluster;
 
 use crate::support::{self, exchange, noise, stop};
 
@@ -90,7 +90,7 @@ pub fn store(to: &Path) {
 }
 
 /// Deletes a bucket together with an unfinished upload, and creates it again.
-fn write_deleted_uploads(store: &LegacyCluster) -> Vec<Request> {
+fn write_deleted_uploads(store: &RoleCluster) -> Vec<Request> {
     let owner = User::create(store, "quitter");
     owner.send("PUT abandoned", &[], "");
     owner.upload("abandoned/open", &["a part".into()]);
@@ -100,7 +100,7 @@ fn write_deleted_uploads(store: &LegacyCluster) -> Vec<Request> {
 }
 
 /// Replaces the metadata of an object with a copy onto itself, which keeps the tags.
-fn write_copy_onto_itself(store: &LegacyCluster) -> Vec<Request> {
+fn write_copy_onto_itself(store: &RoleCluster) -> Vec<Request> {
     let owner = User::create(store, "copier");
     owner.send("PUT copies", &[], "");
     owner.send("PUT copies/a", &[("x-amz-tagging", "kept=yes")], "content");
@@ -122,7 +122,7 @@ fn command(line: &str) -> Request {
 
 /// Writes what the first release knows: objects, policies, labels of nodes, and the keys that sign
 /// URLs.
-fn write_native(store: &LegacyCluster) -> Vec<Request> {
+fn write_native(store: &RoleCluster) -> Vec<Request> {
     let kvfs = |line: &str| {
         let output = run(&store.dir, &line.split(' ').collect::<Vec<_>>());
         String::from_utf8(output.stdout).unwrap()
@@ -178,12 +178,12 @@ fn write_native(store: &LegacyCluster) -> Vec<Request> {
 
 /// Sends S3 requests with one access key.
 struct User<'a> {
-    store: &'a LegacyCluster,
+    store: &'a RoleCluster,
     key: (String, String),
 }
 
 impl<'a> User<'a> {
-    fn create(store: &'a LegacyCluster, name: &str) -> Self {
+    fn create(store: &'a RoleCluster, name: &str) -> Self {
         let output = run(&store.dir, &["keys", "create", name, "--output", "json"]);
         let key: Value = serde_json::from_slice(&output.stdout).unwrap();
         let field = |name: &str| key[name].as_str().unwrap().to_string();
@@ -236,7 +236,7 @@ impl<'a> User<'a> {
 }
 
 /// Writes a website with a redirect, an operator, and a key that expires.
-fn write_website_and_operator(store: &LegacyCluster) -> Vec<Request> {
+fn write_website_and_operator(store: &RoleCluster) -> Vec<Request> {
     let owner = User::create(store, "publisher");
     let site = "<WebsiteConfiguration><IndexDocument><Suffix>i.html</Suffix></IndexDocument>\
         <RoutingRules><RoutingRule><Condition><KeyPrefixEquals>a</KeyPrefixEquals></Condition>\
@@ -269,7 +269,7 @@ fn write_website_and_operator(store: &LegacyCluster) -> Vec<Request> {
 }
 
 /// Writes a revoked session. Sessions expire, so no later request can use it.
-fn write_sign_out(store: &LegacyCluster) {
+fn write_sign_out(store: &RoleCluster) {
     let address = &store.edge().address;
     let login = serde_json::json!({ "token": &*store.admin_token }).to_string();
     let issued = exchange(address, "POST", web::SESSION, &[], login.as_bytes()).json();
@@ -282,7 +282,7 @@ fn write_sign_out(store: &LegacyCluster) {
 }
 
 /// Writes each kind of encryption, a rotated key, a default of a bucket, and parts.
-fn write_encrypted(store: &LegacyCluster) -> Vec<Request> {
+fn write_encrypted(store: &RoleCluster) -> Vec<Request> {
     let owner = User::create(store, "secretive");
     const SSE: &str = "x-amz-server-side-encryption";
     let named = [
@@ -337,7 +337,7 @@ fn write_encrypted(store: &LegacyCluster) -> Vec<Request> {
 }
 
 /// Writes a user with each kind of policy, a role, a provider, and a bucket that names the user.
-fn write_identities(store: &LegacyCluster) -> Vec<Request> {
+fn write_identities(store: &RoleCluster) -> Vec<Request> {
     let owner = User::create(store, "team");
     let iam = |form: &str| owner.send("POST ", &[], &format!("Action={form}"));
     let policy = |effect: &str, more: &str, key: &str| {
@@ -389,7 +389,7 @@ fn write_identities(store: &LegacyCluster) -> Vec<Request> {
 }
 
 /// Writes a bucket whose quota allows one more byte, and an account that may have no more buckets.
-fn write_quota(store: &LegacyCluster) -> Vec<Request> {
+fn write_quota(store: &RoleCluster) -> Vec<Request> {
     let owner = User::create(store, "limited");
     owner.send("PUT limited", &[], "");
     owner.send("PUT limited/object", &[], "12345");
@@ -416,7 +416,7 @@ fn write_quota(store: &LegacyCluster) -> Vec<Request> {
 }
 
 /// Gives an object, and one of parts, another redundancy.
-fn write_rewritten(store: &LegacyCluster) -> Vec<Request> {
+fn write_rewritten(store: &RoleCluster) -> Vec<Request> {
     let owner = User::create(store, "thrifty");
     owner.send("PUT rewritten", &[], "");
     run(
@@ -440,7 +440,7 @@ fn write_rewritten(store: &LegacyCluster) -> Vec<Request> {
 
 /// Writes objects that fall back to copies in place of stripes: one whose list of chunks takes one
 /// metadata row, and one whose list takes two. The store has too few nodes to convert them.
-fn write_fallback(store: &LegacyCluster) -> Vec<Request> {
+fn write_fallback(store: &RoleCluster) -> Vec<Request> {
     run(&store.dir, &["mb", "fallback"]);
     run(&store.dir, &["bucket", "policy", "fallback", "--ec", "4+2"]);
     let admin = User::create(store, "admin");
@@ -454,7 +454,7 @@ fn write_fallback(store: &LegacyCluster) -> Vec<Request> {
 }
 
 /// Writes two copies of an object whose storage class has both of its nodes in one failure domain.
-fn write_class(store: &LegacyCluster) -> Request {
+fn write_class(store: &RoleCluster) -> Request {
     let kvfs = |line: &str| run(&store.dir, &line.split(' ').collect::<Vec<_>>()).stdout;
     for node in ["node-1", "node-2"] {
         kvfs(&format!("node relabel {node} --domain rack-1 --class ssd"));
@@ -477,7 +477,7 @@ fn write_class(store: &LegacyCluster) -> Request {
 
 /// Writes a bucket's change history with a snapshot, a webhook that no event matches, and the
 /// position of a `kvfs mirror` in that history.
-fn write_feeds(store: &LegacyCluster) -> Vec<Request> {
+fn write_feeds(store: &RoleCluster) -> Vec<Request> {
     fs::write(store.dir.join("file"), "as-it-was").unwrap();
     for line in [
         "put file past/deleted",
@@ -513,7 +513,7 @@ fn write_feeds(store: &LegacyCluster) -> Vec<Request> {
 
 /// Writes policies that name users who were renamed since, a removed account, and a delete marker
 /// in a bucket with a quota.
-fn write_name_tombstones(store: &LegacyCluster) -> Vec<Request> {
+fn write_name_tombstones(store: &RoleCluster) -> Vec<Request> {
     let owner = User::create(store, "former");
     let iam = |form: &str| owner.send("POST ", &[], &format!("Action={form}"));
     let add = |name: &str, id: &str| {
@@ -552,7 +552,7 @@ fn write_name_tombstones(store: &LegacyCluster) -> Vec<Request> {
 }
 
 /// Writes the checksums and the lifecycle rules of level 12.
-fn write_further_rules(store: &LegacyCluster) -> Vec<Request> {
+fn write_further_rules(store: &RoleCluster) -> Vec<Request> {
     let owner = User::create(store, "further");
     owner.send("PUT further", &[], "");
     owner.send("PUT further/source", &[], "content");
@@ -590,7 +590,7 @@ fn write_further_rules(store: &LegacyCluster) -> Vec<Request> {
 }
 
 /// Writes what comes from MinIO: a key with a policy and an `@`, and versions with their own times.
-fn write_imported(store: &LegacyCluster) -> Vec<Request> {
+fn write_imported(store: &RoleCluster) -> Vec<Request> {
     let owner = User::create(store, "moved");
     let enabled = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     owner.send("PUT moved", &[], "");
@@ -628,7 +628,7 @@ fn write_imported(store: &LegacyCluster) -> Vec<Request> {
 }
 
 /// Writes a history with a limit in bytes, a restore that has encrypted, and a forgotten key.
-fn write_safeguards(store: &LegacyCluster) -> Vec<Request> {
+fn write_safeguards(store: &RoleCluster) -> Vec<Request> {
     fs::write(store.dir.join("file"), "ten bytes!").unwrap();
     for line in [
         "put file guarded/old",
@@ -651,7 +651,7 @@ fn write_safeguards(store: &LegacyCluster) -> Vec<Request> {
 
 /// Writes forks, which are buckets that share the data of another one: a fork whose source is gone,
 /// and a fork of a snapshot.
-fn write_forks(store: &LegacyCluster) -> Vec<Request> {
+fn write_forks(store: &RoleCluster) -> Vec<Request> {
     let owner = User::create(store, "forker");
     for form in [
         "CreateUser",
@@ -682,7 +682,7 @@ fn write_forks(store: &LegacyCluster) -> Vec<Request> {
 }
 
 /// Writes versions, multipart uploads, a lock, a policy and access keys.
-fn write_s3(store: &LegacyCluster) -> Vec<Request> {
+fn write_s3(store: &RoleCluster) -> Vec<Request> {
     let [owner, reader, disabled] =
         ["owner", "reader", "gone"].map(|name| User::create(store, name));
     run(&store.dir, &["keys", "disable", &disabled.key.0]);

@@ -13,7 +13,7 @@ use bootstrap::RealDisk;
 use client::{HttpAdmin, Native};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::content::Content;
-use harness::{LegacyCluster, Role, eventually_within};
+use harness::{Role, RoleCluster, eventually_within};
 use http::HeaderMap;
 
 use crate::files::chunks;
@@ -33,8 +33,8 @@ pub const EAGER: [(&str, &str); 6] = [
 const WRITERS: usize = 16;
 
 /// Starts `nodes` data nodes and a gateway with its own coordinator.
-pub async fn start(dir: &Path, nodes: usize, extra: &[(&str, &str)]) -> Result<LegacyCluster> {
-    LegacyCluster::hosted(nodes)
+pub async fn start(dir: &Path, nodes: usize, extra: &[(&str, &str)]) -> Result<RoleCluster> {
+    RoleCluster::hosted(nodes)
         .variables(Role::Edge, &[&EAGER[..], extra].concat())
         .start(dir)
         .await

@@ -14,7 +14,7 @@ use bootstrap::SystemClock;
 use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::report::number;
-use harness::{LegacyCluster, Role, Scale, Shape, Stopwatch, eventually, scenario, until_counted};
+use harness::{Role, RoleCluster, Scale, Shape, Stopwatch, eventually, scenario, until_counted};
 
 use crate::workload::{BUCKET, is_there, key, put, put_all};
 
@@ -49,7 +49,7 @@ fn metadata_is_restored_from_the_data_nodes_soak() {
 async fn run(scale: Scale) -> Result<()> {
     let objects = if scale.is_small() { 300 } else { 20_000 };
     let home = tempfile::tempdir()?;
-    let builder = LegacyCluster::of(SHAPE).variables(Role::Coord, &SETTINGS);
+    let builder = RoleCluster::of(SHAPE).variables(Role::Coord, &SETTINGS);
     let mut group = builder.start(home.path()).await?;
     put_all(&group, 0..objects).await?;
     delete_some(&group, objects).await?;
@@ -82,7 +82,7 @@ fn seconds(since: Stopwatch) -> String {
     format!("{:.1} s", since.elapsed().as_secs_f64())
 }
 
-async fn delete_some(group: &LegacyCluster, objects: u64) -> Result<()> {
+async fn delete_some(group: &RoleCluster, objects: u64) -> Result<()> {
     let delete = |nth: u64| {
         let native = &group.natives[0];
         async move { native.delete(BUCKET, key(nth).as_bytes()).await }
@@ -97,7 +97,7 @@ async fn delete_some(group: &LegacyCluster, objects: u64) -> Result<()> {
 
 /// Waits until a restore would have everything up to now, and returns the newest full backup. That
 /// can be older, because a large store sends only its log.
-async fn until_backed_up(group: &LegacyCluster) -> Result<NodeBackup> {
+async fn until_backed_up(group: &RoleCluster) -> Result<NodeBackup> {
     let now = domain::timestamp::rfc3339(SystemClock::new().wall_ms());
     eventually(&format!("the nodes have the state of {now}"), || async {
         let history = group.admin().fetch(&BACKUP_HISTORY).await?.on_nodes;
@@ -112,7 +112,7 @@ async fn until_backed_up(group: &LegacyCluster) -> Result<NodeBackup> {
 }
 
 /// Writes more objects, and kills the coordinator meanwhile. Returns how many were acknowledged.
-async fn die_under_load(group: &mut LegacyCluster, objects: u64) -> Result<u64> {
+async fn die_under_load(group: &mut RoleCluster, objects: u64) -> Result<u64> {
     let acknowledged = Arc::new(AtomicU64::new(0));
     let writer = {
         let (native, acknowledged) = (group.natives[0].clone(), acknowledged.clone());
@@ -132,7 +132,7 @@ async fn die_under_load(group: &mut LegacyCluster, objects: u64) -> Result<u64> 
     Ok(acknowledged.load(Ordering::Relaxed))
 }
 
-async fn restore(group: &LegacyCluster) -> Result<()> {
+async fn restore(group: &RoleCluster) -> Result<()> {
     let own = &group.coord_addrs[0];
     let mut command = vec!["meta", "restore", "--data-dir", "coord0", "--self-url", own];
     command.push("--from-nodes");
@@ -142,7 +142,7 @@ async fn restore(group: &LegacyCluster) -> Result<()> {
 
 /// Checks that all objects of the backup exist, and that the surviving later objects are a prefix
 /// of those written. Returns the length of that prefix.
-async fn check(group: &LegacyCluster, objects: u64, acknowledged: u64) -> Result<u64> {
+async fn check(group: &RoleCluster, objects: u64, acknowledged: u64) -> Result<u64> {
     let native = &group.natives[0];
     let told = |nth: u64| async move { Ok::<_, anyhow::Error>((nth, told(native, nth).await?)) };
     let all = 0..objects + acknowledged;
@@ -172,7 +172,7 @@ async fn told(native: &Native, nth: u64) -> Result<bool> {
 
 /// Allows deletes again, waits until nothing is missing, and compares the newest backup in the
 /// nodes' directories with their files.
-async fn complete(group: &mut LegacyCluster, home: &Path) -> Result<()> {
+async fn complete(group: &mut RoleCluster, home: &Path) -> Result<()> {
     let own = group.coord_addrs[0].clone();
     // The chunks that were written after the backup have no record, so allowing deletes may need
     // `--force`. No other reason for a refusal is allowed.

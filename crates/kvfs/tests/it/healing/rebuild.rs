@@ -18,7 +18,7 @@ use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::content::Content;
 use harness::report::{at_most, goal};
-use harness::{CLUSTER_SECRET, LegacyCluster, Stopwatch, scenario};
+use harness::{CLUSTER_SECRET, RoleCluster, Stopwatch, scenario};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::fleet;
@@ -101,7 +101,7 @@ async fn run() -> Result<()> {
 
 /// Kills a node for good, and returns the bytes that are copied in a second until everything is
 /// complete.
-async fn lose(store: &mut LegacyCluster, admin: &HttpAdmin, node: usize) -> Result<f64> {
+async fn lose(store: &mut RoleCluster, admin: &HttpAdmin, node: usize) -> Result<f64> {
     let address = store.node_addrs[node].clone();
     store.kill_node(node).await?;
     let is_down = |status: &api::admin::ClusterStatus| {
@@ -122,7 +122,7 @@ async fn lose(store: &mut LegacyCluster, admin: &HttpAdmin, node: usize) -> Resu
 }
 
 /// Returns direct access to the data nodes.
-fn nodes(store: &LegacyCluster) -> Vec<HttpChunkStore> {
+fn nodes(store: &RoleCluster) -> Vec<HttpChunkStore> {
     let secret = Some(Arc::from(CLUSTER_SECRET.as_bytes()));
     let http = Http::new(Arc::new(TcpConnector), Arc::new(SystemClock::new()), secret);
     let node = |nth: usize| HttpChunkStore::new(http.clone(), store.node_addrs[nth].clone());
@@ -131,7 +131,7 @@ fn nodes(store: &LegacyCluster) -> Vec<HttpChunkStore> {
 
 /// Creates a shard from four others, four at a time, and returns the bytes of new shards in a
 /// second.
-async fn plain_shards(store: &LegacyCluster, stripes: u64) -> Result<f64> {
+async fn plain_shards(store: &RoleCluster, stripes: u64) -> Result<f64> {
     let (nodes, codec) = (nodes(store), Codec::new(4, 2)?);
     let mut written = Vec::new();
     for nth in 0..stripes {
@@ -182,7 +182,7 @@ async fn plain_shards(store: &LegacyCluster, stripes: u64) -> Result<f64> {
 }
 
 /// Copies chunks from one node to another, four at a time, and returns the bytes in a second.
-async fn plain_copies(store: &LegacyCluster, chunks: u64) -> Result<f64> {
+async fn plain_copies(store: &RoleCluster, chunks: u64) -> Result<f64> {
     let nodes = nodes(store);
     let (from, to) = (&nodes[2], &nodes[3]);
     let size = 4 << 20;

@@ -18,7 +18,7 @@ use client::Native;
 use fsck::{Nodes, Records, Verdict};
 use harness::content::Content;
 use harness::report::number;
-use harness::{LegacyCluster, Role, Scale, Shape, Stopwatch, eventually, scenario};
+use harness::{Role, RoleCluster, Scale, Shape, Stopwatch, eventually, scenario};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use rustix::process::Signal;
 use testkit::entropy::{first_seed, split_mix};
@@ -125,8 +125,8 @@ async fn run(scale: Scale) -> Result<()> {
     Ok(())
 }
 
-async fn start(home: &Path) -> Result<LegacyCluster> {
-    LegacyCluster::of(SHAPE)
+async fn start(home: &Path) -> Result<RoleCluster> {
+    RoleCluster::of(SHAPE)
         .variables(Role::Coord, &EAGER)
         .start(home)
         .await
@@ -294,7 +294,7 @@ async fn write(native: &Native, nth: u64) -> Result<(String, Content)> {
     Ok((key, content))
 }
 
-async fn cause(group: &mut LegacyCluster, load: &Load, fault: Fault, node: usize) -> Result<()> {
+async fn cause(group: &mut RoleCluster, load: &Load, fault: Fault, node: usize) -> Result<()> {
     let directory = group.dir.join(format!("dn{node}"));
     match fault {
         Fault::Restart => {
@@ -356,7 +356,7 @@ async fn cause(group: &mut LegacyCluster, load: &Load, fault: Fault, node: usize
 }
 
 /// Does what `kvfs status` asks an operator to do.
-async fn follow_instructions(group: &LegacyCluster) {
+async fn follow_instructions(group: &RoleCluster) {
     let admin = group.admin();
     let Ok(status) = admin.fetch(&STATUS).await else {
         return;
@@ -373,7 +373,7 @@ async fn follow_instructions(group: &LegacyCluster) {
 }
 
 /// Waits until a complete check says that the data is safe.
-async fn until_safe(group: &LegacyCluster) -> Result<()> {
+async fn until_safe(group: &RoleCluster) -> Result<()> {
     eventually("the data is safe", || async {
         follow_instructions(group).await;
         let report = fleet::check(&group.admin(), REPAIRED_WITHIN).await?;
@@ -387,7 +387,7 @@ async fn until_safe(group: &LegacyCluster) -> Result<()> {
 }
 
 /// Takes a backup, stops everything, and compares all records with all files.
-async fn check_files(group: &mut LegacyCluster) -> Result<fsck::Report> {
+async fn check_files(group: &mut RoleCluster) -> Result<fsck::Report> {
     let coordinators = group.coords_list();
     let backup = [
         "meta",

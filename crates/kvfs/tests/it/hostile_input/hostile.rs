@@ -7,7 +7,7 @@
 
 use anyhow::{Context, Result, ensure};
 use harness::report::number;
-use harness::{LegacyCluster, Scale, Stopwatch, eventually, scenario};
+use harness::{RoleCluster, Scale, Stopwatch, eventually, scenario};
 use http::HeaderMap;
 
 use super::requests::{self, Case, To};
@@ -39,7 +39,7 @@ fn invalid_requests_get_exact_errors_soak() {
 /// Sends each case once, and then many times.
 async fn run(scale: Scale) -> Result<()> {
     let home = tempfile::tempdir()?;
-    let fleet = LegacyCluster::hosted(3).start(home.path()).await?;
+    let fleet = RoleCluster::hosted(3).start(home.path()).await?;
     for (bucket, key) in [("b", "key"), ("full", "object")] {
         let body = futures_util::stream::iter([Ok::<_, std::io::Error>("hello".into())]);
         fleet
@@ -74,7 +74,7 @@ async fn run(scale: Scale) -> Result<()> {
 }
 
 /// Sends each case once, in order. Returns a description of each wrong response.
-async fn table(fleet: &LegacyCluster, cases: &[Case]) -> Result<Vec<String>> {
+async fn table(fleet: &RoleCluster, cases: &[Case]) -> Result<Vec<String>> {
     let mut wrong = Vec::new();
     for case in cases {
         let response = exchange(address(fleet, case.to)?, &case.bytes, case.then).await?;
@@ -95,7 +95,7 @@ async fn table(fleet: &LegacyCluster, cases: &[Case]) -> Result<Vec<String>> {
     Ok(wrong)
 }
 
-fn address(fleet: &LegacyCluster, to: To) -> Result<&str> {
+fn address(fleet: &RoleCluster, to: To) -> Result<&str> {
     match to {
         To::Gateway => Ok(&fleet.edge().address),
         To::Node => Ok(&fleet.nodes[0].as_ref().context("the node is down")?.address),
@@ -104,7 +104,7 @@ fn address(fleet: &LegacyCluster, to: To) -> Result<&str> {
 
 /// Sends all cases except the large ones over and over, and compares the memory and the file
 /// descriptors of the gateway and the node before and after.
-async fn long_run(fleet: &LegacyCluster, cases: &[Case], count: usize) -> Result<()> {
+async fn long_run(fleet: &RoleCluster, cases: &[Case], count: usize) -> Result<()> {
     let small: Vec<&Case> = cases
         .iter()
         .filter(|case| case.bytes.len() < 1 << 20)
@@ -145,7 +145,7 @@ async fn long_run(fleet: &LegacyCluster, cases: &[Case], count: usize) -> Result
     Ok(())
 }
 
-async fn send(fleet: &LegacyCluster, cases: &[&Case], count: usize) -> Result<()> {
+async fn send(fleet: &RoleCluster, cases: &[&Case], count: usize) -> Result<()> {
     use futures_util::{StreamExt, TryStreamExt};
     let sending = (0..count).map(|nth| async move {
         let case = cases[nth % cases.len()];
@@ -181,7 +181,7 @@ struct Footprint([(&'static str, Process); 2]);
 impl Footprint {
     /// Waits until the earlier connections are closed, so that about as many files are open as at
     /// `before`. Returns the usage then.
-    async fn settled(fleet: &LegacyCluster, before: Option<&Self>) -> Result<Self> {
+    async fn settled(fleet: &RoleCluster, before: Option<&Self>) -> Result<Self> {
         let node = fleet.nodes[0].as_ref().context("the node is down")?;
         let look = |daemon: &bootstrap::Process| -> Result<Process> {
             Ok(Process {

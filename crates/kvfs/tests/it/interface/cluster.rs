@@ -24,7 +24,7 @@ pub struct Cluster {
     /// The text for each placeholder.
     values: BTreeMap<String, String>,
     /// A separate `kvfs up`, with the name `up`.
-    up: Option<harness::LegacyCluster>,
+    up: Option<harness::RoleCluster>,
     /// A separate `kvfs server`, with the name `server`.
     server: Option<Server>,
 }

@@ -16,7 +16,7 @@ use client::NativeError;
 use client::s3::S3Path;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::report::number;
-use harness::{LegacyCluster, Scale, Shape, Stopwatch, eventually_within, free_port, scenario};
+use harness::{RoleCluster, Scale, Shape, Stopwatch, eventually_within, free_port, scenario};
 use http::{HeaderMap, Method, StatusCode};
 use serde_json::Value;
 use tokio::net::TcpListener;
@@ -63,7 +63,7 @@ async fn run(scale: Scale) -> Result<()> {
         edges: 2,
         nodes: 3,
     };
-    let mut cluster = LegacyCluster::of(shape).start(home.path()).await?;
+    let mut cluster = RoleCluster::of(shape).start(home.path()).await?;
     let gateways = Gateways::connect(cluster.s3_clients().await?).await?;
     let (events, address) = (Events::default(), format!("127.0.0.1:{}", free_port()?));
     let mut receiver = receive(&address, &events).await?;

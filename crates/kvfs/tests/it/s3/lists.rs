@@ -8,7 +8,7 @@ use bytes::Bytes;
 use client::S3;
 use client::s3::S3Path;
 use harness::report::{goal, number};
-use harness::{LegacyCluster, Stopwatch, USUAL, scenario};
+use harness::{RoleCluster, Stopwatch, USUAL, scenario};
 use http::{HeaderMap, Method};
 
 /// The bucket of `kvfs bench meta`.
@@ -28,7 +28,7 @@ fn million_keys_are_listed_during_writes_timed_soak() {
 
 async fn run() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let group = LegacyCluster::of(USUAL).start(home.path()).await?;
+    let group = RoleCluster::of(USUAL).start(home.path()).await?;
     let s3 = group.s3().await?;
 
     fill(&group, 10_000).await?;
@@ -85,7 +85,7 @@ async fn run() -> Result<()> {
     Ok(())
 }
 
-async fn fill(group: &LegacyCluster, keys: u64) -> Result<()> {
+async fn fill(group: &RoleCluster, keys: u64) -> Result<()> {
     let coords = group.coords_list();
     let count = keys.to_string();
     let arguments = [

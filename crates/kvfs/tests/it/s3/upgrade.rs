@@ -13,7 +13,7 @@ use consensus::snapshot::{Reader, StateHash};
 use domain::id::hex;
 use harness::content::Content;
 use harness::report::number;
-use harness::{ADMIN_TOKEN, LegacyCluster, Shape, Stopwatch, eventually_within, scenario};
+use harness::{ADMIN_TOKEN, RoleCluster, Shape, Stopwatch, eventually_within, scenario};
 use http::{HeaderMap, Method};
 use tokio::sync::RwLock;
 use tokio::task::JoinSet;
@@ -40,7 +40,7 @@ async fn run() -> Result<()> {
         edges: 2,
         nodes: 4,
     };
-    let mut group = LegacyCluster::of(shape)
+    let mut group = RoleCluster::of(shape)
         .binary(LAST_RELEASE.binary()?)
         .start(home.path())
         .await?;
@@ -110,7 +110,7 @@ struct State {
 }
 
 /// Returns the state of all coordinators. Fails if two of them differ at the same log index.
-async fn common_state(group: &LegacyCluster) -> Result<State> {
+async fn common_state(group: &RoleCluster) -> Result<State> {
     let mut states = eventually_within(
         WAIT_FOR,
         "all coordinators are at one log index",
@@ -135,7 +135,7 @@ async fn common_state(group: &LegacyCluster) -> Result<State> {
 }
 
 /// Reads a backup, which each coordinator makes from its own tables.
-async fn state_of(group: &LegacyCluster, address: &str) -> Result<State> {
+async fn state_of(group: &RoleCluster, address: &str) -> Result<State> {
     let admin = HttpAdmin::new(group.http().clone(), vec![address.into()], ADMIN_TOKEN);
     let mut backup = admin.backup().await?;
     let (mut reader, mut hash, mut level) = (Reader::new(), StateHash::new(), meta::LOWEST_LEVEL);

@@ -312,7 +312,7 @@ async fn old_directory() -> Result<()> {
 /// The three nodes of a former `kvfs up` are in the data directory, so the disks need all chunks.
 async fn grown_from_up() -> Result<()> {
     let mut servers = Servers::new(1, 2)?;
-    harness::LegacyCluster::up()
+    harness::RoleCluster::up()
         .start(&servers[0].dir)
         .await?
         .stop()

@@ -8,7 +8,7 @@ use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::measure::median;
 use harness::report::{at_most, goal, number};
-use harness::{LegacyCluster, Role, Stopwatch, scenario};
+use harness::{Role, RoleCluster, Stopwatch, scenario};
 use http::HeaderMap;
 use testkit::entropy::split_mix;
 
@@ -52,7 +52,7 @@ async fn run() -> Result<()> {
     ensure!(objects >= PARTS, "KVFS_OBJECTS is less than {PARTS}");
 
     let home = tempfile::tempdir()?;
-    let mut fleet = LegacyCluster::hosted(NODES)
+    let mut fleet = RoleCluster::hosted(NODES)
         .variables(Role::Edge, &[("EDGE_REPLICAS", "1")])
         .start(home.path())
         .await?;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use harness::content::Content;
 use harness::report::{goal, number};
-use harness::{LegacyCluster, striped};
+use harness::{RoleCluster, striped};
 use rustix::process::Signal;
 
 const OBJECT: Content = Content {
@@ -107,12 +107,12 @@ impl Limits {
 }
 
 /// Returns the usual time of a read, once the connections are open and warmed up.
-async fn healthy(cluster: &LegacyCluster, key: &str) -> Result<Duration> {
+async fn healthy(cluster: &RoleCluster, key: &str) -> Result<Duration> {
     read(cluster, key).await?;
     several(cluster, key).await
 }
 
-async fn several(cluster: &LegacyCluster, key: &str) -> Result<Duration> {
+async fn several(cluster: &RoleCluster, key: &str) -> Result<Duration> {
     let mut took = Vec::new();
     for _ in 0..READS {
         took.push(read(cluster, key).await?);
@@ -122,7 +122,7 @@ async fn several(cluster: &LegacyCluster, key: &str) -> Result<Duration> {
 
 /// Reads an object, and returns the time until its last byte. The bytes are verified afterwards, so
 /// that the comparison is not part of the time.
-async fn read(cluster: &LegacyCluster, key: &str) -> Result<Duration> {
+async fn read(cluster: &RoleCluster, key: &str) -> Result<Duration> {
     let begun = Instant::now();
     let mut download = striped::get(cluster, key, None).await?;
     let mut pieces = Vec::new();
@@ -138,7 +138,7 @@ async fn read(cluster: &LegacyCluster, key: &str) -> Result<Duration> {
 }
 
 /// Waits until the gateway's metrics count no data node as unresponsive.
-async fn until_all_respond(cluster: &LegacyCluster) -> Result<()> {
+async fn until_all_respond(cluster: &RoleCluster) -> Result<()> {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
         let metrics = striped::metrics(cluster).await?;

@@ -16,7 +16,7 @@ use client::S3;
 use client::s3::S3Path;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::report::{goal, number};
-use harness::{LegacyCluster, Role, Shape};
+use harness::{Role, RoleCluster, Shape};
 use http::{HeaderMap, Method};
 use testkit::entropy::split_mix;
 
@@ -56,7 +56,7 @@ pub async fn run() -> Result<()> {
         edges: 1,
         nodes: 1,
     };
-    let cluster = LegacyCluster::of(shape).variables(Role::Coord, &SETTINGS);
+    let cluster = RoleCluster::of(shape).variables(Role::Coord, &SETTINGS);
     let cluster = cluster.variables(Role::Edge, &[("EDGE_REPLICAS", "1")]);
     let cluster = cluster.start(home.path()).await?;
     let s3 = cluster.s3().await?;
@@ -100,7 +100,7 @@ enum Kind {
 }
 
 struct Store {
-    cluster: LegacyCluster,
+    cluster: RoleCluster,
     s3: S3,
     sample: u64,
     /// The range of the numbers that identify the stored objects.

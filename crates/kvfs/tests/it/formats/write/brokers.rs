@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use harness::LegacyCluster;
+use harness::RoleCluster;
 
 use super::{Request, User, command, run};
 
@@ -27,7 +27,7 @@ accounts = ["*"]
 
 /// Needs the file `ca.pem` of [`super::target_ca`]. A dry run of the file that has set the targets
 /// parses their URLs, compares their logins, and must find no change.
-pub(super) fn write(store: &LegacyCluster) -> Vec<Request> {
+pub(super) fn write(store: &RoleCluster) -> Vec<Request> {
     let data = store.dir.join("kvfs-data");
     fs::write(data.join("broker.login"), "ann:sésame: @ouvre\n").unwrap();
     fs::write(data.join("brokers.toml"), TARGETS).unwrap();

@@ -1,10 +1,10 @@
 //! Writes a bucket that blocks SSE-C, and uses MinIO's lifecycle action and event names.
 
-use harness::LegacyCluster;
+use harness::RoleCluster;
 
 use super::{Request, User, run};
 
-pub(super) fn write(store: &LegacyCluster) -> Vec<Request> {
+pub(super) fn write(store: &RoleCluster) -> Vec<Request> {
     let owner = User::create(store, "tagger");
     let target = "target add tags http://127.0.0.1:1/ --account tagger";
     run(&store.dir, &target.split(' ').collect::<Vec<_>>());

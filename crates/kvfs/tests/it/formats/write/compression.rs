@@ -1,13 +1,13 @@
 //! The compressed objects of a golden store, which is saved so that all later releases must open
 //! it.
 
-use harness::LegacyCluster;
+use harness::RoleCluster;
 use serde_json::Value;
 
 use super::{Request, User, command, run};
 
 /// Writes both settings, and compressed objects with and without encryption and parts.
-pub(super) fn write(store: &LegacyCluster) -> Vec<Request> {
+pub(super) fn write(store: &RoleCluster) -> Vec<Request> {
     let kvfs = |line: &str| run(&store.dir, &line.split(' ').collect::<Vec<_>>()).stdout;
     let is_compressed = |key: &str| {
         let record = kvfs(&format!("inspect compressed/{key} --output json"));
@@ -57,7 +57,7 @@ pub(super) fn write(store: &LegacyCluster) -> Vec<Request> {
 
 /// Writes objects that a rewrite has compressed: a whole one, an old version, and one with a part
 /// that is too short for compression.
-pub(super) fn write_rewritten(store: &LegacyCluster) -> Vec<Request> {
+pub(super) fn write_rewritten(store: &RoleCluster) -> Vec<Request> {
     let kvfs = |line: &str| run(&store.dir, &line.split(' ').collect::<Vec<_>>()).stdout;
     let is_compressed = |key: &str| {
         let record = kvfs(&format!("inspect shrunk/{key} --output json"));

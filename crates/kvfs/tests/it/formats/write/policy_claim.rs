@@ -1,10 +1,10 @@
 //! The example of a role whose sessions get their policies from a claim.
 
-use harness::LegacyCluster;
+use harness::RoleCluster;
 
 use super::{Request, User};
 
-pub(super) fn write(store: &LegacyCluster) -> Request {
+pub(super) fn write(store: &RoleCluster) -> Request {
     let owner = User::create(store, "claims");
     let trust = serde_json::json!({"Statement": {
         "Effect": "Allow",

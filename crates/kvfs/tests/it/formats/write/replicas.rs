@@ -4,7 +4,7 @@
 use domain::change::replica::Replica;
 use domain::version::number::VersionNumber;
 use domain::{ObjectKey, codec};
-use harness::LegacyCluster;
+use harness::RoleCluster;
 use s3::replicas::{Action, Item, Reply, Version, digest};
 
 use super::{Request, User};
@@ -14,7 +14,7 @@ const CREATED_MS: u64 = 1_700_000_000_000;
 
 /// Writes a replica whose tags were merged, the replica of a delete marker, and a later version.
 /// Another key arrives as expired.
-pub(super) fn write(store: &LegacyCluster) -> Vec<Request> {
+pub(super) fn write(store: &RoleCluster) -> Vec<Request> {
     let user = User::create(store, "receiver");
     let versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
     user.send("PUT received", &[], "");

@@ -3,13 +3,13 @@
 
 use std::fs;
 
-use harness::LegacyCluster;
+use harness::RoleCluster;
 
 use super::{Request, User, command, run};
 
 /// Replicates a bucket to another bucket of the same store, and then disables the rule, so that
 /// the golden store calls no address.
-pub(super) fn write(store: &LegacyCluster) -> Vec<Request> {
+pub(super) fn write(store: &RoleCluster) -> Vec<Request> {
     let kvfs = |line: &str| run(&store.dir, &line.split(' ').collect::<Vec<_>>());
     let admin = User::create(store, "admin");
     fs::write(

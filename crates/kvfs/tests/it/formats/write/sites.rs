@@ -4,13 +4,13 @@
 
 use std::fs;
 
-use harness::LegacyCluster;
+use harness::RoleCluster;
 
 use super::{Request, User, command, run};
 
 /// Lets a resync find a version that only the target still has. Then disables the rule, so that the
 /// golden store calls no address.
-pub(super) fn write(store: &LegacyCluster) -> Vec<Request> {
+pub(super) fn write(store: &RoleCluster) -> Vec<Request> {
     let kvfs = |line: &str| run(&store.dir, &line.split(' ').collect::<Vec<_>>());
     let admin = User::create(store, "admin");
     let key = format!("{}:{}", admin.key.0, admin.key.1);

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use harness::LegacyCluster;
+use harness::RoleCluster;
 
 use super::{Request, command, run};
 
@@ -20,7 +20,7 @@ ca = "ca.pem"
 
 /// No response contains a CA. So the store keeps the file that has set it, and a dry run of that
 /// file must find no change.
-pub(super) fn write(store: &LegacyCluster) -> Request {
+pub(super) fn write(store: &RoleCluster) -> Request {
     let data = store.dir.join("kvfs-data");
     run(&store.dir, &["certs", "dev", "certs"]);
     fs::copy(store.dir.join("certs/ca.pem"), data.join("ca.pem")).unwrap();

@@ -4,6 +4,8 @@
 //! The command has two phases. The first locks everything under the path, and prepares and verifies
 //! new files next to the old ones. If it fails anywhere, the store is unchanged. The second phase
 //! only renames files. After a crash in either phase, the same command completes the work.
+//!
+//! The end-to-end tests `formats::migrate` cover it.
 
 mod backup;
 mod coordinator;
@@ -16,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use consensus::legacy::migration::{Converted, Step};
+use consensus::migration::{Converted, Step};
 use serde::Serialize;
 
 use crate::recovery::offline::set_private_umask;

@@ -1,8 +1,7 @@
 //! Starts the roles whose settings list the addresses of their peers: `kvfs dn`, `coord`, `edge`
 //! and `up`.
 //!
-//! This module serves the command lines of releases 0.1 and 0.2, and of the older Go program of the
-//! same name. The end-to-end tests `roles` cover it.
+//! The end-to-end tests `roles` cover this module.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

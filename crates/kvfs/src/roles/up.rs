@@ -20,7 +20,7 @@ use coord::Coordinator;
 use server::data_dir::{DataDir, GeneratedSecrets, add_first_key};
 use server::{Config, Handle, Platform};
 
-use super::roles;
+use super::config;
 use crate::commands::serve;
 use crate::settings::Settings;
 
@@ -29,7 +29,7 @@ const SAY_EVERY: Duration = Duration::from_secs(5);
 
 /// Runs until ctrl-c.
 pub async fn run(sources: Sources) -> Result<ExitCode> {
-    let (mut settings, resolved) = roles::up(sources)?;
+    let (mut settings, resolved) = config::up(sources)?;
     serve::log_quietly(&resolved);
     let stop = shutdown::on_signals()?;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use anyhow::{Result, ensure};
 use api::Disk;
 use bootstrap::{RealDisk, os};
-use consensus::legacy::migration::{self, Converted, Step};
+use consensus::migration::{self, Converted, Step};
 
 use super::files::{self, KEPT, SCRATCH, Scratch};
 use super::{Outcome, Prepared};

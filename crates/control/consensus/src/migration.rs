@@ -15,9 +15,11 @@
 //! tables at equal positions. Commands of format 1 are not converted. The version that wrote them
 //! must have applied all of them.
 //!
-//! The check of the counters needs memory for each object and chunk.
+//! The check of the counters needs memory for each object and chunk. The end-to-end tests
+//! `formats::migrate` cover this module.
 
 mod format1;
+pub(crate) mod old_log;
 mod rows;
 mod source;
 
@@ -31,7 +33,6 @@ use domain::codec::{self, FIRST_FORMAT};
 use self::source::{OldBackup, OldTables, Source};
 use crate::failure::Failure;
 use crate::identity::{self, Identity};
-use crate::legacy::old_log;
 use crate::log::{self, Log, durably};
 use crate::record::{Applied, Kind, LogEntry, damaged};
 use crate::settings::Settings;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use anyhow::{Result, ensure};
 use api::Disk;
 use bootstrap::RealDisk;
-use consensus::legacy::migration::{self, CONVERTED_FILES, Converted, MIGRATING, RESTORING, Step};
+use consensus::migration::{self, CONVERTED_FILES, Converted, MIGRATING, RESTORING, Step};
 
 use super::files::{self, KEPT, SCRATCH, Scratch};
 use super::{Outcome, Prepared};

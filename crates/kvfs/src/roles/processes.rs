@@ -29,7 +29,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::roles;
+use super::config;
 use super::up::{region, say_next, self_test};
 use crate::commands::serve::write_ready_file;
 use crate::settings::Settings;
@@ -42,7 +42,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from
 /// Runs until ctrl-c, or until a child's disk fails.
 pub async fn run(sources: Sources) -> Result<ExitCode> {
     let begun = Instant::now();
-    let (settings, resolved) = roles::up(sources)?;
+    let (settings, resolved) = config::up(sources)?;
     let stop = shutdown::on_signals()?;
     let platform = Platform::real();
     let data_dir = DataDir::real(settings.config.data_dir.clone());

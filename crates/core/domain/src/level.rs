@@ -8,12 +8,20 @@
 //! A gateway needs a *lease* to commit, and states its level at the end of the lease's name: `edge
 //! (level 4)`. Coordinators that predate gateway levels store such a name like any other.
 //!
-//! This file lists all levels, in order. The modules `compat` of `client` and `s3` contain what a
-//! gateway does while its peers have a lower one.
+//! This file lists all levels, in order.
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
 pub const LEVEL: u32 = 20;
+
+/// The level of the oldest release that may run beside this one. The leader records it before it
+/// does any other work, and a gateway waits for that, so both can rely on all features up to this
+/// level. The state machine cannot, because it also replays the entries of older logs.
+pub const MINIMUM_LEVEL: u32 = 20;
+
+/// The rule for upgrades, for messages about a running process below [`MINIMUM_LEVEL`].
+pub const UPGRADE_RULE: &str =
+    "From 0.9, upgrade one server at a time; from anything older, stop all servers first";
 
 /// The level that every version with this record format knows.
 pub const LOWEST_LEVEL: u32 = 1;

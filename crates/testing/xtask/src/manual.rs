@@ -5,16 +5,11 @@ use crate::markdown::resolve;
 /// The index. Each part is a heading with a list of links.
 pub const INDEX: &str = "docs/operations/README.md";
 
-/// The links into the manual that the binaries, charts and alerts of any release print, one per
-/// line, and those in the README and the changelog that were packaged without the manual.
-/// `cargo xtask tidy` requires that each link which this version prints is listed. Never remove a
-/// link, because the release that prints it may still be in use.
+/// The links into the manual that the binaries, charts and alerts of the releases since 0.9 print,
+/// one per line, and links of the README and the changelog, which the archive contains without the
+/// manual. `cargo xtask tidy` requires that each link which this version prints is listed. Keep a
+/// link for as long as a release that prints it can run beside this one.
 pub const RELEASED_LINKS: &str = include_str!("released_links.txt");
-
-/// Returns whether a page only redirects from a path that a release has printed to the current one.
-pub fn is_forwarding(page: &str) -> bool {
-    page.starts_with("# Moved\n")
-}
 
 /// A page that the index lists.
 pub struct Entry<'a> {

@@ -198,7 +198,7 @@ fn reference(files: &Files, listed: &[Entry<'_>]) -> String {
         .iter()
         .filter(|(path, _)| path.ends_with(".md") && !path.starts_with(BOOK))
         .filter(|(path, _)| path.as_str() != "README.md" && !path.starts_with(PRACTICE))
-        .filter(|(path, text)| !is_manual(path.as_str()) && !manual::is_forwarding(text));
+        .filter(|(path, _)| !is_manual(path.as_str()));
     let mut pages: Vec<_> = pages
         .map(|(path, text)| {
             let title = text.lines().find_map(|line| line.strip_prefix("# "));

@@ -19,11 +19,9 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
         .collect()
 }
 
-/// Finds links into the manual that some release prints, but whose target no longer exists. The
-/// target may be a forwarding page, whose own link [`check`] verifies.
+/// Finds links into the manual that some release prints, but whose target no longer exists.
 pub fn check_released(tree: &Tree) -> Vec<Finding> {
-    let remedy =
-        "Leave a page with the title `Moved` or an `<a id>` there, with a link to the text.";
+    let remedy = "Keep the page, and put an `<a id>` where the text of a removed heading is now.";
     RELEASED_LINKS
         .lines()
         .filter(|link| broken(tree, "README.md", 1, link).is_some())
@@ -135,7 +133,7 @@ mod tests {
 
     #[test]
     fn released_link_needs_its_page_and_anchor() {
-        let page = "docs/operations/restore.md";
+        let page = "docs/s3.md";
         let missing = |files: &[(&str, &str)]| {
             check_released(&planted(&[], files))
                 .iter()
@@ -143,7 +141,7 @@ mod tests {
                 .count()
         };
         assert_eq!(missing(&[]), 2);
-        assert_eq!(missing(&[(page, "# Moved\n")]), 1);
+        assert_eq!(missing(&[(page, "# S3\n")]), 1);
         assert_eq!(missing(&[(page, "- <a id=\"limits\"></a>\n")]), 0);
     }
 

@@ -6,7 +6,7 @@
 
 use super::Finding;
 use super::tree::Tree;
-use crate::manual::{INDEX, entries, is_forwarding};
+use crate::manual::{INDEX, entries};
 
 /// Pages outside of the manual's directory that operators follow too.
 const ALSO: [&str; 3] = ["README.md", "README.ko.md", "docs/s3.md"];
@@ -23,7 +23,7 @@ pub fn check(tree: &Tree) -> Vec<Finding> {
     for (path, text) in &tree.files {
         let is_manual = path.starts_with("docs/operations/") && path.ends_with(".md");
         let entry = listed.iter().find(|page| page.path == *path);
-        if is_manual && entry.is_none() && path != INDEX && !is_forwarding(text) {
+        if is_manual && entry.is_none() && path != INDEX {
             let what = "the index of the manual lacks this page";
             findings.push(Finding::error(path, 1, what, format!("Add it to {INDEX}.")));
         }
@@ -69,7 +69,6 @@ mod tests {
             ("docs/operations/a.md", "kvfs uploads BACKUP_DIR 18000", 0),
             ("docs/appendix/b.md", "kvfs up", 0),
             ("docs/operations/unlisted.md", "", 1),
-            ("docs/operations/old.md", "# Moved\n", 0),
             ("docs/book/a.md", "kvfs up", 0),
             ("README.md", "kvfs up", 1),
         ];

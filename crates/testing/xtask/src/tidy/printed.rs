@@ -11,7 +11,7 @@
 
 use super::Finding;
 use super::tree::Tree;
-use crate::manual::{RELEASED_LINKS, is_forwarding};
+use crate::manual::RELEASED_LINKS;
 use crate::markdown::replace_prose;
 
 const LIST: &str = "crates/testing/xtask/src/released_links.txt";
@@ -56,8 +56,7 @@ const RECORDED_OUTPUT: &str = "crates/testing/simtest/tests/statuses.txt";
 /// and not the text of a message.
 const MIN_WORDS: usize = 3;
 
-/// Finds links to the manual that a message or an alert prints, and that the list lacks or that
-/// lead to a forwarding page.
+/// Finds links to the manual that a message or an alert prints, and that the list lacks.
 pub fn check_links(tree: &Tree) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut demand = |path: &str, line: usize, link: &str| {
@@ -69,12 +68,6 @@ pub fn check_links(tree: &Tree) -> Vec<Finding> {
                 what,
                 format!("Add it to {LIST}."),
             ));
-        }
-        let page = link.split_once('#').map_or(link, |(page, _)| page);
-        if tree.files.get(page).is_some_and(|text| is_forwarding(text)) {
-            let what = format!("users see the link `{link}`, whose page has moved");
-            let remedy = "Link to the page that has the text now.";
-            findings.push(Finding::error(path, line, what, remedy));
         }
     };
     for (path, number, line) in shipped_lines(tree) {
@@ -201,32 +194,20 @@ mod tests {
     fn printed_link_must_be_listed() {
         #[rustfmt::skip]
         let table = [
-            (SOURCE,                "f(\"see docs/operations/restore.md#limits.\");", 0),
-            (SOURCE,                "f(\"see docs/operations/restore.md#other\");",   1),
+            (SOURCE,                "f(\"see docs/s3.md#limits.\");",                 0),
+            (SOURCE,                "f(\"see docs/s3.md#other\");",                   1),
             (SOURCE,                "f(\"text\\ndocs/operations/new.md says more\");", 1),
             (SOURCE,                "f(\"kvfs get docs/plan.odt\");",                 0),
             (SOURCE,                "//! See `docs/internals/format.md`.",            0),
             ("crates/a/tests/a.rs", "f(\"docs/operations/new.md\");",                 0),
             (ALERTS,                "url: docs/operations/new.md",                    1),
-            (ALERTS,                "url: docs/operations/restore.md#{{ code }}",     0),
+            (ALERTS,                "url: docs/s3.md#{{ code }}",                     0),
             (WARNINGS,              "<a id=\"disk-failed\"></a>",                     0),
             (WARNINGS,              "<a id=\"new-code\"></a>",                        1),
         ];
         for (path, text, findings) in table {
             let tree = planted(&[], &[(path, text)]);
             assert_eq!(check_links(&tree).len(), findings, "{path}: {text}");
-        }
-    }
-
-    #[test]
-    fn printed_link_must_not_lead_to_a_forwarding_page() {
-        let page = "docs/operations/restore.md";
-        for path in [SOURCE, ALERTS] {
-            let text = format!("f(\"see {page}#limits\");");
-            for (title, findings) in [("# Moved\n", 1), ("# Restore\n", 0)] {
-                let tree = planted(&[], &[(path, &text), (page, title)]);
-                assert_eq!(check_links(&tree).len(), findings, "{path}: {title}");
-            }
         }
     }
 

@@ -34,12 +34,12 @@ jobs:
           git clone https://github.com/ceph/s3-tests "$RUNNER_TEMP/s3-tests"
           git -C "$RUNNER_TEMP/s3-tests" checkout --detach 8f0ae7b
           echo "S3_TESTS=$RUNNER_TEMP/s3-tests" >> "$GITHUB_ENV"
-      # These commits are 0.3 and the last release, 0.8.0. Move the second one after each release.
+      # crates/kvfs/tests/it/releases.rs describes these commits. Move the last one after each release.
       - name: Build the previous releases
         if: matrix.part != 'no-soak'
-        timeout-minutes: 60
+        timeout-minutes: 75
         run: |
-          for pair in KVFS_OLD_BIN=9fb3279 KVFS_LAST_RELEASE_BIN=7e581831; do
+          for pair in KVFS_OLD_BIN=9fb3279 KVFS_RELEASE_0_8_BIN=65ff0c23 KVFS_LAST_RELEASE_BIN=7e581831; do
             commit="${pair#*=}"
             git worktree add --detach "$RUNNER_TEMP/$commit" "$commit"
             (

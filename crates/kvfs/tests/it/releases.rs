@@ -15,6 +15,12 @@ pub const LAST_RELEASE: Release = Release {
     description: "a kvfs of the release 0.9.0 (commit 7e581831)",
 };
 
+/// The newest release beside whose running servers a server of this version must refuse to start.
+pub const RELEASE_0_8: Release = Release {
+    variable: "KVFS_RELEASE_0_8_BIN",
+    description: "a kvfs of the release 0.8.0 (commit 65ff0c23)",
+};
+
 /// The first release with `kvfs server`. Its secrets, keys and policies need migrations that the
 /// stores of later releases never go through.
 pub const RELEASE_0_3: Release = Release {

@@ -8,13 +8,12 @@ pub(crate) mod next_step;
 pub(crate) mod warnings;
 
 use api::admin::ClusterStatus;
-use api::compat;
 use api::data_health::HealthCode;
 use api::finding::StatusFinding;
 use api::log_replica::LogReplicaState;
 use api::repair::{DataState, Reason};
 use api::warning::WarningCode;
-use domain::failure_forecast::UploadProblem;
+use domain::failure_forecast::{FailureForecast, UploadProblem};
 use domain::hold::HoldCause;
 
 use self::hardware::Weakness;
@@ -81,7 +80,7 @@ pub(crate) enum Outage {
 /// If the status already has the leader's verdict, that verdict's health code and next step are
 /// kept, because the leader may run a release that knows of other problems.
 pub fn assess(status: &ClusterStatus) -> Assessment {
-    let caveat = findings(status).iter().find_map(caveat);
+    let caveat = status.findings.iter().find_map(caveat);
     let code = match &status.verdict {
         Some(verdict) => verdict.code,
         None => code(status, caveat.is_some()),
@@ -114,10 +113,6 @@ pub(crate) fn code_of(state: DataState) -> HealthCode {
         DataState::Reduced => HealthCode::Reduced,
         DataState::Unreadable => HealthCode::Unreadable,
     }
-}
-
-fn findings(status: &ClusterStatus) -> &[StatusFinding] {
-    status.findings.as_deref().unwrap_or_default()
 }
 
 fn code(status: &ClusterStatus, has_caveat: bool) -> HealthCode {
@@ -183,18 +178,16 @@ fn access(status: &ClusterStatus) -> Access {
     }
 
     // An unknown finding comes from a later release, and could be the reason for an outage. In that
-    // case, or if the status has no findings, read the reason from the leader's sentences instead.
-    let (of_uploads, is_without_ready_server) = match &status.findings {
-        Some(findings) if !findings.contains(&StatusFinding::Unknown) => (
+    // case, take the reason from the sentences of the leader's forecast instead.
+    let findings = &status.findings;
+    let (of_uploads, is_without_ready_server) = match forecast {
+        Some(forecast) if findings.contains(&StatusFinding::Unknown) => reported_outage(forecast),
+        _ => (
             findings
                 .iter()
                 .find_map(upload_problem)
                 .map(Outage::Uploads),
             findings.contains(&StatusFinding::NoServerReady),
-        ),
-        _ => (
-            compat::upload_problem(status).map(|reason| Outage::Reported(reason.into())),
-            compat::is_without_ready_server(status),
         ),
     };
     match of_uploads {
@@ -203,6 +196,23 @@ fn access(status: &ClusterStatus) -> Access {
         None if is_without_ready_server => Access::Stopped(Outage::NoServerReady),
         None => Access::Full,
     }
+}
+
+/// Returns why uploads fail according to the sentences of `forecast`, and whether no server is
+/// ready for clients. Uploads have no reason of their own if they fail only for lack of a ready
+/// server.
+fn reported_outage(forecast: &FailureForecast) -> (Option<Outage>, bool) {
+    let is_without_ready_server = forecast.has_all_data && !forecast.can_read;
+    let reason = if forecast.can_write {
+        None
+    } else if is_without_ready_server {
+        // The last reason says that no server is ready, and the one before it is about uploads.
+        forecast.reasons.iter().rev().nth(1)
+    } else {
+        forecast.reasons.last()
+    };
+    let outage = reason.map(|reason| Outage::Reported(reason.into()));
+    (outage, is_without_ready_server)
 }
 
 fn upload_problem(finding: &StatusFinding) -> Option<UploadProblem> {

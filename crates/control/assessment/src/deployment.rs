@@ -1,7 +1,7 @@
 //! The two kinds of deployment, which need different names and commands in the status.
 
+use api::AdminError;
 use api::admin::ClusterStatus;
-use api::{AdminError, compat};
 use domain::NodeId;
 use domain::registry::NodeRow;
 use membership::disk_names::DiskNames;
@@ -37,7 +37,7 @@ impl Deployment {
     pub fn quote_node_error(&self, error: &str) -> String {
         match self {
             Self::Roles => error.into(),
-            Self::Servers(_) => self.quote(&compat::cause_of_node_error(error)),
+            Self::Servers(_) => self.quote(&cause_of_node_error(error)),
         }
     }
 
@@ -47,7 +47,7 @@ impl Deployment {
         if let Self::Servers(names) = self
             && let AdminError::Conflict(reason) | AdminError::Coded(_, reason) = &mut error
         {
-            *reason = names.apply(&compat::refusal_for_servers(reason));
+            *reason = names.apply(&refusal_for_servers(reason));
         }
         error
     }
@@ -68,7 +68,7 @@ impl Deployment {
     pub fn quote_rollback(&self, reason: &str) -> String {
         match self {
             Self::Roles => reason.into(),
-            Self::Servers(_) => self.quote(&compat::cause_of_rollback(reason)),
+            Self::Servers(_) => self.quote(&cause_of_rollback(reason)),
         }
     }
 
@@ -91,7 +91,69 @@ impl Deployment {
             pass.subject = self.quote(&pass.subject);
         }
         if let Some(reason) = &mut status.outdated {
-            *reason = self.quote(compat::cause_of_outdated_metadata(reason));
+            *reason = self.quote(cause_of_outdated_metadata(reason));
         }
+    }
+}
+
+/// Returns the error of a data node without the words and commands for the separate roles. Data
+/// nodes send their errors only as text.
+fn cause_of_node_error(error: &str) -> String {
+    let parts = error.split("; ");
+    let kept = parts.filter(|part| !part.contains("`kvfs node "));
+    Vec::from_iter(kept)
+        .join("; ")
+        .replace("not this node: ", "kvfs does not use this disk: ")
+}
+
+/// Returns the reason why a command about a data node was refused, with the advice for servers in
+/// place of that for the separate roles. The state machine replies with such reasons only as text.
+fn refusal_for_servers(reason: &str) -> String {
+    reason
+        .replace("`kvfs node drain ", "`kvfs disk drain ")
+        .replace(" data nodes, and ", " disks, and ")
+        .replace("add a node first", "add a disk first")
+}
+
+/// Returns the stored reason why a coordinator counts as regressed, without the sentences that
+/// advise `kvfs coord` commands, which do not apply to `kvfs server`.
+fn cause_of_rollback(reason: &str) -> String {
+    let sentences = reason.split(". ");
+    let kept = sentences.filter(|sentence| !sentence.contains("`kvfs coord "));
+    Vec::from_iter(kept).join(". ")
+}
+
+/// Returns the cause in the stored reason why the metadata is outdated, without the advice.
+fn cause_of_outdated_metadata(reason: &str) -> &str {
+    reason.split(". ").next().unwrap_or(reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_of_data_nodes_lose_the_commands_of_the_separate_roles() {
+        let error = "not this node: /d/stamp: bad checksum; add a node with `kvfs node add`";
+        assert_eq!(
+            cause_of_node_error(error),
+            "kvfs does not use this disk: /d/stamp: bad checksum"
+        );
+    }
+
+    #[test]
+    fn stored_reasons_lose_their_advice() {
+        let rollback = "the group has lost changes. This one saves them in the backup /a/b.bak. \
+            Restore that file, or accept the loss with `kvfs coord members replace`";
+        assert_eq!(
+            cause_of_rollback(rollback),
+            "the group has lost changes. This one saves them in the backup /a/b.bak"
+        );
+        let outdated =
+            "data node 1.a.kvfs:9002 was used with newer metadata. Stop all coordinators";
+        assert_eq!(
+            cause_of_outdated_metadata(outdated),
+            "data node 1.a.kvfs:9002 was used with newer metadata"
+        );
     }
 }

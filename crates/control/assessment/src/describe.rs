@@ -11,7 +11,6 @@ mod steps;
 pub(crate) mod verdict;
 
 use api::admin::ClusterStatus;
-use api::compat;
 use api::data_health::{DataHealth, HealthCode};
 use api::health::{HealthCounts, HealthSummary};
 use api::repair::Reason;
@@ -146,7 +145,7 @@ fn data(
         ),
         HealthCode::Checking | HealthCode::Unavailable => match &assessment.caveat {
             Some(caveat) => verdict::caveat(caveat),
-            None => compat::state_of_data(verdict).into(),
+            None => verdict::without_uploads(&verdict.headline).into(),
         },
     };
     if assessment.code == HealthCode::Reduced && report.disks_may_fail == Some(0) {

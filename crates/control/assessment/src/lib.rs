@@ -11,7 +11,7 @@
 //! Both [`conclude`] and [`complete`] call [`assess()`], which decides what is at risk, what
 //! clients can do and which step comes next, and then [`describe()`], which writes the sentences.
 //! All of these are pure functions of the status, so they also work on the status of a leader that
-//! runs another release. Only [`api::compat`] reads the sentences of such a leader.
+//! runs another release.
 //!
 //! [`StatusFinding`]: api::finding::StatusFinding
 

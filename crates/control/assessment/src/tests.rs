@@ -107,33 +107,26 @@ fn clients_get_the_same_sentence_from_leaders_of_all_releases() {
         };
         let later = serde_json::from_value(json!([{ "kind": "new", "count": 1 }])).unwrap();
         let expected = from_leader(status.findings.clone());
-        assert_eq!(from_leader(None), expected, "{case}, from 0.7");
         assert_eq!(from_leader(later), expected, "{case}, from a later release");
     }
 }
 
 #[test]
-fn headline_keeps_the_words_that_older_releases_search_for() {
+fn headline_says_why_uploads_fail() {
     let mut status = status(&[few_disks]);
     conclude(&mut status, None);
     assert_eq!(
         status.verdict.clone().unwrap().headline,
         format!("all objects are complete; any 2 data disks may fail. Puts fail: {TOO_FEW_DISKS}")
     );
-
-    // A leader of 0.6 sends nothing but that headline.
-    status.findings = None;
-    status.failure_forecast = None;
-    let reported = Outage::Reported(TOO_FEW_DISKS.into());
-    assert_eq!(assess(&status).access, Access::NoUploads(reported));
 }
 
 #[test]
-fn caveat_is_the_first_line_with_and_without_findings() {
+fn caveat_is_the_first_line_even_if_its_finding_is_unknown() {
     let mut status = status(&[few_voters]);
     conclude(&mut status, None);
     assert_eq!(status.data.state, DataState::Checking);
-    for findings in [status.findings.clone(), None] {
+    for findings in [status.findings.clone(), vec![StatusFinding::Unknown]] {
         status.findings = findings;
         complete(&mut status, None);
         assert_eq!(
@@ -367,7 +360,7 @@ fn warn(status: &mut ClusterStatus, code: Code) {
 }
 
 fn find(status: &mut ClusterStatus, finding: StatusFinding) {
-    status.findings.get_or_insert_default().push(finding);
+    status.findings.push(finding);
 }
 
 fn find_in_data(status: &mut ClusterStatus, finding: DataFinding) {

@@ -149,7 +149,7 @@ impl Coordinator {
         let mut status = ClusterStatus {
             verdict: None,
             health: None,
-            findings: Some(findings),
+            findings,
             failure_forecast: None,
             uploads_survive_a_disk: None,
             servers: Vec::new(),
@@ -175,7 +175,7 @@ impl Coordinator {
             warnings,
             notes: Vec::from_iter(warnings::size(tables, nodes.len())?.note()),
             readers,
-            replication: Some(replication),
+            replication,
             offsite,
             log_replicas: self.core.log_replicas.current_report(),
             backup_age_seconds: backup_age.map(|age| age.as_secs()),

@@ -47,8 +47,7 @@ pub struct NodeInfo {
     /// `true` if the node's directory is not the one that the metadata has recorded for it. `kvfs
     /// disk replace`, or `kvfs node replace` for the separate roles, accepts the new directory.
     pub lost: bool,
-    /// The incarnation that the node had before it was lost. `None` if the node is not lost, or if
-    /// the leader runs an older version.
+    /// The incarnation that the node had before it was lost. `None` if the node is not lost.
     #[serde(default)]
     pub lost_incarnation: Option<String>,
     /// The kind of directory that the node has instead of the directory that the registry expects,
@@ -76,7 +75,7 @@ pub struct NodeInfo {
     #[serde(default)]
     pub free_inodes: Option<u64>,
     /// The free bytes that uploads may use, which excludes the space that the disk keeps in
-    /// reserve. `None` if the leader runs an older version.
+    /// reserve. `None` if the node does not respond.
     #[serde(default)]
     #[serde(rename = "room_bytes")]
     pub writable_bytes: Option<u64>,
@@ -94,7 +93,7 @@ impl NodeInfo {
             domain: self.domain.clone(),
             pool: self.pool,
             weight: self.weight,
-            writable_bytes: self.writable_bytes.or(self.free_bytes).filter(|_| accepts),
+            writable_bytes: self.writable_bytes.filter(|_| accepts),
             used_bytes: self.copy_bytes,
         }
     }
@@ -123,18 +122,16 @@ pub struct ClusterStatus {
     pub cluster_id: String,
     /// Grows whenever a data node is added, removed or changed.
     pub epoch: u64,
-    /// The state in one line, and the next step. `None` if the leader runs an older version.
+    /// The state in one line, and the next step. The leader derives it from the other fields.
     #[serde(default)]
     pub verdict: Option<DataHealth>,
     /// The health summary. A gateway adds it, so it is `None` straight from a coordinator.
     #[serde(default)]
     pub health: Option<crate::health::HealthSummary>,
-    /// Further problems, which neither `data` nor `warnings` can express. `None` if the leader is
-    /// older than 0.8.
+    /// Further problems, which neither `data` nor `warnings` can express.
     #[serde(default)]
-    pub findings: Option<Vec<StatusFinding>>,
-    /// Whether reads, writes and elections work right now. `None` for the separate roles, and if
-    /// the leader is older than 0.7.
+    pub findings: Vec<StatusFinding>,
+    /// Whether reads, writes and elections work right now. `None` for the separate roles.
     #[serde(default)]
     #[serde(rename = "outlook")]
     pub failure_forecast: Option<domain::failure_forecast::FailureForecast>,
@@ -151,8 +148,7 @@ pub struct ClusterStatus {
     /// Whether the data is complete, and the progress of repairs.
     #[serde(default)]
     pub data: DataReport,
-    /// How much more data fits. `None` for the separate roles, and if the leader is starting or
-    /// runs an older version.
+    /// How much more data fits. `None` for the separate roles, and if the leader is starting.
     #[serde(default)]
     pub space: Option<SpaceReport>,
     /// The compressed data of the store, before and after its compression.
@@ -210,9 +206,9 @@ pub struct ClusterStatus {
     /// The 100 consumers of bucket changes, such as webhooks and mirrors, that are furthest behind.
     #[serde(default)]
     pub readers: Vec<crate::history::CursorInfo>,
-    /// The replication to other sites. `None` if the leader is older than 0.8.
+    /// The replication to other sites.
     #[serde(default)]
-    pub replication: Option<crate::replication::ReplicationReport>,
+    pub replication: crate::replication::ReplicationReport,
 }
 
 /// A backup at another site, in the status.
@@ -313,8 +309,7 @@ pub struct RepairReport {
     /// Their bytes.
     pub bytes: u64,
     /// The part of these bytes that the leader has read and written itself. It does so if the
-    /// receiving node runs an older version, cannot reach the other nodes, or runs in the leader's
-    /// own `kvfs up` process.
+    /// receiving node cannot reach the other nodes, or runs in the leader's own `kvfs up` process.
     #[serde(default)]
     pub relayed_bytes: u64,
     /// Number of times that all files on the nodes were verified. The first pass may be incomplete,

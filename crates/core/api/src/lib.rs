@@ -13,7 +13,6 @@ pub mod caller;
 pub mod changes;
 pub mod chunk_store;
 pub mod clock;
-pub mod compat;
 pub mod compression;
 pub mod conditions;
 pub mod credentials;

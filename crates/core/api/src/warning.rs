@@ -28,8 +28,7 @@ pub struct Warning {
 }
 
 /// The next step of an operator.
-// `compat` implements `Deserialize`, and fills in the fields that older releases do not send.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Step {
     /// The instruction, with the condition under which the command is right.

@@ -144,8 +144,6 @@ async fn errors_keep_the_phrases_that_release_0_6_searches_for() -> Result<()> {
         KvfsOperator, change their holders, or create keys for these.";
     boss.says("user remove otto", 4, only_root);
 
-    let older = api::compat::older_leader_error("a").to_string();
-    assert!(older.contains("has an older version"), "{older}");
     let hold = domain::hold::cluster_recovery_reason("2027-01-01T00:00:00Z");
     assert!(hold.contains("kvfs cluster recover"), "{hold}");
     // The tests of `consensus` check that the report of a rollback contains this constant.

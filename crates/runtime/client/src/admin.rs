@@ -17,7 +17,6 @@ use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::compat;
 use crate::download::Download;
 use crate::http::Http;
 use crate::leader::{LeaderFilter, LeaderSearch, leader_named};
@@ -138,7 +137,7 @@ impl HttpAdmin {
         }
         Box::pin(async move {
             let mut reply = self.send_to_leader(request.clone()).await?;
-            if self.key.is_some() && compat::is_refused_by_s3(&reply) {
+            if self.key.is_some() && is_refused_by_s3(&reply) {
                 let without_key = Self {
                     key: None,
                     ..self.clone()
@@ -334,6 +333,13 @@ fn said(reply: &Reply) -> String {
     refusal(reply.status, &reply.body).to_string()
 }
 
+/// Returns whether the response to an admin request is an XML error of the S3 API. The gateway then
+/// has no admin token, and may need no authentication, so the caller tries again without its access
+/// key.
+fn is_refused_by_s3(reply: &Reply) -> bool {
+    !reply.status.is_success() && reply.body.trim_ascii_start().starts_with(b"<?xml")
+}
+
 /// Converts a response to an error.
 fn refusal(status: StatusCode, body: &[u8]) -> AdminError {
     let mut json = serde_json::from_slice::<serde_json::Value>(body).unwrap_or_default();
@@ -357,7 +363,7 @@ fn refusal(status: StatusCode, body: &[u8]) -> AdminError {
         status if status.is_client_error() => AdminError::Invalid(said),
         _ => AdminError::Unavailable(said),
     };
-    match code.or_else(|| compat::admin_code(&error)) {
+    match code {
         // The server's advice is meant for people who write their own HTTP requests. Replace it
         // with advice for users of the commands.
         Some(AdminCode::WrongToken) => AdminError::Refused(WRONG_TOKEN.into()),
@@ -403,24 +409,15 @@ mod tests {
     }
 
     #[test]
-    fn errors_get_their_codes_from_new_and_old_servers() {
-        use api::AdminCode::{
-            NeedsMonitor, NoSuchBackup, OlderLeader, StripesTooWide, WrongSignature,
-        };
+    fn only_the_field_decides_the_code_of_an_error() {
+        use api::AdminCode::{StripesTooWide, WrongSignature};
 
         #[rustfmt::skip]
         let cases = [
             (409, "in other words", Some("stripes-too-wide"), Some(StripesTooWide)),
             (409, "in other words", Some("of-a-later-release"), None),
-            (409, "5 data nodes, and 2 stripes have 6 shards", None, Some(StripesTooWide)),
-            (400, "5 data nodes, and 2 stripes have 6 shards", None, None),
-            (404, "there is no backup \"attic\"", None, Some(NoSuchBackup)),
-            (404, "there is no such admin path", None, None),
-            (403, "or a user with the policy KvfsMonitor", None, Some(NeedsMonitor)),
-            (403, "or a user with the policy KvfsOperator", None, None),
+            (409, "5 data nodes, and 2 stripes have 6 shards", None, None),
             (401, "in other words", Some("wrong-signature"), Some(WrongSignature)),
-            (401, "The signature does not match the request", None, Some(WrongSignature)),
-            (503, "the leader a has an older version; use", None, Some(OlderLeader)),
         ];
         for (status, message, code, expected) in cases {
             let status = StatusCode::from_u16(status).unwrap();
@@ -437,13 +434,10 @@ mod tests {
     }
 
     #[test]
-    fn wrong_token_gets_the_advice_for_commands_from_new_and_old_servers() {
-        let old = "the admin token is missing or wrong: send `Authorization: Bearer TOKEN`";
-        for (message, code) in [("in other words", Some("wrong-token")), (old, None)] {
-            let body = serde_json::json!({ "error": message, "code": code }).to_string();
-            let error = refusal(StatusCode::UNAUTHORIZED, body.as_bytes());
-            assert_eq!(error, AdminError::Refused(WRONG_TOKEN.into()), "{body}");
-        }
+    fn wrong_token_gets_the_advice_for_commands() {
+        let body = br#"{ "error": "in other words", "code": "wrong-token" }"#;
+        let error = refusal(StatusCode::UNAUTHORIZED, body);
+        assert_eq!(error, AdminError::Refused(WRONG_TOKEN.into()));
     }
 
     async fn keys_from(responses: Vec<String>) -> Result<Vec<UrlKeyInfo>, AdminError> {

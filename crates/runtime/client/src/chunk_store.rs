@@ -37,7 +37,6 @@ use domain::{ChunkId, Crc32c, NodeId, Token, codec};
 use serde::de::DeserializeOwned;
 
 use crate::bulk::{BulkClient, Transfer, Transferred};
-use crate::compat;
 use crate::frames::{FrameClient, NoResponse, silent};
 use crate::http::Http;
 use crate::request::{HttpError, HttpRequest, Reply};
@@ -399,7 +398,7 @@ impl ChunkStore for HttpChunkStore {
             .header("range", place);
         let reply = self.send(request).await?;
         let whole = reply.status == StatusCode::PARTIAL_CONTENT && reply.body.len() == range.len();
-        match checksums_around(&reply, crc, &range).filter(|_| whole) {
+        match checksums_around(&reply).filter(|_| whole) {
             Some((before, after)) => Ok(ChunkPart {
                 bytes: reply.body,
                 before,
@@ -420,11 +419,8 @@ impl ChunkStore for HttpChunkStore {
     }
 
     async fn fetch(&self, order: &Fetch) -> Result<Fetched, ChunkError> {
-        let query = order
-            .file_bytes
-            .map_or(String::new(), |bytes| format!("?bytes={bytes}"));
-        let request = HttpRequest::new(Method::POST, format!("/chunks/fetch{query}"))
-            .body(codec::encode(order));
+        let target = format!("/chunks/fetch?bytes={}", order.file_bytes);
+        let request = HttpRequest::new(Method::POST, target).body(codec::encode(order));
         self.record(request.timeout(FETCH_WITHIN + CHUNK_TIMEOUT))
             .await
     }
@@ -485,10 +481,7 @@ impl ChunkStore for HttpChunkStore {
         let target = format!("/chunks/deep?idx={bucket}&newest={newest}");
         let request = HttpRequest::new(Method::GET, target);
         let reply = self.send(request.timeout(LIST_WITHIN)).await?;
-        if reply.status == StatusCode::PARTIAL_CONTENT {
-            return self.decode(&reply);
-        }
-        self.decode(&reply).map(compat::listing_of_plain_list)
+        self.decode(&reply)
     }
 
     async fn tally(&self, first: u8) -> Result<Vec<HoldingRow>, ChunkError> {
@@ -518,7 +511,7 @@ impl ChunkStore for HttpChunkStore {
 
     async fn domain(&self) -> Result<Option<String>, ChunkError> {
         // The node's failure domain comes in a header of the status response. The binary status
-        // record cannot get another field without breaking older releases.
+        // record has a fixed format without a field for it.
         let reply = self.send(HttpRequest::new(Method::GET, "/node")).await?;
         let domain = reply.header(api::routes::HEADER_DOMAIN);
         Ok((!domain.is_empty()).then(|| domain.to_string()))
@@ -596,12 +589,10 @@ impl HttpChunkStore {
     }
 }
 
-/// Returns the checksums of the bytes before and after a part of a chunk with the checksum `crc`.
-fn checksums_around(reply: &Reply, crc: Crc32c, range: &Range<u32>) -> Option<(Crc32c, Crc32c)> {
-    if let Some((before, after)) = reply.header(HEADER_CRC_AROUND).split_once('-') {
-        return Some((before.parse().ok()?, after.parse().ok()?));
-    }
-    compat::checksums_around(reply, crc, range)
+/// Returns the checksums of the bytes before and after the part of a chunk in `reply`.
+fn checksums_around(reply: &Reply) -> Option<(Crc32c, Crc32c)> {
+    let (before, after) = reply.header(HEADER_CRC_AROUND).split_once('-')?;
+    Some((before.parse().ok()?, after.parse().ok()?))
 }
 
 /// Converts a response to an error. Uses the node's own error if the response contains one.

@@ -13,7 +13,6 @@ pub mod admin;
 mod bulk;
 pub mod calls;
 mod chunk_store;
-mod compat;
 pub mod connect;
 mod download;
 pub mod error;

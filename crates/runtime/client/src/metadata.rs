@@ -25,7 +25,6 @@ use domain::codec;
 use tokio::time::Instant;
 
 use crate::calls::Calls;
-use crate::compat;
 use crate::frames::NoResponse;
 use crate::http::Http;
 use crate::leader::{LeaderFilter, LeaderSearch, leader_named};
@@ -284,9 +283,11 @@ impl Coordinators {
             StatusCode::UNAUTHORIZED => Err(MetaError::Refused {
                 reason: reply.text(),
             }),
-            StatusCode::BAD_REQUEST if let Some(result) = compat::fallback(address, request) => {
-                result
-            }
+            // During a rolling upgrade, the coordinator may be unable to decode a new kind of
+            // change.
+            StatusCode::BAD_REQUEST if request.changes() => Err(MetaError::Unavailable {
+                reason: format!("the coordinator {address} does not know this request: upgrade it"),
+            }),
             StatusCode::SERVICE_UNAVAILABLE if let Some(leader) = leader_named(&reply) => {
                 Err(MetaError::NotLeader {
                     leader: Some(leader),

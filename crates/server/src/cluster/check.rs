@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use super::calls::{self, StopQuery};
 use super::state::State;
-use super::{compat, status};
+use super::status;
 use crate::routing::minio_health;
 
 /// Maximum number of chunk and stripe records that a check reads for an operator. Reading that many
@@ -45,9 +45,6 @@ const PUBLIC_WITHIN: Duration = Duration::from_secs(10);
 /// Asks the leader whether the servers in `stop_query` may stop.
 pub async fn ask(state: &State, stop_query: StopQuery) -> Result<Result<Check, UnknownName>> {
     let (leader, _) = calls::find_leader(state).await?;
-    if compat::lacks_calls(state, &leader) {
-        bail!(api::compat::older_leader_error(&leader));
-    }
     calls::send(state, &leader, calls::Request::Check(stop_query)).await
 }
 

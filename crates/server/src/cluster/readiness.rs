@@ -132,8 +132,7 @@ async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
 /// Returns the disks of this server that the cluster accepts. Fails if there are none, or if the
 /// cluster relies on a disk that does not work.
 fn accepted_disks(state: &State, view: &ClusterView, is_alone: bool) -> Result<Vec<NodeView>> {
-    // Leaders recognize this advice by its second command. See
-    // `api::compat::waits_for_new_disks`.
+    // Leaders recognize this advice by its second command. See `status::waits_for_new_disks`.
     let advice = |disk: &str| {
         format!(
             "mount it, accept a new disk with `kvfs disk replace {disk}`, or accept a whole new \

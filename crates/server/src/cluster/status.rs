@@ -7,7 +7,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::admin::{ClusterStatus, CoordInfo, WrongDirectory};
-use api::compat;
 use api::finding::StatusFinding;
 use api::servers::{LocalStatus, ServerState};
 use api::space::SpaceReport;
@@ -177,7 +176,7 @@ fn complete(state: &State, mut survey: Survey) -> ClusterStatus {
     status.uploads_survive_a_disk = Some(losses.uploads_survive_a_disk());
 
     let findings = findings(state, &status, &losses, &members);
-    status.findings.get_or_insert_default().extend(findings);
+    status.findings.extend(findings);
     let copies = status.verdict.as_ref().and_then(|verdict| verdict.copies);
     assessment::conclude(&mut status, copies);
     status
@@ -230,13 +229,19 @@ fn with_current_reason(mut server: ServerState, status: &ClusterStatus) -> Serve
             .iter()
             .all(|node| node.health == Health::Up && !node.lost);
     if let Some(reason) = &mut server.waits_for {
-        *reason = if are_accepted && compat::waits_for_new_disks(reason) {
+        *reason = if are_accepted && waits_for_new_disks(reason) {
             "its new disks were accepted a moment ago".into()
         } else {
             DiskNames::of_nodes(&status.nodes).apply(reason)
         };
     }
     server
+}
+
+/// Returns whether `reason`, for which a server is not ready, says that an operator must accept its
+/// new disks. Gossip carries that reason only as text.
+fn waits_for_new_disks(reason: &str) -> bool {
+    reason.contains("`kvfs cluster replace")
 }
 
 /// Gives each disk its name, and replaces the error of its probe if the gossip explains it better.

@@ -28,10 +28,6 @@ use crate::{BackgroundMemory, Connect, Reservation};
 /// and its sources would then wrongly seem unreachable.
 const MEMORY_WITHIN: Duration = Duration::from_secs(2);
 
-/// The assumed length of a file if the fetch request does not state it. This is the default length
-/// of a chunk.
-const USUAL_FILE_BYTES: u32 = 4 << 20;
-
 const NO_SOURCE: &str = "no node with a copy can be reached";
 
 /// Fetches the file that `order` describes from other nodes, and stores it in `target`. `connect`
@@ -159,7 +155,7 @@ impl<'a> Sources<'a> {
     }
 
     fn file_bytes(&self) -> usize {
-        self.order.file_bytes.unwrap_or(USUAL_FILE_BYTES) as usize
+        self.order.file_bytes as usize
     }
 
     /// Reads a file from the first node that has it intact. `is_counted` selects the nodes to try:

@@ -290,7 +290,9 @@ async fn fetch(
             "fetch takes a record, which coordinators send: {error}"
         ))
     })?;
-    order.file_bytes = query.get("bytes", "the length of the file")?;
+    order.file_bytes = query
+        .get("bytes", "the length of the file")?
+        .ok_or_else(|| Failure::bad(String::from("fetch needs `bytes`, the length of the file")))?;
     Ok(Format::Record.reply(&node.fetch(&order).await?, || ()))
 }
 

@@ -55,8 +55,9 @@ pub fn is_echo(status: &ClusterStatus, warning: &Warning) -> bool {
                 WarningCode::DiskUnused,
                 WarningCode::ServerDown,
             ];
-            let mut findings = status.findings.iter().flatten();
-            findings.any(|finding| *finding == StatusFinding::TooFewDisksForBackups)
+            status
+                .findings
+                .contains(&StatusFinding::TooFewDisksForBackups)
                 && causes.into_iter().any(|cause| has_warning(status, cause))
         }
         _ => false,

@@ -1,11 +1,9 @@
 //! The sentences of the health summary about replication rules, which copy buckets to other stores
 //! (*sites*).
 
-mod compat;
-
 use api::admin::ClusterStatus;
 use api::history::CursorInfo;
-use api::replication::{ReplicationReport, SiteReport};
+use api::replication::SiteReport;
 use bootstrap::durations::span;
 use domain::feed::Reader;
 use domain::plural::{counted, counted_as};
@@ -18,15 +16,9 @@ const SHOWN_SITES: usize = 10;
 /// Returns a sentence for each other site, and one about the buckets without a rule. A store
 /// without any rule gets no sentence.
 pub(super) fn describe(status: &ClusterStatus) -> Vec<String> {
-    match &status.replication {
-        Some(report) => of_report(report, &status.readers),
-        None => Vec::from_iter(compat::describe_readers(&status.readers)),
-    }
-}
-
-fn of_report(report: &ReplicationReport, readers: &[CursorInfo]) -> Vec<String> {
+    let report = &status.replication;
     let shown = report.sites.iter().take(SHOWN_SITES);
-    let mut sentences = Vec::from_iter(shown.map(|site| of_site(site, readers)));
+    let mut sentences = Vec::from_iter(shown.map(|site| of_site(site, &status.readers)));
     if report.sites.len() > SHOWN_SITES {
         let further = counted(report.sites.len() - SHOWN_SITES, "further site");
         sentences.push(format!("`kvfs status --output json` lists {further}"));

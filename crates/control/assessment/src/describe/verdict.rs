@@ -1,8 +1,6 @@
-//! Writes the *verdict*: the state of the store in one line, and the next step. The commands of
-//! releases up to 0.6 print that line instead of the full health summary.
+//! Writes the *verdict*: the state of the store in one line, and the next step.
 
 use api::admin::ClusterStatus;
-use api::compat::PUTS_FAIL;
 use api::data_health::{DataHealth, HealthCode};
 use api::repair::{DataReport, DataState};
 
@@ -10,6 +8,10 @@ use super::steps;
 use crate::assess::hardware::Weakness;
 use crate::assess::next_step::resume_repairs;
 use crate::assess::{Assessment, Caveat, code_of};
+
+/// Separates the state of the data from the reason why uploads fail, in the headline. Commands and
+/// gateways split the leader's headline at these words, so they must not change.
+const PUTS_FAIL: &str = ". Puts fail: ";
 
 /// Returns the health that follows from the state of the data alone.
 pub fn of_data(report: &DataReport) -> DataHealth {
@@ -47,6 +49,11 @@ pub(super) fn headline(assessment: &Assessment, status: &ClusterStatus) -> Strin
         headline += &format!("{PUTS_FAIL}{reason}");
     }
     headline
+}
+
+/// Returns a headline without its part about uploads.
+pub(super) fn without_uploads(headline: &str) -> &str {
+    headline.split(PUTS_FAIL).next().unwrap_or_default()
 }
 
 pub(super) fn caveat(caveat: &Caveat) -> String {

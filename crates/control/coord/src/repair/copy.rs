@@ -95,7 +95,7 @@ pub(crate) fn order_for(row: &UnitRow, index: u8, view: &ClusterView, layout: &L
         files,
         index,
         others,
-        file_bytes: Some(row.file_bytes),
+        file_bytes: row.file_bytes,
     }
 }
 

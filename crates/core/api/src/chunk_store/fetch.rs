@@ -28,10 +28,9 @@ pub struct Fetch {
     /// The other shards, in the order in which they are read if the wanted file must be computed.
     pub others: Vec<u8>,
     /// The length of each file, for which the node reserves memory. It is sent in the URL's query,
-    /// because older nodes could not decode this struct with another field. `None` if the leader is
-    /// too old to send it.
+    /// because the encoding of this struct is fixed.
     #[serde(skip)]
-    pub file_bytes: Option<u32>,
+    pub file_bytes: u32,
 }
 
 /// A file, and the nodes that may have it.

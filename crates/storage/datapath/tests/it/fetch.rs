@@ -51,7 +51,7 @@ async fn copy(faults: &[Fault], local_timeout: Option<Duration>) -> Result<(), F
         }],
         index: 0,
         others: Vec::new(),
-        file_bytes: None,
+        file_bytes: 4 << 20,
     };
 
     let target = MemChunkStore::formatted(NodeId(9), 10);

@@ -164,7 +164,7 @@ fn a_version_is_completed_only_while_the_target_has_it() {
 
 async fn replication_report(run: &Run) -> ReplicationReport {
     let leader = leader_of(run.cluster.as_ref().unwrap());
-    leader.status().await.unwrap().replication.unwrap()
+    leader.status().await.unwrap().replication
 }
 
 /// Returns how many buckets of the only site are up to date, behind, failing and paused.

@@ -18,10 +18,7 @@ const ENOUGH: usize = 1000;
 const MAX_PREFIX: usize = 1024;
 
 pub async fn list(call: Call, page: BucketPage, _: Nothing) -> Outcome<BucketList> {
-    let histories = match call.admin.fetch(&HISTORIES).await {
-        Err(AdminError::NotFound(_)) => None,
-        found => Some(found?),
-    };
+    let histories = call.admin.fetch(&HISTORIES).await?;
     let mut list = BucketList::default();
     let mut after = page.after;
     while list.buckets.len() < ENOUGH {
@@ -36,12 +33,8 @@ pub async fn list(call: Call, page: BucketPage, _: Nothing) -> Outcome<BucketLis
         };
         after = Some(last.to_string());
         for (name, bucket) in &page {
-            let has_history = match &histories {
-                Some(all) => all.iter().any(|other| other == name.as_str()),
-                // A bucket's history keeps its replaced objects. A metadata leader of an older
-                // release cannot list the buckets that have one, so ask for each bucket.
-                None => restorable_since(&call, name).await?.is_some(),
-            };
+            // A bucket's history keeps its replaced objects.
+            let has_history = histories.iter().any(|other| other == name.as_str());
             list.buckets
                 .extend(Subject::new(name.as_str(), bucket).listed(&call.who, has_history));
             tokio::task::yield_now().await;

@@ -14,7 +14,6 @@
 mod access_check;
 mod audited;
 mod buckets;
-mod compat;
 mod context;
 mod doctor;
 mod identities;

@@ -13,7 +13,6 @@
 
 mod attributes;
 mod buckets;
-mod compat;
 mod content;
 mod destinations;
 mod expiry;
@@ -30,7 +29,7 @@ mod site_rules;
 mod sites;
 mod uploads;
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
 use ::objects::encryption::KeyError;
@@ -74,9 +73,6 @@ pub struct Cluster {
     /// The revision of the access keys and the configuration at which the cache `buckets` was last
     /// emptied.
     keys_revision: AtomicU64,
-    /// Whether all gateways were seen to support the feature level
-    /// [`domain::level::ENFORCING_LEVEL`], and so can read upload ids that contain a secret.
-    are_gateways_new: AtomicBool,
     /// The length of a day for lifecycle rules. Tests and demos shorten it.
     day_ms: AtomicU64,
     clock: Arc<dyn Clock>,
@@ -106,7 +102,6 @@ impl Cluster {
             target_client: Default::default(),
             root: Default::default(),
             keys_revision: AtomicU64::new(0),
-            are_gateways_new: AtomicBool::new(false),
             day_ms: AtomicU64::new(crate::wire::lifecycle::DAY_MS),
             clock,
             entropy,
@@ -152,8 +147,7 @@ impl Cluster {
     }
 
     async fn commit(&self, change: BucketChange, decided_at: DecidedAt) -> Result<Outcome> {
-        let settings = self.guard(change.bucket(), decided_at).await?;
-        let change = change.guarded_by(settings);
+        let change = change.guarded_by(decided_at);
         self.objects.commit(change).await.map_err(refused)
     }
 }

@@ -95,15 +95,8 @@ pub trait Identities: Send + Sync + 'static {
     /// Returns a directory with all changes that were acknowledged. It also refreshes the access
     /// keys.
     async fn fresh_directory(&self) -> Result<Arc<Directory>>;
-    /// Writes all rows or none. Returns `false` if there was a change since `seen`. The rows in
-    /// `tombstones` record the names that the change deletes or renames. They are left out while
-    /// older coordinators or gateways run.
-    async fn write_rows(
-        &self,
-        seen: &Directory,
-        rows: Vec<Row>,
-        tombstones: Vec<Row>,
-    ) -> Result<bool>;
+    /// Writes all rows or none. Returns `false` if there was a change since `seen`.
+    async fn write_rows(&self, seen: &Directory, rows: Vec<Row>) -> Result<bool>;
     /// Returns the wall clock, in milliseconds.
     fn now_ms(&self) -> u64;
     /// Returns random bytes, for a secret or an id.
@@ -122,8 +115,9 @@ pub trait Identities: Send + Sync + 'static {
 }
 
 /// Makes sure that all coordinators and gateways support a feature level, and locks out the
-/// gateways of older releases from now on. Call it before storing something that older gateways
-/// would ignore or misread.
+/// gateways of older releases from now on. A gateway calls it for the minimum level when it
+/// starts. A feature of a higher level calls it before storing something that older gateways would
+/// ignore or misread.
 pub async fn require_level(store: &dyn Identities, level: u32) -> Result<()> {
     let path = rows::path("", "level", &level.to_string());
     if store.directory().has_row(&path) {
@@ -141,10 +135,11 @@ pub async fn change<T>(
 ) -> Result<T> {
     for _ in 0..ATTEMPTS {
         let directory = store.fresh_directory().await?;
-        let (rows, result) = plan(&directory)?;
+        let (mut rows, result) = plan(&directory)?;
         directory.check_space(&rows)?;
         let tombstones = directory.tombstones(&rows, store.now_ms())?;
-        if rows.is_empty() || store.write_rows(&directory, rows, tombstones).await? {
+        rows.extend(tombstones);
+        if rows.is_empty() || store.write_rows(&directory, rows).await? {
             return Ok(result);
         }
     }

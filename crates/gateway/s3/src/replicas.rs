@@ -17,8 +17,9 @@
 //! between catching up and keeping the rollback.
 //!
 //! The sites are upgraded separately, so these records follow the format rule of ADR 121: a field
-//! never changes, and new variants go to the end. A site of release 0.7 knows the actions up to
-//! [`Action::AbortUpload`], and those actions get only replies that release 0.7 knows.
+//! never changes, and new variants go to the end. Both sites must support
+//! [`MIN_SITE_LEVEL`]. A target states its level, and a sender shows its support by sending
+//! [`SITE_HEADER`](comparison::SITE_HEADER) and [`ARRIVALS_HEADER`].
 
 pub mod comparison;
 pub mod merge;
@@ -41,6 +42,10 @@ use crate::access::lock::ObjectLock;
 use crate::store::{ObjectPart, StoredChecksum, Tags};
 use crate::wire::error::{Code, Result, S3Error};
 
+/// The lowest [level](domain::level) of a site with which this one replicates. That is the level of
+/// release 0.9, whose sites know all actions of this protocol.
+pub const MIN_SITE_LEVEL: u32 = domain::level::SENT_EXPIRY_LEVEL;
+
 /// The parameter that selects the operations of this protocol.
 pub const SUBRESOURCE: &str = "kvfs-replicas";
 
@@ -48,7 +53,6 @@ pub const SUBRESOURCE: &str = "kvfs-replicas";
 pub const TARGET_ROOT_ELEMENT: &str = "ReplicaTarget";
 
 /// The header of a response that lists the items which were refused for lack of space, as in `0,3`.
-/// It is not a kind of [`Reply`], so that a sender of 0.7.0 can still read the replies.
 pub const NO_SPACE_HEADER: &str = "x-kvfs-full";
 
 /// The header with the number of changes that the receiving bucket has got from other sites. A
@@ -124,7 +128,7 @@ pub enum Action {
         since_ms: u64,
     },
     /// Changes nothing, and is refused while the receiver awaits its operator's choice after a
-    /// restore. Senders of 0.8 and 0.9 begin a resync with it.
+    /// restore. Senders of release 0.9 begin a resync with it.
     CatchUp,
     /// Restores lost content of a version. The bytes that [`Reply::ContentLost`] has named follow
     /// the item.
@@ -136,8 +140,7 @@ pub enum Action {
     #[serde(rename = "Reinstate")]
     MakeCurrentAgain(VersionId),
     /// Stores the delete marker of a lifecycle rule as an expiry, unless the receiver already has
-    /// something of the key. The versions that it hides follow. Only a receiver of
-    /// [`SENT_EXPIRY_LEVEL`](domain::level::SENT_EXPIRY_LEVEL) knows this action and the next two.
+    /// something of the key. The versions that it hides follow.
     Expiry(Replica),
     /// Like `Expiry`, but only if a lifecycle rule of the receiver would also have expired this
     /// version by now. The version is the one that the marker hides.

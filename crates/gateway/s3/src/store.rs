@@ -7,7 +7,6 @@ use bytes::Bytes;
 use domain::change::Precondition;
 use domain::change::replica::Replica;
 use domain::encryption::{BucketEncryption, Encryption, Envelope};
-use domain::level::{BUCKET_RULES_LEVEL, WEBSITE_LEVEL};
 use domain::record::ObjectName;
 use domain::version::Origin;
 pub use domain::version::{Deleted, Deletion, ListRequest, Listed, VersionId, Versioning};
@@ -132,25 +131,6 @@ pub enum Setting {
     /// a rule that covers all buckets. Unlike `Replication`, it is not recorded as the owner's
     /// decision to keep or remove a rule.
     Sites(Vec<replication::Rule>, SiteLinks),
-}
-
-impl Setting {
-    /// Returns the feature level that a gateway's release must support to obey this setting. `None`
-    /// if all releases obey it.
-    pub fn level(&self) -> Option<u32> {
-        match self {
-            Self::Lifecycle(rules, _) => rules.iter().filter_map(lifecycle::Rule::level).max(),
-            Self::Notifications(rules) => rules.iter().filter_map(notification::Rule::level).max(),
-            Self::Encryption(settings) => {
-                let blocks = settings.blocked == Some(encryption::Blocked::ClientKeys);
-                blocks.then_some(BUCKET_RULES_LEVEL)
-            }
-            Self::Replication(rules) => replication::level(rules),
-            Self::Sites(..) => Some(domain::level::SITES_LEVEL),
-            Self::Website(Some(_)) => Some(WEBSITE_LEVEL),
-            _ => None,
-        }
-    }
 }
 
 impl Bucket {
@@ -420,8 +400,6 @@ impl From<&Object> for Stored {
 pub struct Incoming {
     /// Its length, if the client has announced it.
     pub length: Option<u64>,
-    /// The algorithm of the checksum that is computed from its bytes.
-    pub algorithm: Option<Algorithm>,
     /// Its bytes. The stream fails if they do not match their checksums.
     pub bytes: Body,
     /// Its SHA-256, if that is computed for a signature.

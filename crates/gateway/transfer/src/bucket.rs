@@ -193,11 +193,6 @@ impl<'a> Round<'a> {
         };
         let mut ours = match target.next().await {
             Err(error) if error.is_not_found() && transfer.options.only_compares => None,
-            Err(error) if error.is_unsupported() => {
-                let message = "this server is too old to record where an imported object came \
-                    from; upgrade it";
-                return Err(TransferError::Invalid(message.into()));
-            }
             first => first?,
         };
 

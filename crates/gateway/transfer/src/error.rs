@@ -77,6 +77,13 @@ pub enum TransferError {
     /// A list is not in byte order. Further lists of this store are sorted by the client.
     #[error("the list of keys is not in order")]
     Unordered,
+    /// The target of a replication rule is a kvfs store below
+    /// [`MIN_SITE_LEVEL`](s3::replicas::MIN_SITE_LEVEL).
+    #[error(
+        "the target runs a release of kvfs from before 0.9, or has not finished its upgrade: \
+         upgrade and start all servers of the target"
+    )]
+    OutdatedTarget,
     /// A permanent failure, with its explanation. Another attempt would fail in the same way.
     #[error("{0}")]
     Invalid(String),

@@ -83,8 +83,6 @@ pub(crate) struct RuleLink {
     /// All of the bucket's rules for this target, [merged](Rule::merged) into one.
     pub rule: Rule,
     pub job: Job,
-    /// The [id](Cluster::site_id) with which this store names itself to a kvfs target.
-    pub site_id: Option<String>,
     /// Whether the link only tests the target, for a rule that may never be added.
     pub is_test_only: bool,
     /// The id of the source bucket. If the target is a whole site and not one bucket, each request
@@ -227,7 +225,7 @@ impl Replicator {
     }
 
     /// Creates the clients for a rule of the bucket `name`. `settings` are that bucket's settings.
-    async fn link(
+    fn link(
         &self,
         store: &Arc<Cluster>,
         name: &BucketName,
@@ -241,7 +239,6 @@ impl Replicator {
             bucket: name.clone(),
             rule,
             job: self.job(name, site)?,
-            site_id: store.site_id().await?,
             is_test_only: false,
             source_bucket_id: is_whole_site.then(|| store.source_id(settings)),
             arrivals: AtomicU64::new(0),
@@ -408,11 +405,9 @@ impl RuleRunner {
         let created_ms = settings.created_ms.cast_signed();
         let timeline = stamp::timeline(&state.cursor.to_string(), Some(created_ms));
 
-        let site_id = store.site_id().await?;
         let cached_worker = self.idle_workers.lock().remove(pair);
-        let cached_worker = cached_worker.filter(|worker| {
-            worker.matches_settings(&rule, &site, &timeline) && worker.site_id() == &site_id
-        });
+        let cached_worker =
+            cached_worker.filter(|worker| worker.matches_settings(&rule, &site, &timeline));
         // Ask the target site again to pair its bucket with ours after any problem, because the
         // cause may be that it refuses an unpaired bucket.
         let is_target_unconfirmed = state.problem.is_some() || state.progress.peer.is_none();
@@ -421,8 +416,9 @@ impl RuleRunner {
         let mut worker = match cached_worker {
             Some(worker) => worker,
             None => {
-                let link = self.replicator.link(store, bucket, &settings, rule, &site);
-                let link = link.await?;
+                let link = self
+                    .replicator
+                    .link(store, bucket, &settings, rule, &site)?;
                 link.target().limit(self.bandwidths.of(store, target));
                 Worker::new(link, site.clone(), owner, timeline)
             }

@@ -34,7 +34,6 @@ use bytes::Bytes;
 use domain::encryption::{ClientKey, Encryption, Envelope, Parent};
 use domain::feed::Cursor;
 use domain::form::BodyLength;
-use domain::level::HEAD_LEVEL;
 use domain::located::LocatedExtent;
 use domain::policy::Redundancy;
 use domain::record::{ObjectName, ObjectRow};
@@ -157,9 +156,6 @@ impl Objects {
         id: Option<VersionId>,
         known: Option<LogPosition>,
     ) -> BoxFuture<'a, Result<Opened, ObjectError>> {
-        if self.inner.level.load(Ordering::Relaxed) < HEAD_LEVEL {
-            return self.open_version(name, id, known);
-        }
         self.open_with(name, Query::head(name.clone(), id, known))
     }
 
@@ -313,8 +309,6 @@ impl ObjectReader {
             }
             let (objects, body) = (&self.objects, self.found.row.body);
             let wanted = objects.resolve_policy(bucket, Redundancy::AsConfigured, None)?;
-            // An older coordinator does not report the redundancy. The result is then `None`, and
-            // the caller writes the content again instead of sharing it.
             let found = objects.query(Query::redundancy(body)).await?;
             Ok(found
                 .is_some_and(|found| wanted.is_met_by(&found))

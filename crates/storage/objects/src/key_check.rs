@@ -23,7 +23,6 @@ use api::sync::Mutex;
 use domain::change::{Change, NewBody, Refusal};
 use domain::encryption::Parent;
 use domain::keys_version::KeysVersion;
-use domain::level::KEYED_LEVEL;
 use futures_util::future::BoxFuture;
 
 use crate::error::ObjectError;
@@ -101,6 +100,15 @@ impl KeyCheck {
         self.0.credentials.client()
     }
 
+    /// Returns the check of the current request, or `None` for background work. Fails if the
+    /// request has lost its credentials.
+    fn unless_revoked() -> Result<Option<Self>, ObjectError> {
+        match Self::current() {
+            Some(check) if check.is_revoked() => Err(ObjectError::Revoked),
+            check => Ok(check),
+        }
+    }
+
     fn state(&self) -> State {
         *self.0.state.lock()
     }
@@ -118,21 +126,19 @@ impl Objects {
         })
     }
 
-    /// Reads the current version of the keys. Older coordinators report it only in the *view*,
-    /// their description of the cluster that gateways follow.
+    /// Reads the current version of the keys.
     pub fn keys_version(&self) -> BoxFuture<'_, Result<KeysVersion, ObjectError>> {
         Box::pin(async move {
-            if self.has_level(KEYED_LEVEL).await? {
-                let (version, _) = self
-                    .retrying(|| self.inner.meta.keyed_read(&Read::Cluster))
-                    .await?;
-                self.note_keys(version);
-            }
+            let (version, _) = self
+                .retrying(|| self.inner.meta.keyed_read(&Read::Cluster))
+                .await?;
+            self.note_keys(version);
             Ok(self.newest_keys())
         })
     }
 
-    /// Returns the newest version that the view, a reply or the current request has shown.
+    /// Returns the newest version that a reply, the current request or the gateway's view of the
+    /// cluster has shown.
     pub(crate) fn newest_keys(&self) -> KeysVersion {
         let of_request = KeyCheck::current().map(|check| check.state().version);
         KeysVersion::from(&*self.view())
@@ -144,10 +150,7 @@ impl Objects {
     /// the current request again.
     pub(crate) async fn checked_read(&self, read: &Read) -> Result<ReadResponse, ObjectError> {
         let meta = &self.inner.meta;
-        let Some(check) = self
-            .key_check()
-            .await?
-            .filter(|check| !check.state().has_committed)
+        let Some(check) = KeyCheck::unless_revoked()?.filter(|check| !check.state().has_committed)
         else {
             return self.retrying(|| meta.read(read)).await;
         };
@@ -162,7 +165,7 @@ impl Objects {
         request: &ChangeNumber,
         change: &Change,
     ) -> Result<Changed, ObjectError> {
-        let check = self.key_check().await?;
+        let check = KeyCheck::unless_revoked()?;
         let mut rechecks = 0;
         loop {
             let keys = check
@@ -190,23 +193,6 @@ impl Objects {
                 self.parent_key(envelope, None).await?;
             }
         }
-    }
-
-    /// Returns the check of the current request. Returns `None` for background work, and while some
-    /// coordinators run a release that does not support the check.
-    async fn key_check(&self) -> Result<Option<KeyCheck>, ObjectError> {
-        let Some(check) = KeyCheck::current() else {
-            return Ok(None);
-        };
-        if check.is_revoked() {
-            return Err(ObjectError::Revoked);
-        }
-        if !self.has_level(KEYED_LEVEL).await? {
-            check.0.state.lock().is_compared = true;
-            return Ok(None);
-        }
-
-        Ok(Some(check))
     }
 
     /// Checks the credentials again if `version` is newer than their last check.

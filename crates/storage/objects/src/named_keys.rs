@@ -150,19 +150,6 @@ impl Objects {
         ))
     }
 
-    /// Records that the store uses encryption, so that older releases can no longer join. Fails
-    /// unless all current coordinators and gateways support encryption.
-    pub fn require_encryption(&self) -> BoxFuture<'_, Result<(), ObjectError>> {
-        Box::pin(async move {
-            // Any row of the configuration, such as a first key, already keeps older versions out.
-            if !self.keyring(false).await?.is_required {
-                self.change_rows(&|_, _| Ok(vec![KeySettings::required_row()]))
-                    .await?;
-            }
-            Ok(())
-        })
-    }
-
     /// Writes the rows of a change, in several commands if there are many. That is safe, because
     /// each row is valid by itself. Returns `false` if a concurrent change has intervened.
     async fn write_rows(

@@ -16,7 +16,6 @@ use datapath::{KeepAlive, Spread, StripeWrite};
 use domain::cdc::Profile;
 use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
 use domain::form::Form;
-use domain::level::FALLBACK_LEVEL;
 use domain::policy::Redundancy;
 use domain::registry::NodeState;
 use domain::stripe::DEFAULT_PAYLOAD_BYTES;
@@ -139,9 +138,7 @@ impl Objects {
         quorum: u8,
     ) -> Result<Fallback, ObjectError> {
         let settings = self.settings();
-        let has_level = self.has_level(FALLBACK_LEVEL).await?;
-        let falls_back = has_level
-            && request.keep == Redundancy::AsConfigured
+        let falls_back = request.keep == Redundancy::AsConfigured
             && !settings.is_fallback_off.load(Ordering::Relaxed);
         let is_lost = |node: &NodeView| node.incarnation.is_none() && node.boot > 0;
         if !falls_back {
@@ -171,13 +168,8 @@ impl Objects {
             Spread::Required {
                 within: LAST_SHARDS_WITHIN,
             }
-        } else if has_level {
-            Spread::Limited
         } else {
-            // The fallback to copies is unavailable until the rolling upgrade is complete. Without
-            // it, a limit of shards per failure domain would make puts fail while a server
-            // restarts.
-            Spread::IfPossible
+            Spread::Limited
         };
         Ok(Fallback {
             spread,

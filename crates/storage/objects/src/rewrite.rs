@@ -13,7 +13,6 @@ use std::time::Duration;
 use api::Query;
 use domain::change::Refusal;
 use domain::feed::Cursor;
-use domain::level::COMPRESSING_REWRITE_LEVEL;
 use domain::policy::Redundancy;
 use domain::record::ObjectName;
 use futures_util::future::BoxFuture;
@@ -65,7 +64,7 @@ impl Objects {
             }
 
             let mut compressing = Vec::new();
-            if !all.is_empty() && self.has_level(COMPRESSING_REWRITE_LEVEL).await? {
+            if !all.is_empty() {
                 compressing = self.query(Query::compressing_rewrites()).await?;
             }
             let mut compressed = Vec::new();

@@ -19,7 +19,6 @@ use domain::chunking::ChunkMode;
 use domain::encryption::{BucketEncryption, DEFAULT_KEY};
 use domain::failure_forecast::{self, Store};
 use domain::keys_version::KeysVersion;
-use domain::level::VERSIONS_LEVEL;
 use domain::policy::Redundancy;
 use domain::record::{BucketRow, ObjectName};
 use domain::version::Versioning;
@@ -430,17 +429,11 @@ impl Objects {
                 self.newest_key(DEFAULT_KEY).await?;
                 settings["encryption"] = serde_json::json!(BucketEncryption::default());
             }
-            let bucket = bucket.clone();
-            // Below this level, buckets have no settings, and objects have no ACLs.
-            let change = if self.has_level(VERSIONS_LEVEL).await? {
-                Change::SetBucket {
-                    bucket,
-                    seen: None,
-                    versioning: Versioning::Never,
-                    attributes: settings.to_string().into_bytes(),
-                }
-            } else {
-                Change::CreateBucket { bucket }
+            let change = Change::SetBucket {
+                bucket: bucket.clone(),
+                seen: None,
+                versioning: Versioning::Never,
+                attributes: settings.to_string().into_bytes(),
             };
             self.commit(change).await.map(drop)
         })
@@ -488,6 +481,7 @@ impl Objects {
     }
 
     /// Returns whether all coordinators support this feature level. A positive result is cached.
+    /// Only features above the minimum level need this check.
     pub fn has_level(&self, level: u32) -> BoxFuture<'_, Result<bool, ObjectError>> {
         Box::pin(async move {
             let known = &self.inner.level;

@@ -204,8 +204,8 @@ impl Extension for Compatibility {
     }
 
     fn shared_settings(&self) -> Option<String> {
-        // The text must stay that of release 0.8, or servers would outvote each other during an
-        // upgrade. So each server applies its own brokers, as it does its webhooks.
+        // The text must not change between releases, or servers would outvote each other during
+        // a rolling upgrade. So each server applies its own brokers, as it does its webhooks.
         serde_json::to_string(&self.in_place.as_ref()?.logins).ok()
     }
 

@@ -7,7 +7,6 @@
 //! buckets before the copy began.
 
 mod check;
-mod compat;
 mod estimate;
 mod later;
 mod marks;

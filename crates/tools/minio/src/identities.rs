@@ -195,7 +195,7 @@ impl Identities {
             ),
             Kind::Group => drop(self.groups.insert(name, parse(&mut document)?)),
             Kind::Policy => {
-                // Older releases store the policy alone.
+                // Older releases of MinIO store the policy alone.
                 let policy = document.get("Policy").cloned().unwrap_or(document);
                 self.policies.insert(name, policy);
             }

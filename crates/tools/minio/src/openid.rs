@@ -151,11 +151,6 @@ pub(crate) async fn apply(
     logins: &[Login],
     discoveries: &Discoveries,
 ) -> Result<()> {
-    ensure!(
-        logins.is_empty() || has_level(store, domain::level::POLICY_CLAIM_LEVEL).await?,
-        "{NOT_APPLIED}: they take effect when all servers are upgraded"
-    );
-
     let mut states = discoveries.0.lock().await;
     states.resize_with(logins.len(), Progress::default);
     let mut questions = Vec::new();
@@ -166,7 +161,6 @@ pub(crate) async fn apply(
 
     let known = issuers::list(store.buckets()).await.context(NOT_APPLIED)?;
     let (mut located, mut problems) = (Vec::new(), Vec::new());
-    let mut has_pending_query = false;
     for (login, progress) in logins.iter().zip(states.iter()) {
         let mut found = progress.found.clone();
         if let Some(warning) = found
@@ -175,20 +169,6 @@ pub(crate) async fn apply(
             .and_then(discovery::warning_about_template)
         {
             store.warn(warning);
-        }
-        if let Some(issuer) = &progress.found.issuer
-            && let Some(level) = discovery::level_of(issuer)
-            && !has_level(store, level).await?
-        {
-            found.issuer = None;
-            if discovery::is_at_own_address(issuer) && !issuer.allows_http {
-                has_pending_query = true;
-            } else {
-                found.problem = Some(format!(
-                    "{} takes effect when all servers are upgraded",
-                    login.address
-                ));
-            }
         }
         // Keep the stored issuer, because a server that has started later may have a newer one.
         let mut addresses = known.iter().map(discovery::address_of);
@@ -221,17 +201,7 @@ pub(crate) async fn apply(
         "the provider in {PREFIX}CONFIG_URL cannot be used yet: {}. The server keeps trying",
         problems.join("; ")
     );
-    ensure!(
-        !has_pending_query,
-        "until all servers are upgraded, sign-ins ignore the query in {PREFIX}CONFIG_URL, as in \
-         release 0.7"
-    );
     Ok(())
-}
-
-async fn has_level(store: &Store, level: u32) -> Result<bool> {
-    let required = store.buckets().try_require_level(level).await;
-    required.context(NOT_APPLIED)
 }
 
 /// Asks the provider of a login, unless that has succeeded before or has failed a moment ago.

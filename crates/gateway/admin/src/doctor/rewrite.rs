@@ -9,7 +9,6 @@ use domain::chunking::ChunkMode;
 use domain::policy::Redundancy;
 use domain::redundancy;
 
-use crate::compat;
 use crate::context::{Call, Outcome};
 use crate::rewrites::Contents;
 
@@ -17,10 +16,7 @@ use crate::rewrites::Contents;
 const MIN_FREED_BYTES: u64 = 8 << 20;
 
 pub(super) async fn finding(call: &Call) -> Outcome<Option<Finding>> {
-    let contents = match Contents::read(call).await {
-        Err(error) if compat::lacks_footprint(&error) => return Ok(None),
-        found => found?,
-    };
+    let contents = Contents::read(call).await?;
     let footprint = &contents.footprint;
     let objects = &call.named_keys.objects;
 

@@ -83,11 +83,6 @@ pub struct ObjectLock {
 }
 
 impl ObjectLock {
-    /// Applies the bucket's default retention, unless the version already has a retention.
-    pub fn add_default(&mut self, bucket: Option<BucketLock>, now_ms: u64) {
-        self.retention = self.retention.or_else(|| bucket?.retention(now_ms));
-    }
-
     /// Fails if the retention may not be replaced by `new`, or removed if `new` is `None`. `bypass`
     /// is `true` if the caller has the permission to override the mode `GOVERNANCE`, and has asked
     /// to do so.
@@ -165,14 +160,6 @@ impl BucketLock {
                 });
             });
         }
-    }
-
-    /// Returns the retention of a new version.
-    pub fn retention(&self, now_ms: u64) -> Option<Retention> {
-        self.default.map(|default| Retention {
-            mode: default.mode,
-            until_ms: now_ms + u64::from(default.days) * 86_400_000,
-        })
     }
 }
 

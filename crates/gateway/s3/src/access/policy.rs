@@ -33,7 +33,6 @@ pub use self::actions::{
 };
 pub use self::binding::{Binding, Names};
 use self::condition::Condition;
-pub use self::condition::level_of_dates;
 use self::document::{Document, Effect};
 pub use self::keys::{
     CLIENT_ALGORITHM, ENCRYPTION, FURTHER_CLAIMS, KMS_KEY, SESSION_CLAIMS, has_value, is_key,
@@ -316,14 +315,6 @@ impl Policy {
                 && !statement.conditions.iter().any(Condition::limits_callers)
         })
     }
-}
-
-/// If `text` is an identity policy that uses one of the [`FURTHER_CLAIMS`] of OIDC tokens, returns
-/// the feature level that a gateway's release must support to evaluate it.
-pub fn level_of_claims(text: &str) -> Option<u32> {
-    let policy = Policy::stored(Kind::Identity, text.contains('{').then_some(text)?);
-    let is_used = policy.further_claims().next().is_some();
-    is_used.then_some(domain::level::FURTHER_CLAIMS_LEVEL)
 }
 
 fn parse(text: &str, kind: Kind, is_member: &dyn Fn(&Arn<'_>) -> bool) -> Result<Vec<Statement>> {

@@ -40,9 +40,7 @@ pub(super) struct StoredAttributes {
     /// mark*. That mark names the version in another store that an import has copied. Its line is
     /// `=` and the mark's id, or `!` and the id if a client has changed the version since.
     ///
-    /// The mark shares this field because older gateways preserve the field and never show it, so
-    /// they can keep running while marks are stored. The first line comes from a header, so it
-    /// cannot contain a line break.
+    /// The first line comes from a header, so it cannot contain a line break.
     request: Option<String>,
     /// The multipart upload that has written the version.
     pub upload: Option<LogPosition>,

@@ -12,11 +12,9 @@ use api::usage::BucketUsage;
 use domain::BucketName;
 use domain::change::{Change, Outcome, Refusal};
 use domain::encryption::{BucketEncryption, Encryption};
-use domain::level::ATOMIC_LEVEL;
 
 use super::attributes::{self, Outline};
 use super::{Cluster, refused};
-use crate::iam::require_level;
 use crate::store::{Bucket, DecidedAt, ListedBucket, Setting};
 use crate::wire::error::{Code, Result, S3Error};
 
@@ -167,12 +165,9 @@ impl Cluster {
         if let Setting::Encryption(settings) = &setting
             && let Some(default) = &settings.default
         {
-            // Create the KMS key first. Once that key exists, no coordinator or gateway can be of
-            // an older release that would ignore the default encryption.
+            // Create or check the KMS key first, so that the bucket gets no default with which
+            // every put would fail.
             self.new_envelope(Some(&default.encryption())).await?;
-        }
-        if let Some(level) = setting.level() {
-            require_level(self, level).await?;
         }
         let mut bucket = seen.clone();
         let sets_rules = matches!(setting, Setting::Replication(_));
@@ -215,24 +210,17 @@ impl Cluster {
     }
 
     /// Removes a bucket without objects. Its uploads are aborted.
-    pub async fn delete_bucket(&self, name: &BucketName, decided_at: DecidedAt) -> Result<()> {
-        if self.has_level(ATOMIC_LEVEL).await? {
-            self.delete_with_uploads(name, decided_at).await?;
-        } else {
-            self.delete_after_uploads(name, decided_at).await?;
-        }
-        self.buckets.forget(name);
-        Ok(())
-    }
-
-    async fn delete_with_uploads(&self, name: &BucketName, settings: DecidedAt) -> Result<()> {
+    pub async fn delete_bucket(&self, name: &BucketName, settings: DecidedAt) -> Result<()> {
         let mut has_aborted = false;
         loop {
             let bucket = name.clone();
             let change = Change::DeleteBucketAndUploads { bucket, settings };
             match self.objects.commit(change).await {
                 Ok(Outcome::Unfinished) => has_aborted = true,
-                Ok(_) => return Ok(()),
+                Ok(_) => {
+                    self.buckets.forget(name);
+                    return Ok(());
+                }
                 // A refusal would tell the client that nothing has changed.
                 Err(ObjectError::Refused(refusal)) if has_aborted => {
                     let message = format!(

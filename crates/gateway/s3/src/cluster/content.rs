@@ -72,7 +72,6 @@ impl Opened {
         Ok(Incoming {
             hash: None,
             length: Some(length),
-            algorithm: None,
             bytes: frames.boxed(),
             summary: Box::new(summary),
         })

@@ -12,7 +12,6 @@ use api::broker::{Broker, Publisher};
 use api::history::{NewTarget, Target};
 use domain::BucketName;
 use domain::feed::replication::{FailureQuery, RuleState, RuleStep};
-use domain::level::SITES_LEVEL;
 use futures_util::future::BoxFuture;
 
 use super::Cluster;
@@ -175,7 +174,7 @@ impl Cluster {
         };
         // The gateway that runs a busy rule checks the target by itself, and changing the rule's
         // state now would make it discard its current work.
-        if state.pending_changes == 0 && self.has_level(SITES_LEVEL).await? {
+        if state.pending_changes == 0 {
             let step = RuleStep::ReportUnconfirmed(problem.clone());
             // If this fails, that gateway still notices the problem, only later.
             self.apply_rule_step(&state.bucket, &rule.target, step)

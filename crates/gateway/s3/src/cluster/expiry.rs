@@ -4,7 +4,7 @@
 //! prefixes of the rules. The metadata leader chooses that gateway by giving it the *turn*. Another
 //! gateway takes over when the chosen gateway's lease ends or its pass fails.
 //!
-//! After an election and during an upgrade, two gateways can find the same object. So each delete
+//! After an election, two gateways can find the same object. So each delete
 //! names the version that was seen, and changes nothing if there is a newer one. A delete also
 //! fails if the bucket's settings have changed since they were read, so a pass ends when the rules
 //! are changed.
@@ -37,7 +37,6 @@ use bootstrap::audit::{Action, Audit, LogSlot, NamedKey, reserve};
 use domain::change::site::{SiteChange, SiteStep};
 use domain::change::{Change, Outcome};
 use domain::clock_history::ClockHistory;
-use domain::level::{PASSES_LEVEL, SITES_LEVEL};
 use domain::record::ObjectName;
 use domain::version::{Deletion, ListRequest, Listed, MAX_DELETIONS, Origin, VersionId};
 use domain::{BucketName, LogPosition, ObjectKey};
@@ -189,9 +188,6 @@ impl Cluster {
 
     /// Asks for the turn to apply the rules, or gives it up. Returns whether this gateway has it.
     pub async fn lifecycle_turn(&self, is_wanted: bool) -> Result<bool> {
-        if !self.has_level(PASSES_LEVEL).await? {
-            return Ok(is_wanted);
-        }
         match self.objects.lease() {
             Some(lease) => self.query(Query::lifecycle_turn(lease, is_wanted)).await,
             None => Ok(false),
@@ -213,7 +209,7 @@ impl Cluster {
                 .filter(|bucket| !Outline::of(bucket).lifecycle.is_empty())
             {
                 let mut pass = Pass {
-                    clock: self.clock_history().await?,
+                    clock: self.query(Query::cluster()).await?.clock,
                     now_ms: self.clock.wall_ms(),
                     day_ms: day.as_millis() as u64,
                     audit: audit.clone(),
@@ -259,18 +255,12 @@ impl Cluster {
         bucket: &Bucket,
         deletions: Vec<Deletion>,
     ) -> Result<Vec<Result<Deleted>>> {
-        let marker = NewMarker::default();
-        if !self.has_level(SITES_LEVEL).await? {
-            return self
-                .delete(name, marker, deletions, bucket.changed_at)
-                .await;
-        }
         let change = Change::Site(SiteChange {
             bucket: name.clone(),
             settings: bucket.changed_at,
             step: SiteStep::Expire {
                 deletions,
-                attributes: attributes::of_marker(marker),
+                attributes: attributes::of_marker(NewMarker::default()),
             },
         });
         match self.objects.commit(change).await.map_err(refused)? {
@@ -280,15 +270,6 @@ impl Cluster {
                 .collect()),
             other => Err(unexpected(&other)),
         }
-    }
-
-    async fn clock_history(&self) -> Result<ClockHistory> {
-        let clock = self.query(Query::cluster()).await?.clock;
-        if clock.offsets.is_empty() {
-            let message = "The coordinators are not upgraded yet.";
-            return Err(S3Error::new(Code::ServiceUnavailable, message));
-        }
-        Ok(clock)
     }
 
     async fn apply_rules_of(&self, found: &FoundBucket, pass: &mut Pass) -> Result<()> {

@@ -5,12 +5,11 @@ use api::Query;
 use domain::BucketName;
 use domain::change::{Change, FeedChange, Outcome};
 use domain::feed::{Cursor, MirrorStep, Page, PageQuery, Step};
-use domain::level::{FEED_LEVEL, HISTORY_LEVEL};
 
 use super::attributes::shown_etag;
 use super::{Cluster, refused, unexpected};
 use crate::store::DecidedAt;
-use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::error::Result;
 
 impl Cluster {
     /// Switches the feed of a bucket on, unless it has one.
@@ -31,15 +30,9 @@ impl Cluster {
         Ok(page)
     }
 
-    /// Returns since when a feed has recorded changes. `None` while an upgrade is in progress,
-    /// because older coordinators cannot tell.
-    pub async fn feed_began(&self, bucket: &BucketName) -> Result<Option<u64>> {
-        if !self.has_level(HISTORY_LEVEL).await? {
-            return Ok(None);
-        }
-        self.query(Query::feed_began(bucket.clone()))
-            .await
-            .map(Some)
+    /// Returns since when a feed has recorded changes, in Unix milliseconds.
+    pub async fn feed_began(&self, bucket: &BucketName) -> Result<u64> {
+        self.query(Query::feed_began(bucket.clone())).await
     }
 
     /// Applies `step` to the cursor of a *mirror*, a client that copies the bucket to another
@@ -70,10 +63,6 @@ impl Cluster {
         step: Step,
         settings: DecidedAt,
     ) -> Result<Outcome> {
-        if !self.has_level(FEED_LEVEL).await? {
-            let message = "Change feeds need newer coordinators: upgrade all.";
-            return Err(S3Error::new(Code::ServiceUnavailable, message));
-        }
         let change = Change::Feed(FeedChange::Step {
             bucket: bucket.clone(),
             settings,

@@ -15,7 +15,6 @@ use api::{MetaError, Metadata, Query};
 use async_trait::async_trait;
 use domain::config::MAX_CHANGED_ROWS;
 use domain::keys_version::KeysVersion;
-use domain::level::{BOUND_LEVEL, IDENTITY_LEVEL};
 use domain::view::ClusterView;
 
 use super::{Cluster, attributes, refused};
@@ -137,18 +136,6 @@ impl Cluster {
         self.objects.confirm_keys().await.map_err(refused)
     }
 
-    /// Locks out gateways whose release does not support this feature level. Returns `false`, and
-    /// changes nothing, while a coordinator or gateway of such a release still runs.
-    pub async fn try_require_level(&self, level: u32) -> Result<bool> {
-        if self.query(Query::cluster()).await?.level < level {
-            return Ok(false);
-        }
-        match crate::iam::require_level(self, level).await {
-            Err(error) if error.code == Code::InvalidRequest => Ok(false),
-            result => result.map(|()| true),
-        }
-    }
-
     /// Removes the tombstones that no session and no policy needs, at most once an hour. IAM
     /// requests call this, because only they add many tombstones.
     pub(crate) async fn forget_unused_names(&self) {
@@ -267,17 +254,10 @@ impl Identities for Cluster {
         }
     }
 
-    async fn write_rows(
-        &self,
-        seen: &Directory,
-        rows: Vec<Row>,
-        tombstones: Vec<Row>,
-    ) -> Result<bool> {
-        // Refuse the write unless all coordinators support these rows. An older leader would store
-        // a removal as an empty document, and would not lock out older gateways.
+    async fn write_rows(&self, seen: &Directory, rows: Vec<Row>) -> Result<bool> {
+        // Gateways may be required to support a level only once all coordinators do.
         let level = self.query(Query::cluster()).await?.level;
-        let is_known =
-            level >= IDENTITY_LEVEL && rows.iter().all(|row| rows::level(&row.0) <= level);
+        let is_known = rows.iter().all(|row| rows::level(&row.0) <= level);
         let Some((generation, revision)) = seen.version.filter(|_| is_known) else {
             let message = "This requires a newer version. Upgrade all servers.";
             return Err(S3Error::new(Code::ServiceUnavailable, message));
@@ -290,23 +270,13 @@ impl Identities for Cluster {
 
         // Do not retry the write. If the first attempt was committed, it has increased the
         // revision, and a retry would mistake that for a conflicting change.
-        let write = async |rows: Vec<Row>| {
-            let is_written = followed.meta.set_config(revision, rows.clone()).await?;
-            if is_written {
-                let next = Arc::new(seen.with((generation, revision + 1), rows));
-                *followed.directory.write() = next;
-            }
-            Ok(is_written)
-        };
-        if !tombstones.is_empty() && level >= BOUND_LEVEL {
-            match write([rows.clone(), tombstones].concat()).await {
-                // Tombstones are refused while older gateways run. Write the rows without them,
-                // because users must stay removable during an upgrade.
-                Err(MetaError::Outdated { .. }) => {}
-                result => return result.map_err(failed),
-            }
+        let written = followed.meta.set_config(revision, rows.clone()).await;
+        let is_written = written.map_err(failed)?;
+        if is_written {
+            let next = Arc::new(seen.with((generation, revision + 1), rows));
+            *followed.directory.write() = next;
         }
-        write(rows).await.map_err(failed)
+        Ok(is_written)
     }
 
     fn now_ms(&self) -> u64 {

@@ -13,7 +13,6 @@ use domain::change::{
 };
 use domain::encryption::Encryption;
 use domain::feed::ChangeKind;
-use domain::level::{ATOMIC_LEVEL, FEED_LEVEL};
 use domain::record::ObjectName;
 use domain::usage::Destination;
 use domain::{BucketName, LogPosition, ObjectKey};
@@ -22,12 +21,10 @@ use super::attributes::{self, StoredAttributes, body_request, divide, lock, stor
 use super::{
     Cluster, Content, ObjectLookup, Opened, Reader, refused, refused_condition, unexpected,
 };
-use crate::iam::require_level;
 use crate::store::{
     Attribute, Attributes, Bucket, DecidedAt, Deleted, Deletion, ListRequest, NewMarker, Object,
     Page, Stored, Summary, VersionId,
 };
-use crate::wire::checksum::Algorithm;
 use crate::wire::error::{Code, Result, S3Error};
 
 impl Cluster {
@@ -48,16 +45,11 @@ impl Cluster {
     pub async fn put_unless_changed(
         &self,
         name: &ObjectName,
-        mut attributes: Attributes,
+        attributes: Attributes,
         content: Content,
         when: Precondition,
-        mut seen: Option<LogPosition>,
+        seen: Option<LogPosition>,
     ) -> Result<Stored> {
-        if seen.is_some() && !self.has_level(ATOMIC_LEVEL).await? {
-            seen = None;
-        }
-        self.add_default_retention(&name.bucket, &mut attributes)
-            .await?;
         let when = with_stored_tags(when);
         if when != Precondition::default() {
             let length = match &content {
@@ -74,7 +66,6 @@ impl Cluster {
             Content::Copy { .. } => Some(ChangeKind::Copy),
             Content::New(_) => attributes.is_from_form.then_some(ChangeKind::Post),
         };
-        let is_labelled = kind.is_some() && self.has_level(FEED_LEVEL).await?;
         let put = |body: NewBody, size, summary: &Summary| match (
             new_version(name, &attributes, summary, body, size, condition),
             kind,
@@ -83,7 +74,7 @@ impl Cluster {
                 let put = Box::new(put);
                 Change::CopyOntoItself { seen, put }
             }
-            (Change::PutVersion(put), Some(kind)) if is_labelled => {
+            (Change::PutVersion(put), Some(kind)) => {
                 Change::Feed(FeedChange::Put(kind, Box::new(put)))
             }
             (change, _) => change,
@@ -194,7 +185,6 @@ impl Cluster {
             }
         };
 
-        self.require_checksum(incoming.algorithm).await?;
         let mut request = body_request(bucket, incoming.length);
         request.encryption = encryption.cloned();
         request.hash = incoming.hash;
@@ -211,15 +201,6 @@ impl Cluster {
             Ok((outcome, stored)) => (Ok(outcome), stored.size, found),
             Err(error) => (Err(error), 0, found),
         })
-    }
-
-    /// Locks out the older gateways that could not read a checksum of this algorithm.
-    pub(super) async fn require_checksum(&self, algorithm: Option<Algorithm>) -> Result<()> {
-        match algorithm.and_then(Algorithm::level) {
-            // Box this rarely used future, so that it does not enlarge the future of every put.
-            Some(level) => Box::pin(require_level(self, level)).await,
-            None => Ok(()),
-        }
     }
 
     /// Returns the current version of an object, or the given version, together with its bucket as
@@ -310,16 +291,11 @@ impl Cluster {
             lock: enforced,
             attributes: StoredAttributes::new(&attributes, checksum, stored.upload).encode(),
         };
-        let change = if self.has_level(FEED_LEVEL).await? {
-            Change::Feed(FeedChange::Set {
-                kind,
-                settings: decided_at,
-                set,
-            })
-        } else {
-            let settings = self.guard(&name.bucket, decided_at).await?;
-            BucketChange::SetVersion(set).guarded_by(settings)
-        };
+        let change = Change::Feed(FeedChange::Set {
+            kind,
+            settings: decided_at,
+            set,
+        });
         match self.objects.commit(change).await {
             Err(ObjectError::NotFound) => Err(Code::OperationAborted.into()),
             outcome => outcome.map(drop).map_err(refused),
@@ -351,8 +327,7 @@ impl Cluster {
             deletions,
             attributes: attributes::of_marker(marker),
         };
-        let settings = self.guard(bucket, decided_at).await?;
-        let change = DatedChange::Delete(settings, Box::new(change)).at(original_ms);
+        let change = DatedChange::Delete(decided_at, Box::new(change)).at(original_ms);
         let results = match self.objects.commit(change).await.map_err(refused)? {
             Outcome::Deleted(results) => results,
             other => return Err(unexpected(&other)),

@@ -11,7 +11,6 @@ use api::Query;
 use api::reads::NO_SETTINGS;
 use domain::change::replica::{Replica, ReplicaChange};
 use domain::change::{Change, SetVersion};
-use domain::level::REPLICA_LEVEL;
 use domain::record::ObjectName;
 use domain::version::number::VersionNumber;
 use domain::version::{EXPIRY_MARK, Entry, Origin, VersionRow};
@@ -207,22 +206,13 @@ impl Cluster {
         Ok((versions, has_more && page_ends_at_key))
     }
 
-    /// Fails while a coordinator is too old to store replicas.
-    pub(crate) async fn check_replica_level(&self) -> Result<()> {
-        if self.has_level(REPLICA_LEVEL).await? {
-            return Ok(());
-        }
-        let message = "This store accepts replicas once all its servers run kvfs 0.7.0 or later.";
-        Err(S3Error::new(Code::ServiceUnavailable, message))
-    }
-
     /// Stores the delete marker of another site. It belongs to the owner of the bucket.
     pub(crate) async fn put_replica_marker(
         &self,
         name: &ObjectName,
         bucket: &Bucket,
         replica: Replica,
-        sender: Option<&str>,
+        sender: &str,
         is_expiry: bool,
     ) -> Result<()> {
         let change = Change::Replica(ReplicaChange::Marker {
@@ -231,7 +221,7 @@ impl Cluster {
             settings: bucket.changed_at,
             attributes: attributes::of_replica_marker(
                 &bucket.acl.owner,
-                sender.map(LocalVersion::sender_mark_of),
+                Some(LocalVersion::sender_mark_of(sender)),
                 if is_expiry {
                     expiry_tags()
                 } else {

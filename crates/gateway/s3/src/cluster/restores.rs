@@ -15,7 +15,6 @@ use api::changes::Cost;
 use domain::change::{Change, FeedChange, Outcome, Refusal};
 use domain::encryption::Encryption;
 use domain::feed::{Cursor, HOLD_MS, Headroom, KeptChange, Problem, Reversal, Step};
-use domain::level::HISTORY_LEVEL;
 use domain::policy::Redundancy;
 use domain::record::ObjectName;
 use domain::{BucketName, LogPosition};
@@ -36,9 +35,6 @@ pub struct BucketRestore<'a> {
     store: &'a Cluster,
     bucket: &'a BucketName,
     decided_at: DecidedAt,
-    /// `false` until all coordinators support the features of [`HISTORY_LEVEL`]. Until then, a
-    /// restored object can only reuse its old body, which cannot be rewritten.
-    is_upgraded: bool,
 }
 
 /// A key that the caller may restore.
@@ -83,17 +79,16 @@ impl Cluster {
 
     /// Begins a restore request. `decided_at` identifies the bucket settings under which the
     /// request was authorized.
-    pub async fn restore<'a>(
+    pub fn restore<'a>(
         &'a self,
         bucket: &'a BucketName,
         decided_at: DecidedAt,
-    ) -> Result<BucketRestore<'a>> {
-        Ok(BucketRestore {
+    ) -> BucketRestore<'a> {
+        BucketRestore {
             store: self,
             bucket,
             decided_at,
-            is_upgraded: self.has_level(HISTORY_LEVEL).await?,
-        })
+        }
     }
 }
 
@@ -106,7 +101,7 @@ impl BucketRestore<'_> {
         is_last: bool,
         work: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        let Some(place) = place.filter(|_| self.is_upgraded) else {
+        let Some(place) = place else {
             return work.await;
         };
         let step = |step| self.store.step(self.bucket, step, None);
@@ -132,18 +127,7 @@ impl BucketRestore<'_> {
 
     /// Returns the cost of restoring each key or the error that prevents it, and the free space
     /// that is available for all keys. Changes nothing.
-    pub async fn check(
-        &self,
-        keys: &[KeyToRestore],
-    ) -> Result<(Vec<Result<Cost>>, Option<Headroom>)> {
-        if !self.is_upgraded {
-            let of_key = |key: &KeyToRestore| match key.encryption {
-                Some(_) => Err(of_key(Refusal::NotEncrypted)),
-                None => Ok(Cost::default()),
-            };
-            return Ok((keys.iter().map(of_key).collect(), None));
-        }
-
+    pub async fn check(&self, keys: &[KeyToRestore]) -> Result<(Vec<Result<Cost>>, Headroom)> {
         let reversals = keys.iter().map(|key| key.reversal.clone()).collect();
         let forecast = self
             .store
@@ -166,7 +150,7 @@ impl BucketRestore<'_> {
                     .map_err(of_key),
             );
         }
-        Ok((costs, Some(forecast.headroom)))
+        Ok((costs, forecast.headroom))
     }
 
     /// Gives the keys their earlier state, in order. Returns a result for each.
@@ -188,7 +172,7 @@ impl BucketRestore<'_> {
         let ready: Vec<usize> = (0..keys.len())
             .filter(|nth| results[*nth].is_ok())
             .collect();
-        let is_shared = |nth: usize| keys[nth].encryption.is_none() || !self.is_upgraded;
+        let is_shared = |nth: usize| keys[nth].encryption.is_none();
         let commits: Vec<_> = ready
             .chunk_by(|a, b| is_shared(*a) && is_shared(*b))
             .collect();
@@ -241,9 +225,7 @@ impl BucketRestore<'_> {
             .resolve_policy(self.bucket, Redundancy::AsConfigured, None);
         let policy = policy.map_err(refused)?;
         let is_weak = |key: &KeyToRestore| {
-            let shared = key
-                .body
-                .filter(|_| self.is_upgraded && key.encryption.is_none());
+            let shared = key.body.filter(|_| key.encryption.is_none());
             async move {
                 let Some((body, _)) = shared else {
                     return Ok(false);

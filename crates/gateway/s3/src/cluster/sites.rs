@@ -12,7 +12,6 @@ use api::Query;
 use domain::change::Change;
 use domain::change::site::{SiteChange, SiteStep};
 use domain::feed::sites::{Inbound, RuleDetails};
-use domain::level::{SENDERS_LEVEL, SENT_EXPIRY_LEVEL, SITES_LEVEL};
 use domain::record::ObjectName;
 use domain::version::number::VersionNumber;
 use domain::version::tombstone::{RemovedKeys, Tombstone};
@@ -33,45 +32,18 @@ const MAX_NOTED_SENDERS: usize = 10_000;
 pub(super) type NotedSenders = api::sync::Mutex<BTreeMap<(BucketName, u64, u128), u64>>;
 
 impl Cluster {
-    /// Returns the id by which other sites know this store. Returns `None` until all coordinators
-    /// support the feature level [`SITES_LEVEL`]. Until then, the store behaves towards other sites
-    /// like release 0.7, which has no site id.
-    pub async fn site_id(&self) -> Result<Option<String>> {
-        let is_upgraded = self.has_level(SITES_LEVEL).await?;
-        Ok(is_upgraded.then(|| format!("{:x}", self.objects.view().cluster_id)))
-    }
-
-    /// Returns the level that tells a sender which actions this store supports, provided that the
-    /// store has a [site id](Self::site_id).
-    pub(crate) async fn replica_level(&self) -> Result<u32> {
-        let stores_expiries = self.has_level(SENT_EXPIRY_LEVEL).await?;
-        Ok(if stores_expiries {
-            SENT_EXPIRY_LEVEL
-        } else {
-            SITES_LEVEL
-        })
+    /// Returns the id by which other sites know this store.
+    pub fn site_id(&self) -> String {
+        format!("{:x}", self.objects.view().cluster_id)
     }
 
     /// Returns whether a bucket accepts replicas, and what it has received and removed.
     pub async fn inbound(&self, bucket: &BucketName) -> Result<Inbound> {
-        // Send the query even if the store's feature level is too low for it. A store that was
-        // restored from a backup of release 0.7 briefly has that old level, and must already refuse
-        // replicas then.
-        match self.query(Query::inbound(bucket.clone())).await {
-            Err(_) if !self.has_level(SITES_LEVEL).await? => Ok(Inbound {
-                arrivals: self.query(Query::arrivals(bucket.clone())).await?,
-                ..Inbound::default()
-            }),
-            inbound => inbound,
-        }
+        self.query(Query::inbound(bucket.clone())).await
     }
 
-    /// Returns the details of the rule that replicates `bucket` to `target`. They are empty until
-    /// all coordinators are upgraded.
+    /// Returns the details of the rule that replicates `bucket` to `target`.
     pub async fn rule_details(&self, bucket: &BucketName, target: &str) -> Result<RuleDetails> {
-        if !self.has_level(SITES_LEVEL).await? {
-            return Ok(RuleDetails::default());
-        }
         let all = self.query(Query::rule_details(bucket.clone())).await?;
         let found = all.into_iter().find(|(name, _)| name == target);
         Ok(found.map(|(_, details)| details).unwrap_or_default())
@@ -83,9 +55,6 @@ impl Cluster {
         name: &ObjectName,
         from: VersionNumber,
     ) -> Result<Vec<Tombstone>> {
-        if !self.has_level(SITES_LEVEL).await? {
-            return Ok(Vec::new());
-        }
         self.query(Query::tombstones(name.clone(), from)).await
     }
 
@@ -153,9 +122,7 @@ impl Cluster {
         let key = (name.clone(), bucket.created_ms, site);
         let now_ms = self.clock.wall_ms();
         let noted_ms = self.noted_senders.lock().get(&key).copied();
-        if noted_ms.is_some_and(|noted_ms| now_ms.abs_diff(noted_ms) < NOTE_SENDER_EVERY_MS)
-            || !self.has_level(SENDERS_LEVEL).await?
-        {
+        if noted_ms.is_some_and(|noted_ms| now_ms.abs_diff(noted_ms) < NOTE_SENDER_EVERY_MS) {
             return Ok(());
         }
         self.change_site(name, None, SiteStep::NoteSender(site))

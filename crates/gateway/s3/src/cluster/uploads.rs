@@ -3,8 +3,7 @@
 //! Whoever may put an object and knows the id of an upload can complete that upload. So the id must
 //! not be guessable, and consists of the upload's position in the metadata log and a secret. The
 //! secret is stored in the field for the request id, which an upload does not need otherwise.
-//! Gateways of old releases cannot parse an id with a secret, so uploads get no secret while such a
-//! gateway runs.
+//! A stored upload that has no secret keeps the position alone as its id.
 
 use ::objects::ObjectError;
 use api::Query;
@@ -39,10 +38,7 @@ impl Cluster {
         checksum: Option<(Algorithm, bool)>,
         mut attributes: Attributes,
     ) -> Result<String> {
-        self.require_checksum(checksum.map(|(algorithm, _)| algorithm))
-            .await?;
-        let secret = || format!("{SECRET}-{:032x}", self.entropy.u128());
-        attributes.request = self.are_gateways_new().await?.then(secret);
+        attributes.request = Some(format!("{SECRET}-{:032x}", self.entropy.u128()));
         let decided_at = attributes.decided_at;
         let envelope = self.new_envelope(attributes.encryption.as_ref()).await?;
         let stored = StoredUpload {
@@ -52,8 +48,6 @@ impl Cluster {
         };
         let mut encoded = codec::encode(&stored);
         if envelope.is_some() {
-            // Lock out older gateways, because they could not list an encrypted upload.
-            self.objects.require_encryption().await.map_err(refused)?;
             codec::append(&envelope, &mut encoded);
         }
         let change = BucketChange::BeginUpload {
@@ -110,7 +104,6 @@ impl Cluster {
         {
             *range = Some(0..source.object.size);
         }
-        let settings = self.guard(&name.bucket, decided_at).await?;
         let put = |body: NewBody, size, summary: &Summary| {
             BucketChange::PutPart(PutPart {
                 name: name.clone(),
@@ -121,7 +114,7 @@ impl Cluster {
                 etag: summary.etag.clone(),
                 attributes: encode_checksum(&summary.checksum),
             })
-            .guarded_by(settings)
+            .guarded_by(decided_at)
         };
         let to = Destination::Part(name.clone(), upload, number);
         let (outcome, size, summary) = self.store_content(to, content, encryption, put).await?;
@@ -160,8 +153,6 @@ impl Cluster {
         upload.attributes.decided_at = decided_at;
         upload.attributes.source = source;
         upload.attributes.original_ms = original_ms;
-        self.add_default_retention(&name.bucket, &mut upload.attributes)
-            .await?;
         let found = self.query(Query::parts(position(&id)?)).await?;
         let mut chosen = Vec::with_capacity(parts.len());
         let mut size = 0;

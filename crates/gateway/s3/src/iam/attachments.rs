@@ -1,7 +1,6 @@
 //! The policies of users, groups and roles: their own (inline), and attached ones.
 
 use super::DISABLED;
-use super::directory::level_of_policy;
 use super::request::{Request, Rows, at_most, members, missing};
 use super::rows::Kind;
 use crate::access::policy::{self, Policy};
@@ -69,14 +68,10 @@ pub(super) fn delete(request: &Request<'_>, kind: Kind) -> Rows {
 }
 
 pub(super) fn attach(request: &Request<'_>, kind: Kind) -> Rows {
-    let mut rows = request.edit(kind, |entity| {
+    request.edit(kind, |entity| {
         entity.attached.insert(request.policy()?.0);
         at_most(entity.attached.len(), MAX_ATTACHED, "attached policies")
-    })?;
-    if let Some(level) = level_of_policy(&request.policy()?.0) {
-        rows.extend(request.missing_level_row(level));
-    }
-    Ok(rows)
+    })
 }
 
 pub(super) fn detach(request: &Request<'_>, kind: Kind) -> Rows {

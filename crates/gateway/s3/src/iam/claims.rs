@@ -20,8 +20,6 @@ use std::sync::Arc;
 use serde_json::{Map, Value};
 
 use super::directory::Parsed;
-use super::parameters::Parameters;
-use super::request::Request;
 use crate::access::Caller;
 use crate::access::caller::WebIdentity;
 
@@ -84,23 +82,10 @@ impl Views {
     }
 }
 
-/// Returns whether a request saves a trust policy that names a provider.
-pub fn saves_trust(action: &str, parameters: &Parameters) -> bool {
-    let policy = match action {
-        "CreateRole" => parameters.get("AssumeRolePolicyDocument"),
-        "UpdateAssumeRolePolicy" => parameters.get("PolicyDocument"),
-        _ => None,
-    };
-    policy.is_some_and(names_provider)
-}
-
-/// Returns whether a trust policy that is saved now sees all claims. That requires that gateways of
-/// older releases are already locked out, because they could not read such a role.
-pub(super) fn sees_all(request: &Request<'_>, trust: &str) -> bool {
-    names_provider(trust)
-        && request
-            .missing_level_row(domain::level::FURTHER_S3_LEVEL)
-            .is_none()
+/// Returns whether a trust policy that is saved now sees all claims. It does if it names a
+/// provider, because no other policy sees any claims.
+pub(super) fn sees_all(trust: &str) -> bool {
+    trust.contains("\"Federated\"")
 }
 
 /// Returns the claims at the top level whose values are texts, numbers, truth values, or lists of
@@ -133,10 +118,6 @@ pub(super) fn add_user_info(token: &mut WebIdentity, info: Claims) {
             token.claims.entry(name).or_insert(values);
         }
     }
-}
-
-fn names_provider(trust: &str) -> bool {
-    trust.contains("\"Federated\"")
 }
 
 fn is_unverified(claims: &Claims) -> bool {

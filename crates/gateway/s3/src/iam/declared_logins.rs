@@ -21,7 +21,7 @@ use super::discovery::{self, is_at_own_address, is_same_address};
 use super::oidc::Providers;
 use super::request::exists;
 use super::rows::{self, Entity, Kind, PolicySource, Provider, RoleSettings, Row, Tags, host_of};
-use super::{ADMIN, Directory, Identities, change, require_level, sts};
+use super::{ADMIN, Directory, Identities, change, sts};
 use crate::access::policy::{self, Policy};
 use crate::wire::error::Result;
 
@@ -33,12 +33,12 @@ const TAG: &str = "kvfs-declared";
 #[derive(serde::Serialize)]
 pub struct Login {
     /// The [address](discovery) at which gateways reach the provider. The serialized name of this
-    /// field must stay as in release 0.7, because servers of different releases compare their
-    /// serialized logins.
+    /// field must not change, because servers compare their serialized logins, also during a
+    /// rolling upgrade.
     #[serde(rename = "issuer")]
     pub address: String,
     /// The URL of the discovery document, if it is not at the standard path below the address. It
-    /// adds at most a query to the address, and servers of release 0.7 do not compare that.
+    /// adds at most a query to the address, and servers do not compare that.
     #[serde(skip)]
     pub discovery_url: Option<String>,
     /// The audience that tokens must have.
@@ -106,8 +106,7 @@ impl Login {
         }
     }
 
-    /// Returns a provider whose issuer is the address. It sets no optional fields, so that gateways
-    /// of older releases can read it too.
+    /// Returns a provider whose issuer is the address.
     fn provisional(&self) -> Issuer {
         Issuer {
             url: self.address.clone(),
@@ -138,15 +137,6 @@ pub async fn apply(
     store: &dyn Identities,
     logins: &[(&Login, Option<Issuer>)],
 ) -> Result<Vec<Skipped>> {
-    if !logins.is_empty() {
-        require_level(store, domain::level::POLICY_CLAIM_LEVEL).await?;
-    }
-    let level = logins
-        .iter()
-        .find_map(|(_, found)| discovery::level_of(found.as_ref()?));
-    if let Some(level) = level {
-        require_level(store, level).await?;
-    }
     change(store, |directory| {
         let account = directory.account(ADMIN);
         let mut located = Vec::new();

@@ -42,20 +42,6 @@ const BUILT_IN: [(&str, &[&str]); 9] = [
     ("KvfsOperator", &["kvfs:Monitor", "kvfs:Operate"]),
 ];
 
-/// Returns the feature level that a gateway's release must support to know a built-in policy. `key`
-/// is the policy's name as in [`Entity::attached`].
-pub(super) fn level_of_policy(key: &str) -> Option<u32> {
-    let name = key.strip_prefix("aws/")?;
-    match BUILT_IN
-        .iter()
-        .position(|built_in| built_in.0.eq_ignore_ascii_case(name))?
-    {
-        0..4 => None,
-        4..7 => Some(domain::level::KEY_POLICY_LEVEL),
-        _ => Some(domain::level::OPERATOR_LEVEL),
-    }
-}
-
 /// All identities at one revision of the configuration.
 #[derive(Clone, Default)]
 pub struct Directory {

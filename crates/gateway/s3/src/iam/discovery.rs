@@ -59,13 +59,6 @@ pub fn is_at_own_address(issuer: &Issuer) -> bool {
     is_same_url(address_of(issuer), &issuer.url)
 }
 
-/// Returns the feature level that a gateway's release must support for this provider, if older
-/// gateways would misread its row.
-pub fn level_of(issuer: &Issuer) -> Option<u32> {
-    (issuer.discovery_url.is_some() || issuer.allows_http)
-        .then_some(domain::level::INTERNAL_PROVIDER_LEVEL)
-}
-
 /// Returns whether two URLs differ at most in their trailing slashes.
 pub fn is_same_url(one: &str, other: &str) -> bool {
     one.trim_end_matches('/') == other.trim_end_matches('/')

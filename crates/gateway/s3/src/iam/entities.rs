@@ -59,16 +59,12 @@ pub(super) fn create(request: &Request<'_>, kind: Kind, xml: &mut XmlWriter) -> 
             max_session_s: DEFAULT_SECONDS,
             policy_source: named_policies::requested_source(request)?,
         };
-        role.sees_all_claims = claims::sees_all(request, &role.trust);
+        role.sees_all_claims = claims::sees_all(&role.trust);
         set_role(&mut role, parameters)?;
         entity.role = Some(role);
     }
     xml.element(kind.title(), |xml| write(request, xml, &entity));
-    let mut rows = request.save(&entity)?;
-    if named_policies::source_of(&entity).is_some() {
-        rows.extend(request.missing_level_row(domain::level::POLICY_CLAIM_LEVEL));
-    }
-    Ok(rows)
+    request.save(&entity)
 }
 
 pub(super) fn get_user(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
@@ -144,7 +140,7 @@ pub(super) fn update_trust(request: &Request<'_>, _: &mut XmlWriter) -> Rows {
             let trust = trust_in(request, "PolicyDocument", old)?;
             role.trust = trust.text().into();
             role.bindings = trust.bindings().into();
-            role.sees_all_claims = claims::sees_all(request, &role.trust);
+            role.sees_all_claims = claims::sees_all(&role.trust);
         }
         Ok(())
     })

@@ -8,7 +8,7 @@ use super::oidc::Providers;
 use super::parameters::{invalid, is_text};
 use super::request::{at_most, missing};
 use super::rows::{self, host_of};
-use super::{Directory, Identities, change, require_level};
+use super::{Directory, Identities, change};
 use crate::wire::error::{Code, Result, S3Error};
 
 /// Maximum number of issuers.
@@ -122,11 +122,6 @@ pub async fn put(
         let row = rows::row(rows::path("", "issuer", host), &issuer, secret);
         Ok((vec![row], ()))
     };
-    if let Some(level) = discovery::level_of(&issuer) {
-        // Do a dry run first. Only a request that would succeed may lock out older gateways.
-        plan(&*store.fresh_directory().await?)?;
-        require_level(store, level).await?;
-    }
     change(store, plan).await?;
     describe(store).await
 }

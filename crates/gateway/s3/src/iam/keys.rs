@@ -9,7 +9,6 @@
 
 use api::keys::NewAccessKey;
 use domain::id::hex;
-use domain::level::{KEY_POLICY_LEVEL, OPERATOR_LEVEL};
 use domain::secret::refuse_placeholder;
 use domain::timestamp::{parse_rfc3339, rfc3339};
 use subtle::ConstantTimeEq;
@@ -102,12 +101,7 @@ pub(super) fn create(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     if is_same {
         return Ok(Vec::new());
     }
-    let mut rows = vec![rows::row(path, &key, Some(secret.into_bytes()))];
-    if is_described {
-        let level = key.expires_ms.map_or(KEY_POLICY_LEVEL, |_| OPERATOR_LEVEL);
-        rows.extend(request.missing_level_row(level));
-    }
-    Ok(rows)
+    Ok(vec![rows::row(path, &key, Some(secret.into_bytes()))])
 }
 
 pub(super) fn list(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {

@@ -23,8 +23,7 @@ use crate::access::{AccessRequest, Budget, Caller, Case, MemberKind, Scope, Valu
 /// The two policies for the admin API, by the keys that [`Entity::attached`] uses for them.
 const POLICIES: [&str; 2] = ["aws/kvfsoperator", "aws/kvfsmonitor"];
 
-/// The message for a change that breaks the second rule. `kvfs user remove` of release 0.6
-/// searches for this text, so it must not change.
+/// The message for a change that breaks the second rule.
 pub const ONLY_ROOT: &str = "Only the root key and the admin token can give the policies \
     KvfsMonitor and KvfsOperator, change their holders, or create keys for these.";
 

@@ -224,13 +224,6 @@ impl<'a> Request<'a> {
         rows::path(self.account_name(), table, name)
     }
 
-    /// Returns the row that keeps gateways out if their release does not support this feature
-    /// level, or `None` if that row is already stored.
-    pub(super) fn missing_level_row(&self, level: u32) -> Option<Row> {
-        let path = rows::path("", "level", &level.to_string());
-        (!self.directory.has_row(&path)).then(|| rows::row(path, &serde_json::json!({}), None))
-    }
-
     pub(super) fn save(&self, entity: &Entity) -> Rows {
         Ok(vec![rows::row(
             self.path("entity", &entity.id),

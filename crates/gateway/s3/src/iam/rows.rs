@@ -262,13 +262,10 @@ pub fn split(path: &str) -> Option<(&str, &str, &str)> {
     Some((account, table, name))
 }
 
-/// Returns the level that gateways need to understand this kind of row, or 0 if it needs no special
-/// level.
+/// Returns the level that a row `level/N` requires of all gateways, or 0 for any other row.
 pub fn level(path: &str) -> u32 {
     match split(path) {
         Some(("", "level", level)) => level.parse().unwrap_or(u32::MAX),
-        Some(("", "revoked", _)) => domain::level::SIGN_OUT_LEVEL,
-        Some(("", "former", _)) => domain::level::BOUND_LEVEL,
         _ => 0,
     }
 }

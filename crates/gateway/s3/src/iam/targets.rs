@@ -6,13 +6,12 @@ use api::broker::{Broker, BrokerAddress};
 use api::history::{NewTarget, SiteRule, Target, TargetCheck, TargetKind};
 use bootstrap::tls::{Authorities, only_certificates};
 use domain::BucketName;
-use domain::level::{BROKERS_LEVEL, REPLICATION_LEVEL, SITES_LEVEL, TARGET_CA_LEVEL};
 use domain::secret::{is_key_name, refuse_placeholder};
 
 use super::parameters::{invalid, shown};
 use super::request::{at_most, missing};
 use super::rows::{self, StoredSiteRule, StoredTarget};
-use super::{Directory, Identities, change, require_level};
+use super::{Directory, Identities, change};
 use crate::wire::address::is_region;
 use crate::wire::error::Result;
 
@@ -298,28 +297,10 @@ pub async fn put(store: &dyn Identities, new: &NewTarget) -> Result<Vec<Target>>
     check(new).map_err(invalid)?;
     let mut is_whole_site = false;
     let kind = new.target.kind();
-    if kind.is_broker() {
-        require_level(store, BROKERS_LEVEL).await?;
-    }
     if kind == TargetKind::Bucket {
         let site = Site::parse(&new.target.url, new.token.as_deref());
         let site = site.map_err(|why| invalid(why.to_string()))?;
         is_whole_site = site.address.bucket.is_none();
-        // Lock out the gateways of older releases, which would take the target for a webhook, or
-        // could not parse its URL.
-        let level = if is_whole_site {
-            SITES_LEVEL
-        } else {
-            REPLICATION_LEVEL
-        };
-        require_level(store, level).await?;
-    }
-    if new.target.bandwidth.is_some() {
-        // Lock out the gateways of older releases, which could not read the target's row.
-        require_level(store, SITES_LEVEL).await?;
-    }
-    if new.ca.as_ref().is_some_and(|ca| !ca.is_empty()) {
-        require_level(store, TARGET_CA_LEVEL).await?;
     }
     let name = &new.target.name;
     change(store, |directory| {

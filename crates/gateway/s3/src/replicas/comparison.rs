@@ -3,9 +3,6 @@
 //!
 //! An *entry* is a version or a delete marker, and its *number* sorts the entries of a key alike at
 //! all sites. A *tombstone* records that the target has removed an entry.
-//!
-//! Release 0.7 does not know these records, so a sender uses them only if the XML document in which
-//! the target describes itself has the element [`LEVEL_ELEMENT`].
 
 use domain::change::replica::Replica;
 use domain::codec;
@@ -24,7 +21,7 @@ pub const LEVEL_ELEMENT: &str = "Level";
 pub const SUSPENSION_ELEMENT: &str = "Suspension";
 
 /// The header with the id of the sender's store. If the request forwards versions that a third site
-/// has written, the header names that site instead. Senders of release 0.7 leave it out.
+/// has written, the header names that site instead.
 pub const SITE_HEADER: &str = "x-kvfs-site";
 
 /// The header of a request that only tests a target, and so does not make its site a sender.
@@ -157,7 +154,7 @@ pub enum EntryOrigin {
     Sender,
     /// A client of the target, or a third site.
     Other,
-    /// A site that ran release 0.7, and so did not name itself.
+    /// The entry was stored without the id of its sender.
     Unknown,
 }
 

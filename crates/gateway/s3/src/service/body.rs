@@ -33,8 +33,6 @@ pub(super) struct CheckedBody {
     /// The trailer of HTTP's own chunked encoding, which is not that of `aws-chunked`.
     http_trailers: Vec<(String, String)>,
     digests: Option<Hashing>,
-    /// The algorithm of the checksum that the result will have.
-    algorithm: Option<Algorithm>,
     hash: Option<objects::BodyHash>,
     /// The length without the `aws-chunked` framing, if the client has announced it.
     length: Option<u64>,
@@ -95,7 +93,6 @@ impl CheckedBody {
             framing,
             rest: Bytes::new(),
             http_trailers: Vec::new(),
-            algorithm: digests.algorithm(),
             hash: digests.has_sha256().then(Arc::default),
             digests: Some(Hashing::new(digests)),
             length,
@@ -118,7 +115,6 @@ impl CheckedBody {
             framing: Framing::Form(decoder),
             rest: Bytes::new(),
             http_trailers: Vec::new(),
-            algorithm: digests.algorithm(),
             hash: digests.has_sha256().then(Arc::default),
             digests: Some(Hashing::new(digests)),
             length: None,
@@ -132,7 +128,6 @@ impl CheckedBody {
     pub fn into_incoming(self) -> (Incoming, Outcome) {
         let outcome = Outcome::default();
         let (length, ended) = (self.length, outcome.clone());
-        let algorithm = self.algorithm;
         let hash = self.hash.clone();
         let bytes = try_unfold(Box::new(self), move |mut body| {
             let ended = ended.clone();
@@ -150,7 +145,6 @@ impl CheckedBody {
         let result = outcome.clone();
         let incoming = Incoming {
             length,
-            algorithm,
             hash,
             bytes: bytes.boxed(),
             summary: Box::new(move || match &*result.0.lock() {

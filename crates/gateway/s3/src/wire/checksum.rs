@@ -11,7 +11,6 @@ use std::hash::Hasher as _;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use crc_fast::{CrcAlgorithm, Digest as Crc, checksum_combine};
-use domain::level::FURTHER_S3_LEVEL;
 use domain::sha256::Sha256;
 use md5::Md5;
 use serde::{Deserialize, Serialize};
@@ -41,7 +40,6 @@ struct Properties {
     name: &'static str,
     header: &'static str,
     length: usize,
-    level: Option<u32>,
 }
 
 impl Algorithm {
@@ -60,25 +58,23 @@ impl Algorithm {
     ];
 
     fn properties(self) -> Properties {
-        let further = Some(FURTHER_S3_LEVEL);
         #[rustfmt::skip]
-        let (name, header, length, level) = match self {
-            Self::Crc32     => ("CRC32",     "x-amz-checksum-crc32",      4, None),
-            Self::Crc32c    => ("CRC32C",    "x-amz-checksum-crc32c",     4, None),
-            Self::Crc64Nvme => ("CRC64NVME", "x-amz-checksum-crc64nvme",  8, None),
-            Self::Sha1      => ("SHA1",      "x-amz-checksum-sha1",      20, None),
-            Self::Sha256    => ("SHA256",    "x-amz-checksum-sha256",    32, None),
-            Self::Sha512    => ("SHA512",    "x-amz-checksum-sha512",    64, further),
-            Self::Md5       => ("MD5",       "x-amz-checksum-md5",       16, further),
-            Self::XxHash64  => ("XXHASH64",  "x-amz-checksum-xxhash64",   8, further),
-            Self::XxHash3   => ("XXHASH3",   "x-amz-checksum-xxhash3",    8, further),
-            Self::XxHash128 => ("XXHASH128", "x-amz-checksum-xxhash128", 16, further),
+        let (name, header, length) = match self {
+            Self::Crc32     => ("CRC32",     "x-amz-checksum-crc32",      4),
+            Self::Crc32c    => ("CRC32C",    "x-amz-checksum-crc32c",     4),
+            Self::Crc64Nvme => ("CRC64NVME", "x-amz-checksum-crc64nvme",  8),
+            Self::Sha1      => ("SHA1",      "x-amz-checksum-sha1",      20),
+            Self::Sha256    => ("SHA256",    "x-amz-checksum-sha256",    32),
+            Self::Sha512    => ("SHA512",    "x-amz-checksum-sha512",    64),
+            Self::Md5       => ("MD5",       "x-amz-checksum-md5",       16),
+            Self::XxHash64  => ("XXHASH64",  "x-amz-checksum-xxhash64",   8),
+            Self::XxHash3   => ("XXHASH3",   "x-amz-checksum-xxhash3",    8),
+            Self::XxHash128 => ("XXHASH128", "x-amz-checksum-xxhash128", 16),
         };
         Properties {
             name,
             header,
             length,
-            level,
         }
     }
 
@@ -90,12 +86,6 @@ impl Algorithm {
     /// Returns the header with the value.
     pub fn header(self) -> &'static str {
         self.properties().header
-    }
-
-    /// Returns the feature level that a gateway's release must support to read such a checksum.
-    /// `None` if all releases can.
-    pub fn level(self) -> Option<u32> {
-        self.properties().level
     }
 
     /// Returns the algorithm with this [`Self::name`], in any letter case.

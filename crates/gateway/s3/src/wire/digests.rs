@@ -92,15 +92,6 @@ impl Digests {
         self
     }
 
-    /// Returns the algorithm of the checksum that the result will have.
-    pub fn algorithm(&self) -> Option<Algorithm> {
-        let sent = self.checksum.as_ref().map(|(sent, _)| sent.algorithm());
-        self.computed
-            .as_ref()
-            .map(|(algorithm, _)| *algorithm)
-            .or(sent)
-    }
-
     /// Returns whether the result will have a SHA-256.
     pub fn has_sha256(&self) -> bool {
         self.payload.is_some()

@@ -10,7 +10,6 @@
 //! The time at which an action is due is rounded up to the next midnight (UTC), as S3 does. The
 //! length of a day is an argument, so that tests and demos can use a short one.
 
-use domain::level::{BUCKET_RULES_LEVEL, FURTHER_S3_LEVEL};
 use domain::timestamp::parse_rfc3339;
 use serde::{Deserialize, Serialize};
 
@@ -65,16 +64,6 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Returns the feature level that a gateway's release must support to apply the rule correctly.
-    /// `None` if all releases do.
-    pub fn level(&self) -> Option<u32> {
-        if self.deleted_objects.is_some() {
-            return Some(BUCKET_RULES_LEVEL);
-        }
-        let only_counts = self.old_versions.is_none() && self.keep_versions > 0;
-        (self.all_versions || only_counts).then_some(FURTHER_S3_LEVEL)
-    }
-
     /// Returns whether it can delete versions or delete markers.
     pub fn deletes_versions(&self) -> bool {
         self.expire.is_some() || self.deletes_old_versions() || self.deleted_objects.is_some()

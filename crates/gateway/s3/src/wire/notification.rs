@@ -5,7 +5,6 @@
 
 use domain::BucketName;
 use domain::feed::{ChangeKind, Cursor, Listed};
-use domain::level::BUCKET_RULES_LEVEL;
 use domain::timestamp::rfc3339;
 use percent_encoding::percent_encode;
 use serde::{Deserialize, Serialize};
@@ -210,13 +209,6 @@ impl Rule {
                  s3:ObjectRemoved:*, s3:ObjectTagging:* and s3:ObjectAcl:Put."
             ))),
         }
-    }
-
-    /// Returns the feature level that a gateway's release must support to send all events of the
-    /// rule. `None` if all releases do.
-    pub fn level(&self) -> Option<u32> {
-        let found = self.events.iter().find_map(|event| minio_tag_event(event));
-        found.map(|_| BUCKET_RULES_LEVEL)
     }
 
     /// Returns the name under which the rule asks for this kind of change, if it does.

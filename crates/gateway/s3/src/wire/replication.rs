@@ -13,7 +13,6 @@ use domain::feed::prefixes::Prefixes;
 use serde::{Deserialize, Serialize};
 
 use self::extras::EchoedAwsElements;
-pub use self::merged::level;
 use super::error::{Code, Result, S3Error};
 use super::rule_warnings::RuleWarning;
 use super::xml::{Element, NAMESPACE, XmlWriter, malformed};
@@ -89,8 +88,7 @@ pub struct RuleReport {
     pub target: String,
     /// The text with which all [`Self::prefixes`] begin.
     pub prefix: String,
-    /// The key prefixes that the rules copy. A server before 0.8 reports none.
-    #[serde(default)]
+    /// The key prefixes that the rules copy.
     pub prefixes: Vec<String>,
     /// Whether delete markers are left out.
     #[serde(default)]
@@ -119,8 +117,7 @@ pub struct RuleReport {
     /// Where the bucket and its target differed in the latest comparison, apart from failures.
     #[serde(default)]
     pub differences: super::differences::DifferenceReport,
-    /// The name of the bucket at the target. A server before 0.8 does not report it.
-    #[serde(default)]
+    /// The name of the bucket at the target. `None` if the target was removed.
     pub destination: Option<String>,
     /// The reasons for which the rule may not do what its author expects.
     #[serde(default)]

@@ -23,8 +23,8 @@ use s3::wire::xml::Element;
 use super::{Replicator, RuleLink, target_detection, versions};
 use crate::error::{Result, TransferError};
 
-const CANNOT_PAIR_MESSAGE: &str = "a target whose URL names no bucket must run kvfs 0.8.0 or \
-    later: upgrade it, or add a target whose URL names the bucket";
+const CANNOT_PAIR_MESSAGE: &str = "a target whose URL names no bucket must run kvfs 0.9 or \
+    later: upgrade the target, or add a target whose URL names the bucket";
 
 const TARGET_CHANGED_MESSAGE: &str = "the target was restored or replaced, so the rule must \
     compare all objects again";
@@ -151,8 +151,7 @@ impl Replicator {
     async fn check_progress(&self, site: &Site, rule: &Rule, state: &RuleState) -> Result<()> {
         let store = self.store.upgrade().ok_or_else(stopping_error)?;
         let settings = store.bucket(&state.bucket).await?;
-        let link = self.link(&store, &state.bucket, &settings, rule.clone(), site);
-        let link = link.await?;
+        let link = self.link(&store, &state.bucket, &settings, rule.clone(), site)?;
         target_detection::set_kind_from_progress(&link, state.progress.peer.as_ref());
         let target_state = versions::probe(&link).await?;
 
@@ -191,7 +190,7 @@ impl Replicator {
             prefix: prefix.into(),
             ..Rule::default()
         };
-        let mut link = self.link(&store, source, &settings, rule, site).await?;
+        let mut link = self.link(&store, source, &settings, rule, site)?;
         link.is_test_only = true;
         if link.source_bucket_id.is_some() {
             return inspect_site(&link, &settings, site).await;

@@ -23,7 +23,6 @@
 //! the feed.
 
 mod comparison;
-mod compat;
 mod deletes;
 mod failure_reasons;
 mod no_space;
@@ -72,9 +71,6 @@ struct WantedVersion {
 /// Sends versions to a kvfs target during one bounded round of a rule's work.
 pub(super) struct Sender<'a> {
     pub link: &'a RuleLink,
-    /// Whether both sites are newer than release 0.7. Only then do they keep tombstones (records of
-    /// the versions that they have removed), and support actions such as `Compare` and `Inspect`.
-    pub supports_tombstones: bool,
     /// When an expired key travels with its delete marker.
     pub expiry_forwarding: ExpiryForwarding,
     /// The id of the target's store.
@@ -87,8 +83,6 @@ pub(super) struct Sender<'a> {
 /// When the sender tells a target that lacks a key that a lifecycle rule has expired the key here.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ExpiryForwarding {
-    /// The target runs an older release, which would store the marker like that of a client.
-    Unsupported,
     /// The rule follows its changes. The target may be an archive that was merely unreachable.
     Never,
     /// An automatic comparison refills the target, for example after its restore. The target may be
@@ -341,8 +335,7 @@ fn should_send(link: &RuleLink, local: &LocalVersion, with_replicas: bool) -> bo
 /// Returns whether this site is the author of a version, even if the version is a replica because
 /// another site has sent it back.
 fn is_written_here(link: &RuleLink, local: &LocalVersion) -> bool {
-    let own_id = link.site_id.as_deref();
-    !local.origin.is_replica || own_id.is_some_and(|id| local.is_from(id))
+    !local.origin.is_replica || local.is_from(&link.store.site_id())
 }
 
 /// Returns whether `local` is a delete marker that the rule never sends as an ordinary one. That

@@ -18,7 +18,6 @@ use domain::feed::replication::{
 };
 use domain::feed::sites::{Differences, RollbackPass, RuleDetails};
 use domain::feed::{MAX_CHANGES, MAX_PROBLEM_CHARS, Page, PageQuery, Start};
-use domain::level::{SENT_EXPIRY_LEVEL, SITES_LEVEL};
 use domain::version::VersionId;
 use domain::{LogPosition, ObjectKey};
 use s3::iam::Identities;
@@ -39,8 +38,7 @@ use super::{
 const PROBE_EVERY: Duration = Duration::from_secs(60);
 
 /// A round begins by probing the target if the last probe is older than this. The probe detects a
-/// restore of the target by a drop in its count of received changes. A target before release 0.9
-/// does not check that count itself, so new copies would raise it again and hide the drop.
+/// restore of the target by a drop in its count of received changes.
 const PROBE_VALID_FOR: Duration = Duration::from_secs(2);
 
 /// After this time, a round interrupts its comparison, so that new changes are replicated.
@@ -58,9 +56,6 @@ const MIN_ROUND_KEYS: usize = 8;
 const NO_VERSIONING_MESSAGE: &str = "the target no longer accepts versions; enable versioning on \
     its bucket, or run `kvfs bucket replicate --resync` to send only current objects from now on";
 
-const OLD_TARGET_MESSAGE: &str = "the target runs kvfs 0.7, and cannot follow the rollback; \
-    upgrade it, or give the rollback up with `kvfs cluster resume --catch-up`";
-
 /// What a gateway remembers about a rule between its rounds.
 pub(super) struct Worker {
     link: RuleLink,
@@ -72,8 +67,6 @@ pub(super) struct Worker {
     probed_at: Option<Instant>,
     /// The number of received changes that the target has reported at the last probe.
     target_arrivals: u64,
-    /// The feature level that the target has reported at the last probe, or 0 for release 0.7.
-    peer_level: u32,
     /// The rule's stored details, such as a rollback in progress, as they were at the start of this
     /// round.
     details: RuleDetails,
@@ -93,7 +86,6 @@ impl Worker {
             timeline,
             probed_at: None,
             target_arrivals: 0,
-            peer_level: 0,
             details: RuleDetails::default(),
             next_retry: Instant::now(),
             backoff: Backoff::new(FIRST_RETRY_DELAY, MAX_RETRY_DELAY),
@@ -108,11 +100,6 @@ impl Worker {
     /// Returns whether the worker was created with these settings.
     pub fn matches_settings(&self, rule: &Rule, site: &Site, timeline: &str) -> bool {
         self.link.rule == *rule && self.site == *site && self.timeline == timeline
-    }
-
-    /// Returns the id with which the worker names this store to its target.
-    pub fn site_id(&self) -> &Option<String> {
-        &self.link.site_id
     }
 
     /// Returns whether a rule in this state needs a round.
@@ -206,9 +193,6 @@ impl Worker {
         self.target_arrivals = target_state
             .as_ref()
             .map_or(0, |target_state| target_state.arrivals);
-        self.peer_level = target_state
-            .as_ref()
-            .map_or(0, |target_state| target_state.level);
         let suspension = target_state
             .as_ref()
             .and_then(|target_state| target_state.suspension);
@@ -247,15 +231,12 @@ impl Worker {
     /// Makes the target follow the rollback of this store, for the next keys.
     async fn keep_rollback(&mut self, pass: &RollbackPass) -> RoundResult<()> {
         let state = self.state(FailureQuery::Nothing).await?;
-        let sender = self.sender(&state);
-        let (differences, last) = if !state.progress.has_versions() {
+        let (differences, last) = if state.progress.has_versions() {
+            self.sender(&state).keep_rollback(pass).await?
+        } else {
             // A target that keeps only current objects never replicates back to this store, and a
             // resync overwrites its copies. So there is nothing to do.
             (Differences::default(), None)
-        } else if sender.supports_tombstones {
-            sender.keep_rollback(pass).await?
-        } else {
-            return Err(RoundError::Failed(OLD_TARGET_MESSAGE.into()));
         };
         self.probe(&state).await?;
         self.save_progress(
@@ -271,9 +252,7 @@ impl Worker {
         let peer = progress.peer.as_ref();
         let is_first_copy = self.details.delivered == LogPosition(0);
         let is_resync = progress.comparison.is_some() && progress.depth == ComparisonDepth::Resync;
-        let expiry_forwarding = if self.peer_level < SENT_EXPIRY_LEVEL {
-            ExpiryForwarding::Unsupported
-        } else if is_first_copy || is_resync {
+        let expiry_forwarding = if is_first_copy || is_resync {
             ExpiryForwarding::Always
         } else if progress.comparison.is_some() {
             ExpiryForwarding::IfDue
@@ -282,7 +261,6 @@ impl Worker {
         };
         Sender {
             link: &self.link,
-            supports_tombstones: self.peer_level >= SITES_LEVEL && self.link.site_id.is_some(),
             expiry_forwarding,
             site_id: peer
                 .and_then(PeerBucket::site_id)

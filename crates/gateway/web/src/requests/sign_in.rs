@@ -164,8 +164,7 @@ impl Server {
         }
 
         // Within one second, a subject would get the same token again. If that token was revoked,
-        // make the new one differ by letting it expire a little earlier. A nonce is not an option,
-        // because older gateways would refuse such a token.
+        // make the new one differ by letting it expire a little earlier.
         let now_s = self.now_s();
         let token = (0..kind.valid_s() / 2)
             .map(|age_s| subject.issue(kind, &key, now_s.saturating_sub(age_s)))
@@ -347,8 +346,8 @@ impl Server {
             sign_on.map_or(0, |sign_on| sign_on.sessions_since(id))
         };
         Some(match subject {
-            // Earlier releases signed the sessions of the root key with the admin token itself. The
-            // prefix changes the signing key, which invalidates those sessions.
+            // The prefix must not change, because a session must be valid at all servers during a
+            // rolling upgrade.
             Subject::Admin => [b"admin token\n", &secret[..]].concat()[..].into(),
             // A root session acts with the admin token, so it must end when either the root key or
             // the token changes.

@@ -173,9 +173,6 @@ pub enum KeyError {
 pub struct Keyring {
     /// The revision of the configuration from which the keys were read.
     pub revision: u64,
-    /// Whether the configuration has any row. If so, the coordinators refuse gateways of releases
-    /// that do not support encryption.
-    pub is_required: bool,
     /// The keys by name.
     pub keys: BTreeMap<String, NamedKey>,
 }
@@ -252,7 +249,6 @@ struct Document {
 impl Keyring {
     /// Decrypts the keys in `config`.
     pub fn open(config: Config, masters: &MasterKeys) -> Self {
-        let is_required = !config.rows.is_empty();
         let mut keys = BTreeMap::<String, NamedKey>::new();
         for (path, created_ms, value) in config.rows {
             let Some(rest) = path.strip_prefix("kms/") else {
@@ -294,7 +290,6 @@ impl Keyring {
         }
         Self {
             revision: config.revision,
-            is_required,
             keys,
         }
     }
@@ -382,13 +377,6 @@ impl KeySettings {
         }
         let secret = (root == Root::Cluster).then(|| bytes.to_vec());
         Ok((key_path(name, number), document.into_value(secret)))
-    }
-
-    /// Returns a row whose only purpose is to record that encryption is in use, so that the
-    /// coordinators refuse gateways that do not support it. Customer-provided keys (SSE-C) need
-    /// this row, because they create no key rows.
-    pub(crate) fn required_row() -> (String, Value) {
-        ("encryption".into(), Document::default().into_value(None))
     }
 
     /// Returns the row that enables or disables a key.

@@ -31,7 +31,6 @@ use bytes::Bytes;
 use datapath::{KeepAlive, Spread, StripeWrite, WriteRequest, compute};
 use domain::change::{Change, LateReplica, ShardAt};
 use domain::encryption::{Envelope, Parent};
-use domain::level::SITES_LEVEL;
 use domain::located::LocatedExtent;
 use domain::stripe::Unit;
 use domain::version::PartRef;
@@ -143,10 +142,6 @@ impl ObjectReader {
     async fn damage(&self, first_part: usize) -> Result<Damage, ObjectError> {
         if self.found.row.size == 0 {
             return Ok(Damage::Readable);
-        }
-        if !self.objects.has_level(SITES_LEVEL).await? {
-            let why = "content can be checked once all servers run kvfs 0.8.0 or later";
-            return Err(ObjectError::NotReady(why.into()));
         }
 
         let view = self.objects.view();

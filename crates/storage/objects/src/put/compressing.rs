@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use domain::chunking::ChunkMode;
 use domain::compression::CompressionMode;
-use domain::level::ENCRYPTION_LEVEL;
 use domain::{BucketName, packets};
 use futures_util::stream::BoxStream;
 
@@ -40,13 +39,9 @@ impl Objects {
         }
 
         // If the cached setting is outdated, reload the KMS keys, because the compression settings
-        // are read together with them. Skip that if the coordinators are too old to support
-        // encryption, because they store neither.
+        // are read together with them.
         let mut mode = self.known_compression(&request.bucket);
-        if mode.is_none()
-            && self.settings().keys.is_some()
-            && self.has_level(ENCRYPTION_LEVEL).await?
-        {
+        if mode.is_none() && self.settings().keys.is_some() {
             self.keyring(false).await?;
             let known = self.inner.keys.lock();
             mode = known

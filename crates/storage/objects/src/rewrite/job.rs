@@ -13,7 +13,6 @@ use api::sync::Mutex;
 use domain::change::rewrite::{Rewrite, RewriteProgress, RewriteRow, RewriteStep};
 use domain::change::{Change, Refusal};
 use domain::feed::{Cursor, PageQuery, Start};
-use domain::level::HISTORY_LEVEL;
 use domain::record::ObjectName;
 use domain::version::{Entry, ListRequest, Listed};
 use domain::{BucketName, LogPosition, ObjectKey};
@@ -233,7 +232,6 @@ impl<'a> Job<'a> {
         }
         if !page.more {
             progress.after = Some((Vec::new(), LogPosition(0)));
-            progress.is_done = !self.objects.has_level(HISTORY_LEVEL).await?;
         }
         Ok(found)
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use server::extension::Store;
 
+use super::FirstStart;
 use super::marks::{self, GUARDED, KEEP, VOLUME};
-use super::{FirstStart, compat};
 
 /// The interval at which the volume is checked for writes of MinIO. A check is cheap: it reads the
 /// modification times of two directories on each drive.
@@ -32,7 +32,9 @@ impl FirstStart {
         let drives = &self.volume.drives;
         let now = drives.write_since(then);
         if now.is_none() {
-            compat::record_volume_id(store, &drives.id).await?;
+            // A copy that release 0.5 has made lacks the id of its volume. MinIO has not written
+            // since the copy, so the drives still have that id.
+            store.set_mark(VOLUME, &drives.id).await?;
         }
         let id = store.mark(VOLUME).await?.unwrap_or(drives.id.clone());
 

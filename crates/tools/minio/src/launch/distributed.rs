@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use super::Variables;
 use super::arguments::Arguments;
 use super::disks::{Disks, ON_DISK};
-use super::drive_list::{DriveList, compat};
+use super::drive_list::{DriveList, migration};
 use super::ranges::expand;
 use crate::variables::is_on;
 
@@ -74,7 +74,7 @@ impl Cluster {
             list.source = NODES;
             list.patterns.clone_from(&words);
             // The ranges in this variable can name drives too.
-            words = compat::former_drives(NODES, &words).unwrap_or(words);
+            words = migration::former_drives(NODES, &words).unwrap_or(words);
         }
 
         let own = host_and_port(&address, 9000)?;

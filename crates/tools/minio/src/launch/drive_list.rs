@@ -1,9 +1,9 @@
 //! Chooses the list of drives among the command line and the variables that can name them.
 //!
-//! MinIO prefers its variables to its command line, and so does kvfs. [`compat`] makes the
+//! MinIO prefers its variables to its command line, and so does kvfs. [`migration`] makes the
 //! exception for stores that an old release has created.
 
-pub(super) mod compat;
+pub(super) mod migration;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -68,7 +68,7 @@ impl Sources {
     /// Returns the list that this start uses.
     pub fn choose(&self, warnings: &mut Vec<String>) -> Result<DriveList> {
         let current = self.first_of(&ORDER, Padding::ToLast);
-        if let Some(former) = compat::former_list(self, current.as_ref().ok()) {
+        if let Some(former) = migration::former_list(self, current.as_ref().ok()) {
             warnings.push(format!(
                 "this store stays in {}, where it was created, although MinIO would take other \
                  drives from {}. kvfs does not serve the data on those drives. Check that the \

@@ -10,7 +10,7 @@ use bootstrap::tls::{ClientFiles, ClientTls};
 
 use super::arguments::Arguments;
 use super::disks::Disks;
-use super::drive_list::{DriveList, compat};
+use super::drive_list::{DriveList, migration};
 use super::{SECRETS, Variables, unquoted};
 use crate::variables::is_on;
 
@@ -27,7 +27,7 @@ impl Variables {
              is ~/.minio/certs by default, or change the URLs to http://",
             list.source
         );
-        ensure!(compat::may_rely_on_plain_http(disks), problem);
+        ensure!(migration::may_rely_on_plain_http(disks), problem);
         Ok(Some(problem))
     }
 

@@ -1,15 +1,14 @@
 //! Applies the variables `MINIO_NOTIFY_…` of brokers when a server starts.
 //!
-//! Release 0.8 ignored these variables, so no mistake in them may stop a start. Each problem
-//! becomes a warning in `kvfs status` instead.
+//! A store can serve without its brokers, so no mistake in these variables stops a start. Each
+//! problem becomes a warning in `kvfs status` instead.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use api::endpoints::TARGETS;
 use api::history::{Target, TargetKind};
-use domain::level::BROKERS_LEVEL;
 use s3::wire::notification::minio_target;
 use server::extension::Store;
 
@@ -95,8 +94,8 @@ impl BrokerVariables {
         self.are_applied.store(is_applied, Ordering::Relaxed);
     }
 
-    /// Stores the targets unless that has succeeded. Fails while an older server runs, so that the
-    /// server shows the reason in its status and tries again.
+    /// Stores the targets unless that has succeeded. Fails if they cannot be stored yet, so that
+    /// the server shows the reason in its status and tries again.
     pub async fn finish(&self, store: &Store) -> Result<()> {
         if !self.are_applied.load(Ordering::Relaxed) {
             self.apply(store).await?;
@@ -112,7 +111,6 @@ impl BrokerVariables {
         }
         let admin = store.admin();
         let targets = admin.fetch(&TARGETS).await.context(NOT_APPLIED)?;
-        let mut waits_for_upgrade = false;
         for entry in &self.entries {
             let name = minio_target(&entry.id, entry.kind);
             let stored = targets.iter().find(|target| target.name == name);
@@ -124,13 +122,6 @@ impl BrokerVariables {
                     continue;
                 }
             };
-            if declared.destination.is_some() {
-                let has_level = store.buckets().try_require_level(BROKERS_LEVEL).await;
-                if !has_level.context(NOT_APPLIED)? {
-                    waits_for_upgrade = true;
-                    continue;
-                }
-            }
             match declared.apply(&admin).await {
                 Err(refusal) if refusal.status.is_client_error() => {
                     store.warn(entry.warning(&refusal.message, stored));
@@ -138,10 +129,6 @@ impl BrokerVariables {
                 result => result.context(NOT_APPLIED)?,
             }
         }
-        ensure!(
-            !waits_for_upgrade,
-            "{NOT_APPLIED}: they take effect when all servers are upgraded"
-        );
         Ok(())
     }
 }

@@ -347,12 +347,3 @@ fn spaced_date(text: &str) -> Option<i64> {
     parse_rfc3339(&format!("{day}T{time}{seconds}{zone}"))
 }
 
-/// Returns the feature level that a gateway's release must support to read the dates in a policy,
-/// if any. Older gateways cannot parse a date with a space, and would deny everything.
-pub fn level_of_dates(policy: &str) -> Option<u32> {
-    const SPACED_DATE_LEVEL: u32 = 16;
-    let mut strings = policy.split('"').skip_while(|text| !text.contains("Date"));
-    strings
-        .any(|text| spaced_date(text).is_some())
-        .then_some(SPACED_DATE_LEVEL)
-}

@@ -440,15 +440,11 @@ fn policies_for_minio_keep_their_meaning() {
 fn a_stored_principal_keeps_its_meaning() {
     let text = r#"{"Statement":{"Effect":"Allow","Action":"*","Resource":"*",
         "Principal":{"AWS":"arn:aws:iam::admin:user/alice"}}}"#;
-    let of_release = Policy::from(text.to_string());
-    assert!(of_release.names("alice") && !of_release.names("admin"));
-    assert_eq!(String::from(of_release), text);
+    let without_members = Policy::from(text.to_string());
+    assert!(without_members.names("alice") && !without_members.names("admin"));
+    assert_eq!(String::from(without_members), text);
 
     let stored = String::from(Policy::for_bucket(text.into(), None, &|_| true).unwrap());
-    assert!(
-        serde_json::from_str::<serde_json::Value>(&stored).is_err(),
-        "an older gateway must not read it"
-    );
     let new = Policy::from(stored);
     assert!(new.names("admin") && !new.names("alice"));
     assert_eq!(new.text(), text);

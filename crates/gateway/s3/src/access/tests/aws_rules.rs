@@ -282,23 +282,16 @@ fn acl_gives_only_the_actions_of_its_permissions() {
 }
 
 #[test]
-fn default_retention_applies_unless_a_version_has_its_own() {
-    let mode = Mode::Compliance;
-    let default = Some(DefaultRetention {
-        mode,
-        days: 2,
-        in_years: false,
-    });
-    let expected = Some(Retention {
-        mode,
+fn a_retention_can_be_set_again_or_removed() {
+    let retention = Some(Retention {
+        mode: Mode::Compliance,
         until_ms: 172_800_005,
     });
-    let mut lock = ObjectLock::default();
-    for now_ms in [5, 9] {
-        lock.add_default(Some(BucketLock { default }), now_ms);
-        assert_eq!(lock.retention, expected);
-    }
-    assert!(lock.allow_retention(expected, 9, false).is_ok());
+    let lock = ObjectLock {
+        retention,
+        legal_hold: None,
+    };
+    assert!(lock.allow_retention(retention, 9, false).is_ok());
 
     // Only an empty document removes a retention.
     let parse =

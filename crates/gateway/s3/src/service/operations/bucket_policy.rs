@@ -6,8 +6,8 @@ use axum::response::Response;
 use super::buckets::change;
 use crate::access::MemberKind;
 use crate::access::arn::{Arn, is_number};
-use crate::access::policy::{self, Policy};
-use crate::iam::{Identities, require_level};
+use crate::access::policy::Policy;
+use crate::iam::Identities;
 use crate::service::context::RequestContext;
 use crate::service::{document, empty, set};
 use crate::store::Setting;
@@ -75,17 +75,13 @@ pub(in crate::service) async fn policy(call: &RequestContext<'_>) -> Result<Resp
             if bucket.policy.as_ref() == Some(&policy) {
                 return Ok(empty(StatusCode::NO_CONTENT));
             }
-            if let Some(level) = policy::level_of_dates(policy.text()) {
-                require_level(call.store(), level).await?;
-            }
             change(call, &bucket, Setting::Policy(Some(policy))).await
         }
     }
 }
 
 /// Returns whether an ARN in a new policy names a user or role within an account. If not, an ARN
-/// that ends in `user/alice` names the account `alice`, as it did in releases whose accounts had no
-/// users.
+/// that ends in `user/alice` names the account `alice`.
 fn is_member(call: &RequestContext<'_>, arn: &Arn<'_>) -> bool {
     let store = call.store();
     store.account(arn.account).is_some_and(|account| {

@@ -49,7 +49,7 @@ pub(in crate::service) async fn list(call: &RequestContext<'_>) -> Result<Respon
     let mut begins_at = None;
     if let (Start::Time(since_ms), 0) = (&query.start, page.start.after) {
         let began_ms = call.store().feed_began(call.bucket_name()?).await?;
-        begins_at = began_ms.filter(|began| since_ms < began).map(rfc3339);
+        begins_at = (*since_ms < began_ms).then(|| rfc3339(began_ms));
     }
 
     let is_idle = |page: &Page| page.changes.is_empty() && page.end.after == page.newest;

@@ -16,7 +16,6 @@ use domain::id::hex;
 use sha2::{Digest, Sha256};
 
 use crate::access::arn::Arn;
-use crate::access::policy::{level_of_claims, level_of_dates};
 use crate::access::survey::permission_in_acl;
 use crate::access::{AccessRequest, Caller, Scope, authorize};
 use crate::iam::actions::Action;
@@ -146,24 +145,6 @@ pub(in crate::service) async fn respond_to(
         }
         Ok((rows, response))
     };
-    let of_claims = parameters.values().find_map(level_of_claims);
-    let level = of_claims.max(parameters.values().find_map(level_of_dates));
-    if let Some(level) = level {
-        plan(&*s3_service.store.fresh_directory().await?)?;
-        iam::require_level(&*s3_service.store, level).await?;
-    }
-    if iam::claims::saves_trust(action.name, &parameters) {
-        // Raising the metadata's feature level locks out the gateways of older releases, which
-        // could not read this trust policy. So do a dry run first, and raise the level only for a
-        // request that would succeed.
-        plan(&*s3_service.store.fresh_directory().await?)?;
-        let level = domain::level::FURTHER_S3_LEVEL;
-        if !s3_service.store.try_require_level(level).await? {
-            tracing::warn!(
-                "a trust policy sees only top-level claims until it is saved after the upgrade"
-            );
-        }
-    }
     Ok(document(iam::change(&*s3_service.store, plan).await?))
 }
 

@@ -5,7 +5,6 @@
 //! called *replicas*.
 
 mod checks;
-mod compat;
 mod healing;
 pub(in crate::service) mod pairing;
 mod queries;
@@ -33,7 +32,7 @@ use crate::replicas::comparison::{
 use crate::replicas::pairing::COPY_OF_PARAMETER;
 use crate::replicas::stream::SectionReader;
 use crate::replicas::{
-    ARRIVALS_HEADER, Item, MAX_BATCH_BYTES, MAX_ITEM_BYTES, NO_SPACE_HEADER, Reply,
+    ARRIVALS_HEADER, Item, MAX_BATCH_BYTES, MAX_ITEM_BYTES, MIN_SITE_LEVEL, NO_SPACE_HEADER, Reply,
     TARGET_ROOT_ELEMENT, describe_suspension, digest, parse_batch, parse_item,
 };
 use crate::service::context::{RequestContext, Resource};
@@ -60,22 +59,18 @@ pub(in crate::service) async fn describe_target(call: &RequestContext<'_>) -> Re
     let mut replica_state = None;
     if !acts_as_plain_s3 {
         check_may_replicate(call, &bucket).await?;
+        let sender = required_header(call, SITE_HEADER)?;
         let name = call.bucket_name()?;
         let identity = call.store().bucket_identity(name, &bucket).await?;
         let inbound = call.store().inbound(name).await?;
-        let is_upgraded = call.store().site_id().await?.is_some();
-        if call.header(SITE_HEADER).is_none() {
-            compat::admit_outdated_sender(call, &inbound, is_upgraded).await?;
-        }
         // The restore point may be older than the sender's rule, or than the record of senders.
         if inbound.suspension == Some(Suspension::Undecided)
             && call.header(TEST_ONLY_HEADER).is_none()
         {
-            note_sender(call, &bucket).await?;
+            note_sender(call, &bucket, sender).await?;
         }
-        replica_state = Some((identity, inbound, is_upgraded));
+        replica_state = Some((identity, inbound));
     }
-    let level = call.store().replica_level().await?;
     let has_own_objects = !acts_as_plain_s3 && pairing::has_own_objects(call).await?;
     let is_sample = !acts_as_plain_s3 && call.parameter("sample").is_some();
     let refuses_deletes = is_sample && pairing::refuses_deletes(call, &bucket)?;
@@ -86,12 +81,10 @@ pub(in crate::service) async fn describe_target(call: &RequestContext<'_>) -> Re
         if refuses_deletes {
             xml.text("RefusesDeletes", true);
         }
-        if let Some((identity, inbound, is_upgraded)) = &replica_state {
+        if let Some((identity, inbound)) = &replica_state {
             xml.text("Identity", identity);
             xml.text("Arrivals", inbound.arrivals);
-            if *is_upgraded {
-                xml.text(LEVEL_ELEMENT, level);
-            }
+            xml.text(LEVEL_ELEMENT, MIN_SITE_LEVEL);
             match inbound.suspension {
                 Some(Suspension::Undecided) => xml.text(SUSPENSION_ELEMENT, "Undecided"),
                 Some(Suspension::Keeping) => xml.text(SUSPENSION_ELEMENT, "Keeping"),
@@ -106,6 +99,8 @@ pub(in crate::service) async fn describe_target(call: &RequestContext<'_>) -> Re
 pub(in crate::service) async fn receive(call: &RequestContext<'_>) -> Result<Response> {
     let bucket: Arc<Bucket> = pairing::receiving_bucket(call).await?;
     check_may_replicate(call, &bucket).await?;
+    let sender = required_header(call, SITE_HEADER)?;
+    let expected_arrivals = required_header(call, ARRIVALS_HEADER)?;
     let items = match call.number("length")? {
         Some(length) => vec![read_stream(call, length).await?],
         None => read_batch(call).await?,
@@ -121,15 +116,14 @@ pub(in crate::service) async fn receive(call: &RequestContext<'_>) -> Result<Res
     }
 
     // New replicas would raise the count again, and hide the loss from the sender.
-    let expected_arrivals = call.header(ARRIVALS_HEADER);
-    if expected_arrivals.and_then(|count| count.parse().ok()) > Some(inbound.arrivals) {
+    if expected_arrivals.parse().ok() > Some(inbound.arrivals) {
         let message = "The bucket has lost changes that it had received. Compare it again.";
         return Err(S3Error::new(Code::InvalidBucketState, message));
     }
 
     let is_change = |(item, _): &(Item, Body)| item.action.is_blocked_by(Suspension::Undecided);
     if items.iter().any(is_change) {
-        note_sender(call, &bucket).await?;
+        note_sender(call, &bucket, sender).await?;
     }
 
     // The items run at the same time, so that they share their disk syncs and their log entries.
@@ -145,7 +139,7 @@ pub(in crate::service) async fn receive(call: &RequestContext<'_>) -> Result<Res
             call,
             bucket: &bucket,
             inbound: &inbound,
-            sender: call.header(SITE_HEADER),
+            sender,
             name: ObjectName {
                 bucket: call.bucket_name()?.clone(),
                 key,
@@ -164,10 +158,8 @@ pub(in crate::service) async fn receive(call: &RequestContext<'_>) -> Result<Res
     let mut response = Response::new(codec::encode(&replies).into());
     set(&mut response, "content-type", "application/octet-stream");
     set(&mut response, NO_SPACE_HEADER, &no_space_indexes);
-    if expected_arrivals.is_some() {
-        let arrivals = call.store().inbound(call.bucket_name()?).await?.arrivals;
-        set(&mut response, ARRIVALS_HEADER, &arrivals.to_string());
-    }
+    let arrivals = call.store().inbound(call.bucket_name()?).await?.arrivals;
+    set(&mut response, ARRIVALS_HEADER, &arrivals.to_string());
     Ok(response)
 }
 
@@ -192,7 +184,15 @@ async fn check_may_replicate(call: &RequestContext<'_>, bucket: &Bucket) -> Resu
             replicas.";
         return Err(S3Error::new(Code::InvalidBucketState, message));
     }
-    call.store().check_replica_level().await
+    Ok(())
+}
+
+/// Returns a header that every supported sender sends. Without it, the sender's release is too old.
+fn required_header<'a>(call: &'a RequestContext<'_>, name: &str) -> Result<&'a str> {
+    let message = "The sending site runs a release of kvfs from before 0.9, so this site accepts no \
+        replicas from it. Upgrade the sending site, and its rules continue by themselves.";
+    call.header(name)
+        .ok_or_else(|| S3Error::new(Code::InvalidRequest, message))
 }
 
 /// Fails while the bucket accepts no replicas because its store was restored from a backup.
@@ -206,10 +206,9 @@ fn check_accepts_replicas(inbound: &Inbound) -> Result<()> {
     }
 }
 
-async fn note_sender(call: &RequestContext<'_>, bucket: &Bucket) -> Result<()> {
+async fn note_sender(call: &RequestContext<'_>, bucket: &Bucket, id: &str) -> Result<()> {
     // A request that forwards replicas names their author, which may even be this site.
-    let id = call.header(SITE_HEADER);
-    let id = id.filter(|id| !LocalVersion::is_shortened_site_id(id));
+    let id = Some(id).filter(|id| !LocalVersion::is_shortened_site_id(id));
     match id.and_then(|id| u128::from_str_radix(id, 16).ok()) {
         Some(site) => {
             let name = call.bucket_name()?;

@@ -50,13 +50,11 @@ pub(in crate::service) async fn revert(call: &RequestContext<'_>) -> Result<Resp
     // that may restore at least one key can set a hold, or see the free space.
     let mut headroom = None;
     if !keys.is_empty() {
-        let restore = call
-            .store()
-            .restore(call.bucket_name()?, bucket.changed_at)
-            .await?;
+        let restore = call.store().restore(call.bucket_name()?, bucket.changed_at);
         let work = async {
             if request.dry_run {
-                return restore.check(&keys).await;
+                let (costs, headroom) = restore.check(&keys).await?;
+                return Ok((costs, Some(headroom)));
             }
             let done = restore.revert(&keys, marker(call, &bucket)?).await?;
             Ok((

@@ -7,8 +7,6 @@
 //! Only new or changed rules are checked. So a rule can always be removed or disabled, whatever is
 //! wrong with the others, and an unreachable target delays no change of another rule.
 
-mod compat;
-
 use domain::BucketName;
 use futures_util::future::join_all;
 
@@ -119,7 +117,7 @@ impl Checker<'_> {
         if let Some(named) = rule
             .destination_bucket()
             .filter(|named| *named != destination)
-            && !compat::ignores_bucket_of_arn(rule, address)
+            && !self.keeps_stored_minio_arn(rule)
         {
             return Err(invalid(format!(
                 "The target {target} sends {name} to the bucket {destination}, and not to {named}. \
@@ -245,6 +243,14 @@ impl Checker<'_> {
 
     fn names_destination(&self, rule: &Rule, address: &SiteAddress) -> bool {
         address.bucket.is_some() && rule.destination_bucket() == address.bucket.as_deref()
+    }
+
+    /// Returns whether the rule has an ARN of MinIO's form that the bucket already stores. A stored
+    /// ARN of that form can name another bucket than its target does, which has no effect, and must
+    /// not prevent other changes of the rule.
+    fn keeps_stored_minio_arn(&self, rule: &Rule) -> bool {
+        let mut old = self.bucket.replication.iter();
+        rule.arn().contains(":minio:") && old.any(|old| old.arn() == rule.arn())
     }
 
     fn is_new(&self, rule: &Rule) -> bool {

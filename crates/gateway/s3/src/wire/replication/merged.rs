@@ -4,7 +4,6 @@
 use std::slice;
 
 use domain::feed::prefixes::Prefixes;
-use domain::level::{REPLICATION_LEVEL, SITES_LEVEL};
 
 use super::Rule;
 use crate::wire::error::{Code, Result, S3Error};
@@ -38,27 +37,6 @@ impl Rule {
         let mut prefixes = self.prefixes().iter();
         prefixes.any(|prefix| key.starts_with(prefix.as_bytes()))
     }
-}
-
-/// Returns the feature level that the releases of all coordinators and gateways must support for
-/// these rules. An older release would obey only one of the rules for a target, and would drop the
-/// elements that it does not know.
-pub fn level(rules: &[Rule]) -> Option<u32> {
-    let level_of = |(index, rule): (usize, &Rule)| {
-        let shares_target = rules[..index]
-            .iter()
-            .any(|other| other.target == rule.target);
-        if shares_target
-            || rule.skips_existing
-            || rule.skips_tags
-            || !rule.spelling.extras.is_empty()
-        {
-            SITES_LEVEL
-        } else {
-            REPLICATION_LEVEL
-        }
-    };
-    rules.iter().enumerate().map(level_of).max()
 }
 
 /// Fails unless the rules for each target treat deletes and tags in the same way.

@@ -21,7 +21,7 @@ use domain::ObjectKey;
 use domain::change::replica::Replica;
 use domain::feed::ChangeKind;
 use domain::feed::sites::Difference;
-use domain::version::tombstone::{RemovedBy, RemovedKeys};
+use domain::version::tombstone::RemovedBy;
 use s3::cluster::LocalVersion;
 use s3::replicas::comparison::{ComparisonPurpose, NoncurrentInfo, Offer, OfferedEntry, Removal};
 use s3::replicas::{Action, MAX_ITEMS, Reply};
@@ -78,11 +78,8 @@ impl Sender<'_> {
         let (mut versions, has_more) = link.covered_versions(&request).await?;
         // Also visit the keys whose versions were all removed here, because the target may have
         // missed those removals.
-        let mut removed = RemovedKeys::default();
-        if self.supports_tombstones {
-            let prefix = &link.rule.prefix;
-            removed = link.store.removed_keys(&link.bucket, prefix, after).await?;
-        }
+        let prefix = &link.rule.prefix;
+        let removed = link.store.removed_keys(&link.bucket, prefix, after).await?;
         let last_listed = versions.last().filter(|_| has_more);
         let last = common_page_end(last_listed.map(|local| local.key.clone()), removed.last);
 
@@ -93,7 +90,7 @@ impl Sender<'_> {
         versions.retain(|local| is_in_page(&local.key));
         let mut keys_to_verify = removed.keys;
         keys_to_verify.retain(is_in_page);
-        if self.supports_tombstones && purpose == ComparisonPurpose::Resync {
+        if purpose == ComparisonPurpose::Resync {
             keys_to_verify.extend(versions.iter().map(|local| local.key.clone()));
         }
         keys_to_verify.sort();
@@ -210,11 +207,8 @@ impl Sender<'_> {
             if !should_send(self.link, &local, task.with_replicas) {
                 continue;
             }
-            outgoing.push(if self.supports_tombstones {
-                OutgoingItem::of_entry(&local, Action::Compare(Box::new(offer.clone())))
-            } else {
-                item_without_content(self.link, &local)
-            });
+            let action = Action::Compare(Box::new(offer.clone()));
+            outgoing.push(OutgoingItem::of_entry(&local, action));
             offers.push(offer);
         }
 

@@ -29,7 +29,7 @@ use s3::replicas::comparison::ComparisonPurpose;
 use s3::replicas::{Action, MAX_ITEMS, Reply};
 
 use super::requests::{OutgoingItem, expect_done, run_limited, send_batches};
-use super::{ExpiryForwarding, SendReport, Sender, compat, list_request, streams};
+use super::{SendReport, Sender, list_request, streams};
 use crate::error::Result;
 use crate::replication::KeyTask;
 
@@ -95,7 +95,6 @@ impl Sender<'_> {
         if marker.entry == RemovedEntry::Version
             || marker.by != RemovedBy::Client
             || self.link.rule.skips_markers
-            || is_expiry && self.expiry_forwarding == ExpiryForwarding::Unsupported
         {
             return Ok(None);
         }
@@ -174,9 +173,6 @@ impl Sender<'_> {
 
     /// Copies the versions that a removal has made current again, if the target has expired them.
     async fn offer_newly_current(&self, tasks: &[KeyTask], report: &mut SendReport) -> Result<()> {
-        if !self.supports_tombstones {
-            return Ok(());
-        }
         let mut lookups = Vec::new();
         for task in tasks {
             let ids = deleted_versions(task);
@@ -201,7 +197,7 @@ impl Sender<'_> {
                         .numbers_to_readmit
                         .push(local.replica.number);
                 }
-                Reply::Missing if compat::may_be_deleted_without_tombstone(local) => continue,
+                Reply::Missing if may_be_deleted_without_tombstone(local) => continue,
                 Reply::Done | Reply::Removed(_) => continue,
                 _ => {}
             }
@@ -231,6 +227,13 @@ impl Sender<'_> {
             newest.version.is_some() && removed.iter().any(was_above)
         }))
     }
+}
+
+/// Returns whether a version that the target lacks must not be copied, because it came from another
+/// site. A store has no tombstones for the versions that it has deleted under release 0.7, and a
+/// copy would undo such a delete.
+fn may_be_deleted_without_tombstone(local: &LocalVersion) -> bool {
+    local.origin.is_replica
 }
 
 fn deleted_versions(task: &KeyTask) -> BTreeSet<VersionId> {

@@ -4,7 +4,6 @@
 use http::HeaderMap;
 use s3::replicas::{Action, Item, NO_SPACE_HEADER, Reply};
 
-use super::compat;
 use crate::remote::{Space, text};
 
 /// Records the refusals for lack of space in `space`, and rewrites their reasons to say which store
@@ -15,15 +14,12 @@ pub(super) fn note_refusals(
     items: &[Item],
     replies: &mut [Reply],
 ) {
+    let indexes = text(headers, NO_SPACE_HEADER).unwrap_or_default();
     for (index, (item, reply)) in items.iter().zip(replies).enumerate() {
         let Reply::Refused(reason) = reply else {
             continue;
         };
-        let is_full = match text(headers, NO_SPACE_HEADER) {
-            Some(list) => list.split(',').any(|entry| entry.parse() == Ok(index)),
-            None => compat::is_lack_of_space(reason),
-        };
-        if !is_full {
+        if !indexes.split(',').any(|entry| entry.parse() == Ok(index)) {
             continue;
         }
         // Record only the refusals of uploads. `space` holds back later uploads to save traffic.

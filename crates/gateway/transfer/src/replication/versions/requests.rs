@@ -20,7 +20,7 @@ use s3::replicas::comparison::{LEVEL_ELEMENT, SITE_HEADER, SUSPENSION_ELEMENT, T
 use s3::replicas::pairing::COPY_OF_PARAMETER;
 use s3::replicas::stream::{CHECKSUM_BYTES, with_checksum};
 use s3::replicas::{
-    ARRIVALS_HEADER, Action, Item, MAX_BATCH_BYTES, MAX_ITEMS, Reply, SUBRESOURCE,
+    ARRIVALS_HEADER, Action, Item, MAX_BATCH_BYTES, MAX_ITEMS, MIN_SITE_LEVEL, Reply, SUBRESOURCE,
     TARGET_ROOT_ELEMENT, digest,
 };
 use s3::store::Body;
@@ -63,13 +63,14 @@ pub(in crate::replication) struct TargetState {
     pub identity: String,
     /// The number of changes that the bucket has received.
     pub arrivals: u64,
-    /// The feature level that says which actions the target supports, or 0 for release 0.7.
-    pub level: u32,
+    /// The feature level that says which actions the target supports, or 0 if it states none.
+    level: u32,
     pub suspension: Option<Suspension>,
 }
 
 /// Returns the state of the target's bucket. Returns `None` if the target cannot store versions
-/// with their ids, because it is not kvfs or its bucket has never had versioning.
+/// with their ids, because it is not kvfs or its bucket has never had versioning. Fails if the
+/// target is a kvfs store that must be upgraded first.
 pub(in crate::replication) async fn probe(link: &RuleLink) -> Result<Option<TargetState>> {
     let request = request(link, Method::GET).with("max-keys", "1");
     let target = &link.job.transfer.target;
@@ -80,14 +81,18 @@ pub(in crate::replication) async fn probe(link: &RuleLink) -> Result<Option<Targ
         if !is_from_kvfs(&headers) {
             return Ok(None);
         }
-        let why = "the target runs a release of kvfs that cannot store replicas: upgrade it to \
-            0.7.0 or later";
-        return Err(TransferError::Invalid(why.into()));
+        return Err(TransferError::OutdatedTarget);
     }
 
     let state = parse_target_state(&body).map_err(|_| {
         target.broken("its response is not one of an S3 store: check the target's address".into())
     })?;
+    if state
+        .as_ref()
+        .is_some_and(|state| state.level < MIN_SITE_LEVEL)
+    {
+        return Err(TransferError::OutdatedTarget);
+    }
     let source = link.store.bucket(&link.bucket).await?;
     let own_identity = link.store.bucket_identity(&link.bucket, &source).await?;
     if state
@@ -233,7 +238,6 @@ async fn send_batch(
 /// forwarded ones.
 fn post<'a>(link: &'a RuleLink, author: Option<&str>) -> Request<'a> {
     let mut request = request(link, Method::POST);
-    let author = author.filter(|_| link.site_id.is_some());
     if let Some(Ok(id)) = author.map(HeaderValue::from_str) {
         request.headers.insert(SITE_HEADER, id);
     }
@@ -306,7 +310,7 @@ fn request_for_prefix<'a>(link: &'a RuleLink, method: Method, prefix: &'a str) -
     // Some stores refuse an unknown parameter unless it has a value.
     let mut request = link.job.request(method, "").with(SUBRESOURCE, "1");
     // The id consists of hex digits, so it is a valid value.
-    if let Some(Ok(id)) = link.site_id.as_ref().map(HeaderValue::try_from) {
+    if let Ok(id) = HeaderValue::try_from(link.store.site_id()) {
         request.headers.insert(SITE_HEADER, id);
     }
     if link.is_test_only {

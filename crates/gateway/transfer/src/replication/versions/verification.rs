@@ -76,9 +76,7 @@ impl Sender<'_> {
     /// Verifies the keys of the tasks that ask for it, unless they have failed.
     pub(super) async fn verify(&self, tasks: &[KeyTask], report: &mut SendReport) -> Result<()> {
         let needs_verification = |task: &&KeyTask| {
-            self.supports_tombstones
-                && task.comparison.verifies_current_object
-                && !report.failures.contains_key(&task.key)
+            task.comparison.verifies_current_object && !report.failures.contains_key(&task.key)
         };
         let tasks: Vec<&KeyTask> = tasks.iter().filter(needs_verification).collect();
         for batch in tasks.chunks(MAX_ITEMS) {

@@ -40,8 +40,8 @@ pub(super) struct Receiver<'a> {
     pub call: &'a RequestContext<'a>,
     pub bucket: &'a Bucket,
     pub inbound: &'a Inbound,
-    /// The id of the sender's store. `None` for a sender of release 0.7, which sends no id.
-    pub sender: Option<&'a str>,
+    /// The id of the sender's store.
+    pub sender: &'a str,
     pub name: ObjectName,
 }
 
@@ -201,7 +201,7 @@ impl Receiver<'_> {
             decided_at: self.bucket.changed_at,
             encryption: default.or(version.is_encrypted.then_some(Encryption::Managed)),
             replica: Some(Box::new(version.replica)),
-            request: self.sender.map(LocalVersion::sender_mark_of),
+            request: Some(LocalVersion::sender_mark_of(self.sender)),
             ..Attributes::default()
         })
     }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::response::Response;
-use domain::level::SITES_LEVEL;
 
 use super::checks::REPLICATE_ACTION;
 use super::{check_accepts_replicas, representative_key};
@@ -17,7 +16,7 @@ use crate::access::arn::account_number;
 use crate::access::lock::BucketLock;
 use crate::access::{AccessRequest, Budget, Caller, Case, Scope, authorize};
 use crate::iam::pairings::Pairing;
-use crate::iam::{Directory, Identities, change, require_level};
+use crate::iam::{Directory, Identities, change};
 use crate::replicas::pairing::{
     COPY_OF_PARAMETER, NewCopy, PAIRED_CONDITION_KEY, PAIRED_HEADER, PairingReply, PairingRequest,
     SiteLinks,
@@ -204,8 +203,6 @@ impl<'a> PairingRequester<'a> {
             return Err(invalid("its secret has the wrong length"));
         }
 
-        call.store().check_replica_level().await?;
-        require_level(call.store(), SITES_LEVEL).await?;
         // The secret is stored with the bucket. So if the gateway fails before it has recorded the
         // pairing, the next request can prove that the bucket is its copy.
         let copy = Bucket {
@@ -267,7 +264,6 @@ impl<'a> PairingRequester<'a> {
         }
 
         if directory.pairing(&call.caller, name).as_ref() != Some(&pairing) {
-            require_level(call.store(), SITES_LEVEL).await?;
             change(call.store(), |directory| {
                 // Decide again, because the operator or another source may have paired the bucket
                 // meanwhile.
@@ -385,7 +381,6 @@ async fn pair_by_name(call: &RequestContext<'_>, user: &str) -> Result<Response>
             source: None,
             is_by_name: true,
         });
-        require_level(call.store(), SITES_LEVEL).await?;
         let is_changed = change(call.store(), |directory| {
             if directory.pairing(&user, name) == pairing {
                 return Ok((Vec::new(), false));

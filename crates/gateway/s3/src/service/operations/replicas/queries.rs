@@ -153,7 +153,7 @@ impl Receiver<'_> {
             EntryOrigin::Other
         } else if local.sender.is_none() {
             EntryOrigin::Unknown
-        } else if self.sender.is_some_and(|site| local.is_from(site)) {
+        } else if local.is_from(self.sender) {
             EntryOrigin::Sender
         } else {
             EntryOrigin::Other

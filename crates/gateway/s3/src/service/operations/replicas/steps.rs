@@ -36,10 +36,7 @@ impl Receiver<'_> {
         self.require(REPLICATE_ACTION)?;
         let store = self.call.store();
         match action {
-            Action::Marker(replica) => {
-                self.readmit_outdated_marker(replica).await?;
-                self.put_marker(replica, false).await
-            }
+            Action::Marker(replica) => self.put_marker(replica, false).await,
             Action::Expiry(replica) => self.put_expiry(replica).await,
             Action::ExpiryIfDue(replica, hidden_version) => {
                 check_date(hidden_version.replica.created_ms)?;
@@ -125,16 +122,10 @@ impl Receiver<'_> {
     async fn offer(&self, version: &Version) -> Result<Reply> {
         let number = version.replica.number;
         let reply = self.merge(version.replica, Some(version)).await?;
-        if reply != Reply::Missing
-            || self.inbound.tombstones.is_none()
-            || self.tombstone(number).await?.is_none()
-        {
-            return Ok(reply);
-        }
-        if self.sender.is_some() {
-            return Ok(Reply::Done);
-        }
-        self.readmit_outdated_version(number).await
+        let is_removed = reply == Reply::Missing
+            && self.inbound.tombstones.is_some()
+            && self.tombstone(number).await?.is_some();
+        Ok(if is_removed { Reply::Done } else { reply })
     }
 
     async fn compare(&self, offer: &Offer) -> Result<Reply> {
@@ -162,7 +153,7 @@ impl Receiver<'_> {
     }
 
     /// Removes the tombstone of a version, so that the bucket accepts its replica again.
-    pub async fn readmit(&self, number: VersionNumber) -> Result<()> {
+    async fn readmit(&self, number: VersionNumber) -> Result<()> {
         let step = SiteStep::Readmit(self.name.key.clone(), number);
         let store = self.call.store();
         store
@@ -411,7 +402,6 @@ impl Receiver<'_> {
 fn replica_content(bytes: Body, length: u64, summary: Summary) -> Content {
     Content::New(Incoming {
         length: Some(length),
-        algorithm: summary.checksum.as_ref().map(|checksum| checksum.algorithm),
         bytes,
         hash: None,
         summary: Box::new(move || summary),

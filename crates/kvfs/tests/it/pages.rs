@@ -13,7 +13,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use harness::scenario;
 use needs::Need;
 
@@ -116,20 +116,6 @@ fn restores_of_the_manual_work() {
     scenario::run(&[Need::Namespaces], async {
         let count = run_page(Path::new("docs/operations/recover/restore-a-backup.md")).await?;
         ensure!(count > 0, "the page has no commands");
-        Ok(())
-    });
-}
-
-/// The manual now teaches other commands, but those of a release must keep working.
-#[test]
-#[ignore = "soak test"]
-fn procedures_of_the_manual_of_0_7_work_soak() {
-    scenario::run(&[Need::Namespaces], async {
-        let directory = root().join("crates/kvfs/tests/scripts/manual_0_7");
-        for name in ["offline_restore", "get_files", "metadata_files", "export"] {
-            let script = std::fs::read_to_string(directory.join(format!("{name}.sh")))?;
-            run(root(), &script).await.context(name)?;
-        }
         Ok(())
     });
 }

@@ -1,4 +1,4 @@
-//! Errors lead to their cause, print no secret, and keep the phrases that release 0.6 searches for.
+//! Errors lead to their cause and print no secret, and stored texts keep their words.
 
 use std::net::TcpListener;
 use std::process::Output;
@@ -125,11 +125,8 @@ async fn servers_get_no_advice_for_the_separate_roles() -> Result<()> {
     Ok(())
 }
 
-/// Release 0.6 has no error codes, so its servers and commands search for these phrases during a
-/// rolling upgrade. The simulator's tests of rewrites and backups check two more of them,
-/// "stripes have" and "kvfs backup fill".
 #[tokio::test]
-async fn errors_keep_the_phrases_that_release_0_6_searches_for() -> Result<()> {
+async fn refusals_name_what_is_missing() -> Result<()> {
     let servers = Servers::started(1, 1).await?;
     let server = &servers[0];
     let root = Laptop::root(server);

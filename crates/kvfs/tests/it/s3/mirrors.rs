@@ -86,9 +86,8 @@ fn one_file_makes_two_sites_equal() {
 #[test]
 #[ignore = "soak test"]
 fn one_file_makes_a_site_equal_to_one_of_the_last_release_soak() {
-    let release = Need::Variable("KVFS_LAST_RELEASE_BIN", "the binary of the last release");
     scenario::run(
-        &[BOTO3, release],
+        &[BOTO3, crate::releases::LAST_RELEASE.need()],
         scripts::python("equal_sites.py released"),
     );
 }

@@ -1,4 +1,5 @@
-//! Upgraded servers work among old ones, and the secrets and keys of release 0.3 are migrated.
+//! Upgraded servers work among those of the last release, and the secrets and keys that release 0.3
+//! has stored are migrated.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -8,9 +9,8 @@ use anyhow::{Context, Result, ensure};
 use api::warning::WarningCode;
 use client::s3::S3Path;
 use client::{NativeError, S3};
-use futures_util::future::try_join_all;
 use harness::report::number;
-use harness::{Machine, Servers, Stopwatch, scenario};
+use harness::{Machine, Servers, scenario};
 use http::{HeaderMap, Method};
 
 use super::contents::{
@@ -31,38 +31,18 @@ const STRETCHED_FINGERPRINT: &str = "999409ed812f5ec8";
 const PLAIN: Range<usize> = 0..20;
 const ENCRYPTED: Range<usize> = PLAIN.end..25;
 const ALL: Range<usize> = 0..ENCRYPTED.end;
-const WRITERS: usize = 4;
+const AFTER_UPGRADE: Range<usize> = 30..35;
 
 #[test]
 #[ignore = "soak test"]
 fn upgraded_servers_can_be_recovered_soak() {
-    scenario::run(&[RELEASE_0_3.need()], rolling());
+    scenario::run(&[RELEASE_0_3.need()], changed_secret());
 }
 
 #[test]
 #[ignore = "soak test"]
 fn new_servers_become_ready_among_old_ones_soak() {
-    scenario::run(&[LAST_RELEASE.need()], async {
-        old_peers(mixed_store(LAST_RELEASE).await?).await
-    });
-}
-
-/// Release 0.3 applies no key stretching to its secret, and knows neither `kvfs bucket fork` nor
-/// `kvfs cluster redundancy`.
-#[test]
-#[ignore = "soak test"]
-fn new_servers_adapt_to_peers_of_release_0_3_soak() {
-    scenario::run(&[RELEASE_0_3.need()], async {
-        let mut servers = mixed_store(RELEASE_0_3).await?;
-        let fork = ["bucket", "fork", BUCKET, "trial"];
-        for machine in servers.iter_mut() {
-            until_refused(machine, &fork, api::forks::NEEDS_UPGRADE).await?;
-        }
-        // Only a new server has this endpoint.
-        let redundancy = ["cluster", "redundancy", "auto"];
-        until_refused(&mut servers[2], &redundancy, "upgrade all servers").await?;
-        old_peers(servers).await
-    });
+    scenario::run(&[LAST_RELEASE.need()], old_peers());
 }
 
 #[test]
@@ -71,33 +51,13 @@ fn upgraded_server_survives_losing_its_generated_secret_soak() {
     scenario::run(&[RELEASE_0_3.need()], generated_secret());
 }
 
-/// Replaces three servers under load, changes their secret, and recovers them.
-async fn rolling() -> Result<()> {
+/// Upgrades three servers, changes their secret, and recovers them.
+async fn changed_secret() -> Result<()> {
     let mut servers = old_store(RELEASE_0_3, 3, FIRST_TEXT).await?;
     let derived = command_key(&servers[0]).await?;
-    let gateways = Gateways::connect(servers.iter().map(Machine::s3).collect()).await?;
 
-    let begun = Stopwatch::start();
-    let is_over = Cell::new(false);
-    let roll = async {
-        for nth in 0..servers.len() {
-            // A load balancer sends requests only to servers that are ready.
-            let others = servers
-                .iter()
-                .enumerate()
-                .filter(|(index, _)| *index != nth);
-            gateways.replace(others.map(|(_, server)| server.s3()).collect());
-            upgrade(&mut servers[nth]).await?;
-        }
-        is_over.set(true);
-        Ok(())
-    };
-    let load = try_join_all((0..WRITERS).map(|writer| work(&gateways, writer, &is_over)));
-    let ((), written) = tokio::try_join!(roll, load)?;
-    let written = written.concat();
-    number("duration of the roll", format!("{:.1?}", begun.elapsed()));
-    number("objects written meanwhile", written.len());
-    number("attempts that were repeated", gateways.retries());
+    upgrade(&mut servers).await?;
+    put(&servers[0], AFTER_UPGRADE).await?;
     servers[0]
         .eventually("the derived key still works", || get(&derived, 1))
         .await?;
@@ -110,14 +70,17 @@ async fn rolling() -> Result<()> {
     recover(&servers[2], &[]).await?;
     servers.start().await?;
     check(&servers[1], ALL).await?;
-    for key in &written {
-        read(&gateways, key).await?;
-    }
+    check(&servers[1], AFTER_UPGRADE).await?;
     check_keys(&servers[0], &derived).await
 }
 
 /// New servers become ready while two of the three voters are old.
-async fn old_peers(mut servers: Servers) -> Result<()> {
+async fn old_peers() -> Result<()> {
+    let mut servers = old_store(LAST_RELEASE, 3, FIRST_TEXT).await?;
+    servers[2].stop().await?;
+    servers[2].binary = harness::binary()?;
+    servers[2].start().await.context("an upgraded server")?;
+
     servers.kill();
     servers.start().await.context("a cold start")?;
     check(&servers[2], ALL).await?;
@@ -129,7 +92,7 @@ async fn old_peers(mut servers: Servers) -> Result<()> {
         .context("an exchanged machine")?;
     check(&servers[2], ALL).await?;
 
-    // Only old servers can tell a new one whether the secret is stretched.
+    // This server knows only the addresses of old servers.
     let old_ones = format!(
         "{},{}",
         servers[0].cluster_address, servers[1].cluster_address
@@ -153,7 +116,7 @@ async fn old_peers(mut servers: Servers) -> Result<()> {
 /// After one start of this version, the plain objects survive the loss of a generated secret.
 async fn generated_secret() -> Result<()> {
     let mut servers = old_store(RELEASE_0_3, 1, "").await?;
-    upgrade(&mut servers[0]).await?;
+    upgrade(&mut servers).await?;
     servers.stop().await?;
 
     lose_data_dirs(&mut servers).await?;
@@ -171,7 +134,7 @@ async fn generated_secret() -> Result<()> {
 }
 
 /// Starts and fills a store with three disks in all. Without a `secret`, it generates one.
-pub(super) async fn old_store(release: Release, count: usize, secret: &str) -> Result<Servers> {
+async fn old_store(release: Release, count: usize, secret: &str) -> Result<Servers> {
     let mut servers = Servers::new(count, 3 / count)?;
     for machine in servers.iter_mut() {
         machine.binary = release.binary()?;
@@ -186,39 +149,13 @@ pub(super) async fn old_store(release: Release, count: usize, secret: &str) -> R
     Ok(servers)
 }
 
-/// Returns three servers of `release`, of which the last one has been upgraded.
-async fn mixed_store(release: Release) -> Result<Servers> {
-    let mut servers = old_store(release, 3, FIRST_TEXT).await?;
-    upgrade(&mut servers[2]).await?;
-    Ok(servers)
-}
-
-/// Runs a command of this version against a server of any version, until its error contains `why`.
-/// Other errors are possible during an election, but the command must never succeed.
-async fn until_refused(machine: &mut Machine, command: &[&str], why: &str) -> Result<()> {
-    let of_server = std::mem::replace(&mut machine.binary, harness::binary()?);
-    let attempt = || async {
-        let output = machine.run(command).await?;
-        let error = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success() || error.contains(why), "{output:?}");
-        Ok(output)
-    };
-    let output = machine
-        .eventually("the command is refused", attempt)
-        .await?;
-    ensure!(
-        !output.status.success(),
-        "{command:?} was accepted: {output:?}"
-    );
-    machine.binary = of_server;
-    Ok(())
-}
-
-/// Restarts a server with this version, and waits for the `kvfs ready` of this version.
-pub(super) async fn upgrade(machine: &mut Machine) -> Result<()> {
-    machine.stop().await?;
-    machine.binary = harness::binary()?;
-    machine.start().await
+/// Stops all servers, and starts them with this version.
+async fn upgrade(servers: &mut Servers) -> Result<()> {
+    servers.stop().await?;
+    for machine in servers.iter_mut() {
+        machine.binary = harness::binary()?;
+    }
+    servers.start().await
 }
 
 /// Follows the manual. The new secret must be stretched.

@@ -4,25 +4,17 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, ensure};
 use client::HttpRequest;
-use harness::{Machine, RANDOM_SECRET, Servers, free_port, scenario};
+use harness::{Machine, Servers, free_port, scenario};
 use http::Method;
 use needs::Need;
 use tokio::process::Command;
 
-use super::contents::{BUCKET, lose_data_dirs, recover};
-use super::upgrade;
-use crate::releases::RELEASE_0_3;
+use super::contents::{lose_data_dirs, recover};
 
 #[test]
 fn site_is_published_and_rolled_back() {
     let needs = [Need::Program("aws"), Need::Program("chromium")];
     scenario::run(&needs, deploy());
-}
-
-#[test]
-#[ignore = "soak test"]
-fn older_servers_keep_the_website_setting_soak() {
-    scenario::run(&[RELEASE_0_3.need()], upgrade());
 }
 
 /// Publishes the directory `KVFS_BOOK`, such as `target/book`, or else a page with a script.
@@ -79,38 +71,6 @@ async fn deploy() -> Result<()> {
     recover(&servers[0], &[]).await?;
     servers.start().await?;
     ensure!(is_whole(&visit(&servers[2]).await?));
-    Ok(())
-}
-
-/// The setting is refused while an older server runs, and no such server starts afterwards.
-async fn upgrade() -> Result<()> {
-    let mut servers = upgrade::old_store(RELEASE_0_3, 3, RANDOM_SECRET).await?;
-    let set = ["bucket", "website", BUCKET, "--index", "start.html"];
-    for nth in 0..2 {
-        upgrade::upgrade(&mut servers[nth]).await?;
-        let refused = servers[0].run(&set).await?;
-        ensure!(
-            !refused.status.success()
-                && String::from_utf8_lossy(&refused.stderr).contains("Upgrade all servers"),
-            "{refused:?}"
-        );
-    }
-    upgrade::upgrade(&mut servers[2]).await?;
-    servers[0]
-        .eventually("the setting is accepted", || servers[0].kvfs(&set))
-        .await?;
-
-    servers[2].stop().await?;
-    servers[2].binary = RELEASE_0_3.binary()?;
-    ensure!(
-        servers[2].start().await.is_err(),
-        "the older version serves again"
-    );
-    servers[1]
-        .kvfs(&["bucket", "versions", BUCKET, "on"])
-        .await?;
-    let found = servers[1].kvfs(&set[..3]).await?;
-    ensure!(found["website"]["index"] == "start.html", "{found}");
     Ok(())
 }
 

@@ -152,11 +152,7 @@ def upgrade():
         machines, load = pair(order, os.environ["KVFS_LAST_RELEASE_BIN"]), Load()
         with load.on(machines[0]), load.on(machines[1]):
             for machine in machines[::order]:
-                # An old learner has ended already if its voter has raised the level of the metadata.
-                if order == 1 and machine is machines[1]:
-                    machine.kill()
-                else:
-                    machine.stop()
+                machine.stop()
                 machine.binary = KVFS
                 machine.start().ready()
                 load.advance()

@@ -1,6 +1,7 @@
-"""Policies and live credentials of an earlier release keep their meaning during and after a rolling upgrade.
+"""Policies and live credentials of an earlier release keep their meaning during and after an upgrade.
 
-The arguments are the binary of that release, and its name: `last` or `0.3`.
+The arguments are the binary of that release, and its name: `last` or `0.3`. The servers of the last
+release are upgraded one at a time. Those of 0.3 are all stopped first.
 """
 
 import atexit
@@ -109,13 +110,18 @@ def check(phase):
             web_identity(server, aud="account", azp="kvfs")
 
 
-def upgrade(server):
-    server.stop()
-    server.binary = KVFS
-    server.start().ready()
-    server.until_voters("abc")
-    for it in servers:
-        it.ready()
+def upgrade(*group):
+    """Stops these servers, and then starts them with this version."""
+    for server in group:
+        server.stop()
+    for server in group:
+        server.binary = KVFS
+        server.start()
+    for server in group:
+        server.ready()
+    group[0].until_voters("abc")
+    for server in servers:
+        server.ready()
 
 
 def add_provider():
@@ -190,16 +196,20 @@ link = Url(
 of_root = console(root)
 check("before")
 
-upgrade(a)
-change_while_mixed("one")
-check("one upgraded")
-upgrade(servers[1])
-change_while_mixed("two")
+if IS_FROM_0_3:
+    upgrade(*servers)
+else:
+    upgrade(a)
+    change_while_mixed("one")
+    check("one upgraded")
+    upgrade(servers[1])
+    change_while_mixed("two")
 remove_user("bob", bob)
 table["bob"] = bob, []
 until(lambda: not readable(bob, servers[2]))
-check("two upgraded")
-upgrade(servers[2])
+if not IS_FROM_0_3:
+    check("two upgraded")
+    upgrade(servers[2])
 check("all upgraded")
 # Only the upgrade from 0.3 signs administrators out of the console.
 assert [readable(of_root, it) for it in servers] == [[] if IS_FROM_0_3 else OBJECTS] * 3

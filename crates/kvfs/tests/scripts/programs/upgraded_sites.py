@@ -98,7 +98,7 @@ class Site:
 
 
 def pair(first: Site, second: Site, *options: str) -> None:
-    """Adds a rule in each direction, with the commands of the manual of 0.7."""
+    """Adds a rule in each direction."""
     for site in first, second:
         site.s3.put_bucket_versioning(Bucket=BUCKET, VersioningConfiguration={"Status": "Enabled"})
     for source, target in (first, second), (second, first):

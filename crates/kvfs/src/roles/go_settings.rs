@@ -2,8 +2,8 @@
 //! not have under the same name.
 //!
 //! A setting with a counterpart passes its value on to that counterpart. The others get a warning,
-//! because kvfs either always does what they ask for, or lacks the feature. Earlier releases
-//! started with any value in these variables, so an unusable value is a warning too, not an error.
+//! because kvfs either always does what they ask for, or lacks the feature. An unusable value is a
+//! warning too, so that no variable that was written for the Go version prevents a start.
 
 use std::time::Duration;
 

@@ -41,8 +41,7 @@ pub fn read(reader: &mut RoleReader, notices: &mut Vec<String>) -> Option<Compre
     })
 }
 
-/// Reads a switch of MinIO. Earlier releases ignored these variables, so an invalid value must not
-/// stop the server.
+/// Reads a switch of MinIO. An invalid value only gets a notice, and does not stop the server.
 fn switch(reader: &mut RoleReader, name: &str, notices: &mut Vec<String>) -> Option<bool> {
     let value = reader.reader.optional_unlisted(name)?;
     match text::trimmed(&value)

@@ -262,9 +262,9 @@ pub const SERVER: Role = Role {
             MINIO_STORAGE_CLASS_STANDARD works too"),
         setting("COMPRESSION", "", "",
             "Compression of new objects: on, off or with-encryption. Each start applies the value \
-            to the whole store. Without it, a new store has `on`. A store from before 0.7 first \
-            needs `kvfs cluster compression on`. MINIO_COMPRESSION_ENABLE and \
-            MINIO_COMPRESSION_ALLOW_ENCRYPTION work too"),
+            to the whole store. Without it, a new store has `on`. A store that was created \
+            without compression first needs `kvfs cluster compression on`. \
+            MINIO_COMPRESSION_ENABLE and MINIO_COMPRESSION_ALLOW_ENCRYPTION work too"),
         setting("MEMORY", "", "",
             "Memory for buffers and caches, at least 64MiB. It replaces the defaults of \
             KVFS_BODY_BUDGET and KVFS_TABLE_CACHE_BYTES. Default: a share of the machine or \

@@ -82,7 +82,7 @@ fn timer(
         let variable = reader.role.variable(name);
 
         // A gateway only warns about an invalid value. Its variables have the same names as in the
-        // older Go program, and earlier releases started with any value in them.
+        // older Go program, and a value that was written for it must not prevent a start.
         if reader.role.prefix == declared::EDGE.prefix {
             let default = durations::show(default);
             tracing::warn!(

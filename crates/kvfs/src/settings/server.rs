@@ -167,7 +167,7 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
 }
 
 /// Ignores an invalid value of `MINIO_STORAGE_CLASS_STANDARD`, and returns a warning for it.
-/// Earlier releases ignored this variable, so their stores must start with any value.
+/// The variable only takes effect in a new store, so an existing one starts with any value.
 fn ignore_invalid_storage_class(reader: &mut RoleReader) -> Option<String> {
     let value = reader.given("REDUNDANCY")?;
     text::trimmed(&value)

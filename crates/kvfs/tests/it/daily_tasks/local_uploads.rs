@@ -71,7 +71,7 @@ fn skips_equal_files_of_both_apis(site: &Site) {
     let shell = &site.local;
     shell.write("tree/old", noise(5 << 20, 1));
     shell.write("tree/parts", noise(17 << 20, 2));
-    // `put` stores a file as `cp` of 0.7.0 did.
+    // `put` stores a file through the native API.
     shell.run("put tree/old docs/tree/old");
     for expected in [[1, 1], [0, 2]] {
         let report = shell.json("cp -r tree s3://docs/tree");

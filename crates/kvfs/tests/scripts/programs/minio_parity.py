@@ -60,7 +60,7 @@ def new_store():
 
 def existing_store():
     root = new_drives("existing")
-    # Release 0.7.0 gave every store this setting.
+    # This setting creates a store without MinIO's parity.
     with start(root, KVFS_REDUNDANCY="auto") as server:
         server.ready()
     with start(root, flags=["--json"]) as server:

@@ -184,7 +184,7 @@ with contextlib.ExitStack() as stack:
         for name in "books", "live", "settled":
             target.mirrored(source, name)
 
-        # Earlier releases have set no stamp. Their copies are not made again.
+        # A copy without a stamp is not made again.
         target.buckets["books"]["unstamped"].headers.pop("x-amz-meta-kvfs-mirror", None)
         assert target.mirrored(source, "books", "--compare") == (0, {})
         target.refuses = hold

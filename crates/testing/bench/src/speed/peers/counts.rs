@@ -19,8 +19,7 @@ use super::stores::{Shape, Store};
 /// later operations.
 const OPERATIONS: [Operation; 4] = [Head, Get, Put, Delete];
 
-/// The goals for the instructions of one HEAD and one GET: half of what release 0.4.0 needs on one
-/// server.
+/// The goals for the instructions of one HEAD and one GET on one server.
 const MAX_INSTRUCTIONS: [u64; 2] = [104_000, 115_000];
 
 /// Number of objects that are read.

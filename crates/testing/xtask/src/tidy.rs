@@ -8,11 +8,11 @@ mod arrows;
 mod cycles;
 mod docs;
 mod leftovers;
-mod legacy;
 mod lengths;
 mod links;
 mod machine;
 mod manual;
+mod module_names;
 mod plain;
 mod printed;
 mod profiles;
@@ -53,8 +53,7 @@ const RULES: &[Rule] = &[
     cycles::check,
     purity::check,
     walls::check,
-    legacy::check,
-    legacy::check_compat,
+    module_names::check,
     docs::check,
     leftovers::check,
     waits::check,

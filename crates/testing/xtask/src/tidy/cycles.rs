@@ -1,8 +1,8 @@
 //! Finds modules of a crate that use each other.
 //!
 //! Only sibling modules, called neighbours here, are compared, and each one includes its
-//! submodules. So a module may use its submodules, and they may use it. Uses of a module named
-//! `legacy` are ignored, because `legacy.rs` checks them.
+//! submodules. So a module may use its submodules, and they may use it. The imports in
+//! [`EXCEPTIONS`] are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +15,17 @@ type Path = Vec<String>;
 
 /// Module that uses a neighbour, and that neighbour.
 type Use = (Path, Path);
+
+/// Files below `crates`, each with a module that it may use although that closes a cycle. The
+/// migration and the separate roles are built on the rest of their crates, which call them only
+/// here.
+const EXCEPTIONS: &[(&str, &str)] = &[
+    ("control/consensus/src/group/opening.rs", "migration"),
+    ("control/consensus/src/log.rs", "migration"),
+    ("control/consensus/src/recovery/recover.rs", "migration"),
+    ("kvfs/src/commands/config_show.rs", "roles"),
+    ("kvfs/src/variables.rs", "roles"),
+];
 
 /// Finds modules that use each other, also indirectly.
 pub fn check(tree: &Tree) -> Vec<Finding> {
@@ -33,7 +44,7 @@ fn in_crate(modules: &BTreeMap<Path, &Source>) -> Vec<Finding> {
         for (line, name) in source.imports().into_iter().chain(source.paths()) {
             let neighbours = resolve(modules, module, &name)
                 .and_then(|used| neighbours(module, &used))
-                .filter(|(user, used)| user != used && used != &["legacy"]);
+                .filter(|(user, used)| user != used && !is_exception(&source.path, used));
             if let Some(neighbours) = neighbours {
                 uses.entry(neighbours).or_insert((&source.path, line));
             }
@@ -50,6 +61,13 @@ fn in_crate(modules: &BTreeMap<Path, &Source>) -> Vec<Finding> {
         Finding::error(file, *line, what, remedy)
     };
     cyclic.map(finding).collect()
+}
+
+fn is_exception(file: &str, used: &Path) -> bool {
+    let file = file.trim_start_matches("crates/");
+    EXCEPTIONS
+        .iter()
+        .any(|&(user, module)| user == file && used == &[module])
 }
 
 /// Returns the crate and the module of a source file, if it belongs to a library or to `main.rs`.
@@ -160,6 +178,18 @@ mod tests {
             ]
         );
         assert_eq!(found(&files[1..]), [""; 0]);
+    }
+
+    #[test]
+    fn exception_covers_only_its_file_and_its_module() {
+        let passes = |user: &str, used: &str| {
+            let path = |module: &str| format!("crates/kvfs/src/{module}.rs");
+            let import = |module: &str| format!("use crate::{module}::Item;\n");
+            found(&[(&path(user), &import(used)), (&path(used), &import(user))]).is_empty()
+        };
+        assert!(passes("variables", "roles"));
+        assert!(!passes("settings", "roles"));
+        assert!(!passes("variables", "settings"));
     }
 
     #[test]

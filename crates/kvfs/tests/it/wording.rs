@@ -140,10 +140,14 @@ async fn refusals_name_what_is_missing() -> Result<()> {
     let only_root = "Only the root key and the admin token can give the policies KvfsMonitor and \
         KvfsOperator, change their holders, or create keys for these.";
     boss.says("user remove otto", 4, only_root);
+    Ok(())
+}
 
+/// Stores contain these words, and later releases search for them there.
+#[test]
+fn stored_texts_keep_their_words() {
     let hold = domain::hold::cluster_recovery_reason("2027-01-01T00:00:00Z");
     assert!(hold.contains("kvfs cluster recover"), "{hold}");
     // The tests of `consensus` check that the report of a rollback contains this constant.
     assert_eq!(consensus::LOST_CHANGES_FILE, "lost-changes.kvfs");
-    Ok(())
 }

@@ -45,7 +45,7 @@ use tokio::time::Instant;
 use super::attributes::{self, Outline};
 use super::{Cluster, refused, unexpected};
 use crate::store::{Bucket, Deleted, Entry, NewMarker, Tags};
-use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::error::{Code, Result};
 use crate::wire::lifecycle::{self, Due, Now, Rule, Seen};
 
 /// The number of passes in a day. An object can thus outlive its expiry by up to an hour.

@@ -21,7 +21,7 @@ use super::{Cluster, Reader, refused};
 use crate::access::lock::{ObjectLock, Retention};
 use crate::replicas::Version;
 use crate::store::{Bucket, DecidedAt, ListRequest, Listed, Tags, VersionId};
-use crate::wire::error::{Code, Result, S3Error};
+use crate::wire::error::{Code, Result};
 
 /// The prefix of a replica's sender mark. A replica has no client request id, so the field for that
 /// id stores this prefix and the first characters of the sending site's id. Those characters are

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use super::hashing::Hashing;
 use super::signer::Signer;
 use crate::store::{Incoming, StoredChecksum, Summary};
-use crate::wire::checksum::Algorithm;
 use crate::wire::chunked::Decoder;
 use crate::wire::digests::{Digested, Digests};
 use crate::wire::error::{Code, Result, S3Error};

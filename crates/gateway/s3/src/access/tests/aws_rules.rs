@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::access::arn::{Arn, as_number, is_account, with_account_number};
-use crate::access::lock::{BucketLock, DefaultRetention, Mode, ObjectLock, Retention};
+use crate::access::lock::{Mode, ObjectLock, Retention};
 use crate::access::policy::{ENCRYPTION, has_value, is_key, names_action, s3_action};
 use crate::access::survey::permission_in_acl;
 

@@ -66,7 +66,10 @@ fn send(user: &User<'_>, key: &str, action: Action, content: &[u8]) {
     let mut batch = codec::encode(&Item { key, action });
     batch.extend_from_slice(content);
     let line = format!("POST received?kvfs-replicas=1&digest={}", digest(&batch));
-    let response = user.request(&line, &[], "").send_bytes(user.store, batch);
+    let sender = [("x-kvfs-site", "abc"), ("x-kvfs-arrivals", "0")];
+    let response = user
+        .request(&line, &sender, "")
+        .send_bytes(user.store, batch);
     let done = digest(&codec::encode(&vec![Reply::Done]));
     assert_eq!(response["sha256"], done, "{response}");
 }

@@ -15,7 +15,6 @@ use api::sync::Mutex;
 use api::{AdminError, AdminErrorKind};
 use async_trait::async_trait;
 use client::s3::S3Path;
-use domain::level::BROKERS_LEVEL;
 use futures_util::{StreamExt, stream};
 use http::HeaderMap;
 use serde_json::Value;
@@ -215,24 +214,6 @@ fn only_the_administrator_chooses_an_address() {
         }
         let state = broker.0.lock();
         assert_eq!((state.tests, state.calls), (0, 0));
-    })
-}
-
-#[test]
-fn older_gateway_blocks_the_first_broker() {
-    on_one_thread(async {
-        let site = Site::start(1, Shape::of(&[1])).await.unwrap();
-        let old = meta::Command::OpenLease {
-            holder: format!("edge (level {})", BROKERS_LEVEL - 1),
-            known: 0,
-        };
-        coordinator(&site).group().propose(vec![old]).await.unwrap();
-
-        for url in [URL, "amqp://mq.test?exchange=s3"] {
-            let output = site.run(0, &format!("kvfs target add jobs {url}")).await;
-            assert!(output.error.contains("is older"), "{output:?}");
-        }
-        expect(&site, 0, "kvfs target list", 0, "there are no targets").await;
     })
 }
 

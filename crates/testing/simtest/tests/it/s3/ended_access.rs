@@ -1,6 +1,5 @@
 //! Access that has ended stays ended, and no tenant's policies exhaust a gateway.
 
-use domain::level::{BOUND_LEVEL, KEYED_LEVEL};
 use futures_util::StreamExt;
 use s3::iam::{Identities, accounts, revoked};
 
@@ -193,37 +192,6 @@ fn tombstones_that_nothing_needs_are_removed() {
             run.line("alice POST / | Action=ListUsers -> 200").await;
             assert_eq!(run.store.directory().key_since("ann") > 0, is_kept);
         }
-    });
-}
-
-/// An older gateway would ignore the records of deleted user names, so they are written only once
-/// that gateway is gone.
-#[test]
-fn a_user_can_be_removed_during_an_upgrade() {
-    on_one_thread(async {
-        let mut run = Run::dated(None).await;
-        let admin = leader_of(run.cluster.as_ref().unwrap());
-        lines(&mut run, ADD_ANN).await;
-        let old = meta::Command::OpenLease {
-            holder: format!("edge (level {KEYED_LEVEL})"),
-            known: 0,
-        };
-        admin.group().propose(vec![old]).await.unwrap();
-
-        run.line("alice POST / | Action=DeleteAccessKey&UserName=ann&AccessKeyId=ann -> 200")
-            .await;
-        run.line("ann GET / -> 403 InvalidAccessKeyId").await;
-        admin.remove_access_key("bob").await.unwrap();
-        let directory = run.store.fresh_directory().await.unwrap();
-        assert_eq!(
-            [directory.key_since("ann"), directory.key_since("bob")],
-            [0, 0]
-        );
-        assert!(!run.store.try_require_level(BOUND_LEVEL).await.unwrap());
-        let refusal = s3::iam::require_level(&*run.store, BOUND_LEVEL)
-            .await
-            .unwrap_err();
-        assert!(refusal.message.contains("is older"), "{refusal:?}");
     });
 }
 

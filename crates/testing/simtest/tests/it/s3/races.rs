@@ -7,11 +7,9 @@ use std::cell::Cell;
 use std::pin::pin;
 
 use api::keys::NewAccessKey;
-use domain::level::SITES_LEVEL;
 use futures_util::future::join_all;
-use sim::cluster::{Cluster, on_one_thread};
+use sim::cluster::on_one_thread;
 use sim::options::Options;
-use sim::process_id::ProcessId;
 use tokio::time::timeout;
 
 use super::failover::{Gateway, start_cluster};
@@ -125,24 +123,6 @@ fn refused_delete_of_a_bucket_keeps_its_uploads() {
         race.other("DELETE /docs/b -> 204").await;
     });
     assert!(refusals.get() > 0);
-}
-
-#[test]
-fn bucket_with_uploads_is_deleted_during_an_upgrade() {
-    on_one_thread(async {
-        let cluster = Cluster::new(with_calls());
-        cluster.configure(ProcessId::COORDINATOR, |config| {
-            config.coordinator.as_mut().unwrap().group.level = SITES_LEVEL;
-        });
-        cluster.restart().await.unwrap();
-        let script = "
-            alice PUT /docs -> 200
-            alice POST /docs/a?uploads -> 200
-            alice DELETE /docs -> 204
-            alice PUT /docs -> 200
-            alice GET /docs?uploads -> 200 !<Upload>";
-        super::run(Run::over(cluster).await, script).await;
-    });
 }
 
 #[test]

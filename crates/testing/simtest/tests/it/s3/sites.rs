@@ -13,6 +13,7 @@ mod features;
 mod healing;
 mod last_good;
 mod links;
+mod outdated;
 mod prefixes;
 mod protection;
 mod removals;
@@ -52,6 +53,9 @@ const VERSIONING: &str =
 
 const OBJECT_LOCK: &str = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled\
     </ObjectLockEnabled></ObjectLockConfiguration>";
+
+/// The headers of a sender, for requests that a test sends in the place of a site.
+const SENDER_HEADERS: &str = "x-kvfs-site:abc x-kvfs-arrivals:0";
 
 /// The stores, and the links between them.
 struct Sites {
@@ -242,6 +246,12 @@ impl Site {
             headers: parts.headers,
             body: String::from_utf8_lossy(&body).into(),
         }
+    }
+
+    /// Sends a request of the protocol between sites, with Ann's key and the headers of a sender.
+    async fn send_as_site(&self, head: &str, body: Vec<u8>) -> Response {
+        self.send_as("ann", &format!("{head} {SENDER_HEADERS}"), body)
+            .await
     }
 
     /// Sends a request of Alice, such as `GET /docs`.

@@ -1,7 +1,5 @@
 //! The forms of rules that other tools write, and the requests of `mc` and of MinIO.
 
-use domain::level::SITES_LEVEL;
-use s3::iam::Identities;
 use sim::cluster::on_one_thread;
 
 use super::{Run, prepare, put_rule, script, with_rule};
@@ -42,8 +40,6 @@ fn several_folders_reach_a_target_that_gets_current_objects() {
             alice GET /docs?replication -> 200 <ID>site< <ID>site-2<
             alice GET /docs?replication-status -> 200 "prefixes":["mail/","scans/"]"#;
         script(&mut run, lines).await;
-        let directory = run.store.fresh_directory().await.unwrap();
-        assert!(directory.has_row(&format!("iam//level/{SITES_LEVEL}")));
 
         let deletes = "<DeleteReplication><Status>Enabled</Status></DeleteReplication>";
         let markers =

@@ -4,10 +4,8 @@
 use api::history::NewTarget;
 use domain::BucketName;
 use domain::usage::Quota;
-use s3::replicas::NO_SPACE_HEADER;
 use sim::cluster::on_one_thread;
 
-use super::links::Fault;
 use super::{Site, Sites};
 use crate::s3::{leader_of, secret};
 use crate::support::{SECOND, pass, timed, until};
@@ -52,67 +50,60 @@ async fn until_full(site: &Site) {
 
 #[test]
 fn a_full_target_gets_one_upload_at_a_time_and_still_gets_deletes() {
-    // A target of 0.7.0 sends no header about its space.
-    for fault in [None, Some(Fault::DropsHeader(NO_SPACE_HEADER))] {
-        on_one_thread(async {
-            let sites = Sites::pair(true).await;
-            let source = &sites.all[0];
-            let target = &sites.all[1];
-            let old = source.put("old", &"x".repeat(8 * LONG)).await;
-            sites.settle().await;
-            set_quota(target, 8 * LONG + 100).await;
-            fault.inspect(|fault| sites.links.fail(0, 1, *fault));
-            source.put("first", &"x".repeat(LONG)).await;
-            until_full(source).await;
+    on_one_thread(async {
+        let sites = Sites::pair(true).await;
+        let source = &sites.all[0];
+        let target = &sites.all[1];
+        let old = source.put("old", &"x".repeat(8 * LONG)).await;
+        sites.settle().await;
+        set_quota(target, 8 * LONG + 100).await;
+        source.put("first", &"x".repeat(LONG)).await;
+        until_full(source).await;
 
-            // The passes over the failed keys begin after 5 and 10 seconds, or somewhat later.
-            let before = sites.links.state.lock().streams;
-            for nth in 0..5 {
-                source.put(&format!("long-{nth}"), &"x".repeat(LONG)).await;
-            }
-            let short = source.put("short", "fits").await;
-            source.ok("DELETE /docs/old", "").await;
-            pass(25 * SECOND).await;
-            let streams = sites.links.state.lock().streams - before;
-            assert!((1..=3).contains(&streams), "{fault:?}: {streams} streams");
-            assert_eq!(target.head(&short).await.status, 200);
-            assert_eq!(target.head("/docs/old").await.status, 404);
-            assert_eq!(source.failures().await.matches("is full").count(), 6);
-            until_full(source).await;
+        // The passes over the failed keys begin after 5 and 10 seconds, or somewhat later.
+        let before = sites.links.state.lock().streams;
+        for nth in 0..5 {
+            source.put(&format!("long-{nth}"), &"x".repeat(LONG)).await;
+        }
+        let short = source.put("short", "fits").await;
+        source.ok("DELETE /docs/old", "").await;
+        pass(25 * SECOND).await;
+        let streams = sites.links.state.lock().streams - before;
+        assert!((1..=3).contains(&streams), "{streams} streams");
+        assert_eq!(target.head(&short).await.status, 200);
+        assert_eq!(target.head("/docs/old").await.status, 404);
+        assert_eq!(source.failures().await.matches("is full").count(), 6);
+        until_full(source).await;
 
-            source.ok(&format!("DELETE {old}"), "").await;
-            let is_healthy =
-                async || source.failures().await.is_empty() && problem(source).await.is_empty();
-            until("the delete has made room for all", is_healthy).await;
-            sites.compare().await.unwrap();
-        });
-    }
+        source.ok(&format!("DELETE {old}"), "").await;
+        let is_healthy =
+            async || source.failures().await.is_empty() && problem(source).await.is_empty();
+        until("the delete has made room for all", is_healthy).await;
+        sites.compare().await.unwrap();
+    });
 }
 
 #[test]
 fn short_objects_are_not_sent_to_a_target_with_full_disks() {
-    for fault in [None, Some(Fault::DropsHeader(NO_SPACE_HEADER))] {
-        on_one_thread(async {
-            let sites = Sites::pair(false).await;
-            let source = &sites.all[0];
-            let cluster = &sites.all[1].cluster;
-            sites.settle().await;
-            for nth in 0..cluster.options().nodes {
-                cluster.node_disk(nth).set_capacity(0);
-            }
-            fault.inspect(|fault| sites.links.fail(0, 1, *fault));
-            source.put("first", &"x".repeat(30_000)).await;
-            until_full(source).await;
+    on_one_thread(async {
+        let sites = Sites::pair(false).await;
+        let source = &sites.all[0];
+        let cluster = &sites.all[1].cluster;
+        sites.settle().await;
+        for nth in 0..cluster.options().nodes {
+            cluster.node_disk(nth).set_capacity(0);
+        }
+        source.put("first", &"x".repeat(30_000)).await;
+        until_full(source).await;
 
-            let before = sites.links.state.lock().bytes;
-            for nth in 0..10 {
-                source.put(&nth.to_string(), &"x".repeat(30_000)).await;
-            }
-            sites.settle().await;
-            let bytes = sites.links.state.lock().bytes - before;
-            assert!(bytes < 3 * 30_000, "{fault:?}: {bytes} bytes");
-        });
-    }
+        let before = sites.links.state.lock().bytes;
+        for nth in 0..10 {
+            source.put(&nth.to_string(), &"x".repeat(30_000)).await;
+        }
+        sites.settle().await;
+        let bytes = sites.links.state.lock().bytes - before;
+        assert!(bytes < 3 * 30_000, "{bytes} bytes");
+    });
 }
 
 #[test]

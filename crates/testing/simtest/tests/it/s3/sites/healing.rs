@@ -193,7 +193,7 @@ impl Site {
             digest(&record),
             record.len()
         );
-        self.send_as("ann", &head, [record, frames.concat()].concat())
+        self.send_as_site(&head, [record, frames.concat()].concat())
             .await
     }
 }

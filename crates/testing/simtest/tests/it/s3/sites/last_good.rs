@@ -47,9 +47,10 @@ impl Site {
             key: ObjectKey::parse(b"k").unwrap(),
             action: Action::MakeCurrentAgain(path.rsplit_once('=').unwrap().1.parse().unwrap()),
         });
-        let sender = from.run.store.site_id().await.unwrap().unwrap();
+        let sender = from.run.store.site_id();
         let digest = digest(&batch);
-        let head = format!("POST /docs?kvfs-replicas=1&digest={digest} x-kvfs-site:{sender}");
+        let headers = format!("x-kvfs-site:{sender} x-kvfs-arrivals:0");
+        let head = format!("POST /docs?kvfs-replicas=1&digest={digest} {headers}");
         self.send_as("ann", &head, batch).await
     }
 }

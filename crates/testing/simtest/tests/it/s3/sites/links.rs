@@ -14,11 +14,12 @@ use bootstrap::server::{ServerOptions, serve_stream};
 use client::{Connector, Stream};
 use domain::codec;
 use http::{Method, StatusCode};
-use s3::replicas::{ARRIVALS_HEADER, Action, Reply, digest, parse_batch};
+use s3::replicas::{ARRIVALS_HEADER, Action, MIN_SITE_LEVEL, Reply, digest, parse_batch};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
+use super::SENDER_HEADERS;
 use crate::s3::{Run, element_text};
 use crate::support::{MS, pass};
 
@@ -36,8 +37,8 @@ pub enum Fault {
     ForgetsAnArrival,
     /// The link is cut after this many further streams.
     CutAfterStreams(usize),
-    /// The responses lack this header.
-    DropsHeader(&'static str),
+    /// The target states this feature level, or none, as a site of an older release does.
+    StatesLevel(Option<u32>),
 }
 
 /// A bug that the convergence test must find.
@@ -173,15 +174,18 @@ impl Links {
         }
         let request = if bug == Some(Bug::ForgetsClocks) && is_post && !is_stream {
             let batch = without_clocks(&body);
-            let head = format!("ann POST /docs?kvfs-replicas=1&digest={}", digest(&batch));
+            let digest = digest(&batch);
+            let head = format!("ann POST /docs?kvfs-replicas=1&digest={digest} {SENDER_HEADERS}");
             service.request(&head, batch)
         } else {
             Request::from_parts(parts, Body::from(body))
         };
 
         let mut response = service.router.clone().oneshot(request).await.unwrap();
-        if let Some(Fault::DropsHeader(name)) = fault {
-            response.headers_mut().remove(name);
+        if let Some(Fault::StatesLevel(level)) = fault
+            && !is_post
+        {
+            return with_level(response, level).await;
         }
         if fault == Some(Fault::LosesResponses) && is_post {
             return StatusCode::BAD_GATEWAY.into_response();
@@ -221,6 +225,17 @@ impl State {
         self.streams += usize::from(is_stream && fault != Some(Fault::Cut));
         (fault, self.bug)
     }
+}
+
+/// Replaces the level in the document with which a target describes itself.
+async fn with_level(response: Response, level: Option<u32>) -> Response {
+    let (mut parts, body) = response.into_parts();
+    parts.headers.remove(http::header::CONTENT_LENGTH);
+    let body = to_bytes(body, usize::MAX).await.unwrap();
+    let element = |level: u32| format!("<Level>{level}</Level>");
+    let stated = level.map(element).unwrap_or_default();
+    let text = String::from_utf8_lossy(&body).replace(&element(MIN_SITE_LEVEL), &stated);
+    Response::from_parts(parts, Body::from(text))
 }
 
 fn without_clocks(batch: &[u8]) -> Vec<u8> {

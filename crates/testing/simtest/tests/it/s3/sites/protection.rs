@@ -115,7 +115,7 @@ async fn send_marker(site: &Site, number: u64) -> Response {
         }),
     });
     let head = format!("POST /docs?kvfs-replicas=1&digest={}", digest(&batch));
-    site.send_as("ann", &head, batch).await
+    site.send_as_site(&head, batch).await
 }
 
 #[test]
@@ -142,7 +142,9 @@ fn a_target_refuses_replicas_that_would_harm_it() {
         assert!(denied.body.contains("denies s3:DeleteObject"), "{denied:?}");
 
         let garbage = format!("POST /docs?kvfs-replicas=1&digest={}", digest(b"garbage"));
-        assert_eq!(site.send(&garbage, "garbage").await.status, 400);
+        let refused = site.send_as_site(&garbage, "garbage".into()).await;
+        assert_eq!(refused.status, 400);
+        assert!(!refused.body.contains("Upgrade"), "{refused:?}");
         assert_eq!(site.paths("").await, [format!("/docs/k?versionId={id}")]);
     });
 }

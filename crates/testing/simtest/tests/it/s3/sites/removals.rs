@@ -83,7 +83,8 @@ impl Site {
         let entries = self.run.store.newest_versions(&name_of("k")).await.unwrap();
         self.remove_newest("k").await;
         let readmit = Action::ClearTombstone(entries[0].replica.number);
-        assert_eq!(send_as_outdated_site(self, readmit).await, Reply::Done);
+        let body = post_item(self, readmit).await.body;
+        assert_eq!(body.as_bytes(), codec::encode(&vec![Reply::Done]));
     }
 
     /// Returns the texts of the status's warnings of one kind.
@@ -334,60 +335,12 @@ fn a_site_that_has_forgotten_its_removals_gets_only_what_it_never_had() {
     });
 }
 
-/// Sends an item for the key `k`, without naming a site.
+/// Sends an item for the key `k`.
 pub(super) async fn post_item(site: &Site, action: Action) -> super::Response {
     let key = ObjectKey::parse(b"k").unwrap();
     let batch = codec::encode(&Item { key, action });
     let head = format!("POST /docs?kvfs-replicas=1&digest={}", digest(&batch));
-    site.send_as("ann", &head, batch).await
-}
-
-/// Sends an item as release 0.7 does.
-async fn send_as_outdated_site(site: &Site, action: Action) -> Reply {
-    let body = post_item(site, action).await.body;
-    codec::decode::<Vec<Reply>>(body.as_bytes())
-        .unwrap()
-        .remove(0)
-}
-
-#[test]
-fn a_site_of_release_0_7_gets_replies_that_it_knows_and_raises_a_warning() {
-    on_one_thread(async {
-        let sites = Sites::pair(false).await;
-        let target = &sites.all[1];
-        sites.all[0].put("k", "x").await;
-        sites.all[0].ok("DELETE /docs/k", "").await;
-        sites.settle().await;
-        assert!(
-            target
-                .warnings_of_kind(WarningCode::SiteOutdated)
-                .await
-                .is_empty()
-        );
-        target.ok("DELETE /docs?replication", "").await;
-        let name = name_of("k");
-        let entries = target.run.store.newest_versions(&name).await.unwrap();
-
-        target.remove_newest("k").await;
-        let marker = Action::Marker(entries[0].replica);
-        assert_eq!(send_as_outdated_site(target, marker).await, Reply::Done);
-        assert_eq!(target.content("k").await, "x");
-        target.remove_newest("k").await;
-        let offer = Action::Offer(entries[1].version.clone().unwrap());
-        assert_eq!(send_as_outdated_site(target, offer).await, Reply::Missing);
-
-        let probe = target
-            .send_as("ann", "GET /docs?kvfs-replicas=1", Vec::new())
-            .await;
-        assert_eq!(probe.status, 200);
-        assert_eq!(
-            target
-                .warnings_of_kind(WarningCode::SiteOutdated)
-                .await
-                .len(),
-            1
-        );
-    });
+    site.send_as_site(&head, batch).await
 }
 
 #[test]

@@ -209,8 +209,6 @@ fn the_other_site_waits_until_the_operator_names_a_choice() {
         assert_eq!(sites.all[0].paths("").await.len(), 1);
         let problem = sites.all[1].rules().await.remove(0).problem.unwrap();
         assert!(problem.contains("--keep-rollback"), "{problem}");
-        let outdated = sites.all[0].send_as("ann", "GET /docs?kvfs-replicas=1", Vec::new());
-        assert_eq!(outdated.await.status, 409);
 
         assert!(!sites.all[0].order(OperatorRequest::Resume).await);
         assert!(sites.all[0].order(CATCH_UP).await);

@@ -143,6 +143,28 @@ fn rules_that_merge_buckets_since_an_earlier_release_get_a_warning() {
 }
 
 #[test]
+fn only_a_stored_arn_of_minio_may_name_another_bucket() {
+    on_one_thread(async {
+        let sites = with_target().await;
+        let a = &sites.all[0];
+        let with_arn = |prefix| {
+            let mut rule = rule(prefix);
+            rule.spelling.arn = Some("arn:minio:replication::site-b:other".into());
+            rule
+        };
+        let refused = a.put_rule("photos", with_arn("")).await;
+        assert!(refused.body.contains("and not to other"), "{refused:?}");
+
+        let (store, name) = (&a.run.store, domain::BucketName::parse("photos").unwrap());
+        let seen = store.bucket(&name).await.unwrap();
+        let unchecked = Setting::Replication(vec![with_arn("")]);
+        store.set_bucket(&name, &seen, unchecked).await.unwrap();
+        let changed = a.put_rule("photos", with_arn("2026/")).await;
+        assert_eq!(changed.status, 200, "{changed:?}");
+    });
+}
+
+#[test]
 fn the_bucket_of_a_target_in_use_cannot_be_changed() {
     on_one_thread(async {
         let sites = with_target().await;

@@ -150,7 +150,7 @@ impl Site {
         });
         let digest = digest(&batch);
         let head = format!("POST /{bucket}?kvfs-replicas=1&digest={digest}{more}");
-        self.send_as("ann", &head, batch).await
+        self.send_as_site(&head, batch).await
     }
 }
 
@@ -323,7 +323,7 @@ fn an_intruder_reaches_no_bucket_that_is_not_paired() {
                 for more in [String::new(), format!("&copy-of={source}")] {
                     assert_eq!(a.push_marker(bucket, &more).await.status, 403);
                     let head = format!("GET /{bucket}?kvfs-replicas=1&sample=1{more}");
-                    assert_eq!(a.send_as("ann", &head, vec![]).await.status, 403);
+                    assert_eq!(a.send_as_site(&head, vec![]).await.status, 403);
                 }
             }
             let head = format!("POST /{bucket}?kvfs-pairing&user=ann");

@@ -1,7 +1,5 @@
 //! The claims of an OIDC token in the policies of its session.
 
-use domain::level::FURTHER_CLAIMS_LEVEL;
-
 use super::*;
 
 /// Sets a policy of the role `r` to one statement about all actions.
@@ -89,20 +87,17 @@ fn a_variable_in_a_deny_stands_for_each_group() {
 #[test]
 fn a_session_ends_when_a_policy_needs_a_claim_that_it_has_not_kept() {
     on_one_thread(async {
-        let (mut run, store) = store().await;
-        let level = format!("iam//level/{FURTHER_CLAIMS_LEVEL}");
+        let (mut run, _) = store().await;
         let token = signed(0, 0, json!({}));
         run.line(&assume(&token, ISSUED)).await;
         put_object(&mut run, "ann/a", "200").await;
-        assert!(!store.fresh_directory().await.unwrap().has_row(&level));
-        // Gateways of release 0.7 refuse a session token with an unknown field.
+        // The session token carries no further claims while no policy needs them.
         let content = run.values["token"].split('.').next().unwrap();
         let content = String::from_utf8(URL_SAFE_NO_PAD.decode(content).unwrap()).unwrap();
         assert!(!content.contains("\"j\""), "{content}");
 
         let condition = json!({"Null": {"jwt:upn": "false"}});
         put_policy(&mut run, "Deny", "*", condition).await;
-        assert!(store.fresh_directory().await.unwrap().has_row(&level));
         put_object(&mut run, "ann/a", "400 InvalidToken").await;
         run.line(&assume(&token, ISSUED)).await;
         put_object(&mut run, "ann/a", "200").await;

@@ -1,6 +1,5 @@
 //! Providers whose address differs from their issuer, or that use plain HTTP.
 
-use domain::level::INTERNAL_PROVIDER_LEVEL;
 use s3::iam::declared_logins::{self, Login, Skipped};
 use s3::iam::discovery::standard_document;
 use s3::iam::oidc::OwnToken;
@@ -108,11 +107,6 @@ impl Setup {
         verified.is_ok()
     }
 
-    async fn keeps_older_gateways_out(&self) -> bool {
-        let row = format!("iam//level/{INTERNAL_PROVIDER_LEVEL}");
-        self.directory().await.has_row(&row)
-    }
-
     async fn plain_providers(&self) -> usize {
         issuers::with_plain_http(&*self.directory().await).count()
     }
@@ -207,7 +201,6 @@ fn plain_http_needs_the_option_or_a_setting_that_uses_it() {
         setup.declare(&[local]).await;
         assert!(setup.accepts(1, local, "kvfs").await);
         assert_eq!(setup.plain_providers().await, 0);
-        assert!(!setup.keeps_older_gateways_out().await);
 
         let allowed = Issuer {
             allows_http: true,
@@ -215,7 +208,6 @@ fn plain_http_needs_the_option_or_a_setting_that_uses_it() {
         };
         assert_eq!(setup.add(allowed).await, "");
         assert_eq!(setup.plain_providers().await, 1);
-        assert!(setup.keeps_older_gateways_out().await);
     });
 }
 
@@ -315,7 +307,6 @@ fn logins_are_stored_and_kept_while_their_provider_is_down() {
     on_one_thread(async {
         let setup = Setup::new().await;
         assert_eq!(setup.declare(&[URL, PLAIN]).await, []);
-        assert!(!setup.keeps_older_gateways_out().await);
         setup.start(URL, URL, 1);
         assert!(setup.accepts(1, URL, "kvfs").await);
 

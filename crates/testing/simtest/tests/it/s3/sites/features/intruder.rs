@@ -239,7 +239,7 @@ async fn forge_items(site: &Site, bucket: &str) {
             let key = local.key.clone();
             let batch = codec::encode(&Item { key, action });
             let head = format!("POST /{bucket}?kvfs-replicas=1&digest={}", digest(&batch));
-            site.send_as("ann", &head, batch).await;
+            site.send_as_site(&head, batch).await;
         }
     }
 }

@@ -54,6 +54,11 @@ const HABITS: &Groups = &[
 /// Commands that people expect but that do not exist, and how to do those tasks.
 #[rustfmt::skip]
 const OTHER_WAYS: &[(&str, &str)] = &[
+    ("backup restore", "To restore a backup, run `kvfs cluster recover --from TARGET` on a running \
+        server. For the separate roles, see `kvfs meta restore --help`."),
+    ("backup resume", "`kvfs cluster resume` ends the pause after a restore."),
+    ("bucket policy", "`kvfs bucket access` shows and changes who may use a bucket, and `kvfs \
+        bucket redundancy` how its objects are stored."),
     ("disk add", "To add a disk, mount it, and restart its server with the new path beside the \
         old ones, as in `kvfs server /mnt/d1 /mnt/d2`, or in the setting KVFS_DISKS."),
     ("group", "`kvfs user add NAME --group GROUP` puts a user into a group, and `kvfs apply FILE` \

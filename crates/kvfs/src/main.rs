@@ -25,7 +25,7 @@ use clap::{ArgMatches, FromArgMatches};
 use cli::terminal::Filter;
 
 use crate::args::{CertsVerb, Cli, ConfigVerb, LogFormat, Verb};
-use crate::commands::{config_show, demo, lab, manual, owner, restore, serve, server};
+use crate::commands::{config_show, demo, lab, manual, owner, serve, server};
 use crate::roles::config::{coord, dn, edge};
 use crate::roles::{certs, processes, up};
 use crate::settings::Read;
@@ -68,7 +68,7 @@ fn start() -> anyhow::Result<ExitCode> {
         });
     }
 
-    // Treat `minio backup …` as `kvfs backup …`, so that a restore is the same command in the kvfs
+    // Treat `minio backup …` as `kvfs backup …`, so that a backup is the same command in the kvfs
     // image and in the MinIO-compatible image.
     let has_minio_name = minio::launch::NAMES.iter().any(|known| name == *known);
     let is_minio = has_minio_name && words.first().is_none_or(|word| word != "backup");
@@ -96,16 +96,6 @@ fn start() -> anyhow::Result<ExitCode> {
 
     if matches!(cli.verb, Verb::Client(_)) {
         variables::warn_client(&words);
-    }
-    if let Verb::Client(client) = &mut cli.verb
-        && let Some(destination) = client.restore_destination()
-    {
-        let owner = restore::locate(destination, cli.config.as_deref(), has_minio_name)?;
-        let outcome = runtime::block_on(command(cli, &matches));
-        // Change the owner even after a failure, because a failed restore can have created
-        // directories too.
-        owner.hand_over();
-        return outcome;
     }
     if role(&cli.verb).is_none() {
         return runtime::block_on(command(cli, &matches));

@@ -29,9 +29,6 @@ const IN_APPENDIX: &[&str] = &[
     "urlkey",
 ];
 
-/// Commands that the help hides because others have replaced them. The appendix describes them.
-const SUPERSEDED: &[(&str, &str)] = &[("backup", "restore"), ("backup", "resume")];
-
 /// Flags that several commands share, with the heading under which the page describes them once.
 #[rustfmt::skip]
 const SHARED_FLAGS: &[(&str, &[&str])] = &[
@@ -88,13 +85,6 @@ fn command_page_contains_all_commands() {
         }
     }
 
-    appendix += "\n## Superseded commands\n";
-    for (parent, name) in SUPERSEDED {
-        let verb = root.find_subcommand(parent).unwrap();
-        let verb = verb.find_subcommand(name).unwrap();
-        assert!(verb.is_hide_set(), "the help lists `kvfs {parent} {name}`");
-        appendix += &of_appendix.section(&format!("kvfs {parent} {name}"), verb);
-    }
     check_page(PAGE, &manual);
     check_page(APPENDIX_PAGE, &appendix);
 }

@@ -21,6 +21,7 @@ pub mod plan;
 mod proof;
 mod restore_client;
 pub mod restore_record;
+mod resume;
 pub mod revocations;
 pub mod settled_changes;
 mod source;
@@ -30,6 +31,7 @@ pub use backups::{Archive, BackupSource, Backups, LoadedBackup, describe_backup}
 pub use candidate::{CandidateTables, Progress, Workspace};
 pub use proof::PossibleLoss;
 pub use restore_client::RestoreClient;
+pub use resume::resume;
 pub use source::{DivergedHistory, MetadataSource, SurvivingCoordinator, WantedMetadata};
 pub use survey::Survey;
 

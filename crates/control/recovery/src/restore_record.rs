@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 /// The field that a recovery adds to the JSON of the record.
 const WAS_RECOVERED_FIELD: &str = "was_recovered";
 
-/// Returns the record, unless the store was never restored, or last by `kvfs backup restore`.
+/// Returns the record, unless the store was never restored, or last while it was stopped.
 pub fn read(tables: &dyn Tables) -> Result<Option<RestoreRecord>, StorageError> {
     let Some(row) = row(tables)? else {
         return Ok(None);

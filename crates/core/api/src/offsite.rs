@@ -99,7 +99,7 @@ pub enum BackupRequest {
         problem: Option<String>,
         is_continuous: bool,
     },
-    /// Returns the [`Expectations`] of the store. Release 0.6 refuses this request as invalid.
+    /// Returns the [`Expectations`] of the store.
     Expectations,
     /// Stores the record of the target.
     RecordTarget(TargetRecord),
@@ -112,9 +112,8 @@ pub enum OperatorRequest {
     Add(String),
     /// Removes the backup with this name.
     Remove(String),
-    /// Returns a [`Page`] of the [`MissingUnit`] chunks and stripes after this position. Since 0.7,
-    /// a second record follows with the [`SpaceNeeded`] by each of them. Older clients ignore that
-    /// record.
+    /// Returns a [`Page`] of the [`MissingUnit`] chunks and stripes after this position. A second
+    /// record follows with the [`SpaceNeeded`] by each of them.
     #[serde(rename = "ListLacking")]
     ListMissingUnits(Vec<u8>),
     /// Stores these chunks and stripes on the disks. Their data follows, with these lengths.
@@ -127,20 +126,18 @@ pub enum OperatorRequest {
     Resume,
     /// A [`BackupRequest`] that a server passes on to the leader, with the hash of its token.
     Forward(String, BackupRequest),
-    /// Like `Resume`, with the operator's choice after a rollback. Release 0.7 refuses this order
-    /// and `DescribeRollback` as invalid.
+    /// Like `Resume`, with the operator's choice after a rollback.
     #[serde(rename = "Choose")]
     ResumeWithChoice(RollbackChoice),
     /// Returns the [rollback](domain::feed::sites::RollbackRow) that waits for a choice, if any.
     DescribeRollback,
     /// Returns whether a replication rule is still returning its target to the restore point of a
-    /// rollback that was kept. Release 0.7 refuses this order as invalid.
+    /// rollback that was kept.
     IsSendingRollback,
     /// Returns the buckets that cannot keep the rollback, because they receive changes from a site
-    /// for which they have no rule. Releases before 0.9 refuse this order as invalid.
+    /// for which they have no rule.
     ListReceivingOnly,
-    /// Returns whether another site may send versions to this store. Releases before 0.9 refuse
-    /// this order as invalid.
+    /// Returns whether another site may send versions to this store.
     HasOtherSites,
 }
 

@@ -205,7 +205,7 @@ pub struct Succession {
 }
 
 impl Succession {
-    /// The record that `kvfs backup restore` writes on new machines. Such a restore has used no
+    /// The record that the restore of a backup writes on new machines. Such a restore has used no
     /// disk of the old servers, and has discarded none of their changes. A real recovery never has
     /// a cutoff of 0, so the two can be told apart.
     pub const ON_NEW_MACHINES: Self = Self {

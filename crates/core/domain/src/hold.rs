@@ -8,7 +8,8 @@
 /// Why deletes are on hold. The cause decides which command ends the hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HoldCause {
-    /// `kvfs backup restore` has restored the metadata from a restore point.
+    /// The metadata of a restore point was written for a stopped coordinator or server. `kvfs
+    /// backup fill` ends this hold if that loses nothing, and `kvfs cluster resume` in any case.
     BackupRestore,
     /// `kvfs cluster recover --from` has restored the metadata from a restore point. No recovery
     /// ends this hold, so that the operator can still choose another point.
@@ -50,7 +51,7 @@ pub fn with_current_advice(reason: &str, needs_data_restore: bool) -> String {
     if needs_data_restore || HoldCause::parse(reason) != HoldCause::BackupRestore {
         return reason.into();
     }
-    reason.replace("`kvfs backup fill`", "`kvfs meta release-hold`")
+    reason.replace("`kvfs backup fill`", "`kvfs cluster resume`")
 }
 
 /// Returns the part of a stored reason that says what has happened, without the advice after it.
@@ -59,7 +60,7 @@ pub fn without_advice(reason: &str) -> &str {
 }
 
 /// Returns the reason that a recovery at `time` stores. The text must contain the name of the
-/// command, because release 0.6 searches for it.
+/// command, because [`HoldCause::parse`] searches for it.
 pub fn cluster_recovery_reason(time: &str) -> String {
     format!(
         "recovered {time}: `kvfs cluster recover` looks for every copy, and then allows deletes \

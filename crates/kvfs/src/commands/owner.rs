@@ -141,56 +141,6 @@ pub fn check_modes(data_dir: &Path) -> Option<String> {
     })
 }
 
-/// The user who must own the files that root restores into a data directory. If root kept them, a
-/// server in a container would stay root, and a server installed from a package could not open
-/// them.
-pub struct RestoreOwner {
-    /// `None` if the files keep the owner who has written them.
-    user: Option<User>,
-    data_dir: PathBuf,
-    /// The data directory, or the nearest directory above it that existed before the restore.
-    existing: PathBuf,
-}
-
-impl RestoreOwner {
-    /// Finds the user that the server runs as. Call this before the restore writes anything.
-    pub fn of(data_dir: &Path, drops_root: bool) -> Self {
-        let existing = nearest_existing(data_dir);
-        let secrets = DataDir::real(data_dir).secrets();
-        let user = match User::of(nearest_existing(&secrets)) {
-            Ok(User { id: 0, .. }) => (drops_root && is_empty_of_root(existing)).then_some(NOBODY),
-            // Outside of the container image, the owner of a directory further up need not be the
-            // user that the server runs as.
-            Ok(user) => (drops_root || existing == data_dir).then_some(user),
-            // Ignore the error here. The restore itself reports a directory that cannot be read.
-            Err(_) => None,
-        };
-        Self {
-            user: user.filter(|_| geteuid().is_root()),
-            data_dir: data_dir.into(),
-            existing: existing.into(),
-        }
-    }
-
-    /// Gives the restored metadata and its new directories to that user, or prints a warning.
-    pub fn hand_over(self) {
-        let Some(user) = self.user else { return };
-        let mut directories = self
-            .data_dir
-            .ancestors()
-            .take_while(|path| path.starts_with(&self.existing));
-        let given = give_tree(&DataDir::real(&self.data_dir).meta(), user)
-            .and_then(|()| directories.try_for_each(|path| give(path, user)));
-        if let Err(error) = given {
-            eprintln!(
-                "warning: root still owns the restored files ({error}). Unless the server runs as \
-                 root, run `chown -R {user} {}`",
-                self.data_dir.display()
-            );
-        }
-    }
-}
-
 /// Changes the owner of a directory tree. Each directory is changed after its contents, so that the
 /// new owner cannot swap in a symbolic link while root is still walking it.
 fn give_tree(path: &Path, user: User) -> std::io::Result<()> {

@@ -75,8 +75,8 @@ pub async fn ensure_data_restored(state: &State) -> Result<()> {
 }
 
 /// Fails while a restore into running servers lacks its chunks, so that clients get 503 instead of
-/// a store of which only a part can be read. After `kvfs backup restore`, the store does serve
-/// clients meanwhile.
+/// a store of which only a part can be read. A store whose metadata was restored while it
+/// was stopped does serve clients meanwhile.
 pub async fn ensure_may_serve(state: &State) -> Result<()> {
     let Err(error) = ensure_data_restored(state).await else {
         return Ok(());

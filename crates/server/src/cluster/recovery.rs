@@ -17,7 +17,6 @@ mod phases;
 pub mod proof;
 mod restore;
 pub mod restore_plan;
-mod resume;
 pub mod routes;
 mod situation;
 mod start_time;

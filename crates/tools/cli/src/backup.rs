@@ -1,14 +1,14 @@
 //! `kvfs backup`: a copy of the whole store at another site. The crate `offsite` does the work.
 
 mod bucket;
+mod fill;
 mod get;
 mod inspect;
 mod key_file;
 mod ls;
+pub(crate) mod metadata;
 pub(crate) mod place;
 mod prune;
-mod restore;
-pub(crate) mod resume;
 mod run;
 
 use anyhow::Result;
@@ -17,8 +17,12 @@ use clap::Subcommand;
 use offsite::StoreClient;
 use serde_json::json;
 
-pub use self::restore::Destination;
 use crate::session::Session;
+
+/// The advice that follows a restore, for a store that may have other sites.
+pub(crate) const ROLLBACK_CHOICE_ADVICE: &str = "If another site replicates to this store, add \
+    --keep-rollback to return that site to the restore point too, or --catch-up to take its later \
+    changes and deletes";
 
 /// The commands.
 #[derive(Subcommand)]
@@ -48,22 +52,13 @@ pub enum Backup {
     Prune(prune::Prune),
     /// Give up one restore point, such as a damaged one.
     Forget(prune::Forget),
-    /// Write the metadata of a point into the data directory of a stopped server. For running
-    /// servers, use `kvfs cluster recover --from`.
-    #[command(hide = true)]
-    Restore(restore::BackupRestore),
     /// List the buckets or objects of a restore point, or the changes between two points.
     Ls(ls::Ls),
     /// Copy an object, a version or a folder out of a restore point, to files or into a bucket.
     Get(get::Get),
     /// Send a running store the chunks that its disks lack. Needs the admin token.
     #[command(name = "fill")]
-    DataRestore(restore::DataRestore),
-    /// Resume notifications, replication and lifecycle rules after a restore, but leave deletes on
-    /// hold.
-    /// `kvfs cluster resume` also ends that hold.
-    #[command(hide = true)]
-    Resume(resume::Resume),
+    DataRestore(fill::DataRestore),
 }
 
 impl Backup {
@@ -72,7 +67,8 @@ impl Backup {
         match self {
             Self::Add { name } => add(session, name).await,
             Self::Remove { name } => {
-                StoreClient(session.admin()?)
+                supported_store(session)
+                    .await?
                     .order::<()>(&OperatorRequest::Remove(name.clone()))
                     .await?;
                 session.show(&json!({ "removed": name }), |out, _| {
@@ -82,13 +78,11 @@ impl Backup {
                     )
                 })
             }
-            Self::Resume(resume) => resume.run(session).await,
             Self::Run(run) => run.run(session).await,
             Self::List(list) => list.run(session).await,
             Self::Check(check) => check.run(session).await,
             Self::Prune(prune) => prune.run(session).await,
             Self::Forget(forget) => forget.run(session).await,
-            Self::Restore(restore) => restore.run(session).await,
             Self::Ls(ls) => ls.run(session).await,
             Self::Get(get) => get.run(session).await,
             Self::DataRestore(data_restore) => data_restore.run(session).await,
@@ -96,8 +90,16 @@ impl Backup {
     }
 }
 
+/// Returns a client for the store of the session. Fails if that store must be upgraded first.
+pub(crate) async fn supported_store(session: &Session<'_>) -> Result<StoreClient> {
+    let store = StoreClient(session.admin()?);
+    store.ensure_supported().await?;
+    Ok(store)
+}
+
 async fn add(session: &mut Session<'_>, name: String) -> Result<()> {
-    let file: KeyFile = StoreClient(session.admin()?)
+    let file: KeyFile = supported_store(session)
+        .await?
         .order(&OperatorRequest::Add(name))
         .await?;
     let text = toml::to_string(&file)?;

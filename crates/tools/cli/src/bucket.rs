@@ -27,7 +27,6 @@ use clap::{Args, Subcommand};
 use domain::BucketName;
 
 pub use self::create::{Mb, Rb};
-use crate::output::Output;
 use crate::session::Session;
 
 /// Create and fork buckets, and show or change their access and settings.
@@ -42,7 +41,6 @@ pub enum Bucket {
     /// List the running and recent forks, or cancel one.
     Forks(fork::Forks),
     /// Show how a bucket's objects are stored. With options, change it.
-    #[command(alias = "policy")]
     Redundancy(Policy),
     /// Convert the existing objects of a bucket to its current redundancy, in the background.
     Rewrite(rewrite::Rewrite),
@@ -167,9 +165,6 @@ impl Policy {
             .query(&BUCKET_POLICY, &WhichBucket::new(&name))
             .await?;
 
-        if !reset && new == PolicyJson::default() && session.output == Output::Text {
-            eprintln!("note: for who may use the bucket, see `kvfs bucket access {bucket}`");
-        }
         session.show(&policy, |out, policy| {
             let part =
                 |what: &str, number: Option<u8>| number.map(|number| format!("{what} {number}"));

@@ -41,7 +41,6 @@ use anyhow::Result;
 use clap::Subcommand;
 use futures_util::future::LocalBoxFuture;
 
-pub use backup::Destination;
 pub use cluster::recover::automatic::recover_if_complete;
 pub use errors::{exit_code, hint};
 pub use identities::vault::{Vault, VaultOptions};
@@ -210,16 +209,6 @@ pub enum Command {
 }
 
 impl Command {
-    /// Returns where `kvfs backup restore` writes, or `None` for any other command. The caller uses
-    /// it to fill in the default data directory, because only the caller can read a server's
-    /// settings.
-    pub fn restore_destination(&mut self) -> Option<&mut Destination> {
-        match self {
-            Command::Backup(backup::Backup::Restore(restore)) => Some(&mut restore.destination),
-            _ => None,
-        }
-    }
-
     /// Runs the command.
     pub fn run<'a>(self, session: &'a mut Session<'_>) -> LocalBoxFuture<'a, Result<()>> {
         Box::pin(async move {
@@ -283,6 +272,9 @@ impl Command {
                 Command::Gc(go) => go.run(session).await,
                 Command::Auto => cluster::go_commands::auto(session).await,
                 Command::AntiEntropy(verb) => verb.run(session).await,
+                Command::Meta(recovery::meta::Meta::Restore(restore)) if restore.has_target() => {
+                    backup::metadata::restore(session, &restore).await
+                }
                 Command::Meta(meta) => meta.run(session).await,
                 Command::Fsck(fsck) => fsck.run(session).await,
                 Command::Recover(recover) => recover.run(session).await,

@@ -112,21 +112,6 @@ pub fn is_unused_default(name: &str, file: &str) -> bool {
         && is_missing(&Path::new(SECRETS).join(file))
 }
 
-/// Translates the words after the name of the program. Creates the directories of a new store.
-pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Result<Command> {
-    translate_parsed(arguments::parse(words)?, variables)
-}
-
-/// Like [`translate`], for a restore. That serves no client, so it needs no certificate.
-pub fn translate_for_restore(
-    words: &[String],
-    variables: BTreeMap<String, String>,
-) -> Result<Command> {
-    let mut arguments = arguments::parse(words)?;
-    arguments.only_restores = true;
-    translate_parsed(arguments, variables)
-}
-
 /// Returns the directories that these variables and their file name as drives, for a command in the
 /// server's container. Only the server reports mistakes in the settings.
 pub fn drives_in(variables: BTreeMap<String, String>) -> Vec<PathBuf> {
@@ -136,10 +121,9 @@ pub fn drives_in(variables: BTreeMap<String, String>) -> Vec<PathBuf> {
     list.iter().flat_map(DriveList::directories).collect()
 }
 
-fn translate_parsed(
-    mut arguments: Arguments,
-    variables: BTreeMap<String, String>,
-) -> Result<Command> {
+/// Translates the words after the name of the program. Creates the directories of a new store.
+pub fn translate(words: &[String], variables: BTreeMap<String, String>) -> Result<Command> {
+    let mut arguments = arguments::parse(words)?;
     if let Some(text) = arguments.text {
         return Ok(Command::Print(text));
     }
@@ -172,16 +156,14 @@ fn translate_parsed(
     }
 
     let disks = variables.disks(drives, &mut warnings)?;
-    if !arguments.only_restores {
-        warnings.extend(check_blockers(&disks, blockers)?);
-        warnings.extend(variables.check_tls(&list, &disks)?);
-    }
+    warnings.extend(check_blockers(&disks, blockers)?);
+    warnings.extend(variables.check_tls(&list, &disks)?);
     let (first_start, no_volume) = variables.first_start(&disks, &arguments)?;
     if arguments.only_prepares {
         let is_alone = cluster.is_none() && !variables.has("KVFS_JOIN");
         check_prepare(first_start.is_some(), is_alone)?;
     }
-    let has_store = !disks.is_new || arguments.only_restores;
+    let has_store = !disks.is_new;
     let origin = variables.key_origin(has_store, cluster.is_some(), first_start.is_some());
     if let Some(cluster) = &cluster {
         cluster.fill(&mut variables);

@@ -104,8 +104,7 @@ pub struct RunSettings {
     pub uses_reserve: bool,
     /// The id of the target, by which the store notices that one key file is used for two targets.
     pub target_id: u64,
-    /// The feature level that a release must have to read the new point's metadata, or 0 if that is
-    /// not known.
+    /// The feature level that a release must have to read the new point's metadata.
     pub level: u32,
 }
 

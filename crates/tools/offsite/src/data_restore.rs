@@ -29,7 +29,6 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::compat;
 use crate::context::Context;
 use crate::index::ChunkLocation;
 use crate::packs::{BATCH_LIMITS, Packs, split_into_groups};
@@ -90,7 +89,7 @@ struct MissingUnits {
     next: Option<Vec<u8>>,
     /// The bytes of `available`.
     bytes: u64,
-    /// The disk space that `available` needs. It is zero if the leader is too old to report it.
+    /// The disk space that `available` needs.
     space: SpaceNeeded,
     /// The number of all missing chunks and stripes, whether or not the target has them.
     count: u64,
@@ -110,8 +109,9 @@ pub async fn restore_data(
     }
     let has_warning = |code| status.warnings.iter().any(|warning| warning.code == code);
     let completes_restore = has_warning(WarningCode::DataRestoreNeeded);
-    // End a hold on deletes only if `kvfs backup restore` has set it. The hold of a restore into
-    // running servers lasts until `kvfs cluster resume`, and any other hold has an unknown reason.
+    // End a hold on deletes only if a restore into a stopped coordinator has set it. The hold of a
+    // restore into running servers lasts until `kvfs cluster resume`, and any other hold has an
+    // unknown reason.
     let offline_restore_hold = status
         .hold_deletes
         .as_deref()
@@ -298,20 +298,16 @@ async fn list_missing(packs: &Packs, store: &StoreClient, after: Vec<u8>) -> Res
         let request = encode(&OperatorRequest::ListMissingUnits(after), &[]);
         let (page, rest): (Page<MissingUnit>, _) =
             store.send_with_retries(&ORDER_ROUTE, request).await?;
-        let spaces: Vec<SpaceNeeded> = if rest.is_empty() {
-            Vec::new()
-        } else {
-            decode(&rest)?.0
-        };
+        let spaces: Vec<SpaceNeeded> = decode(&rest)?.0;
         missing.count += page.items.len() as u64;
-        for (nth, unit) in page.items.into_iter().enumerate() {
+        for (unit, space) in page.items.into_iter().zip(spaces) {
             if let Some(first) = files(&unit).first()
                 && let Some(location) = packs.find(first)?
             {
                 let located_unit = (location, unit);
                 missing.bytes += data_bytes(&located_unit);
                 missing.available.push(located_unit);
-                missing.space += spaces.get(nth).copied().unwrap_or_default();
+                missing.space += space;
             }
         }
         packs.files.context.show_progress(format!(
@@ -394,7 +390,6 @@ async fn verify_disks(
 ) -> Result<()> {
     let context = &repository.context;
     let mut first_result_at: Option<Instant> = None;
-    let mut has_seen_orphans = false;
     let mut interruptions = 0;
     let inventory = loop {
         let inventory = compare_disks(context, store).await?;
@@ -402,10 +397,6 @@ async fn verify_disks(
         let is_interrupted = inventory.state != InventoryCheckState::Done;
         interruptions += u32::from(is_interrupted);
         let is_starting = inventory.silent_nodes.len() > disks_down(store).await?.len();
-        // Orphans (files that no metadata refers to) would keep the store from ending the hold on
-        // deletes, so compare once more if they may be transient.
-        let has_few_orphans =
-            !has_seen_orphans && compat::may_be_transient_orphans(inventory.copies_unknown);
         let sent_before = report.sent_units;
         if inventory.chunks_lost + inventory.chunks_unseen > 0 {
             // This may have been the first comparison of some disk with the metadata, and may have
@@ -414,12 +405,11 @@ async fn verify_disks(
         }
         // Count from the first result, because one comparison can take longer than the timeout.
         let waited = first_result_at.get_or_insert_with(Instant::now).elapsed();
-        let may_change = (is_starting || has_few_orphans) && waited < START_TIMEOUT;
+        let may_change = is_starting && waited < START_TIMEOUT;
         let needs_result = is_interrupted && interruptions <= MAX_INTERRUPTIONS;
         if report.sent_units == sent_before && !may_change && !needs_result {
             break inventory;
         }
-        has_seen_orphans |= has_few_orphans;
         tokio::time::sleep(10 * POLL_INTERVAL).await;
     };
     if inventory.state == InventoryCheckState::Done {

@@ -34,11 +34,8 @@ use serde::{Deserialize, Serialize};
 use crate::calendar::Calendar;
 use crate::numbers::NumberSet;
 
-/// The format with which a target begins. Release 0.6 knows only this format.
-pub const FIRST_FORMAT: u32 = 1;
-
-/// The highest format that this program knows. A target gets it only when it begins to use a
-/// feature that release 0.6 would misread, such as monthly points.
+/// The format that this program writes. It also reads format 1, whose records only lack some
+/// fields.
 pub const LATEST_FORMAT: u32 = 2;
 
 /// The bytes of chunks in a full pack. Two packs are in memory during a backup run.
@@ -467,12 +464,12 @@ mod tests {
         let earlier: Point = serde_json::from_value(stored).unwrap();
         assert_eq!(earlier.packs_checksum, None);
 
-        // The progress of a check is no check, and does not lock release 0.6 out.
+        // The progress of a check is no check.
         let progress: CheckRecord = serde_json::from_value(json!({"read_until": 7})).unwrap();
         assert_eq!(
             (progress.read_until, progress.checked_point),
             (Some(7), None)
         );
-        assert!(!progress.is_daily && !progress.needs_format_2());
+        assert!(!progress.is_daily);
     }
 }

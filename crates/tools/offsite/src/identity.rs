@@ -6,9 +6,8 @@ use api::offsite::{Expectations, StoreInfo};
 use domain::ChunkId;
 use domain::offsite::TargetRecord;
 
-use crate::compat;
 use crate::context::Context;
-use crate::keys::TargetKey;
+use crate::keys::{self, TargetKey};
 use crate::repository::Repository;
 
 /// Fails if the key file has another key than the store. A backup with a mistyped key would pass
@@ -40,13 +39,9 @@ fn has_mistyped_copy(context: &Context) -> bool {
     keys.any(|key| key.id() == first.id() && key.expose() != first.expose())
 }
 
-/// Opens the target of this store for writing, or begins a new target. `is_key_confirmed` says that
-/// the first key has passed [`ensure_same_key`].
-pub async fn open_target(
-    context: &Context,
-    info: &StoreInfo,
-    is_key_confirmed: bool,
-) -> Result<Repository> {
+/// Opens the target of this store for writing, or begins a new target. The first key must have
+/// passed [`ensure_same_key`].
+pub async fn open_target(context: &Context, info: &StoreInfo) -> Result<Repository> {
     let mut key = match TargetKey::find(context).await? {
         Some(key) => key,
         None if info.has_begun_a_run => bail!(AdminError::Conflict(format!(
@@ -60,24 +55,14 @@ pub async fn open_target(
     ensure_same_store(&key, info)?;
     if has_mistyped_copy(context) {
         // A target has one file in its folder `keys` for each key id, and perhaps only the mistyped
-        // key opens that file. So write the file again with the first key, but only if the store
-        // has confirmed that key. Otherwise the mistyped key could replace the correct one.
-        ensure!(
-            is_key_confirmed,
-            AdminError::Invalid(
-                "one of the given key files has a mistyped digit, and servers of release 0.6 \
-                 cannot tell which. Give only the correct key file, or upgrade the servers and \
-                 repeat this command"
-                    .into()
-            )
-        );
+        // key opens that file. So write the file again with the key that the store has confirmed.
         key.stored_key_ids.retain(|id| *id != context.keys[0].id());
     }
     key.store(context, &context.keys[0]).await?;
-
-    let repository = Repository::with_key(context.clone(), key).await?;
-    compat::raise_format_of_new_key_file(context, &repository.next_check_record()).await?;
-    Ok(repository)
+    // A bucket whose lock forbids overwrites must still get its restore points. Each later opening
+    // tries again.
+    keys::raise_format(context).await.ok();
+    Repository::with_key(context.clone(), key).await
 }
 
 pub fn ensure_same_store(key: &TargetKey, info: &StoreInfo) -> Result<()> {
@@ -103,8 +88,15 @@ pub fn target_id(repository: &Repository, record: Option<TargetRecord>) -> u64 {
         .values()
         .rev()
         .find_map(|point| point.target_id);
+    // The points that release 0.6 has written have no id, so their target takes the random part of
+    // the oldest point's name.
+    let derived = repository
+        .points
+        .keys()
+        .next()
+        .map(|name| name.random as u64);
     inherited
-        .or_else(|| compat::derived_target_id(&repository.points))
+        .or(derived)
         .or(record.map(|record| record.id))
         .unwrap_or_else(|| repository.context.entropy.u64())
 }
@@ -131,7 +123,7 @@ mod tests {
     use crate::target::DirectoryTarget;
 
     #[tokio::test]
-    async fn only_a_confirmed_key_replaces_its_mistyped_copy() {
+    async fn confirmed_key_replaces_its_mistyped_copy() {
         let (correct, mistyped) = (1, 2);
         let disk = Arc::new(SimDisk::new(0));
         let key = |last_digit: &u8| BackupKey::from_hex(&format!("{last_digit:080}")).unwrap();
@@ -154,21 +146,19 @@ mod tests {
             has_begun_a_run: false,
             revision: (0, 0),
         };
-        let old = open_target(&with(&[mistyped]), &info, false).await.unwrap();
+        let old = open_target(&with(&[mistyped]), &info).await.unwrap();
         let sealed = old.key.cipher("file").seal_document(&7);
 
         let both = with(&[correct, mistyped]);
-        let error = open_target(&both, &info, false).await.err().unwrap();
-        assert!(error.to_string().contains("mistyped digit"), "{error}");
         assert!(Repository::open(with(&[correct])).await.is_err());
 
-        open_target(&both, &info, true).await.unwrap();
+        open_target(&both, &info).await.unwrap();
         let repaired = Repository::open(with(&[correct])).await.unwrap();
         assert_eq!(repaired.key.cipher("file").open_document(&sealed), Some(7));
 
         // The key file and the cluster secret both yield the correct key. That must not count as a
         // mistyped copy.
-        open_target(&with(&[correct, correct]), &info, false)
+        open_target(&with(&[correct, correct]), &info)
             .await
             .unwrap();
     }

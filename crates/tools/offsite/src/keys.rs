@@ -13,8 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::context::Context;
 use crate::format::{
-    self, Cipher, FIRST_FORMAT, KEYS_FOLDER, LATEST_FORMAT, MAX_RECORD_BYTES, POINTS_FOLDER, Point,
-    unhex,
+    self, Cipher, KEYS_FOLDER, LATEST_FORMAT, MAX_RECORD_BYTES, POINTS_FOLDER, Point, unhex,
 };
 use crate::reserve;
 
@@ -117,7 +116,7 @@ impl TargetKey {
         };
         let sealed = hex(&Cipher::new(backup_key.expose(), &path(&salt)).seal_document(&content));
         let file = serde_json::to_vec(&KeyFile {
-            format: FIRST_FORMAT,
+            format: LATEST_FORMAT,
             salt,
             sealed,
         })?;
@@ -131,7 +130,8 @@ impl TargetKey {
     }
 }
 
-/// Raises the target to the current format, after which release 0.6 refuses it.
+/// Raises the target to the latest format. A program that knows only an earlier format then refuses
+/// the target, instead of pruning points whose records it cannot read.
 ///
 /// A program only reads the key file of its own backup key, so all key files must change. The
 /// format number is not encrypted, so this needs none of the other keys.

@@ -19,7 +19,6 @@
 //! | `restore`, `data_restore` | bring back the metadata, and then the chunks |
 //! | `online_restore`, `resume` | do both for running servers, and end the pause afterwards |
 //! | `catalog` | lists and reads the objects of a point, without a store |
-//! | `compat` | special cases for the stores and targets of old releases |
 
 mod backup_run;
 mod cache;
@@ -28,7 +27,6 @@ mod catalog;
 mod chain;
 mod check;
 mod compaction;
-mod compat;
 mod context;
 mod data_restore;
 mod expiry;
@@ -68,8 +66,8 @@ pub use manual_prune::{PointToForget, PrunePlan, RetainedPoint, RetentionDecisio
 pub use online_restore::{OnlineRestore, OnlineRestoreReport, RestoreOutcome};
 pub use prune::PruneReport;
 pub use repository::Repository;
-pub use restore::{OfflineRestoreReport, restore};
-pub use resume::{cancels_kept_rollback, pending_rollback, resume};
+pub use restore::{MetadataRestoreReport, StoppedCoordinator, restore_metadata};
+pub use resume::{cancels_kept_rollback, resume};
 pub use retention::Reason;
 pub use runner::{Runner, RunnerOptions, StepReport};
 pub use selection::{PointId, PointSelector, PointState};

@@ -15,9 +15,9 @@ use api::AdminError;
 
 use crate::calendar::Calendar;
 use crate::check::{CheckDepth, UnrecordedCheck, newest_complete, run_check};
-use crate::compat;
 use crate::expiry::{ExpiryPlan, RetentionPolicy};
 use crate::format::FileName;
+use crate::keys;
 use crate::prune::{PruneReport, Urgency, prune};
 use crate::repository::{Repository, forget_advice};
 use crate::retention::{Reason, calendar_points};
@@ -160,9 +160,7 @@ impl PrunePlan {
             Urgency::Routine
         };
         ensure_unchanged(&repository).await?;
-        if is_immediate {
-            compat::exclude_writers_without_lock(&repository.context).await?;
-        }
+        keys::raise_format(&repository.context).await?;
         repository.add_check_record(unrecorded_check.record).await?;
         repository.set_calendar(expiry.rules.calendar).await?;
         prune(&mut repository, unrecorded_check.packs, &expiry, urgency).await
@@ -211,6 +209,7 @@ impl PointToForget {
         // points.
         let _lock = repository.lock().await?;
         ensure_unchanged(repository).await?;
+        keys::raise_format(&repository.context).await?;
         let mut record = repository.next_check_record();
         match self {
             Self::Point(name) => record.forgotten_points.extend([*name]),

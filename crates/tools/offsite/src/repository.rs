@@ -22,7 +22,6 @@ use serde::de::DeserializeOwned;
 
 use crate::cache::Cache;
 use crate::calendar::Calendar;
-use crate::compat;
 use crate::context::Context;
 use crate::format::{
     CHECK_RECORDS_FOLDER, CheckRecord, DOCUMENT_AAD, FileName, MAX_RECORD_BYTES, PACKS_FOLDER,
@@ -489,7 +488,6 @@ impl Repository {
     pub(crate) async fn add_check_record(&mut self, record: CheckRecord) -> Result<()> {
         let turns = self.turns.clone();
         let _turn = turns.take().await;
-        compat::raise_format_before_record(&self.context, &record).await?;
         let (name, size) = self
             .write(
                 CHECK_RECORDS_FOLDER,

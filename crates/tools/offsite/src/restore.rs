@@ -1,4 +1,4 @@
-//! Reads the metadata of a restore point, and makes a server's data directory from it.
+//! Reads the metadata of a restore point, and writes it for a stopped coordinator.
 //!
 //! The point is in a backup target, whose chunks are in files called *packs*.
 
@@ -17,12 +17,11 @@ use consensus::snapshot::Summary;
 use domain::backup::Succession;
 use domain::plural::counted_as;
 use domain::timestamp::rfc3339;
-use meta::{Table, Tables, TablesMut, query};
+use meta::{Table, Tables as _, TablesMut, query};
 use recovery::revocations::{Access, Relation, Revocations};
 use recovery::{BackupSource, Backups, CandidateTables, Workspace, losses};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
-use crate::compat;
 use crate::context::Context;
 use crate::format::{FileName, PACKS_FOLDER};
 use crate::packs::{self, Packs, ReadFailure};
@@ -47,9 +46,19 @@ pub(crate) struct LoadedPoint {
     space: SpaceNeeded,
 }
 
-/// The result of a restore.
+/// The coordinator whose metadata [`restore_metadata`] writes. It must not be running.
+pub struct StoppedCoordinator {
+    /// The directory of its metadata.
+    pub dir: PathBuf,
+    /// Its address, if other coordinators are to join it.
+    pub own_address: Option<String>,
+    /// Has the cluster secrets.
+    pub sealer: Sealer,
+}
+
+/// The result of [`restore_metadata`].
 #[derive(Clone, Debug, Serialize)]
-pub struct OfflineRestoreReport {
+pub struct MetadataRestoreReport {
     /// Number of objects.
     pub objects: u64,
     /// Bytes of their chunks, without copies and parity.
@@ -60,9 +69,6 @@ pub struct OfflineRestoreReport {
     pub lost_objects: u64,
     /// The first of their names.
     pub lost_names: Vec<String>,
-    /// Whether the data directory belongs to an existing server, so that the restored store keeps
-    /// its disks.
-    pub is_in_place: bool,
     /// The directory to which the replaced metadata was moved, if there was any.
     #[serde(rename = "kept")]
     pub old_metadata_dir: Option<PathBuf>,
@@ -71,19 +77,23 @@ pub struct OfflineRestoreReport {
     pub disabled_keys: Option<Vec<String>>,
 }
 
-/// Writes the metadata of a point into the data directory of a server that does not run. With
-/// `force`, this replaces existing metadata, and accepts lost objects. `sealer` has the cluster
-/// secrets.
-pub async fn restore(
+/// Writes the metadata of a point for a coordinator of the separate roles. That metadata has no
+/// data nodes, so the store takes empty ones, and then needs a data restore. With `force`, this
+/// replaces existing metadata, and accepts lost objects.
+pub async fn restore_metadata(
     repository: &Repository,
     point: FileName,
-    data_dir: &Path,
+    coordinator: StoppedCoordinator,
     force: bool,
-    sealer: Sealer,
-) -> Result<OfflineRestoreReport> {
+) -> Result<MetadataRestoreReport> {
     let context = repository.context.clone();
-    let settings = consensus::Settings::new(data_dir.join("meta"));
-    let is_in_place = check_data_dir(repository, data_dir, force)?;
+    let StoppedCoordinator {
+        dir,
+        own_address,
+        sealer,
+    } = coordinator;
+    check_dir(repository, &dir)?;
+    let settings = consensus::Settings::new(dir);
     let LoadedPoint {
         mut candidate,
         lost_objects,
@@ -92,23 +102,20 @@ pub async fn restore(
         space,
         ..
     } = load_restorable(repository, point, force).await?;
-    if is_in_place {
-        ensure_server_of_point(&context, data_dir, &candidate.tables()?)?;
-    }
 
     let now_ms = context.clock.wall_ms();
     let time_ms = repository.points[&point].time_ms;
     let facts = meta::offsite::RestoreFacts {
         point_ms: time_ms,
         is_newest: is_newest(repository, point),
-        is_in_place,
-        reuses_original_disks: is_in_place,
+        is_in_place: false,
+        reuses_original_disks: false,
     };
     let params = consensus::RestoreParams {
         backup_path: context.scratch.clone(),
         force,
         now_ms,
-        own_address: None,
+        own_address,
     };
     let write = move || {
         let tables = candidate.tables()?;
@@ -126,12 +133,10 @@ pub async fn restore(
                 |done| context.show_progress(format!("giving up the old disks: {done} records"));
             meta::offsite::prepare_data_restore(tables, at, facts, &progress)
                 .map_err(io::Error::other)?;
-            if !is_in_place {
-                // The old servers may still exist. This record tells them to ignore the new store.
-                let replaced = summary.header.generation;
-                meta::add_succession(tables, replaced, Succession::ON_NEW_MACHINES)
-                    .map_err(io::Error::other)?;
-            }
+            // The old servers may still exist. This record tells them to ignore the new store.
+            let replaced = summary.header.generation;
+            meta::add_succession(tables, replaced, Succession::ON_NEW_MACHINES)
+                .map_err(io::Error::other)?;
             let time = rfc3339(time_ms);
             Ok(format!(
                 "restored from the point of {time}: `kvfs backup fill` allows deletes again"
@@ -142,13 +147,12 @@ pub async fn restore(
         let backup = candidate.backup(time_ms)?;
         let restore_result =
             consensus::restore_rows(&settings, &context.disk, &params, backup, progress, change)?;
-        Ok(OfflineRestoreReport {
+        Ok(MetadataRestoreReport {
             objects: tables.count(Table::Objects)?,
             bytes: data_bytes,
             space,
             lost_objects,
             lost_names,
-            is_in_place,
             old_metadata_dir: restore_result.old_files_dir,
             disabled_keys: revocations.map(|found| found.disabled_keys),
         })
@@ -182,77 +186,34 @@ pub(crate) async fn load_restorable(
     Err(suggest_other_point(repository, &packs, point, error).await)
 }
 
-/// Returns whether the directory belongs to a server of this store. Fails if the restore may not
-/// use the directory, and is called first so that no long work is wasted.
-fn check_data_dir(repository: &Repository, data_dir: &Path, force: bool) -> Result<bool> {
+/// Fails if the restore may not use the directory. It is called first so that no long work is
+/// wasted.
+fn check_dir(repository: &Repository, dir: &Path) -> Result<()> {
     let files = &*repository.context.disk;
-    let meta = data_dir.join("meta");
-    let dir_name = data_dir.display();
+    let dir_name = dir.display();
     let refuse = |why: String| Err(AdminError::Conflict(why).into());
-    if files.exists(&meta)
-        && let Err(error) = files.lock(&meta)
-    {
+    if files.exists(&dir.with_file_name("server.toml")) {
         return refuse(format!(
-            "{dir_name} cannot be locked ({error}): stop its server first, or restore into the \
-             running server with `kvfs cluster recover --from`"
+            "{dir_name} belongs to a `kvfs server`: start that server, and run `kvfs cluster \
+             recover --from TARGET --rollback`"
         ));
     }
-    let identity = consensus::Identity::read(files, &meta).ok().flatten();
+    if files.exists(dir)
+        && let Err(error) = files.lock(dir)
+    {
+        return refuse(format!(
+            "{dir_name} cannot be locked ({error}): stop its coordinator first"
+        ));
+    }
+    let identity = consensus::Identity::read(files, dir).ok().flatten();
     if identity.is_some_and(|identity| {
         format!("{:032x}", identity.key.cluster) != repository.key.cluster_id
     }) {
         return refuse(format!(
-            "{dir_name} belongs to another store: use an empty data directory and empty disks"
+            "{dir_name} belongs to another store: use an empty directory and empty data nodes"
         ));
     }
-    let is_server = files.exists(&data_dir.join("server.toml"));
-    if is_server && !force {
-        return refuse(format!(
-            "{dir_name} belongs to a server: roll its store back with --force. For a drill or a \
-            restore on new machines, use an empty --data-dir and empty disks instead"
-        ));
-    }
-    disk::make_dir(files, data_dir).with_context(|| format!("making {dir_name}"))?;
-    Ok(is_server)
-}
-
-/// Fails if the server of `data_dir` has none of the disks of the restore point.
-///
-/// This happens on a machine that was used for an earlier test of the restore, and has got new
-/// disks in that test. A rollback there would wait for the disks of the real servers. If it reached
-/// those servers, they would see newer metadata and stop.
-fn ensure_server_of_point(context: &Context, data_dir: &Path, tables: &dyn Tables) -> Result<()> {
-    #[derive(Deserialize)]
-    struct ServerFile {
-        #[serde(default)]
-        disks: Vec<ServerDisk>,
-    }
-    #[derive(Deserialize)]
-    struct ServerDisk {
-        incarnation: Option<String>,
-    }
-
-    let path = data_dir.join("server.toml");
-    let reading = || format!("reading {}", path.display());
-    let bytes = disk::read(&*context.disk, &path).with_context(reading)?;
-    let file: ServerFile =
-        toml::from_str(&String::from_utf8_lossy(&bytes)).with_context(reading)?;
-    let server_disks =
-        BTreeSet::from_iter(file.disks.into_iter().filter_map(|disk| disk.incarnation));
-    let mut point_disks = query::nodes(tables)?
-        .into_iter()
-        .filter_map(|(_, node)| node.incarnation);
-    // If the server's files identify no disk, they prove nothing, and must not prevent a real
-    // rollback.
-    if server_disks.is_empty() || point_disks.any(|disk| server_disks.contains(&disk.to_string())) {
-        return Ok(());
-    }
-    bail!(AdminError::Conflict(format!(
-        "the server of {} has none of the disks that the store had at this restore point, so it \
-         cannot be rolled back. Run this command on a server that has such a disk, or restore as \
-         on new machines, with an empty data directory and empty disks",
-        data_dir.display()
-    )))
+    Ok(())
 }
 
 pub(crate) fn describe_loss(point: &LoadedPoint) -> String {
@@ -282,7 +243,7 @@ pub(crate) async fn suggest_other_point(
         (None, None) if !error.is::<DamagedFile>() && !error.is::<meta::StorageError>() => {
             return error.context(format!(
                 "unpacking the metadata into {} has failed, although the target could be read. \
-                 Check the free space there; TMPDIR sets this place, except for `backup restore`",
+                 Check the free space there; TMPDIR sets this place",
                 repository.context.scratch.display()
             ));
         }
@@ -371,7 +332,9 @@ pub(crate) async fn read_metadata(
     let backups = Backups::find(vec![BackupSource::Archive(packs, backup)]).await?;
     let read = backups.read(&context.keys, &workspace).await;
     let is_complete = read.as_ref().is_ok_and(|read| !read.has_unreadable_changes);
-    if compat::lacks_key_of_point(context, &point.key_id, is_complete) {
+    // The id matters only after a failure, because a point that release 0.6 has written can have a
+    // mistyped id for the right key.
+    if !is_complete && context.keys.iter().all(|key| key.id() != point.key_id) {
         bail!(AdminError::Refused(format!(
             "this restore point needs the cluster secret of its time ({}): set \
              KVFS_OLD_CLUSTER_SECRET to the secret that the store had then",

@@ -6,17 +6,17 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Result, ensure};
 use api::endpoints::{AUDIT_HOLD, HOLD, STATUS};
 use api::meta_admin::InventoryCheckState;
+use api::offsite::OperatorRequest;
 use api::restore::{RESUME, Resume, Resumed};
 use api::warning::WarningCode;
 use api::{AdminError, AdminErrorKind};
 use bytes::Bytes;
-use domain::feed::sites::{RollbackChoice, RollbackRow};
+use domain::feed::sites::RollbackChoice;
 use domain::hold::HoldCause;
 
-use crate::compat;
 use crate::store_client::StoreClient;
 
 /// Number of attempts, and the pause between them. An election aborts the comparison of the disks,
@@ -39,13 +39,9 @@ pub async fn resume(
     check_preconditions(store, request).await?;
     confirm_deletes(count_orphans(store, show_progress).await?)?;
 
-    let body = Bytes::from(serde_json::to_vec(&request)?);
     let mut attempts = 1;
     loop {
-        match store.0.forward(&RESUME, "", body.clone()).await {
-            Ok(response) => {
-                return serde_json::from_slice(&response).context("reading the server's response");
-            }
+        match send(store, request).await {
             Err(error)
                 if error.kind() == AdminErrorKind::Unavailable && attempts < MAX_ATTEMPTS =>
             {
@@ -53,15 +49,9 @@ pub async fn resume(
                 tokio::time::sleep(RETRY_PAUSE).await;
                 count_orphans(store, show_progress).await?;
             }
-            Err(AdminError::NotFound(_)) => bail!(compat::cannot_resume()),
-            Err(error) => return Err(error.into()),
+            resumed => return Ok(resumed?),
         }
     }
-}
-
-/// Returns the rollback that waits for the operator's choice, if there is one.
-pub async fn pending_rollback(store: &StoreClient) -> Result<Option<RollbackRow>> {
-    Ok(store.describe_rollback().await?)
 }
 
 /// Returns whether a choice would give up a rollback that was kept earlier, and that the other
@@ -73,7 +63,7 @@ pub async fn cancels_kept_rollback(
     if choice != Some(RollbackChoice::CatchUp) {
         return Ok(false);
     }
-    Ok(store.is_sending_rollback().await?)
+    Ok(store.order(&OperatorRequest::IsSendingRollback).await?)
 }
 
 /// Returns whether a restore from a target has set the hold with this reason.
@@ -96,11 +86,22 @@ async fn check_preconditions(store: &StoreClient, request: Resume) -> Result<()>
         AdminError::Conflict(unfinished_message.into())
     );
 
-    let rollback = pending_rollback(store).await?;
+    let rollback = store.pending_rollback().await?;
     Ok(api::restore::ensure_chosen(
         rollback.as_ref(),
         request.choice,
     )?)
+}
+
+/// Lets a server end the pause. The separate roles have no route for that, so the command then
+/// takes the same steps itself.
+async fn send(store: &StoreClient, request: Resume) -> Result<Resumed, AdminError> {
+    let invalid = |error| AdminError::Invalid(format!("the message of a resume: {error}"));
+    let body = Bytes::from(serde_json::to_vec(&request).map_err(invalid)?);
+    match store.0.forward(&RESUME, "", body).await {
+        Err(AdminError::NotFound(_)) => recovery::resume(&store.0, request).await,
+        response => serde_json::from_slice(&response?).map_err(invalid),
+    }
 }
 
 /// Lets the store compare its disks with its metadata if a restore holds its deletes. Returns the

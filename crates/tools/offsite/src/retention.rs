@@ -22,7 +22,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use crate::calendar::{Calendar, Period};
-use crate::compat;
 use crate::format::FileName;
 use crate::selection::PointState;
 
@@ -196,7 +195,9 @@ pub fn with_dependencies(
     // A base has a lower number than the points that build on it, so one pass finds whole chains.
     for point in points.iter().rev() {
         let number = point.name.number;
-        let lowest = compat::lowest_number_that_keeps(number, rules.calendar);
+        // Without a calendar, the target records only the lowest number that stays. So any kept
+        // point then keeps all points above it.
+        let lowest = if rules.calendar.is_empty() { 0 } else { number };
         let expires_with_kept_point =
             point.state.is_some() && numbers.range(lowest..=number).next().is_some();
         if !expires_with_kept_point && !bases.contains(&point.name) {

@@ -16,7 +16,7 @@ use std::time::Duration;
 use anyhow::Result;
 use api::AdminError;
 use api::offsite::{BackupRequest, StoreInfo};
-use domain::level::TARGET_RECORD_LEVEL;
+use domain::level::MINIMUM_LEVEL;
 use domain::offsite::TargetRecord;
 use domain::plural::counted;
 use serde::Serialize;
@@ -32,7 +32,7 @@ use crate::maintenance::{Maintenance, MaintenanceReport, RunningMaintenance, run
 use crate::prune::PruneReport;
 use crate::repository::Repository;
 use crate::schedule::{self, DueCheck, StepResult};
-use crate::store_client::StoreClient;
+use crate::store_client::{StoreClient, UPGRADE_THE_STORE};
 use crate::target::TargetFull;
 use crate::write_turns::WriteTurns;
 use crate::{identity, reserve};
@@ -262,29 +262,23 @@ impl Runner {
         // target.
         let info: StoreInfo = self.store.pull(&BackupRequest::Describe).await?;
         let store_expectations = self.store.expectations().await?;
-        if let Some(store_expectations) = &store_expectations {
-            identity::ensure_same_key(&self.context, &info, store_expectations)?;
-        }
+        identity::ensure_same_key(&self.context, &info, &store_expectations)?;
         let cached = self.take_if_current().await?;
         let is_cached = cached.is_some();
         let mut repository = match cached {
             Some(repository) => repository,
-            None => {
-                identity::open_target(&self.context, &info, store_expectations.is_some()).await?
-            }
+            None => identity::open_target(&self.context, &info).await?,
         };
         identity::ensure_same_store(&repository.key, &info)?;
         self.checks.read(&repository);
 
-        let record = store_expectations
-            .as_ref()
-            .and_then(|store_expectations| store_expectations.target);
+        let record = store_expectations.target;
         let settings = RunSettings {
             rate: self.options.rate,
             keep_ms: self.options.policy.keep_ms(),
             uses_reserve: false,
             target_id: identity::target_id(&repository, record),
-            level: store_expectations.map_or(0, |store_expectations| store_expectations.level),
+            level: store_expectations.level,
         };
         self.target_warning = None;
         match record {
@@ -505,7 +499,7 @@ impl Runner {
         let run_report = run_report?;
         ended?;
 
-        if is_own_target && settings.level >= TARGET_RECORD_LEVEL {
+        if is_own_target {
             let record = TargetRecord {
                 id: settings.target_id,
                 last_point: run_report.point.number,
@@ -532,10 +526,8 @@ impl Runner {
                 domain::timestamp::rfc3339(previous_ms)
             ));
         }
-        if self.options.interval.is_some() && settings.level < TARGET_RECORD_LEVEL {
-            warnings.push(
-                "the status ignores --interval until all servers run kvfs 0.7 or later".into(),
-            );
+        if settings.level < MINIMUM_LEVEL {
+            warnings.push(UPGRADE_THE_STORE.into());
         }
         warnings
     }

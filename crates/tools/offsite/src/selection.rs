@@ -6,7 +6,6 @@ use anyhow::{Result, bail};
 use api::AdminError;
 use serde::Serialize;
 
-use crate::compat;
 use crate::format::{CheckRecord, FileName};
 use crate::repository::Repository;
 
@@ -145,7 +144,8 @@ impl Repository {
         };
         let is_doubtful = match &last_check.doubtful_points {
             Some(numbers) => numbers.contains(name.number),
-            None => compat::is_doubtful_without_list(last_check, name),
+            // The checks that release 0.6 has recorded do not say which points the damage affects.
+            None => last_check.problem.is_some() && Some(name) < last_check.checked_point,
         };
         if last_check.checked_point == Some(name) {
             if last_check.failure.is_none() {
@@ -160,16 +160,25 @@ impl Repository {
         } else {
             match self.has_passed_check(name) {
                 Some(true) => PointState::Checked,
-                Some(false) if compat::skips_failed_points(last_check) => PointState::Failed,
+                // A check without that list has not tested the failed points again.
+                Some(false) if last_check.doubtful_points.is_none() => PointState::Failed,
                 _ => PointState::Complete,
             }
         }
     }
 
-    /// Returns the newest point, which normally has the highest number.
+    /// Returns the newest point, which normally has the highest number. In a target that release
+    /// 0.6 has written without a lock, the store's log and the clock can both place another point
+    /// after that one.
     fn newest(&self) -> Option<FileName> {
         let (highest, last) = self.points.last_key_value()?;
-        Some(compat::misnumbered_later_point(&self.points, last).unwrap_or(*highest))
+        let later = self.points.iter().filter(|(_, point)| {
+            point.generation == last.generation
+                && point.index > last.index
+                && point.time_ms > last.time_ms
+        });
+        let latest = later.max_by_key(|(_, point)| point.index);
+        Some(*latest.map_or(highest, |(name, _)| name))
     }
 }
 

@@ -6,16 +6,25 @@ use std::time::Duration;
 use api::AdminError;
 use api::endpoints::requests::Nothing;
 use api::endpoints::{Endpoint, Route};
-use api::offsite::{self, BackupRequest, ORDER_ROUTE, OperatorRequest, PULL_ROUTE};
+use api::offsite::{self, BackupRequest, Expectations, ORDER_ROUTE, OperatorRequest, PULL_ROUTE};
 use api::retry::retry;
 use bytes::Bytes;
 use client::HttpAdmin;
+use domain::feed::sites::RollbackRow;
 use serde::de::DeserializeOwned;
 
 /// Number of attempts for a request of a long operation, and the pause between them. Together they
 /// outlast an election.
 const MAX_ATTEMPTS: u32 = 6;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// The lowest level of a store that is backed up. A store of release 0.9.0 stays at this level for
+/// as long as one of its voters has been down since the upgrade.
+const LOWEST_STORE_LEVEL: u32 = 19;
+
+/// The advice for a store that is too old for this program.
+pub(crate) const UPGRADE_THE_STORE: &str = "the store runs a release before 0.9, or not all its \
+    servers have started since its upgrade. Upgrade the store, and start all its servers";
 
 /// A client for the store. It authenticates with the token from a backup's key file, or with the
 /// admin token.
@@ -39,6 +48,37 @@ impl StoreClient {
             .send(&ORDER_ROUTE, offsite::encode(order, &[]))
             .await?
             .0)
+    }
+
+    /// Fails if the store is too old for the requests of an operator, and says that it must be
+    /// upgraded. Any other problem is left to the request that follows.
+    pub async fn ensure_supported(&self) -> AdminResult<()> {
+        // Every supported release knows this request, and no earlier one does.
+        match self.order::<bool>(&OperatorRequest::HasOtherSites).await {
+            Err(AdminError::Invalid(_)) => Err(AdminError::Conflict(
+                "the store runs a release before 0.9, so nothing was changed. Upgrade the store"
+                    .into(),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the rollback that waits for the operator's choice, if there is one.
+    pub async fn pending_rollback(&self) -> AdminResult<Option<RollbackRow>> {
+        self.order(&OperatorRequest::DescribeRollback).await
+    }
+
+    /// Asks the store what it expects of the backup's key and target. Fails if the store is too old
+    /// for a backup run.
+    pub(crate) async fn expectations(&self) -> AdminResult<Expectations> {
+        let response = self.pull::<Expectations>(&BackupRequest::Expectations);
+        match response.await {
+            Ok(expectations) if expectations.level >= LOWEST_STORE_LEVEL => Ok(expectations),
+            Ok(_) | Err(AdminError::Invalid(_)) => {
+                Err(AdminError::Conflict(UPGRADE_THE_STORE.into()))
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Repeats a message while the store is unavailable. Returns the decoded response, and the
@@ -65,19 +105,14 @@ impl StoreClient {
         route: &Route,
         message: Bytes,
     ) -> AdminResult<(T, Bytes)> {
-        offsite::decode(&self.exchange(route, message).await?)
-    }
-
-    /// Sends a message, and returns the response without decoding it.
-    pub(crate) async fn exchange(&self, route: &Route, message: Bytes) -> AdminResult<Bytes> {
         match self.0.forward(route, "", message).await {
             // An unknown backup name has its own error code, so a plain `NotFound` means that the
             // store does not have this endpoint.
-            Err(AdminError::NotFound(why)) => {
-                let needs = "`kvfs backup` needs the S3 port of `kvfs server` 0.6 or later";
-                Err(AdminError::NotFound(format!("{needs}: {why}")))
-            }
-            response => response,
+            Err(AdminError::NotFound(why)) => Err(AdminError::NotFound(format!(
+                "this command needs the S3 port of `kvfs server` 0.9 or later. To finish a restore \
+                 of the separate roles, name a coordinator instead of an edge: {why}"
+            ))),
+            response => offsite::decode(&response?),
         }
     }
 }

@@ -20,7 +20,6 @@ pub(crate) enum Next {
     Given(Step),
     MountNewestMetadata,
     ResumeRepairs,
-    ReleaseHold,
     CompleteRecovery,
     GiveUpLostChanges,
     /// Completes the removal of the server with this name.
@@ -158,15 +157,16 @@ fn of_warnings(status: &ClusterStatus, wanted: Option<Urgency>) -> Option<Next> 
 /// Returns the step that allows deletes again, after a recovery, a restore or a regression.
 fn end_of_hold(status: &ClusterStatus) -> Option<Next> {
     match HoldCause::parse(status.hold_deletes.as_ref()?) {
-        HoldCause::BackupRestore => Some(Next::ReleaseHold),
-        HoldCause::ClusterRestore => Some(Next::Given(end_of_restore(status))),
+        HoldCause::BackupRestore | HoldCause::ClusterRestore => {
+            Some(Next::Given(end_of_restore(status)))
+        }
         HoldCause::ClusterRecovery => Some(Next::CompleteRecovery),
         HoldCause::MetadataRestore | HoldCause::LostChanges => Some(Next::GiveUpLostChanges),
         HoldCause::OutdatedMetadata | HoldCause::Other => None,
     }
 }
 
-/// Returns the step that ends the pause after `kvfs cluster recover --from`.
+/// Returns the step that ends the pause after the restore of a backup.
 fn end_of_restore(status: &ClusterStatus) -> Step {
     // If the store has other sites, the warning has a choice in place of a command. A plain resume
     // would then catch up, which can bring back the damage that the restore has undone.

@@ -20,7 +20,6 @@ pub(super) fn step(next: &Next, report: &DataReport) -> Step {
             "kvfs cluster recover",
         ),
         Next::ResumeRepairs => Step::run("to let the repairs continue, run", "kvfs repair resume"),
-        Next::ReleaseHold => Step::run("to allow deletes again, run", "kvfs meta release-hold"),
         Next::CompleteRecovery => {
             Step::run("to complete the recovery, run", "kvfs cluster recover")
         }

@@ -7,6 +7,8 @@ use domain::feed::sites::RollbackRow;
 use meta::Tables;
 use meta::offsite::BackupRegistration;
 
+const RESUME: &str = "kvfs cluster resume";
+
 const HOUR: u64 = 3600;
 
 /// The age at which the restore point of a continuously running backup is overdue. Such a backup
@@ -26,12 +28,7 @@ pub(crate) fn report(
 ) -> Result<(Vec<OffsiteInfo>, Vec<Warning>), MetaError> {
     let row = meta::offsite::row(tables)?;
     let rollback = meta::sites::pending_rollback(tables)?;
-    // Advise the commands of the procedure with which the operator has begun.
     let record = recovery::restore_record::read(tables)?;
-    let resume = match record {
-        Some(_) => "kvfs cluster resume",
-        None => "kvfs backup resume",
-    };
     let has_choice = match &rollback {
         Some(rollback) => rollback.has_sites || meta::sites::has_other_sites(tables)?,
         None => false,
@@ -40,6 +37,7 @@ pub(crate) fn report(
     if row.needs_data_restore {
         let text = "the store was restored from another site, and lacks its chunks, which are the \
             contents of the objects";
+        // A restore into a stopped coordinator or server has left no record.
         let command = match &record {
             Some(record) => record.command(),
             None => "kvfs backup fill TARGET".into(),
@@ -49,7 +47,7 @@ pub(crate) fn report(
         ));
         warnings.push(Warning::new(Code::DataRestoreNeeded, "", text).then(step));
     } else if let Some(rollback) = rollback.as_ref().filter(|_| has_choice) {
-        warnings.push(rollback_warning(rollback, resume));
+        warnings.push(rollback_warning(rollback));
     } else if row.is_paused {
         let mut text =
             String::from("notifications and lifecycle rules are paused since the restore");
@@ -59,11 +57,16 @@ pub(crate) fn report(
         }
         let check = "leave them paused if you are only testing the restore. Otherwise check that \
             the rules will not delete objects that you need, and";
-        let step = if record.is_some_and(|record| record.is_rollback) {
+        // Without a record, only the hold shows that the disks may have later data.
+        let is_rollback = match record {
+            Some(record) => record.is_rollback,
+            None => meta::query::cluster(tables)?.is_some_and(|row| row.hold_deletes.is_some()),
+        };
+        let step = if is_rollback {
             let loss = "delete all data from after the restore point permanently with";
-            Step::give_up(format!("{check} {loss}"), resume)
+            Step::give_up(format!("{check} {loss}"), RESUME)
         } else {
-            Step::run(format!("{check} run"), resume)
+            Step::run(format!("{check} run"), RESUME)
         };
         warnings.push(Warning::new(Code::RulesPaused, "", text).then(step));
     }
@@ -98,11 +101,11 @@ pub(crate) fn report(
 
 /// Returns the warning for a restored store that has other sites. Its operator has yet to
 /// choose between catching up with the other sites and keeping the rollback.
-fn rollback_warning(rollback: &RollbackRow, resume: &str) -> Warning {
+fn rollback_warning(rollback: &RollbackRow) -> Warning {
     let choice = format!(
         "if you are only testing the restore, leave the store paused. To return the other sites \
-         to the restore point too, run `{resume} --keep-rollback`. To take their later changes and \
-         deletes instead, run `{resume} --catch-up`. After either, this store gives up its own \
+         to the restore point too, run `{RESUME} --keep-rollback`. To take their later changes and \
+         deletes instead, run `{RESUME} --catch-up`. After either, this store gives up its own \
          data from after the restore point"
     );
     let event = if rollback.has_sites {

@@ -316,11 +316,7 @@ fn of_restores(
             Some(HoldCause::BackupRestore) if meta::offsite::row(tables)?.needs_data_restore => {
                 "`kvfs backup fill` says how to finish the rollback; only to undo it, run"
             }
-            Some(HoldCause::BackupRestore) => {
-                "`kvfs meta release-hold` says how to give them up and finish the rollback; only \
-                 to undo it, run"
-            }
-            Some(HoldCause::ClusterRestore) => {
+            Some(HoldCause::BackupRestore | HoldCause::ClusterRestore) => {
                 "`kvfs cluster resume` gives them up once the restore is complete; only to undo \
                  the rollback, run"
             }

@@ -19,7 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::restore::RestoreService;
-use super::{resume, situation};
+use super::situation;
 use crate::cluster::state::State;
 use crate::routing::paths::PathRouter;
 
@@ -42,7 +42,7 @@ pub fn add(
             |restore: SharedService, _, body: Bytes| async move {
                 let leader = restore.state.leader.admin();
                 let subject = parse::<Resume>(&body).ok().map(subject_of_resume);
-                let resumed = async { resume::resume(&leader, parse(&body)?).await }.await;
+                let resumed = async { ::recovery::resume(&leader, parse(&body)?).await }.await;
                 respond(resumed, subject)
             },
         );

@@ -138,7 +138,7 @@ impl Check {
         );
 
         if has_secret && context.keys.len() > secrets.len() {
-            // `kvfs backup restore` decrypts only with the cluster secret, so check that the target
+            // A restore decrypts only with the cluster secret, so check that the target
             // also opens without the key files.
             context.keys = secrets;
             Repository::open(context).await.context(

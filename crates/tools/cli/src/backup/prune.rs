@@ -64,8 +64,7 @@ pub(super) struct Retention {
 /// The arguments of `prune`.
 #[derive(Args)]
 #[command(after_help = "\
-Without --keep, no restore point expires, and only data that no point needs is deleted. After the \
-first use of --now or of a daily, weekly or monthly count, kvfs 0.6 refuses the target.
+Without --keep, no restore point expires, and only data that no point needs is deleted.
 
 Examples:
   kvfs backup prune /mnt/backup --key offsite.key --keep 7d --keep-monthly 12 --dry-run
@@ -85,9 +84,7 @@ pub struct Prune {
 
 /// The arguments of `forget`.
 #[derive(Args)]
-#[command(after_help = "\
-The last restore point that has passed a check is refused. After this command, kvfs 0.6 refuses \
-the target.")]
+#[command(after_help = "The last restore point that has passed a check is refused.")]
 pub struct Forget {
     /// The id of the restore point, from `kvfs backup list` or from a warning.
     #[arg(long, value_name = "ID")]

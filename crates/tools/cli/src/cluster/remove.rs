@@ -53,9 +53,6 @@ Chunks of deleted objects are collected at once, if the server has any."
 pub struct Remove {
     /// The name of the server.
     name: String,
-    /// Remove only this disk: its mount point, or its slot. Superseded by `kvfs disk remove`.
-    #[arg(long, value_name = "PATH", hide = true)]
-    disk: Option<String>,
     /// Remove without asking. The question only appears on a terminal, and only if the removal
     /// lowers the protection of the store.
     #[arg(short, long)]
@@ -88,20 +85,15 @@ struct Removal {
     name: String,
     disk: Option<DiskName>,
     has_agreed: bool,
-    /// Whether to offer a conversion that the removal needs. `kvfs cluster remove` refuses instead,
-    /// because scripts that pass `--yes` to it have never agreed to a conversion.
-    may_convert: bool,
 }
 
 impl Remove {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let server = self.name.clone();
         let removal = Removal {
             name: self.name,
-            disk: self.disk.map(|path| DiskName { server, path }),
+            disk: None,
             has_agreed: self.yes,
-            may_convert: false,
         };
         removal.run(session).await
     }
@@ -114,7 +106,6 @@ impl RemoveDisk {
             name: self.disk.server.clone(),
             disk: Some(self.disk),
             has_agreed: self.yes,
-            may_convert: true,
         };
         removal.run(session).await
     }
@@ -180,7 +171,7 @@ impl Removal {
         until_votes_are_odd(&admin).await;
 
         let mut result = json!({ "removed": removed });
-        if self.may_convert {
+        if self.disk.is_some() {
             result["rewritten"] = converted.unwrap_or(0).into();
         }
         session.show(&result, |out, _| {
@@ -211,7 +202,7 @@ impl Removal {
 
         let mut loss = Loss::of("convert the objects, and then remove the disk".into());
         loss.warnings.push(plan.to_string());
-        if !self.may_convert || !loss.offer(session, self.has_agreed)? {
+        if !loss.offer(session, self.has_agreed)? {
             bail!(refuse(format!(
                 "Or convert the objects: {plan}. To do that, run `kvfs disk remove {} --yes`",
                 disk_names::argument(&disks[0])

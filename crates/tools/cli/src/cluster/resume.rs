@@ -1,14 +1,16 @@
 //! `kvfs cluster resume`: ends the pause after a restore. It resumes events, replication and
 //! lifecycle rules, and releases the *hold* that keeps the disks from deleting anything.
 
+mod choice;
+
 use std::io::{self, Write};
 
 use anyhow::Result;
 use api::restore::Resumed;
 use clap::Args;
-use offsite::StoreClient;
 
-use crate::backup::resume::{RollbackFlags, choice_name, show_choice};
+use self::choice::{RollbackFlags, choice_name, show_choice};
+use crate::backup::supported_store;
 use crate::confirmation::{Ask, Loss, counted};
 use crate::output::progress::Progress;
 use crate::session::Session;
@@ -16,9 +18,9 @@ use crate::session::Session;
 /// The arguments.
 #[derive(Args)]
 #[command(after_help = "\
-Run this on a server, when you are sure that you have restored the right point. The data that was \
-written after that point is then deleted permanently, and lifecycle rules delete everything that \
-has expired in the meantime. Do not run it in a test of a restore.
+Run this with the admin token, when you are sure that you have restored the right point. The data \
+that was written after that point is then deleted permanently, and lifecycle rules delete \
+everything that has expired in the meantime. Do not run it in a test of a restore.
 
 Until then, the store accepts no changes from other sites. If it was rolled back and has another \
 site, you must pass --catch-up or --keep-rollback. Otherwise, it catches up by default.")]
@@ -34,8 +36,8 @@ pub struct Resume {
 impl Resume {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let store = StoreClient(session.admin()?);
-        let pending = offsite::pending_rollback(&store).await?;
+        let store = supported_store(session).await?;
+        let pending = store.pending_rollback().await?;
         self.choice.check(&store, self.force).await?;
 
         let request = api::restore::Resume {

@@ -14,7 +14,7 @@ use crate::session::Session;
 /// Commands that first find out what they will delete, and then ask for confirmation themselves.
 #[rustfmt::skip]
 pub const PLANNED: &[&str] = &[
-    "apply", "backup forget", "backup prune", "backup restore", "backup run",
+    "apply", "backup forget", "backup prune", "backup run",
     "bucket history", "bucket lifecycle", "bucket lock", "bucket remove", "cluster remove",
     "cluster resume", "coord members recover", "disk lose", "disk remove", "import", "mirror", "mv",
     "rb", "restore", "rm", "sync",
@@ -27,7 +27,6 @@ pub const PLANNED: &[&str] = &[
 pub const NAMED: &[(&str, Option<&str>, &str)] = &[
     ("account remove",        Some("name"),       "remove the account {} with its keys and users"),
     ("backup remove",         Some("name"),       "revoke the key file of the backup {}"),
-    ("backup resume",         None,               "let lifecycle rules delete objects again"),
     ("bucket forks",          Some("cancel"),     "remove the unfinished fork {}"),
     ("bucket replicate",      Some("delete_versions"), "let deletes destroy data at the target"),
     ("cluster choose",        Some("generation"), "keep only the side {} of the metadata"),
@@ -91,12 +90,7 @@ pub const OVERWRITING: &[&str] = &[
 ];
 
 /// The commands in [`PLANNED`] that do not change the store of the session.
-const AT_TARGET: &[&str] = &[
-    "backup forget",
-    "backup prune",
-    "backup restore",
-    "backup run",
-];
+const AT_TARGET: &[&str] = &["backup forget", "backup prune", "backup run"];
 
 /// Asks for confirmation if the command is in [`NAMED`]. Fails unless the command may continue.
 /// Also keeps a script from destroying data in the store of the Debian package by accident.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use api::{Clock, Disk, NodeDirectory};
 use bootstrap::seal::{Purpose, Sealer};
 use bootstrap::{BackupKey, RealDisk, Secret, SystemClock, durations, secrets};
@@ -22,10 +22,11 @@ use recovery::revocations::{Access, Relation, Revocations};
 use recovery::{BackupSource, Backups, LoadedBackup};
 use serde_json::{Value, json};
 
-use crate::errors::ChangesDropped;
+use crate::errors::{ChangesDropped, WrongUsage};
 use crate::output::human;
 use crate::recovery::node_backups;
 use crate::recovery::offline::{host_port, set_private_umask};
+use crate::remotes::OtherStore;
 use crate::session::Session;
 
 /// Restore a backup into a directory of metadata. Its server must not be running.
@@ -38,24 +39,34 @@ use crate::session::Session;
 /// every ten seconds. This needs no other file. Set KVFS_CLUSTER_SECRET as in all processes of the
 /// cluster, and KVFS_OLD_CLUSTER_SECRET if it has just changed. The exit code is 10 if the newest
 /// changes cannot be read. For `kvfs server`, use `kvfs cluster recover`.
+///
+/// If --from names the target of `kvfs backup run`, the command restores that store for the
+/// separate roles. Set KVFS_CLUSTER_SECRET. Then start the roles with empty data nodes, and run
+/// `kvfs backup fill` and `kvfs cluster resume`. For `kvfs server`, use `kvfs cluster recover
+/// --from`.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
   kvfs meta restore --from backup.kvfs --data-dir coord-data
   kvfs meta restore --from backup.kvfs --data-dir kvfs-data/meta --force    for a server; the old \
 files are kept beside
+  kvfs meta restore --from /mnt/backup --at p12 --data-dir coord-data
   kvfs meta restore --from-nodes dn1:8080 dn2:8080 dn3:8080 --data-dir coord-data
   kvfs meta restore --from-nodes /d1/kvfs /d2/kvfs --data-dir coord-data  for nodes that do not \
 run")]
 pub struct MetaRestore {
-    /// The backup.
+    /// The backup: a file, or the directory or URL of a backup target.
     #[arg(
         long,
-        value_name = "FILE",
+        value_name = "FILE|TARGET",
         required_unless_present = "from_nodes",
         conflicts_with = "from_nodes"
     )]
-    from: Option<PathBuf>,
+    pub(crate) from: Option<PathBuf>,
+    /// Use the restore point of the target with this id, or the last one until a time such as "2h
+    /// ago". The default is the newest point.
+    #[arg(long, value_name = "ID|TIME", conflicts_with = "from_nodes")]
+    pub(crate) at: Option<String>,
     /// Restore the newest complete backup on these data nodes. Give the address of each running
     /// node, or the directory of each stopped node. Name all nodes that are left.
     #[arg(long, value_name = "HOST:PORT|DIR", num_args = 1.., value_delimiter = ',')]
@@ -65,14 +76,17 @@ pub struct MetaRestore {
     entry: Option<u64>,
     /// The coordinator's directory. For `kvfs server` it is kvfs-data/meta.
     #[arg(long, value_name = "DIR")]
-    data_dir: PathBuf,
+    pub(crate) data_dir: PathBuf,
     /// Address of this coordinator (COORD_SELF_URL), if others are to join it with `kvfs coord
     /// members add`.
     #[arg(long, value_name = "HOST:PORT")]
-    self_url: Option<String>,
-    /// Restore into a directory that is not empty, and move its files to a subdirectory.
+    pub(crate) self_url: Option<String>,
+    /// Restore into a directory that is not empty, and move its files to a subdirectory. Also
+    /// accept a restore point that lacks some objects.
     #[arg(long)]
-    force: bool,
+    pub(crate) force: bool,
+    #[command(flatten)]
+    pub(crate) other: OtherStore,
 }
 
 /// Timeout for asking a data node whether it has a newer backup, after a restore from a file.
@@ -89,8 +103,14 @@ struct MetaRestoreResult {
 }
 
 impl MetaRestore {
-    /// Runs the command.
-    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+    /// Returns whether `--from` names a backup target instead of a file.
+    pub(crate) fn has_target(&self) -> bool {
+        let is_target = |from: &Path| from.is_dir() || from.to_string_lossy().contains("://");
+        self.from.as_deref().is_some_and(is_target)
+    }
+
+    /// Fails if `--data-dir` names the directory that contains the directory of the metadata.
+    pub(crate) fn ensure_directory_of_metadata(&self) -> Result<()> {
         let dir = &self.data_dir;
         if dir.join("secrets").exists() {
             bail!(
@@ -99,6 +119,14 @@ impl MetaRestore {
                 dir.join("meta").display()
             );
         }
+        Ok(())
+    }
+
+    /// Runs the command, for a file or for the backups on the data nodes.
+    pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
+        self.ensure_directory_of_metadata()?;
+        let why = "--at needs a backup target, but --from names neither a directory nor a URL";
+        ensure!(self.at.is_none(), WrongUsage(why.into()));
 
         set_private_umask();
         let now_ms = SystemClock::new().wall_ms();

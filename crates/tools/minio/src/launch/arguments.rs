@@ -30,8 +30,6 @@ pub(super) struct Arguments {
     pub is_json: bool,
     pub only_checks: bool,
     pub only_prepares: bool,
-    /// Whether `kvfs backup restore` only asks for the directories, so that no client is served.
-    pub only_restores: bool,
     /// A text to print, in place of a start.
     pub text: Option<String>,
 }

@@ -6,8 +6,8 @@ use api::restore::{RestorePlan, RestorePoint};
 use domain::plural::{counted, counted_as};
 use offsite::{DataRestoreReport, FileName, OnlineRestoreReport, RestoreOutcome};
 
+use crate::backup::ROLLBACK_CHOICE_ADVICE;
 use crate::backup::place::format_time;
-use crate::backup::resume::ROLLBACK_CHOICE_ADVICE;
 use crate::cluster::recover::show_names;
 use crate::confirmation::amount;
 use crate::output::human;

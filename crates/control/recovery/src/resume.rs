@@ -1,5 +1,7 @@
-//! The server's side of `kvfs cluster resume`, which ends the pause after a restore. It resumes the
-//! rules, and then releases the *hold* that has kept the disks from deleting anything.
+//! The steps of `kvfs cluster resume`, which ends the pause after a restore. It resumes the rules,
+//! and then releases the *hold* that has kept the disks from deleting anything.
+//!
+//! A server takes these steps for the command. With the separate roles, the command takes them.
 
 use api::AdminError;
 use api::endpoints::requests::Force;
@@ -7,11 +9,11 @@ use api::endpoints::{HOLD, RELEASE_HOLD, STATUS};
 use api::offsite::{self, ORDER_ROUTE, OperatorRequest};
 use api::restore::{Resume, Resumed};
 use api::warning::WarningCode;
+use bytes::Bytes;
 use client::HttpAdmin;
 use domain::feed::sites::{RollbackChoice, RollbackRow};
 use domain::hold::HoldCause;
 use domain::plural::counted_as;
-use serde::de::DeserializeOwned;
 
 type AdminResult<T> = Result<T, AdminError>;
 
@@ -33,7 +35,8 @@ struct ResumeFacts {
 pub async fn resume(leader: &HttpAdmin, request: Resume) -> AdminResult<Resumed> {
     let status = leader.fetch(&STATUS).await?;
     let inventory = leader.fetch(&HOLD).await?;
-    let rollback: Option<RollbackRow> = order(leader, OperatorRequest::DescribeRollback).await?;
+    let described = order(leader, OperatorRequest::DescribeRollback).await?;
+    let rollback: Option<RollbackRow> = offsite::decode(&described)?.0;
 
     let has_warning = |code| status.warnings.iter().any(|warning| warning.code == code);
     let is_paused = has_warning(WarningCode::RulesPaused);
@@ -56,7 +59,7 @@ pub async fn resume(leader: &HttpAdmin, request: Resume) -> AdminResult<Resumed>
 
     // After the pause, the choice to catch up gives up a rollback that the rules are still sending.
     if is_paused || request.choice == Some(RollbackChoice::CatchUp) {
-        order::<()>(
+        order(
             leader,
             request
                 .choice
@@ -112,10 +115,9 @@ fn ensure_may_resume(facts: &ResumeFacts, request: Resume) -> AdminResult<()> {
     Ok(())
 }
 
-async fn order<T: DeserializeOwned>(leader: &HttpAdmin, order: OperatorRequest) -> AdminResult<T> {
+async fn order(leader: &HttpAdmin, order: OperatorRequest) -> AdminResult<Bytes> {
     let message = offsite::encode(&order, &[]);
-    let response = leader.forward(&ORDER_ROUTE, "", message).await?;
-    Ok(offsite::decode(&response)?.0)
+    leader.forward(&ORDER_ROUTE, "", message).await
 }
 
 #[cfg(test)]

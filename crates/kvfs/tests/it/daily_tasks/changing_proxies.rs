@@ -18,8 +18,8 @@ enum Proxy {
     DropsLength,
     /// Always decompresses, and sends no length, as nginx does with `gunzip on`.
     Decompresses,
-    /// Does the same in front of an older server, which does not repeat the length.
-    DecompressesForOlderServer,
+    /// Does the same in front of another S3 store, which does not repeat the length.
+    DecompressesForOtherStore,
     /// Shortens the body, and announces its new length.
     Shortens,
     /// Serves an older object of that name, as a cache does.
@@ -36,7 +36,7 @@ pub(super) fn downloads_are_exact(site: &Site) {
         (Proxy::DecompressesByDefault, true),
         (Proxy::DropsLength, true),
         (Proxy::Decompresses, false),
-        (Proxy::DecompressesForOlderServer, false),
+        (Proxy::DecompressesForOtherStore, false),
         (Proxy::Shortens, false),
     ] {
         let endpoint = format!("--endpoint {}", start(proxy, &site.servers[0].address));
@@ -161,8 +161,8 @@ fn change(proxy: Proxy, request: &str, response: &str) -> String {
         let line = match (name.as_str(), proxy) {
             ("content-length", Proxy::Shortens) => format!("{name}: {}", body.len()),
             ("content-length", _) => continue,
-            ("x-kvfs-content-length", Proxy::DecompressesForOlderServer) => continue,
-            ("etag", Proxy::DecompressesForOlderServer) => line.replacen('"', "W/\"", 1),
+            ("x-kvfs-content-length", Proxy::DecompressesForOtherStore) => continue,
+            ("etag", Proxy::DecompressesForOtherStore) => line.replacen('"', "W/\"", 1),
             ("etag", Proxy::ServesOlderObject) => format!("{name}: \"0123\""),
             _ => line.into(),
         };

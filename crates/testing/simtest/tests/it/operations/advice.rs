@@ -274,7 +274,7 @@ fn advice_works_after_the_file_with_lost_changes_was_moved_away() {
                 seconds == 0
             );
 
-            // Moving the file away still gives the changes up, as in earlier releases.
+            // Moving the file away gives the changes up.
             let file = site
                 .files(0)
                 .files()

@@ -69,7 +69,7 @@ fn two_disks_may_fail_soak() {
 #[test]
 fn existing_store_keeps_copies_until_it_is_told() {
     on_one_thread(async {
-        // With a scheme in its settings, a new store records nothing, as in earlier releases.
+        // With a scheme in its settings, a new store records nothing.
         let site = start(Shape {
             scheme: Some("2+1"),
             ..SIX_DISKS[0]

@@ -193,15 +193,12 @@ impl BucketRestorePlan {
     }
 
     /// Returns the request for the keys in `batch`. It includes a *hold*, which asks the history to
-    /// keep the needed changes meanwhile. A store that is too old for dry runs does not support
-    /// holds either, so it gets none.
+    /// keep the needed changes meanwhile.
     pub fn request(&self, batch: Range<usize>, dry_run: bool) -> RevertRequest {
-        let requests_hold = dry_run || self.is_checked();
         RevertRequest {
             dry_run,
-            hold: requests_hold.then(|| self.start.clone()),
-            is_last: requests_hold
-                && !dry_run
+            hold: Some(self.start.clone()),
+            is_last: !dry_run
                 && self.batch(batch.end).is_none()
                 && self.keys.iter().all(|key| key.error.is_none()),
             changes: self.keys[batch]
@@ -221,12 +218,6 @@ impl BucketRestorePlan {
         }
     }
 
-    /// Returns whether the store has checked the plan in a dry run. Old releases, below feature
-    /// level 10, cannot do that.
-    pub fn is_checked(&self) -> bool {
-        self.headroom.is_some()
-    }
-
     /// Sorts the keys into the order of execution. If the restore must not begin, returns the
     /// reason, and sets it as the error of each key that has none.
     pub fn decide(&mut self) -> Option<RevertError> {
@@ -238,7 +229,7 @@ impl BucketRestorePlan {
                 key.cost.growth,
             )
         });
-        if !self.is_checked() || self.capacity_refusal().is_some() {
+        if self.capacity_refusal().is_some() {
             self.keys
                 .sort_by_key(|key| (key.error.is_some(), key.action != Action::Delete));
         }

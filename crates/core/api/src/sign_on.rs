@@ -38,10 +38,8 @@ pub struct IssuerInfo {
     /// The issuer.
     #[serde(flatten)]
     pub issuer: Issuer,
-    /// Whether a secret is stored for the console's client. Servers before release 0.9 leave this
-    /// field out.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub has_client_secret: Option<bool>,
+    /// Whether a secret is stored for the console's client.
+    pub has_client_secret: bool,
 }
 
 /// A request to add an issuer, or to change it.

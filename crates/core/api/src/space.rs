@@ -95,10 +95,9 @@ pub struct RewritePlan {
     /// Bytes of the objects that would be compressed.
     #[serde(default)]
     pub compressible_bytes: u64,
-    /// Bytes of new data that the next run of `kvfs backup` would copy. Servers before 0.8.0 do not
-    /// report it.
+    /// Bytes of new data that the next run of `kvfs backup` would copy.
     #[serde(default)]
-    pub backup_bytes: Option<u64>,
+    pub backup_bytes: u64,
     /// Up to ten unfinished uploads that would keep their stripes, as in `photos/cat.mp4 (4+2)`.
     pub striped_uploads: Vec<String>,
 }

@@ -80,9 +80,8 @@ pub struct Holder {
     pub text: String,
     /// The sources of these permissions, such as `statement 2 of the bucket policy`.
     pub because: Vec<String>,
-    /// The entries of `because` that are statements of the bucket policy. Release 0.7 omits it.
-    #[serde(default)]
-    pub policy_statements: Option<Vec<String>>,
+    /// The entries of `because` that are statements of the bucket policy.
+    pub policy_statements: Vec<String>,
 }
 
 /// A bucket in a list.
@@ -157,10 +156,8 @@ pub struct BucketSummary {
     pub access: Option<Vec<Holder>>,
     /// What `access` leaves out, in sentences.
     pub access_notes: Vec<String>,
-    /// Whether `access` leaves out users and roles, because the caller may not check them. Release
-    /// 0.7 omits it.
-    #[serde(default)]
-    pub omits_users: Option<bool>,
+    /// Whether `access` leaves out users and roles, because the caller may not check them.
+    pub omits_users: bool,
     /// The earliest time to which its history can restore it, RFC 3339.
     pub restorable_since: Option<String>,
     /// Its default encryption, in words.

@@ -61,7 +61,7 @@ pub async fn plan(call: Call, which: WhichRewrite, _: Nothing) -> Outcome<Rewrit
         lacking_bytes: lacking[0].min(lacking[1]),
         possibly_lacking_bytes: lacking[0].max(lacking[1]),
         compressible_bytes: shrinkage.original_bytes,
-        backup_bytes: Some(largest.backup_bytes(shrinkage)),
+        backup_bytes: largest.backup_bytes(shrinkage),
         striped_uploads: uploads.map_err(unavailable)?,
     })
 }

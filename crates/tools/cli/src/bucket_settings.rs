@@ -17,7 +17,6 @@ use s3::wire::website::Website;
 use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
 use s3::wire::{cors, encryption, notification, replication};
 
-use crate::compat;
 use crate::output::terminal::OneLine;
 
 /// The settings of one bucket.
@@ -118,8 +117,7 @@ impl<'a> Settings<'a> {
     }
 
     /// Returns the report on the replication rules. With `contact`, the server first contacts that
-    /// target to confirm the progress, or all targets if the name is empty. A server before release
-    /// 0.8 ignores `contact`.
+    /// target to confirm the progress, or all targets if the name is empty.
     pub async fn replication_status(&self, contact: Option<&str>) -> Result<Bytes, NativeError> {
         let mut query = vec![("replication-status", "")];
         query.extend(contact.map(|target| ("contact", target)));
@@ -176,10 +174,10 @@ impl<'a> Settings<'a> {
             return Ok(Vec::new());
         }
         let document = replication::document(rules);
-        match self.send(Method::POST, "replication-check", document).await {
-            Err(error) if compat::lacks_replication_check(&error) => Ok(Vec::new()),
-            response => Ok(serde_json::from_slice::<Checked>(&response?)?.warnings),
-        }
+        let response = self
+            .send(Method::POST, "replication-check", document)
+            .await?;
+        Ok(serde_json::from_slice::<Checked>(&response)?.warnings)
     }
 
     /// Changes a setting, and prints the warnings of the server.

@@ -2,8 +2,7 @@
 
 use std::io::{self, Write};
 
-use anyhow::{Result, bail};
-use api::AdminError;
+use anyhow::Result;
 use api::compression::{CompressionReport, NewCompression, WhichCompression};
 use api::endpoints::{COMPRESSION, SET_COMPRESSION};
 use clap::Args;
@@ -17,8 +16,7 @@ const HELP: &str = "\
 kvfs compresses each new object that shrinks, and clients always get the original bytes. Existing \
 objects remain readable with any setting, and `kvfs bucket rewrite --compress` compresses them.
 With `on`, objects with server-side encryption are not compressed, because their length on the \
-disks would reveal something about their content. `with-encryption` compresses them too.
-All servers must run kvfs 0.7 or later before you change the setting.";
+disks would reveal something about their content. `with-encryption` compresses them too.";
 
 /// The arguments of `kvfs cluster compression`.
 #[derive(Args)]
@@ -76,16 +74,9 @@ impl BucketCompression {
     }
 }
 
-/// Returns the totals of the store's compressed data. `None` if its leader is too old to compress.
-pub(crate) async fn totals(admin: &HttpAdmin) -> Result<Option<CompressionTotals>> {
-    match admin
-        .query(&COMPRESSION, &WhichCompression::default())
-        .await
-    {
-        Ok(report) => Ok(Some(report.store)),
-        Err(AdminError::NotFound(_)) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+/// Returns the totals of the store's compressed data.
+pub(crate) async fn totals(admin: &HttpAdmin) -> Result<CompressionTotals> {
+    Ok(request(admin, None, None).await?.store)
 }
 
 /// Writes a line about the space that compression saves, unless it saves none.
@@ -116,11 +107,6 @@ async fn request(
         Some(new) => admin.call(&SET_COMPRESSION, &which, new).await,
         None => admin.query(&COMPRESSION, &which).await,
     };
-    // "Not found" can mean that the bucket is missing, or that the server is too old to have this
-    // endpoint. A request without a bucket tells the two apart.
-    if matches!(response, Err(AdminError::NotFound(_))) && totals(admin).await?.is_none() {
-        bail!("this store cannot compress objects yet: upgrade all servers to kvfs 0.7 or later");
-    }
     Ok(response?)
 }
 

@@ -63,7 +63,7 @@ impl Keys {
             .send_request(method, place, HeaderMap::new(), body)
             .await?;
         serde_json::from_slice(&document)
-            .context("this server is too old for histories: upgrade it")
+            .context("the response is not about a history; is this a kvfs store?")
     }
 }
 

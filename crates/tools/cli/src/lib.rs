@@ -11,7 +11,6 @@ mod bucket;
 mod bucket_settings;
 mod cluster;
 mod compare;
-mod compat;
 mod compression;
 pub mod confirmation;
 pub mod container;

@@ -266,7 +266,7 @@ impl Session<'_> {
         let own = format!("{}://{}", self.scheme(), self.gateway()?.0);
         let own = Endpoint::parse(&own).map_or(own, |endpoint| endpoint.url());
         let asked = tokio::time::timeout(URL_WITHIN, self.gateway_admin()?.fetch(&CALLER)).await;
-        // If the store is older or does not run, fall back to the address that the commands use.
+        // If the store does not respond, fall back to the address that the commands use.
         let CallerInfo {
             public_url,
             mut urls,

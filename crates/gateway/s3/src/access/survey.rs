@@ -88,7 +88,7 @@ impl<'a> Survey<'a> {
             folders,
             text,
             because: because.into_iter().map(|source| source.text).collect(),
-            policy_statements: Some(policy_statements),
+            policy_statements,
         }
     }
 

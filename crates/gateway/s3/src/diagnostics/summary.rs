@@ -116,7 +116,7 @@ impl<'a> Subject<'a> {
             actions: self.survey(&who.caller).actions(prefix),
             access: None,
             access_notes: Vec::new(),
-            omits_users: Some(false),
+            omits_users: false,
             restorable_since: None,
             encryption: may("s3:GetEncryptionConfiguration").then(|| self.encryption()),
             lock: may("s3:GetBucketObjectLockConfiguration").then(|| self.lock()),
@@ -135,7 +135,7 @@ impl<'a> Subject<'a> {
             let sees_users = is_operator || self.is_own(who) && may_check;
             let holders = self.holders(store, sees_users).await?;
             summary.access_notes = self.notes(&holders, sees_users);
-            summary.omits_users = Some(!sees_users);
+            summary.omits_users = !sees_users;
             summary.access = Some(holders);
         }
         Ok(summary)
@@ -253,7 +253,7 @@ impl<'a> Subject<'a> {
         let mut owner = bucket.acl.owner.clone();
         if !self.is_own(who) && who.permission < AdminPermission::Monitor {
             own.because.clear();
-            own.policy_statements = Some(Vec::new());
+            own.policy_statements.clear();
             owner.clear();
         }
         let versioning = match bucket.versioning {

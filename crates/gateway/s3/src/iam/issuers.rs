@@ -35,7 +35,7 @@ pub async fn describe(store: &dyn Identities) -> Result<Vec<IssuerInfo>> {
         .values()
         .map(|(issuer, secret)| IssuerInfo {
             issuer: issuer.clone(),
-            has_client_secret: Some(secret.is_some()),
+            has_client_secret: secret.is_some(),
         });
     Ok(all.collect())
 }

@@ -91,12 +91,12 @@ impl Targets {
             let admin = session.gateway_admin()?;
             let name = &target.name;
             let what = describe(target);
-            let mut new = NewTarget {
+            let new = NewTarget {
                 target: target.clone(),
                 token: wanted.token.clone(),
                 ca: wanted.certificates.clone(),
             };
-            let checked = new_target::check(&admin, &mut new, false).await;
+            let checked = new_target::check(&admin, &new, false).await;
             let checked = checked.context(what.clone())?;
             if !iam.is_dry_run {
                 admin.send(&PUT_TARGET, &new).await.context(what.clone())?;
@@ -140,7 +140,7 @@ pub(super) async fn set_site_rules(
     {
         let admin = session.gateway_admin()?;
         let stored = admin.fetch(&SITE_RULES).await;
-        let stored = stored.context("reading the rules for all buckets, which need kvfs 0.8")?;
+        let stored = stored.context("reading the rules for all buckets")?;
         let old = stored.iter().find(|rule| rule.target == *name);
         let Limit::Set(wanted) = &target.all_buckets else {
             if old.is_some() {

@@ -22,7 +22,6 @@ use serde_json::{Value, json};
 
 use super::info;
 use crate::bucket_settings::{Change, Settings};
-use crate::compat;
 use crate::errors::WrongUsage;
 use crate::identities::users;
 use crate::session::Session;
@@ -283,7 +282,7 @@ impl Access {
 
         // Check only the names that the summary can list. It omits an account that has no access
         // key yet, and it omits all users if the caller may not see them.
-        let sees_users = !compat::omits_users(summary);
+        let sees_users = !summary.omits_users;
         let is_listed = |name: &&String| {
             *name == PUBLIC || name.starts_with(USER) && sees_users || find(name).is_some()
         };
@@ -489,16 +488,16 @@ impl Permissions {
     }
 }
 
-/// Returns the owner of the bucket, or `None` if the store is too old to have bucket summaries. In
-/// such a store, each name refers to an account.
+/// Returns the owner of the bucket, or `None` if the gateway does not show its summary to the
+/// caller. Each name then refers to an account.
 fn owner_of(summary: Result<BucketSummary>) -> Result<Option<String>> {
     match summary {
         Ok(summary) => Ok(Some(summary.brief.owner)),
         Err(error) if matches!(error.downcast_ref(), Some(AdminError::Unavailable(_))) => {
             Err(error.context("finding the owner of the bucket"))
         }
-        // Treat any other error as an old store. Such a store does not always respond with "not
-        // found", because it refuses an access key before it looks for the route.
+        // The caller may have permissions only for the bucket policy, or the gateway may have no
+        // admin API for access keys. The policy can be changed all the same.
         Err(_) => Ok(None),
     }
 }

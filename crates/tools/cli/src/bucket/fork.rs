@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use api::endpoints::requests::WhichBucket;
-use api::endpoints::{CANCEL_FORK, FORKS, ROLE, START_FORK};
-use api::forks::{ForkList, ForkReport, ForkState, NEEDS_UPGRADE, NewFork};
+use api::endpoints::{CANCEL_FORK, FORKS, START_FORK};
+use api::forks::{ForkList, ForkReport, ForkState, NewFork};
 use api::{AdminCode, AdminError};
 use clap::Args;
 use client::HttpAdmin;
@@ -67,7 +67,7 @@ impl Fork {
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let target = WhichBucket::new(&BucketName::parse(&self.target)?);
         let admin = session.admin()?;
-        let now = match list(&admin).await {
+        let now = match admin.fetch(&FORKS).await {
             // Replace the store's message, which names only the permission to list forks. Creating
             // a fork needs more.
             Err(AdminError::Coded(AdminCode::NeedsMonitor, _)) => {
@@ -113,7 +113,7 @@ impl Forks {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         let admin = session.admin()?;
-        let mut found = list(&admin).await?;
+        let mut found = admin.fetch(&FORKS).await?;
         if let Some(bucket) = self.cancel {
             let cancelled = admin.query(&CANCEL_FORK, &WhichBucket { bucket }).await?;
             found.forks = vec![until_ended(&admin, cancelled, session.output).await?];
@@ -130,20 +130,6 @@ impl Forks {
 fn bucket_name(text: &str) -> Result<String> {
     let name = without_scheme(text).trim_end_matches('/');
     Ok(BucketName::parse(name)?.to_string())
-}
-
-async fn list(admin: &HttpAdmin) -> Result<ForkList, AdminError> {
-    match admin.fetch(&FORKS).await {
-        // These errors can mean a missing permission, or a server or leader that is too old to have
-        // this endpoint. `ROLE` needs the same permission and exists in all releases, so if it
-        // succeeds, the store needs an upgrade.
-        Err(AdminError::NotFound(_) | AdminError::Refused(_))
-            if admin.fetch(&ROLE).await.is_ok() =>
-        {
-            Err(AdminError::Conflict(NEEDS_UPGRADE.into()))
-        }
-        other => other,
-    }
 }
 
 async fn until_ended(

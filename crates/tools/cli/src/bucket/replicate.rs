@@ -185,7 +185,7 @@ impl Replicate {
                 .replication_status(target_to_contact)
                 .await?;
             let report: Report = serde_json::from_slice(&document)
-                .context("this server does not support replication; upgrade it")?;
+                .context("the response is not a report on replication; is this a kvfs store?")?;
             // While a rule compares all objects with its target, it can write new versions into
             // this bucket, for example to send a rollback to the other site. Wait for those too, by
             // reading the newest change again after the comparison.

@@ -21,7 +21,6 @@ use domain::change::rewrite::MAX_REWRITES;
 use domain::compression::CompressionMode;
 use tokio::time::Instant;
 
-use crate::compat;
 use crate::output::human;
 use crate::output::progress::Progress;
 use crate::output::terminal::OneLine;
@@ -36,9 +35,6 @@ pub(super) const BACK_WITHIN: Duration = Duration::from_secs(600);
 /// The advice after a rewrite.
 pub(crate) const NEW_BACKUP: &str = "earlier backup files cannot restore rewritten objects: if \
     you keep such files, run `kvfs meta backup` after the rewrite";
-
-/// The error if a server does not know an endpoint or a field that the command needs.
-const TOO_OLD: &str = "this needs kvfs 0.8 or later on all servers";
 
 /// Give the existing objects of a bucket the redundancy of its policy, or compress them.
 #[derive(Args)]
@@ -118,7 +114,6 @@ impl Rewrite {
             self.check_compression(&admin, &buckets).await?;
             let gateway = session.gateway_admin()?;
             let plan = self.plan(&gateway, self.bucket.clone()).await?;
-            ensure!(plan.backup_bytes.is_some(), TOO_OLD);
             let text = self.describe(&plan) + &self.sharing_warning(&admin, &plan).await?;
             return session.show(&plan, |out, _| writeln!(out, "{text}"));
         }
@@ -217,16 +212,11 @@ impl Rewrite {
     }
 
     async fn start(&self, admin: &HttpAdmin, bucket: &WhichBucket) -> Result<RewriteReport> {
-        if !self.compress {
-            return Ok(self.or_removed(admin.query(&START_REWRITE, bucket).await)?);
-        }
-        let started = admin.query(&START_COMPRESSING_REWRITE, bucket).await;
-        // "Not found" can mean that the bucket is missing, or that the leader lacks this endpoint.
-        if matches!(started, Err(AdminError::NotFound(_)))
-            && admin.query(&REWRITE, bucket).await.is_ok()
-        {
-            bail!(TOO_OLD);
-        }
+        let started = if self.compress {
+            admin.query(&START_COMPRESSING_REWRITE, bucket).await
+        } else {
+            admin.query(&START_REWRITE, bucket).await
+        };
         Ok(self.or_removed(started)?)
     }
 
@@ -239,7 +229,6 @@ impl Rewrite {
         if !self.compress || buckets.is_empty() {
             return Ok(());
         }
-        ensure!(crate::compression::totals(admin).await?.is_some(), TOO_OLD);
         for (which, _) in buckets {
             let bucket = Some(which.bucket.clone());
             let report = match admin
@@ -265,13 +254,16 @@ impl Rewrite {
         bail!(AdminError::Conflict(why))
     }
 
-    async fn plan(&self, admin: &HttpAdmin, bucket: Option<String>) -> Result<RewritePlan> {
+    async fn plan(
+        &self,
+        admin: &HttpAdmin,
+        bucket: Option<String>,
+    ) -> Result<RewritePlan, AdminError> {
         let which = WhichRewrite {
             bucket,
             compress: self.compress,
         };
-        let response = admin.query(&REWRITE_PLAN, &which).await;
-        Ok(compat::rewrite_plan_or_default(response)?)
+        admin.query(&REWRITE_PLAN, &which).await
     }
 
     /// Returns the lines that describe a plan.
@@ -291,12 +283,10 @@ impl Rewrite {
         lines.push(format!(
             "the rewrite frees about {gained} on the disks{condition}"
         ));
-        if let Some(bytes) = plan.backup_bytes {
-            lines.push(format!(
-                "the next run of `kvfs backup` copies about {} more",
-                human(bytes)
-            ));
-        }
+        lines.push(format!(
+            "the next run of `kvfs backup` copies about {} more",
+            human(plan.backup_bytes)
+        ));
         if plan.lacking_bytes > 0 {
             lines.push(format!(
                 "the rewrite does not fit: the disks that are up lack room for about {} of objects",
@@ -333,10 +323,14 @@ impl Rewrite {
 
     /// Fails if the rewrite cannot fit on the disks, and warns if that is uncertain.
     async fn check_space(&self, admin: &HttpAdmin) -> Result<()> {
-        let plan = self.plan(admin, self.bucket.clone()).await?;
+        let plan = match self.plan(admin, self.bucket.clone()).await {
+            // Only gateways estimate a rewrite, so a separate coordinator lacks the endpoint.
+            Err(AdminError::NotFound(_)) => return Ok(()),
+            plan => plan?,
+        };
         let lacking = plan.lacking_bytes;
         if lacking == 0 {
-            if self.compress && plan.backup_bytes.is_some() {
+            if self.compress {
                 let warning = self.sharing_warning(admin, &plan).await?;
                 eprintln!("{}{warning}", self.describe(&plan));
             } else if let Some(warning) = space_warning(&plan) {

@@ -33,7 +33,7 @@ impl Usage {
         // Buckets can share their data, so the space that compression saves is known only for the
         // whole store.
         let compression = match self.bucket {
-            None => crate::compression::totals(&admin).await?,
+            None => Some(crate::compression::totals(&admin).await?),
             Some(_) => None,
         };
         let buckets = fetch(&admin, self.bucket).await?;
@@ -86,7 +86,7 @@ pub(crate) fn table(out: &mut dyn Write, buckets: &[BucketUsage]) -> io::Result<
     if buckets.iter().any(|bucket| !bucket.is_counted) {
         writeln!(
             out,
-            "?: not counted yet. Counting begins when all servers are upgraded"
+            "?: not counted yet. The store is still counting the existing objects"
         )?;
     }
     Ok(())

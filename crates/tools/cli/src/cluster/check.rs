@@ -5,10 +5,10 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::Result;
+use api::AdminError;
 use api::endpoints::{CHECK_SERVERS, STATUS};
 use api::repair::DataState;
 use api::servers::{Check, Without};
-use api::{AdminCode, AdminError};
 use bootstrap::durations;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
@@ -67,10 +67,7 @@ impl CheckArgs {
                     .first()
                     .cloned()
                     .or(objection(check).map(|objection| objection.to_string())),
-                Err(
-                    AdminError::Unavailable(reason)
-                    | AdminError::Coded(AdminCode::OlderLeader, reason),
-                ) => Some(reason.clone()),
+                Err(AdminError::Unavailable(reason)) => Some(reason.clone()),
                 // This error can mean an unknown server name, or a store that does not run with
                 // `kvfs server`. In the second case, listing the servers fails too, with a clearer
                 // message.
@@ -89,21 +86,13 @@ impl CheckArgs {
 pub(super) async fn has_all_data(admin: &HttpAdmin) -> Result<bool, AdminError> {
     match admin.query(&CHECK_SERVERS, &Without::default()).await {
         Ok(check) => Ok(check.failure_forecast.has_all_data),
-        // The general status is less reliable than the stop check, so use it only if the store is
-        // too old to have the check.
-        Err(error) if lacks_check(&error) => {
+        // The general status is less reliable than the stop check, so use it only for the separate
+        // roles, which have no such check.
+        Err(AdminError::NotFound(_)) => {
             Ok(admin.fetch(&STATUS).await?.data.state != DataState::Unreadable)
         }
         Err(error) => Err(error),
     }
-}
-
-/// Returns whether the server or its leader is too old to have the check.
-fn lacks_check(error: &AdminError) -> bool {
-    matches!(
-        error,
-        AdminError::NotFound(_) | AdminError::Coded(AdminCode::OlderLeader, _)
-    )
 }
 
 fn objection(check: &Check) -> Option<MustNotStop> {
@@ -210,7 +199,6 @@ mod tests {
         const FALLBACK: &str = "the status was requested";
         for (status, text, expected) in [
             (404, "there is no such admin path", FALLBACK),
-            (503, "the leader a has an older version; use", FALLBACK),
             (503, "the survey timed out", "timed out"),
             (500, "the handler panicked", "panicked"),
             (403, "no permission", "no permission"),

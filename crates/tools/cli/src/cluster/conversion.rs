@@ -94,7 +94,7 @@ impl Conversion {
             }
         }
 
-        let footprint = if_found(admin.fetch(&FOOTPRINT).await)?.unwrap_or_default();
+        let footprint = admin.fetch(&FOOTPRINT).await?;
         let kinds = footprint.kinds.iter();
         let stripes =
             kinds.filter(|kind| kind.copies.is_none() && too_wide(kind.ec.as_deref()).is_some());
@@ -157,14 +157,7 @@ impl Conversion {
                 setting: setting.to_string(),
                 is_interim: usual.is_some(),
             };
-            let report = admin.send(&SET_STORE_REDUNDANCY, &new).await?;
-            if let Some(usual) = usual.as_ref().filter(|_| report.usual_setting.is_none()) {
-                eprintln!(
-                    "note: this server has an older version, which cannot keep the usual setting. \
-                     After the removal, run `kvfs cluster redundancy {}`",
-                    OneLine(usual)
-                );
-            }
+            admin.send(&SET_STORE_REDUNDANCY, &new).await?;
         }
 
         let progress = Progress::of_text();
@@ -259,7 +252,7 @@ fn choose(facts: &Facts<'_>) -> Result<(StoreRedundancy, bool), u64> {
     Ok((setting, setting == StoreRedundancy::Copies))
 }
 
-/// Returns `None` for a bucket that was just removed, or an endpoint that an older server lacks.
+/// Returns `None` for a bucket that was just removed, or an endpoint that the separate roles lack.
 fn if_found<T>(response: Result<T, AdminError>) -> Result<Option<T>, AdminError> {
     match response {
         Err(AdminError::NotFound(_)) => Ok(None),

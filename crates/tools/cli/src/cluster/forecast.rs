@@ -22,8 +22,7 @@ pub(super) async fn check_space(
         addrs: addrs.join(","),
     };
     let forecast = match admin.query(&FORECAST_DRAIN, &leaving).await {
-        // Continue without a forecast. Either the leader is too old to have one, or a disk is
-        // unknown, which the drain itself then reports.
+        // Continue without a forecast if a disk is unknown, which the drain itself then reports.
         Err(AdminError::NotFound(_)) => return Ok(DrainForecast::default()),
         forecast => forecast?,
     };

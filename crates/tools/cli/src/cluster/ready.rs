@@ -62,8 +62,8 @@ async fn send_request(session: &Session<'_>) -> Result<()> {
             return Err(AdminError::Unavailable(reason).into());
         }
         reply = get(api::routes::SERVING).await?;
-        // Only a 5xx means "not ready". Older servers, and processes other than `kvfs server`, lack
-        // this route and respond with a 4xx.
+        // Only a 5xx means "not ready". Processes other than `kvfs server` lack this route, and
+        // respond with a 4xx.
         if !reply.status.is_server_error() {
             return Ok(());
         }

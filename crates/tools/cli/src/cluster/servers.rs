@@ -155,21 +155,21 @@ mod tests {
 
     #[test]
     fn shows_the_version_of_each_server() {
-        let servers = [Some("0.4.0 (level 14)"), None].map(|version| ServerState {
+        let servers = [Some("0.9.0 (level 20)"), None].map(|version| ServerState {
             version: version.map(String::from),
             ..ServerState::default()
         });
 
         let mut out = Vec::new();
         sole_version(&mut out, &servers[..1]).unwrap();
-        assert_eq!(out, b"version   0.4.0 (level 14)\n");
+        assert_eq!(out, b"version   0.9.0 (level 20)\n");
 
         out.clear();
         sole_version(&mut out, &servers).unwrap();
         table(&mut out, &servers).unwrap();
         let text = String::from_utf8(out).unwrap();
         assert_eq!(text.lines().count(), 3, "{text}");
-        for (line, end) in text.lines().zip(["VERSION", "0.4.0 (level 14)", "?"]) {
+        for (line, end) in text.lines().zip(["VERSION", "0.9.0 (level 20)", "?"]) {
             assert!(line.trim_end().ends_with(end), "{text}");
         }
     }

@@ -81,8 +81,7 @@ impl Status {
         if self.verbose {
             shown_notes = status.notes.len();
         }
-        // Compute the health summary here, because a status from an older server, or straight from
-        // a coordinator, has none.
+        // Compute the health summary here, because a status straight from a coordinator has none.
         assessment::complete(&mut status, keys.as_ref());
         let summary = status.health.clone().unwrap_or_default();
 

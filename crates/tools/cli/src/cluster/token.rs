@@ -171,14 +171,8 @@ async fn print_settings(session: &mut Session<'_>, name: String, disks: Vec<Stri
 }
 
 async fn given_settings(admin: &HttpAdmin, secret: &Secret) -> Result<GivenSettings> {
-    let response = match admin.fetch(&SERVER_SETTINGS).await {
-        Err(AdminError::NotFound(_)) => bail!(AdminError::NotFound(
-            "this server is too old to report its settings; upgrade it, or run `kvfs cluster \
-             token` without --name"
-                .into()
-        )),
-        response => response?,
-    };
+    let response = admin.fetch(&SERVER_SETTINGS).await;
+    let response = response.map_err(super::of_other_role)?;
     match GivenSettings::open(&response, secret) {
         Err(SealError::OtherKey) => bail!(AdminError::Refused(
             "this command has found another cluster secret than the running server uses. Set \

@@ -3,7 +3,6 @@
 //! The command only prints the link. If it started a browser, all users of the machine could read
 //! the link in the browser's arguments.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::{Result, bail};
@@ -15,7 +14,6 @@ use http::Method;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::compat;
 use crate::session::Session;
 
 /// The response to a request to sign in.
@@ -47,21 +45,7 @@ pub(crate) async fn run(session: &mut Session<'_>) -> Result<()> {
     let (address, connector) = session.gateway()?;
     let http = Http::new(connector, Arc::new(SystemClock::new()), None);
     let request = HttpRequest::new(Method::POST, "/v1/session").body(credentials.to_string());
-    let mut reply = http.send(&address, &request).await?;
-
-    if compat::lacks_signed_sign_in(&reply) {
-        if !is_private(session.scheme(), &address) {
-            bail!(
-                "{address} is an older server, and needs your secret without TLS: upgrade it, or \
-                 run `kvfs ui` on its machine"
-            );
-        }
-        let key = session.access_key()?;
-        let secret = String::from_utf8_lossy(&key.secret);
-        let body = json!({ "id": key.id, "secret": secret, "wants_link": true });
-        let request = HttpRequest::new(Method::POST, "/v1/session").body(body.to_string());
-        reply = http.send(&address, &request).await?;
-    }
+    let reply = http.send(&address, &request).await?;
 
     let response: SignInResponse = serde_json::from_slice(&reply.body).unwrap_or_default();
     let Some(token) = response.session else {
@@ -96,27 +80,4 @@ pub(crate) async fn run(session: &mut Session<'_>) -> Result<()> {
             urls[0]
         )
     })
-}
-
-/// Returns whether nobody on the network can read a request to `host:port`.
-fn is_private(scheme: &str, address: &str) -> bool {
-    scheme == "https"
-        || address.starts_with("localhost:")
-        || address
-            .parse::<SocketAddr>()
-            .is_ok_and(|address| address.ip().to_canonical().is_loopback())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_secret_needs_tls_or_loopback() {
-        assert!(is_private("https", "s3.example.org:443"));
-        assert!(is_private("http", "[::1]:9000"));
-        assert!(is_private("http", "[::ffff:127.0.0.1]:9000"));
-        assert!(!is_private("http", "192.0.2.1:9000"));
-        assert!(!is_private("http", "localhost.example.org:9000"));
-    }
 }

@@ -13,7 +13,6 @@ use serde::Serialize;
 
 use super::inventory::{CONCURRENCY, Inventory, some_names};
 use crate::bucket_settings::Settings;
-use crate::compat;
 use crate::remotes::{own_endpoint, split_url};
 use crate::session::Session;
 
@@ -33,16 +32,10 @@ pub(super) struct Links {
     pub address: String,
     /// All addresses at which the site is known to be, as `host:port`.
     addresses: BTreeSet<String>,
-    /// The replication targets, by name. Empty if the login may not list them.
-    targets: BTreeMap<String, Destination>,
+    /// The `host:port` of each replication target, by name. Empty if the login may not list them.
+    targets: BTreeMap<String, String>,
     /// The rules of each bucket. `None` if the login may not read them.
     rules: BTreeMap<String, Option<Vec<RuleReport>>>,
-}
-
-struct Destination {
-    address: String,
-    /// The destination bucket. Empty for a whole site, and if the login may see only the address.
-    bucket: String,
 }
 
 /// How well the replication rules of one site protect a bucket.
@@ -73,8 +66,8 @@ impl Links {
         let listed = inventory.attempt("the replication targets", listed)?;
         let mut targets = BTreeMap::new();
         for target in listed.unwrap_or_default() {
-            if let Some(destination) = Destination::parse(&target.url) {
-                targets.insert(target.name, destination);
+            if let Some(address) = address_of_target(&target.url) {
+                targets.insert(target.name, address);
             }
         }
 
@@ -100,7 +93,7 @@ impl Links {
     /// Returns whether some target has an address at which the other site is known to be.
     fn knows(&self, other: &Self) -> bool {
         let mut targets = self.targets.values();
-        targets.any(|target| other.addresses.contains(&target.address))
+        targets.any(|target| other.addresses.contains(target))
     }
 
     fn cover(&self, bucket: &str, other: &Self) -> Cover {
@@ -115,13 +108,13 @@ impl Links {
             // Skip a rule that leads to a third site. That can only be told if some target has a
             // known address of `other`, because the sites may reach each other at internal
             // addresses that the logins do not have.
-            let is_elsewhere = self.knows(other)
-                && target.is_some_and(|target| !other.addresses.contains(&target.address));
+            let is_elsewhere =
+                self.knows(other) && target.is_some_and(|target| !other.addresses.contains(target));
             if is_elsewhere {
                 continue;
             }
             let describe = |flaw| format!("its rule at {} {flaw}", self.site);
-            match (failure(rule), limit(bucket, rule, target)) {
+            match (failure(rule), limit(bucket, rule)) {
                 (None, None) => return Cover::Complete,
                 (Some(failure), _) => cover = Cover::Failing(describe(failure)),
                 (None, Some(_)) if matches!(cover, Cover::Failing(_)) => {}
@@ -132,16 +125,11 @@ impl Links {
     }
 }
 
-impl Destination {
-    /// Parses the URL of a replication target. Returns `None` for any other target.
-    fn parse(url: &str) -> Option<Self> {
-        let without_query = url.strip_prefix("s3+")?.split('?').next()?;
-        let (endpoint, path) = split_url(without_query)?;
-        Some(Self {
-            address: endpoint.address(),
-            bucket: path.trim_matches('/').into(),
-        })
-    }
+/// Returns the `host:port` in the URL of a replication target. Returns `None` for any other target.
+fn address_of_target(url: &str) -> Option<String> {
+    let without_query = url.strip_prefix("s3+")?.split('?').next()?;
+    let (endpoint, _) = split_url(without_query)?;
+    Some(endpoint.address())
 }
 
 /// Returns the unprotected buckets, and notes about the protection of the others.
@@ -223,12 +211,10 @@ fn failure(rule: &RuleReport) -> Option<String> {
 }
 
 /// Says why a working rule does not keep a complete copy in the bucket of the same name.
-fn limit(bucket: &str, rule: &RuleReport, target: Option<&Destination>) -> Option<String> {
-    let in_url = target.map_or("", |target| target.bucket.as_str());
-    let destination = compat::destination_of(rule, in_url);
-    if !destination.is_empty() && destination != bucket {
+fn limit(bucket: &str, rule: &RuleReport) -> Option<String> {
+    if let Some(destination) = rule.destination.as_ref().filter(|name| *name != bucket) {
         Some(format!("copies it to the bucket {destination}"))
-    } else if compat::prefixes_of(rule).any(|prefix| !prefix.is_empty()) {
+    } else if rule.prefixes.iter().any(|prefix| !prefix.is_empty()) {
         Some("covers only some prefixes".into())
     } else {
         None

@@ -20,7 +20,6 @@ use http::Method;
 
 use self::report::{Report, show_plan};
 use self::versions::Versions;
-use crate::compat;
 use crate::confirmation::{Ask, Loss, counted};
 use crate::errors::{NotFound, NotRestored};
 use crate::feed::protection::{Protection, refuse_suspended};
@@ -150,8 +149,7 @@ impl BucketRestore {
                 .after
                 .saturating_sub(place(&report.undo_cursor)?.after);
             let has_other_changes = changes != plan.allowed().count() as u64;
-            let can_identify_own_changes = plan.is_checked() || attempted == 0;
-            report.undo_until = Some(if has_other_changes && can_identify_own_changes {
+            report.undo_until = Some(if has_other_changes {
                 end + ONLY_RESTORES
             } else {
                 end
@@ -409,15 +407,10 @@ impl Keys {
                 plan.keys.len()
             ));
             next = batch.end;
-            match self.send(s3, plan.request(batch.clone(), true)).await {
-                Err(error) if compat::lacks_dry_runs(&error) => break,
-                response => plan.record_dry_run(batch, response?),
-            }
+            let response = self.send(s3, plan.request(batch.clone(), true)).await?;
+            plan.record_dry_run(batch, response);
         }
         progress.end();
-        if !plan.is_checked() && plan.allowed().next().is_some() {
-            eprintln!("the store cannot check the whole plan until all servers are upgraded");
-        }
         Ok(())
     }
 

@@ -10,7 +10,6 @@ use api::summary::{
 use serde::Serialize;
 
 use super::iam::permissions::{self, BucketPermissions, Permission};
-use crate::compat;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 
@@ -71,7 +70,7 @@ pub(super) async fn by_user(session: &Session<'_>) -> Result<BTreeMap<String, Ve
                 has_other_sources: !holder
                     .because
                     .iter()
-                    .all(|source| compat::is_in_bucket_policy(holder, source)),
+                    .all(|source| holder.policy_statements.contains(source)),
             });
         }
     }
@@ -136,7 +135,7 @@ pub(super) async fn compare(session: &Session<'_>, user: &str, given: &BucketPer
 /// Returns the permissions of a user in a bucket, if the caller may know them.
 async fn holder_in(session: &Session<'_>, user: &str, bucket: &str) -> Option<Holder> {
     let summary = session.summary(bucket).await.ok()?;
-    let sees_users = !compat::omits_users(&summary);
+    let sees_users = !summary.omits_users;
     let mut holders = summary.access?;
     // Absence from the list proves nothing if the list is truncated, hides users, or has an entry
     // for another account, which stands for all users of that account.
@@ -160,7 +159,7 @@ async fn holder_in(session: &Session<'_>, user: &str, bucket: &str) -> Option<Ho
         folders: Vec::new(),
         text: String::new(),
         because: Vec::new(),
-        policy_statements: None,
+        policy_statements: Vec::new(),
     }))
 }
 
@@ -176,7 +175,5 @@ fn explain(holder: &Holder, bucket: &str) -> String {
 /// statement that does not apply to everybody.
 fn is_granted(holder: &Holder, public: Option<&Holder>) -> bool {
     let is_public = |source: &String| public.is_some_and(|public| public.because.contains(source));
-    let mut sources = holder.because.iter();
-    holder.kind == HolderKind::User
-        && sources.any(|source| compat::is_in_bucket_policy(holder, source) && !is_public(source))
+    holder.kind == HolderKind::User && !holder.policy_statements.iter().all(is_public)
 }

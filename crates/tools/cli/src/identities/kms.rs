@@ -172,8 +172,8 @@ async fn until_backups_are_replaced(session: &Session<'_>, within: Duration) -> 
     Ok(())
 }
 
-/// Returns the KMS keys for `kvfs status`. Returns `None` for a separate coordinator or an older
-/// gateway, which do not list them.
+/// Returns the KMS keys for `kvfs status`. Returns `None` for a separate coordinator, which does
+/// not list them.
 pub(crate) async fn if_any(session: &Session<'_>) -> Option<NamedKeys> {
     let gateway = session.gateway_admin().ok()?;
     let within = Duration::from_secs(2);

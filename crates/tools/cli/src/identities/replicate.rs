@@ -73,7 +73,6 @@ impl ReplicationPermissions {
                     changes.push(format!("pair the bucket {bucket} for the user {user}"));
                 }
                 Ok(_) => {}
-                Err(error) if crate::compat::lacks_pairings(&error) => {}
                 Err(error) => return Err(error).context(format!("pair the bucket {bucket}")),
             }
         }

@@ -113,10 +113,6 @@ async fn key_end_ms(session: &Session<'_>) -> Result<Option<u64>> {
     match session.s3()?.iam("GetCallerIdentity", &[]).await {
         Ok(caller) => Ok(parse_rfc3339_ms(caller.get("KvfsExpires")).map(i64::cast_unsigned)),
         Err(error) if is_unusable_key(&error) => Err(error.into()),
-        // An older store lacks this action.
-        Err(NativeError::Refused { status, .. }) if status.is_client_error() || status == 501 => {
-            Ok(None)
-        }
         // Only warn, so that a link for an upload can be signed while the store is down.
         Err(error) => {
             eprintln!(

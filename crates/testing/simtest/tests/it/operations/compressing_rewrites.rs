@@ -210,7 +210,7 @@ fn plan_says_how_much_the_next_backup_copies() {
         expect(&site, 0, line, 0, " 1 rewritten").await;
         let (encoding, _) = stored(&site, "data/log").await;
         let written = encoding.compressed.unwrap().length.0;
-        let error = planned.backup_bytes.unwrap().abs_diff(written);
+        let error = planned.backup_bytes.abs_diff(written);
         assert!(error < written / 5, "{planned:?}, {written}");
     })
 }

@@ -233,7 +233,7 @@ impl AllRules {
             },
         };
         let Report { mut rules, .. } = serde_json::from_slice(&document)
-            .context("this server does not support replication; upgrade it")?;
+            .context("the response is not a report on replication; is this a kvfs store?")?;
         rules.retain(|rule| self.target.as_ref().is_none_or(|to| *to == rule.target));
         Ok(Some(rules))
     }

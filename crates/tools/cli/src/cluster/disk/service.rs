@@ -13,7 +13,6 @@ use membership::{disk_names, names};
 
 use crate::cluster::disk_name::DiskName;
 use crate::cluster::{list, named};
-use crate::compat;
 use crate::errors::NotFound;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
@@ -63,10 +62,7 @@ impl Detach {
             addr: present_address(&admin, &self.disk).await?,
             force: self.force,
         };
-        let change = admin
-            .send(&DETACH_DISK, &which)
-            .await
-            .map_err(|error| compat::explain_missing_disk_endpoint(error, &self.disk.server))?;
+        let change = admin.send(&DETACH_DISK, &which).await?;
 
         if change.stops_uploads {
             eprintln!("warning: without this disk, too few disks are up, so uploads fail");
@@ -105,10 +101,7 @@ impl Attach {
             addr,
             force: self.force,
         };
-        let change = admin
-            .send(&ATTACH_DISK, &which)
-            .await
-            .map_err(|error| compat::explain_missing_disk_endpoint(error, &self.disk.server))?;
+        let change = admin.send(&ATTACH_DISK, &which).await?;
 
         let name = OneLine(format!("{}:{}", self.disk.server, change.disk.path));
         session.show(&change, |out, change| {

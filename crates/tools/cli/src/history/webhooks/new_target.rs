@@ -13,7 +13,6 @@ use domain::usage::NATIVE_OWNER;
 use s3::iam::targets::MAX_CA_BYTES;
 
 use super::Bandwidth;
-use crate::compat;
 use crate::errors::WrongUsage;
 use crate::output::terminal::OneLine;
 
@@ -39,22 +38,14 @@ pub(crate) fn check_broker(url: &str, token: Option<&str>) -> Result<()> {
 }
 
 /// Compares `new` with the stored target, and tests it if `contact` is set. Returns `None` if the
-/// caller may not do that, or if the server predates release 0.9.
-///
-/// In that case, a request to remove the CAs is taken out of `new`, because an older server has
-/// none, and would refuse the field.
+/// caller may not do that.
 pub(crate) async fn check(
     admin: &HttpAdmin,
-    new: &mut NewTarget,
+    new: &NewTarget,
     contact: bool,
 ) -> Result<Option<TargetCheck>> {
     let options = TargetCheckOptions { contact };
-    let checked = admin.call(&CHECK_TARGET, &options, &*new).await;
-    if checked.is_err() {
-        compat::omit_removal_of_ca(new);
-    }
-    match checked {
-        Err(AdminError::NotFound(_)) => compat::require_old_features_only(new).map(|()| None),
+    match admin.call(&CHECK_TARGET, &options, new).await {
         Err(AdminError::Refused(_)) => Ok(None),
         checked => Ok(Some(checked?)),
     }
@@ -83,7 +74,7 @@ pub(super) async fn store(
         None => old.as_ref().and_then(|old| old.bandwidth),
     };
 
-    let checked = check(admin, &mut new, true).await?;
+    let checked = check(admin, &new, true).await?;
     let has_other_token =
         old.is_some() && checked.as_ref().is_some_and(|check| !check.has_same_token);
     ensure!(

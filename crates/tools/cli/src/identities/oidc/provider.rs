@@ -3,7 +3,7 @@
 //! The command is repeated to add roles, so an omitted option keeps its stored value. Another
 //! client replaces that of the console only if the command gives a secret or scopes for it.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use api::endpoints::requests::Nothing;
 use api::endpoints::{ISSUERS, PUT_ISSUER};
 use api::sign_on::{Issuer, IssuerInfo, NewIssuer};
@@ -14,7 +14,6 @@ use s3::iam::discovery::{
 use s3::iam::rows::host_of;
 
 use super::Add;
-use crate::compat;
 use crate::output::terminal::OneLine;
 use crate::secrets::read_secret;
 use crate::session::Session;
@@ -46,7 +45,8 @@ impl Add {
         let document = document_of(&new.issuer);
         let mut stored = stored.into_iter();
         let after = stored.find(|known| document_of(&known.issuer) == document);
-        let after = after.unwrap_or_else(|| crate::compat::issuer_as_sent(&new));
+        let after =
+            after.context("the store does not list the provider that it has just accepted")?;
 
         let (address, url) = (address_in(&self.url), &after.issuer.url);
         changes.push(if is_same_url(address, url) {
@@ -160,9 +160,8 @@ fn changes_of_console(before: &IssuerInfo, new: &NewIssuer, after: &IssuerInfo) 
     }
     if new.client_secret.is_some() {
         changes.push("set the console's client secret".into());
-    } else if before.has_client_secret != Some(false) && after.has_client_secret != Some(true) {
-        let suffix = compat::suffix_for_unknown_secret(before);
-        changes.push(format!("remove the console's client secret{suffix}"));
+    } else if before.has_client_secret && !after.has_client_secret {
+        changes.push("remove the console's client secret".into());
     }
     let (old, scopes) = (&before.issuer.scopes, &after.issuer.scopes);
     if old != scopes {
@@ -173,14 +172,14 @@ fn changes_of_console(before: &IssuerInfo, new: &NewIssuer, after: &IssuerInfo) 
     changes
 }
 
-/// Returns a warning if the console may have lost a secret that the command has tried to keep.
+/// Returns a warning if the console has lost a secret that the command has tried to keep.
 fn warning_about_secret(
     before: &IssuerInfo,
     new: &NewIssuer,
     after: &IssuerInfo,
 ) -> Option<String> {
     let client = after.issuer.client_id.as_ref()?;
-    let is_kept = before.has_client_secret == Some(false) || after.has_client_secret == Some(true);
+    let is_kept = !before.has_client_secret || after.has_client_secret;
     if is_kept || !new.keeps_client_secret || before.issuer.client_id.is_none() {
         return None;
     }
@@ -191,8 +190,6 @@ fn warning_about_secret(
             "a secret for {} is not sent to another address",
             address_of(&before.issuer)
         )
-    } else if compat::cannot_keep_client_secret(after) {
-        "the server runs an older release, which cannot keep a client secret".into()
     } else {
         return None;
     };
@@ -220,12 +217,10 @@ mod tests {
         #[rustfmt::skip]
         let cases = [
             // secret before, provider and secret afterwards, reason
-            (Some(true),  info(here, "kvfs", Some(true)),   None),
-            (Some(false), info(there, "kvfs", Some(false)), None),
-            (None,        info(here, "kvfs", None),         Some("older release")),
-            (Some(true),  info(here, "kvfs", None),         Some("older release")),
-            (Some(true),  info(there, "kvfs", Some(false)), Some("another address")),
-            (Some(true),  info(here, "job", Some(false)),   Some("another client")),
+            (true,  info(here, "kvfs", true),   None),
+            (false, info(there, "kvfs", false), None),
+            (true,  info(there, "kvfs", false), Some("another address")),
+            (true,  info(here, "job", false),   Some("another client")),
         ];
         for (had_secret, after, reason) in cases {
             let new = NewIssuer {

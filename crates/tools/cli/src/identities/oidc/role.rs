@@ -1,7 +1,5 @@
 //! The role that `kvfs oidc add` creates for a group or a subject.
 
-mod compat;
-
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -175,7 +173,10 @@ impl<'a> Role<'a> {
                 return Ok(Outcome::TrustsOthers(replacement(name, &known, &text)));
             }
             Some(_) => {
-                compat::save_trust_policy_again(iam, role, &text).await?;
+                // A trust policy that release 0.3 has stored sees only the top-level claims of a
+                // token. Saving it again, unchanged, lets it match nested claims too.
+                let pairs = [role.pair(), ("PolicyDocument", text.as_str())];
+                iam.call("UpdateAssumeRolePolicy", &pairs).await?;
                 self.remove_other_policies(iam, role).await?;
                 Outcome::Updated
             }

@@ -158,8 +158,7 @@ async fn add_bucket_policies(session: &Session<'_>, users: &mut [Shown]) {
                 user.bucket_policies = grants.remove(&user.name.to_lowercase()).unwrap_or_default();
             }
         }
-        // An older store cannot report who has access to a bucket, and the rest of the output does
-        // not need that.
+        // The rest of the output does not depend on the buckets, so only warn.
         Err(error) => eprintln!(
             "warning: cannot read which permissions buckets give, so those are not shown: {}",
             OneLine(error)

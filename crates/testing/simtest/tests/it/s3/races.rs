@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::failover::{Gateway, start_cluster};
 use super::forks::CLIENT_KEY;
-use super::{Run, add_users, element_text, key_settings, leader_of, secret};
+use super::{add_users, element_text, key_settings, leader_of, secret};
 use crate::support::{MS, pass, with_calls};
 
 const TAGS: &str = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>";

@@ -3,7 +3,7 @@
 use api::history::SiteRule;
 use s3::replicas::pairing::site_policy;
 use s3::store::Setting;
-use s3::wire::replication::{Rule, document};
+use s3::wire::replication::{Rule, arn_of, document, parse};
 use s3::wire::rule_warnings::{Checked, RuleWarning, WarningKind, in_headers};
 use sim::cluster::on_one_thread;
 
@@ -148,9 +148,9 @@ fn only_a_stored_arn_of_minio_may_name_another_bucket() {
         let sites = with_target().await;
         let a = &sites.all[0];
         let with_arn = |prefix| {
-            let mut rule = rule(prefix);
-            rule.spelling.arn = Some("arn:minio:replication::site-b:other".into());
-            rule
+            let arn = "arn:minio:replication::site-b:other";
+            let text = document(&[rule(prefix)]).replace(&arn_of("site-b"), arn);
+            parse(text.as_bytes()).unwrap().remove(0)
         };
         let refused = a.put_rule("photos", with_arn("")).await;
         assert!(refused.body.contains("and not to other"), "{refused:?}");

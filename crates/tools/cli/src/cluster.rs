@@ -161,9 +161,7 @@ async fn list(admin: &HttpAdmin) -> Result<Listing, AdminError> {
 fn of_other_role(error: AdminError) -> AdminError {
     match error {
         AdminError::NotFound(_) => AdminError::NotFound(
-            "this store does not run with `kvfs server`, or with an older one; `kvfs node list` \
-            shows its nodes"
-                .into(),
+            "this store does not run with `kvfs server`; `kvfs node list` shows its nodes".into(),
         ),
         other => other,
     }

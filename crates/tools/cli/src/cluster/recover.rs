@@ -437,17 +437,16 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
         &plan.faulty_disks,
     )?;
     // Name these disks by their server and their number in it, because the path of a missing disk
-    // is not known, and an older server reports no path at all.
+    // is not known.
     let by_slot = |addresses: &[String]| {
         let unknown = DiskNames::default();
         Vec::from_iter(addresses.iter().map(|address| unknown.apply(address)))
     };
-    let empty = if plan.new_disk_names.is_empty() {
-        &plan.new_disks
-    } else {
-        &plan.new_disk_names
-    };
-    show_names(out, "disks     empty, to be filled again:", &by_slot(empty))?;
+    show_names(
+        out,
+        "disks     empty, to be filled again:",
+        &by_slot(&plan.new_disk_names),
+    )?;
     show_names(
         out,
         "disks     missing, to be given up:",

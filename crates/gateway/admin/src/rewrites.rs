@@ -211,7 +211,7 @@ impl Contents {
                     .iter()
                     .map(|(_, part)| (part.size <= COPIED_BYTES, part.body));
                 if let Some((_, body)) = oldest.min()
-                    && let Some(found) = objects.query(Query::redundancy(body)).await?
+                    && let found = objects.query(Query::redundancy(body)).await?
                     && let Some(scheme) = found.schemes.first()
                 {
                     names.push(format!(

@@ -310,9 +310,7 @@ impl ObjectReader {
             let (objects, body) = (&self.objects, self.found.row.body);
             let wanted = objects.resolve_policy(bucket, Redundancy::AsConfigured, None)?;
             let found = objects.query(Query::redundancy(body)).await?;
-            Ok(found
-                .is_some_and(|found| wanted.is_met_by(&found))
-                .then_some(body))
+            Ok(wanted.is_met_by(&found).then_some(body))
         })
     }
 

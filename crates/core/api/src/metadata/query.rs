@@ -139,11 +139,9 @@ queries! {
     cluster() -> ClusterFacts:
         Read::Cluster, Cluster(found) => found;
 
-    /// Reads a body's redundancy. `None` if the coordinator is too old to report it.
-    redundancy(body: LogPosition) -> Option<BodyRedundancy>:
-        Read::Redundancy(body),
-        Redundancy(found) => Some(found),
-        Cluster(_) => None;
+    /// Reads a body's redundancy.
+    redundancy(body: LogPosition) -> BodyRedundancy:
+        Read::Redundancy(body), Redundancy(found) => found;
 
     /// Reads whether a body is lost, or needs nodes that are down.
     damage(wanted: DamageQuery) -> Damage:

@@ -231,7 +231,7 @@ impl BucketRestore<'_> {
                     return Ok(false);
                 };
                 let found = self.store.query(Query::redundancy(body)).await?;
-                Ok(found.is_some_and(|found| policy.is_safer_than(&found)))
+                Ok(policy.is_safer_than(&found))
             }
         };
         let lookups: Vec<_> = keys.iter().map(is_weak).collect();

@@ -117,7 +117,7 @@ impl Task<'_> {
         for (index, old) in (0_u16..).zip(&bodies) {
             let part = &old.part;
             let redundancy = || self.objects.query(Query::redundancy(part.body));
-            let found = redundancy().await?.ok_or_else(unexpected)?;
+            let found = redundancy().await?;
             if let Some(work) = self.work(&version.reader, old, &found).await? {
                 match self.stage(&version.reader, old, work).await {
                     // Commit the parts that are done, because that frees space for the remaining
@@ -130,7 +130,7 @@ impl Task<'_> {
                 }
             } else if found.fewest_copies.is_some_and(|fewest| fewest > copies) {
                 self.lower(&of, (index, part.body), copies).await?;
-                has_changed |= redundancy().await? != Some(found);
+                has_changed |= redundancy().await? != found;
             }
 
             let is_last = usize::from(index) + 1 == bodies.len();

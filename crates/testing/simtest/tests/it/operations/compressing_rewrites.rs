@@ -40,7 +40,7 @@ fn rewrite_gives_a_compressed_object_the_stripes_of_an_upload() {
             expect(&site, 0, REWRITE, 0, "0 failed").await;
             let query = Query::redundancy(body_of(&site, "data/log").await);
             let objects = site.cluster.gateway(0).unwrap();
-            let found = objects.query(query).await.unwrap().unwrap();
+            let found = objects.query(query).await.unwrap();
             assert_eq!(found.schemes, [scheme.parse::<Scheme>().unwrap()]);
             assert_eq!(stored(&site, "data/log").await.0, encoding);
             expect(&site, 0, REWRITE, 0, " 0 rewritten").await;

@@ -216,11 +216,7 @@ impl World {
             Redundancy::Copies(copies) => usize::from(copies) - 1,
             _ => 1,
         };
-        let found = objects
-            .query(Query::redundancy(body))
-            .await
-            .unwrap()
-            .unwrap();
+        let found = objects.query(Query::redundancy(body)).await.unwrap();
         if found
             .schemes
             .iter()

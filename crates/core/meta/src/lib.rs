@@ -33,7 +33,6 @@ pub mod backups;
 pub mod browse;
 pub mod bucket_settings;
 pub mod command;
-mod compat;
 pub mod compression;
 mod config;
 pub mod consistency;

@@ -30,7 +30,7 @@ use crate::offsite::RestoreFacts;
 use crate::tables::{StorageError, Table, Tables};
 pub use crate::versions::tombstones::{QUEUE_BYTES, of_key as tombstones_of_key, removed_keys};
 use crate::versions::{arrivals, bucket_info, tombstones};
-use crate::{compat, keys, offsite, query};
+use crate::{keys, offsite, query};
 
 /// Maximum number of sending sites that a bucket records. A further site replaces the one that has
 /// been silent for longest.
@@ -111,7 +111,8 @@ pub fn receiving_only(tables: &dyn Tables) -> Result<Vec<BucketName>, StorageErr
             .any(|(site, sent_ms)| {
                 pending.point_ms.saturating_sub(sent_ms) < SENDER_RETIRES_MS && !has_rule_for(site)
             });
-        let has_no_rule = compat::receives_without_rule(tables, &bucket, &rules)?;
+        // Release 0.8 has only counted the changes that a bucket received, without their senders.
+        let has_no_rule = rules.is_empty() && arrivals(tables, &bucket)? > 0;
         if (lacks_rule || has_no_rule) && !pending.caught_up.contains(&bucket) {
             found.push(bucket);
         }

@@ -1,8 +1,6 @@
 //! Reads feeds, their changes and their cursors. A *feed* is the numbered list of a bucket's
 //! changes, and a *cursor* is a reader's position in it.
 
-mod compat;
-
 use domain::change::Refusal;
 use domain::feed::{
     ChangeRow, Cursor, CursorRow, FeedRow, KeptChange, Listed, MAX_CHANGES, Now, Page, PageQuery,
@@ -58,10 +56,12 @@ pub fn began_ms(
     };
     let ticks_ms = cluster(tables)?.map_or(0, |cluster| cluster.ticks_ms);
 
+    // Release 0.3 did not record the start of a feed, so the oldest change counts too.
+    let oldest = changes(tables, (bucket, feed.id), 0, 1)?.pop();
     let times = [
         feed.safeguards.began,
         feed.earliest.map(|earliest| earliest.time),
-        compat::time_of_oldest_change(tables, bucket, feed.id)?,
+        oldest.map(|(_, row)| row.time),
     ];
     let shown = times
         .iter()

@@ -142,7 +142,7 @@ async fn until_ended(
     while matches!(fork.state, ForkState::Running | ForkState::Removing) {
         progress.show(describe(&fork));
         tokio::time::sleep(LOOK_EVERY).await;
-        let all = match list(admin).await {
+        let all = match admin.fetch(&FORKS).await {
             Err(AdminError::Unavailable(_)) if responded_at.elapsed() < BACK_WITHIN => continue,
             outcome => outcome?.forks,
         };

@@ -177,8 +177,8 @@ pub struct NodeStatus {
     /// including the machine. Nodes with the same value share their free space.
     pub device: u64,
     /// The progress of the node's background pass over its files, if one is running. This field is
-    /// sent in an HTTP header instead of the encoded struct, because older callers could not decode
-    /// a struct with another field.
+    /// sent in an HTTP header instead of the encoded struct, because the encoding of the struct is
+    /// fixed.
     #[serde(skip)]
     pub pass: Option<(PassKind, Progress)>,
 }
@@ -414,7 +414,7 @@ pub trait ChunkStore: Send + Sync + 'static {
         false
     }
     /// Reads or computes a file from other nodes, and stores it like [`Self::put`]. An error means
-    /// that the node has not executed the request, for example because it runs an older version.
+    /// that the node has not executed the request, for example because it cannot connect to others.
     async fn fetch(&self, _order: &Fetch) -> Result<Fetched, ChunkError> {
         let reason = "it does not connect to other nodes".into();
         Err(ChunkError::Unreachable { reason })
@@ -495,7 +495,7 @@ pub trait ChunkStore: Send + Sync + 'static {
     /// Returns the list of metadata backups, unverified; `None` if there is none.
     async fn backups(&self) -> Result<Option<Bytes>, ChunkError>;
     /// Reads or changes the node's [log replica](crate::log_replica), its copy of recent metadata
-    /// log entries. Nodes of older versions return an error.
+    /// log entries.
     async fn log_replica(
         &self,
         _request: LogReplicaRequest,

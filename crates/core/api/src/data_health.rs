@@ -12,8 +12,7 @@ use crate::warning::Step;
 pub struct DataHealth {
     /// The state, for programs.
     pub code: HealthCode,
-    /// The state as a sentence, which the `kvfs` command prints up to release 0.6. Later releases
-    /// print the health summary instead.
+    /// The state as a sentence. `kvfs status` prints the longer health summary instead.
     pub headline: String,
     /// The number of copies that a new chunk gets right now, unless its bucket has a policy.
     pub copies: Option<u8>,

@@ -10,8 +10,7 @@ use crate::warning::Step;
 pub struct Findings {
     /// The findings, which include the warnings that `kvfs status` shows.
     pub findings: Vec<Finding>,
-    /// The health summary, as `kvfs status` shows it. `None` without a leader, and before release
-    /// 0.7.
+    /// The health summary, as `kvfs status` shows it. `None` without a leader.
     #[serde(default)]
     pub health: Option<crate::health::HealthSummary>,
 }

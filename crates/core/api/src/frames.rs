@@ -34,8 +34,7 @@ use crate::chunk_store::{ChunkError, Stored};
 /// Path of the request that opens a connection to a node.
 pub const PATH: &str = "/frames";
 
-/// Path of the request that opens a connection to all disks of a server. Releases before 0.6 refuse
-/// it.
+/// Path of the request that opens a connection to all disks of a server.
 pub const SERVER_PATH: &str = "/disks/frames";
 
 /// Value of the header `Upgrade` in that request.

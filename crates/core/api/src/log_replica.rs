@@ -130,7 +130,7 @@ pub struct LogReplicaContents {
     pub last_entry: Option<LogEntryFingerprint>,
     /// For `Describe`: the numbers of all files. For `Read`: the number of the requested file if it
     /// is damaged after its last intact record, and otherwise empty. One field serves both
-    /// purposes, because release 0.6 could not decode a response with an additional field.
+    /// purposes, because the encoding of this struct is fixed.
     pub files: Vec<u64>,
     /// The intact records.
     pub records: Vec<LogReplicaRecord>,

@@ -243,13 +243,11 @@ pub trait Metadata: Send + Sync + 'static {
     async fn set_config(&self, seen: u64, rows: Vec<(String, Value)>) -> Result<bool, MetaError>;
 
     /// Does the same as [`Self::read`], and also returns the current version of the access keys and
-    /// identities, so that the gateway can tell whether its cache of them is outdated. Coordinators
-    /// support it from the feature level [`domain::level::KEYED_LEVEL`] on.
+    /// identities, so that the gateway can tell whether its cache of them is outdated.
     async fn keyed_read(&self, read: &Read) -> Result<(KeysVersion, ReadResponse), MetaError>;
 
     /// Does the same as [`Self::change`], but is refused if the access keys or identities have
-    /// changed since `keys`, the version with which the gateway has authorized the request. It
-    /// needs the same feature level as [`Self::keyed_read`].
+    /// changed since `keys`, the version with which the gateway has authorized the request.
     async fn keyed_change(
         &self,
         keys: KeysVersion,
@@ -271,7 +269,7 @@ pub enum Seen {
 pub const MAX_SEEN: usize = 256;
 
 /// An additional entry in a report, which says that the clients of the gateway are busy. No node
-/// has this id, so the coordinators of older releases ignore the entry.
+/// has this id, so the entry cannot be mistaken for that of a node.
 pub const BUSY_CLIENTS: (NodeId, Seen) = (NodeId(0), Seen::Answers);
 
 /// Interval between reports of a gateway, while its clients are busy, it finds a node silent, or

@@ -1,9 +1,7 @@
 //! Reads of versions, settings, lists and uploads, for S3.
 //!
 //! A *body* is the stored content of an object version: a list of chunks, divided into *extents*. A
-//! *feed* is the ordered list of a bucket's changes, and a *cursor* is a position in it. A *level*
-//! is a number that says which features a release knows. During an upgrade, a coordinator with a
-//! lower level does not know the newer reads.
+//! *feed* is the ordered list of a bucket's changes, and a *cursor* is a position in it.
 
 use domain::change::rewrite::RewriteRow;
 use domain::change::{Forecast, Refusal};
@@ -60,36 +58,32 @@ pub enum Read {
     PartsOfBody(LogPosition),
     /// All credentials that are active.
     Credentials,
-    /// The feature levels and the clock of the cluster. Coordinators before level 4 do not know
-    /// this read.
+    /// The feature levels and the clock of the cluster.
     Cluster,
-    /// How the content of a body is stored. Coordinators before level 4 do not know this read.
+    /// How the content of a body is stored.
     Redundancy(LogPosition),
-    /// The configuration without identities. Coordinators before level 5 do not know this read.
+    /// The configuration without identities.
     Config,
-    /// The default encryption of a bucket. Coordinators before level 5 do not know this read.
+    /// The default encryption of a bucket.
     BucketEncryption(BucketName),
-    /// Whether the quota would allow a write of this many bytes now. Coordinators before level 6 do
-    /// not know this read.
+    /// Whether the quota would allow a write of this many bytes now.
     Admission(Destination, u64),
     /// The usage of at most [`MAX_BUCKETS`](crate::metadata::MAX_BUCKETS) buckets after this one,
-    /// in order. Coordinators before level 6 do not know this read.
+    /// in order.
     Usage(Option<String>),
     /// The rows of users, roles and policies, unless the caller's copy is current. The pair
     /// identifies that copy by the metadata's generation, which each restore raises, and its
-    /// revision. Coordinators before level 6 do not know this read.
+    /// revision.
     Identities(Option<(u64, u64)>),
     /// The unfinished rewrites, which change the redundancy of a bucket's existing objects.
-    /// Coordinators before level 7 do not know this read.
     Rewrites,
-    /// A page of the feed of a bucket. Coordinators before level 8 know none of the reads from here
-    /// on.
+    /// A page of the feed of a bucket.
     Changes(BucketName, PageQuery),
     /// The change just before each of these cursors, with the replaced version that it keeps.
     Kept(BucketName, Vec<Cursor>),
     /// The webhooks, brokers and replication targets that have undelivered changes.
     Waiting,
-    /// The effect of a restore. Coordinators before level 10 know none of the reads from here on.
+    /// The effect of a restore.
     Forecast(BucketName, Vec<Reversal>),
     /// The version that was replaced by the change just before this cursor. The response is the
     /// same as for `Version`.
@@ -98,19 +92,17 @@ pub enum Read {
     FeedBegan(BucketName),
     /// Whether the gateway with this lease (its session with the coordinators) has the exclusive
     /// turn to apply the lifecycle rules. With `true`, the gateway takes the turn if it is free.
-    /// With `false`, it gives the turn up. Coordinators before level 15 do not know this read.
+    /// With `false`, it gives the turn up.
     LifecycleTurn(LogPosition, bool),
     /// Like `Version`, but the response omits the locations of the chunks and their storage class.
-    /// From level 15 on.
     Head(ObjectName, Option<VersionId>, Option<LogPosition>),
-    /// The replication rules of one bucket, or of all buckets. From level 18 on.
+    /// The replication rules of one bucket, or of all buckets.
     Replication(Option<BucketName>, FailureQuery),
-    /// The number of changes that a bucket has received from other sites. From level 18 on.
+    /// The number of changes that a bucket has received from other sites.
     Arrivals(BucketName),
-    /// Whether a body is lost, or needs nodes that are down. From level 19 on.
+    /// Whether a body is lost, or needs nodes that are down.
     Damage(DamageQuery),
-    /// Whether a bucket accepts versions that other sites replicate to it. Coordinators before
-    /// level 19 know none of the reads from here on.
+    /// Whether a bucket accepts versions that other sites replicate to it.
     Inbound(BucketName),
     /// The details of a bucket's replication rules.
     RuleDetails(BucketName),
@@ -148,8 +140,7 @@ pub enum ReadResponse {
     Config(Config),
     /// `None` if there is no such bucket.
     BucketEncryption(Option<Option<BucketEncryption>>),
-    /// In place of `Version`, for an encrypted body. Older gateways cannot decode this, so they
-    /// never serve ciphertext.
+    /// In place of `Version`, for an encrypted body.
     EncryptedVersion(Box<FoundObject>, Envelope),
     /// In place of `PartsOfBody`, for an encrypted body.
     EncryptedParts(Vec<(PartRef, Envelope)>),
@@ -166,8 +157,7 @@ pub enum ReadResponse {
     LifecycleTurn(bool),
     Replication(Vec<RuleState>),
     Arrivals(u64),
-    /// In place of `Version`, for a compressed body. Older gateways cannot decode this, so they
-    /// never serve compressed bytes.
+    /// In place of `Version`, for a compressed body.
     CompressedVersion(Box<FoundObject>, Encoding),
     /// In place of `PartsOfBody`, if at least one part is compressed.
     CompressedParts(Vec<(PartRef, Encoding)>),

@@ -168,7 +168,7 @@ pub struct RecoveryPlan {
     #[serde(rename = "may_lack")]
     pub possible_loss: Option<String>,
     /// Whether the metadata has a hold on deletes that the recovery ends. `None` if there is
-    /// nothing to recover, or if the server is older than 0.8.
+    /// nothing to recover.
     #[serde(rename = "has_hold")]
     pub ends_delete_hold: Option<bool>,
     /// The log index at which the recovered store begins. 0 if nothing will be replaced.

@@ -70,7 +70,7 @@ pub struct DataReport {
     pub state: DataState,
     /// The reasons why the state is not `safe`, in full sentences.
     pub reasons: Vec<String>,
-    /// The same reasons as codes, in the same order. Empty if the coordinator is older.
+    /// The same reasons as codes, in the same order.
     #[serde(default)]
     pub reason_codes: Vec<Reason>,
     /// Number of disks of data nodes that may fail at the same time without loss. `None` while it

@@ -30,7 +30,7 @@ pub enum MetaRequest {
     CloseLease(LogPosition),
     /// [`Metadata::change`].
     Change(Session, Box<Change>),
-    /// [`Metadata::lookup`]. Only gateways of old releases, before feature level 4, send it.
+    /// Never sent. The encoding numbers the variants, so this one keeps the later ones in place.
     Lookup(ObjectName),
     /// [`Metadata::extent`].
     Extent(LogPosition, u32),
@@ -98,7 +98,7 @@ pub enum MetaReply {
     Closed,
     /// To [`MetaRequest::Change`].
     Changed(Changed),
-    /// To [`MetaRequest::Lookup`].
+    /// Never sent, like [`MetaRequest::Lookup`].
     Found(Box<LookupResult>),
     /// To [`MetaRequest::Extent`].
     Extent(FoundExtent),
@@ -135,17 +135,9 @@ pub async fn respond_to(meta: &dyn Metadata, request: MetaRequest) -> Result<Met
         Request::Change(session, change) => {
             MetaReply::Changed(meta.change(session, *change).await?)
         }
-        Request::Lookup(name) => {
-            let found = meta.lookup(&name).await?;
-            if found.envelope.is_some() {
-                let reason = "the object is encrypted: upgrade this gateway".into();
-                return Err(MetaError::Refused { reason });
-            }
-            if found.compressed.is_some() {
-                let reason = "the object is compressed: upgrade this gateway".into();
-                return Err(MetaError::Refused { reason });
-            }
-            MetaReply::Found(Box::new(found))
+        Request::Lookup(_) => {
+            let reason = "this request is no longer supported: upgrade this gateway".into();
+            return Err(MetaError::Refused { reason });
         }
         Request::SetConfig(seen, rows) => MetaReply::ConfigSet(meta.set_config(seen, rows).await?),
         Request::Extent(body, extent) => MetaReply::Extent(meta.extent(body, extent).await?),

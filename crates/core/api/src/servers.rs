@@ -19,7 +19,7 @@ pub struct ServerState {
     pub role: ServerRole,
     /// Why `kvfs ready` fails on that server, if the server reports a reason.
     pub waits_for: Option<String>,
-    /// The server's version and feature level, such as `0.5.0 (level 15)`. `None` if the server is
+    /// The server's version and feature level, such as `0.9.0 (level 20)`. `None` if the server is
     /// down, or has not reported them.
     #[serde(default)]
     pub version: Option<String>,
@@ -93,7 +93,7 @@ pub struct LocalStatus {
     /// The state `unavailable`, with its cause. `None` if the server works. The state of the data
     /// must then be read from the cluster status.
     pub verdict: Option<DataHealth>,
-    /// The health summary, if `verdict` is set. `None` if the server is older than 0.7.
+    /// The health summary, if `verdict` is set.
     #[serde(default)]
     pub health: Option<crate::health::HealthSummary>,
     /// The servers that it reaches or expects.

@@ -17,7 +17,7 @@ use crate::node_links::Links;
 use crate::power::Process;
 use crate::process_id::ProcessId;
 use crate::recorder::What;
-use crate::watching::{self, name_of, text_of};
+use crate::watching::{self, name_of};
 
 /// The connection to the coordinators.
 #[async_trait]
@@ -158,7 +158,6 @@ fn letter_for(request: &MetaRequest) -> Letter {
         MetaRequest::Change(_, change) | MetaRequest::KeyedChange(_, _, change) => {
             Letter::new(name_of(change))
         }
-        MetaRequest::Lookup(name) => Letter::new(format!("where is {}?", text_of(name))),
         _ => Letter::routine("metadata"),
     }
 }

@@ -480,8 +480,7 @@ impl ChunkStore for HttpChunkStore {
     async fn listing(&self, bucket: u8, newest: usize) -> Result<Listing, ChunkError> {
         let target = format!("/chunks/deep?idx={bucket}&newest={newest}");
         let request = HttpRequest::new(Method::GET, target);
-        let reply = self.send(request.timeout(LIST_WITHIN)).await?;
-        self.decode(&reply)
+        self.record(request.timeout(LIST_WITHIN)).await
     }
 
     async fn tally(&self, first: u8) -> Result<Vec<HoldingRow>, ChunkError> {

@@ -76,7 +76,7 @@ impl Download {
     }
 
     /// Expects the size that a listing has shown, unless the object has been replaced since then.
-    /// This protects downloads from older servers, which do not repeat the length.
+    /// This protects a download through a proxy that drops the repeated length.
     pub fn expect_listed(&mut self, etag: &str, bytes: u64) {
         let found = bare_etag(self.etag());
         if !etag.is_empty() && found == etag {

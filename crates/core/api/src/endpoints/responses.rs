@@ -190,7 +190,7 @@ pub struct Server {
     /// Its data nodes.
     pub disks: Vec<NodeInfo>,
     /// The numbers of the disks that the server currently uses. Each server numbers its own disks.
-    /// `None` if the server is down, or runs an older version.
+    /// `None` if the server is down.
     pub slots: Option<Vec<u32>>,
     /// The same disks, with their mount points.
     pub mounts: Vec<Mount>,

@@ -71,8 +71,7 @@ impl<T> EncodeMetric for Sampled<T> {
 
         match self.value {
             Value::Gauge(of) => gauge(encoder, of(sample)),
-            // Encode the empty label set, because earlier releases print `name_total{}`, and
-            // scripts search for that.
+            // Encode the empty label set, because scripts search for `name_total{}`.
             Value::Counter(of) => counter(encoder.encode_family(&Labels::new())?, of(sample)),
             Value::Gauges(label, of) => of(sample).into_iter().try_for_each(|(text, number)| {
                 gauge(encoder.encode_family(&[(*label, text)])?, Some(number))

@@ -26,8 +26,8 @@ use super::support::{self, Requests, kvfs, noise};
 
 const STORES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/formats");
 
-/// The directories that `log_replicas.py`, `offsite.py` and `upgraded_sites.py` write and read.
-const OF_SCRIPTS: [&str; 3] = ["tails", "offsite", "sites"];
+/// The directories that Python scripts write and read.
+const OF_SCRIPTS: [&str; 4] = ["restores", "tails", "offsite", "sites"];
 
 /// The store of the first release, which needs `kvfs migrate`.
 const FIRST: &str = "1-d6a45aa";

@@ -4,7 +4,7 @@
 use harness::scenario;
 use needs::Need;
 
-use crate::releases::LAST_RELEASE;
+use crate::releases::{LAST_RELEASE, RELEASE_0_8};
 use crate::scripts::{self, BOTO3};
 
 #[test]
@@ -90,28 +90,34 @@ fn objects_come_back_into_a_bucket_as_they_were() {
     scenario::run(&[BOTO3], scripts::python("offsite_into_bucket.py"));
 }
 
+#[test]
+fn separate_roles_restore_a_backup_and_resume() {
+    scenario::run(&[BOTO3], scripts::python("stopped_restores.py roles"));
+}
+
+#[test]
+fn golden_stores_finish_their_restores() {
+    scenario::run(&[BOTO3], scripts::python("stopped_restores.py golden"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn backup_commands_say_that_an_old_store_must_be_upgraded_soak() {
+    let needs = [BOTO3, RELEASE_0_8.need()];
+    scenario::run(&needs, scripts::python("offsite.py old-store"));
+}
+
 const CONTAINERS: &[Need] = &[Need::Mounts, Need::Namespaces, Need::Program("pgrep")];
 
 #[test]
-fn restores_reach_the_server_of_each_image() {
+fn two_commands_roll_back_and_restore_each_image() {
     scenario::run_isolated(CONTAINERS, scripts::python("container_restores.py"));
 }
 
 #[test]
 #[ignore = "soak test"]
-fn restores_reach_the_server_of_each_image_soak() {
-    scenario::run_isolated(CONTAINERS, scripts::python("container_restores.py long"));
-}
-
-#[test]
-fn two_commands_roll_back_and_restore_each_image() {
-    scenario::run_isolated(CONTAINERS, scripts::python("container_restores.py online"));
-}
-
-#[test]
-#[ignore = "soak test"]
 fn two_commands_roll_back_and_restore_each_image_soak() {
-    let script = scripts::python("container_restores.py online long");
+    let script = scripts::python("container_restores.py long");
     scenario::run_isolated(CONTAINERS, script);
 }
 

@@ -43,7 +43,7 @@ fn copies_become_stripes_and_fewer_copies() {
         ("--copies 4", 2, 4 * (LARGE + 100)),
         ("--copies 2", 2, 2 * (LARGE + 100)),
     ] {
-        kvfs(&format!("bucket policy b {policy}"));
+        kvfs(&format!("bucket redundancy b {policy}"));
         let report = json("bucket rewrite b --wait");
         let found = (&report["checked"], &report["rewritten"], &report["failed"]);
         assert_eq!(

@@ -16,7 +16,7 @@ fn copy_onto_itself_follows_a_new_policy() {
     let body = "long enough for a stripe ".repeat(4_000);
     assert_eq!(admin.send_request("PUT /docs/a", &[], &body).status, 200);
 
-    let policy = store.run(&["bucket", "policy", "docs", "--ec", "2+1"]);
+    let policy = store.run(&["bucket", "redundancy", "docs", "--ec", "2+1"]);
     assert!(policy.status.success(), "{policy:?}");
     let headers = [
         ("x-amz-copy-source", "docs/a"),

@@ -91,6 +91,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "replication_rules.py",
     "reports.py",
     "rolled_back_site.py",
+    "stopped_restores.py",
     "rollout.py",
     "safe_rollbacks.py",
     "safe_starts.py",

@@ -375,7 +375,8 @@ fn impossible_redundancy_is_refused_before_the_upload() {
 fn bucket_policy_provides_defaults_for_requests() {
     let store = start(&[]);
     let policy = |flags: &[&str]| {
-        let output = store.run(&[&["bucket", "policy", "b", "--output", "json"], flags].concat());
+        let output =
+            store.run(&[&["bucket", "redundancy", "b", "--output", "json"], flags].concat());
         assert!(
             output.status.success(),
             "{}",
@@ -384,7 +385,7 @@ fn bucket_policy_provides_defaults_for_requests() {
         serde_json::from_slice::<Value>(&output.stdout).unwrap()
     };
 
-    let missing = store.run(&["bucket", "policy", "b", "--ec", "4+2"]);
+    let missing = store.run(&["bucket", "redundancy", "b", "--ec", "4+2"]);
     assert!(
         !missing.status.success() && String::from_utf8_lossy(&missing.stderr).contains(" it first")
     );

@@ -19,8 +19,9 @@ use crate::content::Content;
 use crate::words::Words;
 
 /// The script commands that [`Servers::perform`] executes.
-pub const VERBS: [&str; 8] = [
+pub const VERBS: [&str; 9] = [
     "start",
+    "await-restore",
     "kill",
     "wipe",
     "wipe-metadata",
@@ -86,7 +87,7 @@ impl Servers {
         };
 
         for name in Vec::from_iter(servers.lines.keys().copied()) {
-            servers.start(name)?;
+            servers.start(name, &[])?;
         }
         for (name, process) in &mut servers.running {
             process.until_ready().await?;
@@ -115,7 +116,8 @@ impl Servers {
             verb => {
                 for name in words.word(1)?.split(',') {
                     match verb {
-                        "start" => self.start(name)?,
+                        "start" => self.start(name, &[])?,
+                        "await-restore" => self.start(name, &[("KVFS_AWAIT_RESTORE", "true")])?,
                         "kill" => self.kill(name).await?,
                         "wipe" => self.remove(name, "")?,
                         _ => self.remove(name, "kvfs-data")?,
@@ -137,6 +139,9 @@ impl Servers {
             "sites" => return Some("kvfs server disk &   # on a,b".into()),
             "start" if matches!(self.layout, Layout::Sites) => "kvfs server disk &",
             "servers" | "start" => "KVFS_CLUSTER_SECRET=… kvfs server --join a,b,c disk &",
+            "await-restore" => {
+                "KVFS_AWAIT_RESTORE=true KVFS_CLUSTER_SECRET=… kvfs server --join a,b,c disk &"
+            }
             "kill" => "kill -KILL $!",
             "wipe" => "rm -r kvfs-data disk/kvfs",
             "wipe-metadata" => "rm -r kvfs-data",
@@ -183,7 +188,8 @@ impl Servers {
     }
 
     /// Starts a server without waiting, because it may need an operator to become ready.
-    fn start(&mut self, name: &str) -> Result<(), DemoError> {
+    fn start(&mut self, name: &str, settings: &[(&str, &str)]) -> Result<(), DemoError> {
+        let variables = [("KVFS_CLUSTER_SECRET", SECRET)].iter().chain(settings);
         let dir = self.stopped_machine(name)?;
         std::fs::create_dir_all(dir.join("disk")).map_err(DemoError::io("making a disk"))?;
         let launch = Launch {
@@ -191,7 +197,9 @@ impl Servers {
             binary: self.binary.clone(),
             wrapper: Vec::new(),
             arguments: self.lines[name].split(' ').map(String::from).collect(),
-            variables: vec![("KVFS_CLUSTER_SECRET".into(), SECRET.into())],
+            variables: variables
+                .map(|&(name, value)| (name.into(), value.into()))
+                .collect(),
             dir,
             logs: self.dir.path().into(),
         };

@@ -49,6 +49,7 @@ pub const VERBS: &[Verb] = verbs! {
     "sites" "" &[], true;
     "kvfs" "ARGUMENT…" &["on", "until", "save", "time"], true;
     "wipe-metadata" "SERVER" &[], true;
+    "await-restore" "SERVER" &[], true;
     "wait-backup" "" &[], true;
     // Repairs.
     "repair" "ACTION" &["max"], true;

@@ -39,7 +39,7 @@ fn settings_and_disks_are_changed_by_name() {
     }
     let shell = &site.local;
     shell.run("bucket redundancy safe --copies 2");
-    shell.says("bucket policy safe", 0, "copies 2");
+    shell.says("bucket redundancy safe", 0, "copies 2");
 
     let path = site.servers[0].disks[1].clone();
     let disk = format!("a:{}", path.display());

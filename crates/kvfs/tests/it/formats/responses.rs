@@ -107,7 +107,11 @@ fn send(store: &RoleCluster, request: &Request) -> Value {
     let mut response = match request {
         Request::Command(arguments) => {
             let arguments = arguments.iter().map(String::as_str);
-            let arguments: Vec<_> = arguments.chain(["--output", "json"]).collect();
+            let mut arguments: Vec<_> = arguments.chain(["--output", "json"]).collect();
+            // Golden stores never change, so they name this command as it was called then.
+            if arguments.starts_with(&["bucket", "policy"]) {
+                arguments[1] = "redundancy";
+            }
             let output = super::run(&store.dir, &arguments);
             serde_json::from_slice(&output.stdout).unwrap()
         }

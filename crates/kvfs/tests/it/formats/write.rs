@@ -150,9 +150,9 @@ fn write_native(store: &RoleCluster) -> Vec<Request> {
     for line in [
         "mb empty",
         "mb striped",
-        "bucket policy striped --ec 2+1",
+        "bucket redundancy striped --ec 2+1",
         "mb pairs",
-        "bucket policy pairs --copies 2 -W 2 -R 1",
+        "bucket redundancy pairs --copies 2 -W 2 -R 1",
         "node relabel node-1 --domain rack-1 --weight 2",
     ] {
         kvfs(line);
@@ -169,8 +169,8 @@ fn write_native(store: &RoleCluster) -> Vec<Request> {
     requests.extend(["b/shards", "striped/k", "pairs/k", "b/deleted"].map(url));
     #[rustfmt::skip]
     let commands = [
-        "ls", "ls b", "stat b/chunks", "bucket policy striped", "bucket policy pairs",
-        "bucket policy b", "node list", "urlkey list",
+        "ls", "ls b", "stat b/chunks", "bucket redundancy striped", "bucket redundancy pairs",
+        "bucket redundancy b", "node list", "urlkey list",
     ];
     requests.extend(commands.map(command));
     requests
@@ -421,14 +421,14 @@ fn write_rewritten(store: &RoleCluster) -> Vec<Request> {
     owner.send("PUT rewritten", &[], "");
     run(
         &store.dir,
-        &["bucket", "policy", "rewritten", "--copies", "1"],
+        &["bucket", "redundancy", "rewritten", "--copies", "1"],
     );
     owner.send("PUT rewritten/whole", &[], "whole");
     let (line, document) = owner.upload("rewritten/parts", &["part".into()]);
     owner.send(&format!("POST {line}"), &[], &document);
     run(
         &store.dir,
-        &["bucket", "policy", "rewritten", "--copies", "3"],
+        &["bucket", "redundancy", "rewritten", "--copies", "3"],
     );
     run(&store.dir, &["bucket", "rewrite", "rewritten", "--wait"]);
     vec![
@@ -442,7 +442,10 @@ fn write_rewritten(store: &RoleCluster) -> Vec<Request> {
 /// metadata row, and one whose list takes two. The store has too few nodes to convert them.
 fn write_fallback(store: &RoleCluster) -> Vec<Request> {
     run(&store.dir, &["mb", "fallback"]);
-    run(&store.dir, &["bucket", "policy", "fallback", "--ec", "4+2"]);
+    run(
+        &store.dir,
+        &["bucket", "redundancy", "fallback", "--ec", "4+2"],
+    );
     let admin = User::create(store, "admin");
     admin.send("PUT fallback/short", &[], &"s".repeat(70_000));
     admin.send("PUT fallback/long", &[], &"l".repeat(540_000));

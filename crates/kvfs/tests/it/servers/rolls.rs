@@ -67,7 +67,7 @@ async fn cold_starts() -> Result<()> {
         let mut servers = Servers::started(count, 1).await?;
         put(&servers[0], 0..10).await?;
         servers[0]
-            .kvfs(&["bucket", "policy", BUCKET, "--copies", "1"])
+            .kvfs(&["bucket", "redundancy", BUCKET, "--copies", "1"])
             .await?;
         put(&servers[0], 10..40).await?;
         servers.kill();

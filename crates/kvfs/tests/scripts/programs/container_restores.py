@@ -1,7 +1,6 @@
 """The manual's restore and rollback work in both images. With `long`, also for their clusters.
 
-With `online`, the commands run inside the containers of running servers. Otherwise each offline command runs in a new
-container, so only the named volumes last from one command to the next.
+The commands run inside the containers of running servers.
 """
 
 import contextlib
@@ -41,12 +40,6 @@ class Service:
     def up(self, **variables):
         return self.image.run(f"server {self.disks}", self.volumes, **self.variables | variables)
 
-    def run(self, line, code=0):
-        """Works like `docker compose run --rm`, and returns the output."""
-        with self.image.run(line, self.volumes, **self.variables) as container:
-            assert container.process.wait(120) == code
-            return container.log.read_text()
-
 
 @contextlib.contextmanager
 def running(services, **variables):
@@ -84,17 +77,6 @@ def back_up(services):
     return target
 
 
-def complete_restore(services):
-    """Starts the servers, restores the data, and reads the object through each server."""
-    with running(services) as servers:
-        for server in servers:
-            until(
-                lambda server=server: server.process.poll() is not None or "backup fill" in server.exec("ready").stderr
-            )
-        assert "restored from the point of" in servers[0].kvfs("backup fill /backup")
-        check_contents(services, servers)
-
-
 def check_contents(services, servers):
     for service, server in zip(services, servers, strict=True):
         assert server.ready().kvfs("get demo/a -") == "hello"
@@ -103,20 +85,20 @@ def check_contents(services, servers):
         assert server.users() == ({10001} if service.image is PLAIN else {0})
 
 
-def restore_online(services, servers, flags=""):
+def restore(services, servers, flags=""):
     """Runs the two commands of a restore, as `docker exec` does."""
     assert "the store is now at the restore point" in servers[0].kvfs(f"cluster recover --from /backup {flags}")
     assert json.loads(servers[-1].kvfs("cluster resume --output json"))["hold_released"]
     check_contents(services, servers)
 
 
-def check_online(*services):
+def check_rollback_and_restore(*services):
     target = back_up(services)
     with running(services) as servers:
         first, *_ = [server.ready() for server in servers]
         for line in ["rm demo/a", "user remove annika", "bucket quota demo --objects 888"]:
             first.kvfs(line)
-        restore_online(services, servers, "--rollback")
+        restore(services, servers, "--rollback")
 
     for service in services:
         service.new_volumes(target)
@@ -127,54 +109,12 @@ def check_online(*services):
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", 9000)) as connection:
             connection.request("GET", "/minio/health/live")
             assert connection.getresponse().status == 200
-        restore_online(services, servers)
-    print(f"rolled back and restored online: {len(services)} x {services[0].image.entrypoint[0]}", flush=True)
-
-
-def check_offline(*services):
-    first = services[0]
-    target = back_up(services)
-    with running(services) as servers:
-        servers[0].ready().kvfs("rm demo/a")
-    first.run(f"backup restore /backup {first.disks} --force")
-    complete_restore(services)
-
-    for service in services:
-        service.new_volumes(target)
-    first.run(f"backup restore /backup {first.disks}")
-    complete_restore(services)
-    print(f"rolled back and restored: {len(services)} x {first.image.entrypoint[0]} server {first.disks}", flush=True)
-    return target
-
-
-def check_wrong_places(target):
-    # Without the disks, the command could only write into the anonymous volume of the image.
-    for image in [PLAIN, MINIO]:
-        service = Service(image, "/export", ["/export"])
-        service.new_volumes(target)
-        assert "name its disks" in service.run("backup restore /backup", 2)
-
-    # Here the wrong place lasts, so it is the server that has to notice the mistake.
-    service = Service(MINIO, "/data/d{1...2}", ["/data"])
-    service.new_volumes(target)
-    assert "no store that --force could roll back" in service.run("backup restore /backup --force", 2)
-    service.run("backup restore /backup")
-    assert "--data-dir /data/d1/.kvfs" in service.run(f"server {service.disks}", 4)
-    service.run("backup restore /backup --data-dir /data/d1/.kvfs")
-    complete_restore([service])
-
-    service = Service(MINIO, "/data", ["/data"])
-    service.new_volumes(target)
-    assert "into /data/.kvfs:" in service.run("backup restore /backup --data-dir /data")
+        restore(services, servers)
+    print(f"rolled back and restored: {len(services)} x {services[0].image.entrypoint[0]}", flush=True)
 
 
 DRIVES = ["/data1", "/data2"]
-if "online" in sys.argv:
-    check_rollback_and_restore = check_online
-    check_online(Service(PLAIN, "", ["/data"]))
-else:
-    check_rollback_and_restore = check_offline
-    check_wrong_places(check_offline(Service(PLAIN, "", ["/data"])))
+check_rollback_and_restore(Service(PLAIN, "", ["/data"]))
 check_rollback_and_restore(Service(MINIO, "/data{1...2}", DRIVES))
 if IS_LONG:
     check_rollback_and_restore(Service(MINIO, "", ["/data"]))

@@ -128,7 +128,7 @@ def unmounted():
         assert list(ROOT.glob("d1/.kvfs/meta.before-*/tables.redb"))
         until_four_disks_are_safe()
         leaving = copies()[0]
-        kvfs("cluster", "remove", kvfs("status")["servers"][0]["name"], "--disk", leaving[1:])
+        kvfs("disk", "remove", f"{kvfs('status')['servers'][0]['name']}:{leaving[1:]}")
         until(lambda: leaving not in copies() and len(copies()) == 2)
 
 

@@ -1,4 +1,6 @@
-"""`kvfs backup` with real servers: `properties` or `mishaps`, each also `long`; `targets`; `upgrade`; `golden`; `write PATH`."""
+"""`kvfs backup` with real servers: `properties` or `mishaps`, each also `long`; `targets`; `upgrade`; `old-store`;
+`golden`; `write PATH`.
+"""
 
 import contextlib
 import json
@@ -91,11 +93,11 @@ def check_properties():
         for name in buckets:
             drill = Server(f"from-{name}")
             assert drill.backup(f"check {targets[name]} --content")["problems"] == []
-            drill.restore(f"{targets[name]} --at {before}").fill(targets[name])
+            drill.restore(f"{targets[name]} --at {before}")
             properties.compare(drill, expected)
             drill.kill()
 
-    spare = Server("spare", 2, KVFS_S3_DAY="1s").restore(f"../target --at {before}")
+    spare = Server("spare", 2, KVFS_S3_DAY="1s").restore_metadata(f"../target --at {before}")
     check_permissions(spare)
     filled = spare.fill()
     assert filled["hold"] is None, f"{filled}\n{spare.log()[-3000:]}"
@@ -129,14 +131,7 @@ def check_reports(site, names):
 
 def roll_back(site, time):
     first, *others = site
-    for server in site:
-        server.stop()
-    first.restore(f"../target --at {time} --force")
-    for server in others:
-        server.start()
-    for server in others:
-        server.until_fill_needed()
-    filled = first.fill()
+    filled = first.recover(f"../target --at {time} --rollback")["data"]
     for server in others:
         server.ready()
     first.pull()
@@ -146,8 +141,8 @@ def roll_back(site, time):
 def check_permissions(server):
     """Only the admin token gives orders, and the token of a key file only pulls."""
     root = server.store()
-    for line in ["add x", "remove target", "fill target --key target.key", "resume"]:
-        assert "admin token" in server.run(f"backup {line}", 4, ".", **root.as_own())
+    for line in ["backup add x", "backup remove target", "backup fill target --key target.key", "cluster resume"]:
+        assert "admin token" in server.run(line, 4, ".", **root.as_own())
     session = json.loads(server.send("POST", "/v1/session", json.dumps({"id": root.key, "secret": root.secret}))[1])[
         "session"
     ]
@@ -178,7 +173,7 @@ def check_pause(server, receiver):
     server.until("the event waits", lambda status: status["readers"][0]["lag_seconds"] >= 4, "status")
     assert receiver.events() == [] and "rules-paused" in server.warnings()
     s3.head_object(Bucket="expiring", Key="a")
-    server.backup("resume")
+    server.run("cluster resume")
     until(lambda: receiver.events() and refusal(s3.head_object, Bucket="expiring", Key="a") == "404")
     assert "rules-paused" not in server.warnings()
 
@@ -190,9 +185,10 @@ def fail_back(spare, expected):
     assert spare.pull()["round"]["bytes"] < MIB
     spare.kill()
     home = Server("home", 2).restore()
-    home.fill()
     properties.compare(home, expected)
     if IS_LONG:
+        # The rules stay paused, so that they change none of the properties.
+        home.run("meta release-hold --force")
         site = [Server(name, 2, home).start().ready() for name in "abc"]
         site[0].run("cluster remove home")
         home.destroy()
@@ -220,7 +216,7 @@ def check_mishaps():
     check_mount_point(source)
     source.destroy()
 
-    server = Server("restored").restore()
+    server = Server("restored").restore_metadata()
     for _ in range(kills):
         # More than all requests that are in flight, so that some have ended.
         link = Link(server, 60 * MIB)
@@ -239,12 +235,13 @@ def check_mishaps():
 
     server.pull()
     server.store().s3.delete_object(Bucket="docs", Key="0")
-    assert "stop its server" in server.backup("restore ../target --force", 4)
+    in_place = "meta restore --from ../target --data-dir kvfs-data/meta --force"
+    assert "kvfs cluster recover --from" in server.with_secrets(in_place, 4)
     assert roll_back([server], server.newest_time())["bytes"] < 17 * MIB
     server.has({"0": objects["0"]})
+    server.run("cluster resume")
     check_lost_disk(server, objects)
     check_new_secret(rotated.ready())
-    check_absent_disks()
     print(f"run and fill continued after a kill, {kills} of {kills} times")
 
 
@@ -314,23 +311,6 @@ def check_lost_disk(server, objects):
     server.kill()
 
 
-def check_absent_disks():
-    """A rollback is unfinished without a disk or a server of its point, although no object is lost."""
-    first = Server("first", 3, KVFS_BUCKETS="docs").start().ready()
-    other = Server("other", 1, first).start().ready()
-    first.store().s3.put_object(Bucket="docs", Key="a", Body=b"kept")
-    first.add("absent")
-    first.pull("../absent", "absent")
-    first.stop()
-    other.kill()
-    shutil.rmtree(first.disks.pop())
-    first.restore("../absent --force")
-    assert [disk.split(":")[0] for disk in first.backup("fill ../absent", 10)["disks_down"]] == ["first", "other"]
-    other.start().ready()
-    until(lambda: len(first.backup("fill ../absent", 10)["disks_down"]) == 1)
-    first.has({"a": b"kept"})
-
-
 def check_new_secret(server):
     server.store().s3.put_object(Bucket="docs", Key="a", Body=b"old", ServerSideEncryption="AES256")
     server.add("old")
@@ -353,20 +333,17 @@ def check_new_secret(server):
     server.kill()
 
     newest = Server("newest", KVFS_CLUSTER_SECRET=NEW_SECRET)
+    restore = "meta restore --data-dir ../refused --from"
     assert [point["has_secret"] for point in newest.backup("list ../second")["points"]] == [False, True, True]
-    assert "KVFS_OLD_CLUSTER_SECRET" in newest.backup(f"restore ../second --at {before}", 4)
+    assert "KVFS_OLD_CLUSTER_SECRET" in newest.with_secrets(f"{restore} ../second --at {before}", 4)
     # Only the old key file opens this copy of the target. The check must fail, because the restore does.
     newest_key = newest.backup("list ../second")["points"][-1]["secret"]
     shutil.copytree("second", "without-key", ignore=shutil.ignore_patterns(newest_key))
-    assert "no given key" in newest.backup("restore ../without-key --key ../old.key", 4)
+    assert "no given key" in newest.with_secrets(f"{restore} ../without-key", 4)
     assert "only the cluster secret" in newest.backup("check ../without-key --key ../old.key", 4)
     earlier = Server("earlier", **both)
-    for restored, at in [(newest, ""), (earlier, f"--at {before}")]:
-        restored.backup(f"restore ../second {at}")
-        restored.start()
-    for restored, body in [(newest, b"new"), (earlier, b"old")]:
-        restored.until_fill_needed().fill("../second")
-        restored.has({"a": body})
+    for restored, at, body in [(newest, "", b"new"), (earlier, f"--at {before}", b"old")]:
+        restored.restore(f"../second {at}").has({"a": body})
         restored.kill()
 
 
@@ -462,10 +439,24 @@ def check_upgrade():
 
     for name, at in ("early", ""), ("late", f"--at {old_point}"):
         restored = Server(f"from-{name}").restore(f"../{name} {at}")
-        restored.fill(f"../{name}")
         restored.has(objects)
         restored.kill()
     print("both backups ran during the upgrade, and restore all objects")
+
+
+def check_old_store():
+    """The commands of this release name the store as the side to upgrade, and a backup run still protects it."""
+    server = Server("source", KVFS_BUCKETS="docs")
+    server.binary = os.environ["KVFS_RELEASE_0_8_BIN"]
+    server.start().ready().store().s3.put_object(Bucket="docs", Key="a", Body=b"old")
+    Path("target.key").write_text(json.dumps(server.kvfs("backup", "add", "target")))
+    assert "Upgrade the store" in str(server.pull()["warnings"])
+    for line in ["backup add other", "backup remove target", "backup fill ../target", "cluster resume"]:
+        assert "Upgrade the store" in server.with_secrets(line, 4), line
+    assert [backup["name"] for backup in server.kvfs("status")["offsite"]] == ["target"]
+    server.kill()
+    Server("restored").restore().has({"a": b"old"})
+    print("each command has said that the store must be upgraded")
 
 
 def write_golden():
@@ -519,7 +510,7 @@ def check_golden():
         assert ("monthly" in plan["points"][0]["reasons"]) == (target.format == 2), plan
         server.backup("get target docs/large large")
         assert Path(server.name, "large").read_bytes() == noise("large", 256 * 1024 + 1)
-        server.restore("target").fill("target")
+        server.restore("target")
         properties.compare(server, json.loads((golden / "expected.json").read_text()))
         server.kill()
         for pack in Path(server.name, "target/packs").iterdir():
@@ -535,6 +526,7 @@ prepare_directory()
     "mishaps": check_mishaps,
     "targets": check_targets,
     "upgrade": check_upgrade,
+    "old-store": check_old_store,
     "golden": check_golden,
     "write": write_golden,
 }[sys.argv[1]]()

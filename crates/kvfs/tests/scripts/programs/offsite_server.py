@@ -50,10 +50,11 @@ class Server(Machine):
         )
         return json.loads(done.stdout) if done.stdout else done.stderr
 
+    def with_secrets(self, line, code=0):
+        return self.run(line, code, **{name: value for name, value in self.settings.items() if "SECRET" in name})
+
     def backup(self, line, code=0):
-        return self.run(
-            f"backup {line}", code, **{name: value for name, value in self.settings.items() if "SECRET" in name}
-        )
+        return self.with_secrets(f"backup {line}", code)
 
     def add(self, name="target"):
         Path(f"{name}.key").write_bytes(
@@ -69,8 +70,23 @@ class Server(Machine):
     def newest_time(self, target="../target"):
         return self.backup(f"list {target}")["points"][-1]["time"]
 
+    def recover(self, arguments="../target"):
+        """Restores a backup into the running store, and returns the report."""
+        report = self.with_secrets(f"cluster recover --from {arguments}")
+        self.ready()
+        return report
+
     def restore(self, arguments="../target"):
-        self.backup(f"restore {arguments}")
+        """Starts this empty server, and restores a backup into it."""
+        self.settings["KVFS_AWAIT_RESTORE"] = "true"
+        self.start()
+        until(Path(self.name, "kvfs-data/client.toml").exists)
+        self.recover(arguments)
+        return self
+
+    def restore_metadata(self, arguments="../target"):
+        """Starts this empty server with only the metadata of a backup, so that it waits for `kvfs backup fill`."""
+        self.with_secrets(f"meta restore --data-dir kvfs-data/meta --from {arguments}")
         return self.start().until_fill_needed()
 
     def until_fill_needed(self):

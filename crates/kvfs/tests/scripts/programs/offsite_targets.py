@@ -141,7 +141,7 @@ def check_bucket(server):
         bucket.fault = lambda request, path, fault=fault: path == first and request.command == "GET" and fault(request)
         assert f"packs/{first.name} is damaged" in server.backup(f"check {url} --content --at p1", 11)["problems"]
     assert server.pull(url, "mock", code=10)["check"]["failure"] is None
-    server.backup(f"restore {url} --data-dir ../from-mock")
+    server.with_secrets(f"meta restore --from {url} --data-dir ../from-mock")
 
     # A lock refuses deletes for a while, and afterwards the bucket only adds delete markers.
     age("mock", 2)
@@ -213,8 +213,13 @@ def check_newer_release(server):
     intact, notes = newest.read_bytes(), sorted(os.listdir("disk/notes"))
     for change in [{"level": 1000}, {"backup": "00"}, {"lists": "in another form"}]:
         rewrite("disk", newest, lambda point, change=change: point | change)
-        for line in ["check ../disk", "restore ../disk --data-dir ../newer", "prune ../disk --keep 1d"]:
-            assert "upgrade this program" in server.backup(line, 4), (change, line)
+        for line in [
+            "backup check ../disk",
+            "backup prune ../disk --keep 1d",
+            "cluster recover --from ../disk --rollback",
+            "meta restore --from ../disk --data-dir ../newer",
+        ]:
+            assert "upgrade this program" in server.with_secrets(line, 4), (change, line)
         newest.write_bytes(intact)
     assert sorted(os.listdir("disk/notes")) == notes, "nothing is recorded as damage"
 

@@ -1,6 +1,6 @@
 """Rolls one of two sites back after ransomware, twice: its operator first keeps the rollback, and then catches up.
 
-With `online`, the server keeps running during its rollback, and a drill on another machine follows. With `rebuilt`,
+With `online`, the other site is off during the second rollback, and a drill on another machine follows. With `rebuilt`,
 the site is restored on a new machine from its newest point, and fails back with and without a resync. With `waiting`,
 nothing is restored, and the operator only waits for a rule.
 """
@@ -64,36 +64,32 @@ def back_up_and_attack():
     put(a, "ransom", b"pay")
 
 
-def attack_and_roll_back():
-    back_up_and_attack()
-    a.stop()
-    kvfs(a, "backup restore ../target --force")
-    a.start().until("it waits for its data", lambda status: "fill-needed" in str(status["warnings"]), "status")
-    kvfs(a, "backup fill ../target")
-    a.ready().until(
-        "the status names the choice", lambda status: "--keep-rollback" in str(status["warnings"]), "status"
-    )
+def check_choices():
+    def attack_and_roll_back(point):
+        back_up_and_attack()
+        kvfs(a, f"cluster recover --from ../target --at {point} --rollback")
+        a.ready().until(
+            "the status names the choice", lambda status: "--keep-rollback" in str(status["warnings"]), "status"
+        )
 
-    # This change makes site B contact site A at once.
-    b.store().s3.put_object(Bucket="docs", Key="of-b", Body=b"new")
-    until(lambda: "was rolled back" in kvfs(b, "bucket replicate docs").stdout)
-    assert objects(a)["report"] == b"good"
+        # This change makes site B contact site A at once.
+        b.store().s3.put_object(Bucket="docs", Key="of-b", Body=b"new")
+        until(lambda: "was rolled back" in kvfs(b, "bucket replicate docs").stdout)
+        assert objects(a)["report"] == b"good"
 
-
-def check_offline():
-    attack_and_roll_back()
-    assert json.loads(kvfs(a, "backup resume --keep-rollback --output json").stdout)["rollback"] == "keep"
+    attack_and_roll_back("p1")
+    assert a.kvfs("cluster", "resume", "--keep-rollback")["rollback"] == "keep"
     assert "rollback  2 keys" in kvfs(a, "bucket replicate docs --wait 2m").stdout
     assert objects(b)["report"] == b"good"
     assert "2 rolled back" in kvfs(a, "bucket replicate").stdout
     kvfs(b, "bucket replicate docs --wait 2m")
     assert objects(a) == objects(b) == {"report": b"good", "of-b": b"new"}
 
-    attack_and_roll_back()
-    assert "--keep-rollback" in kvfs(a, "backup resume", 4).stderr
+    attack_and_roll_back("p2")
+    assert "--keep-rollback" in kvfs(a, "cluster resume", 4).stderr
     assert "was rolled back" in kvfs(b, "bucket replicate docs --resync --wait 2s", 1).stdout
     assert objects(a)["report"] == b"good"
-    kvfs(a, "backup resume --catch-up")
+    kvfs(a, "cluster resume --catch-up")
     kvfs(b, "bucket replicate docs --wait 2m")
     assert objects(a) == objects(b) == {"report": b"bad", "ransom": b"pay", "of-b": b"new"}
 
@@ -120,8 +116,7 @@ def check_online():
     kvfs(a, repeated.split("to roll it back again, run: kvfs ")[1].splitlines()[0])
     assert a.ready().kvfs("cluster", "resume", "--keep-rollback")["rollback"] == "keep"
     assert a.kvfs("cluster", "resume", "--catch-up")["rollback"] == "catch-up"
-    for command in ("cluster", "backup"):
-        assert a.kvfs(command, "resume", "--catch-up")["rollback"] is None, "no rollback is left"
+    assert a.kvfs("cluster", "resume", "--catch-up")["rollback"] is None, "no rollback is left"
     b.start().ready()
     for machine in (a, b):
         kvfs(machine, "bucket replicate docs --wait 2m")
@@ -163,7 +158,7 @@ def check_keeping_the_newest_point():
 def check_failbacks():
     resync = (b, "bucket replicate docs --to other --resync")
     for name, steps in {
-        "resync first": [resync, (a, "backup resume")],
+        "resync first": [resync, (a, "cluster resume")],
         "resync last": [(a, "cluster resume --catch-up"), resync],
         "plain": [(a, "cluster resume")],
     }.items():
@@ -182,8 +177,7 @@ def check_site_that_only_receives():
     kvfs(a, "bucket replicate docs --to other --off")
     back_up()
     rebuild()
-    for command in ("cluster", "backup"):
-        assert "would catch up: docs" in kvfs(a, f"{command} resume --keep-rollback", 4).stderr
+    assert "would catch up: docs" in kvfs(a, "cluster resume --keep-rollback", 4).stderr
     assert "rules-paused" in str(a.kvfs("status")["warnings"])
     assert "would catch up: docs" in kvfs(a, "cluster resume --keep-rollback --force").stderr
 
@@ -245,4 +239,4 @@ elif "rebuilt" in sys.argv:
     check_failbacks()
     check_site_that_only_receives()
 else:
-    check_offline()
+    check_choices()

@@ -132,8 +132,7 @@ def crashed_store():
     server.start().ready().run("keys disable kept-key")
     server.run("keys remove new-root")
     server.kill()
-    report = server.backup("restore ../target --force")
-    server.start().until_fill_needed().fill()
+    report = server.start().recover("../target --rollback")["plan"]
     until(lambda: reads("new-root", "8 bytes!") == 200)
     assert reads("root", "8 bytes!") == reads("kept-key") == reads("suspended-key") == 403
     assert sorted(report["disabled_keys"]) == sorted([*REVOKED_KEYS, "kept-key"]), report

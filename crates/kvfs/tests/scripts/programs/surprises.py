@@ -174,10 +174,10 @@ def reader_who_still_writes(b):
 
 
 @check
-def policy_means_redundancy(b):
-    run(f"bucket policy {b}", "redundancy", f"kvfs bucket access {b}")
-    run(f"bucket policy {b} --copies 1")
-    run(f"bucket policy {b}", f"kvfs bucket access {b}")
+def policy_and_restore_name_their_commands(b):
+    run(f"bucket policy {b}", "kvfs bucket redundancy", "kvfs bucket access", code=2)
+    run("backup restore target", "kvfs cluster recover --from", code=2)
+    run("backup resume", "kvfs cluster resume", code=2)
 
 
 @check
@@ -250,13 +250,13 @@ def removal_asks_before_it_lowers_the_protection(_):
     server = Machine("a", 4).start()
     try:
         server.ready().until_safe()
-        remove = "cluster remove a --client a/kvfs-data/client.toml --disk"
+        remove = "disk remove --client a/kvfs-data/client.toml a:"
         # Three disks still hold three copies.
-        assert "[y/N]" not in run(f"{remove} 4", f"remove the disk a:{server.disks[3]}", reply="n")
-        run(f"{remove} 3", "only two copies", "[y/N]", reply="n", code=1)
+        assert "[y/N]" not in run(f"{remove}4", f"remove the disk a:{server.disks[3]}", reply="n")
+        run(f"{remove}3", "only two copies", "[y/N]", reply="n", code=1)
         assert [disk["state"] for disk in server.kvfs("disk", "list")] == ["In"] * 3
-        assert "[y/N]" not in run(f"{remove} 3 --yes", "removed", reply="n")
-        assert "[y/N]" not in run(f"{remove} 2", "one disk is left", "removed")
+        assert "[y/N]" not in run(f"{remove}3 --yes", "removed", reply="n")
+        assert "[y/N]" not in run(f"{remove}2", "one disk is left", "removed")
     finally:
         server.kill()
 

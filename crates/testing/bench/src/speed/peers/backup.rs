@@ -56,11 +56,11 @@ async fn against_rclone(objects: u64, size: u64, factor: f64) -> Result<()> {
         format!("{percent:.2} %"),
     );
 
-    let [_, fill] = store.bring_back().await?;
+    let restore = store.bring_back().await?;
     store.servers[0].exchange()?;
     store.servers.start().await?;
     let up = store.time("rclone", "sync files store:bench").await?;
-    for (name, own, other) in [("backup", backup, down), ("fill", fill, up)] {
+    for (name, own, other) in [("backup", backup, down), ("restore", restore, up)] {
         let ratio = other.0 / own.0;
         goal(
             &format!("{name} of {objects} objects"),
@@ -79,10 +79,10 @@ async fn growth() -> Result<()> {
         let mut store = Source::filled(objects, TINY).await?;
         let backup = store.back_up().await?;
         let get = store.get_one().await?;
-        let [restore, fill] = store.bring_back().await?;
-        runs.push([backup, get, restore, fill]);
+        let restore = store.bring_back().await?;
+        runs.push([backup, get, restore]);
     }
-    for (nth, name) in ["backup", "get", "restore", "fill"].into_iter().enumerate() {
+    for (nth, name) in ["backup", "get", "restore"].into_iter().enumerate() {
         let (seconds, mib) = runs[1][nth];
         let factor = seconds / runs[0][nth].0;
         goal(
@@ -166,24 +166,19 @@ impl Source {
         self.time("kvfs", &line).await
     }
 
-    /// Returns the costs of restoring the metadata, and then the object data, on an empty machine.
-    async fn bring_back(&mut self) -> Result<[Cost; 2]> {
+    /// Returns the cost of restoring the store on an empty machine.
+    async fn bring_back(&mut self) -> Result<Cost> {
         self.servers[0].exchange()?;
-        let restore = self
-            .time("kvfs", "backup restore target --data-dir a/kvfs-data")
-            .await?;
+        self.servers.set("KVFS_AWAIT_RESTORE", "true");
         self.servers.spawn()?;
         self.servers[0]
-            .until_unready("/readyz", "backup fill")
+            .until_unready("/readyz", "a restore")
             .await?;
-        let fill = self
-            .time(
-                "kvfs",
-                "backup fill target --client a/kvfs-data/client.toml",
-            )
-            .await?;
+        let line = "cluster recover --from target --client a/kvfs-data/client.toml";
+        let restore = self.time("kvfs", line).await?;
+        self.servers.set("KVFS_AWAIT_RESTORE", "false");
         self.send(Get, 0..10).await?;
-        Ok([restore, fill])
+        Ok(restore)
     }
 
     fn packs(&self) -> Result<Vec<u64>> {

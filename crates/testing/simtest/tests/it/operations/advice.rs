@@ -126,7 +126,7 @@ fn two_servers_shrink_to_one_disk() {
         expect(
             &site,
             0,
-            "kvfs cluster remove server1 --disk /mnt/d9",
+            "kvfs disk remove server1:/mnt/d9",
             3,
             "only server1:/mnt/d1",
         )
@@ -134,7 +134,7 @@ fn two_servers_shrink_to_one_disk() {
         expect(
             &site,
             0,
-            "kvfs cluster remove server1 --disk /mnt/d1/",
+            "kvfs disk remove server1:/mnt/d1/",
             0,
             "one disk is left",
         )
@@ -149,7 +149,7 @@ fn two_servers_shrink_to_one_disk() {
 fn new_disk_is_used_with_its_own_size() {
     on_one_thread(async {
         let site = start(Shape::of(&[3])).await;
-        expect(&site, 0, "kvfs cluster remove server1 --disk 3", 0, "").await;
+        expect(&site, 0, "kvfs disk remove server1:3", 0, "").await;
         for path in ["/mnt/d3", "/mnt/d1"] {
             site.exchange_for_used_disk(0, path.as_ref());
             site.files(0).mount(path.as_ref(), Some(10 << 40));

@@ -259,7 +259,6 @@ fn restored_store_is_unready_and_takes_only_its_own_bytes() {
             let why = site.clients[0].probe(path).await.unwrap_err();
             assert!(why.contains("kvfs backup fill"), "{why}");
         }
-        // Release 0.6 looks for this command in the stored reason why deletes are suspended.
         let hold = site.status(0).await.unwrap().hold_deletes.unwrap();
         assert!(hold.contains("kvfs backup fill"), "{hold}");
         let next = site.status(0).await.unwrap().verdict.unwrap().next.unwrap();
@@ -291,20 +290,11 @@ fn store_is_rolled_back_in_place() {
         expect(&site, 0, "kvfs gc --apply", 0, "").await;
         put(&site, 0, 5..6).await;
         far.run_once().await.unwrap();
-        for nth in 0..3 {
-            site.cluster.stop(Server(nth)).await;
-        }
         let first = far.points().await[0];
-        far.restore_to(site.files(0), first, false)
-            .await
-            .unwrap_err();
-        far.restore_to(site.files(0), first, true).await.unwrap();
-        site.switch_all_on();
-        pass(30 * SECOND).await;
-
-        let data_restore = far.restore_data(&site).await;
+        let restored = far.roll_back(&site, first, false).await.unwrap();
+        let data_restore = restored.data.unwrap();
         assert!(
-            (1..5).contains(&data_restore.sent_units) && data_restore.hold.is_some(),
+            (1..5).contains(&data_restore.sent_units),
             "{data_restore:?}"
         );
         read(&site, 2, 0..5).await;
@@ -316,11 +306,11 @@ fn store_is_rolled_back_in_place() {
         .await;
         for line in ["kvfs status", "kvfs status -v"] {
             let text = site.run(0, line).await.text;
-            assert!(text.contains("kvfs meta release-hold"), "{text}");
+            assert!(text.contains("kvfs cluster resume"), "{text}");
             assert!(!text.contains("kvfs backup fill"), "{text}");
         }
         expect(&site, 0, "kvfs gc --apply", 0, "deletes are on hold").await;
-        expect(&site, 0, "kvfs meta release-hold --force", 0, "").await;
+        expect(&site, 0, "kvfs cluster resume", 0, "").await;
         until_verdict(&site, 0, HealthCode::Safe).await;
         far.run_once().await.unwrap();
         assert_eq!(far.points().await.len(), 3);

@@ -131,11 +131,8 @@ fn status_names_the_command_that_completes_a_removal() {
 fn removal_converts_the_objects_only_with_consent() {
     on_one_thread(async {
         let site = with_stripes().await;
-        let older = "kvfs cluster remove server1 --disk 6 --yes";
-        for line in [REMOVE, older] {
-            expect(&site, 0, line, 4, "redundancy of the store to copies").await;
-            expect(&site, 0, line, 4, &format!("`{CONVERT}`")).await;
-        }
+        expect(&site, 0, REMOVE, 4, "redundancy of the store to copies").await;
+        expect(&site, 0, REMOVE, 4, &format!("`{CONVERT}`")).await;
         assert_eq!(redundancy(&site).await.ec.as_deref(), Some("4+2"));
 
         let result = json_of(&site, CONVERT).await;

@@ -94,13 +94,13 @@ fn disk_is_not_drained_while_puts_need_it() {
         let site = start(Shape::of(&[3])).await;
         site.mounts(0).fail("/mnt/d3".as_ref(), MountFault::Dead);
         pass(15 * SECOND).await;
-        let remove = "kvfs cluster remove server1 --disk 2";
+        let remove = "kvfs disk remove server1:2";
         for line in [remove, "kvfs node drain 2.server1.kvfs:9002"] {
             expect(&site, 0, line, 4, "down: server1:/mnt/d3").await;
         }
         put(&site, 0, 5..6).await;
 
-        expect(&site, 0, "kvfs cluster remove server1 --disk 3", 0, "").await;
+        expect(&site, 0, "kvfs disk remove server1:3", 0, "").await;
         expect(&site, 0, remove, 0, "one disk is left").await;
         put(&site, 0, 6..7).await;
         read(&site, 0, 0..7).await;

@@ -300,7 +300,7 @@ fn refused_removal_names_an_unfinished_upload() {
         )
         .await;
 
-        let remove = "kvfs cluster remove server1 --disk 6";
+        let remove = "kvfs disk remove server1:6";
         expect(&site, 0, remove, 4, "data/left (4+2)").await;
         call(Method::DELETE, &[("uploadId", id)], Vec::new()).await;
         expect(&site, 0, remove, 0, "removed").await;

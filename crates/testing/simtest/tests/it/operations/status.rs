@@ -64,7 +64,7 @@ fn check_knows_the_quorum_of_each_bucket() {
         expect(
             &site,
             0,
-            "kvfs bucket policy data --copies 3 --write-quorum 3",
+            "kvfs bucket redundancy data --copies 3 --write-quorum 3",
             0,
             "",
         )

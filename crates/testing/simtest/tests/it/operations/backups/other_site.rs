@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use anyhow::Result;
 use api::offsite::{KeyFile, OperatorRequest};
+use api::restore::RestoreOptions;
 use bootstrap::BackupKey;
 use client::{Http, HttpAdmin};
 use futures_util::FutureExt;
 use offsite::{
-    CheckDepth, CheckReport, Context, DirectoryTarget, FileName, Repository, RetentionPolicy,
-    Runner, RunnerOptions, StepReport, StoreClient,
+    CheckDepth, CheckReport, Context, DirectoryTarget, FileName, OnlineRestore,
+    OnlineRestoreReport, Repository, RetentionPolicy, Runner, RunnerOptions, StepReport,
+    StoppedCoordinator, StoreClient,
 };
 use sim::configs::SERVER_DIR;
 use sim::process_id::ProcessId::Server;
@@ -129,21 +131,51 @@ impl OtherSite {
             .unwrap()
     }
 
-    /// Writes the metadata of a point to a machine.
+    /// Writes the metadata of a point to an empty machine, as `kvfs meta restore` does.
     pub async fn restore_to(
         &self,
         machine: &SimDisk,
         point: FileName,
         force: bool,
-    ) -> Result<offsite::OfflineRestoreReport> {
+    ) -> Result<offsite::MetadataRestoreReport> {
         let context = Context {
             disk: Arc::new(machine.clone()),
             ..self.context.clone()
         };
         let repository = Repository::open(context).await?;
-        // No key changes in these tests, so the restore need not decrypt any.
-        let sealer = bootstrap::seal::Sealer::default();
-        offsite::restore(&repository, point, Path::new(SERVER_DIR), force, sealer).await
+        let coordinator = StoppedCoordinator {
+            dir: Path::new(SERVER_DIR).join("meta"),
+            own_address: None,
+            // No key changes in these tests, so the restore need not decrypt any.
+            sealer: bootstrap::seal::Sealer::default(),
+        };
+        offsite::restore_metadata(&repository, point, coordinator, force).await
+    }
+
+    /// Runs `kvfs cluster recover --from TARGET --rollback` on the first server.
+    pub async fn roll_back(
+        &self,
+        site: &Site,
+        point: FileName,
+        force: bool,
+    ) -> Result<OnlineRestoreReport> {
+        let mut secret = None;
+        site.cluster.configure(Server(0), |config| {
+            secret.clone_from(&config.secrets.cluster)
+        });
+        let restore = OnlineRestore {
+            repository: &self.open().await,
+            connect: &|| Ok(site.clients[0].admin()),
+            secret: &secret.unwrap(),
+            options: RestoreOptions {
+                at: Some(point.id()),
+                rollback: true,
+                force,
+                ..RestoreOptions::default()
+            },
+            select: &|| Ok(point),
+        };
+        Box::pin(restore.run(|_| Ok(()))).await
     }
 
     /// Asserts that the target has all chunks of each point that it lists.

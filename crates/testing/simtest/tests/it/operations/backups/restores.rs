@@ -27,7 +27,7 @@ fn old_servers_keep_their_later_objects_until_the_operator_chooses() {
         site.cluster.cut(&[0, 1, 2].map(Server));
         site.wipe(0);
         pass(10 * SECOND).await;
-        restore_first(&far, &site, 0, false).await;
+        restore_first(&far, &site, 0).await;
         site.switch_on(0);
         pass(15 * SECOND).await;
         far.restore_data(&site).await;
@@ -56,7 +56,7 @@ fn old_servers_keep_their_later_objects_until_the_operator_chooses() {
 fn store_ignores_a_drill_with_its_own_settings() {
     on_one_thread(async {
         let (site, far) = start_backup(THREE).await;
-        restore_first(&far, &site, SPARE, false).await;
+        restore_first(&far, &site, SPARE).await;
         site.cluster.stop(Server(2)).await;
         pass(10 * SECOND).await;
         site.switch_on_with(SPARE, &site.machines[&0], |_| {});
@@ -72,20 +72,29 @@ fn store_ignores_a_drill_with_its_own_settings() {
 }
 
 #[test]
-fn second_drill_on_one_machine_is_no_rollback() {
+fn metadata_of_a_server_is_not_replaced_while_it_is_stopped() {
+    on_one_thread(async {
+        let (site, far) = start_backup(ONE).await;
+        site.cluster.stop(Server(0)).await;
+        let point = far.points().await[0];
+        let refusal = far.restore_to(site.files(0), point, true).await;
+        let refusal = refusal.unwrap_err().to_string();
+        assert!(refusal.contains("kvfs cluster recover --from"), "{refusal}");
+    })
+}
+
+#[test]
+fn second_drill_on_one_machine_needs_no_disk_of_the_real_store() {
     on_one_thread(async {
         let (_real, far) = start_backup(ONE).await;
         let point = far.points().await[0];
         let spare = far.start_restored(1, point, &[1]).await;
-        spare.cluster.stop(Server(0)).await;
-        let refusal = far
-            .restore_to(spare.files(0), point, true)
-            .await
-            .unwrap_err();
-        assert!(
-            refusal.to_string().contains("none of the disks"),
-            "{refusal}"
-        );
+        far.restore_data(&spare).await;
+        // The spare machine has none of the disks of the point, so it must not wait for them.
+        let restored = far.roll_back(&spare, point, false).await.unwrap();
+        assert_eq!(restored.data.unwrap().disks_down, [""; 0]);
+        assert_eq!(spare.status(0).await.unwrap().nodes.len(), 1);
+        read(&spare, 0, 0..5).await;
     })
 }
 
@@ -127,7 +136,7 @@ fn unfinished_copy_of_a_target_names_a_whole_point() {
             error.ends_with(&format!("--at {}", points[0].id())),
             "{error}"
         );
-        restore_first(&far, &site, SPARE, false).await;
+        restore_first(&far, &site, SPARE).await;
     })
 }
 
@@ -154,10 +163,6 @@ fn rollback_of_a_full_store_names_the_commands_that_free_space() {
                 pass(10 * SECOND).await;
             }
         }
-        site.cluster.stop(Server(0)).await;
-        restore_first(&far, &site, 0, true).await;
-        site.switch_on(0);
-        pass(15 * SECOND).await;
 
         // Shrink the disk until it has space for only half of the object.
         let resize = |bytes| {
@@ -172,15 +177,15 @@ fn rollback_of_a_full_store_names_the_commands_that_free_space() {
         resize((1 << 30) - free_bytes + 500_000);
         pass(10 * SECOND).await;
 
-        let error = restore_data_from(far.context.clone(), &site)
-            .await
-            .unwrap_err()
-            .to_string();
+        let point = far.points().await[0];
+        let error = far.roll_back(&site, point, true).await.unwrap_err();
+        let error = format!("{error:#}");
         assert!(error.contains("release-hold"), "{error}");
         for command in error.split('`').filter(|part| part.starts_with("kvfs ")) {
             expect(&site, 0, command, 0, "").await;
         }
-        assert!(!far.restore_data(&site).await.has_lost_objects);
+        let continued = far.roll_back(&site, point, true).await.unwrap();
+        assert!(continued.data.is_some() && !continued.has_lost_objects);
         site.clients[0].until_serving().await.unwrap();
         let found = site.clients[0].send(Method::GET, b"9", "".into()).await;
         assert!(found.unwrap() == content(1, 1_000_000));
@@ -205,7 +210,7 @@ fn needed_space_includes_parity_but_no_garbage() {
         pass(60 * SECOND).await;
         let far = OtherSite::add(&old, 1).await;
         far.run_once().await.unwrap();
-        let restored = restore_first(&far, &old, SPARE, false).await;
+        let restored = restore_first(&far, &old, SPARE).await;
         assert!(
             (1_070_000..1_400_000).contains(&restored.bytes),
             "{restored:?}"
@@ -348,10 +353,9 @@ async fn restore_first(
     far: &OtherSite,
     site: &Site,
     machine: usize,
-    force: bool,
-) -> offsite::OfflineRestoreReport {
+) -> offsite::MetadataRestoreReport {
     let first = far.points().await[0];
-    far.restore_to(site.files(machine), first, force)
+    far.restore_to(site.files(machine), first, false)
         .await
         .unwrap()
 }

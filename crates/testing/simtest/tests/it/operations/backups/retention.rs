@@ -103,13 +103,11 @@ fn target_remembers_its_calendar_and_raises_its_format() {
     on_one_thread(async {
         let (site, far) = start_backup(ONE).await;
         run_days(&site, &far, 1..3, options(1)).await;
+        set_format_1(&far).await;
         prune(&far, options(1).policy, false).await;
-        assert_eq!(
-            format_of(&far).await,
-            1,
-            "--keep alone leaves a target to release 0.6"
-        );
+        assert_eq!(format_of(&far).await, 2, "a pruning raises the format");
 
+        set_format_1(&far).await;
         run_days(&site, &far, 3..4, with_calendar(1, [4, 0, 0])).await;
         assert_eq!(format_of(&far).await, 2);
         let (key, _) = far.files("keys").await.pop_first().unwrap();
@@ -288,9 +286,9 @@ fn forgotten_point_stays_as_a_base_and_the_last_checked_one_is_refused() {
             "{refusal}"
         );
         forget(&far, "p3").await.unwrap_err();
-        assert_eq!(format_of(&far).await, 1);
 
         far.check().await;
+        set_format_1(&far).await;
         forget(&far, "p1").await.unwrap();
         forget(&far, "p2").await.unwrap_err();
         assert_eq!((numbers(&far).await, format_of(&far).await), (vec![2], 2));
@@ -484,16 +482,21 @@ async fn numbers(far: &OtherSite) -> Vec<u64> {
 }
 
 async fn format_of(far: &OtherSite) -> u64 {
+    key_file(far).await.1["format"].as_u64().unwrap()
+}
+
+async fn set_format_1(far: &OtherSite) {
+    let (path, mut json) = key_file(far).await;
+    json["format"] = 1.into();
+    let written = far.context.target.put(&path, json.to_string().into());
+    written.await.unwrap();
+}
+
+/// Returns the path and the content of the first file in the folder `keys`.
+async fn key_file(far: &OtherSite) -> (String, serde_json::Value) {
     let (path, size) = far.files("keys").await.pop_first().unwrap();
-    let file = far
-        .context
-        .target
-        .get(&path, 0..size)
-        .await
-        .unwrap()
-        .unwrap();
-    let json: serde_json::Value = serde_json::from_slice(&file).unwrap();
-    json["format"].as_u64().unwrap()
+    let file = far.context.target.get(&path, 0..size).await.unwrap();
+    (path, serde_json::from_slice(&file.unwrap()).unwrap())
 }
 
 /// Restores a point onto a new server, which must then have the object of this day.

@@ -68,7 +68,7 @@ impl Site {
 }
 
 impl RestorePoint {
-    /// Returns a coordinator's disk with this metadata, as `kvfs backup restore` writes it.
+    /// Returns a coordinator's disk with this metadata, as the restore of a backup writes it.
     pub fn restored(&self, now_ms: u64, is_rollback: bool) -> SimDisk {
         let restored = SimDisk::new(0);
         let disk: Arc<dyn Disk> = Arc::new(restored.clone());

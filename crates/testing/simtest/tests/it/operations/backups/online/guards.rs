@@ -301,11 +301,10 @@ fn no_recovery_releases_the_hold_of_a_restore() {
 }
 
 #[test]
-fn older_commands_each_end_their_own_part_of_the_pause() {
-    for (line, is_on_hold, is_paused) in [
-        ("kvfs backup resume", true, false),
-        ("kvfs meta release-hold --force", false, true),
-        ("kvfs cluster resume", false, false),
+fn only_resume_ends_the_whole_pause() {
+    for (line, is_paused) in [
+        ("kvfs meta release-hold --force", true),
+        ("kvfs cluster resume", false),
     ] {
         on_one_thread(async {
             let store = start_store(ONE).await;
@@ -317,7 +316,7 @@ fn older_commands_each_end_their_own_part_of_the_pause() {
             let mut codes = status.warnings.iter().map(|warning| warning.code);
             let warns = codes.any(|code| code == WarningCode::RulesPaused);
             assert_eq!(warns, is_paused, "{line}");
-            assert_eq!(status.hold_deletes.is_some(), is_on_hold, "{line}");
+            assert_eq!(status.hold_deletes, None, "{line}");
         })
     }
 }

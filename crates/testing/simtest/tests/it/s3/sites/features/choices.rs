@@ -32,7 +32,7 @@ struct KeyBefore {
 }
 
 impl Program {
-    /// Resumes a restored site in one of the ways that `kvfs backup resume` offers.
+    /// Resumes a restored site in one of the ways that `kvfs cluster resume` offers.
     pub(super) async fn choose(&mut self, nth: usize) {
         let model = &self.oracle.sites[nth];
         if model.awaits_choice && model.settings.sends && self.random.chance(500) {

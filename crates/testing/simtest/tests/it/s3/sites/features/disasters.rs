@@ -83,7 +83,7 @@ impl Program {
         self.observe(nth, Cause::Maintenance).await;
     }
 
-    /// Returns a site to its last backup, as `kvfs backup restore` and `kvfs backup fill` do.
+    /// Returns a site to its last backup, as `kvfs cluster recover --from` does.
     pub(super) async fn restore(&mut self, nth: usize, point: Point) {
         let Some(backup) = self.backups.get(&nth).cloned() else {
             return;

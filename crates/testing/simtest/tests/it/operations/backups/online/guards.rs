@@ -322,6 +322,24 @@ fn only_resume_ends_the_whole_pause() {
 }
 
 #[test]
+fn servers_without_their_data_directories_roll_back_on_their_disks() {
+    for shape in [Shape::of(&[3]), THREE] {
+        on_one_thread(async {
+            let store = start_store(shape).await;
+            lose_data_dirs(&store.site).await;
+            store.site.switch_all_on();
+            pass(15 * SECOND).await;
+
+            let restored = store.command(0, "--rollback").expect(Restored).await;
+            // The disks still have most objects of the restore point.
+            let sent_units = restored.data.unwrap().sent_units;
+            assert!((1..5).contains(&sent_units), "{sent_units}");
+            store.assert_at(Moment::Earlier, store.site.running()).await;
+        })
+    }
+}
+
+#[test]
 fn second_rollback_can_choose_a_later_point() {
     on_one_thread(async {
         let store = start_store(ONE).await;

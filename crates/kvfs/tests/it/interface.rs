@@ -4,6 +4,7 @@
 //! `src/interface.rs`.
 
 mod cluster;
+mod documents;
 mod list;
 mod monitoring;
 mod routes;

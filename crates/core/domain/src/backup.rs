@@ -44,8 +44,7 @@ pub struct BackupInfo {
     /// Time that it took, in milliseconds.
     pub took_ms: u64,
     /// Version of the program that wrote the backup. It may be followed by a space and a digest of
-    /// the encryption keys and secrets that a restore of the backup needs. Older releases treat
-    /// that suffix as part of the version.
+    /// the encryption keys and secrets that a restore of the backup needs.
     pub program: String,
     /// Its length before encryption, in bytes.
     pub bytes: u64,

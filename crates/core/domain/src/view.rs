@@ -152,8 +152,7 @@ pub struct ClusterView {
     /// configuration. Gateways then request that data again.
     pub keys_revision: u64,
     /// The storage policies of the buckets that have one, by name. [`Self::store_scheme`] is stored
-    /// here too, under the empty name, because older gateways could not decode a view with another
-    /// field.
+    /// here too, under the empty name, because the encoding of a view is fixed.
     pub policies: Vec<(BucketName, StoragePolicy)>,
     /// The reason why the metadata accepts no changes, if a data node has seen newer metadata.
     pub outdated: Option<String>,

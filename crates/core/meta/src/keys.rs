@@ -298,7 +298,7 @@ pub fn rule_details(bucket: &BucketName, target: &str) -> Vec<u8> {
 /// The key of the record that the store was rolled back to a restore point of a backup.
 pub const ROLLBACK: &[u8] = b"rollback";
 
-/// The key of the last replication request from a site that runs release 0.7.
+/// The key of the row that `SiteStep::NoteOutdatedSender` writes.
 pub const OUTDATED_SENDER: &[u8] = b"outdated-sender";
 
 /// Converts the row key of a version, or a prefix of such keys, to the key or prefix of the

@@ -50,8 +50,8 @@ pub enum SiteStep {
     },
     /// Lets the bucket accept versions from other sites again after a rollback.
     CatchUp,
-    /// Records that a site with release 0.7 replicates to the bucket. The status warns about that,
-    /// because 0.7 also sends the deletes of its lifecycle rules.
+    /// Records that a site with release 0.7 has replicated to the bucket. Gateways no longer send
+    /// this step, but stored logs contain it.
     NoteOutdatedSender,
     /// Makes an old version or delete marker current by writing a copy of it, because another site
     /// has rolled back the versions that came after it. The copy gets the number directly above

@@ -135,8 +135,8 @@ pub struct RollbackRow {
     /// Whether the operator must name a choice, because the restore is a rollback and the store
     /// replicates with another site. Otherwise, a plain resume catches up.
     pub has_sites: bool,
-    /// The buckets that accept replicas before this store's operator has chosen. Only gateways of
-    /// 0.8 and 0.9 add to this set, when another site begins a resync.
+    /// The buckets that accept replicas before this store's operator has chosen. Only gateways up
+    /// to release 0.9 add to this set, when another site begins a resync.
     pub caught_up: BTreeSet<BucketName>,
 }
 
@@ -169,7 +169,7 @@ pub struct Inbound {
     /// A summary of the bucket's records of removed versions (tombstones). `None` if the bucket has
     /// never had one.
     pub tombstones: Option<TombstoneSummary>,
-    /// When a site that runs release 0.7 last replicated to any bucket, as far as that was
-    /// recorded, in Unix milliseconds.
+    /// The stored time of the last `SiteStep::NoteOutdatedSender`, in Unix milliseconds. The field
+    /// remains because the encoding of this struct is fixed.
     pub outdated_sender_ms: Option<u64>,
 }

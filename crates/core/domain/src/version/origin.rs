@@ -5,8 +5,8 @@
 //! *replica*, which is a version from another site, keeps the time of its original. Such versions
 //! therefore store these facts in a record of their own.
 //!
-//! The record is stored at the start of [`VersionInfo::attributes`], because older releases must
-//! still decode the messages that carry versions, so these cannot get another field. The record's
+//! The record is stored at the start of [`VersionInfo::attributes`], because the messages that
+//! carry versions have a fixed encoding, and cannot get another field. The record's
 //! first byte distinguishes it from the attributes of gateways, which are empty or begin with
 //! [`codec::FORMAT`].
 

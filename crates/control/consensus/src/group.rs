@@ -1,7 +1,8 @@
 //! The handle to a group of coordinators that agree on a log of commands.
 //!
 //! Each command has a *level*, a number that grows with the releases. A command is proposed only if
-//! all voters know its level.
+//! all voters know its level. Every member that takes part knows the *minimum level*, because the
+//! requests of older releases are refused.
 
 mod backups;
 mod candidates;
@@ -34,6 +35,7 @@ use domain::codec;
 use futures_util::future::BoxFuture;
 use meta::Command;
 use openraft::async_runtime::Instant as _;
+use openraft::raft::TransferLeaderRequest;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -282,7 +284,7 @@ impl Group {
         metrics::read(&self.inner.raft.metrics(), |now| {
             let sets = now.membership_config.membership().get_joint_config();
             let mut others = sets.iter().flatten().copied().filter(|id| *id != now.id);
-            others.find(|id| self.inner.followers.level(*id) < level)
+            others.find(|id| self.level_of(*id) < level)
         })
     }
 
@@ -302,12 +304,18 @@ impl Group {
     }
 
     /// Returns the highest level of commands that a member is known to support. The leader learns
-    /// the level of another member from its first response.
+    /// the level of another member from its first response, and assumes the minimum until then.
     pub fn level_of(&self, node: u64) -> u32 {
         if node == self.node() {
             return self.known_level();
         }
-        self.inner.followers.level(node)
+        let reported = self.inner.followers.level(node);
+        reported.unwrap_or(self.required_level())
+    }
+
+    /// Returns the level that a leader records before it does any other work.
+    pub fn required_level(&self) -> u32 {
+        self.inner.settings.required_level()
     }
 
     /// Returns the highest level of commands that this member knows, as it tells the others.
@@ -431,6 +439,24 @@ impl Group {
         Box::pin(async move {
             // This fails only while the group shuts down.
             self.inner.raft.trigger().transfer_leader(node).await.ok();
+        })
+    }
+
+    /// As a voter that follows: starts an election as if the leader had handed over to this member.
+    /// The leader loses its role in any case, but it wins the next election if this member lacks
+    /// one of its entries. Returns `false`, and does nothing, if this member cannot lead.
+    pub fn take_over(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let is_voter = |member: &MemberStatus| member.voter && member.node == self.node();
+            let can_lead = self.members().iter().any(is_voter) && self.problem().is_none();
+            let of_leader = self.inner.log.vote();
+            let of_leader = of_leader.filter(|vote| vote.granted && vote.node != self.node());
+            let Some(vote) = of_leader.filter(|_| can_lead) else {
+                return false;
+            };
+            let request = TransferLeaderRequest::new(vote.to_raft(), self.node(), None);
+            let taken = self.inner.raft.handle_transfer_leader(request).await;
+            matches!(taken, Ok(Ok(())))
         })
     }
 

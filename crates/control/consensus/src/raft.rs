@@ -1,7 +1,6 @@
 //! The state machine and the network for openraft, and the detection of faults that openraft does
 //! not notice.
 
-mod compat;
 pub(crate) mod divergence;
 pub(crate) mod leadership;
 pub(crate) mod machine;

@@ -54,6 +54,9 @@ pub struct Settings {
     /// The command level that this member reports to the others. The level says which commands a
     /// release can apply, and tests lower it to simulate an older release.
     pub level: u32,
+    /// The level that every other member is assumed to know, even if it does not respond. Tests
+    /// lower it to simulate an upgrade that must wait for all voters.
+    pub minimum_level: u32,
     /// Heartbeat interval and election timeouts.
     pub timers: Timers,
 }
@@ -82,6 +85,12 @@ impl Default for Timers {
 }
 
 impl Settings {
+    /// Returns the level that a leader records before it does any other work: the minimum level,
+    /// unless this member simulates a release that does not know it.
+    pub fn required_level(&self) -> u32 {
+        self.minimum_level.min(self.level)
+    }
+
     /// Returns the defaults for a real directory.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         const MIB: usize = 1 << 20;
@@ -104,6 +113,7 @@ impl Settings {
             reserve_bytes: 256 << 20,
             ballast_bytes: 64 << 20,
             level: meta::LEVEL,
+            minimum_level: domain::level::MINIMUM_LEVEL,
             timers: Timers::default(),
         }
     }

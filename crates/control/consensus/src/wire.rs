@@ -15,9 +15,6 @@ use std::ops::RangeInclusive;
 use crate::record::{EntryId, Fingerprint, Kind, LogEntry, Presence, StoredVote, Voters};
 use crate::types::TypeConfig;
 
-/// The beginning of the refusal of a message that cannot be decoded, in all releases.
-pub(crate) const UNKNOWN_MESSAGE: &str = "not a message between coordinators";
-
 /// A cluster and its generation. A restore or a recovery starts a new generation, and members of
 /// the old one must not take part in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,8 +42,12 @@ pub(crate) enum Message {
 }
 
 /// A request to a member.
+///
+/// Postcard encodes the position of a variant. So a request that is no longer sent stays as a
+/// *placeholder*, which every member refuses.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum MemberRequest {
+    /// A placeholder; see [`MemberRequest::CheckedAppend`].
     Append(Append),
     Vote(VoteMessage),
     PreVote(VoteMessage),
@@ -59,8 +60,7 @@ pub(crate) enum MemberRequest {
     },
     /// From the leader: the receiver once acknowledged this entry, but its log now ends before it.
     Regressed(EntryId),
-    /// To the leader: returns the index that the tables must have reached for reads that began
-    /// before this request.
+    /// A placeholder; see [`MemberRequest::CheckedReadIndex`].
     ReadIndex,
     /// A part of a snapshot, starting at `offset`.
     Snapshot {
@@ -72,18 +72,15 @@ pub(crate) enum MemberRequest {
         /// `true` for the last part, after which the snapshot is installed.
         last: bool,
     },
-    /// From the leader: asks for a [`MemberReport`]. Older releases, whose command level is below
-    /// 4, do not know this request.
+    /// From the leader: asks for a [`MemberReport`].
     Report {
         /// The hash of the tables on which a majority of the voters agrees. The receiver compares
         /// its own hash with it.
         agreed: Option<MarkHash>,
     },
-    /// From the leader: returns the member's last vote.
+    /// A placeholder; see [`MemberRequest::CheckedBallot`].
     Ballot,
-    /// Like [`MemberRequest::ReadIndex`], but also contains the sender's last vote, which the
-    /// sender has looked up after its reads began. So the request itself confirms that the sender
-    /// still follows this leader.
+    /// A placeholder; see [`MemberRequest::CheckedReadIndex`].
     ReadIndexWith(StoredVote),
     /// From the leader, before a snapshot: the first entry of each term that the leader has purged
     /// from its log. The receiver uses them to check that the snapshot contains all entries that it
@@ -92,15 +89,15 @@ pub(crate) enum MemberRequest {
         ballot: StoredVote,
         starts: Vec<EntryId>,
     },
-    /// From the leader: all members have the log up to this index. Releases below level 19 refuse
-    /// this request, which the leader ignores.
+    /// From the leader: all members have the log up to this index.
     Replicated(u64),
-    /// Like [`MemberRequest::Append`], but both sides compare the contents of their logs. Releases
-    /// up to 0.8.0 know neither this request nor the following ones.
+    /// From the leader: entries or a heartbeat. Both sides compare the contents of their logs.
     CheckedAppend(CheckedAppend),
-    /// Like [`MemberRequest::Ballot`], but asks for a [`LogSummary`].
+    /// From the leader: asks for a [`LogSummary`], which has the member's last vote.
     CheckedBallot,
-    /// Like [`MemberRequest::ReadIndexWith`], but the leader checks the sender's history first.
+    /// To the leader: returns the index that the tables must have reached for reads that began
+    /// before this request, unless the sender's history differs. The sender has looked up its vote
+    /// after its reads began, so the request itself confirms that it still follows this leader.
     CheckedReadIndex(LogSummary),
     /// From the leader, whose history differs from the receiver's, or from a member that has no
     /// leader: asks for a comparison.
@@ -207,9 +204,9 @@ pub(crate) enum PeerResponse {
     State(MemberState),
     /// To [`Message::Join`], [`MemberRequest::TermStarts`] and [`MemberRequest::Replicated`].
     Member,
+    /// A placeholder, like [`MemberRequest::Append`].
     Append {
         appended: Appended,
-        /// The member's command level, a number that says which commands its release can apply.
         level: u32,
     },
     Vote {
@@ -231,11 +228,12 @@ pub(crate) enum PeerResponse {
     Refused(String),
     /// To [`MemberRequest::Report`].
     Report(MemberReport),
-    /// To [`MemberRequest::Ballot`].
+    /// A placeholder, like [`MemberRequest::Ballot`].
     Ballot(Option<StoredVote>),
     /// To [`MemberRequest::CheckedAppend`].
     CheckedAppend {
         appended: Appended,
+        /// The member's command level, a number that says which commands its release can apply.
         level: u32,
         summary: LogSummary,
     },
@@ -252,7 +250,7 @@ pub(crate) enum PeerResponse {
         shared: Option<u64>,
     },
     /// Like [`PeerResponse::Regressed`], from a member that was set back to a time when it was the
-    /// only voter. Only senders of checked requests get this response.
+    /// only voter.
     OnlyVoterRegressed(String),
 }
 
@@ -273,20 +271,6 @@ pub(crate) enum Appended {
     Upto(Option<EntryId>),
     Conflict,
     HigherVote(StoredVote),
-}
-
-impl MemberRequest {
-    /// Returns whether the sender compares the contents of entries, and not only their ids.
-    pub(crate) fn is_checked(&self) -> bool {
-        matches!(
-            self,
-            Self::CheckedAppend(_)
-                | Self::CheckedBallot
-                | Self::CheckedReadIndex(_)
-                | Self::Compare(_)
-                | Self::Withdraw { .. }
-        )
-    }
 }
 
 impl Append {
@@ -467,7 +451,7 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Bytes {
 
 /// Decodes a message or a response.
 pub(crate) fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
-    codec::decode(bytes).map_err(|error| format!("{UNKNOWN_MESSAGE}: {error}"))
+    codec::decode(bytes).map_err(|error| format!("not a message between coordinators: {error}"))
 }
 
 #[cfg(test)]

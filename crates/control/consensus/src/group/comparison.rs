@@ -5,16 +5,14 @@
 //! that all members select by the same rule (see [`crate::tables::marks`]). The range begins at a
 //! cursor that is stored in the tables, and that the leader then advances with a command. So all
 //! members hash the same range, also after an election. At 32 MiB every 30 s, a cycle through all
-//! rows takes 16 minutes for each GiB. Until all members support [`PASSES_LEVEL`], each hash covers
-//! all rows, because that is what older members compute.
+//! rows takes 16 minutes for each GiB. In a log from before [`PASSES_LEVEL`] there is no cursor,
+//! so each hash covers all rows.
 //!
 //! After its start, a member also reads all rows, to check the pages that no request needs.
 //!
 //! The leader collects the hashes. If a majority of the voters has the same one for a mark, the
 //! leader tells all members, and one with another hash stops as damaged. Without such a majority,
 //! the right hash is unknown, so the difference is only shown to operators.
-//!
-//! Limit: members of releases that are too old to report a hash do not take part.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,7 +23,7 @@ use std::time::Duration;
 use api::disk::{self, Disk};
 use api::pass::{PassKind, Share};
 use api::sync::{Mutex, watch};
-use domain::level::{NAMED_LEVEL, PASSES_LEVEL};
+use domain::level::PASSES_LEVEL;
 use futures_util::future::{join_all, try_join};
 use meta::passes::{RowCursor, hash_cursor, row_count};
 use tokio::sync::{mpsc, oneshot};
@@ -198,7 +196,7 @@ impl Comparison {
             let others = membership.nodes().filter(|(id, _)| **id != now.id);
             let others = others.map(|(id, node)| peer(*id, node.addr.clone()));
             let asked = others
-                .filter(|peer| peer.followers.level(peer.id) >= NAMED_LEVEL)
+                .filter(|peer| peer.followers.level(peer.id).is_some())
                 .map(|peer| async move {
                     match peer
                         .send_request(MemberRequest::Report { agreed }, ASK_EVERY)

@@ -53,14 +53,13 @@ impl Group {
         let request = async |(id, address)| {
             let (peer, within) = (self.peer(id, address), inner.settings.timers.heartbeat / 2);
             let agrees = match peer
-                .send_checked(MemberRequest::CheckedBallot, within)
+                .send_request(MemberRequest::CheckedBallot, within)
                 .await
             {
                 Ok(PeerResponse::Summary(summary)) => {
                     summary.vote == Some(ballot)
                         && !is_missing_at_leader(&summary, ballot, &inner.log)
                 }
-                Ok(PeerResponse::Ballot(vote)) => vote == Some(ballot),
                 _ => false,
             };
             if !agrees {

@@ -307,7 +307,13 @@ impl Group {
     async fn must_know_the_log(&self, node: u64) -> Result<(), MembersError> {
         let level = self.recorded_level();
         let deadline = tokio::time::Instant::now() + PEER_TIMEOUT;
-        while node != self.node() && self.inner.followers.level(node) < level {
+        let reported = || {
+            self.inner
+                .followers
+                .level(node)
+                .unwrap_or(meta::LOWEST_LEVEL)
+        };
+        while node != self.node() && reported() < level {
             if tokio::time::Instant::now() >= deadline {
                 return Err(MembersError::Refused(format!(
                     "coordinator {node} does not respond, or its version does not know level \

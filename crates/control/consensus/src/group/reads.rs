@@ -127,7 +127,7 @@ impl Group {
             return Err(ReadError::Unavailable(why));
         }
         let summary = divergence::summarize(&self.inner.log, &self.inner.store);
-        let ask = || peer.send_checked(MemberRequest::CheckedReadIndex(summary), left());
+        let ask = || peer.send_request(MemberRequest::CheckedReadIndex(summary), left());
         let mut response = ask().await;
         // The connection may have broken since its last use.
         if response.is_err() && !left().is_zero() {

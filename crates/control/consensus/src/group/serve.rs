@@ -1,9 +1,8 @@
 //! Handles the messages of other members.
 
-mod compat;
-
 use std::sync::atomic::Ordering;
 
+use domain::level::UPGRADE_RULE;
 use openraft::raft::TransferLeaderRequest;
 
 use crate::group::Group;
@@ -17,9 +16,8 @@ use crate::wire::{Append, CheckedAppend, LogSummary, MemberRequest, PeerResponse
 impl Group {
     /// Handles a message of member `from`.
     pub(crate) async fn respond_to(&self, from: u64, request: MemberRequest) -> PeerResponse {
-        let is_checked = request.is_checked();
         match self.respond_unless_stopped(from, request).await {
-            PeerResponse::Regressed(why) if is_checked && self.is_only_voter() => {
+            PeerResponse::Regressed(why) if self.is_only_voter() => {
                 PeerResponse::OnlyVoterRegressed(why)
             }
             response => response,
@@ -52,22 +50,20 @@ impl Group {
     async fn take_up(&self, from: u64, ask: MemberRequest) -> PeerResponse {
         let raft = &self.inner.raft;
         let refused = |why: &dyn std::fmt::Display| PeerResponse::Refused(why.to_string());
-        let level = self.inner.settings.level;
         match ask {
             MemberRequest::CheckedAppend(checked) => {
                 let response = self.append_checked(checked).await;
                 response.unwrap_or_else(PeerResponse::Refused)
             }
-            MemberRequest::Append(append) if self.must_yield_to_old_leader(&append) => {
-                self.withdraw(None).await
-            }
-            MemberRequest::Append(append) => {
-                self.note_contact(append.ballot);
-                match self.follower().append(append).await {
-                    Ok(appended) => PeerResponse::Append { appended, level },
-                    Err(why) => PeerResponse::Refused(why),
-                }
-            }
+            // A sender of these requests can neither lead this member nor read with its help. So
+            // every member that takes part in the group knows the minimum level.
+            MemberRequest::Append(_)
+            | MemberRequest::Ballot
+            | MemberRequest::ReadIndex
+            | MemberRequest::ReadIndexWith(_) => PeerResponse::Refused(format!(
+                "coordinator {from} runs a release from before 0.9, and must be upgraded. \
+                 {UPGRADE_RULE}"
+            )),
             MemberRequest::TermStarts { ballot, starts } => {
                 if self.has_diverged(ballot, starts.into_iter()) {
                     self.withdraw(None).await
@@ -118,12 +114,7 @@ impl Group {
                 self.inner.log.replicated.store(index, Ordering::Relaxed);
                 PeerResponse::Member
             }
-            MemberRequest::Ballot => PeerResponse::Ballot(self.inner.log.vote()),
             MemberRequest::CheckedBallot => PeerResponse::Summary(self.summary()),
-            MemberRequest::ReadIndex => self.respond_with_read_index(from, None).await,
-            MemberRequest::ReadIndexWith(vote) => {
-                self.respond_with_read_index(from, Some(vote)).await
-            }
             MemberRequest::CheckedReadIndex(summary) => self.check_reader(from, summary).await,
             MemberRequest::Snapshot {
                 ballot,
@@ -229,14 +220,10 @@ impl Group {
                 }
                 PeerResponse::Diverged
             }
-            Some(_) => self.respond_with_read_index(from, summary.vote).await,
-        }
-    }
-
-    async fn respond_with_read_index(&self, from: u64, vote: Option<StoredVote>) -> PeerResponse {
-        match self.read_index(vote.map(|vote| (from, vote))).await {
-            Ok(index) => PeerResponse::ReadIndex(index),
-            Err(error) => PeerResponse::Refused(error.to_string()),
+            Some(_) => match self.read_index(summary.vote.map(|vote| (from, vote))).await {
+                Ok(index) => PeerResponse::ReadIndex(index),
+                Err(error) => PeerResponse::Refused(error.to_string()),
+            },
         }
     }
 

@@ -10,9 +10,9 @@ use testkit::clock::SimClock;
 use testkit::sim_disk::SimDisk;
 
 use super::*;
-use crate::record::{Members, StoredVote};
+use crate::record::{Members, StoredVote, Voters};
 use crate::types::{Entry, TypeConfig};
-use crate::wire::{Append, MemberRequest, PeerResponse};
+use crate::wire::{Append, CheckedAppend, MemberRequest, PeerResponse};
 
 const KEY: ClusterKey = ClusterKey {
     cluster: 7,
@@ -57,6 +57,14 @@ fn first_entries() -> AppendEntriesRequest<TypeConfig> {
     }
 }
 
+fn checked(request: AppendEntriesRequest<TypeConfig>) -> MemberRequest {
+    MemberRequest::CheckedAppend(CheckedAppend {
+        append: Append::of(request),
+        previous_crc: None,
+        voters: Voters::OnlyThisMember,
+    })
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_skipped_snapshot_is_acknowledged_when_its_entries_are_durable() {
     let group = empty_member().await;
@@ -65,14 +73,12 @@ async fn a_skipped_snapshot_is_acknowledged_when_its_entries_are_durable() {
         leader_commit: None,
         ..first_entries()
     };
-    group
-        .respond_to(1, MemberRequest::Append(Append::of(heartbeat)))
-        .await;
+    group.respond_to(1, checked(heartbeat)).await;
 
     // The entries are committed by others, and applied here before the log is synced.
     group.inner.log.pause();
-    let (follower, append) = (group.clone(), Append::of(first_entries()));
-    tokio::spawn(async move { follower.respond_to(1, MemberRequest::Append(append)).await });
+    let (follower, append) = (group.clone(), checked(first_entries()));
+    tokio::spawn(async move { follower.respond_to(1, append).await });
     group.applied().wait_for(|at| *at == 1).await.unwrap();
 
     let (mut writer, mut stream) = (group.local_backup(0).unwrap(), Vec::new());

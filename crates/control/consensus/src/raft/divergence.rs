@@ -33,7 +33,7 @@
 //! Limit: after a power failure, a member may not know what it applied since its last checkpoint.
 //! If the leader has purged a member's entries, reused ids are overlooked, and a snapshot replaces
 //! the tables of that member. A former only voter is still noticed if the other side has applied
-//! the entry that named several voters, and both run release 0.9 or later.
+//! the entry that named several voters.
 
 use std::io;
 use std::path::{Path, PathBuf};

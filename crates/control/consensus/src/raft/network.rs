@@ -101,7 +101,7 @@ impl Connection {
 
         if is_heartbeat {
             let begun = Instant::now();
-            let response = self.peer.send_checked(request, ttl).await;
+            let response = self.peer.send_request(request, ttl).await;
             let took = response.is_ok().then(|| begun.elapsed());
             self.peer.followers.set_round_trip(self.peer.id, took);
             return response;
@@ -109,7 +109,7 @@ impl Connection {
         let responses = |peer: &Peer| peer.followers.responses(peer.id);
         let (begun, before) = (Instant::now(), responses(&self.peer));
         let timeout = self.timeout.max(ttl);
-        let response = self.peer.send_checked(request, timeout).await;
+        let response = self.peer.send_request(request, timeout).await;
 
         let is_alive = response.is_ok() || responses(&self.peer) > before;
         let needed = slow_syncs::next_timeout(begun.elapsed(), is_alive);
@@ -130,7 +130,6 @@ impl Connection {
         // Send no heartbeats either. They would keep the member from electing a better leader.
         if !self.peer.followers.has_diverged(node, ballot) {
             match self.send(append, ttl).await? {
-                PeerResponse::Append { appended, level } => return Ok((appended, level)),
                 PeerResponse::CheckedAppend {
                     appended,
                     level,
@@ -181,8 +180,7 @@ impl Connection {
     /// A heartbeat does not show that once this leader has purged the member's position.
     async fn is_former_only_voter(&self) -> Result<bool, Unreachable> {
         let own = shared_history::describe_briefly(self.peer.me, &self.log, &self.store);
-        let can_compare = !self.peer.followers.old_members.contains(self.peer.id);
-        if own.voters != Voters::OnlyThisMember || !can_compare {
+        if own.voters != Voters::OnlyThisMember {
             return Ok(false);
         }
         let own_since = own.voters_since;
@@ -258,10 +256,9 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         self.peer
             .followers
             .note_response(self.peer.id, asked.ballot(), upto);
-        appended.to_raft(sent).ok_or_else(|| {
-            let response = PeerResponse::Append { appended, level };
-            unreachable(self.peer.confused(&response))
-        })
+        appended
+            .to_raft(sent)
+            .ok_or_else(|| unreachable(self.peer.confused(&appended)))
     }
 
     async fn transfer_leader(

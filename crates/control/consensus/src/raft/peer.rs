@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::raft::compat;
 use crate::raft::regression::Followers;
 use crate::raft::transport::{self, Transport, Unreachable};
 use crate::wire::{self, ClusterKey, MemberRequest, Message, PeerResponse};
@@ -36,36 +35,6 @@ impl Peer {
         let response =
             transport::send_request(&*self.transport, &address, &message, timeout).await?;
         self.check_rollback(response)
-    }
-
-    /// Sends a request that has an older form, which is used if the member does not know the new
-    /// one (see [`compat`]).
-    pub(crate) async fn send_checked(
-        &self,
-        mut ask: MemberRequest,
-        timeout: Duration,
-    ) -> Result<PeerResponse, Unreachable> {
-        let old = &self.followers.old_members;
-        if old.contains(self.id) {
-            ask = compat::older_form(ask.clone()).unwrap_or(ask);
-        }
-        loop {
-            let (address, message) = self.envelope(ask);
-            let call = self
-                .transport
-                .call(&address, wire::encode(&message), timeout);
-            let bytes = call.await.inspect_err(|_| old.remove(self.id))?;
-            let response = wire::decode(&bytes);
-            if response.as_ref().is_ok_and(compat::is_unknown_request)
-                && let Message::Member { ask: sent, .. } = message
-                && let Some(older) = compat::older_form(sent)
-            {
-                old.insert(self.id);
-                ask = older;
-                continue;
-            }
-            return self.check_rollback(transport::unless_refused(&address, response)?);
-        }
     }
 
     /// Sends a request until the member responds, for at most `retry_for` after the first failure.
@@ -111,8 +80,8 @@ impl Peer {
         Ok(response)
     }
 
-    /// Sends a request and ignores the content of the response, because older releases refuse
-    /// requests that they do not know. Fails only if there is no response.
+    /// Sends a request and ignores the content of the response, which may be a refusal.
+    /// Fails only if there is no response.
     pub(crate) async fn notify(
         &self,
         ask: MemberRequest,
@@ -141,7 +110,7 @@ impl Peer {
         &self.address
     }
 
-    pub(crate) fn confused(&self, response: &PeerResponse) -> Unreachable {
+    pub(crate) fn confused(&self, response: &impl std::fmt::Debug) -> Unreachable {
         Unreachable {
             to: self.address.clone(),
             why: format!("it sent an unexpected response: {response:?}"),

@@ -29,7 +29,6 @@ use api::sync::{Mutex, watch};
 use tokio::sync::Notify;
 
 use crate::log::Log;
-use crate::raft::compat::OldMembers;
 use crate::record::{EntryId, StoredVote};
 use crate::snapshot::Writer;
 use crate::tables::Store;
@@ -80,7 +79,6 @@ pub(crate) struct Followers {
     /// Members whose history differs from that of the leader with this vote.
     diverged_members: Mutex<BTreeMap<u64, StoredVote>>,
     new_divergence: Notify,
-    pub(super) old_members: OldMembers,
     /// The command level of each member: a number that says which commands the member's release can
     /// apply.
     levels: Mutex<BTreeMap<u64, u32>>,
@@ -208,11 +206,10 @@ impl Followers {
         self.levels.lock().insert(node, level);
     }
 
-    /// Returns the highest level of commands that `node` knows. If it has not responded yet, this
-    /// is the level that all versions know.
-    pub(crate) fn level(&self, node: u64) -> u32 {
-        let level = self.levels.lock().get(&node).copied();
-        level.unwrap_or(meta::LOWEST_LEVEL)
+    /// Returns the highest level of commands that `node` knows, or `None` if it has not responded
+    /// yet.
+    pub(crate) fn level(&self, node: u64) -> Option<u32> {
+        self.levels.lock().get(&node).copied()
     }
 
     /// Returns the reason if `node` has regressed.

@@ -66,19 +66,11 @@ pub(crate) async fn send_request(
 
 /// Decodes the response from `address`. A refusal is an error.
 pub(crate) fn decode_response(address: &str, bytes: &[u8]) -> Result<PeerResponse, Unreachable> {
-    unless_refused(address, wire::decode(bytes))
-}
-
-/// Turns a refusal from `address`, and a response that could not be decoded, into an error.
-pub(crate) fn unless_refused(
-    address: &str,
-    response: Result<PeerResponse, String>,
-) -> Result<PeerResponse, Unreachable> {
     let lost = |why: String| Unreachable {
         to: address.into(),
         why,
     };
-    match response.map_err(lost)? {
+    match wire::decode(bytes).map_err(lost)? {
         PeerResponse::Refused(why) => Err(lost(why)),
         response => Ok(response),
     }

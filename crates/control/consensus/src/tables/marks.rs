@@ -2,8 +2,7 @@
 //!
 //! Each entry contains the leader's monotonic time, called *ticks*. An entry is a mark if its ticks
 //! and those of the previous entry lie in different intervals. All members see the same entries, so
-//! they choose the same marks without a message or a command. That is why this also works while
-//! some members run older releases.
+//! they choose the same marks without a message or a command.
 //!
 //! Such a mark begins a *cycle*, in which the members compare all rows, one range at each mark.
 //! During a cycle, the tables store a cursor to the next range, and marks follow at a shorter

@@ -2,6 +2,8 @@
 //! which commands it knows.
 
 use consensus::ProposeError;
+use domain::codec;
+use domain::level::{MINIMUM_LEVEL, UPGRADE_RULE};
 use meta::Command;
 use testkit::sim_disk::SimDisk;
 
@@ -78,5 +80,62 @@ fn a_learner_below_the_recorded_level_gets_no_vote() {
         cluster.kill(4, &disk).await;
         cluster.start(4, &disk, &[]).await.unwrap();
         leader.promote_member(node).await.unwrap();
+    });
+}
+
+#[test]
+fn the_minimum_level_is_recorded_without_a_silent_voter() {
+    life(async {
+        let cluster = TestCluster::default();
+        let formations = cluster.initialized().await;
+        for (nth, (disk, _)) in (1..).zip(&formations) {
+            cluster.kill(nth, disk).await;
+        }
+
+        // Neither of these two has ever heard from the third.
+        let mut restarted = Vec::new();
+        for (nth, (disk, _)) in (1..=2).zip(formations) {
+            let formation = cluster.start(nth, &disk, &[1, 2, 3]).await.unwrap();
+            restarted.push((disk, formation));
+        }
+        let groups = crate::several::groups(&restarted).await;
+        let leader = &groups[leader(&groups.iter().collect::<Vec<_>>()).await];
+
+        let raise = |level| leader.propose(vec![Command::raise_level_to(level)]);
+        raise(MINIMUM_LEVEL).await.unwrap();
+        let refusal = raise(meta::LEVEL + 1).await.err();
+        assert!(matches!(refusal, Some(ProposeError::OldVoter(_))));
+    });
+}
+
+/// The leader assumes that every voter knows the minimum level, so no other member may take part.
+#[test]
+fn requests_from_below_the_minimum_level_are_refused() {
+    life(async {
+        let cluster = TestCluster::default();
+        let formations = cluster.initialized().await;
+        let groups = crate::several::groups(&formations).await;
+        let all: Vec<_> = groups.iter().collect();
+        insist(&all, "first").await;
+        let receiver = leader(&all).await;
+        let (group, sender) = (all[receiver], all[(receiver + 1) % 3].node());
+        let before = group.leadership();
+
+        // Each request begins with its number. The vote is that of a leader of the term 100.
+        let vote = [100, 1, sender as u8];
+        let requests = [
+            ("Append", [&[0][..], &vote, &[0, 0, 0]].concat()),
+            ("ReadIndex", vec![5]),
+            ("Ballot", vec![8]),
+            ("ReadIndexWith", [&[9][..], &vote].concat()),
+        ];
+        for (name, request) in requests {
+            let envelope = codec::encode(&(2u8, group.key(), sender, group.node()));
+            let message = [envelope, request].concat();
+            let response = formations[receiver].1.handle(message.into()).await;
+            let response = String::from_utf8_lossy(&response);
+            assert!(response.contains(UPGRADE_RULE), "{name}: {response}");
+        }
+        assert_eq!(group.leadership(), before);
     });
 }

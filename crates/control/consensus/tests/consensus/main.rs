@@ -16,7 +16,6 @@ mod hangs;
 mod large_tables;
 mod leader_restore;
 mod levels;
-mod old_members;
 mod reads;
 mod restarts;
 mod restores;

@@ -40,10 +40,6 @@ struct Inner {
     silent: BTreeSet<String>,
     /// The requests of these members are lost for good. Their responses arrive.
     muted: BTreeSet<String>,
-    /// These members cannot decode the requests that compare the contents of entries.
-    old: BTreeSet<String>,
-    /// Number of appends without fingerprints, by receiver.
-    unchecked: BTreeMap<String, u64>,
     /// Time that a request and its response spend on the network.
     round_trip: Duration,
     /// Number of sent messages, by kind.
@@ -61,7 +57,7 @@ impl Transport for Links {
     async fn call(
         &self,
         address: &str,
-        mut request: Bytes,
+        request: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, Unreachable> {
         let lost = |why: &str| Unreachable {
@@ -76,11 +72,6 @@ impl Transport for Links {
         let (formation, hasty, silent) = {
             let mut inner = self.cluster.inner.lock();
             *inner.sent.entry(consensus::name_of(&request)).or_default() += 1;
-            match request_number(&request) {
-                Some(APPEND) => *inner.unchecked.entry(address.into()).or_default() += 1,
-                Some(CHECKED_APPEND..) if inner.old.contains(address) => request.truncate(2),
-                _ => {}
-            }
             if inner.cut.contains(&there) || inner.muted.contains(&self.own) {
                 return Err(lost("cut"));
             }
@@ -122,20 +113,6 @@ impl Transport for Links {
             Ok(response)
         }
     }
-}
-
-/// The numbers of two requests. Release 0.8.0 knows only those below `CHECKED_APPEND`.
-const APPEND: u8 = 0;
-const CHECKED_APPEND: u8 = 12;
-
-/// Returns the number of a request to a member. It follows the format, the kind of the message, and
-/// four integers of variable length.
-fn request_number(message: &[u8]) -> Option<u8> {
-    let [_, 2, rest @ ..] = message else {
-        return None;
-    };
-    let mut integers = rest.split_inclusive(|byte| *byte < 0x80);
-    integers.nth(4).map(|number| number[0])
 }
 
 pub fn address(nth: u32) -> String {
@@ -282,22 +259,6 @@ impl TestCluster {
     /// Returns how many messages of this kind were sent (see [`consensus::name_of`]).
     pub fn sent(&self, kind: &str) -> u64 {
         self.inner.lock().sent.get(kind).copied().unwrap_or(0)
-    }
-
-    /// Sets whether member `nth` refuses the requests that release 0.8.0 does not know.
-    pub fn set_old(&self, nth: u32, is_old: bool) {
-        let old = &mut self.inner.lock().old;
-        if is_old {
-            old.insert(address(nth));
-        } else {
-            old.remove(&address(nth));
-        }
-    }
-
-    /// Returns how many appends without fingerprints were sent to member `nth`.
-    pub fn unchecked_appends(&self, nth: u32) -> u64 {
-        let unchecked = &self.inner.lock().unchecked;
-        unchecked.get(&address(nth)).copied().unwrap_or(0)
     }
 
     /// Removes all network faults, except those of [`Self::mute`].

@@ -67,7 +67,7 @@ pub(crate) async fn run(core: Arc<Core>) {
     loop {
         let looked = look(&core, &mut elected, &mut recorded, &mut reduced_since).await;
         if let Err(error) = looked {
-            // This fails if an older coordinator takes part, or if there is no quorum.
+            // This fails if there is no quorum.
             tracing::debug!(%error, "events were not recorded");
         }
         tokio::time::sleep(LOOK_EVERY).await;

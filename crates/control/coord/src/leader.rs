@@ -1,7 +1,8 @@
 //! The work of a coordinator that only the leader does.
 //!
 //! The loops (heartbeat, lease expiry, garbage collection, repairs, inventory checks) run on the
-//! leader. Each term of leadership begins with an initialized cluster and a first round of probes.
+//! leader. Each term of leadership begins with the minimum level, an initialized cluster and a
+//! first round of probes.
 //! When the term ends, the loops are dropped in the middle of whatever they are doing. Each of
 //! their commands names the term in which it was planned, and `meta::apply` refuses it in a later
 //! term.
@@ -12,8 +13,6 @@ use std::time::Duration;
 use api::MetaError;
 use api::background::essential;
 use api::repair::CheckReport;
-use domain::level::EVENTS_LEVEL;
-use membership::names;
 use meta::{Command, Reply, query};
 use tokio::task::JoinSet;
 
@@ -23,7 +22,7 @@ use crate::deletion::{gc, lost_changes, trim};
 use crate::health::margin;
 use crate::nodes::heartbeat;
 use crate::repair::{convert, damaged_objects, inventory_check, reconcile, scan, scrub};
-use crate::{events, forks, leases, log_replicas, usage};
+use crate::{events, forks, leases, levels, log_replicas, usage};
 
 /// Delay before a leader that could not begin tries again. A guess: much shorter than an election.
 const RETRY: Duration = Duration::from_millis(100);
@@ -31,10 +30,6 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Interval at which a follower reads its tables, and at which a leader checks again for nodes of
 /// another cluster.
 const FOLLOW_EVERY: Duration = Duration::from_secs(1);
-
-/// Interval between attempts to record the level, a number that says which commands all voters
-/// know. The attempts fail until a rolling upgrade has reached all voters, which takes minutes.
-const LEVEL_RETRY: Duration = Duration::from_secs(1);
 
 /// Runs the leader's loops whenever this coordinator is the leader. Returns on shutdown.
 pub(crate) async fn run(core: Arc<Core>) {
@@ -120,62 +115,12 @@ async fn lead(core: &Arc<Core>, term: u64) {
     loops.spawn(essential("rehearsals", restore_test::run(core.clone())));
     loops.spawn(essential("trimming feeds", trim::run(core.clone())));
     loops.spawn(essential("lost changes", lost_changes::run(core.clone())));
-    loops.spawn(essential("level", raise_level(core.clone())));
+    loops.spawn(essential("level", levels::raise(core.clone())));
     loops.spawn(essential("events", events::run(core.clone())));
     loops.spawn(essential("usage", usage::run(core.clone())));
     loops.spawn(essential("forks", forks::run(core.clone())));
     // The loops never end by themselves. Dropping the set stops them.
     std::future::pending().await
-}
-
-/// Records once that all voters know all commands of this version. Without this, new commands would
-/// have to wait after each election until all voters have responded.
-async fn raise_level(core: Arc<Core>) {
-    while record_level(&core).await.is_err() {
-        tokio::time::sleep(LEVEL_RETRY).await;
-    }
-    std::future::pending().await
-}
-
-/// Records each command level up to the level of this release. Fails at the first level that a
-/// voter does not support.
-async fn record_level(core: &Core) -> Result<(), MetaError> {
-    let recorded = query::level(&core.read_any().await?)?;
-    for level in (recorded + 1).max(EVENTS_LEVEL)..=core.group.known_level() {
-        require_servers_of_sole_voter(core, level).await?;
-        core.propose(Command::raise_level_to(level)).await?;
-    }
-    Ok(())
-}
-
-/// Fails if this coordinator is the only voter, and another server with a disk may not know
-/// `level`.
-///
-/// A recovery leaves one voter, and the other servers join it later. If that voter recorded its own
-/// level at once, a server of the previous release could never join again.
-async fn require_servers_of_sole_voter(core: &Core, level: u32) -> Result<(), MetaError> {
-    let members = core.group.members();
-    if members.iter().filter(|member| member.voter).count() > 1 {
-        return Ok(());
-    }
-    let knows_level = |server: &str| {
-        members.iter().any(|member| {
-            names::server(&member.address) == Some(server)
-                && core.group.level_of(member.node) >= level
-        })
-    };
-
-    let nodes = query::nodes(&core.read_any().await?)?;
-    let mut servers = nodes
-        .iter()
-        .filter(|(_, row)| row.lost.is_none())
-        .filter_map(|(_, row)| names::server(&row.addr));
-    match servers.find(|server| !knows_level(server)) {
-        None => Ok(()),
-        Some(server) => Err(MetaError::Unavailable {
-            reason: format!("server {server} may not know level {level}"),
-        }),
-    }
 }
 
 /// Begins the first term of a group of one. If the disk does not respond, this keeps retrying, so
@@ -202,13 +147,12 @@ pub(crate) async fn begin_alone(core: &Arc<Core>) -> Result<(), MetaError> {
     }
 }
 
-/// Initializes the cluster if it is new, registers the nodes of the settings, and probes all nodes
-/// once.
+/// Records the minimum level, initializes the cluster if it is new, registers the nodes of the
+/// settings, and probes all nodes once.
 async fn begin(core: &Arc<Core>, term: u64) -> Result<(), MetaError> {
     refuse_foreign_nodes(core).await?;
-    // Record the command level first. The command that stores events is accepted only from a
-    // certain level on, so the first events of a new cluster would otherwise be lost.
-    record_level(core).await.ok();
+    // Everything that follows, in this term and in the gateways, relies on the minimum level.
+    levels::require_minimum(core).await?;
     core.init_cluster().await?;
     core.reseal_url_keys().await?;
     core.reseal_access_keys().await?;

@@ -17,7 +17,7 @@
 //! | `deletion` | garbage collection, and the protocol of deletes |
 //! | `repair` | comparisons of the disks with the metadata, scrubbing, repairs and moves |
 //! | `health` | the report that says whether the data is safe |
-//! | `leader`, `service` | start and stop the loops |
+//! | `leader`, `levels`, `service` | raise the level of the store, and start and stop the loops |
 //! | `metadata`, `offsite`, `admin`, `http` | the interfaces for gateways, backups and operators |
 
 mod admin;
@@ -34,6 +34,7 @@ mod keys;
 mod leader;
 mod lease;
 mod leases;
+mod levels;
 mod log_replicas;
 mod metadata;
 mod nodes;

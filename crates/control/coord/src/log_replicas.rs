@@ -493,7 +493,7 @@ impl LogReplicas {
         {
             (LogReplicaState::OtherServer, None)
         } else {
-            let problem = "the other server is down, is older than 0.6, or has no working disk";
+            let problem = "the other server is down, or has no working disk";
             (
                 LogReplicaState::OtherDevice,
                 self.disks.has_other_server.then_some(problem),

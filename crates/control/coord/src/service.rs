@@ -25,8 +25,8 @@ use crate::core::gateway_reports::GatewayReports;
 use crate::core::{Backups, Core, Leader, Settings};
 use crate::deletion::gc;
 use crate::health::survey::Survey;
-use crate::leader;
 use crate::repair::inventory_check;
+use crate::{leader, levels};
 
 /// A running coordinator. Cheap to clone. Its loops end when the last clone is dropped.
 #[derive(Clone)]
@@ -107,6 +107,10 @@ impl Coordinator {
             }
             let mut loops = JoinSet::new();
             loops.spawn(essential("following", leader::follow(core.clone())));
+            loops.spawn(essential(
+                "minimum level",
+                levels::replace_stuck_leader(core.clone()),
+            ));
             loops.spawn(essential("leadership", leader::run(core.clone())));
             loops.spawn(essential(
                 "scheduled backups",

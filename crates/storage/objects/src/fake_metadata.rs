@@ -4,13 +4,14 @@ use std::future::pending;
 use std::sync::Arc;
 
 use api::metadata::{Changed, FoundExtent, Grant, ListPage, ListQuery, LookupResult, Seen};
-use api::reads::{Read, ReadResponse};
+use api::reads::{ClusterFacts, Read, ReadResponse};
 use api::sync::Mutex;
 use api::{ChunkStore, MetaError, Metadata};
 use async_trait::async_trait;
 use datapath::Connect;
 use domain::change::{Change, Outcome, Renewal, Session};
 use domain::keys_version::KeysVersion;
+use domain::level::LEVEL;
 use domain::record::{BucketRow, ObjectName};
 use domain::urlkey::UrlKey;
 use domain::view::{ClusterView, NodeView};
@@ -144,8 +145,15 @@ impl Metadata for FakeMetadata {
         Err(unavailable())
     }
 
-    async fn read(&self, _: &Read) -> Result<ReadResponse, MetaError> {
-        Err(unavailable())
+    async fn read(&self, read: &Read) -> Result<ReadResponse, MetaError> {
+        match read {
+            Read::Cluster => Ok(ReadResponse::Cluster(ClusterFacts {
+                level: LEVEL,
+                gateway_level: LEVEL,
+                clock: Default::default(),
+            })),
+            _ => Err(unavailable()),
+        }
     }
 
     async fn keyed_read(&self, read: &Read) -> Result<(KeysVersion, ReadResponse), MetaError> {

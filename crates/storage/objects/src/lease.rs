@@ -32,6 +32,10 @@
 //!   error. The first renewal of the next lease protects it again. It never returns wrong bytes,
 //!   because each chunk is verified.
 //!
+//! The lease is opened only once the store has recorded the *minimum level* (see
+//! [`domain::level`]), so no request has to check for a feature up to that level. A restore of an
+//! old backup brings an old level back, but it also ends all leases.
+//!
 //! The replicas of a named body can move to other nodes. So a read that does not find a chunk looks
 //! it up again (see `get`). `meta::reads` contains the other half of the protocol.
 
@@ -41,9 +45,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::sync::{Mutex, watch};
-use api::{MetaError, Metadata};
+use api::{MetaError, Metadata, Query};
 use domain::LogPosition;
 use domain::change::{MAX_NAMED_BODIES, Renewal, Session};
+use domain::level::UPGRADE_RULE;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -80,6 +85,8 @@ pub struct LeaseKeeper {
 #[derive(Debug, Default)]
 struct LeaseState {
     lease: Option<LogPosition>,
+    /// The reason why there is no lease, while the store is below the minimum level.
+    level_problem: Option<String>,
     /// Time at which the coordinator last granted or renewed the lease.
     acknowledged: Option<Instant>,
     /// The highest log index in any response.
@@ -156,22 +163,22 @@ impl LeaseKeeper {
     }
 
     /// Opens a lease and renews it. Opens another one whenever it is lost, until [`Self::close`].
-    /// Never returns.
-    pub async fn keep(&self, meta: Arc<dyn Metadata>, holder: String) {
+    /// Each lease waits until the store has recorded `minimum_level`. Never returns.
+    pub async fn keep(&self, meta: Arc<dyn Metadata>, holder: String, minimum_level: u32) {
         // Stop for good once the lease is closed. A server that is shutting down keeps running for
         // a while. If it opened a new lease, that lease would delay deletes for a minute after the
         // exit.
         tokio::select! {
             biased;
             () = self.closed.notified() => {}
-            () = self.open_and_renew(&*meta, &holder) => {}
+            () = self.open_and_renew(&*meta, &holder, minimum_level) => {}
         }
         std::future::pending().await
     }
 
-    async fn open_and_renew(&self, meta: &dyn Metadata, holder: &str) {
+    async fn open_and_renew(&self, meta: &dyn Metadata, holder: &str, minimum_level: u32) {
         loop {
-            self.open(meta, holder).await;
+            self.open(meta, holder, minimum_level).await;
             self.renew_while_it_lives(meta).await;
             tracing::warn!(
                 "the lease is gone, so the running requests of this gateway will fail; opening a \
@@ -207,7 +214,8 @@ impl LeaseKeeper {
     pub fn problem(&self) -> Option<String> {
         let state = self.state.lock();
         let Some(acknowledged) = state.lease.and(state.acknowledged) else {
-            return Some("no lease from a coordinator".into());
+            let problem = state.level_problem.clone();
+            return Some(problem.unwrap_or_else(|| "no lease from a coordinator".into()));
         };
 
         let silent = acknowledged.elapsed();
@@ -215,6 +223,36 @@ impl LeaseKeeper {
             let seconds = silent.as_secs();
             format!("no coordinator has renewed the lease for {seconds} s")
         })
+    }
+
+    /// Returns the reason if the last check has found the store below the minimum level.
+    pub fn level_problem(&self) -> Option<String> {
+        self.state.lock().level_problem.clone()
+    }
+
+    /// Fails unless the store has recorded `minimum_level`. This only reads, so it also succeeds in
+    /// a store that accepts no changes.
+    pub async fn check_level(
+        &self,
+        meta: &dyn Metadata,
+        minimum_level: u32,
+    ) -> Result<(), MetaError> {
+        let level = Query::cluster().send(meta).await?.level;
+        let problem = (level < minimum_level).then(|| {
+            format!(
+                "the store has level {level}, and this release needs level {minimum_level}, which \
+                 an upgraded leader records. If this lasts, upgrade the leader. {UPGRADE_RULE}"
+            )
+        });
+        let before = std::mem::replace(&mut self.state.lock().level_problem, problem.clone());
+        let Some(reason) = problem else { return Ok(()) };
+        if before.is_none() {
+            tracing::info!(
+                reason,
+                "waiting for the minimum level before serving requests"
+            );
+        }
+        Err(MetaError::Unavailable { reason })
     }
 
     /// Sets a lease for tests.
@@ -258,10 +296,14 @@ impl LeaseKeeper {
         state.known = state.known.max(index);
     }
 
-    async fn open(&self, meta: &dyn Metadata, holder: &str) {
+    async fn open(&self, meta: &dyn Metadata, holder: &str, minimum_level: u32) {
         let mut is_reported = false;
         loop {
-            match meta.open_lease(holder).await {
+            let opened = async {
+                self.check_level(meta, minimum_level).await?;
+                meta.open_lease(holder).await
+            };
+            match opened.await {
                 Ok(grant) => {
                     let mut state = self.state.lock();
                     state.known = state.known.max(grant.index);
@@ -550,7 +592,11 @@ mod tests {
             let meta = Arc::new(FakeMetadata::default());
             *meta.fault.lock() = fault;
             let keeper = LeaseKeeper::new();
-            let mut keeping = std::pin::pin!(keeper.keep(meta.clone(), "test".into()));
+            let mut keeping = std::pin::pin!(keeper.keep(
+                meta.clone(),
+                "test".into(),
+                domain::level::MINIMUM_LEVEL
+            ));
             for has_lease in [has_lease, false] {
                 // waits: the clock is paused; several renewals are due.
                 let kept = tokio::time::timeout(3 * RENEW_EVERY, keeping.as_mut()).await;
@@ -676,7 +722,8 @@ mod tests {
     async fn delayed_renewal_does_not_delay_the_refusal_of_a_change_that_was_given_up() {
         let (keeper, meta) = (LeaseKeeper::new(), Arc::new(FakeMetadata::default()));
         *meta.fault.lock() = Fault::HeldRenewals;
-        let mut keeping = Box::pin(keeper.keep(meta.clone(), "test".into()));
+        let mut keeping =
+            Box::pin(keeper.keep(meta.clone(), "test".into(), domain::level::MINIMUM_LEVEL));
         let mut pass = async |time| tokio::time::timeout(time, &mut keeping).await.ok();
         let lowest = || Vec::from_iter(meta.renewals.lock().iter().map(|renewal| renewal.lowest));
 

@@ -54,6 +54,9 @@ const RETRY_EVERY: Duration = Duration::from_millis(50);
 pub struct Settings {
     /// Name of the lease's holder, for logs.
     pub holder: String,
+    /// The level that the store must have recorded before the service opens a lease. Only a
+    /// simulation of an old store lowers it.
+    pub minimum_level: u32,
     /// Number of copies of each chunk: N.
     pub copies: u8,
     /// Number of durable copies before a write succeeds: W.
@@ -93,6 +96,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             holder: "edge".into(),
+            minimum_level: domain::level::MINIMUM_LEVEL,
             copies: 3,
             write_quorum: quorum::default_write(3),
             begins_small: false,
@@ -192,8 +196,9 @@ impl Objects {
         ));
         let (kept, keeping_meta) = (keeper.clone(), meta.clone());
         let holder = domain::level::holder(&settings.holder);
+        let minimum_level = settings.minimum_level;
         background.spawn(essential("lease", async move {
-            kept.keep(keeping_meta, holder).await
+            kept.keep(keeping_meta, holder, minimum_level).await
         }));
         let nodes_with_reserve = Nodes::new(view.clone(), Arc::new(IntoReserve(connect.clone())));
         let nodes = Nodes::new(view.clone(), connect);
@@ -478,6 +483,22 @@ impl Objects {
         } else {
             self.inner.nodes.clone()
         }
+    }
+
+    /// Fails unless the store has recorded the minimum level. Requests about objects need no such
+    /// check, because they need a lease.
+    pub fn check_minimum_level(&self) -> BoxFuture<'_, Result<(), MetaError>> {
+        let inner = &self.inner;
+        Box::pin(
+            inner
+                .keeper
+                .check_level(&*inner.meta, inner.settings.minimum_level),
+        )
+    }
+
+    /// Returns the reason if the store is known to be below the minimum level.
+    pub fn level_problem(&self) -> Option<String> {
+        self.inner.keeper.level_problem()
     }
 
     /// Returns whether all coordinators support this feature level. A positive result is cached.

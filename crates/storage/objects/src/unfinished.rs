@@ -194,7 +194,7 @@ mod tests {
 
         let mut background = pin!(async {
             tokio::join!(
-                keeper.keep(meta.clone(), "test".into()),
+                keeper.keep(meta.clone(), "test".into(), domain::level::MINIMUM_LEVEL),
                 abort_unfinished(meta.clone(), keeper.clone(), receiver),
             )
         });

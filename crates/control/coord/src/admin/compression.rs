@@ -69,8 +69,8 @@ impl Coordinator {
             let revision = query::cluster(&tables)?.map_or(0, |row| row.keys_revision);
             drop(tables);
 
-            // Write nothing if the setting stays the same, because any stored setting prevents
-            // older servers from joining.
+            // Write nothing if the setting stays the same, because each write makes all gateways
+            // read the configuration again.
             if setting == (!current.is_inherited).then_some(current.setting) {
                 return Ok(());
             }

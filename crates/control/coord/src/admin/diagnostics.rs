@@ -16,7 +16,6 @@ use bootstrap::admin_router::render;
 use bytes::Bytes;
 use domain::encryption::{Envelope, Parent};
 use domain::event::{Event, EventKind};
-use domain::level::RETENTION_LEVEL;
 use domain::located::LocatedExtent;
 use domain::record::ObjectName;
 use domain::timestamp::rfc3339;
@@ -73,13 +72,12 @@ async fn record_authors(
             "expected at most {MAX_AUTHORSHIPS} entries"
         )));
     }
-    let level = query::level(&coordinator.core.read().await?)?;
     let event = |authorship: &Authorship| {
         let cut = |text: &String| text.chars().take(MAX_AUTHOR_CHARS).collect::<String>();
         let [who, action, subject] =
             [&authorship.who, &authorship.action, &authorship.subject].map(cut);
         let on = if subject.is_empty() { "" } else { " on " };
-        let kind = if authorship.is_administration && level >= RETENTION_LEVEL {
+        let kind = if authorship.is_administration {
             EventKind::Administered
         } else {
             EventKind::Changed

@@ -2,15 +2,14 @@
 //! bucket's objects.
 
 use api::endpoints::requests::{Nothing, WhichBucket};
-use api::forks::{ForkList, ForkReport, ForkState, NEEDS_UPGRADE, NewFork};
+use api::forks::{ForkList, ForkReport, ForkState, NewFork};
 use api::{AdminError, endpoints};
 use domain::BucketName;
 use domain::feed::{Reader, Start};
-use domain::level::FORK_LEVEL;
 use domain::names::problem_with_name;
 use domain::timestamp::{parse_rfc3339_ms, rfc3339};
 use meta::forks::{self, ForkRow, Phase};
-use meta::{Command, ForkStep, Tables, feed, query, usage};
+use meta::{Command, ForkStep, Tables, feed, usage};
 
 use super::routing::{Outcome, Routes};
 use crate::core::Core;
@@ -73,9 +72,6 @@ fn start(new: NewFork, now_ms: u64) -> Result<Option<Start>, String> {
 
 async fn take(core: &Core, which: &WhichBucket, step: ForkStep) -> Outcome<ForkReport> {
     let target = name(&which.bucket)?;
-    if query::level(&core.read().await?)? < FORK_LEVEL {
-        return Err(AdminError::Conflict(NEEDS_UPGRADE.into()));
-    }
     core.decide(Command::Fork {
         target: target.clone(),
         step,

@@ -8,7 +8,6 @@ use api::AdminError;
 use api::history::{GivingUp, HistoryChange, HistoryReport};
 use domain::BucketName;
 use domain::feed::{Action, ChangeRow, FeedRow, MAX_CHANGES, Now, Reader, Rule};
-use domain::level::HISTORY_LEVEL;
 use domain::timestamp::rfc3339;
 use meta::{Command, Tables, feed, query};
 
@@ -164,21 +163,10 @@ pub(super) async fn change(
             let rule = rule(before, seconds, max_changes, is_strict)?;
             let max_bytes = max_bytes.or(known.and_then(|feed| feed.safeguards.max_bytes));
             let max_bytes = max_bytes.filter(|bytes| *bytes > 0);
-
-            // During an upgrade, use the older command `Keep` if it can express this change. The
-            // newer command `Limit` is refused until all coordinators are upgraded.
-            let is_stricter = before.is_some_and(|old| {
-                rule.keep_ms < old.keep_ms || rule.max_changes < old.max_changes
-            });
-            if query::level(&tables)? >= HISTORY_LEVEL || max_bytes.is_some() || is_stricter && !now
-            {
-                Action::Limit {
-                    rule,
-                    max_bytes,
-                    is_now: now,
-                }
-            } else {
-                Action::Keep(rule)
+            Action::Limit {
+                rule,
+                max_bytes,
+                is_now: now,
             }
         }
         HistoryChange::Off => Action::Off,

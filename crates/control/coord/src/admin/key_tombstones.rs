@@ -3,10 +3,9 @@
 //!
 //! A *tombstone* records that a name was removed. See [`domain::tombstones`].
 
+use api::AdminError;
 use api::keys::NewAccessKey;
-use api::{AdminError, MetaError};
 use domain::config::Value;
-use domain::level::BOUND_LEVEL;
 use domain::tombstones::{Holder, NameTombstone};
 use domain::usage::NATIVE_OWNER;
 use meta::query;
@@ -58,20 +57,16 @@ impl Coordinator {
                 secret: None,
             };
             let rows = vec![(tombstone.path(), value)];
-            match self.core.set_config(tombstone.until - 1, rows).await {
-                Ok(false) => {}
-                // Ignore `Outdated`, which means that older gateways do not support tombstones.
-                // Removing a key must work during an upgrade too.
-                Ok(true) | Err(MetaError::Outdated { .. }) => return Ok(()),
-                Err(error) => return Err(error.into()),
+            if self.core.set_config(tombstone.until - 1, rows).await? {
+                return Ok(());
             }
         }
         let why = "users or keys were changed by other requests at the same time; try again";
         Err(AdminError::Conflict(why.into()))
     }
 
-    /// Returns the tombstone for a key. Returns `None` if the key does not exist, if `next` is the
-    /// same key, or if the cluster has not been upgraded far enough to support tombstones.
+    /// Returns the tombstone for a key. Returns `None` if the key does not exist, or if `next` is
+    /// the same key.
     async fn key_tombstone(
         &self,
         id: &str,
@@ -87,7 +82,7 @@ impl Coordinator {
         let is_same = next.is_some_and(|next| {
             next.user == row.user && secret.is_ok_and(|secret| secret == next.secret.as_bytes())
         });
-        if is_same || query::level(&tables)? < BOUND_LEVEL {
+        if is_same {
             return Ok(None);
         }
         Ok(Some(NameTombstone {

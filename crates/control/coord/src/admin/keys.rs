@@ -5,7 +5,6 @@ use api::endpoints::requests::{Nothing, SecretOrigin, WhichUrlKey};
 use api::endpoints::responses::{Removed, UrlKeyAdded, UrlKeyList, UrlKeysChanged};
 use api::keys::{AccessKeyInfo, NewAccessKey, Rotation, UrlKeyInfo};
 use api::{AdminError, endpoints};
-use domain::level::ATOMIC_LEVEL;
 use domain::secret::{CredentialRow, CredentialState, is_key_name, refuse_placeholder};
 use domain::timestamp::rfc3339;
 use meta::{Command, query};
@@ -291,33 +290,20 @@ impl Coordinator {
         id: &str,
         is_enabled: bool,
     ) -> Result<Vec<AccessKeyInfo>, AdminError> {
-        let (rows, level) = {
-            let tables = self.core.read().await?;
-            let rows = query::credentials(&tables, None, usize::MAX)?;
-            (rows, query::level(&tables)?)
-        };
-        let found = rows.into_iter().find(|(found, _)| found == id);
-        let missing = || {
-            AdminError::NotFound(format!(
+        let rows = query::credentials(&self.core.read().await?, None, usize::MAX)?;
+        if rows.iter().all(|(found, _)| found != id) {
+            return Err(AdminError::NotFound(format!(
                 "there is no access key {id:?}; `kvfs keys list` shows the existing keys"
-            ))
-        };
-        let (access_key, row) = found.ok_or_else(missing)?;
+            )));
+        }
         let state = if is_enabled {
             CredentialState::Active
         } else {
             CredentialState::Disabled
         };
-        let command = if level >= ATOMIC_LEVEL {
-            Command::SwitchCredential { access_key, state }
-        } else {
-            // Older coordinators can only write the whole row, which undoes a concurrent change.
-            Command::PutCredential {
-                access_key,
-                secret: row.secret,
-                user: row.user,
-                state,
-            }
+        let command = Command::SwitchCredential {
+            access_key: id.into(),
+            state,
         };
         self.core.decide(command).await?;
         tracing::info!(id, is_enabled, "the state of an access key was changed");

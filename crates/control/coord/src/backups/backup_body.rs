@@ -44,7 +44,6 @@ use domain::backup::BackupInfo;
 use domain::change::{
     Change, NewBody, Outcome, PutBackup, Renewal, Session, WrittenChunk, WrittenUnits,
 };
-use domain::level::SCALE_LEVEL;
 use domain::record::{BodyKind, ChunkRef};
 use domain::redundancy::count_disks;
 use domain::registry::{NodeRow, NodeState};
@@ -248,7 +247,6 @@ impl<'a> Upload<'a> {
         key: Option<BackupKey>,
         mut begun: Duration,
     ) -> Result<LogPosition, MetaError> {
-        let has_chunk_list = query::level(&self.core.read().await?)? >= SCALE_LEVEL;
         let (mut body, mut size, mut stored_chunks) = (None, 0, Vec::new());
         let mut index: Option<Vec<u8>> = None;
         for number in 0.. {
@@ -266,7 +264,7 @@ impl<'a> Upload<'a> {
                         .store(segment, key.clone().zip(Some(segment_id)))
                         .await?;
                     stored_chunks.push(written.chunk);
-                    if is_last && has_chunk_list && number > 0 {
+                    if is_last && number > 0 {
                         index = Some(codec::encode(&stored_chunks));
                     }
                     (written, is_last && index.is_none())

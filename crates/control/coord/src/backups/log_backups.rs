@@ -19,7 +19,6 @@ use bootstrap::backup_key::BackupSegmentId;
 use consensus::LogHold;
 use domain::backup::{LogContent, LogSegment, LoggedEntry};
 use domain::change::{Change, NewBody, WrittenUnits};
-use domain::level::SCALE_LEVEL;
 use domain::{ClassId, codec};
 use meta::{Batch, Command, Tables, backups, query};
 
@@ -86,8 +85,7 @@ async fn back_up_new_entries(core: &Core, hold: &LogHold, is_flush: bool) -> Res
         && restorable
             .as_ref()
             .is_some_and(|backup| backup.bytes <= SMALL_BACKUP_BYTES);
-    let is_log_backup_enabled = query::level(&tables)? >= SCALE_LEVEL && (is_flush || !is_needless);
-    let first = next_entry(core, &tables)?.filter(|_| is_log_backup_enabled);
+    let first = next_entry(core, &tables)?.filter(|_| is_flush || !is_needless);
     let (Some(cluster), Some(first)) = (cluster, first) else {
         hold.keep_from(tables.index());
         return Ok(());

@@ -53,7 +53,6 @@ use api::retry::Backoff;
 use api::{AdminError, MetaError};
 use bootstrap::durations;
 use domain::backup::{BackupInfo, BackupRow, KEPT_BACKUPS};
-use domain::level::SCALE_LEVEL;
 use domain::{ClassId, LogPosition, timestamp};
 use meta::{Command, Reply, Tables, backups, query};
 
@@ -181,9 +180,6 @@ async fn back_up_if_due(core: &Core) -> Result<Duration, MetaError> {
 
 /// Returns the time after a full backup at which the next one is due.
 fn interval(core: &Core, tables: &dyn Tables, last: &BackupInfo) -> Result<Duration, MetaError> {
-    if query::level(tables)? < SCALE_LEVEL {
-        return Ok(core.settings.node_backups_every);
-    }
     let log_continues_backup = log_backups::next_entry(core, tables)?.is_some_and(|next| {
         next <= last.index + 1
             || backups::log::head(tables).is_ok_and(|head| {

@@ -29,7 +29,6 @@ use api::sync::Mutex;
 use async_trait::async_trait;
 use consensus::passes::RunningPass;
 use domain::backup::BackupRef;
-use domain::level::PASSES_LEVEL;
 use domain::sizing::restore_test_bytes;
 use domain::view::Health;
 use meta::passes::{self, RestoreTestRow};
@@ -191,8 +190,7 @@ fn record_success(core: &Core, age: Duration) {
 async fn save(core: &Core, row: Option<RestoreTestRow>) {
     let saved = async {
         let tables = core.read().await?;
-        let is_needed =
-            query::level(&tables)? >= PASSES_LEVEL && passes::restore_test(&tables)? != row;
+        let is_needed = passes::restore_test(&tables)? != row;
         drop(tables);
         if is_needed {
             core.propose_in_term(Command::SaveRestoreTest { row })

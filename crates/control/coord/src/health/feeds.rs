@@ -5,7 +5,7 @@
 //! also keeps the replaced objects.
 
 use api::history::CursorInfo;
-use api::warning::{Step, Warning, WarningCode};
+use api::warning::{Warning, WarningCode};
 use domain::feed::replication::FailureQuery;
 use domain::feed::{FeedRow, Now, Reader};
 use domain::record::StorageError;
@@ -123,8 +123,7 @@ pub(crate) fn report(
     readers.truncate(MAX_LISTED);
     full.truncate(MAX_LISTED);
     behind.truncate(MAX_LISTED);
-    let outdated = Vec::from_iter(outdated_sender(tables, wall_ms)?);
-    Ok((readers, [full, behind, outdated].concat()))
+    Ok((readers, [full, behind].concat()))
 }
 
 /// Describes a problem that a replication rule has had for a while. A rule without changes to send
@@ -145,20 +144,6 @@ fn lasting_problem(
     let seconds = since_ms.map_or(0, |since_ms| wall_ms.abs_diff(since_ms) / 1000);
     Ok((seconds >= BEHIND_SECONDS)
         .then(|| format!("has failed for {} min: {problem}", seconds / 60)))
-}
-
-fn outdated_sender(tables: &dyn Tables, wall_ms: u64) -> Result<Option<Warning>, StorageError> {
-    let recent = meta::sites::outdated_sender(tables)?
-        .filter(|(_, seen_ms)| wall_ms.abs_diff(*seen_ms) / 1000 < BEHIND_SECONDS);
-    Ok(recent.map(|(bucket, _)| {
-        let text = format!(
-            "a site that runs kvfs 0.7 replicates to this store, for example to bucket {bucket}. \
-             The expiries of its lifecycle rules still delete objects here, and its comparisons \
-             bring back versions that were removed here"
-        );
-        let step = Step::by_hand("upgrade all servers of that site");
-        Warning::new(WarningCode::SiteOutdated, &bucket, text).then(step)
-    }))
 }
 
 fn of_history(feed: &FeedRow) -> Option<String> {

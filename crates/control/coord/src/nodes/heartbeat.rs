@@ -170,7 +170,7 @@ async fn follow_moves(core: &Core, probed: &[Probed]) -> bool {
                 tracing::warn!(%node, addr, "a data node responds at a new address");
                 has_moved = true;
             }
-            // This fails while a voter runs an older release, which does not know the command.
+            // The next round of probes tries again.
             Err(error) => tracing::debug!(%node, addr, %error, "a new address was not recorded"),
         }
     }

@@ -25,7 +25,6 @@ use api::sync::watch;
 use api::{ChunkStore, MetaError};
 use datapath::{Connect, Nodes, Part, Spread, StripeWrite};
 use domain::change::{Change, Renewal, WrittenStripe};
-use domain::level::FALLBACK_LEVEL;
 use domain::located::{LocatedChunk, LocatedExtent};
 use domain::record::{BodyKind, Paused};
 use domain::view::{Health, NodeView};
@@ -140,9 +139,7 @@ fn allowed_rate(core: &Core, tables: &dyn Tables) -> Result<Option<u64>, MetaErr
     let may_run = core.settings.repair_rate > 0
         && cluster.repair.paused == Paused::Nothing
         && cluster.hold_deletes.is_none()
-        && !core.full.load(Ordering::Relaxed)
-        // An older gateway cannot continue a download whose chunks have become stripes.
-        && query::level_of_leases(tables)? >= FALLBACK_LEVEL;
+        && !core.full.load(Ordering::Relaxed);
     let rate = cluster.repair.rate.unwrap_or(core.settings.repair_rate);
     Ok(may_run.then_some(rate.max(1)))
 }

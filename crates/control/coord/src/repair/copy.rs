@@ -6,7 +6,7 @@
 //! data passes through the leader, so the speed grows with the number of disks. Nothing is deleted
 //! here, so each step can be interrupted and repeated.
 //!
-//! If a node runs an older release, or cannot reach the others, the leader *relays* the file: it
+//! If a node cannot reach the others, the leader *relays* the file: it
 //! reads the sources itself, and writes the file to the node. A node that has no memory for a
 //! further file says that it is busy, and the leader asks it again.
 

@@ -9,6 +9,7 @@ use api::metadata::Seen;
 use api::{ChunkError, ChunkStore, Metadata};
 use coord::{Coordinator, Settings};
 use datapath::Connect;
+use domain::level::holder;
 use domain::view::{Health, NodeView};
 use domain::{LogPosition, NodeId};
 use testkit::clock::SimClock;
@@ -76,7 +77,7 @@ async fn pass(
 async fn a_node_that_a_gateway_reaches_is_not_down() {
     let (coordinator, nodes) = start().await;
     let lease = coordinator
-        .open_lease("gateway")
+        .open_lease(&holder("gateway"))
         .await
         .expect("lease")
         .lease;
@@ -123,7 +124,7 @@ async fn a_node_that_a_gateway_reaches_is_not_down() {
 async fn probes_decide_if_gateways_report_nothing() {
     let (coordinator, nodes) = start().await;
     let lease = coordinator
-        .open_lease("gateway")
+        .open_lease(&holder("gateway"))
         .await
         .expect("lease")
         .lease;
@@ -145,7 +146,7 @@ async fn probes_decide_if_gateways_report_nothing() {
 async fn hung_disk_does_not_stop_the_heartbeat() {
     let (coordinator, nodes) = start().await;
     let lease = coordinator
-        .open_lease("gateway")
+        .open_lease(&holder("gateway"))
         .await
         .expect("lease")
         .lease;

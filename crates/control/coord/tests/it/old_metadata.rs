@@ -4,6 +4,7 @@
 
 use api::Metadata;
 use coord::Coordinator;
+use domain::level::holder;
 use domain::view::Health;
 
 use crate::support::{Cluster, addr, until};
@@ -35,7 +36,7 @@ async fn refuses(cluster: &Cluster, coordinator: &Coordinator) {
     }
 
     let lease = coordinator
-        .open_lease("test")
+        .open_lease(&holder("test"))
         .await
         .expect("reads still work")
         .lease;

@@ -8,6 +8,7 @@ use api::metadata::BUSY_CLIENTS;
 use api::repair::{CheckState, RepairChange};
 use coord::Settings;
 use domain::change::{Change, Precondition};
+use domain::level::holder;
 use domain::record::{ObjectName, Paused};
 use domain::view::Health;
 use domain::{BucketName, LogPosition, ObjectKey};
@@ -48,7 +49,12 @@ async fn the_last_good_copy_is_not_reclaimed_if_the_others_are_damaged_meanwhile
 
     // One pass copies all chunks, and a second pass deletes the old copies. Deletes wait for open
     // leases, so this lease keeps the second pass waiting.
-    let slow = cluster.coordinator.open_lease("slow").await.unwrap().lease;
+    let slow = cluster
+        .coordinator
+        .open_lease(&holder("slow"))
+        .await
+        .unwrap()
+        .lease;
     let coordinator = cluster.coordinator.clone();
     let passes = Some(2 * u64::from(CHUNKS));
     let run = tokio::spawn(async move { coordinator.run_repairs(passes).await });
@@ -285,12 +291,11 @@ async fn each_chunk_of_a_lost_disk_counts_once_during_the_scan() {
 #[tokio::test(start_paused = true)]
 async fn a_new_leader_closes_the_leases_of_earlier_repairs() {
     let cluster = Cluster::start().await;
-    let leader = domain::level::holder("repair by the leader");
-    for holder in ["repair by the leader", &leader, "a gateway"] {
-        cluster.coordinator.open_lease(holder).await.unwrap();
+    for name in ["repair by the leader", "a gateway"] {
+        cluster.coordinator.open_lease(&holder(name)).await.unwrap();
     }
     let cluster = cluster.restart_coordinator(|settings| settings).await;
     let leases = query::leases(&cluster.coordinator.group().read().await.unwrap()).unwrap();
     let holders: Vec<_> = leases.into_iter().map(|(_, row)| row.holder).collect();
-    assert_eq!(holders, ["a gateway"]);
+    assert_eq!(holders, [holder("a gateway")]);
 }

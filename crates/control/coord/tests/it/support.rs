@@ -20,6 +20,7 @@ use datapath::Connect;
 use domain::change::{
     Change, NewBody, Outcome, Precondition, PutObject, Session, WrittenChunk, WrittenUnits,
 };
+use domain::level::holder;
 use domain::record::{ChunkRef, ObjectName};
 use domain::view::NodeView;
 use domain::{BucketName, ChunkId, ClassId, Crc32c, LogPosition, NodeId, ObjectKey};
@@ -296,7 +297,7 @@ impl Cluster {
         // The lease keeps the chunks from being deleted until they are recorded.
         let lease = self
             .coordinator
-            .open_lease("test")
+            .open_lease(&holder("test"))
             .await
             .expect("lease")
             .lease;
@@ -353,7 +354,11 @@ impl Cluster {
 
 /// Makes one change. Returns its log index.
 pub async fn change(coordinator: &Coordinator, change: Change) -> (u64, Outcome) {
-    let lease = coordinator.open_lease("test").await.expect("lease").lease;
+    let lease = coordinator
+        .open_lease(&holder("test"))
+        .await
+        .expect("lease")
+        .lease;
     change_by(coordinator, lease, change).await
 }
 

@@ -17,6 +17,7 @@ use datapath::Connect;
 use domain::change::{
     Change, NewBody, Precondition, PutObject, Session, WrittenChunk, WrittenUnits,
 };
+use domain::level::holder;
 use domain::record::{ChunkRef, MAX_EXTENT_CHUNKS, ObjectName};
 use domain::registry::NodeLabels;
 use domain::view::{ClusterView, NodeView};
@@ -122,7 +123,7 @@ impl Store {
 
     /// Stores more objects, each of [`MAX_EXTENT_CHUNKS`] chunks.
     async fn fill(&mut self, objects: u64) -> Result<()> {
-        let lease = self.coordinator.open_lease("scale").await?.lease;
+        let lease = self.coordinator.open_lease(&holder("scale")).await?.lease;
         for nth in self.objects..self.objects + objects {
             let mut written = Vec::new();
             for chunk in 0..MAX_EXTENT_CHUNKS as u64 {

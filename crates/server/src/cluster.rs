@@ -28,7 +28,6 @@ mod attachment;
 mod buckets;
 mod calls;
 mod check;
-mod compat;
 mod credentials;
 mod detach;
 mod disk_labels;

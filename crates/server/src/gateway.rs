@@ -8,10 +8,14 @@ use std::time::Duration;
 
 use admin::traffic::{Api, ByteCounters, Traffic};
 use admin::{AccessCheck, Audited, KeyService, Local, OtherServers};
-use api::Metadata;
 use api::broker::Publisher;
 use api::workers::blocking;
+use api::{ErrorCode, Metadata};
 use axum::Router;
+use axum::extract::{Request, State};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
+use bootstrap::admin_router::failure;
 use bootstrap::respond::{Respond, Service};
 use bootstrap::{Secret, audit};
 use brokers::Brokers;
@@ -268,6 +272,10 @@ impl<'a> Gateway<'a> {
             website_url: Box::new(move |bucket| settings.website_url(bucket)),
         };
         let (paths, own) = admin::router(context, &token);
+        let own = own.layer(from_fn_with_state(
+            self.objects.clone(),
+            refuse_below_minimum_level,
+        ));
         let add = |routes: PathRouter, path| routes.with_first(path, own.clone());
         protected(paths.into_iter().fold(routes, add))
     }
@@ -326,6 +334,19 @@ impl<'a> Gateway<'a> {
             domain: self.settings.s3_service.domain.clone(),
             clock: self.platform.clock.clone(),
         }
+    }
+}
+
+/// Refuses changes while the store is below the minimum level, because a separate gateway opens its
+/// admin API at once. Reads pass, so that they can explain the wait.
+async fn refuse_below_minimum_level(
+    State(objects): State<Objects>,
+    request: Request,
+    next: Next,
+) -> Response {
+    match objects.level_problem() {
+        Some(reason) if !request.method().is_safe() => failure(ErrorCode::Unavailable, &reason),
+        _ => next.run(request).await,
     }
 }
 

@@ -255,6 +255,9 @@ impl Process {
             .objects
             .clone()
             .context("this process has no object service")?;
+        if let Some(coordinator) = &self.config.coordinator {
+            settings.minimum_level = coordinator.group.required_level();
+        }
         if let Some(unwrapped) = unwrapped {
             settings
                 .keys

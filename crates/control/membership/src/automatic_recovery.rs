@@ -56,11 +56,8 @@ pub fn refusal_reason(plan: &RecoveryPlan) -> Option<String> {
     }
     // A recovery ends every hold on deletes. But a hold keeps chunks that an operator may still
     // want back, for example those of objects that are newer than a restored backup.
-    match plan.ends_delete_hold {
-        Some(false) => None,
-        Some(true) => Some("deletes are on hold, and a recovery would end that hold".into()),
-        None => Some("the server with the newest metadata runs an older release".into()),
-    }
+    (plan.ends_delete_hold == Some(true))
+        .then(|| "deletes are on hold, and a recovery would end that hold".into())
 }
 
 #[cfg(test)]
@@ -131,7 +128,6 @@ mod tests {
             ("an obstacle",         true,     false,    true,    Some(false), Some("obstacle")),
             ("already restored",    false,    false,    false,   Some(true),  Some("has begun")),
             ("deletes are on hold", true,     false,    false,   Some(true),  Some("on hold")),
-            ("a plan of 0.7",       true,     false,    false,   None,        Some("older")),
         ];
         for (case, is_complete, may_lack, has_blocker, has_hold, expected) in table {
             let found = refusal_reason(&RecoveryPlan {

@@ -58,7 +58,7 @@ pub struct Gossip {
     pub advertised: Option<String>,
     /// The other servers that it has seen.
     pub others: Vec<PeerStatus>,
-    /// Its state. Older versions send none.
+    /// Its state. Without one, the sender is [too old](crate::old_servers) to work with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<Report>,
 }
@@ -75,7 +75,7 @@ impl Gossip {
 
 impl Lineage {
     /// Returns the sender's generation, which changes with each recovery of the metadata, and the
-    /// recoveries that have led to it. Older versions send only the generation.
+    /// recoveries that have led to it. A server that is starting may send only the generation.
     pub fn of(message: &Gossip) -> Self {
         let Some(report) = &message.report else {
             return Self::default();

@@ -9,7 +9,7 @@ use api::servers::LocalStatus;
 use api::warning::Step;
 use domain::failure_forecast::{Store, Voter};
 
-use crate::{Report, Roster, compat, lost_disks, names};
+use crate::{Report, Roster, lost_disks, names};
 
 /// Builds the status that a server reports without a leader. `has_cluster` says whether any server
 /// that responds has ever belonged to a cluster.
@@ -30,8 +30,7 @@ pub fn status(roster: &Roster, has_cluster: bool) -> LocalStatus {
         .find(|(_, peer)| peer.report.leads)
         .map(|(name, _)| name.clone());
 
-    // Some server may be leading without saying so. Older releases do not report that, and neither
-    // does a server that is still opening its log.
+    // A server that is still opening its log may be leading without saying so.
     let may_lead = roster
         .up
         .values()
@@ -211,17 +210,9 @@ fn lost_values(roster: &Roster, name: &str) -> BTreeSet<String> {
     let Some(peer) = roster.up.get(name) else {
         return BTreeSet::from([name.to_string()]);
     };
-    let report = &peer.report;
-    let mounts = report.mounts.iter();
+    let mounts = peer.report.mounts.iter();
     let lacking = mounts.filter(|mount| lost_disks::lacks_disk(mount));
-    let disks = BTreeSet::from_iter(lacking.map(|mount| lost_disks::value_of_mount(name, mount)));
-
-    let reports = roster.up.values().map(|peer| &peer.report);
-    if compat::all_accept_lost_disks(roster.version_of(&roster.own).as_deref(), reports) {
-        return disks;
-    }
-    let lacks_disks = !disks.is_empty() || report.formatted.len() < report.slots.len();
-    BTreeSet::from_iter(lacks_disks.then(|| name.to_string()))
+    BTreeSet::from_iter(lacking.map(|mount| lost_disks::value_of_mount(name, mount)))
 }
 
 #[cfg(test)]
@@ -260,13 +251,12 @@ mod tests {
                     roster.newcomers.insert(name.into(), description);
                     continue;
                 }
-                "new" | "new+0.7" => DiskCondition::Empty,
+                "new" => DiskCondition::Empty,
                 "bare" => DiskCondition::NotMounted,
                 "log+dead" => DiskCondition::Dead,
                 _ => DiskCondition::Good,
             };
             let mut peer = Peer::default();
-            peer.report.version = state.ends_with("0.7").then(|| "0.7.0".into());
             peer.report.mounts.push(Mount {
                 slot: 1,
                 path: "/d".into(),
@@ -315,7 +305,6 @@ mod tests {
             ("one of each",              "new down log",         "recover --lost a:/d,b"),
             ("a survivor's disk fails",  "new disk log+dead",    "recover --lost a:/d,c:/d"),
             ("no metadata at all",       "new new disk",         "recover --lost a:/d,b:/d"),
-            ("during an upgrade",        "new+0.7 new log",      "recover --lost a,b"),
             ("a drive is not mounted",   "new bare log",         "recover --dry-run"),
             ("the same, and b is down",  "bare down log",        "recover --dry-run"),
             ("emptied servers",          "waits waits log",      "recover --lost a,b"),

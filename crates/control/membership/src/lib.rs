@@ -20,6 +20,7 @@
 //! | the client file | [`credentials`] |
 //! | settings of the store | [`defaults`], [`support`], [`rows`] |
 //! | joins | [`start`], [`conflicts`], [`admission::rules`], [`generations`], [`settings`] |
+//! | upgrades | [`old_servers`] |
 //! | recoveries | [`automatic_recovery`], [`lost_disks`], [`restore_rules`] |
 //!
 //! Cost: each server sends each other one a small request per second, and one of 10 kB every five
@@ -30,7 +31,6 @@ pub mod admission;
 pub mod advice;
 pub mod automatic_recovery;
 pub mod command_key;
-mod compat;
 pub mod conflicts;
 mod connector;
 pub mod credentials;
@@ -46,6 +46,7 @@ pub mod losses;
 pub mod lost_disks;
 pub mod master_keys;
 pub mod names;
+pub mod old_servers;
 mod report;
 pub mod restore_rules;
 pub mod root_key;

@@ -21,13 +21,16 @@ pub struct Report {
     /// The server's release, and its level, a number that says which commands it knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
+    /// The level that its metadata has recorded, if its coordinator runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recorded_level: Option<u32>,
     /// The end of its log, if its coordinator runs.
     pub log: Option<LogEnd>,
     /// The generation that the server has found in its data directory at the start. It is available
     /// earlier than `log`, while the metadata is still being opened.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generation: Option<u64>,
-    /// The server's generation and the recoveries that have led to it. Older versions send none.
+    /// The server's generation and the recoveries that have led to it, once they are known.
     pub lineage: Option<Lineage>,
     /// The log index of a change that could not be added to the metadata backup, as noted in a file
     /// on the server's disks.
@@ -48,7 +51,8 @@ pub struct Report {
     /// has every acknowledged change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proven_replica_set: Option<ReplicaSetId>,
-    /// Whether the server can make a [`Promise`]. Releases before 0.8 cannot.
+    /// Whether the server can make a [`Promise`]. Every server can, but one of release 0.9
+    /// refuses a restore unless all others say so.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub can_restore: bool,
     /// The job of this server that is switching the store to restored metadata, and may commit.

@@ -138,8 +138,6 @@ pub struct PlannedServers {
     pub has_store: bool,
     /// Whether that store is not the one of the backup.
     pub is_other_store: bool,
-    /// The responding servers that run a release which cannot make a [`Promise`].
-    pub outdated_releases: BTreeSet<String>,
     /// The servers of the store that do not respond.
     pub absent: BTreeSet<String>,
     /// The addresses in `KVFS_JOIN` with neither a server of the plan nor one of another store.
@@ -168,12 +166,6 @@ pub fn blockers(servers: &PlannedServers, options: &RestoreOptions) -> Vec<Block
              up all later changes, add --rollback"
                 .into(),
         ));
-    }
-    for name in &servers.outdated_releases {
-        blockers.push(unforceable(format!(
-            "{name} runs a release before 0.8, and cannot stop for a restore. Upgrade it, or stop \
-             all servers and use `kvfs backup restore`"
-        )));
     }
     let is_lost = |name: &str| options.lost.iter().any(|lost| lost == name);
     if !servers.absent.iter().all(|name| is_lost(name)) {
@@ -345,7 +337,6 @@ mod tests {
             ("a store, by force",        "store",         "force",          "",   false),
             ("a rollback",               "store",         "rollback",       "",   true),
             ("another store",            "store other",   "rollback force", "",   false),
-            ("an older server",          "store older",   "rollback force", "c",  false),
             ("an absent server",         "store absent",  "rollback force", "",   false),
             ("another server is lost",   "store absent",  "rollback",       "b",  false),
             ("a lost server",            "store absent",  "rollback",       "c",  true),
@@ -361,7 +352,6 @@ mod tests {
             let servers = PlannedServers {
                 has_store: words.contains("store"),
                 is_other_store: words.contains("other"),
-                outdated_releases: set_if("older", "c"),
                 absent: set_if("absent", "c"),
                 silent_addresses: set_if("silent", "c.example.com:9002"),
             };

@@ -8,7 +8,7 @@ use api::servers::{ServerRole, ServerState};
 
 use crate::admission::Description;
 use crate::gossip::{Gossip, Responses};
-use crate::{Report, compat, names};
+use crate::{Report, names};
 
 /// The result of a round, in which a server has contacted each known address once.
 #[derive(Default)]
@@ -33,7 +33,7 @@ pub struct Roster {
 pub struct Peer {
     /// The id of its coordinator, if that belongs to a group.
     pub member: Option<u64>,
-    /// The server's report. For a server that runs 0.3, it has only the version.
+    /// The server's report.
     pub report: Report,
     /// The other servers that respond to it.
     pub reaches: BTreeSet<String>,
@@ -53,7 +53,7 @@ impl Roster {
         let peers = others.chain([own]).map(|gossip| {
             let peer = Peer {
                 member: gossip.profile.member,
-                report: compat::with_real_version(gossip.report.clone()),
+                report: gossip.report.clone().unwrap_or_default(),
                 reaches: gossip
                     .others
                     .iter()
@@ -141,37 +141,6 @@ impl Roster {
             },
             waits_for: report.and_then(|report| report.unready.clone().or(report.lacks.clone())),
             version: self.version_of(name),
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn status_has_the_real_version_of_each_server() {
-        let reporting = |version: &str| Report {
-            version: Some(version.into()),
-            ..Report::default()
-        };
-        #[rustfmt::skip]
-        let cases = [
-            (None,                                Some("0.3.0 (level 8)")),
-            (Some(reporting("0.1.0 (level 14)")), Some("0.4.0 (level 14)")),
-            (Some(reporting("0.5.0 (level 15)")), Some("0.5.0 (level 15)")),
-            // A server that is starting has not filled in its report yet.
-            (Some(Report::default()),             None),
-        ];
-        for (report, expected) in cases {
-            let peer = Peer {
-                report: compat::with_real_version(report),
-                ..Peer::default()
-            };
-            let mut roster = Roster::default();
-            roster.up.insert("a".into(), peer);
-            assert_eq!(roster.state_of("a", &[]).version.as_deref(), expected);
-            assert_eq!(roster.state_of("down", &[]).version, None);
         }
     }
 }

@@ -334,7 +334,7 @@ impl InterimRedundancy {
     }
 
     /// Returns the setting for which the `current` one stands in. The record only counts while the
-    /// store has its interim setting, because older servers change the setting without clearing it.
+    /// store has its interim setting, because the setting is written before the record is cleared.
     pub fn usual(&self, current: &Redundancy) -> Option<String> {
         let (interim, usual) = self.0.as_ref()?.split_once(' ')?;
         (interim == current.setting()).then(|| usual.into())

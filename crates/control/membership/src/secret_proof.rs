@@ -16,7 +16,7 @@ use std::time::Duration;
 use api::endpoints::Route;
 use api::restore::{CHALLENGE, Proof};
 use api::sync::Mutex;
-use api::{AdminCode, AdminError, AdminErrorKind, Entropy};
+use api::{AdminError, AdminErrorKind, Entropy};
 use axum::body::Bytes;
 use bootstrap::Secret;
 use client::HttpAdmin;
@@ -167,14 +167,12 @@ fn of_challenge(error: AdminError) -> AdminError {
                 .into(),
         );
     }
-    let is_unknown =
-        error.kind() == AdminErrorKind::NotFound || error.code() == Some(AdminCode::OlderLeader);
-    if !is_unknown {
-        return error;
+    if error.kind() == AdminErrorKind::NotFound {
+        return AdminError::Conflict(
+            "this command needs `kvfs server`, release 0.9 or later, on all servers".into(),
+        );
     }
-    AdminError::Conflict(
-        "this command needs `kvfs server` 0.8 or later on all servers. Upgrade them first".into(),
-    )
+    error
 }
 
 fn decode<R: DeserializeOwned>(json: &[u8]) -> Result<R, AdminError> {

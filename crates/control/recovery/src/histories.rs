@@ -178,7 +178,7 @@ impl Histories<'_> {
     fn unresolved_saved_changes(&self, newest: &MetadataSource) -> Result<Vec<SavedChanges>> {
         let mut files = Vec::new();
         for (name, (_, report)) in &self.survey.servers {
-            for end in report.iter().flat_map(|report| &report.saved_changes) {
+            for end in &report.saved_changes {
                 if !settled_changes::contains(&newest.tables, *end)? {
                     files.push(SavedChanges {
                         server: name.clone(),
@@ -195,14 +195,13 @@ impl Histories<'_> {
         let is_about_changes = |warning: &Warning| warning.code == WarningCode::ChangesLost;
         let mut blockers = Vec::new();
         for (name, (_, report)) in &self.survey.servers {
-            if let Some(report) = report
-                && report.saved_changes.is_empty()
+            if report.saved_changes.is_empty()
                 && report.notices.warnings.iter().any(is_about_changes)
             {
                 blockers.push(format!(
                     "{name} has saved changes that a rollback has lost, and this plan may lack \
-                     them. It cannot send them, because it runs an older release, or because its \
-                     file is damaged: upgrade it, or read its warning in `kvfs status`"
+                     them. It cannot send them, because its file is damaged: read its warning \
+                     in `kvfs status`"
                 ));
             }
         }

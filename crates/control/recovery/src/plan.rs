@@ -465,28 +465,18 @@ fn server_blockers(
 ) -> Vec<String> {
     let mut blockers = Vec::from_iter(absent_disk_blocker(planner, survey, source, nodes, options));
 
-    let own_log = survey.servers[planner.name]
-        .1
-        .as_ref()
-        .and_then(|report| report.log);
+    let (_, own) = &survey.servers[planner.name];
     let is_newest_wanted = is_newest_wanted(source, options);
-    for (name, (profile, report)) in &survey.servers {
-        match report {
-            None => blockers.push(format!(
-                "{name} runs an older version, and cannot take part: upgrade it"
-            )),
-            Some(peer)
-                if is_newest_wanted
-                    && profile.member.is_some()
-                    && !peer.has_given_up_changes
-                    && !peer.has_diverged
-                    && (peer.log.is_none() || peer.log > own_log) =>
-            {
-                blockers.push(format!(
-                    "{name} is starting, and may have newer metadata: try again"
-                ));
-            }
-            Some(_) => {}
+    for (name, (profile, peer)) in &survey.servers {
+        if is_newest_wanted
+            && profile.member.is_some()
+            && !peer.has_given_up_changes
+            && !peer.has_diverged
+            && (peer.log.is_none() || peer.log > own.log)
+        {
+            blockers.push(format!(
+                "{name} is starting, and may have newer metadata: try again"
+            ));
         }
     }
     if let Some(usable_survivor) = planner
@@ -577,14 +567,13 @@ fn absent_disk_blocker(
 /// Returns the mount points of a server, or `None` if that server does not respond.
 fn mounts_of<'a>(survey: &'a Survey, server: &str) -> Option<&'a [Mount]> {
     let (_, report) = survey.servers.get(server)?;
-    let mounts = report.as_ref().map(|report| report.mounts.as_slice());
-    Some(mounts.unwrap_or_default())
+    Some(&report.mounts)
 }
 
 /// Returns whether a server runs with an empty directory in the place of this disk.
 fn is_empty_replacement(survey: &Survey, address: &str) -> bool {
-    let report = names::server(address).and_then(|server| survey.servers.get(server)?.1.as_ref());
-    // Treat `Good` like an empty directory too, because older versions report every disk as good.
+    let report = names::server(address).and_then(|server| Some(&survey.servers.get(server)?.1));
+    // The condition only rules out a faulty path. The slots say whether the disk is formatted.
     let is_usable = matches!(
         survey.condition(address),
         None | Some(DiskCondition::Empty | DiskCondition::Good)

@@ -34,7 +34,7 @@ use meta::{StorageError, Table, Tables, TablesMut, query};
 use serde_json::Value;
 
 /// The path of the row with the fingerprints of the working keys that rollbacks have dropped, as a
-/// JSON array. No command reads it, so it is safe to write while servers run an older release.
+/// JSON array. No command reads it, so it needs no level of its own.
 const WITHDRAWN_KEYS: &str = "servers/withdrawn-keys";
 
 /// The number of fingerprints that fit into that row. Further keys count as revoked.

@@ -25,9 +25,8 @@ const SLOW_DISK_MS: u64 = 500;
 
 /// The servers and disks that respond.
 pub struct Survey {
-    /// The servers, including this one, each with the state that it reports. Older versions report
-    /// none.
-    pub servers: BTreeMap<String, (Profile, Option<Report>)>,
+    /// The servers, including this one, each with the state that it reports.
+    pub servers: BTreeMap<String, (Profile, Report)>,
     /// The disks that have a disk header, by their addresses.
     pub disks: BTreeMap<String, (Arc<dyn ChunkStore>, NodeIdentity)>,
     /// The addresses of the disks with a disk header that do not respond, although their servers
@@ -56,9 +55,10 @@ impl Survey {
         // server can start meanwhile, and querying a disk can uncover a fault.
         loop {
             for server in servers() {
+                let report = server.report.unwrap_or_default();
                 survey
                     .servers
-                    .insert(server.profile.name.clone(), (server.profile, server.report));
+                    .insert(server.profile.name.clone(), (server.profile, report));
             }
             let addresses = survey.unasked_disks();
             if addresses.is_empty() {
@@ -81,10 +81,9 @@ impl Survey {
 
     /// Returns the disks of all servers, each with the name of its server.
     pub fn mounts(&self) -> impl Iterator<Item = (&String, &Mount)> {
-        self.servers.iter().flat_map(|(name, (_, report))| {
-            let mounts = report.iter().flat_map(|report| &report.mounts);
-            mounts.map(move |mount| (name, mount))
-        })
+        self.servers
+            .iter()
+            .flat_map(|(name, (_, report))| report.mounts.iter().map(move |mount| (name, mount)))
     }
 
     /// Returns the condition of the disk with this address, if its server runs with it.
@@ -97,16 +96,13 @@ impl Survey {
 
     /// Returns whether the operator has accepted the loss of the changes that this server has.
     pub fn has_given_up_changes(&self, server: &str) -> bool {
-        let report = self
-            .servers
-            .get(server)
-            .and_then(|(_, report)| report.as_ref());
-        report.is_some_and(|report| report.has_given_up_changes)
+        let found = self.servers.get(server);
+        found.is_some_and(|(_, report)| report.has_given_up_changes)
     }
 
     fn unasked_disks(&self) -> BTreeSet<String> {
         let formatted = self.servers.iter().flat_map(|(name, (_, report))| {
-            let slots = report.iter().flat_map(|report| &report.formatted);
+            let slots = report.formatted.iter();
             slots.map(move |slot| names::of_disk(name, *slot))
         });
         formatted
@@ -124,11 +120,11 @@ impl Survey {
         let uses_system_disk = self
             .mounts()
             .any(|(_, mount)| mount.is_on_system_disk && mount.condition == DiskCondition::Good);
-        let reports = self
+        for mount in self
             .servers
             .values_mut()
-            .filter_map(|(_, report)| report.as_mut());
-        for mount in reports.flat_map(|report| &mut report.mounts) {
+            .flat_map(|(_, report)| &mut report.mounts)
+        {
             if !uses_system_disk
                 && mount.is_on_system_disk
                 && mount.condition == DiskCondition::Empty

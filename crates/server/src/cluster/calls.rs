@@ -19,7 +19,6 @@ use membership::{LogEnd, names};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::compat;
 use super::state::State;
 
 /// The path of all calls.
@@ -192,9 +191,6 @@ pub async fn flush_backups(state: &State) -> Result<bool> {
 /// Asks the leader once to write the last changes to the disks.
 pub async fn flush_once(state: &State) -> Result<()> {
     let (leader, _) = &find_leader(state).await?;
-    if compat::lacks_calls(state, leader) {
-        return Ok(());
-    }
     send(state, leader, Request::Flush).await
 }
 
@@ -220,8 +216,7 @@ pub async fn announce_stop(state: &State) {
             tokio::time::sleep(RETRY).await;
         }
     };
-    // If the announcement fails, for example because an older leader does not know the call, the
-    // leader's periodic probes of the disks notice the stop instead.
+    // If the announcement fails, the leader's periodic probes of the disks notice the stop instead.
     tokio::time::timeout(ANNOUNCE_WITHIN, announce).await.ok();
 }
 
@@ -292,8 +287,7 @@ async fn until_writes_end(state: &State) {
 pub async fn try_all_starts(state: &State) -> BTreeMap<String, Vec<Warning>> {
     let trials = state.roster().up.into_keys().map(|name| async move {
         let call = send(state, &name, Request::TryStart);
-        // An older version does not know this call. For a server that is too slow, the result of
-        // its last check is used.
+        // For a server that is too slow, the result of its last check is used.
         let warnings = tokio::time::timeout(SHORT_TIMEOUT, call).await.ok()?.ok()?;
         Some((name, warnings))
     });

@@ -61,9 +61,7 @@ pub async fn ask_now(state: &State) -> Result<Check> {
 pub async fn ask_without_disk(state: &State, address: &str) -> Result<Check> {
     let (leader, _) = calls::find_leader(state).await?;
     let checked = calls::send(state, &leader, calls::Request::CheckDisk(address.into())).await;
-    known(checked.with_context(|| {
-        format!("the leader {leader} has not checked the disk; upgrade it if it is older")
-    })?)
+    known(checked.with_context(|| format!("the leader {leader} has not checked the disk"))?)
 }
 
 /// Returns how long a loop pauses after a check with a bad result. The check can read millions of

@@ -16,11 +16,10 @@ use api::endpoints::{
 };
 use api::keys::NewAccessKey;
 use bootstrap::Secret;
-use domain::level::CREDENTIAL_ROTATION_LEVEL;
+use membership::command_key;
 use membership::credentials::{self, Rotation};
 use membership::rows::{CommandKey, RotationRecord};
 use membership::secret::fingerprint;
-use membership::{command_key, defaults};
 use s3::cluster::ADMIN;
 
 use super::keys;
@@ -31,12 +30,6 @@ use crate::data_dir::ACCESS_KEY;
 /// Records a new rotation. The caller must have verified the proof of the cluster secret.
 pub async fn rotate(state: &State) -> Result<Rotated, AdminError> {
     let responses = state.network.gossiper.round().await;
-    if defaults::has_older_server(&responses, CREDENTIAL_ROTATION_LEVEL) {
-        let why = "a server runs a release before 0.8, and would keep accepting the old admin \
-            token. Upgrade it first";
-        return Err(AdminError::Conflict(why.into()));
-    }
-
     let others = state.network.gossiper.report.lock().expects.clone();
     let mut reports = state.reports_of(&responses);
     reports.retain(|name, _| *name == state.name || others.contains(name));

@@ -304,11 +304,6 @@ async fn forward(
     };
     let mount = mounts.find(|mount| mount.slot > 0 && is_named(mount));
     let mount = mount.ok_or_else(unknown)?;
-    if mount.swap == DiskSwap::Restart {
-        return Err(AdminError::Conflict(format!(
-            "{server} runs an older version, which changes its disks only at a start; upgrade it"
-        )));
-    }
     let request = request(WhichDisk {
         addr: names::of_disk(server, mount.slot),
         force: disk.force,

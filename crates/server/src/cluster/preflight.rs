@@ -1,8 +1,9 @@
 //! Compares the settings of a start with the data directory, the disks and the cluster.
 //!
-//! This module writes nothing. It refuses a start only if a new directory is in an unsafe place, or
-//! if the secret, the name or the cluster provably conflicts. A missing disk or an unreachable
-//! server proves no conflict. A secret that decrypts the stored keys is always accepted.
+//! This module writes nothing. It refuses a start only if a new directory is in an unsafe place, if
+//! the secret, the name or the cluster provably conflicts, or if a running server is too old. A
+//! missing disk or an unreachable server proves no conflict. A secret that decrypts the stored keys
+//! is always accepted.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,7 @@ use membership::disks::{DiskLabels, Inspections};
 use membership::gossip::{Gossiper, Responses};
 use membership::secret::fingerprint;
 use membership::secret_form::{self, Evidence, FormChoice, Unproven};
-use membership::{Profile, conflicts};
+use membership::{Profile, conflicts, old_servers};
 
 use tokio::time::Instant;
 
@@ -391,7 +392,8 @@ impl Start<'_> {
     }
 
     /// Gossips once with the known servers. TLS reveals the certificate that is derived from `form`
-    /// only to a peer that has the same form of the secret.
+    /// only to a peer that has the same form of the secret. Fails if one of them is too old to
+    /// work with this server.
     async fn exchange(&self, form: &Secret) -> Result<(Gossiper, Responses)> {
         let address = &self.settings.cluster_addr;
         let mut gossiper = Links::new(
@@ -405,7 +407,17 @@ impl Start<'_> {
         .gossiper;
         gossiper.join.extend(self.more.iter().cloned());
         let responses = gossiper.round().await;
+        if let Some(problem) = old_servers::refusal(&responses, || self.recorded_level()) {
+            bail!("{problem}. Nothing was changed");
+        }
         Ok((gossiper, responses))
+    }
+
+    /// Returns the level that this server's metadata has recorded. Returns `None` if the metadata
+    /// is missing or unreadable.
+    fn recorded_level(&self) -> Option<u32> {
+        let data_dir = self.data_dir;
+        consensus::peek_newest(&data_dir.meta(), &data_dir.disk, meta::query::level).ok()
     }
 
     fn other_secret(&self) -> String {

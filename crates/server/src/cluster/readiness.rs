@@ -20,7 +20,6 @@ use membership::names;
 use membership::votes::Votes;
 
 use super::calls::{self, Request};
-use super::compat;
 use super::state::State;
 use crate::config::Flaw;
 
@@ -120,12 +119,8 @@ async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
         bail!(reason);
     }
 
-    let backlog = if compat::lacks_calls(state, leader) {
-        compat::backlog_of_cluster(state).await?
-    } else {
-        let own = own_nodes(state, &view).map(|node| node.id).collect();
-        calls::send(state, leader, Request::Backlog(own)).await?
-    };
+    let own = own_nodes(state, &view).map(|node| node.id).collect();
+    let backlog: Option<String> = calls::send(state, leader, Request::Backlog(own)).await?;
     backlog.map_or(Ok(disks), |reason| Err(anyhow::anyhow!(reason)))
 }
 

@@ -4,11 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use api::AdminError;
 use api::endpoints::requests::Nothing;
 use api::servers::{NewRedundancy, RedundancyReport};
-use api::{AdminError, Query};
 use domain::Scheme;
-use domain::level::{REDUNDANCY_LEVEL, SPREAD_LEVEL};
 use domain::redundancy::StoreRedundancy;
 use membership::rows::{InterimRedundancy, Redundancy};
 
@@ -26,7 +25,7 @@ pub async fn show(state: Arc<State>, _: Nothing, _: Nothing) -> Outcome {
     report(&state).await.map_err(unavailable)
 }
 
-/// Changes the setting. Fails until all servers run a version that supports the new value.
+/// Changes the setting.
 pub async fn set(state: Arc<State>, _: Nothing, new: NewRedundancy) -> Outcome {
     let setting = new.setting.parse::<StoreRedundancy>();
     let setting = setting.map_err(|why| AdminError::Invalid(format!("setting: {why}")))?;
@@ -42,18 +41,6 @@ pub async fn set(state: Arc<State>, _: Nothing, new: NewRedundancy) -> Outcome {
         .await
         .map_err(unavailable)?;
     if row.value.setting() != setting.to_string() {
-        // Check here that the cluster's feature level supports the value, because an older leader
-        // would propose the setting without a check. Older members would then store it and newer
-        // members would refuse it, so their metadata would diverge.
-        let level = match setting {
-            StoreRedundancy::Scheme(_) => SPREAD_LEVEL,
-            _ => REDUNDANCY_LEVEL,
-        };
-        if Query::cluster().send(&*state.meta()).await?.level < level {
-            return Err(AdminError::Unavailable(
-                "this setting requires a newer version: upgrade all servers".into(),
-            ));
-        }
         row.value = Redundancy::new(setting);
         row.write(&state).await.map_err(unavailable)?;
         tracing::info!(%setting, "changed the redundancy of the store");

@@ -136,7 +136,12 @@ pub fn refresh(state: &State) {
         .filter(|facts| !facts.is_labelled_as_removed())
         .filter_map(|facts| facts.last_header);
 
+    // Tables that cannot be read report no level.
+    let tables = group.and_then(|group| group.stale_read().ok());
+    let recorded_level = tables.and_then(|tables| meta::query::level(&tables).ok());
+
     let mut report = state.network.gossiper.report.lock();
+    report.recorded_level = recorded_level;
     report.has_given_up_changes = has_given_up_changes;
     report.has_diverged = has_diverged;
     report.saved_changes = saved_ends;
@@ -245,7 +250,7 @@ pub fn weak_secret(state: &State) -> Option<&'static str> {
 
 /// Returns whether a restart would choose the other form of the cluster secret: with or without key
 /// stretching. The first choice can be wrong, because servers that did not respond during the start
-/// can be of an older version, or belong to a store that has never stretched its secret.
+/// can belong to a store that has never stretched its secret.
 async fn has_other_form(state: &State, responses: &Responses) -> Result<bool> {
     let given = &state.keys.given;
     let is_settled = state.network.gossiper.report.lock().has_proven_secret
@@ -281,14 +286,7 @@ fn save_peers(state: &State) -> Result<()> {
         .expects
         .iter()
         .all(|name| reports.contains_key(name));
-    let has_older = state
-        .network
-        .responses
-        .get()
-        .values()
-        .flatten()
-        .any(|gossip| gossip.report.is_none());
-    let can_stretch = (known.can_stretch || all_report) && !has_older;
+    let can_stretch = known.can_stretch || all_report;
     if addresses == known.servers && can_stretch == known.can_stretch {
         return Ok(());
     }

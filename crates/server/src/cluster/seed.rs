@@ -18,7 +18,7 @@ use api::reads::Credential;
 use api::sync::watch;
 use bootstrap::client_file::{ClientFile, secret_text};
 use bootstrap::{BackupKey, Secret};
-use domain::level::{COMPRESSION_LEVEL, REDUNDANCY_LEVEL};
+use domain::level::COMPRESSION_LEVEL;
 use domain::policy;
 use domain::sigv4::AccessKey;
 use domain::urlkey::UrlKey;
@@ -234,7 +234,7 @@ async fn first_redundancy(state: &State) -> Result<()> {
         return Ok(());
     }
     let mut row = Row::read(state, Redundancy::path()).await?;
-    if !row.exists() && is_new_store(state).await? && !has_older_member(state, REDUNDANCY_LEVEL) {
+    if !row.exists() && is_new_store(state).await? {
         row.value = Redundancy::new(state.settings.first_redundancy);
         row.write(state).await?;
     }
@@ -243,10 +243,14 @@ async fn first_redundancy(state: &State) -> Result<()> {
 
 /// Switches compression on in a new store, and applies the setting of this server if it has one.
 async fn compression(state: &State) -> Result<()> {
+    // A simulation can create a store of a low level, which this row would raise.
+    if state.process.coordinator_config()?.group.level < COMPRESSION_LEVEL {
+        return Ok(());
+    }
     let mut row = Row::read(state, Compression::path()).await?;
     let store = if row.exists() {
         StoreCompression::Stored(row.value.mode.as_deref())
-    } else if is_new_store(state).await? && !has_older_member(state, COMPRESSION_LEVEL) {
+    } else if is_new_store(state).await? {
         StoreCompression::New
     } else {
         StoreCompression::Upgraded
@@ -255,8 +259,8 @@ async fn compression(state: &State) -> Result<()> {
     match defaults::compression(store, state.gateway.compression) {
         CompressionAction::Keep => {}
         CompressionAction::Advise(mode) => tracing::warn!(
-            "the settings ask for compression, but this store was created without it. When all \
-             servers are upgraded, run `kvfs cluster compression {mode}`"
+            "the settings ask for compression, but this store was created without it. To \
+             switch it on, run `kvfs cluster compression {mode}`"
         ),
         CompressionAction::Set(mode) => {
             let before = row.value.mode.replace(mode.to_string());
@@ -280,15 +284,6 @@ async fn is_new_store(state: &State) -> Result<bool> {
     Ok(!Row::read(state, CommandKey::path()).await?.exists()
         && credentials(state).await?.is_empty()
         && state.meta().buckets(None, 1).await?.is_empty())
-}
-
-/// Returns whether this server, or another one that responds, runs a release that does not support
-/// the feature level `level`.
-fn has_older_member(state: &State, level: u32) -> bool {
-    // A simulation can make this server itself act as an older release.
-    let own = state.process.config.coordinator.as_ref();
-    own.is_some_and(|coordinator| coordinator.group.level < level)
-        || defaults::has_older_server(&state.network.responses.get(), level)
 }
 
 /// Stores how long new buckets keep replaced and deleted objects, if this server has that setting.

@@ -111,6 +111,10 @@ impl Serving {
             "failure domains",
             state.clone().label_disks(objects.views()),
         );
+        // All further steps rely on the minimum level. A restore of an old backup lowers the level
+        // again, but it also restarts this server.
+        let has_level = || async { Ok(objects.check_minimum_level().await?) };
+        self.repeat("waiting for the leader", has_level).await;
         // The gateway must not accept rotated credentials even for a moment, neither after this
         // server was off, nor after a rollback.
         self.repeat("checking the credentials", || credentials::enforce(state))

@@ -105,11 +105,8 @@ pub fn losses(state: &State, survey: &mut Survey, roster: &Roster) -> Losses {
         .unwrap_or_default();
     let mut losses = Losses::new(store, &survey.status, &members, roster);
 
-    let has_older = roster.up.values().any(|peer| peer.report.wall_ms.is_none());
     if objects.is_none_or(|objects| objects.view().cluster_id == 0) {
         losses.pending = Some("the leader is starting".into());
-    } else if has_older && !schemes(state).is_empty() {
-        losses.pending = Some("older servers cannot store copies in place of stripes".into());
     }
     losses
 }

@@ -293,7 +293,7 @@ impl Advice<'_> {
         }
     }
 
-    /// Returns a disk as its server has last described it. Very old servers describe none.
+    /// Returns a disk as its server has last described it.
     fn mount_of(&self, address: &str) -> Mount {
         self.roster.mount(address).cloned().unwrap_or_default()
     }

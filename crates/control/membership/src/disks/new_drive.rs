@@ -131,7 +131,7 @@ pub fn has_other_files(
             }
 
             if is_in_disk && name == "kvfs" {
-                // Older releases create this directory at each start, and an interrupted formatting
+                // An earlier start may have left this directory, and an interrupted formatting
                 // leaves its subdirectories. The data node refuses it if it has chunks.
                 let names = entries(&path)?;
                 if !names.is_empty() && !names.iter().any(|name| name == "chunks") {
@@ -244,7 +244,7 @@ mod tests {
             ("the drive's directory",       "/d/m",          "m",                         false),
             ("a file in it",                "/d/m",          "m/photo",                   true),
             ("a file beside it",            "/d/m",          "m swapfile",                true),
-            ("the start of 0.7",            "/d",            "kvfs kvfs.label",           false),
+            ("an earlier start",            "/d",            "kvfs kvfs.label",           false),
             ("an interrupted formatting",   "/d",            "kvfs/chunks/00",            false),
             ("somebody's directory kvfs",   "/d",            "kvfs/README",               true),
             ("this data directory",         "/d/own",        "own/.kvfs/meta/log",        false),

@@ -273,8 +273,8 @@ fn why_refused(
         ),
         NotAdmitted::NotContacted => format!(
             "a cluster is running, but its leader has not contacted this server. Check that the \
-             running servers were restarted with URLs that list {address}, that they run kvfs \
-             0.7.0 or later, and that `kvfs status` finds a leader. {MANUAL_STEPS}"
+             running servers were restarted with URLs that list {address}, and that \
+             `kvfs status` finds a leader. {MANUAL_STEPS}"
         ),
     })
 }

@@ -83,8 +83,7 @@ pub async fn make(
         phases.set_progress("looking for later changes", 0, 0);
         add_losses(&mut plan, state, &tables, current).await?;
     }
-    // A server of an older release cannot report its free space, and blocks the plan anyway.
-    if !servers.is_other_store && servers.outdated_releases.is_empty() {
+    if !servers.is_other_store {
         add_lost_keys(&mut plan, state, &tables).await?;
         add_space_requirement(&mut plan, state, &survey, &tables, phases).await?;
     }
@@ -155,17 +154,10 @@ fn servers(
     };
 
     let mut expected_servers = BTreeSet::new();
-    for (name, (_, report)) in &survey.servers {
-        match report {
-            Some(report) if report.can_restore => {
-                let members = report.members.iter();
-                let members = members.filter_map(|member| names::server(&member.addr));
-                expected_servers.extend(members.map(String::from));
-            }
-            _ => {
-                servers.outdated_releases.insert(name.clone());
-            }
-        }
+    for (_, report) in survey.servers.values() {
+        let members = report.members.iter();
+        let members = members.filter_map(|member| names::server(&member.addr));
+        expected_servers.extend(members.map(String::from));
     }
     if let Some(tables) = current.or(reuses_original_disks.then_some(point)) {
         for (_, node) in query::nodes(tables)? {
@@ -255,7 +247,7 @@ async fn add_space_requirement(
             .await
             .map_err(|error| Unavailable(format!("{name} has not responded ({error:#})")))?;
         free.extend(free_on_server);
-        disks += report.as_ref().map_or(0, |report| report.slots.len());
+        disks += report.slots.len();
     }
     let stores = Vec::from_iter(survey.disks.values().map(|(store, _)| store.clone()));
     (plan.missing_bytes, plan.space) = losses::missing_data(point, &stores, disks, phases)

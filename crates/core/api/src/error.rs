@@ -197,8 +197,6 @@ pub enum AdminCode {
     StripesTooWide,
     /// The access key is valid, but lacks the permission to read the status.
     NeedsMonitor,
-    /// The leader runs an older version, which does not know this request.
-    OlderLeader,
     /// The admin token is missing or wrong.
     WrongToken,
     /// The access key exists, but the request was not signed with its secret.
@@ -212,7 +210,6 @@ impl AdminCode {
             Self::NoSuchBackup => AdminErrorKind::NotFound,
             Self::StripesTooWide => AdminErrorKind::Conflict,
             Self::NeedsMonitor | Self::WrongToken | Self::WrongSignature => AdminErrorKind::Refused,
-            Self::OlderLeader => AdminErrorKind::Unavailable,
         }
     }
 }

@@ -6,9 +6,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Why a store refuses forks during an upgrade.
-pub const NEEDS_UPGRADE: &str = "a fork needs level 15 (kvfs 0.5): upgrade all servers first";
-
 /// A request for a fork. Without `at`, `snapshot` or `cursor`, the fork gets the current state of
 /// the source.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

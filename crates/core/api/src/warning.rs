@@ -220,9 +220,6 @@ pub enum WarningCode {
     DataRestoreNeeded,
     /// Notifications and lifecycle rules are paused since a restore from another site.
     RulesPaused,
-    /// Another site runs release 0.7, which also replicates the deletes of its lifecycle rules, so
-    /// they remove objects here too.
-    SiteOutdated,
     /// The access key with which commands on the servers sign their S3 requests was removed or
     /// disabled.
     BuiltInKey,
@@ -233,7 +230,7 @@ pub enum WarningCode {
 
 impl WarningCode {
     /// All kinds that this version reports, with their names in JSON and metrics.
-    pub const ALL: [(Self, &str); 35] = [
+    pub const ALL: [(Self, &str); 34] = [
         (Self::CoordinatorDown, "coordinator-down"),
         (Self::CoordinatorFull, "coordinator-full"),
         (Self::CoordinatorDiffers, "coordinator-differs"),
@@ -267,7 +264,6 @@ impl WarningCode {
         (Self::OffsiteBehind, "offsite-behind"),
         (Self::DataRestoreNeeded, "fill-needed"),
         (Self::RulesPaused, "rules-paused"),
-        (Self::SiteOutdated, "site-outdated"),
         (Self::BuiltInKey, "built-in-key"),
     ];
 

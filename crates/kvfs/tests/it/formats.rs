@@ -9,7 +9,7 @@ mod examples;
 mod messages;
 mod migrate;
 mod responses;
-mod servers;
+pub mod servers;
 mod texts;
 mod write;
 
@@ -159,7 +159,7 @@ fn unpack(name: &str) -> TempDir {
 
 /// Copies a directory. The copies of files can only be read by their owner, which secrets need and
 /// a checkout does not keep.
-fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

@@ -156,3 +156,8 @@ fn golden_target_restores_and_matches_its_description() {
     let needs = [BOTO3, Need::Python("cryptography")];
     scenario::run(&needs, scripts::python("offsite.py golden"));
 }
+
+#[test]
+fn running_servers_restore_a_backup_of_an_old_level() {
+    scenario::run(&[BOTO3], scripts::python("offsite.py old-level"));
+}

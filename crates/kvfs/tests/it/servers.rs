@@ -13,6 +13,7 @@ mod gray;
 mod install;
 mod log_replicas;
 mod many_disks;
+mod minimum_level;
 mod mixed_versions;
 mod package;
 mod predictions;

@@ -8,18 +8,20 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
-use api::Clock;
 use api::admin::ClusterStatus;
 use api::endpoints::BACKUP_HISTORY;
 use api::repair::{DataState, Reason};
 use api::warning::WarningCode;
-use bootstrap::SystemClock;
+use api::{Clock, Disk};
+use bootstrap::{RealDisk, SystemClock};
 use bytes::Bytes;
 use client::s3::S3Path;
 use client::{ErrorCode, S3};
 use domain::hold::HoldCause;
+use domain::level::MINIMUM_LEVEL;
 use futures_util::future::try_join_all;
 use harness::{Machine, ROOT_PASSWORD, ROOT_USER, free_port};
 use http::{HeaderMap, Method};
@@ -36,6 +38,9 @@ pub const DIRECTORY: &str = "servers";
 /// The store of the release that has no `kvfs cluster recover`.
 const FIRST: &str = "9fb3279";
 
+/// The store of release 0.6, whose backups have level 16.
+const OF_RELEASE_0_6: &str = "779b86b8";
+
 /// The store of two servers with one disk each. Its last change of the membership has added a
 /// learner, so the tables of its voter have the row that says when the voters last changed.
 const WITH_LEARNER: &str = "learner";
@@ -44,8 +49,8 @@ const WITH_LEARNER: &str = "learner";
 /// running servers.
 #[rustfmt::skip]
 const WITHOUT_ROLLBACK: [&str; 9] = [
-    FIRST, "1db3519", "358636b5", "779b86b8", "9ab94f0d", "level-16", "recovered", "succession",
-    WITH_LEARNER,
+    FIRST, "1db3519", "358636b5", OF_RELEASE_0_6, "9ab94f0d", "level-16", "recovered",
+    "succession", WITH_LEARNER,
 ];
 
 /// The key of an object that the rollback has removed.
@@ -88,6 +93,31 @@ async fn servers_start_with_their_old_command_line() -> Result<()> {
         store.check(&golden).await?;
     }
     Ok(())
+}
+
+/// The missing voter never says which level it knows, and the store must serve all the same.
+#[tokio::test]
+async fn servers_start_with_one_voter_missing() -> Result<()> {
+    for golden in stores()? {
+        if golden.ends_with(WITH_LEARNER) {
+            continue;
+        }
+        let mut store = Store::unpack(&golden)?;
+        store.machines.pop();
+        store.start().await?;
+        store.check_without_a_server(&golden).await?;
+    }
+    Ok(())
+}
+
+/// The restored metadata has the level of its backup, and a single voter.
+#[tokio::test]
+async fn old_backup_is_restored_while_a_server_is_down() -> Result<()> {
+    let golden = Path::new(STORES).join(DIRECTORY).join(OF_RELEASE_0_6);
+    let mut store = Store::unpack(&golden)?;
+    store.machines.pop();
+    store.recover_with(&["--lost", "c"]).await?;
+    store.check_without_a_server(&golden).await
 }
 
 #[tokio::test]
@@ -298,6 +328,10 @@ impl Store {
 
     /// Removes all data directories, and recovers without `--force`.
     async fn recover(&mut self) -> Result<()> {
+        self.recover_with(&[]).await
+    }
+
+    async fn recover_with(&mut self, options: &[&str]) -> Result<()> {
         let machines = &mut self.machines;
         machines.iter_mut().try_for_each(Machine::lose_data_dir)?;
         machines.iter_mut().try_for_each(Machine::spawn)?;
@@ -306,7 +340,9 @@ impl Store {
                 .until_unready("/readyz", "`kvfs cluster recover`")
                 .await?;
         }
-        let done = machines[1].kvfs(&["cluster", "recover"]).await?;
+        let done = machines[1]
+            .kvfs(&[&["cluster", "recover"], options].concat())
+            .await?;
         ensure!(
             done["recovered"] == true && done["plan"]["source"] == "backup",
             "{done}"
@@ -338,8 +374,26 @@ impl Store {
         Ok(())
     }
 
-    /// Reads each object with each key at each server, and writes a new one.
+    /// Checks the contents, and resumes a store that was rolled back.
     async fn check(&self, golden: &Path) -> Result<()> {
+        self.check_contents(golden).await?;
+        if has_rollback(golden) {
+            check_rollback(&self.machines[0]).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks the contents, and that the store has reached the minimum level. Stops a server.
+    async fn check_without_a_server(&mut self, golden: &Path) -> Result<()> {
+        self.check_contents(golden).await?;
+        self.machines[0].kill();
+        let level = recorded_level(&self.machines[0])?;
+        ensure!(level >= MINIMUM_LEVEL, "the store has level {level}");
+        Ok(())
+    }
+
+    /// Reads each object with each key at each server, and writes a new one.
+    async fn check_contents(&self, golden: &Path) -> Result<()> {
         let mut keys: Vec<(String, String)> =
             serde_json::from_slice(&fs::read(golden.join(KEYS))?)?;
         keys.push((ROOT_USER.into(), ROOT_PASSWORD.into()));
@@ -364,9 +418,6 @@ impl Store {
         if [FIRST, "1db3519"].iter().any(|name| golden.ends_with(name)) {
             let redundancy = self.machines[0].kvfs(&["cluster", "redundancy"]).await?;
             ensure!(redundancy["setting"] == "copies", "{redundancy}");
-        }
-        if has_rollback(golden) {
-            check_rollback(first).await?;
         }
         Ok(())
     }
@@ -472,8 +523,15 @@ fn replace_in_toml(machine: &Machine, from: &str, to: &str) -> Result<()> {
     Ok(())
 }
 
+/// Returns the level that the metadata of a stopped server has recorded.
+pub fn recorded_level(machine: &Machine) -> Result<u32> {
+    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
+    let dir = machine.data_dir().join("meta");
+    Ok(consensus::peek_newest(&dir, &disk, meta::query::level)?)
+}
+
 /// Returns the path and the content of each file below a directory.
-fn files(dir: &Path) -> Result<Vec<(PathBuf, Vec<u8>)>> {
+pub fn files(dir: &Path) -> Result<Vec<(PathBuf, Vec<u8>)>> {
     let mut all = Vec::new();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();

@@ -647,6 +647,27 @@ def check_golden():
         print(f"the target {golden.name} restores, and has {len(target.chunks)} chunks")
 
 
+def check_old_level():
+    """A restore brings back the level of its backup, also into servers that have long had a higher one."""
+    shutil.copytree(GOLDEN / "1", "target")
+    expected = json.loads((GOLDEN / "1/expected.json").read_text())
+    a = Server("a").restore()
+    b, c = (Server(name, joins=a).start().ready() for name in "bc")
+    a.store().s3.create_bucket(Bucket="later")
+
+    c.kill()
+    a.recover("../target --rollback --lost c")
+    b.ready()
+    properties.compare(b, expected)
+
+    # Only a store at the minimum level knows the command that deletes a bucket with its uploads.
+    s3 = b.store().s3
+    assert "later" not in [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
+    s3.create_bucket(Bucket="brief")
+    s3.create_multipart_upload(Bucket="brief", Key="unfinished")
+    s3.delete_bucket(Bucket="brief")
+
+
 prepare_directory()
 {
     "properties": check_properties,
@@ -655,5 +676,6 @@ prepare_directory()
     "upgrade": check_upgrade,
     "old-store": check_old_store,
     "golden": check_golden,
+    "old-level": check_old_level,
     "write": write_golden,
 }[sys.argv[1]]()

@@ -14,6 +14,7 @@ mod forks;
 mod full_disks;
 mod generations;
 mod gray_disks;
+mod levels;
 mod links;
 mod listed_servers;
 mod log_replicas;

@@ -19,7 +19,6 @@ mod failover;
 mod forks;
 mod histories;
 mod identities;
-mod levels;
 mod limits;
 mod model;
 mod operators;

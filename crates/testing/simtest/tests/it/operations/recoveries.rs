@@ -49,7 +49,9 @@ fn server_of_the_previous_release_votes_after_a_recovery() {
         let mut site = Site::start(1, Shape::of(&[])).await.unwrap();
         let set_level = |site: &Site, nth: usize, level: u32| {
             site.cluster.configure(Server(nth), |config| {
-                config.coordinator.as_mut().unwrap().group.level = level;
+                let group = &mut config.coordinator.as_mut().unwrap().group;
+                group.level = level;
+                group.minimum_level = LEVEL - 1;
             });
         };
         for nth in 0..3 {

@@ -13,6 +13,7 @@ mod links;
 mod machine;
 mod manual;
 mod module_names;
+mod old_releases;
 mod plain;
 mod printed;
 mod profiles;
@@ -53,7 +54,6 @@ const RULES: &[Rule] = &[
     cycles::check,
     purity::check,
     walls::check,
-    module_names::check,
     docs::check,
     leftovers::check,
     waits::check,
@@ -62,6 +62,8 @@ const RULES: &[Rule] = &[
     links::check_released,
     machine::check,
     manual::check,
+    module_names::check,
+    old_releases::check,
     plain::check,
     printed::check_links,
     printed::check_quotes,

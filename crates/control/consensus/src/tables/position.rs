@@ -81,7 +81,7 @@ mod tests {
         };
 
         assert_eq!(voters_since_after_writing(applied(7, Some(3))), 3);
-        // Release 0.8 writes only the position, and leaves the row of the voters as it is.
+        // Release 0.8 has stored only the position, and left the row of the voters as it was.
         assert_eq!(voters_since_after_writing(applied(7, None)), 3);
         assert_eq!(voters_since_after_writing(applied(9, None)), 9);
     }

@@ -29,24 +29,16 @@ class Service:
     """A service of a Compose file: an image, the disks on its command line, its volumes and its variables."""
 
     def __init__(self, image, disks, mounts, **variables):
-        self.image, self.disks, self.mounts, self.variables = (
-            image,
-            disks,
-            mounts,
-            COMMON | variables,
-        )
+        self.image, self.disks, self.mounts, self.variables = image, disks, mounts, COMMON | variables
         self.volumes = {}
 
     def new_volumes(self, target):
-        self.volumes = {
-            path: self.image.data_volume() if path == "/data" else volume()
-            for path in self.mounts
-        } | {"/backup": target}
+        self.volumes = {path: self.image.data_volume() if path == "/data" else volume() for path in self.mounts} | {
+            "/backup": target
+        }
 
     def up(self, **variables):
-        return self.image.run(
-            f"server {self.disks}", self.volumes, **self.variables | variables
-        )
+        return self.image.run(f"server {self.disks}", self.volumes, **self.variables | variables)
 
 
 @contextlib.contextmanager
@@ -95,9 +87,7 @@ def check_contents(services, servers):
 
 def restore(services, servers, flags=""):
     """Runs the two commands of a restore, as `docker exec` does."""
-    assert "the store is now at the restore point" in servers[0].kvfs(
-        f"cluster recover --from /backup {flags}"
-    )
+    assert "the store is now at the restore point" in servers[0].kvfs(f"cluster recover --from /backup {flags}")
     assert json.loads(servers[-1].kvfs("cluster resume --output json"))["hold_released"]
     check_contents(services, servers)
 
@@ -106,11 +96,7 @@ def check_rollback_and_restore(*services):
     target = back_up(services)
     with running(services) as servers:
         first, *_ = [server.ready() for server in servers]
-        for line in [
-            "rm demo/a",
-            "user remove annika",
-            "bucket quota demo --objects 888",
-        ]:
+        for line in ["rm demo/a", "user remove annika", "bucket quota demo --objects 888"]:
             first.kvfs(line)
         restore(services, servers, "--rollback")
 
@@ -118,23 +104,13 @@ def check_rollback_and_restore(*services):
         service.new_volumes(target)
     with running(services, KVFS_AWAIT_RESTORE="true") as servers:
         for server in servers:
-            until(
-                lambda server=server: (
-                    server.process.poll() is not None
-                    or "a restore" in server.exec("ready").stderr
-                )
-            )
+            until(lambda server=server: server.process.poll() is not None or "a restore" in server.exec("ready").stderr)
         # A liveness probe must not kill a server that waits.
-        with contextlib.closing(
-            http.client.HTTPConnection("127.0.0.1", 9000)
-        ) as connection:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", 9000)) as connection:
             connection.request("GET", "/minio/health/live")
             assert connection.getresponse().status == 200
         restore(services, servers)
-    print(
-        f"rolled back and restored: {len(services)} x {services[0].image.entrypoint[0]}",
-        flush=True,
-    )
+    print(f"rolled back and restored: {len(services)} x {services[0].image.entrypoint[0]}", flush=True)
 
 
 DRIVES = ["/data1", "/data2"]
@@ -143,9 +119,7 @@ check_rollback_and_restore(Service(MINIO, "/data{1...2}", DRIVES))
 if IS_LONG:
     check_rollback_and_restore(Service(MINIO, "", ["/data"]))
     check_rollback_and_restore(Service(PLAIN, "/data1 /data2", DRIVES))
-    check_rollback_and_restore(
-        Service(PLAIN, "/data1 /data2", ["/data", *DRIVES], KVFS_DATA_DIR="/data")
-    )
+    check_rollback_and_restore(Service(PLAIN, "/data1 /data2", ["/data", *DRIVES], KVFS_DATA_DIR="/data"))
     join = ",".join(f"127.0.0.1:90{nth}2" for nth in range(3))
     check_rollback_and_restore(
         *(
@@ -162,6 +136,4 @@ if IS_LONG:
         )
     )
     urls = " ".join(f"http://127.0.0.1:90{nth}0/data{{1...2}}" for nth in range(4))
-    check_rollback_and_restore(
-        *(Service(MINIO, urls, DRIVES, MINIO_ADDRESS=f":90{nth}0") for nth in range(4))
-    )
+    check_rollback_and_restore(*(Service(MINIO, urls, DRIVES, MINIO_ADDRESS=f":90{nth}0") for nth in range(4)))

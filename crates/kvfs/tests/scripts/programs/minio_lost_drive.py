@@ -21,9 +21,7 @@ def mount(name, device=None):
     """Mounts a device, which keeps its files while it is unmounted."""
     source = Path("devices", device or name)
     if not source.exists():
-        shell(
-            f"mkdir -p {source} {ROOT / name} && mount -t tmpfs -o size=4g,mode=755 none {source}"
-        )
+        shell(f"mkdir -p {source} {ROOT / name} && mount -t tmpfs -o size=4g,mode=755 none {source}")
     shell(f"mount --bind {source} {ROOT / name}")
 
 
@@ -36,14 +34,8 @@ def start(**variables):
 
 
 def kvfs(*arguments):
-    client = max(
-        ROOT.glob("*/.kvfs/client.toml"), key=lambda path: path.stat().st_mtime_ns
-    )
-    return json.loads(
-        subprocess.check_output(
-            [KVFS, "--client", client, "--output", "json", *arguments]
-        )
-    )
+    client = max(ROOT.glob("*/.kvfs/client.toml"), key=lambda path: path.stat().st_mtime_ns)
+    return json.loads(subprocess.check_output([KVFS, "--client", client, "--output", "json", *arguments]))
 
 
 def copies():
@@ -58,9 +50,7 @@ def new_drives():
             write(ROOT / name / "old/k", b"of MinIO", code=(2, 2, nth))
             (ROOT / name / ".minio.sys").mkdir()
             (ROOT / name / ".minio.sys/format.json").write_text(
-                json.dumps(
-                    {"format": "xl", "id": "0a", "xl": {"this": name, "sets": [NAMES]}}
-                )
+                json.dumps({"format": "xl", "id": "0a", "xl": {"this": name, "sets": [NAMES]}})
             )
 
 
@@ -74,12 +64,7 @@ def new_store():
     new_drives()
     with start() as server:
         s3 = server.ready().s3
-        until(
-            lambda: (
-                kvfs("status")["tails"]["state"] == "other-device"
-                and len(copies()) == 2
-            )
-        )
+        until(lambda: kvfs("status")["tails"]["state"] == "other-device" and len(copies()) == 2)
         s3.create_bucket(Bucket="docs")
         public = policy("Allow s3:GetObject docs/*")
         public["Statement"][0]["Principal"] = "*"
@@ -94,10 +79,7 @@ def new_store():
 
 
 def check(store, user):
-    assert (
-        with_key(store, *user).s3.get_object(Bucket="docs", Key="last")["Body"].read()
-        == b"put"
-    )
+    assert with_key(store, *user).s3.get_object(Bucket="docs", Key="last")["Body"].read() == b"put"
     store.s3.put_object(Bucket="docs", Key="acl", Body=b"private", ACL="public-read")
     assert [send(f"{store.url}/docs/{key}")[0] for key in ("last", "acl")] == [403, 403]
 
@@ -118,10 +100,7 @@ def recovers(server):
 def until_four_disks_are_safe():
     def holds():
         now = kvfs("status")
-        return (
-            now["data"]["state"] == "safe"
-            and [node["health"] for node in now["nodes"]].count("Up") == 4
-        )
+        return now["data"]["state"] == "safe" and [node["health"] for node in now["nodes"]].count("Up") == 4
 
     try:
         until(holds)
@@ -191,10 +170,7 @@ def just_copied():
     unmount("d1")
     with start() as server:
         assert recovers(server)
-        assert (
-            server.ready().s3.get_object(Bucket="old", Key="k")["Body"].read()
-            == b"of MinIO"
-        )
+        assert server.ready().s3.get_object(Bucket="old", Key="k")["Body"].read() == b"of MinIO"
 
 
 def separate():

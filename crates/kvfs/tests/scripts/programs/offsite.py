@@ -36,9 +36,7 @@ class Link:
     def __init__(self, server, budget):
         self.budget, self.listener = budget, socket.create_server(("127.0.0.1", 0))
         self.url = f"http://127.0.0.1:{self.listener.getsockname()[1]}"
-        threading.Thread(
-            target=self.accept, args=[tuple(server.place.s3.split(":"))], daemon=True
-        ).start()
+        threading.Thread(target=self.accept, args=[tuple(server.place.s3.split(":"))], daemon=True).start()
 
     def accept(self, address):
         while True:
@@ -70,9 +68,7 @@ def check_properties():
         buckets = {"kvfs": Machine("bucket", **ROOT).start().ready().store()}
         if IS_LONG:
             buckets["garage"] = stack.enter_context(stores.garage())
-        targets = {
-            name: bucket_target(name, store) for name, store in buckets.items()
-        } | {"target": "../target"}
+        targets = {name: bucket_target(name, store) for name, store in buckets.items()} | {"target": "../target"}
         for name, target in targets.items():
             a.add(name)
             assert a.pull(target, name)["check"]["failure"] is None
@@ -101,9 +97,7 @@ def check_properties():
             properties.compare(drill, expected)
             drill.kill()
 
-    spare = Server("spare", 2, KVFS_S3_DAY="1s").restore_metadata(
-        f"../target --at {before}"
-    )
+    spare = Server("spare", 2, KVFS_S3_DAY="1s").restore_metadata(f"../target --at {before}")
     check_permissions(spare)
     filled = spare.fill()
     assert filled["hold"] is None, f"{filled}\n{spare.log()[-3000:]}"
@@ -117,30 +111,20 @@ def bucket_target(name, store):
     store.s3.create_bucket(Bucket="backups")
     os.makedirs(".aws", exist_ok=True)
     with open(".aws/credentials", "a") as file:
-        file.write(
-            f"[{name}]\naws_access_key_id = {store.key}\naws_secret_access_key = {store.secret}\n"
-        )
+        file.write(f"[{name}]\naws_access_key_id = {store.key}\naws_secret_access_key = {store.secret}\n")
     return f"{store.url}/backups/site/a --profile {name}"
 
 
 def check_reports(site, names):
     reported = site[0].run("status")["offsite"]
-    assert [(backup["name"], backup["problem"]) for backup in reported] == [
-        (name, None) for name in sorted(names)
-    ], reported
+    assert [(backup["name"], backup["problem"]) for backup in reported] == [(name, None) for name in sorted(names)], (
+        reported
+    )
     assert "no-backup" not in str(site[0].run("doctor"))
-    wanted = {
-        f'kvfs_offsite_{kind}_age_seconds{{backup="{name}"}}'
-        for kind in ["point", "check"]
-        for name in names
-    }
+    wanted = {f'kvfs_offsite_{kind}_age_seconds{{backup="{name}"}}' for kind in ["point", "check"] for name in names}
     until(
         lambda: any(
-            wanted
-            <= set(
-                server.send("GET", "/metrics", token=server.admin_token())[1].split()
-            )
-            for server in site
+            wanted <= set(server.send("GET", "/metrics", token=server.admin_token())[1].split()) for server in site
         )
     )
 
@@ -164,11 +148,9 @@ def check_permissions(server):
         "cluster resume",
     ]:
         assert "admin token" in server.run(line, 4, ".", **root.as_own())
-    session = json.loads(
-        server.send(
-            "POST", "/v1/session", json.dumps({"id": root.key, "secret": root.secret})
-        )[1]
-    )["session"]
+    session = json.loads(server.send("POST", "/v1/session", json.dumps({"id": root.key, "secret": root.secret}))[1])[
+        "session"
+    ]
     token = tomllib.loads(Path("target.key").read_text())["token"]
     # S3 takes signed requests for these paths, and responds with 405.
     for caller in ["root", session]:
@@ -180,15 +162,10 @@ def check_permissions(server):
                 403,
                 405,
             ), (caller, order)
-    assert (
-        server.send("POST", "/v1/admin/offsite", ORDERS[2], server.admin_token())[0]
-        == 200
-    )
+    assert server.send("POST", "/v1/admin/offsite", ORDERS[2], server.admin_token())[0] == 200
 
     interface = (GOLDEN.parents[1] / "interface.txt").read_text()
-    routes = re.findall(
-        r"^route server (\w+) (/v1/admin/\S+)$", interface, re.MULTILINE
-    )
+    routes = re.findall(r"^route server (\w+) (/v1/admin/\S+)$", interface, re.MULTILINE)
     assert len(routes) > 50
     for method, path in [
         *routes,
@@ -217,12 +194,7 @@ def check_pause(server, receiver):
     assert receiver.events() == [] and "rules-paused" in server.warnings()
     s3.head_object(Bucket="expiring", Key="a")
     server.run("cluster resume")
-    until(
-        lambda: (
-            receiver.events()
-            and refusal(s3.head_object, Bucket="expiring", Key="a") == "404"
-        )
-    )
+    until(lambda: receiver.events() and refusal(s3.head_object, Bucket="expiring", Key="a") == "404")
     assert "rules-paused" not in server.warnings()
 
 
@@ -245,9 +217,7 @@ def fail_back(spare, expected):
 
 
 def check_mishaps():
-    source, rotated = (
-        Server(name, KVFS_BUCKETS="docs").start() for name in ["source", "rotated"]
-    )
+    source, rotated = (Server(name, KVFS_BUCKETS="docs").start() for name in ["source", "rotated"])
     objects = {str(nth): os.urandom(16 * MIB) for nth in range(24 if IS_LONG else 5)}
     s3, total = source.ready().store().s3, 16 * MIB * len(objects)
     for key, body in objects.items():
@@ -257,15 +227,9 @@ def check_mishaps():
     for _ in range(kills):
         # The first pack is written before the third is fetched.
         link = Link(source, 72 * MIB)
-        with stores.running(
-            [KVFS, "backup", "run", "target", "--key", "target.key", "--from", link.url]
-        ):
+        with stores.running([KVFS, "backup", "run", "target", "--key", "target.key", "--from", link.url]):
             until(lambda link=link: link.budget <= 0)
-    kept = sum(
-        path.stat().st_size
-        for path in Path("target/packs").iterdir()
-        if not path.suffix
-    )
+    kept = sum(path.stat().st_size for path in Path("target/packs").iterdir() if not path.suffix)
     assert kept > 2 * MIB and source.backup("list ../target")["points"] == []
     assert source.pull()["round"]["bytes"] < total - kept + MIB
     check_key_files(source)
@@ -325,11 +289,7 @@ def check_key_files(server):
     for wrong in ["", text[:-10], SECRET]:
         Path("saved.key").write_text(wrong)
         error = server.pull(key="saved", code=2)
-        assert (
-            "kvfs backup add" in error
-            and fields["key"][16:48] not in error
-            and SECRET not in error
-        ), error
+        assert "kvfs backup add" in error and fields["key"][16:48] not in error and SECRET not in error, error
 
 
 def check_mount_point(server):
@@ -354,9 +314,7 @@ def check_mount_point(server):
         TMPDIR="unmounted",
     )
     assert own.keys() < settings.keys()
-    with stores.running(
-        [KVFS, *settings["ROLE"].split()], env=settings | own
-    ) as service:
+    with stores.running([KVFS, *settings["ROLE"].split()], env=settings | own) as service:
         until(lambda: "offsite-behind" not in server.warnings())
         service.terminate()
         service.wait()
@@ -390,9 +348,7 @@ def check_lost_disk(server, objects):
 
 
 def check_new_secret(server):
-    server.store().s3.put_object(
-        Bucket="docs", Key="a", Body=b"old", ServerSideEncryption="AES256"
-    )
+    server.store().s3.put_object(Bucket="docs", Key="a", Body=b"old", ServerSideEncryption="AES256")
     server.add("old")
     assert "its own target" in server.pull(key="old", code=4)
     server.pull("../second", "old")
@@ -400,9 +356,7 @@ def check_new_secret(server):
     server.stop()
     both = dict(KVFS_CLUSTER_SECRET=NEW_SECRET, KVFS_OLD_CLUSTER_SECRET=SECRET)
     server.settings |= both
-    server.start().ready().store().s3.put_object(
-        Bucket="docs", Key="a", Body=b"new", ServerSideEncryption="AES256"
-    )
+    server.start().ready().store().s3.put_object(Bucket="docs", Key="a", Body=b"new", ServerSideEncryption="AES256")
     assert "secret has changed" in server.pull("../second", "old", code=4)
     server.backup("remove old")
     assert "does not know" in server.pull("../second", "old", code=4)
@@ -416,19 +370,13 @@ def check_new_secret(server):
 
     newest = Server("newest", KVFS_CLUSTER_SECRET=NEW_SECRET)
     restore = "meta restore --data-dir ../refused --from"
-    assert [
-        point["has_secret"] for point in newest.backup("list ../second")["points"]
-    ] == [False, True, True]
-    assert "KVFS_OLD_CLUSTER_SECRET" in newest.with_secrets(
-        f"{restore} ../second --at {before}", 4
-    )
+    assert [point["has_secret"] for point in newest.backup("list ../second")["points"]] == [False, True, True]
+    assert "KVFS_OLD_CLUSTER_SECRET" in newest.with_secrets(f"{restore} ../second --at {before}", 4)
     # Only the old key file opens this copy of the target. The check must fail, because the restore does.
     newest_key = newest.backup("list ../second")["points"][-1]["secret"]
     shutil.copytree("second", "without-key", ignore=shutil.ignore_patterns(newest_key))
     assert "no given key" in newest.with_secrets(f"{restore} ../without-key", 4)
-    assert "only the cluster secret" in newest.backup(
-        "check ../without-key --key ../old.key", 4
-    )
+    assert "only the cluster secret" in newest.backup("check ../without-key --key ../old.key", 4)
     earlier = Server("earlier", **both)
     for restored, at, body in [
         (newest, "", b"new"),
@@ -440,14 +388,8 @@ def check_new_secret(server):
 
 def check_unreadable_chunk(server):
     """Only the backup reads it, and the store must learn of the damage."""
-    server.store().s3.put_object(
-        Bucket="docs", Key="rotten", Body=noise("rotten", 2 * MIB)
-    )
-    [chunk] = [
-        path
-        for path in Path(server.disks[0]).glob("**/chunks/*/*")
-        if path.stat().st_size == 2 * MIB
-    ]
+    server.store().s3.put_object(Bucket="docs", Key="rotten", Body=noise("rotten", 2 * MIB))
+    [chunk] = [path for path in Path(server.disks[0]).glob("**/chunks/*/*") if path.stat().st_size == 2 * MIB]
     chunk.write_bytes(bytes(2 * MIB))
     server.add("third")
     server.pull("../third", "third", code=11)
@@ -493,9 +435,7 @@ def check_upgrade():
     def until_point(name):
         server.until(
             f"{name} has all objects",
-            lambda listed: any(
-                point["objects"] == len(objects) for point in listed["points"]
-            ),
+            lambda listed: any(point["objects"] == len(objects) for point in listed["points"]),
             "backup",
             "list",
             f"../{name}",
@@ -531,17 +471,13 @@ def check_upgrade():
         assert old_site.kvfs(*old_check)["problems"] == []
     else:
         assert "upgrade this program" in old_site.kvfs(*old_check, code=4)
-    assert old_site.kvfs(*backup_run("late"), "--once")["round"]["objects"] == len(
-        objects
-    )
+    assert old_site.kvfs(*backup_run("late"), "--once")["round"]["objects"] == len(objects)
 
     # The new program checks the points of the old one, and continues the backup.
     assert server.backup("check ../late --content")["problems"] == []
     assert server.pull("../late", "late")["round"]["objects"] == len(objects)
     assert "offsite-behind" not in server.warnings()
-    assert "failed" not in [
-        point["state"] for point in server.backup("list ../late")["points"]
-    ]
+    assert "failed" not in [point["state"] for point in server.backup("list ../late")["points"]]
     server.kill()
 
     for name, at in ("early", ""), ("late", f"--at {old_point}"):
@@ -610,10 +546,7 @@ def check_golden():
         assert b"after the first point" in target.listed(last) - target.listed(first)
         assert noise("large", 1000) in {chunk[:1000] for chunk in target.listed(last)}
         checked = last["base"] if target.format == 1 else max(target.points)
-        assert any(
-            note["checked"] == checked and note["failure"] is None
-            for note in target.notes.values()
-        )
+        assert any(note["checked"] == checked and note["failure"] is None for note in target.notes.values())
         full, log = target.metadata(last)
         assert any(b"later" in commands for commands in log.values())
 
@@ -622,15 +555,9 @@ def check_golden():
         server.run("meta verify full")
         shutil.copytree(golden, f"{server.name}/target")
         assert server.backup("check target --content")["problems"] == []
-        kept = [
-            f"p{int(name[:10])}-{name[11:15]}"
-            for name in target.points
-            if target.is_kept(name)
-        ]
+        kept = [f"p{int(name[:10])}-{name[11:15]}" for name in target.points if target.is_kept(name)]
         plan = server.backup("prune target --keep 1d --dry-run")
-        assert [point["id"] for point in plan["points"]] == kept and len(kept) == 2, (
-            plan
-        )
+        assert [point["id"] for point in plan["points"]] == kept and len(kept) == 2, plan
         assert ("monthly" in plan["points"][0]["reasons"]) == (target.format == 2), plan
         server.backup("get target docs/large large")
         assert Path(server.name, "large").read_bytes() == noise("large", 256 * 1024 + 1)

@@ -15,9 +15,7 @@ from machines import ROOT, Machine
 from offsite_properties import noise
 from stores import KVFS, until
 
-SECRET, NEW_SECRET, MASTER_KEY = (
-    noise(name, 32).hex() for name in ["secret", "new secret", "master key"]
-)
+SECRET, NEW_SECRET, MASTER_KEY = (noise(name, 32).hex() for name in ["secret", "new secret", "master key"])
 
 
 def prepare_directory():
@@ -31,9 +29,7 @@ class Server(Machine):
     """A machine with the secrets that the manual says to keep. Targets and key files are beside its directory."""
 
     def __init__(self, name, disks=1, joins=None, **settings):
-        usual = dict(
-            ROOT, KVFS_CLUSTER_SECRET=SECRET, KVFS_MASTER_KEY_FILE="../master.key"
-        )
+        usual = dict(ROOT, KVFS_CLUSTER_SECRET=SECRET, KVFS_MASTER_KEY_FILE="../master.key")
         super().__init__(name, disks, **usual | settings)
         if joins:
             self.settings["KVFS_JOIN"] = joins.place.cluster
@@ -55,30 +51,20 @@ class Server(Machine):
         return json.loads(done.stdout) if done.stdout else done.stderr
 
     def with_secrets(self, line, code=0):
-        return self.run(
-            line,
-            code,
-            **{
-                name: value for name, value in self.settings.items() if "SECRET" in name
-            },
-        )
+        return self.run(line, code, **{name: value for name, value in self.settings.items() if "SECRET" in name})
 
     def backup(self, line, code=0):
         return self.with_secrets(f"backup {line}", code)
 
     def add(self, name="target"):
         Path(f"{name}.key").write_bytes(
-            subprocess.check_output(
-                [KVFS, "backup", "add", name], cwd=self.name, stderr=subprocess.DEVNULL
-            )
+            subprocess.check_output([KVFS, "backup", "add", name], cwd=self.name, stderr=subprocess.DEVNULL)
         )
 
     def pull(self, target="../target", key="target", more="", code=0):
         """Adds a point from the other site, which has only the key file."""
         return self.run(
-            f"backup run {target} --from http://{self.place.s3} --key ../{key}.key --once {more}",
-            code,
-            "other-site",
+            f"backup run {target} --from http://{self.place.s3} --key ../{key}.key --once {more}", code, "other-site"
         )
 
     def newest_time(self, target="../target"):
@@ -120,22 +106,16 @@ class Server(Machine):
         """Returns the status and the text of a response. The token `root` signs with that key."""
         request = AWSRequest(method, f"http://{self.place.s3}{path}", data=body)
         if token == "root":
-            S3SigV4Auth(Credentials(*ROOT.values()), "s3", "us-east-1").add_auth(
-                request
-            )
+            S3SigV4Auth(Credentials(*ROOT.values()), "s3", "us-east-1").add_auth(request)
         elif token:
             request.headers["Authorization"] = f"Bearer {token}"
-        with contextlib.closing(
-            http.client.HTTPConnection(self.place.s3, timeout=60)
-        ) as connection:
+        with contextlib.closing(http.client.HTTPConnection(self.place.s3, timeout=60)) as connection:
             connection.request(method, path, body, dict(request.headers))
             response = connection.getresponse()
             return response.status, response.read().decode(errors="replace")
 
     def admin_token(self):
-        return tomllib.loads(Path(self.name, "kvfs-data/client.toml").read_text())[
-            "admin_token"
-        ]
+        return tomllib.loads(Path(self.name, "kvfs-data/client.toml").read_text())["admin_token"]
 
     def has(self, objects):
         s3 = self.store().s3

@@ -27,17 +27,10 @@ class Bucket(BaseHTTPRequestHandler):
         url = urlsplit(self.path)
         path = Path(url.path.lstrip("/"))
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        status, data, headers = self.server.fault(self, path) or self.serve(
-            path, parse_qs(url.query), body
-        )
+        status, data, headers = self.server.fault(self, path) or self.serve(path, parse_qs(url.query), body)
         self.send_response(status)
         for name, value in (
-            {
-                "Content-Length": len(data),
-                "Connection": "close",
-                "x-amz-request-id": "1",
-            }
-            | headers
+            {"Content-Length": len(data), "Connection": "close", "x-amz-request-id": "1"} | headers
         ).items():
             self.send_header(name, value)
         self.end_headers()
@@ -51,11 +44,7 @@ class Bucket(BaseHTTPRequestHandler):
                 f"<Contents><Key>{file.relative_to(path)}</Key><Size>{file.stat().st_size}</Size></Contents>"
                 for file in path.glob(query["prefix"][0] + "*")
             )
-            return (
-                200,
-                f"<ListBucketResult><IsTruncated>false</IsTruncated>{entries}</ListBucketResult>".encode(),
-                {},
-            )
+            return 200, f"<ListBucketResult><IsTruncated>false</IsTruncated>{entries}</ListBucketResult>".encode(), {}
         if self.command == "PUT":
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(body)
@@ -63,11 +52,7 @@ class Bucket(BaseHTTPRequestHandler):
         if self.command == "DELETE":
             path.unlink(missing_ok=True)
             return 204, b"", {"x-amz-delete-marker": "true"}
-        return (
-            (206, path.read_bytes()[self.range()], {})
-            if path.exists()
-            else error(404, "NoSuchKey")
-        )
+        return (206, path.read_bytes()[self.range()], {}) if path.exists() else error(404, "NoSuchKey")
 
     def range(self):
         first, last = self.headers["Range"].removeprefix("bytes=").split("-")
@@ -83,36 +68,21 @@ def error(status, code):
 
 def for_packs(method, responses):
     """Returns a fault that gives these responses to the next requests for packs."""
-    return lambda request, path: (
-        request.command == method
-        and "packs" in path.parts
-        and responses
-        and responses.pop()
-    )
+    return lambda request, path: request.command == method and "packs" in path.parts and responses and responses.pop()
 
 
 def rewrite(target, path, change):
     """Changes the JSON in a file of a target."""
-    backup_key = bytes.fromhex(
-        tomllib.loads(Path(f"{target}.key").read_text())["key"][16:]
-    )
-    key = derive(
-        derive(backup_key, "kvfs backup target"), str(path.relative_to(target))
-    )
+    backup_key = bytes.fromhex(tomllib.loads(Path(f"{target}.key").read_text())["key"][16:])
+    key = derive(derive(backup_key, "kvfs backup target"), str(path.relative_to(target)))
     text = json.dumps(change(document(key, path.read_bytes()))).encode()
-    path.write_bytes(
-        struct.pack("<I", len(text)) + AESGCM(key).encrypt(bytes(12), text, b"document")
-    )
+    path.write_bytes(struct.pack("<I", len(text)) + AESGCM(key).encrypt(bytes(12), text, b"document"))
 
 
 def age(target, days):
     """Makes all restore points and records older."""
     for path in [*Path(target).glob("points/*"), *Path(target).glob("notes/*")]:
-        rewrite(
-            target,
-            path,
-            lambda old: old | {"time_ms": old["time_ms"] - days * 86_400_000},
-        )
+        rewrite(target, path, lambda old: old | {"time_ms": old["time_ms"] - days * 86_400_000})
 
 
 def put(server, key, seed):
@@ -124,12 +94,7 @@ def on_terminal(server, line, typed=b""):
     ours, theirs = pty.openpty()
     os.write(ours, typed)
     code = subprocess.call(
-        [KVFS, *line.split()],
-        cwd=server.name,
-        stdin=theirs,
-        stdout=theirs,
-        stderr=theirs,
-        timeout=240,
+        [KVFS, *line.split()], cwd=server.name, stdin=theirs, stdout=theirs, stderr=theirs, timeout=240
     )
     os.write(theirs, b"END")
     shown = b""
@@ -142,9 +107,7 @@ def check_bucket(server):
     bucket = ThreadingHTTPServer(("127.0.0.1", 0), Bucket)
     threading.Thread(target=bucket.serve_forever, daemon=True).start()
     Path(".aws").mkdir(exist_ok=True)
-    Path(".aws/credentials").write_text(
-        "[mock]\naws_access_key_id = mock\naws_secret_access_key = mock\n"
-    )
+    Path(".aws/credentials").write_text("[mock]\naws_access_key_id = mock\naws_secret_access_key = mock\n")
     url = f"http://127.0.0.1:{bucket.server_port}/mock --profile mock"
     server.add("mock")
 
@@ -161,9 +124,7 @@ def check_bucket(server):
     server.run("gc --apply")
     for refusal in [error(507, "XMinioStorageFull"), error(403, "QuotaExceeded")]:
         bucket.fault = for_packs("PUT", [refusal])
-        assert "the target is full" in server.pull(
-            url, "mock", code=5 if refusal[0] == 507 else 4
-        )
+        assert "the target is full" in server.pull(url, "mock", code=5 if refusal[0] == 507 else 4)
     server.pull(url, "mock")
 
     # One object cannot be read, because it is archived or its checksum fails. The check names it.
@@ -177,31 +138,19 @@ def check_bucket(server):
     ]:
         shutil.rmtree("mock/notes")
         shutil.copytree("notes-before", "mock/notes")
-        bucket.fault = lambda request, path, fault=fault: (
-            path == first and request.command == "GET" and fault(request)
-        )
-        assert (
-            f"packs/{first.name} is damaged"
-            in server.backup(f"check {url} --content --at p1", 11)["problems"]
-        )
+        bucket.fault = lambda request, path, fault=fault: path == first and request.command == "GET" and fault(request)
+        assert f"packs/{first.name} is damaged" in server.backup(f"check {url} --content --at p1", 11)["problems"]
     assert server.pull(url, "mock", code=10)["check"]["failure"] is None
     server.with_secrets(f"meta restore --from {url} --data-dir ../from-mock")
 
     # A lock refuses deletes for a while, and afterwards the bucket only adds delete markers.
     age("mock", 2)
     assert "local file system" in server.backup(f"prune {url} --now", 4)
-    bucket.fault = lambda request, _: (
-        request.command == "DELETE" and error(403, "ObjectLockedByBucketPolicy")
-    )
+    bucket.fault = lambda request, _: request.command == "DELETE" and error(403, "ObjectLockedByBucketPolicy")
     pruned = server.backup(f"prune {url} --keep 1d")["pruned"]
-    assert pruned["points"] == 2 and pruned["refused_files"] > 2 and first.exists(), (
-        pruned
-    )
+    assert pruned["points"] == 2 and pruned["refused_files"] > 2 and first.exists(), pruned
     bucket.fault = lambda *_: None
-    assert (
-        b"noncurrent versions"
-        in on_terminal(server, f"backup prune {url} --key ../mock.key --yes")[1]
-    )
+    assert b"noncurrent versions" in on_terminal(server, f"backup prune {url} --key ../mock.key --yes")[1]
     assert not first.exists()
 
 
@@ -219,36 +168,20 @@ def check_commands(server):
         return [point["id"] for point in server.backup("list ../disk")["points"]]
 
     before = ids()
-    assert server.backup(f"check ../disk --at {before[1]}")["point"].startswith(
-        "0000000002-"
-    )
+    assert server.backup(f"check ../disk --at {before[1]}")["point"].startswith("0000000002-")
     assert "no restore point" in server.backup("check ../disk --at p9", 3)
     assert "--keep" in server.backup("prune ../disk --keep-daily 3", 2)
     plan = server.backup("prune ../disk --keep 1d --keep-daily 1 --dry-run")["points"]
-    assert [point["reasons"] for point in plan] == [
-        [],
-        [],
-        ["boundary"],
-        ["recent", "daily", "last-checked"],
-    ], plan
+    assert [point["reasons"] for point in plan] == [[], [], ["boundary"], ["recent", "daily", "last-checked"]], plan
     for line in [f"forget ../disk --at {before[0]}", "prune ../disk --keep 1d"]:
         code, shown = on_terminal(server, f"backup {line} --key ../disk.key", b"n\n")
         assert code == 1 and b"[y/N]" in shown and ids() == before, shown
-    assert b"ACTION" in shown.partition(b"[y/N]")[0], (
-        "`prune` shows its table before it asks"
-    )
-    assert (
-        on_terminal(
-            server, f"backup forget ../disk --at {before[2]} --key ../disk.key", b"y\n"
-        )[0]
-        == 0
-    )
+    assert b"ACTION" in shown.partition(b"[y/N]")[0], "`prune` shows its table before it asks"
+    assert on_terminal(server, f"backup forget ../disk --at {before[2]} --key ../disk.key", b"y\n")[0] == 0
     sizes = {path: path.stat().st_size for path in Path("disk/packs").iterdir()}
     pruned = server.backup("prune ../disk --keep 1d --now")["pruned"]
     assert (
-        pruned["deleted_bytes"]
-        == sum(size for path, size in sizes.items() if not path.exists())
-        > 0
+        pruned["deleted_bytes"] == sum(size for path, size in sizes.items() if not path.exists()) > 0
         and pruned["retired_bytes"] == 0
     ), pruned
     assert ids() == [before[1], before[3]]
@@ -257,13 +190,8 @@ def check_commands(server):
 
 def check_secret(server):
     line = "backup check ../disk --key ../disk.key"
-    assert (
-        server.backup(line.removeprefix("backup "))["has_secret"]
-        and not server.run(line)["has_secret"]
-    )
-    assert "KVFS_CLUSTER_SECRET is not" in server.run(
-        line, 4, KVFS_CLUSTER_SECRET="00" * 32
-    )
+    assert server.backup(line.removeprefix("backup "))["has_secret"] and not server.run(line)["has_secret"]
+    assert "KVFS_CLUSTER_SECRET is not" in server.run(line, 4, KVFS_CLUSTER_SECRET="00" * 32)
 
 
 def check_file_access(server):
@@ -271,27 +199,12 @@ def check_file_access(server):
     for path in [Path("disk"), *Path("disk").rglob("*")]:
         os.chown(path, NOBODY, NOBODY)
     subprocess.run(
-        [
-            "strace",
-            "-f",
-            "-o",
-            "trace",
-            "-e",
-            "trace=/^open",
-            KVFS,
-            "backup",
-            "check",
-            "disk",
-            "--key",
-            "disk.key",
-        ],
+        ["strace", "-f", "-o", "trace", "-e", "trace=/^open", KVFS, "backup", "check", "disk", "--key", "disk.key"],
         check=True,
         umask=0o077,
     )
     assert {path.stat().st_uid for path in Path("disk").rglob("*")} == {NOBODY}
-    opened = [
-        line for line in Path("trace").read_text().splitlines() if "disk/packs/" in line
-    ]
+    opened = [line for line in Path("trace").read_text().splitlines() if "disk/packs/" in line]
     assert opened and all("O_RDONLY" in line for line in opened), opened
 
 
@@ -306,21 +219,12 @@ def check_newer_release(server):
             "cluster recover --from ../disk --rollback",
             "meta restore --from ../disk --data-dir ../newer",
         ]:
-            assert "upgrade this program" in server.with_secrets(line, 4), (
-                change,
-                line,
-            )
+            assert "upgrade this program" in server.with_secrets(line, 4), (change, line)
         newest.write_bytes(intact)
     assert sorted(os.listdir("disk/notes")) == notes, "nothing is recorded as damage"
 
 
 def check_all(server):
-    for check in [
-        check_bucket,
-        check_commands,
-        check_secret,
-        check_file_access,
-        check_newer_release,
-    ]:
+    for check in [check_bucket, check_commands, check_secret, check_file_access, check_newer_release]:
         check(server)
         print(check.__name__, "has passed")

@@ -20,19 +20,13 @@ from stores import KVFS, until
 
 
 def site(name, **settings):
-    usual = dict(
-        ROOT,
-        KVFS_CLUSTER_SECRET=f"the-cluster-secret-of-site-{name}",
-        KVFS_BUCKETS="docs",
-    )
+    usual = dict(ROOT, KVFS_CLUSTER_SECRET=f"the-cluster-secret-of-site-{name}", KVFS_BUCKETS="docs")
     return Machine(name, 1, **usual | settings).start()
 
 
 def kvfs(machine, line, code=0):
     """Runs a command on a server, with the secret of its store."""
-    variables = os.environ | {
-        "KVFS_CLUSTER_SECRET": machine.settings["KVFS_CLUSTER_SECRET"]
-    }
+    variables = os.environ | {"KVFS_CLUSTER_SECRET": machine.settings["KVFS_CLUSTER_SECRET"]}
     done = subprocess.run(
         [KVFS, *line.split()],
         cwd=machine.name,
@@ -56,17 +50,12 @@ def put(machine, key, body):
 
 def objects(machine):
     s3 = machine.store().s3
-    keys = [
-        listed["Key"]
-        for listed in s3.list_objects_v2(Bucket="docs").get("Contents", [])
-    ]
+    keys = [listed["Key"] for listed in s3.list_objects_v2(Bucket="docs").get("Contents", [])]
     return {key: s3.get_object(Bucket="docs", Key=key)["Body"].read() for key in keys}
 
 
 def back_up():
-    kvfs(
-        a, f"backup run ../target --from http://{a.place.s3} --key ../target.key --once"
-    )
+    kvfs(a, f"backup run ../target --from http://{a.place.s3} --key ../target.key --once")
 
 
 def back_up_and_attack():
@@ -80,9 +69,7 @@ def check_choices():
         back_up_and_attack()
         kvfs(a, f"cluster recover --from ../target --at {point} --rollback")
         a.ready().until(
-            "the status names the choice",
-            lambda status: "--keep-rollback" in str(status["warnings"]),
-            "status",
+            "the status names the choice", lambda status: "--keep-rollback" in str(status["warnings"]), "status"
         )
 
         # This change makes site B contact site A at once.
@@ -100,16 +87,11 @@ def check_choices():
 
     attack_and_roll_back("p2")
     assert "--keep-rollback" in kvfs(a, "cluster resume", 4).stderr
-    assert (
-        "was rolled back"
-        in kvfs(b, "bucket replicate docs --resync --wait 2s", 1).stdout
-    )
+    assert "was rolled back" in kvfs(b, "bucket replicate docs --resync --wait 2s", 1).stdout
     assert objects(a)["report"] == b"good"
     kvfs(a, "cluster resume --catch-up")
     kvfs(b, "bucket replicate docs --wait 2m")
-    assert (
-        objects(a) == objects(b) == {"report": b"bad", "ransom": b"pay", "of-b": b"new"}
-    )
+    assert objects(a) == objects(b) == {"report": b"bad", "ransom": b"pay", "of-b": b"new"}
 
 
 def check_online():
@@ -134,9 +116,7 @@ def check_online():
     kvfs(a, repeated.split("to roll it back again, run: kvfs ")[1].splitlines()[0])
     assert a.ready().kvfs("cluster", "resume", "--keep-rollback")["rollback"] == "keep"
     assert a.kvfs("cluster", "resume", "--catch-up")["rollback"] == "catch-up"
-    assert a.kvfs("cluster", "resume", "--catch-up")["rollback"] is None, (
-        "no rollback is left"
-    )
+    assert a.kvfs("cluster", "resume", "--catch-up")["rollback"] is None, "no rollback is left"
     b.start().ready()
     for machine in (a, b):
         kvfs(machine, "bucket replicate docs --wait 2m")
@@ -149,23 +129,11 @@ def rebuild():
     a.settings["KVFS_AWAIT_RESTORE"] = "true"
     a.start()
     until(Path("a/kvfs-data/client.toml").exists)
-    point = json.loads(
-        kvfs(a, "cluster recover --from ../target --output json").stdout
-    )["point"]
-    a.ready().until(
-        "it names the choice",
-        lambda status: "--keep-rollback" in str(status["warnings"]),
-        "status",
-    )
+    point = json.loads(kvfs(a, "cluster recover --from ../target --output json").stdout)["point"]
+    a.ready().until("it names the choice", lambda status: "--keep-rollback" in str(status["warnings"]), "status")
     kvfs(b, "bucket replicate docs --wait 0s", code=1)
-    b.until(
-        "it names the pause",
-        lambda status: "kvfs cluster resume" in str(status["health"]["sites"]),
-        "status",
-    )
-    return datetime.fromtimestamp(point["time_ms"] / 1000, timezone.utc).isoformat(
-        timespec="milliseconds"
-    )
+    b.until("it names the pause", lambda status: "kvfs cluster resume" in str(status["health"]["sites"]), "status")
+    return datetime.fromtimestamp(point["time_ms"] / 1000, timezone.utc).isoformat(timespec="milliseconds")
 
 
 def check_keeping_the_newest_point():
@@ -181,17 +149,8 @@ def check_keeping_the_newest_point():
     assert a.kvfs("cluster", "resume", "--keep-rollback")["rollback"] == "keep"
 
     # The advice for the spared key does not bring back the version that was rolled back.
-    advice = (
-        kvfs(a, "bucket replicate docs --wait 2m")
-        .stdout.split("spared")[1]
-        .split("`")[1]
-    )
-    kvfs(
-        b,
-        advice.removeprefix("kvfs ")
-        .replace("BUCKET/KEY", "docs/shared")
-        .replace("TIME", time),
-    )
+    advice = kvfs(a, "bucket replicate docs --wait 2m").stdout.split("spared")[1].split("`")[1]
+    kvfs(b, advice.removeprefix("kvfs ").replace("BUCKET/KEY", "docs/shared").replace("TIME", time))
     kvfs(b, "bucket replicate docs --wait 2m")
     assert objects(a) == objects(b) == good
 
@@ -220,10 +179,7 @@ def check_site_that_only_receives():
     rebuild()
     assert "would catch up: docs" in kvfs(a, "cluster resume --keep-rollback", 4).stderr
     assert "rules-paused" in str(a.kvfs("status")["warnings"])
-    assert (
-        "would catch up: docs"
-        in kvfs(a, "cluster resume --keep-rollback --force").stderr
-    )
+    assert "would catch up: docs" in kvfs(a, "cluster resume --keep-rollback --force").stderr
 
 
 def check_waiting():
@@ -233,21 +189,13 @@ def check_waiting():
         return s3.get_bucket_replication(Bucket="docs")["ReplicationConfiguration"]
 
     kvfs(a, "bucket replicate docs --to other --delete-versions")
-    assert (
-        ", and deletes of versions"
-        in kvfs(a, "bucket replicate docs --to other --wait 2m").stdout
-    )
+    assert ", and deletes of versions" in kvfs(a, "bucket replicate docs --to other --wait 2m").stdout
 
     disabled = rules()
     disabled["Rules"][0]["Status"] = "Disabled"
     s3.put_bucket_replication(Bucket="docs", ReplicationConfiguration=disabled)
     for options in ("", "--delete-versions", "--prefix re"):
-        assert (
-            "disabled"
-            in kvfs(
-                a, f"bucket replicate docs --to other --wait 1s {options}", 1
-            ).stdout
-        )
+        assert "disabled" in kvfs(a, f"bucket replicate docs --to other --wait 1s {options}", 1).stdout
         assert [rule["Status"] for rule in rules()["Rules"]] == ["Disabled"], options
     kvfs(a, "bucket replicate docs --to other")
     kvfs(a, "bucket replicate docs --to other --wait 2m")
@@ -259,24 +207,12 @@ def check_drill():
     b.kill()
     host, port = b.place.s3.split(":")
     with socket.create_server((host, int(port))) as listener:
-        drill = site(
-            "drill",
-            KVFS_CLUSTER_SECRET=a.settings["KVFS_CLUSTER_SECRET"],
-            KVFS_AWAIT_RESTORE="true",
-        )
+        drill = site("drill", KVFS_CLUSTER_SECRET=a.settings["KVFS_CLUSTER_SECRET"], KVFS_AWAIT_RESTORE="true")
         until(Path("drill/kvfs-data/client.toml").exists)
         kvfs(drill, "cluster recover --from ../target")
-        drill.ready().store().s3.put_object(
-            Bucket="docs", Key="report", Body=b"of the drill"
-        )
-        drill.until(
-            "the change waits",
-            lambda status: status["readers"][0]["lag_seconds"] >= 4,
-            "status",
-        )
-        assert not select.select([listener], [], [], 0)[0], (
-            "the drill has connected to the other site"
-        )
+        drill.ready().store().s3.put_object(Bucket="docs", Key="report", Body=b"of the drill")
+        drill.until("the change waits", lambda status: status["readers"][0]["lag_seconds"] >= 4, "status")
+        assert not select.select([listener], [], [], 0)[0], "the drill has connected to the other site"
 
         # This shows that the socket would have noticed a connection.
         kvfs(drill, "cluster resume")
@@ -287,9 +223,7 @@ a, b = site("a"), site("b")
 for machine in (a, b):
     kvfs(machine.ready(), "bucket versions docs on")
 for source, target in ((a, b), (b, a)):
-    Path("key").write_text(
-        kvfs(target, f"user add from-{source.name} --replicate docs").stdout
-    )
+    Path("key").write_text(kvfs(target, f"user add from-{source.name} --replicate docs").stdout)
     kvfs(source, f"target add other s3+http://{target.place.s3}/docs --key-file ../key")
     kvfs(source, "bucket replicate docs --to other")
 Path("target.key").write_text(kvfs(a, "backup add target").stdout)

@@ -20,12 +20,8 @@ REVOKED_KEYS = ["disabled-key", "partner-key", "removed-key", "replaced-key"]
 
 def client(service, key, secret=PASSWORD, token=None):
     config = Config(region_name="us-east-1", retries={"total_max_attempts": 1})
-    credentials = dict(
-        aws_access_key_id=key, aws_secret_access_key=secret, aws_session_token=token
-    )
-    return boto3.client(
-        service, endpoint_url=f"http://{server.place.s3}", config=config, **credentials
-    )
+    credentials = dict(aws_access_key_id=key, aws_secret_access_key=secret, aws_session_token=token)
+    return boto3.client(service, endpoint_url=f"http://{server.place.s3}", config=config, **credentials)
 
 
 def status_of(call, **arguments):
@@ -43,24 +39,15 @@ def set_up():
     server.start().ready().store().s3.create_bucket(Bucket="docs")
     server.store().s3.put_object(Bucket="docs", Key="old", Body=b"old")
     for name in USERS:
-        server.run(
-            f"user add {name} --read docs --id {name}-key --secret-env PASSWORD",
-            PASSWORD=PASSWORD,
-        )
-    server.run(
-        "keys create partner --id partner-key --secret-env PASSWORD", PASSWORD=PASSWORD
-    )
+        server.run(f"user add {name} --read docs --id {name}-key --secret-env PASSWORD", PASSWORD=PASSWORD)
+    server.run("keys create partner --id partner-key --secret-env PASSWORD", PASSWORD=PASSWORD)
     until(lambda: all(reads(f"{name}-key") == 200 for name in USERS))
 
 
 def revoke():
     """Does what the owner and the intruder do after the restore point. Returns the credentials of an ended session."""
     session = client("sts", "kept-key").get_session_token()["Credentials"]
-    session = (
-        session["AccessKeyId"],
-        session["SecretAccessKey"],
-        session["SessionToken"],
-    )
+    session = session["AccessKeyId"], session["SecretAccessKey"], session["SessionToken"]
     assert reads(*session) == 200
     for line in [
         "keys disable disabled-key",
@@ -83,10 +70,7 @@ def check_revocations(report, session):
         assert reads(key) == 403, f"{key} works again"
     assert status_of(client("s3", "partner-key").list_buckets) == 403
     assert reads(*session) in (400, 403), "the session works again"
-    assert (
-        status_of(client("s3", "intruder-key", "the-second-password").list_buckets)
-        == 403
-    )
+    assert status_of(client("s3", "intruder-key", "the-second-password").list_buckets) == 403
     assert sorted(report["disabled_keys"]) == REVOKED_KEYS, report
 
     # The commands on the server still work, and let the owner take a revocation back.
@@ -100,9 +84,7 @@ def running_store():
     server.add()
     server.pull()
     session = revoke()
-    plan = server.run(
-        "cluster recover --from ../target --rollback", KVFS_CLUSTER_SECRET=SECRET
-    )["plan"]
+    plan = server.run("cluster recover --from ../target --rollback", KVFS_CLUSTER_SECRET=SECRET)["plan"]
     check_revocations(plan, session)
     assert plan["returning_keys"] == ["root"], plan
     server.run("cluster resume")
@@ -123,10 +105,7 @@ def other_keys():
     server.add("stolen")
     server.pull()
     for name in ("later", "later-suspended"):
-        server.run(
-            f"user add {name} --read docs --id {name}-key --secret-env PASSWORD",
-            PASSWORD=PASSWORD,
-        )
+        server.run(f"user add {name} --read docs --id {name}-key --secret-env PASSWORD", PASSWORD=PASSWORD)
     server.pull(more="--keep 1d")
     first, second = server.backup("list ../target")["points"]
 
@@ -155,29 +134,17 @@ def crashed_store():
     server.kill()
     report = server.start().recover("../target --rollback")["plan"]
     until(lambda: reads("new-root", "8 bytes!") == 200)
-    assert (
-        reads("root", "8 bytes!") == reads("kept-key") == reads("suspended-key") == 403
-    )
-    assert sorted(report["disabled_keys"]) == sorted([*REVOKED_KEYS, "kept-key"]), (
-        report
-    )
+    assert reads("root", "8 bytes!") == reads("kept-key") == reads("suspended-key") == 403
+    assert sorted(report["disabled_keys"]) == sorted([*REVOKED_KEYS, "kept-key"]), report
 
 
 def backup_file_and_entry():
     def restore_file(code=0, **variables):
-        return server.run(
-            "meta restore --from file --data-dir kvfs-data/meta --force",
-            code,
-            **variables,
-        )
+        return server.run("meta restore --from file --data-dir kvfs-data/meta --force", code, **variables)
 
     def later_entries():
         backups = server.run("meta history")["on_nodes"]["history"]
-        return [
-            backup["index"]
-            for backup in backups
-            if backup["index"] >= first_index and backup["nodes"]
-        ]
+        return [backup["index"] for backup in backups if backup["index"] >= first_index and backup["nodes"]]
 
     # A restored store writes a full backup to its disks at once.
     server.run("meta backup --out file")
@@ -187,9 +154,7 @@ def backup_file_and_entry():
     until(later_entries)
     entry = later_entries()[0]
     session = revoke()
-    check_revocations(
-        server.run(f"cluster recover --entry {entry} --force")["plan"], session
-    )
+    check_revocations(server.run(f"cluster recover --entry {entry} --force")["plan"], session)
 
     server.run("user disable suspended")
     server.run("keys disable removed-key")
@@ -214,41 +179,20 @@ def outdated_store():
     server.stop()
     shutil.rmtree(home)
     shutil.copytree("snapshot", home)
-    server.start().until(
-        "it notices the snapshot", lambda status: status.get("outdated"), "status"
-    )
-    until(
-        lambda: (
-            status_of(
-                client("s3", "root", "8 bytes!").head_object, Bucket="docs", Key="new"
-            )
-            == 503
-        )
-    )
+    server.start().until("it notices the snapshot", lambda status: status.get("outdated"), "status")
+    until(lambda: status_of(client("s3", "root", "8 bytes!").head_object, Bucket="docs", Key="new") == 503)
 
     variables = server.run("keys env")
     built_in = variables["AWS_ACCESS_KEY_ID"], variables["AWS_SECRET_ACCESS_KEY"]
     for key in [built_in, ("kept-key",), ("root", "8 bytes!")]:
         s3 = client("s3", *key)
-        assert (
-            status_of(s3.list_objects_v2, Bucket="docs")
-            == status_of(s3.list_buckets)
-            == 503
-        ), key
+        assert status_of(s3.list_objects_v2, Bucket="docs") == status_of(s3.list_buckets) == 503, key
         assert status_of(s3.list_object_versions, Bucket="docs") == 503, key
-    assert (
-        reads("removed-key")
-        == status_of(client("iam", "root", "8 bytes!").list_users)
-        == 503
-    )
+    assert reads("removed-key") == status_of(client("iam", "root", "8 bytes!").list_users) == 503
     assert "outdated" in server.run("sync s3://docs copy --delete --yes", 5)
     assert Path(server.name, "copy/new").exists()
     Path("laptop").mkdir()
-    remote = dict(
-        KVFS_ENDPOINT=server.store().url,
-        KVFS_ACCESS_KEY_ID="root",
-        KVFS_SECRET_ACCESS_KEY="8 bytes!",
-    )
+    remote = dict(KVFS_ENDPOINT=server.store().url, KVFS_ACCESS_KEY_ID="root", KVFS_SECRET_ACCESS_KEY="8 bytes!")
     for line in ["meta backup --out stolen.kvfs", "keys create intruder"]:
         assert "outdated" in server.run(line, 5, "laptop", **remote), line
     assert server.run("status", 0, "laptop", **remote)["outdated"]
@@ -261,11 +205,7 @@ def outdated_store():
     assert Path(server.name, "saved/old").read_text() == "old"
     server.run("cluster recover")
     server.ready()
-    until(
-        lambda: (
-            status_of(client("s3", "kept-key").list_objects_v2, Bucket="docs") == 200
-        )
-    )
+    until(lambda: status_of(client("s3", "kept-key").list_objects_v2, Bucket="docs") == 200)
     server.has({"old": b"old", "new": b"new"})
     assert reads("removed-key") == 403
 
@@ -274,11 +214,7 @@ def last_copies():
     """Both commands for a new disk refuse to give up the only copies."""
     server.stop()
     shutil.rmtree(Path(server.disks[0], "kvfs"))
-    server.start().until(
-        "it sees the empty disk",
-        lambda status: status["nodes"][0].get("directory"),
-        "status",
-    )
+    server.start().until("it sees the empty disk", lambda status: status["nodes"][0].get("directory"), "status")
     address = server.run("status")["nodes"][0]["addr"]
     for command in ("node", "disk"):
         assert "last copies" in server.run(f"{command} replace {address}", 4)

@@ -31,11 +31,7 @@ def back_up(server, target="target"):
 
 def check_advice(machine, command):
     """Waits until the status advises this command. It must never advise one that does not exist."""
-    machine.until(
-        f"the status advises {command}",
-        lambda status: command in json.dumps(status["health"]),
-        "status",
-    )
+    machine.until(f"the status advises {command}", lambda status: command in json.dumps(status["health"]), "status")
     status = json.dumps(machine.run("status"))
     assert "backup restore" not in status and "backup resume" not in status, status
 
@@ -45,10 +41,7 @@ def check_resume(machine):
     check_advice(machine, "kvfs cluster resume")
     resumed = machine.run("cluster resume")
     assert resumed["rules_resumed"], resumed
-    assert (
-        machine.run("status")["hold_deletes"] is None
-        and "rules-paused" not in machine.warnings()
-    )
+    assert machine.run("status")["hold_deletes"] is None and "rules-paused" not in machine.warnings()
     assert not machine.run("cluster resume")["rules_resumed"]
     return resumed["hold_released"]
 
@@ -60,16 +53,12 @@ def check_roles():
 
     for name, options in [("one-process", []), ("processes", ["--processes"])]:
         roles = Server(name, 0)
-        assert "KVFS_CLUSTER_SECRET" in roles.run(
-            "meta restore --from ../target --data-dir kvfs-data/meta", 2
-        )
+        assert "KVFS_CLUSTER_SECRET" in roles.run("meta restore --from ../target --data-dir kvfs-data/meta", 2)
         restore = "meta restore --from ../target --at p1 --data-dir kvfs-data/meta"
         assert roles.with_secrets(restore)["objects"] == len(OBJECTS)
         command = [KVFS, "up", "--addr", roles.place.s3, *options]
         variables = os.environ | {"KVFS_CLUSTER_SECRET": SECRET}
-        with stores.running(
-            command, cwd=name, env=variables, log=f"{name}.log"
-        ) as process:
+        with stores.running(command, cwd=name, env=variables, log=f"{name}.log") as process:
             check_advice(roles, "kvfs backup fill")
             assert "has not copied all data" in roles.run("cluster resume", 4)
             assert roles.backup("fill ../target")["completes_restore"]
@@ -80,13 +69,9 @@ def check_roles():
         print(f"kvfs up {options} has restored the backup, and resumed")
 
     # The roles use a passphrase as it is, so they could not decrypt the keys of this store.
-    source = Server(
-        "stretched", KVFS_CLUSTER_SECRET="a passphrase that the server stretches"
-    )
+    source = Server("stretched", KVFS_CLUSTER_SECRET="a passphrase that the server stretches")
     back_up(source, "stretched-target")
-    assert "passphrase" in source.with_secrets(
-        "meta restore --from ../stretched-target --data-dir ../refused", 4
-    )
+    assert "passphrase" in source.with_secrets("meta restore --from ../stretched-target --data-dir ../refused", 4)
     assert not Path("refused").exists()
 
 
@@ -108,12 +93,7 @@ def write_golden():
     with tarfile.open(sys.argv[2], "x:gz") as archive:
         for name in [new.name, rolled_back.name, "target"]:
             # Servers and backups create their reserves of space again.
-            archive.add(
-                name,
-                filter=lambda entry: (
-                    None if entry.name.endswith(("/ballast", "/reserve")) else entry
-                ),
-            )
+            archive.add(name, filter=lambda entry: None if entry.name.endswith(("/ballast", "/reserve")) else entry)
 
 
 def check_new_server(server):
@@ -127,9 +107,7 @@ def check_new_server(server):
     check_advice(server, "kvfs backup fill")
     assert server.fill()["completes_restore"]
     server.has(OBJECTS)
-    assert not check_resume(server), (
-        "the data restore has ended the hold, because that loses nothing"
-    )
+    assert not check_resume(server), "the data restore has ended the hold, because that loses nothing"
 
 
 def check_rolled_back_server(server):

@@ -4,31 +4,16 @@ import json
 import os
 from pathlib import Path
 
-from command_checks import (
-    BELOW_SERVER,
-    PLAIN,
-    S3,
-    STORE,
-    check,
-    keys,
-    on_terminal,
-    put,
-    run,
-    run_checks,
-    write,
-)
+from command_checks import BELOW_SERVER, PLAIN, S3, STORE, check, keys, on_terminal, put, run, run_checks, write
 from machines import ROOT, Machine
 from stores import KVFS, free_address
 
 
 def set_rules(bucket, **filters):
     rules = [
-        {"ID": name, "Status": "Enabled", "Filter": it, "Expiration": {"Days": 30}}
-        for name, it in filters.items()
+        {"ID": name, "Status": "Enabled", "Filter": it, "Expiration": {"Days": 30}} for name, it in filters.items()
     ]
-    S3.put_bucket_lifecycle_configuration(
-        Bucket=bucket, LifecycleConfiguration={"Rules": rules}
-    )
+    S3.put_bucket_lifecycle_configuration(Bucket=bucket, LifecycleConfiguration={"Rules": rules})
 
 
 @check
@@ -44,15 +29,8 @@ def misread_filters(b):
         run(f"mv -r w s3://{b} {flag}", fix, code=2)
     for pattern, fix in [("*.git", "'*.git/*'"), ("**/.git", "'.git/*' and")]:
         run(f"sync s3://{b} w --delete --exclude {pattern}", fix, code=2)
-    run(
-        f"sync s3://{b} w --delete --exclude **/.git/* --dry-run",
-        "is refused",
-        "add --exclude '.git/*'",
-    )
-    run(
-        f"mv -r s3://{b} w --exclude *.tmp --include *.log --dry-run",
-        "earlier --exclude",
-    )
+    run(f"sync s3://{b} w --delete --exclude **/.git/* --dry-run", "is refused", "add --exclude '.git/*'")
+    run(f"mv -r s3://{b} w --exclude *.tmp --include *.log --dry-run", "earlier --exclude")
     run(f"sync s3://{b} w --delete --exclude .git --dry-run", "is refused")
     run(f"sync s3://{b} w --delete --exclude .git/* --exclude */node_modules/*")
     assert Path("w/.git/HEAD").exists() and keys(b) == ["a.log", "b.txt"]
@@ -63,14 +41,9 @@ def misread_filters(b):
 @check
 def filtered_source_is_empty(b):
     put(b, "a")
-    for name, pattern in [
-        ("one/.DS_Store", ".DS_Store"),
-        ("two/lost+found/1", "lost+found/*"),
-    ]:
+    for name, pattern in [("one/.DS_Store", ".DS_Store"), ("two/lost+found/1", "lost+found/*")]:
         write(name)
-        run(
-            f"sync {name[:3]} s3://{b} --delete --exclude {pattern}", "is empty", code=1
-        )
+        run(f"sync {name[:3]} s3://{b} --delete --exclude {pattern}", "is empty", code=1)
     assert keys(b) == ["a"]
 
 
@@ -91,34 +64,16 @@ def expanded_patterns(b):
 def unmatched_patterns(b):
     put(b, "a")
     write("site/uploads/1.jpg")
-    run(
-        f"sync site s3://{b} --dry-run --exclude *.{{jpg,png}}",
-        "braces are ordinary characters",
-    )
-    run(
-        f"mv -r site s3://{b} --exclude *.JPG",
-        "'*.JPG' matches nothing",
-        "[y/N]",
-        reply="n",
-        code=1,
-    )
-    run(
-        f"sync s3://{b} site --delete --exclude site/uploads/*",
-        "'site/uploads/*' matches nothing",
-        "1 deleted",
-    )
+    run(f"sync site s3://{b} --dry-run --exclude *.{{jpg,png}}", "braces are ordinary characters")
+    run(f"mv -r site s3://{b} --exclude *.JPG", "'*.JPG' matches nothing", "[y/N]", reply="n", code=1)
+    run(f"sync s3://{b} site --delete --exclude site/uploads/*", "'site/uploads/*' matches nothing", "1 deleted")
 
 
 @check
 def deletes_name_the_store(b):
     put(b, "a", "c/1")
     run("user add leaving")
-    run(
-        f"rm -r {b}/c",
-        f"{STORE.url} (from the profile default). Continue?",
-        reply="n",
-        code=1,
-    )
+    run(f"rm -r {b}/c", f"{STORE.url} (from the profile default). Continue?", reply="n", code=1)
     for line in [f"rm {b}/a", f"rm -r {b}/c", "user remove leaving"]:
         run(line, STORE.url)
 
@@ -134,9 +89,7 @@ def misspelled_variables(_):
     )
     assert "sesame" not in text
     run("ls", "nearest name is KVFS_STORE", KVFS_STOER="test")
-    assert "warning" not in run(
-        "ls", KVFS_STORE="default", KVFS_ROOT_USER="root", KVFS_ADMIN_TOKEN="token"
-    )
+    assert "warning" not in run("ls", KVFS_STORE="default", KVFS_ROOT_USER="root", KVFS_ADMIN_TOKEN="token")
 
 
 @check
@@ -146,10 +99,7 @@ def undo_names_younger_objects(b):
     run(f"rm -r {b}/d")
     put(b, "d/stays")
     assert "d/stays" not in run(
-        f"undo -r {b}/d --since '2h ago'",
-        f"kvfs undo {b}/d/new",
-        f"kvfs undo '{b}/d/z z'",
-        code=3,
+        f"undo -r {b}/d --since '2h ago'", f"kvfs undo {b}/d/new", f"kvfs undo '{b}/d/z z'", code=3
     )
 
 
@@ -189,37 +139,18 @@ def longer_expiry_is_in_force(b):
     set_rules(b, whole={}, logs={"Prefix": "logs/"})
     run(f"bucket lifecycle {b} --expire 365", f"wins where both apply: {b}/logs/")
     run(f"bucket lifecycle {b} --prefix logs/ --expire 90", "no longer in force")
-    assert [
-        it["Expiration"]["Days"]
-        for it in S3.get_bucket_lifecycle_configuration(Bucket=b)["Rules"]
-    ] == [365, 90]
+    assert [it["Expiration"]["Days"] for it in S3.get_bucket_lifecycle_configuration(Bucket=b)["Rules"]] == [365, 90]
 
 
 @check
 def rules_are_shown_in_full(b):
-    set_rules(
-        b,
-        tagged={"Tag": {"Key": "tmp", "Value": "yes"}},
-        large={"ObjectSizeGreaterThan": 9},
-        whole={},
-    )
-    run(
-        f"bucket lifecycle {b} --old-versions 30",
-        "the tag tmp=yes",
-        "more than 9 bytes",
-    )
+    set_rules(b, tagged={"Tag": {"Key": "tmp", "Value": "yes"}}, large={"ObjectSizeGreaterThan": 9}, whole={})
+    run(f"bucket lifecycle {b} --old-versions 30", "the tag tmp=yes", "more than 9 bytes")
     run(f"bucket versions {b} on", "old versions after 30 days")
-    run(
-        f"bucket lifecycle {b} --uploads 7",
-        f"no longer in force: {b}/: deletes old versions",
-    )
+    run(f"bucket lifecycle {b} --uploads 7", f"no longer in force: {b}/: deletes old versions")
     run(f"bucket lifecycle {b} --remove tagged")
     run(f"bucket lifecycle {b} --remove tagged", code=3)
-    assert [it["id"] for it in json.loads(run(f"bucket lifecycle {b} --json"))] == [
-        "large",
-        "whole",
-        "kvfs:",
-    ]
+    assert [it["id"] for it in json.loads(run(f"bucket lifecycle {b} --json"))] == ["large", "whole", "kvfs:"]
 
 
 @check
@@ -229,9 +160,7 @@ def apply_names_what_stays(b):
         return run("apply store.toml", *parts)
 
     for field in ["expire_days", "old_versions_days", "quota", "max_objects"]:
-        applied(
-            f"{field} = 30", *([STORE.url, "30 days"] if field.endswith("days") else [])
-        )
+        applied(f"{field} = 30", *([STORE.url, "30 days"] if field.endswith("days") else []))
         applied("", f"keeps its {field}")
         applied(f'{field} = "none"', "done")
     assert "warning" not in applied('expire_days = "none"', "nothing to change")
@@ -239,9 +168,7 @@ def apply_names_what_stays(b):
 
 @check
 def reader_who_still_writes(b):
-    assert "warning" not in run(f"user add ann --write {b}") + run(
-        f"user add bob --read {b} --write {b}/in/"
-    )
+    assert "warning" not in run(f"user add ann --write {b}") + run(f"user add bob --read {b} --write {b}/in/")
     run(f"user add ann --read {b}", f"ann still writes {b}")
     run(f"user add bob --read {b}/in/x", f"bob still writes {b}/in/x/")
 
@@ -260,13 +187,9 @@ def arguments_without_effect(b):
     for name in ["Public", "anonymous"]:
         run(f"bucket access {b} --remove {name}", "changes nothing")
     denial = {"Effect": "Deny", "Action": "s3:*", "Resource": f"arn:aws:s3:::{b}/hr/"}
-    Path("deny.json").write_text(
-        json.dumps({"Version": "2012-10-17", "Statement": [denial]})
-    )
+    Path("deny.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [denial]}))
     run("user add denied --policy deny.json", "hr/*", code=1)
-    Path("deny.json").write_text(
-        json.dumps({"Statement": denial | {"Action": "s3:DeleteObject"}})
-    )
+    Path("deny.json").write_text(json.dumps({"Statement": denial | {"Action": "s3:DeleteObject"}}))
     run("user add denied --policy deny.json", "hr/*")
 
 
@@ -280,12 +203,7 @@ def values_as_people_type_them(b):
         run(f"user add guest{len(text)} --expires {text}", "expires at", read)
     run("user add late --expires 2020-01-01", "has passed", code=2)
     for text, count in [("20M", 20_000_000), ("1.5k", 1500)]:
-        assert (
-            json.loads(run(f"bucket quota {b} --objects {text} --json"))["quota"][
-                "objects"
-            ]
-            == count
-        )
+        assert json.loads(run(f"bucket quota {b} --objects {text} --json"))["quota"]["objects"] == count
     run(f"bucket quota {b} --objects 1.5", code=2)
     run("cluster plan 6x4TB --small-objects 20M")
     run(f"bucket lifecycle {b} --expire 1y", "365 days")
@@ -301,11 +219,7 @@ def forks(b):
         key = json.loads(run(f"user add {name} {rights} --json"))
         for line in [f"fork {b} {b}-3", f"history {b} --off", f"quota {b} --size 1G"]:
             text = run(
-                f"bucket {line}",
-                "root key",
-                code=4,
-                KVFS_ACCESS_KEY_ID=key["id"],
-                KVFS_SECRET_ACCESS_KEY=key["secret"],
+                f"bucket {line}", "root key", code=4, KVFS_ACCESS_KEY_ID=key["id"], KVFS_SECRET_ACCESS_KEY=key["secret"]
             )
             assert "KvfsMonitor" not in text
 
@@ -315,13 +229,7 @@ def errors_name_the_next_step(b):
     put(b, "folder/a")
     for cwd in [None, BELOW_SERVER.parent]:
         run(f"rm {b}/folder", f"{b}/folder is a folder", code=3, cwd=cwd)
-        run(
-            "ls absent --folders",
-            "there is no bucket absent",
-            "kvfs mb",
-            code=3,
-            cwd=cwd,
-        )
+        run("ls absent --folders", "there is no bucket absent", "kvfs mb", code=3, cwd=cwd)
     run(
         f"login {STORE.url.replace('http', 'https')} --id {STORE.key} --secret-env SECRET",
         "write http://",
@@ -344,9 +252,7 @@ def removal_asks_before_it_lowers_the_protection(_):
         server.ready().until_safe()
         remove = "disk remove --client a/kvfs-data/client.toml a:"
         # Three disks still hold three copies.
-        assert "[y/N]" not in run(
-            f"{remove}4", f"remove the disk a:{server.disks[3]}", reply="n"
-        )
+        assert "[y/N]" not in run(f"{remove}4", f"remove the disk a:{server.disks[3]}", reply="n")
         run(f"{remove}3", "only two copies", "[y/N]", reply="n", code=1)
         assert [disk["state"] for disk in server.kvfs("disk", "list")] == ["In"] * 3
         assert "[y/N]" not in run(f"{remove}3 --yes", "removed", reply="n")
@@ -361,28 +267,14 @@ def disk_commands_ask_before_they_convert_or_give_up(_):
     try:
         server.ready().until_safe()
         client = "--client a/kvfs-data/client.toml"
-        server.until(
-            "a code", lambda report: report["ec"] == "4+2", "cluster", "redundancy"
-        )
+        server.until("a code", lambda report: report["ec"] == "4+2", "cluster", "redundancy")
         s3 = server.store().s3
         s3.create_bucket(Bucket="wide")
         s3.put_object(Bucket="wide", Key="striped", Body=os.urandom(2 << 20))
         disk = f"a:{server.disks[5]}"
 
-        run(
-            f"disk lose {disk} --force {client}",
-            "will not use this disk again",
-            "[y/N]",
-            reply="n",
-            code=1,
-        )
-        run(
-            f"disk remove {disk} {client}",
-            "redundancy of the store to copies",
-            "[y/N]",
-            reply="n",
-            code=1,
-        )
+        run(f"disk lose {disk} --force {client}", "will not use this disk again", "[y/N]", reply="n", code=1)
+        run(f"disk remove {disk} {client}", "redundancy of the store to copies", "[y/N]", reply="n", code=1)
         assert server.kvfs("cluster", "redundancy")["setting"] == "auto"
         assert not any(node["lost"] for node in server.kvfs("disk", "list"))
         run(f"disk remove {disk} {client}", "[y/N]", f"removed {disk}", reply="y")

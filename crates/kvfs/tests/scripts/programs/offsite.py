@@ -141,12 +141,7 @@ def roll_back(site, time):
 def check_permissions(server):
     """Only the admin token gives orders, and the token of a key file only pulls."""
     root = server.store()
-    for line in [
-        "backup add x",
-        "backup remove target",
-        "backup fill target --key target.key",
-        "cluster resume",
-    ]:
+    for line in ["backup add x", "backup remove target", "backup fill target --key target.key", "cluster resume"]:
         assert "admin token" in server.run(line, 4, ".", **root.as_own())
     session = json.loads(server.send("POST", "/v1/session", json.dumps({"id": root.key, "secret": root.secret}))[1])[
         "session"
@@ -158,27 +153,16 @@ def check_permissions(server):
         assert server.send("POST", "/v1/backup", b"\5\0", caller)[0] in (403, 405)
     for caller in ["root", session, token, None]:
         for order in ORDERS:
-            assert server.send("POST", "/v1/admin/offsite", order, caller)[0] in (
-                403,
-                405,
-            ), (caller, order)
+            assert server.send("POST", "/v1/admin/offsite", order, caller)[0] in (403, 405), (caller, order)
     assert server.send("POST", "/v1/admin/offsite", ORDERS[2], server.admin_token())[0] == 200
 
     interface = (GOLDEN.parents[1] / "interface.txt").read_text()
     routes = re.findall(r"^route server (\w+) (/v1/admin/\S+)$", interface, re.MULTILINE)
     assert len(routes) > 50
-    for method, path in [
-        *routes,
-        ("GET", "/metrics"),
-        ("GET", "/docs/large"),
-        ("DELETE", "/docs/large"),
-    ]:
+    for method, path in [*routes, ("GET", "/metrics"), ("GET", "/docs/large"), ("DELETE", "/docs/large")]:
         response = server.send(method, path, token=token)
         assert response[0] in (401, 403), (method, path, response)
-    assert server.send("POST", "/v1/session", json.dumps({"token": token}))[0] in (
-        401,
-        403,
-    )
+    assert server.send("POST", "/v1/session", json.dumps({"token": token}))[0] in (401, 403)
     assert "fill-needed" in server.warnings()
 
 
@@ -186,11 +170,7 @@ def check_pause(server, receiver):
     s3 = server.store().s3
     s3.put_object(Bucket="expiring", Key="a")
     # A day lasts a second here, so by then the object has expired.
-    server.until(
-        "the event waits",
-        lambda status: status["readers"][0]["lag_seconds"] >= 4,
-        "status",
-    )
+    server.until("the event waits", lambda status: status["readers"][0]["lag_seconds"] >= 4, "status")
     assert receiver.events() == [] and "rules-paused" in server.warnings()
     s3.head_object(Bucket="expiring", Key="a")
     server.run("cluster resume")
@@ -241,16 +221,7 @@ def check_mishaps():
         # More than all requests that are in flight, so that some have ended.
         link = Link(server, 60 * MIB)
         with stores.running(
-            [
-                KVFS,
-                "backup",
-                "fill",
-                "target",
-                "--key",
-                "target.key",
-                "--endpoint",
-                link.url,
-            ],
+            [KVFS, "backup", "fill", "target", "--key", "target.key", "--endpoint", link.url],
             env=os.environ | {"KVFS_ADMIN_TOKEN": server.admin_token()},
         ):
             until(lambda link=link: link.budget <= 0)
@@ -302,10 +273,7 @@ def check_mount_point(server):
     # The packaged service has only variables, and is stopped by a signal.
     settings = dict(
         word.split("=")
-        for word in shlex.split(
-            Path(os.environ["MANUAL"], "../packaging/etc/backup.env").read_text(),
-            comments=True,
-        )
+        for word in shlex.split(Path(os.environ["MANUAL"], "../packaging/etc/backup.env").read_text(), comments=True)
     )
     own = dict(
         KVFS_BACKUP_FROM=f"http://{server.place.s3}",
@@ -326,11 +294,7 @@ def check_lost_disk(server, objects):
     server.stop()
     shutil.rmtree(server.disks[0])
     os.mkdir(server.disks[0])
-    server.start().until(
-        "the disk is empty",
-        lambda status: "disk-unused" in str(status["warnings"]),
-        "status",
-    )
+    server.start().until("the disk is empty", lambda status: "disk-unused" in str(status["warnings"]), "status")
     server.run(f"cluster replace {server.name} --force")
     assert server.backup("fill ../target", 11)["has_lost_objects"]
     server.ready().has(objects)
@@ -378,10 +342,7 @@ def check_new_secret(server):
     assert "no given key" in newest.with_secrets(f"{restore} ../without-key", 4)
     assert "only the cluster secret" in newest.backup("check ../without-key --key ../old.key", 4)
     earlier = Server("earlier", **both)
-    for restored, at, body in [
-        (newest, "", b"new"),
-        (earlier, f"--at {before}", b"old"),
-    ]:
+    for restored, at, body in [(newest, "", b"new"), (earlier, f"--at {before}", b"old")]:
         restored.restore(f"../second {at}").has({"a": body})
         restored.kill()
 
@@ -393,11 +354,7 @@ def check_unreadable_chunk(server):
     chunk.write_bytes(bytes(2 * MIB))
     server.add("third")
     server.pull("../third", "third", code=11)
-    server.until(
-        "the chunk is unreadable",
-        lambda status: status["data"]["unreadable"] == 1,
-        "status",
-    )
+    server.until("the chunk is unreadable", lambda status: status["data"]["unreadable"] == 1, "status")
 
 
 def check_targets():
@@ -494,12 +451,7 @@ def check_old_store():
     server.start().ready().store().s3.put_object(Bucket="docs", Key="a", Body=b"old")
     Path("target.key").write_text(json.dumps(server.kvfs("backup", "add", "target")))
     assert "Upgrade the store" in str(server.pull()["warnings"])
-    for line in [
-        "backup add other",
-        "backup remove target",
-        "backup fill ../target",
-        "cluster resume",
-    ]:
+    for line in ["backup add other", "backup remove target", "backup fill ../target", "cluster resume"]:
         assert "Upgrade the store" in server.with_secrets(line, 4), line
     assert [backup["name"] for backup in server.kvfs("status")["offsite"]] == ["target"]
     server.kill()
@@ -516,10 +468,7 @@ def write_golden():
             FAKETIME=f"@2026-12-{day}:00:00",
             FAKETIME_DONT_FAKE_MONOTONIC="1",
         )
-        server.run(
-            f"backup run ../target --from http://{server.place.s3} --key ../target.key --once",
-            **clock,
-        )
+        server.run(f"backup run ../target --from http://{server.place.s3} --key ../target.key --once", **clock)
 
     server = Server("writer", 6, KVFS_REDUNDANCY="4+2").start().ready()
     properties.create(server, "http://127.0.0.1:1/", 256 * 1024 + 1)
@@ -567,10 +516,7 @@ def check_golden():
         for pack in Path(server.name, "target/packs").iterdir():
             pack.unlink()
         server.backup("check target", 11)
-        assert [point["state"] for point in server.backup("list target")["points"]] == [
-            "failed",
-            "failed",
-        ]
+        assert [point["state"] for point in server.backup("list target")["points"]] == ["failed", "failed"]
         print(f"the target {golden.name} restores, and has {len(target.chunks)} chunks")
 
 

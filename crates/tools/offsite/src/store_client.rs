@@ -110,7 +110,7 @@ impl StoreClient {
             // store does not have this endpoint.
             Err(AdminError::NotFound(why)) => Err(AdminError::NotFound(format!(
                 "this command needs the S3 port of `kvfs server` 0.9 or later. To finish a restore \
-                 of the separate roles, name a coordinator instead of an edge: {why}"
+                 of the separate roles, name a coordinator with --coord: {why}"
             ))),
             response => offsite::decode(&response?),
         }

@@ -3,12 +3,14 @@
 The golden stores were stopped halfway through `kvfs backup restore`, so `write` needs a binary that has that command.
 """
 
+import contextlib
 import json
 import os
 import shutil
 import sys
 import tarfile
 from pathlib import Path
+from unittest.mock import patch
 
 import stores
 from offsite_server import SECRET, Server, prepare_directory
@@ -31,7 +33,11 @@ def back_up(server, target="target"):
 
 def check_advice(machine, command):
     """Waits until the status advises this command. It must never advise one that does not exist."""
-    machine.until(f"the status advises {command}", lambda status: command in json.dumps(status["health"]), "status")
+    machine.until(
+        f"the status advises {command}",
+        lambda status: command in json.dumps([status["verdict"], status["warnings"]]),
+        "status",
+    )
     status = json.dumps(machine.run("status"))
     assert "backup restore" not in status and "backup resume" not in status, status
 
@@ -46,27 +52,56 @@ def check_resume(machine):
     return resumed["hold_released"]
 
 
+def finish_restore(roles):
+    check_advice(roles, "kvfs backup fill")
+    assert "has not copied all data" in roles.run("cluster resume", 4)
+    assert roles.backup("fill ../target")["completes_restore"]
+    roles.ready().has(OBJECTS)
+    check_resume(roles)
+    print(f"{roles.name}: the backup is restored, and the store has resumed")
+
+
+def check_up():
+    up = Server("up", 0)
+    restore = "meta restore --from ../target --at p1 --data-dir kvfs-data/meta"
+    assert "KVFS_CLUSTER_SECRET" in up.run(restore, 2)
+    assert up.with_secrets(restore)["objects"] == len(OBJECTS)
+    secret = Path("up/kvfs-data/secrets/cluster")
+    secret.parent.mkdir(0o700)
+    secret.touch(0o600)
+    secret.write_text(SECRET)
+    with stores.running([KVFS, "up", "--addr", up.place.s3], cwd="up", log="up.log"):
+        finish_restore(up)
+        assert "stop its coordinator" in up.with_secrets(f"{restore} --force", 4)
+
+
+def check_processes():
+    roles = Server("roles", 0)
+    roles.with_secrets("meta restore --from ../target --data-dir coord")
+    coord, *nodes = (stores.free_address() for _ in range(4))
+    lines = [
+        *(f"dn --id dn{nth} --addr {address} --data-dir dn{nth}" for nth, address in enumerate(nodes)),
+        f"coord --addr {coord} --data-dir coord --dns {','.join(nodes)}",
+        f"edge --addr {roles.place.s3} --coord-url http://{coord}",
+    ]
+    token = dict(KVFS_ADMIN_TOKEN=SECRET[::-1])
+    variables = os.environ | token | dict(KVFS_CLUSTER_SECRET=SECRET, EDGE_URLKEY_SECRET="0" + SECRET)
+    with contextlib.ExitStack() as stack:
+        for line in lines:
+            stack.enter_context(stores.running([KVFS, *line.split()], cwd="roles", env=variables, log="roles.log"))
+        roles.ready()
+        assert "--coord" in roles.run("cluster resume", 3, KVFS_ENDPOINT=roles.place.s3, **token)
+        stack.enter_context(patch.dict(os.environ, KVFS_COORD=coord, **token))
+        finish_restore(roles)
+
+
 def check_roles():
     source = Server("source")
     back_up(source)
     source.kill()
 
-    for name, options in [("one-process", []), ("processes", ["--processes"])]:
-        roles = Server(name, 0)
-        assert "KVFS_CLUSTER_SECRET" in roles.run("meta restore --from ../target --data-dir kvfs-data/meta", 2)
-        restore = "meta restore --from ../target --at p1 --data-dir kvfs-data/meta"
-        assert roles.with_secrets(restore)["objects"] == len(OBJECTS)
-        command = [KVFS, "up", "--addr", roles.place.s3, *options]
-        variables = os.environ | {"KVFS_CLUSTER_SECRET": SECRET}
-        with stores.running(command, cwd=name, env=variables, log=f"{name}.log") as process:
-            check_advice(roles, "kvfs backup fill")
-            assert "has not copied all data" in roles.run("cluster resume", 4)
-            assert roles.backup("fill ../target")["completes_restore"]
-            roles.ready().has(OBJECTS)
-            check_resume(roles)
-            process.terminate()
-            process.wait()
-        print(f"kvfs up {options} has restored the backup, and resumed")
+    check_up()
+    check_processes()
 
     # The roles use a passphrase as it is, so they could not decrypt the keys of this store.
     source = Server("stretched", KVFS_CLUSTER_SECRET="a passphrase that the server stretches")

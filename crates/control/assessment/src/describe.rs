@@ -66,7 +66,7 @@ pub fn describe(assessment: &Assessment, status: &ClusterStatus) -> Description 
         repair: figures::repair(report),
         metadata: Some(figures::metadata(status)),
         backup: Some(figures::backup(status)),
-        sites: sites::describe(status),
+        sites: sites::describe(&status.replication, &status.readers),
         counts,
     };
     Description { verdict, summary }

@@ -1,9 +1,8 @@
 //! The sentences of the health summary about replication rules, which copy buckets to other stores
 //! (*sites*).
 
-use api::admin::ClusterStatus;
 use api::history::CursorInfo;
-use api::replication::SiteReport;
+use api::replication::{ReplicationReport, SiteReport};
 use bootstrap::durations::span;
 use domain::feed::Reader;
 use domain::plural::{counted, counted_as};
@@ -15,10 +14,9 @@ const SHOWN_SITES: usize = 10;
 
 /// Returns a sentence for each other site, and one about the buckets without a rule. A store
 /// without any rule gets no sentence.
-pub(super) fn describe(status: &ClusterStatus) -> Vec<String> {
-    let report = &status.replication;
+pub(super) fn describe(report: &ReplicationReport, readers: &[CursorInfo]) -> Vec<String> {
     let shown = report.sites.iter().take(SHOWN_SITES);
-    let mut sentences = Vec::from_iter(shown.map(|site| of_site(site, &status.readers)));
+    let mut sentences = Vec::from_iter(shown.map(|site| of_site(site, readers)));
     if report.sites.len() > SHOWN_SITES {
         let further = counted(report.sites.len() - SHOWN_SITES, "further site");
         sentences.push(format!("`kvfs status --output json` lists {further}"));
@@ -95,7 +93,7 @@ mod tests {
             buckets_without_rule: 2,
         };
         assert_eq!(
-            of_report(&report, &[]),
+            describe(&report, &[]),
             [
                 "invoices-b and photos-b: 1 bucket is failing, 1 is behind and 2 are up to date; \
                  the lag is up to 43 s; 1 bucket is replicated only in part",
@@ -105,6 +103,6 @@ mod tests {
         );
 
         report.sites.clear();
-        assert!(of_report(&report, &[]).is_empty());
+        assert!(describe(&report, &[]).is_empty());
     }
 }

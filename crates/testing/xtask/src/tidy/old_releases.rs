@@ -29,6 +29,7 @@ const ALLOWED: &[&str] = &[
     // Readers of stored data.
     "crates/control/consensus/src/migration",
     "crates/control/consensus/src/tables/position.rs",
+    "crates/control/recovery/src/restore_record.rs",
     "crates/core/domain/src/change/site.rs",
     "crates/core/meta/src/feed/read.rs",
     "crates/core/meta/src/sites.rs",
@@ -44,7 +45,6 @@ const ALLOWED: &[&str] = &[
     "crates/tools/offsite/src/restore.rs",
     "crates/tools/offsite/src/selection.rs",
     // Tests that open old stores, or that run old binaries.
-    "crates/kvfs/tests/formats/",
     "crates/kvfs/tests/it/formats",
     "crates/kvfs/tests/it/releases.rs",
     "crates/kvfs/tests/it/servers/upgrade.rs",

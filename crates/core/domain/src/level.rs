@@ -6,9 +6,9 @@
 //! all processes that it concerns support this level (see `docs/adr/121-format-rule.md`).
 //!
 //! A gateway needs a *lease* to commit, and states its level at the end of the lease's name: `edge
-//! (level 4)`. Coordinators that predate gateway levels store such a name like any other.
+//! (level 4)`.
 //!
-//! This file lists all levels, in order.
+//! This file lists the levels that some code compares with, in order.
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
@@ -104,20 +104,9 @@ pub const DATED_LEVEL: u32 = 13;
 /// address or base64.
 pub const KEY_ID_LEVEL: u32 = 13;
 
-/// From this level on, an access key of a user can have a policy and a description, and there are
-/// further built-in policies. Gateways need it as soon as one of these is used.
-pub const KEY_POLICY_LEVEL: u32 = 13;
-
 /// From this level on, an event can name the author of a change, and new buckets can get a
 /// [history by default](crate::config::DEFAULT_HISTORY).
 pub const AUTHOR_LEVEL: u32 = 14;
-
-/// From this level on, an access key of a user can expire, and there are policies for operators.
-/// Gateways need it as soon as one of these is used.
-pub const OPERATOR_LEVEL: u32 = 14;
-
-/// From this level on, a bucket can be a website. Gateways need it as soon as there is one.
-pub const WEBSITE_LEVEL: u32 = 14;
 
 /// From this level on, events about identities and administration have their own
 /// [retention](crate::event::Retention).
@@ -139,9 +128,6 @@ pub const REDUNDANCY_LEVEL: u32 = 15;
 /// this level as soon as there is a fork.
 pub const FORK_LEVEL: u32 = 15;
 
-/// From this level on, a version can be looked up without its list of chunks.
-pub const HEAD_LEVEL: u32 = 15;
-
 /// From this level on, no [move](crate::repair) of a file makes the data survive fewer failures,
 /// records store [how many disks may fail](crate::chunk_health::Spread), and the redundancy of a
 /// store can be a fixed erasure code.
@@ -162,35 +148,20 @@ pub const TARGET_RECORD_LEVEL: u32 = 17;
 /// clock](crate::version::number), and store the versions of another site. Gateways need it as soon
 /// as one bucket does.
 pub const REPLICA_LEVEL: u32 = 18;
-/// From this level on, a bucket can block SSE-C, have the lifecycle action `DelMarkerExpiration`,
-/// and use MinIO's names for events on tags. Gateways need it as soon as one of these is stored.
-pub const BUCKET_RULES_LEVEL: u32 = 18;
 /// From this level on, a bucket can have [replication rules](crate::feed::replication). Gateways
 /// need it as soon as the store has a target for such rules.
 pub const REPLICATION_LEVEL: u32 = 18;
 /// From this level on, objects can be [compressed](crate::compression). Gateways need it as soon as
 /// the store or a bucket has that setting.
 pub const COMPRESSION_LEVEL: u32 = 18;
-/// From this level on, the sessions of a role can get their policies by name, for example from a
-/// claim of an OIDC token. An older gateway could read neither the role nor its session tokens.
-pub const POLICY_CLAIM_LEVEL: u32 = 18;
 
 /// From this level on, replication remembers removed versions, tells lifecycle deletes from the
 /// deletes of clients, replaces lost content with that of another site, and can connect all buckets
 /// of two sites.
 pub const SITES_LEVEL: u32 = 19;
-/// From this level on, an OIDC provider can have an address that differs from its issuer, and can
-/// use plain HTTP. Gateways need it as soon as one provider does.
-pub const INTERNAL_PROVIDER_LEVEL: u32 = 19;
-/// From this level on, policies can use further claims of an OIDC token, such as `jwt:groups`. An
-/// older gateway could read neither such a policy nor the session tokens that carry the claims.
-pub const FURTHER_CLAIMS_LEVEL: u32 = 19;
 /// From this level on, a [rewrite](crate::change::rewrite) can compress existing objects. Gateways
 /// need it as soon as one does, because an older gateway would finish it without compressing.
 pub const COMPRESSING_REWRITE_LEVEL: u32 = 19;
-/// From this level on, servers follow a rotation of the credentials in their client files. An older
-/// server would keep accepting the old admin token.
-pub const CREDENTIAL_ROTATION_LEVEL: u32 = 19;
 
 /// From this level on, a single command removes a bucket with its multipart uploads, enables or
 /// disables an access key, or copies an object onto itself with its tags. At lower levels, a
@@ -206,14 +177,6 @@ pub const ROOT_KEY_ID_LEVEL: u32 = 20;
 
 /// From this level on, a bucket records which other sites send changes to it.
 pub const SENDERS_LEVEL: u32 = 20;
-
-/// From this level on, a webhook or a replication target can have its own certificate authorities.
-/// Gateways need it as soon as one target does, because an older gateway could not read its row.
-pub const TARGET_CA_LEVEL: u32 = 20;
-
-/// From this level on, a target can be a Kafka or an AMQP broker. Gateways need it as soon as one
-/// is, because an older gateway would take it for a webhook, and send the password in plain HTTP.
-pub const BROKERS_LEVEL: u32 = 20;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

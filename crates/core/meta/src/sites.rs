@@ -49,9 +49,8 @@ pub fn inbound(tables: &dyn Tables, bucket: &BucketName) -> Result<Inbound, Stor
     })
 }
 
-/// Returns the last bucket to which a site that runs release 0.7 has replicated, and the time of
-/// that request.
-pub fn outdated_sender(tables: &dyn Tables) -> Result<Option<(BucketName, u64)>, StorageError> {
+/// Returns the bucket and the time that the last `SiteStep::NoteOutdatedSender` has stored.
+fn outdated_sender(tables: &dyn Tables) -> Result<Option<(BucketName, u64)>, StorageError> {
     machine::get(tables, Table::Cluster, keys::OUTDATED_SENDER)
 }
 

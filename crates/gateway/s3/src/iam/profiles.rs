@@ -51,9 +51,7 @@ pub(super) fn create(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     };
     tags::merge(&mut profile.tags, request.parameters)?;
     xml.element("InstanceProfile", |xml| write(request, xml, &profile));
-    let mut rows = vec![rows::row(path(request, &profile), &profile, None)];
-    rows.extend(request.missing_level_row(domain::level::FURTHER_S3_LEVEL));
-    Ok(rows)
+    Ok(vec![rows::row(path(request, &profile), &profile, None)])
 }
 
 pub(super) fn get(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {

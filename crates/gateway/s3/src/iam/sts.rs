@@ -432,12 +432,7 @@ fn respond(
     let (policy, managed) = session_policy::requested(request, &grant.account)?;
     grant.managed = managed;
 
-    let mut issued = issue(request.store, request.directory, &mut grant, policy)?;
-    if !grant.managed.is_empty() {
-        issued
-            .rows
-            .extend(request.missing_level_row(domain::level::FURTHER_S3_LEVEL));
-    }
+    let issued = issue(request.store, request.directory, &mut grant, policy)?;
     xml.element("Credentials", |xml| {
         xml.text("AccessKeyId", &grant.id);
         xml.text("SecretAccessKey", &issued.secret);

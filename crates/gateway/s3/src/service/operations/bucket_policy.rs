@@ -6,7 +6,7 @@ use axum::response::Response;
 use super::buckets::change;
 use crate::access::MemberKind;
 use crate::access::arn::{Arn, is_number};
-use crate::access::policy::Policy;
+use crate::access::policy::{self, Policy};
 use crate::iam::Identities;
 use crate::service::context::RequestContext;
 use crate::service::{document, empty, set};

@@ -391,7 +391,7 @@ async fn later_change_blockers(
     let unsaved_indexes = survey
         .servers
         .values()
-        .filter_map(|(_, report)| report.as_ref())
+        .map(|(_, report)| report)
         .filter(|report| !report.has_given_up_changes && !report.has_diverged)
         .filter_map(|report| report.unsaved);
     if let Some(entry) = unsaved_indexes

@@ -127,10 +127,7 @@ pub async fn free_space(state: &State) -> Vec<u64> {
 
 /// Returns whether a responding server has a disk that the restore point lists.
 fn has_disk_of_restore_point(survey: &Survey, point: &Snapshot) -> Result<bool> {
-    let reports = survey
-        .servers
-        .values()
-        .filter_map(|(_, report)| report.as_ref());
+    let reports = survey.servers.values().map(|(_, report)| report);
     let lineages = reports.filter_map(|report| report.lineage.as_ref());
     let server_disks = Vec::from_iter(lineages.flat_map(|lineage| lineage.disks.iter().copied()));
     let nodes = query::nodes(point)?;

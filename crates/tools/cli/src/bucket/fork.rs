@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use api::endpoints::requests::WhichBucket;
 use api::endpoints::{CANCEL_FORK, FORKS, START_FORK};
-use api::forks::{ForkList, ForkReport, ForkState, NewFork};
+use api::forks::{ForkReport, ForkState, NewFork};
 use api::{AdminCode, AdminError};
 use clap::Args;
 use client::HttpAdmin;

@@ -115,9 +115,8 @@ pub trait Identities: Send + Sync + 'static {
 }
 
 /// Makes sure that all coordinators and gateways support a feature level, and locks out the
-/// gateways of older releases from now on. The leader does this for the minimum level. A
-/// feature of a higher level calls it before storing something that older gateways would
-/// ignore or misread.
+/// gateways of older releases from now on. Call it before storing something that older gateways
+/// would ignore or misread. Features up to the minimum level do not need it.
 pub async fn require_level(store: &dyn Identities, level: u32) -> Result<()> {
     let path = rows::path("", "level", &level.to_string());
     if store.directory().has_row(&path) {

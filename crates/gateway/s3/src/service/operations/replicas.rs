@@ -189,8 +189,8 @@ async fn check_may_replicate(call: &RequestContext<'_>, bucket: &Bucket) -> Resu
 
 /// Returns a header that every supported sender sends. Without it, the sender's release is too old.
 fn required_header<'a>(call: &'a RequestContext<'_>, name: &str) -> Result<&'a str> {
-    let message = "The sending site runs a release of kvfs from before 0.9, so this site accepts no \
-        replicas from it. Upgrade the sending site, and its rules continue by themselves.";
+    let message = "The sending site runs a release of kvfs from before 0.9, so this site accepts \
+        no replicas from it. Upgrade the sending site, and its rules continue by themselves.";
     call.header(name)
         .ok_or_else(|| S3Error::new(Code::InvalidRequest, message))
 }

@@ -6,8 +6,10 @@
 //! binary can start again. Once the level is recorded, there is no way back. The old server is then
 //! the one that must go, and it must not keep the others from restarting.
 
+use api::warning::Step;
 use domain::level::{MINIMUM_LEVEL, UPGRADE_RULE, split_holder};
 
+use crate::Report;
 use crate::gossip::{Gossip, Responses};
 
 /// Returns why this server must not start. `own_level` returns the level that this server's own
@@ -30,6 +32,18 @@ pub fn refusal(responses: &Responses, own_level: impl FnOnce() -> Option<u32>) -
     })
 }
 
+/// Returns the report of a server for the status. An old server does not know why it gets no lease,
+/// so this replaces the reason and the next step that it reports.
+pub(crate) fn report_of(gossip: &Gossip) -> Report {
+    let mut report = gossip.report.clone().unwrap_or_default();
+    if is_old(gossip) {
+        let name = &gossip.profile.name;
+        report.unready = Some("it runs a release from before 0.9".into());
+        report.remedy = Some(Step::by_hand(format!("upgrade {name}, and restart it")));
+    }
+    report
+}
+
 fn is_old(gossip: &Gossip) -> bool {
     // A server that is still starting may not have filled in its version. But only old servers send
     // no report at all.
@@ -41,7 +55,6 @@ fn is_old(gossip: &Gossip) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Report;
 
     /// Returns the response that a word describes.
     fn response(word: &str) -> Result<Gossip, String> {

@@ -8,7 +8,7 @@ use api::servers::{ServerRole, ServerState};
 
 use crate::admission::Description;
 use crate::gossip::{Gossip, Responses};
-use crate::{Report, names};
+use crate::{Report, names, old_servers};
 
 /// The result of a round, in which a server has contacted each known address once.
 #[derive(Default)]
@@ -53,7 +53,7 @@ impl Roster {
         let peers = others.chain([own]).map(|gossip| {
             let peer = Peer {
                 member: gossip.profile.member,
-                report: gossip.report.clone().unwrap_or_default(),
+                report: old_servers::report_of(gossip),
                 reaches: gossip
                     .others
                     .iter()

@@ -48,6 +48,11 @@ fn new_server_beside_an_old_one_exits_and_changes_nothing_soak() {
         servers[2]
             .eventually("it gets no lease", is_refused)
             .await?;
+        let is_named = servers[0].until("the status says to upgrade it", |status| {
+            let mut steps = status.warnings.iter().flat_map(|warning| &warning.next);
+            steps.any(|step| step.text.contains("upgrade c"))
+        });
+        is_named.await?;
 
         // That server does not keep the others from restarting, even if they have no metadata.
         servers[1].kill();

@@ -9,7 +9,8 @@ use futures_util::future::join_all;
 use harness::{Machine, Servers, scenario};
 use http::{HeaderMap, Method};
 
-use super::contents::{self, check, put};
+use super::contents::{self, check, get, put};
+use super::upgrade::command_key;
 use crate::formats::copy;
 use crate::formats::servers::{files, recorded_level};
 use crate::releases::{LAST_RELEASE, RELEASE_0_8, Release};
@@ -108,6 +109,8 @@ fn upgraded_store_with_outdated_metadata_serves_reads_soak() {
     scenario::run(&[LAST_RELEASE.need()], async {
         let mut servers = store_of(LAST_RELEASE, 1).await?;
         let machine = &mut servers[0];
+        // Outdated metadata cannot tell which keys are valid, so it accepts only this one.
+        let s3 = command_key(machine).await?;
         let old_copy = machine.dir.join("old-copy");
         machine.stop().await?;
         copy(&machine.data_dir(), &old_copy);
@@ -125,8 +128,11 @@ fn upgraded_store_with_outdated_metadata_serves_reads_soak() {
 
         machine.binary = harness::binary()?;
         machine.spawn()?;
-        check(machine, 0..10).await?;
-        let s3 = machine.s3();
+        for nth in 0..10 {
+            machine
+                .eventually("an object is read", || get(&s3, nth))
+                .await?;
+        }
         let written = s3.send_request(Method::PUT, contents::target("new"), HeaderMap::new(), "");
         let error = written.await.err().context("the store accepts a write")?;
         ensure!(error.to_string().contains("outdated"), "{error}");

@@ -194,7 +194,7 @@ async fn until_contains(machine: &Machine, path: &Path, text: &str) -> Result<()
 }
 
 /// Returns a client with the key of `kvfs keys env`.
-async fn command_key(machine: &Machine) -> Result<S3> {
+pub(super) async fn command_key(machine: &Machine) -> Result<S3> {
     let env = machine.kvfs(&["keys", "env"]).await?;
     let field = |name: &str| env[name].as_str().context("the key lacks a field");
     Ok(machine.s3_with(field("AWS_ACCESS_KEY_ID")?, field("AWS_SECRET_ACCESS_KEY")?))

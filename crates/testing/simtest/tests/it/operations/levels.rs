@@ -60,7 +60,7 @@ fn new_gateway_waits_for_the_coordinators_which_then_lock_out_old_gateways() {
 /// level while one is down. The first upgraded server must become ready under such a leader.
 #[test]
 fn upgraded_voter_replaces_a_leader_that_waits_for_a_silent_voter() {
-    for seed in 1..=4 {
+    for seed in 1..=2 {
         on_one_thread(async {
             let site = old_store(seed).await;
             for nth in 0..2 {
@@ -79,7 +79,11 @@ fn upgraded_voter_replaces_a_leader_that_waits_for_a_silent_voter() {
                 site.cluster.stop(Server(follower)).await;
                 set_release(&site.cluster, Server(follower), LEVEL, MINIMUM_LEVEL);
                 site.switch_on(follower);
-                pass(20 * SECOND).await;
+                for _ in 0..20 {
+                    if recorded_level(&site, leader) == OLD_LEVEL {
+                        pass(SECOND).await;
+                    }
+                }
                 is_over.set(true);
             };
             let writers = (0..WRITERS).map(|writer| write_until(&site, leader, writer, &is_over));

@@ -25,7 +25,9 @@ fn manual_names_each_listed_item() {
 #[test]
 fn each_removed_item_has_an_upgrade_step() {
     let changelog = read_to_string("../../CHANGELOG.md").unwrap();
-    let sections = changelog.split("\n## ").flat_map(|it| it.split("\n### "));
+    let sections = changelog
+        .split("\n## ")
+        .flat_map(|release| release.split("\n### "));
     let steps: String = sections
         .filter(|section| section.starts_with("Upgrade steps"))
         .collect();

@@ -82,6 +82,15 @@ pub fn with_suggestion(mut error: clap::Error, words: &[String]) -> clap::Error 
         let message = format!("there is no command `kvfs {name}`. {way}\n");
         return clap::Error::raw(ErrorKind::InvalidSubcommand, message);
     }
+    // Whoever only drops the unknown option would remove the whole server.
+    if error.kind() == ErrorKind::UnknownArgument
+        && typed.contains("cluster remove ")
+        && words.iter().any(|word| word.starts_with("--disk"))
+    {
+        let message = "`kvfs cluster remove` removes a whole server, and has no option --disk. To \
+            remove one disk, run `kvfs disk remove SERVER:PATH`.\n";
+        return clap::Error::raw(ErrorKind::UnknownArgument, message);
+    }
     if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
         && words.first() == Some(word)
         && let Some((meant, _)) = HABITS.iter().find(|habit| habit.1.contains(&word.as_str()))

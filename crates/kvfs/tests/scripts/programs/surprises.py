@@ -178,6 +178,7 @@ def policy_and_restore_name_their_commands(b):
     run(f"bucket policy {b}", "kvfs bucket redundancy", "kvfs bucket access", code=2)
     run("backup restore target", "kvfs cluster recover --from", code=2)
     run("backup resume", "kvfs cluster resume", code=2)
+    run("cluster remove a --disk 2", "kvfs disk remove SERVER:PATH", code=2)
 
 
 @check

@@ -135,7 +135,7 @@ fn upgraded_store_with_outdated_metadata_serves_reads_soak() {
         }
         let written = s3.send_request(Method::PUT, contents::target("new"), HeaderMap::new(), "");
         let error = written.await.err().context("the store accepts a write")?;
-        ensure!(error.to_string().contains("outdated"), "{error}");
+        ensure!(error.to_string().contains("accepts no changes"), "{error}");
         Ok(())
     });
 }

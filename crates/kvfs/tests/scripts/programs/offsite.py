@@ -526,7 +526,7 @@ def check_old_level():
     expected = json.loads((GOLDEN / "1/expected.json").read_text())
     a = Server("a").restore()
     b, c = (Server(name, joins=a).start().ready() for name in "bc")
-    a.store().s3.create_bucket(Bucket="later")
+    a.store().s3.create_bucket(Bucket="newer")
 
     c.kill()
     a.recover("../target --rollback --lost c")
@@ -535,7 +535,7 @@ def check_old_level():
 
     # Only a store at the minimum level knows the command that deletes a bucket with its uploads.
     s3 = b.store().s3
-    assert "later" not in [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
+    assert "newer" not in [bucket["Name"] for bucket in s3.list_buckets()["Buckets"]]
     s3.create_bucket(Bucket="brief")
     s3.create_multipart_upload(Bucket="brief", Key="unfinished")
     s3.delete_bucket(Bucket="brief")

@@ -323,7 +323,10 @@ impl Servers {
             .env("KVFS_CLIENT", "kvfs-data/client.toml")
             .stdin(Stdio::null())
             .kill_on_drop(true);
-        if arguments.first() == Some(&"backup") {
+        if matches!(
+            arguments,
+            ["backup", ..] | ["cluster", "recover", "--from", ..]
+        ) {
             command.env("KVFS_CLUSTER_SECRET", SECRET);
         }
         command

@@ -33,6 +33,7 @@ const INHERITED: &[&str] = &[
     "MINIO",
     "MINIO_OLDEST",
     "KVFS_LAST_RELEASE_BIN",
+    "KVFS_RELEASE_0_8_BIN",
     "MINIO_ROOTFS",
     "WEED",
     "TOFU_PLUGINS",

@@ -154,7 +154,7 @@ def check_rolled_back_server(server):
     server.stop()
     server.disks.append(absent)
     server.start().ready()
-    until(lambda: all(disk["health"] == "up" for disk in server.run("disk list")))
+    until(lambda: all(disk["health"] == "Up" for disk in server.run("disk list")))
 
     assert server.fill()["hold"], "the disks still have the later object"
     server.has(OBJECTS)

@@ -1,4 +1,4 @@
-//! Upgrades of stores whose servers or whose metadata are below the minimum level.
+//! Upgrades of stores in which a server or the metadata is below the minimum level.
 
 use std::cell::Cell;
 use std::fs;

@@ -98,7 +98,8 @@ fn show_result(
     )?;
     writeln!(
         out,
-        "space     the new data nodes need {} for all copies and parity, and a single node needs {}",
+        "space     the new data nodes need {} for all copies and parity, and a single node needs \
+         {}",
         human(restored.space.full_bytes),
         human(restored.space.minimum_bytes)
     )?;
@@ -128,7 +129,8 @@ fn show_next_steps(out: &mut dyn Write, target: &str, point: &Point) -> io::Resu
     )?;
     writeln!(
         out,
-        "          run `kvfs backup fill {}`, and then `kvfs cluster resume`",
+        "          run `kvfs backup fill {}`, and then `kvfs cluster resume`. If the coordinator \
+         has its own process, give both commands its address with --coord",
         OneLine(quoted(target))
     )
 }

@@ -346,4 +346,3 @@ fn spaced_date(text: &str) -> Option<i64> {
     };
     parse_rfc3339(&format!("{day}T{time}{seconds}{zone}"))
 }
-

@@ -529,7 +529,9 @@ def check_old_level():
     a.store().s3.create_bucket(Bucket="newer")
 
     c.kill()
-    a.recover("../target --rollback --lost c")
+    # Without --at, the command would only continue the first restore.
+    newest = a.backup("list ../target")["points"][-1]["id"]
+    a.recover(f"../target --at {newest} --rollback --lost c")
     b.ready()
     properties.compare(b, expected)
 

@@ -377,7 +377,12 @@ enum Question {
     TransferLeader,
     #[expect(dead_code, reason = "it holds the place of the fifth variant")]
     RolledBack,
+    #[expect(dead_code, reason = "it holds the place of the sixth variant")]
     ReadIndex,
+    #[expect(dead_code, reason = "it holds the place of the seventh variant")]
+    Snapshot,
+    /// Without a hash to compare.
+    Report(Option<()>),
 }
 
 /// Sends forged messages with a valid signature: messages for another cluster, for the metadata of
@@ -430,11 +435,8 @@ async fn messages(group: &RoleCluster) -> Result<()> {
 
     // Check that a correct message is accepted. Otherwise, forgeries that are merely unreadable
     // would count as refused.
-    let right = send(member(cluster, 1, leader.node, &Question::ReadIndex)).await?;
-    ensure!(
-        right == READ_INDEX,
-        "a right message gets the response {right}"
-    );
+    let right = send(member(cluster, 1, leader.node, &Question::Report(None))).await?;
+    ensure!(right == REPORT, "a right message gets the response {right}");
     #[rustfmt::skip]
     let forged = [
         ("another cluster", member(cluster ^ 1, 1, leader.node, &vote)),
@@ -461,5 +463,5 @@ async fn messages(group: &RoleCluster) -> Result<()> {
 }
 
 /// The variants of `consensus::wire::PeerResponse` that matter here.
-const READ_INDEX: u8 = 4;
 const REFUSED: u8 = 8;
+const REPORT: u8 = 9;

@@ -644,29 +644,27 @@ async fn damage_on_the_way_is_noticed() {
     );
 }
 
-/// Gateways are updated first, so they read from nodes that only send the checksum of a part.
 #[tokio::test]
-async fn parts_from_nodes_of_the_last_version_are_compared() {
-    let old: Peer = |mut stream| {
+async fn part_without_the_checksums_around_it_is_refused() {
+    let node: Peer = |mut stream| {
         Box::pin(async move {
-            for body in ["ell", "eLl"] {
-                read_head(&mut stream).await;
-                let crc = Crc32c::of(b"ell");
-                let reply = format!(
-                    "HTTP/1.1 206 Partial Content\r\ncontent-range: bytes 1-3/5\r\n\
-                    x-kvfs-crc32c: {crc}\r\ncontent-length: 3\r\n\r\n{body}"
-                );
-                stream.write_all(reply.as_bytes()).await.expect("it reads");
-            }
+            read_head(&mut stream).await;
+            let crc = Crc32c::of(b"ell");
+            let reply = format!(
+                "HTTP/1.1 206 Partial Content\r\ncontent-range: bytes 1-3/5\r\n\
+                x-kvfs-crc32c: {crc}\r\ncontent-length: 3\r\n\r\nell"
+            );
+            stream.write_all(reply.as_bytes()).await.expect("it reads");
         })
     };
 
-    let store = HttpChunkStore::new(plain(prepared([old])), "dn1:1");
+    let store = HttpChunkStore::new(plain(prepared([node])), "dn1:1");
     let (id, crc, _) = chunk("hello");
-    let part = store.get_range(id, crc, 1..4).await.expect("a part");
-    assert_eq!((&part.bytes[..], part.chunk_crc(1)), (&b"ell"[..], crc));
-    let part = store.get_range(id, crc, 1..4).await.expect("a part");
-    assert_ne!(part.chunk_crc(1), crc, "it was damaged on the way");
+    let error = store.get_range(id, crc, 1..4).await.err();
+    assert!(
+        matches!(error, Some(ChunkError::Damaged { .. })),
+        "{error:?}"
+    );
 }
 
 /// A scripted server at the other end of a connection.

@@ -184,7 +184,7 @@ mod tests {
     fn exception_covers_only_its_file_and_its_module() {
         let passes = |user: &str, used: &str| {
             let path = |module: &str| format!("crates/kvfs/src/{module}.rs");
-            let import = |module: &str| format!("use crate::{module}::Item;\n");
+            let import = |module: &str| format!("use crate::{module}::item_of_{module};\n");
             found(&[(&path(user), &import(used)), (&path(used), &import(user))]).is_empty()
         };
         assert!(passes("variables", "roles"));

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use domain::timestamp as time;
+use futures_util::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use testkit::fuzz::{damage, spell};
 use testkit::fuzz_target;
@@ -15,6 +16,7 @@ use testkit::fuzz_target;
 use crate::wire::address::Address;
 use crate::wire::chunked::Decoder;
 use crate::wire::digests::Digests;
+use crate::wire::hashing::Hashing;
 use crate::wire::sigv4::tests::{KEY, NOW, SECRET, authorization};
 use crate::wire::sigv4::{Payload, Request, Signature};
 use crate::wire::xml::{Element, XmlWriter};
@@ -278,11 +280,16 @@ fn times_and_digests_are_read_or_refused() {
     ];
     fuzz_target!(|input: &[u8]| {
         let text = spell(input, &words);
-        if let Ok(mut digests) = Digests::expect(&headers(&text), Payload::Unsigned) {
-            digests.update(&text);
-            digests
-                .finish(&[("x-amz-checksum-crc32".into(), "y/Q5Jg==".into())])
-                .ok();
+        if let Ok(digests) = Digests::expect(&headers(&text), Payload::Unsigned) {
+            let mut hashing = Hashing::new(digests);
+            let verify = async {
+                hashing.add(text.clone().into()).await;
+                let trailers = [("x-amz-checksum-crc32".into(), "y/Q5Jg==".into())];
+                hashing.verify(&trailers).await.ok();
+            };
+            verify
+                .now_or_never()
+                .expect("without a runtime, all jobs run inline");
         }
         let text = String::from_utf8_lossy(&text);
         let earliest = -62_135_596_800; // The year 1.

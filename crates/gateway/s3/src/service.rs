@@ -17,7 +17,6 @@ mod budget;
 mod checksums;
 mod context;
 mod encryption;
-mod hashing;
 mod headers;
 mod keywords;
 mod operations;

@@ -11,6 +11,7 @@ pub mod encryption;
 pub mod error;
 pub mod form;
 pub mod form_policy;
+pub mod hashing;
 pub mod lifecycle;
 pub mod notification;
 pub mod operation;

@@ -2,7 +2,7 @@
 //!
 //! One buffer contains the whole stripe, so the received bytes are not copied: the data shards come
 //! first, zeros fill the last of them, and parity follows. Hashing and encoding take some
-//! milliseconds, so callers run them with [`compute`](crate::compute).
+//! milliseconds, so they run with [`compute`].
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use domain::stripe::StripeRef;
 use domain::{ChunkId, Crc32c, Scheme, StripeId};
 use erasure::{Codec, Rebuild};
 
-use crate::compute::describe_each;
+use crate::compute;
 
 /// Number of bytes of each shard that are encoded at once. K + M such ranges fit into the L2 cache.
 const STRETCH: usize = 32 << 10;
@@ -67,33 +67,20 @@ pub(crate) struct Shard {
 
 /// Creates a stripe from `payload`, which has 1 to K × `shard_bytes` bytes. Its buffer should have
 /// room for K + M shards.
-pub(crate) fn cut(
-    codec: &Codec,
+pub(crate) async fn cut(
+    codec: Arc<Codec>,
     scheme: Scheme,
-    mut payload: Gathered,
+    payload: Gathered,
     shard_bytes: u32,
 ) -> Result<Stripe, erasure::Error> {
     let (length, shard) = (payload.len(), shard_bytes as usize);
-    payload.pad(scheme.data() * shard);
-    // The encoder overwrites every byte of the parity.
-    payload.extend_for_overwrite(scheme.shards() * shard);
-    let (data, parity) = payload.as_mut().split_at_mut(scheme.data() * shard);
-    let data: Vec<&[u8]> = data.chunks_exact(shard).collect();
-    let mut parity: Vec<&mut [u8]> = parity.chunks_exact_mut(shard).collect();
-    for from in (0..shard).step_by(STRETCH) {
-        let within = from..(from + STRETCH).min(shard);
-        let data: Vec<_> = data.iter().map(|shard| &shard[within.clone()]).collect();
-        let mut parity: Vec<_> = parity
-            .iter_mut()
-            .map(|shard| &mut shard[within.clone()])
-            .collect();
-        codec.encode(&data, &mut parity)?;
-    }
-
-    let whole = payload.finish();
+    let whole = compute::run(length, move || with_parity(&codec, scheme, payload, shard)).await?;
     let starts = (0..whole.len()).step_by(shard);
     let shards: Vec<_> = starts.map(|from| whole.slice(from..from + shard)).collect();
-    let described = describe_each(&shards).into_iter().zip(shards);
+    let described = compute::describe_each(&shards)
+        .await
+        .into_iter()
+        .zip(shards);
     let shards: Vec<_> = described
         .map(|(ChunkRef { id, crc, .. }, bytes)| Shard { id, crc, bytes })
         .collect();
@@ -111,15 +98,41 @@ pub(crate) fn cut(
     })
 }
 
+/// Returns the K + M shards of `payload` in one buffer. Each has `shard` bytes.
+fn with_parity(
+    codec: &Codec,
+    scheme: Scheme,
+    mut payload: Gathered,
+    shard: usize,
+) -> Result<Bytes, erasure::Error> {
+    payload.pad(scheme.data() * shard);
+    // The encoder overwrites every byte of the parity.
+    payload.extend_for_overwrite(scheme.shards() * shard);
+    let (data, parity) = payload.as_mut().split_at_mut(scheme.data() * shard);
+    let data: Vec<&[u8]> = data.chunks_exact(shard).collect();
+    let mut parity: Vec<&mut [u8]> = parity.chunks_exact_mut(shard).collect();
+    for from in (0..shard).step_by(STRETCH) {
+        let within = from..(from + STRETCH).min(shard);
+        let data: Vec<_> = data.iter().map(|shard| &shard[within.clone()]).collect();
+        let mut parity: Vec<_> = parity
+            .iter_mut()
+            .map(|shard| &mut shard[within.clone()])
+            .collect();
+        codec.encode(&data, &mut parity)?;
+    }
+    Ok(payload.finish())
+}
+
 /// Computes the shards that `rebuild` was prepared for. All sources have the same length.
 pub(crate) fn rebuild(rebuild: &Rebuild, sources: &[Bytes]) -> Result<Vec<Bytes>, erasure::Error> {
     let length = sources.first().map_or(0, Bytes::len);
-    let zeroed = |_| {
+    // The decoder overwrites every byte.
+    let empty = |_| {
         let mut shard = Gathered::new(length);
-        shard.pad(length);
+        shard.extend_for_overwrite(length);
         shard
     };
-    let mut made: Vec<Gathered> = rebuild.wanted().iter().map(zeroed).collect();
+    let mut made: Vec<Gathered> = rebuild.wanted().iter().map(empty).collect();
     for from in (0..length).step_by(STRETCH) {
         let within = from..(from + STRETCH).min(length);
         let sources: Vec<_> = sources.iter().map(|shard| &shard[within.clone()]).collect();
@@ -139,8 +152,8 @@ mod tests {
 
     /// Checks the parity against the test vector of the storage format: 4+2 with shards of 16
     /// bytes, repeated to 64 bytes.
-    #[test]
-    fn a_stripe_has_the_parity_of_the_format() {
+    #[tokio::test]
+    async fn a_stripe_has_the_parity_of_the_format() {
         let scheme: Scheme = "4+2".parse().unwrap();
         let codec = Codecs::default().get(scheme).unwrap();
         let byte = |i: usize, j: usize| ((131 * i + 17 * j + 1) % 256) as u8;
@@ -148,7 +161,9 @@ mod tests {
             .flat_map(|i| (0..64).map(move |j| byte(i, j % 16)))
             .collect();
         let gathered = |data: &[u8]| Gathered::Heap(data.into());
-        let stripe = cut(&codec, scheme, gathered(&data), 64).unwrap();
+        let stripe = cut(codec.clone(), scheme, gathered(&data), 64)
+            .await
+            .unwrap();
         let hex = |bytes: &[u8]| domain::id::hex(&bytes[..16]);
         assert_eq!(
             hex(&stripe.shards[4].bytes),
@@ -160,7 +175,9 @@ mod tests {
         );
         assert_eq!((stripe.stripe.length, stripe.shards.len()), (256, 6));
 
-        let short = cut(&codec, scheme, gathered(&data[..200]), 64).unwrap();
+        let short = cut(codec.clone(), scheme, gathered(&data[..200]), 64)
+            .await
+            .unwrap();
         assert_eq!(
             (short.stripe.length, &short.shards[3].bytes[8..]),
             (200, &[0u8; 56][..]),
@@ -174,18 +191,19 @@ mod tests {
         );
     }
 
-    #[test]
-    fn a_reused_buffer_leaves_no_old_byte_in_a_stripe() {
+    #[tokio::test]
+    async fn a_reused_buffer_leaves_no_old_byte_in_a_stripe() {
         const SHARD: usize = 64 << 10;
         let scheme: Scheme = "4+2".parse().unwrap();
         let codec = Codecs::default().get(scheme).unwrap();
         let data: Vec<u8> = (0..3 * SHARD + 5).map(|at| (at % 251) as u8).collect();
         let fresh = cut(
-            &codec,
+            codec.clone(),
             scheme,
             Gathered::Heap(data[..].into()),
             SHARD as u32,
         )
+        .await
         .unwrap();
 
         let mut used = Gathered::new(6 * SHARD);
@@ -193,7 +211,9 @@ mod tests {
         drop(used);
         let mut reused = Gathered::new(6 * SHARD);
         reused.push(&data);
-        let reused = cut(&codec, scheme, reused, SHARD as u32).unwrap();
+        let reused = cut(codec.clone(), scheme, reused, SHARD as u32)
+            .await
+            .unwrap();
         assert_eq!(reused.stripe.id, fresh.stripe.id);
     }
 

@@ -100,9 +100,8 @@ impl Nodes {
                 reason: error.to_string(),
             };
             let codec = self.codecs.get(scheme).map_err(encode)?;
-            let bytes = payload.len();
-            let cut = move || stripe::cut(&codec, scheme, payload, shard_bytes);
-            crate::compute::run(bytes, cut).await.map_err(encode)
+            let cut = stripe::cut(codec, scheme, payload, shard_bytes);
+            cut.await.map_err(encode)
         })
     }
 

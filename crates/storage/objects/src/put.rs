@@ -552,14 +552,9 @@ impl<'a> Upload<'a> {
         let class = self.class;
         let nodes = self.objects.nodes_for_writes();
         let late = self.late.sender();
-        let is_compressed = self.compresses();
         self.spawn_write(async move {
             let begun = Instant::now();
-            let chunk = if is_compressed {
-                compute::describe_compressed(bytes.clone()).await
-            } else {
-                compute::describe(bytes.clone(), id).await
-            };
+            let chunk = compute::describe(bytes.clone(), id).await;
             let request = WriteRequest {
                 chunk,
                 class,

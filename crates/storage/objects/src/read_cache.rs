@@ -20,7 +20,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use api::pages;
@@ -48,6 +48,13 @@ const SWEEP_EVERY: Duration = Duration::from_secs(30);
 /// A range leaves the cache at this sweep after its last hit. A range that is read more rarely
 /// saves too little processor time to be worth its memory.
 const IDLE_SWEEPS: u64 = 4;
+
+/// A download waits for its copy if this many bytes already wait for theirs. With a longer backlog,
+/// further reads would need new buffers, and a busy machine would spend its time on providing them.
+const MAX_UNCOPIED_BYTES: usize = 4 << 20;
+
+/// The bytes whose copy no compute thread has begun. All caches of a process share those threads.
+static UNCOPIED_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// The bytes that a range is a part of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -238,35 +245,49 @@ impl ReadCache {
         self.missed_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Keeps a copy of a range that was just read and verified, if the range is popular enough.
-    pub async fn offer(&self, key: RangeKey, buffers: &[Bytes]) {
-        if self.admits(key) {
-            self.insert(key, buffers.to_vec()).await;
-        }
-    }
-
-    /// Keeps a copy of a verified range that [`Self::admits`] has admitted.
-    pub async fn insert(&self, key: RangeKey, buffers: Vec<Bytes>) {
+    /// Keeps a verified range that [`Self::admits`] has admitted. Another thread then replaces the
+    /// buffers by copies, for which the download waits only if that thread lags behind. The buffers
+    /// must hold their memory reservations.
+    pub async fn insert(self: &Arc<Self>, key: RangeKey, buffers: Vec<Bytes>) {
         let length: usize = buffers.iter().map(Bytes::len).sum();
         debug_assert_eq!(
             length, key.length,
             "a key must describe all bytes of its piece"
         );
-        // Copy the bytes instead of keeping the read's own buffers. Those can be twice as large as
-        // their contents, and a buffer from a local disk would permanently occupy a part of that
-        // disk's memory budget for reads.
-        let copy = move || {
-            buffers
+        {
+            let mut state = self.state.lock();
+            let cached = Cached {
+                buffers: buffers.clone(),
+                used_at: Cell::new(state.sweeps),
+            };
+            state.ranges.insert(key, cached);
+        }
+
+        // The read's own buffers cannot stay. They can be twice as large as their contents, and a
+        // buffer from a local disk would permanently occupy a part of that disk's memory budget for
+        // reads.
+        let cache = self.clone();
+        let is_lagging = UNCOPIED_BYTES.fetch_add(length, Ordering::Relaxed) >= MAX_UNCOPIED_BYTES;
+        let fill = move || {
+            UNCOPIED_BYTES.fetch_sub(length, Ordering::Relaxed);
+            let copies: std::io::Result<_> = buffers
                 .iter()
                 .map(|bytes| pages::lasting_copy(bytes))
-                .collect()
+                .collect();
+            let ranges = &mut cache.state.lock().ranges;
+            match copies {
+                Ok(copies) => {
+                    if let Some(mut cached) = ranges.peek_mut(&key) {
+                        cached.buffers = copies;
+                    }
+                }
+                // If the system has no memory for the copy, the range leaves the cache again.
+                Err(_) => drop(ranges.remove(&key)),
+            }
         };
-        let copies: std::io::Result<Vec<Bytes>> = compute::run(length, copy).await;
-        // If the system has no memory for the copy, the range simply stays out of the cache.
-        if let Ok(buffers) = copies {
-            let mut state = self.state.lock();
-            let used_at = Cell::new(state.sweeps);
-            state.ranges.insert(key, Cached { buffers, used_at });
+        let copied = compute::run(length, fill);
+        if is_lagging {
+            copied.await;
         }
     }
 
@@ -351,16 +372,17 @@ mod tests {
     use domain::ChunkId;
 
     use super::*;
+    use crate::source::holding;
 
     const RANGE: usize = SHORT_RANGE_BYTES as usize;
     const LIMIT: usize = 64 * RANGE;
 
-    fn cache() -> ReadCache {
-        ReadCache::new(LIMIT, Memory::new(LIMIT))
+    fn cache() -> Arc<ReadCache> {
+        Arc::new(ReadCache::new(LIMIT, Memory::new(LIMIT)))
     }
 
     /// Reads the ranges with these numbers as a get does, and returns the number of hits.
-    async fn hits(cache: &ReadCache, numbers: Range<u32>) -> usize {
+    async fn hits(cache: &Arc<ReadCache>, numbers: Range<u32>) -> usize {
         let mut hits = 0;
         for number in numbers {
             let bytes = [Bytes::from(number.to_le_bytes().repeat(RANGE / 4))];
@@ -375,7 +397,8 @@ mod tests {
                     assert!(found == bytes, "piece {number} has other bytes");
                     hits += 1;
                 }
-                None => cache.offer(key, &bytes).await,
+                None if cache.admits(key) => cache.insert(key, bytes.into()).await,
+                None => {}
             }
             assert!(cache.usage().bytes as usize + cache.requests.used() <= LIMIT);
         }
@@ -383,7 +406,7 @@ mod tests {
     }
 
     /// Reads the ranges just often enough for them to enter the cache.
-    async fn read_often(cache: &ReadCache, numbers: Range<u32>) {
+    async fn read_often(cache: &Arc<ReadCache>, numbers: Range<u32>) {
         for _ in 0..MISSES_TO_ENTER {
             hits(cache, numbers.clone()).await;
         }
@@ -395,6 +418,36 @@ mod tests {
         for expected in [0, 0, 0, 40] {
             assert_eq!(hits(&cache, 0..40).await, expected);
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_range_hits_before_it_is_copied_and_then_releases_its_reservation() {
+        // Occupy all compute threads, so that the copy has to wait.
+        let threads = std::thread::available_parallelism().unwrap().get();
+        let gate = Arc::new(std::sync::Barrier::new(threads + 1));
+        for gate in vec![gate.clone(); threads] {
+            drop(compute::run(RANGE, move || gate.wait()));
+        }
+
+        let cache = cache();
+        let key = RangeKey {
+            origin: Origin::Stored(Unit::Chunk(ChunkId::of(b"a chunk"))),
+            offset: 0,
+            length: RANGE,
+        };
+        let reservation = cache.requests.uploads.reserve(RANGE, 0).await;
+        let buffers = vec![holding(reservation, vec![7; RANGE].into())];
+        cache.insert(key, buffers).await;
+        let early = cache.get(&key).map(|buffers| buffers.concat());
+        let reserved = cache.requests.used();
+        gate.wait();
+        assert!(early == Some(vec![7; RANGE]));
+        assert_eq!(reserved, RANGE);
+
+        while cache.requests.used() > 0 {
+            tokio::task::yield_now().await;
+        }
+        assert!(cache.get(&key).unwrap().concat() == vec![7; RANGE]);
     }
 
     #[tokio::test]

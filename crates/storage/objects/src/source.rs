@@ -67,11 +67,12 @@ impl Source {
         part: WantedPart,
         mut reservation: Reservation,
     ) -> Result<Buffers, ObjectError> {
+        let mut admitted = None;
         // Box the rarer branches, so that they do not enlarge the future of a small read.
         let read = if self.is_small {
             self.read(&part).await
         } else {
-            Box::pin(self.read_through_cache(&part)).await
+            Box::pin(self.read_through_cache(&part, &mut admitted)).await
         };
         let buffers = match read {
             Ok(buffers) => buffers,
@@ -87,12 +88,21 @@ impl Source {
         let held = buffers
             .into_iter()
             .map(|bytes| holding(reservation.split(bytes.len()), bytes));
-        Ok(held.collect())
+        let held: Vec<_> = held.collect();
+        if let Some(key) = admitted {
+            Box::pin(self.objects.inner.read_cache.insert(key, held.clone())).await;
+        }
+        Ok(held.into())
     }
 
     /// Takes a part from the read cache if that is allowed, and otherwise from its nodes. A hit
     /// holds a reservation like any other read, because it may be evicted while it is being sent.
-    async fn read_through_cache(&self, part: &WantedPart) -> Result<Vec<Bytes>, ReadError> {
+    /// Sets `admitted` if the part should now enter the cache.
+    async fn read_through_cache(
+        &self,
+        part: &WantedPart,
+        admitted: &mut Option<RangeKey>,
+    ) -> Result<Vec<Bytes>, ReadError> {
         let cache = &self.objects.inner.read_cache;
         cache.yield_to_requests();
         let Some(key) = RangeKey::of(&part.wanted).filter(|_| self.may_use_cache) else {
@@ -102,7 +112,7 @@ impl Source {
             return Ok(buffers);
         }
         let buffers = self.read(part).await?;
-        cache.offer(key, &buffers).await;
+        *admitted = cache.admits(key).then_some(key);
         Ok(buffers)
     }
 

@@ -4,12 +4,13 @@
 //! function is compiled with target features such as AVX2. A closure would not inherit these
 //! features, so the code uses plain loops.
 
+use core::arch::asm;
 use core::arch::x86_64::*;
 use core::mem::transmute;
 use core::ops::{Add, BitAnd, BitOr, BitXor, Not};
 
+use super::word::Word;
 use super::{Block, State};
-use crate::LANES;
 
 /// Eight words. A value exists only if the processor has AVX2, so its methods are safe.
 #[derive(Clone, Copy)]
@@ -46,36 +47,33 @@ impl Not for Words {
     }
 }
 
-impl Words {
-    /// Transposes the states, so that element `i` of the result has word `i` of every lane.
-    ///
-    /// # Safety
-    ///
-    /// The processor must have AVX2.
+impl Word for Words {
+    const LANES: usize = 8;
+    /// Element `i` has word `i` of every lane.
+    type Blocks<'a> = [Self; 16];
+
     #[inline(always)]
-    pub unsafe fn of_states(states: &[State; LANES]) -> [Self; 8] {
-        // SAFETY: both types are 256 bytes with any values.
-        transposed(unsafe { transmute::<[State; LANES], [Self; 8]>(*states) })
+    unsafe fn of_states(states: &[State]) -> [Self; 8] {
+        let states = *states.first_chunk().expect("a state for each lane");
+        // SAFETY: both types are 256 bytes with any values, and the caller guarantees AVX2.
+        transposed(unsafe { transmute::<[State; 8], [Self; 8]>(states) })
     }
 
-    /// The reverse of [`Self::of_states`].
     #[inline(always)]
-    pub fn to_states(words: [Self; 8]) -> [State; LANES] {
+    fn to_states(words: [Self; 8], states: &mut [State]) {
         // SAFETY: both types are 256 bytes with any values.
-        unsafe { transmute::<[Self; 8], [State; LANES]>(transposed(words)) }
+        let all = unsafe { transmute::<[Self; 8], [State; 8]>(transposed(words)) };
+        states[..Self::LANES].copy_from_slice(&all);
     }
 
-    /// Loads block `at` of each lane, so that element `i` of the result has the little-endian word
-    /// `i` of every lane.
-    ///
-    /// # Safety
-    ///
-    /// The processor must have AVX2.
     #[inline(always)]
-    pub unsafe fn of_blocks(blocks: &[&[Block]; LANES], at: usize) -> [Self; 16] {
-        // SAFETY: the caller guarantees AVX2.
-        let mut halves = [[Self(unsafe { _mm256_setzero_si256() }); LANES]; 2];
-        for (lane, blocks) in blocks.iter().enumerate() {
+    fn of_blocks(self, blocks: &[&[Block]], at: usize) -> [Self; 16] {
+        let mut halves = [[self; 8]; 2];
+        for (lane, blocks) in blocks[..Self::LANES].iter().enumerate() {
+            // The processor does not foresee the reads of so many messages by itself.
+            let later = blocks.as_ptr().wrapping_add(at + 4);
+            // SAFETY: a prefetch accepts any address.
+            unsafe { _mm_prefetch::<_MM_HINT_T1>(later.cast()) };
             // SAFETY: both types are 64 bytes with any values.
             [halves[0][lane], halves[1][lane]] =
                 unsafe { transmute::<Block, [Self; 2]>(blocks[at]) };
@@ -85,23 +83,44 @@ impl Words {
         unsafe { transmute::<[[Self; 8]; 2], [Self; 16]>(halves) }
     }
 
-    /// Returns `word` in each lane.
     #[inline(always)]
-    pub fn all(self, word: u32) -> Self {
+    fn word(blocks: &[Self; 16], at: usize) -> Self {
+        blocks[at]
+    }
+
+    #[inline(always)]
+    fn all(self, word: u32) -> Self {
         // SAFETY: a `Words` exists only if the processor has AVX2.
         Self(unsafe { _mm256_set1_epi32(word.cast_signed()) })
     }
 
     #[inline(always)]
-    pub fn shift_right(self, bits: u32) -> Self {
+    fn rotate_right(self, bits: u32) -> Self {
         // SAFETY: a `Words` exists only if the processor has AVX2.
-        Self(unsafe { _mm256_srlv_epi32(self.0, self.all(bits).0) })
+        self.shift_right(bits) | Self(unsafe { _mm256_sllv_epi32(self.0, self.all(32 - bits).0) })
     }
 
     #[inline(always)]
-    pub fn rotate_right(self, bits: u32) -> Self {
+    fn fence(self) -> Self {
+        #[inline]
+        #[target_feature(enable = "avx2")]
+        fn fence(mut words: __m256i) -> __m256i {
+            // SAFETY: the assembly is empty.
+            unsafe {
+                asm!("/* {} */", inout(ymm_reg) words, options(nomem, nostack, preserves_flags))
+            };
+            words
+        }
         // SAFETY: a `Words` exists only if the processor has AVX2.
-        self.shift_right(bits) | Self(unsafe { _mm256_sllv_epi32(self.0, self.all(32 - bits).0) })
+        Self(unsafe { fence(self.0) })
+    }
+}
+
+impl Words {
+    #[inline(always)]
+    pub fn shift_right(self, bits: u32) -> Self {
+        // SAFETY: a `Words` exists only if the processor has AVX2.
+        Self(unsafe { _mm256_srlv_epi32(self.0, self.all(bits).0) })
     }
 
     #[inline(always)]

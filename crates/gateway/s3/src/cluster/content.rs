@@ -1,20 +1,21 @@
 //! The content of object versions: readers for existing versions, and sources for new ones.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ::objects::{ContentState, Healing, ObjectReader, PartList};
-use api::sync::Mutex;
 use domain::encryption::{ClientKey, Encryption, Envelope};
-use domain::id::hex;
 use domain::{BucketName, LogPosition};
-use futures_util::StreamExt;
-use md5::{Digest, Md5};
+use futures_util::stream::try_unfold;
+use futures_util::{StreamExt, TryStreamExt};
+use http::HeaderMap;
 
 use super::{attributes, refused};
 use crate::store::{Body, Incoming, Object, ObjectPart, Summary, VersionId};
-use crate::wire::checksum::Hasher;
+use crate::wire::digests::{Digested, Digests};
 use crate::wire::error::Result;
+use crate::wire::hashing::Hashing;
+use crate::wire::sigv4::Payload;
 
 /// The result of a search for an object.
 pub enum ObjectLookup {
@@ -50,50 +51,49 @@ impl Opened {
 
         // The copy has no parts, so nobody could verify a composite checksum against it.
         let composite = checksum.as_ref().filter(|checksum| checksum.is_composite);
-        let hashers = Arc::new(Mutex::new(CopyHashers {
-            etag: range.map(|_| Md5::new()),
-            checksum: composite.map(|checksum| Hasher::new(checksum.algorithm)),
-        }));
-        let running = hashers.clone();
-        let frames = self.content.read(wanted).await?.inspect(move |frame| {
-            if let Ok(frame) = frame {
-                running.lock().update(frame);
-            }
-        });
+        let algorithm = composite.map(|checksum| checksum.algorithm);
+        let digested = Arc::new(OnceLock::new());
+        let mut bytes = self.content.read(wanted).await?;
+        if range.is_some() || algorithm.is_some() {
+            let digests = Digests::expect(&HeaderMap::new(), Payload::Unsigned)?;
+            bytes = hashed(bytes, digests.with(algorithm), digested.clone());
+        }
 
         let summary = move || {
-            let hashers = std::mem::take(&mut *hashers.lock());
-            let computed = hashers.checksum.map(|hasher| (&hasher.finish()).into());
+            let digested = || digested.get().expect("the copy has read all bytes");
+            let computed = algorithm.and_then(|_| digested().checksum.as_ref());
             Summary {
-                etag: hashers.etag.map_or(object.etag, |md5| hex(&md5.finalize())),
-                checksum: computed.or(checksum),
+                etag: range.map_or(object.etag, |_| digested().md5.clone()),
+                checksum: computed.map(Into::into).or(checksum),
             }
         };
         Ok(Incoming {
             hash: None,
             length: Some(length),
-            bytes: frames.boxed(),
+            bytes,
             summary: Box::new(summary),
         })
     }
 }
 
-/// Computes the digests that a copy cannot inherit from its source.
-#[derive(Default)]
-struct CopyHashers {
-    etag: Option<Md5>,
-    checksum: Option<Hasher>,
-}
-
-impl CopyHashers {
-    fn update(&mut self, bytes: &[u8]) {
-        if let Some(md5) = &mut self.etag {
-            md5.update(bytes);
-        }
-        if let Some(hasher) = &mut self.checksum {
-            hasher.update(bytes);
-        }
-    }
+/// Passes `bytes` on, and sets `digested` before it reports their end.
+fn hashed(bytes: Body, digests: Digests, digested: Arc<OnceLock<Digested>>) -> Body {
+    let start = (bytes, Box::new(Hashing::new(digests)), digested);
+    let frames = try_unfold(start, |(mut bytes, mut hashing, digested)| async move {
+        let Some(frame) = bytes.try_next().await? else {
+            let found = hashing
+                .verify(&[])
+                .await
+                .map_err(|error| error.to_string())?;
+            digested.get_or_init(|| found);
+            return Ok(None);
+        };
+        hashing.add(frame.clone()).await;
+        // A frame holds memory for reads, for which the next frame may have to wait.
+        hashing.flush().await;
+        Ok(Some((frame, (bytes, hashing, digested))))
+    });
+    frames.boxed()
 }
 
 /// The content of a new version or part.

@@ -13,7 +13,6 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use super::hashing::Hashing;
 use super::signer::Signer;
 use crate::store::{Incoming, StoredChecksum, Summary};
 use crate::wire::chunked::Decoder;
@@ -21,6 +20,7 @@ use crate::wire::digests::{Digested, Digests};
 use crate::wire::error::{Code, Result, S3Error};
 use crate::wire::form::FormDecoder;
 use crate::wire::form_policy::Lengths;
+use crate::wire::hashing::Hashing;
 use crate::wire::sigv4::{Payload, Seed};
 
 /// A request body that is verified against the length and all digests that the client has sent.
@@ -92,7 +92,7 @@ impl CheckedBody {
             framing,
             rest: Bytes::new(),
             http_trailers: Vec::new(),
-            hash: digests.has_sha256().then(Arc::default),
+            hash: digests.needs_sha256().then(Arc::default),
             digests: Some(Hashing::new(digests)),
             length,
             received: 0,
@@ -114,7 +114,7 @@ impl CheckedBody {
             framing: Framing::Form(decoder),
             rest: Bytes::new(),
             http_trailers: Vec::new(),
-            hash: digests.has_sha256().then(Arc::default),
+            hash: digests.needs_sha256().then(Arc::default),
             digests: Some(Hashing::new(digests)),
             length: None,
             received: 0,
@@ -237,7 +237,7 @@ impl CheckedBody {
                 .detail("MinSizeAllowed", self.allowed.start()));
         }
         if let Some(digests) = self.digests.take() {
-            let digested = digests.finish().await.finish(&trailers)?;
+            let digested = digests.verify(&trailers).await?;
             if let (Some(hash), Some(computed)) = (&self.hash, digested.sha256) {
                 hash.get_or_init(|| computed);
             }

@@ -144,6 +144,13 @@ impl Checksum {
         (value.len() == algorithm.length()).then_some(Self { algorithm, value })
     }
 
+    /// Returns the checksum for a hash that was computed without a [`Hasher`].
+    pub(super) fn of_hash(algorithm: Algorithm, hash: &[u8]) -> Self {
+        assert_eq!(hash.len(), algorithm.length());
+        let value = hash.to_vec();
+        Self { algorithm, value }
+    }
+
     /// Returns how it was computed.
     pub fn algorithm(&self) -> Algorithm {
         self.algorithm
@@ -214,6 +221,12 @@ impl Hasher {
             (Algorithm::XxHash128, None) => Self::XxHash128(Box::default()),
             (_, None) => Self::Sha256(Sha256::new()),
         }
+    }
+
+    /// Returns whether it takes longer than a copy of the bytes.
+    pub fn is_slow(&self) -> bool {
+        use Hasher::{Md5, Sha1, Sha256, Sha512};
+        matches!(self, Sha1(_) | Sha256(_) | Sha512(_) | Md5(_))
     }
 
     /// Adds bytes.

@@ -8,12 +8,8 @@
 use api::headers::Named;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
-use datapath::compute;
 use domain::id::hex;
-use domain::sha256::Sha256;
 use http::HeaderMap;
-use lanes::Md5;
 
 use super::checksum::{Algorithm, Checksum, Hasher};
 use super::error::{Code, Result, S3Error};
@@ -24,16 +20,38 @@ const PREFIX: &str = "x-amz-checksum-";
 /// The header that announces the names in the trailer.
 const TRAILER: &str = "x-amz-trailer";
 
-/// The digests of a body, while it arrives.
+/// The digests that a request announces, or asks for.
 pub struct Digests {
-    md5: Md5,
-    expected_md5: Option<[u8; 16]>,
-    /// The hash that the signature promises, and the running hash of the body.
-    payload: Option<([u8; 32], Sha256)>,
-    checksum: Option<(Expected, Hasher)>,
+    md5: Option<[u8; 16]>,
+    /// The hash that the signature promises.
+    payload: Option<[u8; 32]>,
+    checksum: Option<Expected>,
     /// An additional checksum that is computed for storing, because the client has named its
     /// algorithm but sent no value.
-    computed: Option<(Algorithm, Hasher)>,
+    computed: Option<Algorithm>,
+}
+
+/// The digests that the bytes of a body really have.
+pub struct Computed {
+    /// The MD5.
+    pub md5: [u8; 16],
+    /// The SHA-256, if [`Digests::needs_sha256`].
+    pub sha256: Option<[u8; 32]>,
+    /// The results of [`Digests::other_hashers`].
+    pub others: Vec<Checksum>,
+}
+
+impl Computed {
+    fn checksum(&self, algorithm: Algorithm) -> Checksum {
+        let found = match algorithm {
+            Algorithm::Md5 => Some(Checksum::of_hash(algorithm, &self.md5)),
+            Algorithm::Sha256 => self.sha256.map(|hash| Checksum::of_hash(algorithm, &hash)),
+            _ => (self.others.iter())
+                .find(|other| other.algorithm() == algorithm)
+                .cloned(),
+        };
+        found.expect("each digest that is needed was computed")
+    }
 }
 
 /// The checksum that the client has sent in a header, or has announced for the trailer after the
@@ -48,7 +66,7 @@ enum Expected {
 pub struct Digested {
     /// The ETag, without quotes.
     pub md5: String,
-    /// The hash that was computed for the signature.
+    /// The SHA-256, if it was computed for the signature or the checksum.
     pub sha256: Option<[u8; 32]>,
     /// The checksum that the client has sent or asked for.
     pub checksum: Option<Checksum>,
@@ -58,18 +76,14 @@ impl Digests {
     /// Reads the expected digests from the headers and the signature.
     pub fn expect(headers: &HeaderMap, payload: Payload) -> Result<Self> {
         let payload = match payload {
-            Payload::Digest(expected) => Some((expected, Sha256::new())),
+            Payload::Digest(expected) => Some(expected),
             Payload::Unsigned | Payload::Chunked { .. } => None,
         };
         Ok(Self {
-            md5: Md5::default(),
-            expected_md5: expected_md5(headers)?,
+            md5: expected_md5(headers)?,
             payload,
             computed: None,
-            checksum: expected_checksum(headers)?.map(|expected| {
-                let hasher = Hasher::new(expected.algorithm());
-                (expected, hasher)
-            }),
+            checksum: expected_checksum(headers)?,
         })
     }
 
@@ -85,81 +99,53 @@ impl Digests {
 
     /// Makes the result contain a checksum of this algorithm, if one is given.
     pub fn with(mut self, algorithm: Option<Algorithm>) -> Self {
-        let sent = self.checksum.as_ref().map(|(sent, _)| sent.algorithm());
-        self.computed = algorithm
-            .filter(|_| algorithm != sent)
-            .map(|algorithm| (algorithm, Hasher::new(algorithm)));
+        let sent = self.checksum.as_ref().map(Expected::algorithm);
+        self.computed = algorithm.filter(|_| algorithm != sent);
         self
     }
 
-    /// Returns whether the result will have a SHA-256.
-    pub fn has_sha256(&self) -> bool {
-        self.payload.is_some()
+    fn algorithms(&self) -> impl Iterator<Item = Algorithm> {
+        let sent = self.checksum.as_ref().map(Expected::algorithm);
+        sent.into_iter().chain(self.computed)
     }
 
-    /// Adds bytes of the body.
-    pub fn update(&mut self, bytes: &[u8]) {
-        self.md5.update(bytes);
-        self.update_others(bytes);
+    /// Returns whether the signature or a checksum needs the SHA-256 of the body.
+    pub fn needs_sha256(&self) -> bool {
+        self.payload.is_some() || self.algorithms().any(|of| of == Algorithm::Sha256)
     }
 
-    /// Does the same as [`Self::update`]. For many bytes, it uses other threads: one for the MD5,
-    /// and one for the rest.
-    pub async fn with_frames(mut self, frames: Vec<Bytes>) -> Self {
-        let bytes = frames.iter().map(Bytes::len).sum();
-        if compute::is_inline(bytes) {
-            frames.iter().for_each(|frame| self.update(frame));
-            return self;
-        }
-        let md5 = compute::md5(std::mem::take(&mut self.md5), frames.clone());
-        let has_others =
-            self.payload.is_some() || self.checksum.is_some() || self.computed.is_some();
-        let others = compute::run(if has_others { bytes } else { 0 }, move || {
-            frames.iter().for_each(|frame| self.update_others(frame));
-            self
-        });
-        let (md5, others) = tokio::join!(md5, others);
-        Self { md5, ..others }
-    }
-
-    fn update_others(&mut self, bytes: &[u8]) {
-        if let Some((_, hash)) = &mut self.payload {
-            hash.update(bytes);
-        }
-        if let Some((_, hasher)) = &mut self.checksum {
-            hasher.update(bytes);
-        }
-        if let Some((_, hasher)) = &mut self.computed {
-            hasher.update(bytes);
-        }
+    /// Returns hashers for the checksums that are neither the MD5 nor the SHA-256.
+    pub fn other_hashers(&self) -> Vec<Hasher> {
+        let is_other = |of: &Algorithm| !matches!(of, Algorithm::Md5 | Algorithm::Sha256);
+        self.algorithms()
+            .filter(is_other)
+            .map(Hasher::new)
+            .collect()
     }
 
     /// Compares all digests at the end of the body. `trailers` are the headers behind it.
-    pub fn finish(self, trailers: &[(String, String)]) -> Result<Digested> {
+    pub fn verify(self, found: &Computed, trailers: &[(String, String)]) -> Result<Digested> {
         self.refuse_unexpected(trailers)?;
-        let md5 = self.md5.finish();
-        if let Some(expected) = self.expected_md5.filter(|expected| *expected != md5) {
+        if let Some(expected) = self.md5.filter(|expected| *expected != found.md5) {
             // Like AWS, write the expected digest in hex, and the calculated one in base64.
             return Err(S3Error::from(Code::BadDigest)
                 .detail("ExpectedDigest", hex(&expected))
-                .detail("CalculatedDigest", STANDARD.encode(md5)));
+                .detail("CalculatedDigest", STANDARD.encode(found.md5)));
         }
-        let payload = self
-            .payload
-            .map(|(expected, hash)| (expected, hash.finalize()));
-        if let Some((expected, found)) = payload
-            && expected != found
-        {
-            return Err(S3Error::from(Code::XAmzContentSHA256Mismatch)
-                .detail("ClientComputedContentSHA256", hex(&expected))
-                .detail("S3ComputedContentSHA256", hex(&found)));
+        if let Some(expected) = self.payload {
+            let found = found.sha256.expect("a signed body has a SHA-256");
+            if expected != found {
+                return Err(S3Error::from(Code::XAmzContentSHA256Mismatch)
+                    .detail("ClientComputedContentSHA256", hex(&expected))
+                    .detail("S3ComputedContentSHA256", hex(&found)));
+            }
         }
 
         let checksum = match self.checksum {
             None => None,
-            Some((expected, hasher)) => {
+            Some(expected) => {
                 let algorithm = expected.algorithm();
-                let found = hasher.finish();
+                let found = found.checksum(algorithm);
                 if expected.value(trailers)? != found {
                     let message = format!("The body does not match {}.", algorithm.header());
                     return Err(S3Error::new(Code::BadDigest, message));
@@ -167,13 +153,11 @@ impl Digests {
                 Some(found)
             }
         };
+        let computed = self.computed.map(|algorithm| found.checksum(algorithm));
         Ok(Digested {
-            md5: hex(&md5),
-            sha256: payload.map(|(_, found)| found),
-            checksum: self
-                .computed
-                .map(|(_, hasher)| hasher.finish())
-                .or(checksum),
+            md5: hex(&found.md5),
+            sha256: found.sha256,
+            checksum: computed.or(checksum),
         })
     }
 
@@ -181,7 +165,7 @@ impl Digests {
     /// before the body, because the bytes are not kept.
     fn refuse_unexpected(&self, trailers: &[(String, String)]) -> Result<()> {
         let mut announced = match &self.checksum {
-            Some((Expected::Trailer(algorithm), _)) => Some(algorithm.header()),
+            Some(Expected::Trailer(algorithm)) => Some(algorithm.header()),
             _ => None,
         };
         for (name, _) in trailers {
@@ -300,13 +284,18 @@ fn parse(algorithm: Algorithm, value: &str) -> Result<Checksum> {
 
 #[cfg(test)]
 mod tests {
+    use domain::sha256::Sha256;
+    use futures_util::FutureExt;
+
     use super::*;
+    use crate::wire::hashing::Hashing;
     use crate::wire::sigv4::tests::headers;
 
     /// The headers of a request.
     type Headers<'a> = &'a [(&'static str, &'a str)];
 
     const BODY: &[u8] = b"123456789";
+    const SHA256: &str = "FeKw08M4keuw8e9gnsQZQgwg4yDOlMZfvIwzEkSOsiU=";
     const MD5: &str = "25f9e794323b453885f5181f1b624d0b";
 
     fn check(
@@ -314,14 +303,18 @@ mod tests {
         payload: Payload,
         trailer: &str,
     ) -> std::result::Result<Digested, Code> {
-        let mut digests = Digests::expect(&headers(pairs), payload).map_err(|error| error.code)?;
-        BODY.chunks(4).for_each(|part| digests.update(part));
+        let digests = Digests::expect(&headers(pairs), payload).map_err(|error| error.code)?;
+        let mut hashing = Hashing::new(digests);
+        for part in BODY.chunks(4) {
+            hashing.add(part.into()).now_or_never().unwrap();
+        }
         let trailers: Vec<_> = trailer
             .split(' ')
             .filter_map(|line| line.split_once(':'))
             .map(|(name, value)| (name.into(), value.into()))
             .collect();
-        digests.finish(&trailers).map_err(|error| error.code)
+        let verified = hashing.verify(&trailers).now_or_never().unwrap();
+        verified.map_err(|error| error.code)
     }
 
     #[test]
@@ -342,6 +335,11 @@ mod tests {
             (&[("x-amz-checksum-crc32", "y/Q5Jg==")], unsigned, "", Ok("y/Q5Jg==")),
             (&[("x-amz-checksum-crc32", "AAAAAA==")], unsigned, "", Err(Code::BadDigest)),
             (&[("x-amz-checksum-crc32", "AAAA")], unsigned, "", Err(Code::BadDigest)),
+            (&[("x-amz-checksum-md5", "JfnnlDI7RTiF9RgfG2JNCw==")], unsigned, "", Ok("JfnnlDI7RTiF9RgfG2JNCw==")),
+            (&[("x-amz-checksum-md5", "AAAAAAAAAAAAAAAAAAAAAA==")], unsigned, "", Err(Code::BadDigest)),
+            (&[("x-amz-checksum-sha256", SHA256)], unsigned, "", Ok(SHA256)),
+            (&[("x-amz-checksum-sha256", SHA256)], wrong, "", Err(Code::XAmzContentSHA256Mismatch)),
+            (&[("x-amz-checksum-sha256", "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=")], right, "", Err(Code::BadDigest)),
             (&[("x-amz-checksum-md4", "AAAA")], unsigned, "", Err(Code::InvalidRequest)),
             (&[("x-amz-checksum-crc32", "y/Q5Jg=="), ("x-amz-checksum-crc32c", "4waSgw==")], unsigned, "", Err(Code::InvalidRequest)),
             (&[("x-amz-checksum-crc32", "y/Q5Jg=="), ("x-amz-sdk-checksum-algorithm", "SHA1")], unsigned, "", Err(Code::InvalidRequest)),

@@ -16,8 +16,7 @@ use testkit::entropy::random_bytes;
 
 use super::frames::{self, FRAME_BYTES, HEADER_BYTES, Header};
 use super::{
-    BodyForm, Cuts, FrameMemory, Framing, Payload, PayloadStream, Probed, compress_again, probe,
-    read,
+    BodyForm, Cuts, FrameMemory, Payload, PayloadStream, Probed, compress_again, probe, read,
 };
 use crate::error::{BodyError, FrameError, ObjectError};
 use crate::incoming::{Frames, Incoming};
@@ -83,7 +82,7 @@ impl Object {
 
     async fn add(&mut self, body: Frames<'_>, length: u64) -> Result<(), ObjectError> {
         let memory = FrameMemory::new(BUDGET);
-        let (stored, longest) = match probe(incoming(body), length, Framing::PLAIN, &memory).await?
+        let (stored, longest) = match probe(incoming(body), length, Cuts::Anywhere, &memory).await?
         {
             Probed::Unchanged(bytes) => (bytes, None),
             Probed::Compressed(frames, longest) => (frames, Some(longest.0)),
@@ -194,18 +193,8 @@ async fn the_content_alone_decides_what_is_stored() {
 /// Returns the stored bytes of a compressed body, as an upload cuts them into chunks of 4 MiB.
 async fn chunks_of(original: &[u8], cuts: Cuts) -> Vec<Bytes> {
     let mut body = stream::iter(pieces::<BodyError>(original, 300_000));
-    let framing = Framing {
-        cuts,
-        is_from_client: true,
-    };
     let length = original.len() as u64;
-    let probed = probe(
-        incoming(&mut body),
-        length,
-        framing,
-        &FrameMemory::new(BUDGET),
-    )
-    .await;
+    let probed = probe(incoming(&mut body), length, cuts, &FrameMemory::new(BUDGET)).await;
     let Ok(Probed::Compressed(mut frames, _)) = probed else {
         panic!("the body was not compressed");
     };
@@ -278,12 +267,12 @@ async fn the_first_frame_decides_while_samples_have_no_memory() {
     let mut bodies = [(); 3].map(|()| stream::iter(pieces::<BodyError>(&archive, 1 << 20)));
     let [first, second, third] = &mut bodies;
 
-    let first = probe(incoming(first), length, Framing::PLAIN, &memory).await;
+    let first = probe(incoming(first), length, Cuts::Anywhere, &memory).await;
     assert!(matches!(first, Ok(Probed::Compressed(..))));
-    let second = probe(incoming(second), length, Framing::PLAIN, &memory).await;
+    let second = probe(incoming(second), length, Cuts::Anywhere, &memory).await;
     assert!(matches!(second, Ok(Probed::Unchanged(_))));
     drop(first);
-    let third = probe(incoming(third), length, Framing::PLAIN, &memory).await;
+    let third = probe(incoming(third), length, Cuts::Anywhere, &memory).await;
     assert!(matches!(third, Ok(Probed::Compressed(..))));
 }
 
@@ -346,7 +335,7 @@ async fn uploads_beyond_the_memory_limit_are_stored_unchanged() {
     let mut running = Vec::new();
     for body in &mut bodies {
         running.push(
-            probe(incoming(body), 1 << 20, Framing::PLAIN, &memory)
+            probe(incoming(body), 1 << 20, Cuts::Anywhere, &memory)
                 .await
                 .unwrap(),
         );

@@ -50,31 +50,12 @@ pub(crate) enum Cuts {
     SectionsAndTable,
 }
 
-/// How the frames of a body are produced. Neither field changes their bytes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Framing {
-    pub cuts: Cuts,
-    /// Whether a client sends the body, whose MD5 is computed meanwhile.
-    pub is_from_client: bool,
-}
-
-impl Framing {
-    /// For a body that is only needed as one run of bytes.
-    pub const PLAIN: Self = Self {
-        cuts: Cuts::Anywhere,
-        is_from_client: false,
-    };
-
-    /// Encodes a frame on one of the threads for long computations.
-    fn encode_later(self, number: u64, original: Bytes) -> BoxFuture<'static, Bytes> {
-        let bytes = original.len();
-        let job = move || frames::encode(number, &original);
-        if self.is_from_client {
-            Box::pin(compute::compress(bytes, job))
-        } else {
-            Box::pin(compute::run(bytes, job))
-        }
-    }
+/// Encodes a frame on one of the threads for long computations.
+fn encode_later(number: u64, original: Bytes) -> BoxFuture<'static, Bytes> {
+    let bytes = original.len();
+    Box::pin(compute::run(bytes, move || {
+        frames::encode(number, &original)
+    }))
 }
 
 /// Limits the memory of the frames that uploads are receiving or compressing.
@@ -119,7 +100,7 @@ pub(crate) enum Probed<'a> {
 pub(crate) async fn probe<'a>(
     body: Incoming<'a>,
     length: u64,
-    framing: Framing,
+    cuts: Cuts,
     memory: &FrameMemory,
 ) -> Result<Probed<'a>, ObjectError> {
     let mut original = Original::new(body, length);
@@ -154,7 +135,7 @@ pub(crate) async fn probe<'a>(
         Ok(frame) => Ok(Compressor::start(
             original,
             frame,
-            framing,
+            cuts,
             reservation,
             memory,
         )),
@@ -176,9 +157,9 @@ pub(crate) async fn compress_again<'a>(
     let reservation = memory.first.try_reserve(original.frame_bytes(), 0);
     let reservation = reservation.ok_or(ObjectError::Busy { waited_s: 0 })?;
     let first = original.next_frame().await?;
-    let first = Framing::PLAIN.encode_later(0, first).await;
+    let first = encode_later(0, first).await;
     let (Probed::Compressed(frames, _) | Probed::Unchanged(frames)) =
-        Compressor::start(original, first, Framing::PLAIN, reservation, memory);
+        Compressor::start(original, first, Cuts::Anywhere, reservation, memory);
     Ok(frames)
 }
 
@@ -327,7 +308,7 @@ struct Compressor<'a> {
     /// The length of the frames that were returned so far.
     offset: u64,
     table: Vec<u8>,
-    framing: Framing,
+    cuts: Cuts,
     /// The offset of the last mark, or 0 if there was none.
     last_cut: u64,
 }
@@ -336,7 +317,7 @@ impl<'a> Compressor<'a> {
     fn start(
         original: Original<'a>,
         first: Bytes,
-        framing: Framing,
+        cuts: Cuts,
         reservation: Reservation,
         memory: &FrameMemory,
     ) -> Probed<'a> {
@@ -353,7 +334,7 @@ impl<'a> Compressor<'a> {
             further: memory.further.clone(),
             offset,
             table: Vec::new(),
-            framing,
+            cuts,
             last_cut: 0,
         };
         let later = stream::try_unfold(compressor, Self::step)
@@ -368,9 +349,9 @@ impl<'a> Compressor<'a> {
         let returned = ((self.table.len() / ENTRY_BYTES + 1) * FRAME_BYTES) as u64;
         let uncut = self.offset - self.last_cut;
         if returned >= self.original.length {
-            return self.framing.cuts == Cuts::SectionsAndTable && self.last_cut > 0 && uncut > 0;
+            return self.cuts == Cuts::SectionsAndTable && self.last_cut > 0 && uncut > 0;
         }
-        self.framing.cuts != Cuts::Anywhere
+        self.cuts != Cuts::Anywhere
             && returned.is_multiple_of(SECTION_BYTES)
             && uncut >= SHORTEST_CUT_BYTES
     }
@@ -390,7 +371,7 @@ impl<'a> Compressor<'a> {
                 biased;
                 Some(frame) = self.jobs.next() => frame,
                 received = self.original.next_frame(), if may_receive => {
-                    self.jobs.push_back(self.framing.encode_later(number, received?));
+                    self.jobs.push_back(encode_later(number, received?));
                     continue;
                 }
             };

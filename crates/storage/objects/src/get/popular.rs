@@ -179,10 +179,11 @@ impl Download {
             gathered.push(&bytes);
         }
         if bytes.len() == missing
-            && let Some((gathered, _reservations)) = run.entering.take()
+            && let Some((gathered, [loan, share])) = run.entering.take()
         {
             let cache = &self.reader.objects.inner.read_cache;
-            cache.insert(key, vec![gathered.finish()]).await;
+            let bytes = holding(loan, holding(share, gathered.finish()));
+            cache.insert(key, vec![bytes]).await;
         }
 
         if self.left.start + (bytes.len() as u64) < run.end {

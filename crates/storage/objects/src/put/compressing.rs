@@ -7,7 +7,7 @@ use domain::{BucketName, packets};
 use futures_util::stream::BoxStream;
 
 use super::{Api, BodyRequest, Upload};
-use crate::compression::{Cuts, Framing, Probed, probe};
+use crate::compression::{Cuts, Probed, probe};
 use crate::error::{BodyError, ObjectError};
 use crate::incoming::{Frames, Incoming};
 use crate::service::Objects;
@@ -63,7 +63,7 @@ impl Objects {
     ) -> Result<Option<BoxStream<'b, Result<Bytes, BodyError>>>, ObjectError> {
         let inner = &self.inner;
         let body = Incoming::new(body, inner.settings.stall_timeout, inner.memory.clone());
-        let probed = probe(body, length, Framing::PLAIN, &inner.frame_memory);
+        let probed = probe(body, length, Cuts::Anywhere, &inner.frame_memory);
         Ok(match probed.await? {
             Probed::Unchanged(_) => None,
             Probed::Compressed(frames, _) => Some(frames),
@@ -97,11 +97,7 @@ impl Upload<'_> {
             Some(_) => Cuts::Sections,
             None => Cuts::SectionsAndTable,
         };
-        let framing = Framing {
-            cuts,
-            is_from_client: !self.is_rewrite(),
-        };
-        match probe(body, length, framing, &inner.frame_memory).await? {
+        match probe(body, length, cuts, &inner.frame_memory).await? {
             Probed::Unchanged(bytes) => Ok(bytes),
             Probed::Compressed(frames, longest) => {
                 self.original_bytes = Some(length);

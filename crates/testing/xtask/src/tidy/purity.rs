@@ -14,6 +14,7 @@ const LIBRARIES: &[&str] = &[
     "md-5",
     "sha2",
     "aws-lc-rs",
+    "aws-lc-sys",
     "hmac",
     "crc-fast",
     "bytes",

@@ -107,7 +107,7 @@ const UNCHECKED_LOCKS: &[(&[&str], &[&str])] = &[
         &[
             "disk_threads.rs",
             "log_queue.rs",
-            "datapath/src/compute.rs",
+            "datapath/src/compute/queue.rs",
             "watchdog/tests.rs",
         ],
     ),

@@ -35,10 +35,10 @@ impl BucketTarget {
 impl BackupTarget for BucketTarget {
     async fn put(&self, path: &str, bytes: Bytes) -> Result<()> {
         let length = bytes.len() as u64;
-        let md5 = datapath::compute::md5(Default::default(), vec![bytes.clone()]).await;
+        let md5 = datapath::compute::md5(bytes.clone()).await;
         match self
             .remote
-            .put(&self.name, &self.key(path), bytes, &md5.finish())
+            .put(&self.name, &self.key(path), bytes, &md5)
             .await
         {
             Err(error) if is_full(&error) => Err(error).context(TargetFull(length)),

@@ -6,13 +6,16 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 
+use datapath::compute::{Algorithm, Hasher, LANES, Message, hash_side_by_side};
 use domain::ChunkId;
 use domain::cdc::{Cutter, Profile};
 use domain::chunking::{ChunkMode, DEFAULT_CHUNK_BYTES};
 use domain::etag::{EtagHasher, chunks_of};
 use domain::id::hex;
-use md5::{Digest, Md5};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::Entry;
 use super::upload::part_bytes;
@@ -20,6 +23,28 @@ use crate::parts::{MD5_DIGITS, MIN_PART, USUAL_PART, is_md5, tag_of_parts};
 
 /// The length of the parts that the tools of AWS send.
 const AWS_PART: u64 = 8 << 20;
+
+/// The bytes that are read from one part at a time. Shorter reads would keep a hard disk seeking
+/// between the parts.
+const READ_BYTES: u64 = 1 << 20;
+
+/// The same for a file with one part, which is read sequentially.
+const SEQUENTIAL_READ_BYTES: u64 = 64 << 10;
+
+/// Limits the files whose parts a sync hashes at once, and so their buffers to 32 MiB.
+static FILES_WITH_PARTS: Semaphore = Semaphore::const_new(4);
+
+/// Waits until a file may be compared with this ETag. The permit must be kept meanwhile.
+pub(super) async fn wait_for_buffers(etag: &str) -> Option<SemaphorePermit<'static>> {
+    if !has_parts(etag) {
+        return None;
+    }
+    FILES_WITH_PARTS.acquire().await.ok()
+}
+
+fn has_parts(etag: &str) -> bool {
+    etag.find('-') == Some(MD5_DIGITS)
+}
 
 /// Returns whether a file is known to have the content of an object with this size and ETag.
 pub fn has_etag(file: &File, bytes: u64, etag: String) -> io::Result<bool> {
@@ -32,19 +57,17 @@ pub(super) fn is_equal(mut file: &File, object: &Entry) -> io::Result<bool> {
         return Ok(false);
     }
     if is_md5(etag) {
-        return Ok(md5(file)? == *etag);
+        return Ok(md5_of_parts(file, bytes, u64::MAX)? == [etag.as_str()]);
     }
 
     let count = chunks_of(etag);
-    if etag.find('-') == Some(MD5_DIGITS) {
+    if has_parts(etag) {
         let sizes = [part_bytes(bytes), AWS_PART, MIN_PART, USUAL_PART];
         for size in sizes
             .into_iter()
             .filter(|size| bytes.div_ceil(*size) == count)
         {
-            file.rewind()?;
-            let tags = (0..count).map(|_| md5(file.take(size)));
-            if tag_of_parts(&tags.collect::<io::Result<Vec<_>>>()?) == *etag {
+            if tag_of_parts(&md5_of_parts(file, bytes, size)?) == *etag {
                 return Ok(true);
             }
         }
@@ -62,15 +85,42 @@ pub(super) fn is_equal(mut file: &File, object: &Entry) -> io::Result<bool> {
     Ok(false)
 }
 
-fn md5(mut reader: impl Read) -> io::Result<String> {
-    let mut digest = Md5::new();
-    let mut buffer = [0; 32 << 10];
-    loop {
-        match reader.read(&mut buffer)? {
-            0 => return Ok(hex(&digest.finalize())),
-            count => digest.update(&buffer[..count]),
+/// Returns the MD5 of each part of a file with `bytes`, whose parts are hashed side by side. An
+/// empty file has one part.
+fn md5_of_parts(file: &File, bytes: u64, part_bytes: u64) -> io::Result<Vec<String>> {
+    let range =
+        |nth: u64| nth * part_bytes..bytes.min((nth * part_bytes).saturating_add(part_bytes));
+    let ranges: Vec<_> = (0..bytes.div_ceil(part_bytes).max(1)).map(range).collect();
+    let read_bytes = if ranges.len() > 1 {
+        READ_BYTES
+    } else {
+        SEQUENTIAL_READ_BYTES
+    };
+    let mut buffers = vec![Vec::new(); LANES];
+    let mut tags = Vec::new();
+    for group in ranges.chunks(LANES) {
+        let begin = |range: &Range<u64>| (Hasher::new(Algorithm::Md5), range.clone());
+        let mut parts: Vec<_> = group.iter().map(begin).collect();
+        while parts.iter().any(|(_, left)| !left.is_empty()) {
+            let mut messages = Vec::new();
+            for ((hasher, left), input) in parts.iter_mut().zip(&mut buffers) {
+                input.resize((left.end - left.start).min(read_bytes) as usize, 0);
+                file.read_exact_at(input, left.start)?;
+                left.start += input.len() as u64;
+                messages.push(Message { hasher, input });
+            }
+            hash_side_by_side(messages);
         }
+        tags.extend(
+            parts
+                .into_iter()
+                .map(|(hasher, _)| hex(&hasher.finish::<16>())),
+        );
     }
+    if file.metadata()?.len() != bytes {
+        return Err(io::Error::other("the file has changed while it was read"));
+    }
+    Ok(tags)
 }
 
 /// Returns whether a file of `bytes` bytes can have this number of chunks.
@@ -128,6 +178,34 @@ mod tests {
         domain::cdc::cuts(&bytes, Profile::DEFAULT)
             .for_each(|cut| hasher.add(&ChunkId::of(&bytes[cut])));
         assert_eq!(tag(&bytes, ChunkMode::ContentDefined), hasher.finish());
+    }
+
+    #[test]
+    fn each_part_gets_its_own_md5() {
+        use md5::{Digest, Md5};
+        let content: Vec<u8> = (0..3_000_001_u32)
+            .map(|at| (at % 251 + at / 9973) as u8)
+            .collect();
+        // More parts than lanes, parts that need several reads, and a short last part.
+        for (bytes, part_bytes) in [
+            (3_000_001, 250_007),
+            (3_000_001, 1_400_000),
+            (90, 30),
+            (5, 99),
+        ] {
+            let (file, content) = (tempfile::tempfile().unwrap(), &content[..bytes]);
+            file.write_all_at(content, 0).unwrap();
+            let expected = content
+                .chunks(part_bytes)
+                .map(|part| hex(&Md5::digest(part)));
+            let found = md5_of_parts(&file, bytes as u64, part_bytes as u64).unwrap();
+            assert_eq!(found, Vec::from_iter(expected), "{bytes} {part_bytes}");
+        }
+        let grown = tempfile::tempfile().unwrap();
+        grown.write_all_at(b"longer", 0).unwrap();
+        assert!(md5_of_parts(&grown, 4, 99).is_err());
+        let empty = tempfile::tempfile().unwrap();
+        assert!(has_etag(&empty, 0, hex(&Md5::digest(b""))).unwrap());
     }
 
     #[test]

@@ -249,6 +249,7 @@ impl Worker {
             _ => return present.etag == item.entry.etag && present.bytes == item.entry.bytes,
         };
         let object = object.clone();
+        let _buffers = etag::wait_for_buffers(&object.etag).await;
         let compared = with_file(directory, name, move |directory, name| {
             Ok(etag::is_equal(&directory.open(name)?, &object)?)
         });

@@ -50,6 +50,10 @@ fn of_requests() -> Vec<Benchmark> {
             peers::with_own_network("coded", || block_on(peers::compare(Setup::Coded)))
         })
         .needs(&[Need::Namespaces]),
+        Benchmark::new("speed::six", "one server with 4+2, and MinIO", || {
+            peers::with_own_network("six", || block_on(peers::compare(Setup::SixDisks)))
+        })
+        .needs(&[Need::Namespaces]),
         Benchmark::new("speed::no_tls", "4+2 and MinIO, without any TLS", || {
             peers::with_own_network("no_tls", || block_on(peers::compare(Setup::CodedPlain)))
         })
@@ -80,6 +84,17 @@ fn others() -> Vec<Benchmark> {
     vec![
         Benchmark::new("speed::jobs", "restic and pyarrow", peers::compare_jobs)
             .needs(&[Need::Program("restic")]),
+        Benchmark::new("speed::clients", "features through real clients", || {
+            peers::with_own_network("clients", || block_on(peers::clients::run()))
+        })
+        .needs(&[
+            Need::Namespaces,
+            Need::Program("minio"),
+            Need::Program("mc"),
+            Need::Program("aws"),
+            Need::Program("rclone"),
+            Need::Program("s5cmd"),
+        ]),
         Benchmark::new("speed::counts", "the work of a small request", || {
             block_on(counts::run())
         })
@@ -89,9 +104,6 @@ fn others() -> Vec<Benchmark> {
         }),
         Benchmark::new("speed::long_links", "a round trip of 20 ms", || {
             block_on(limits::long_links())
-        }),
-        Benchmark::new("speed::beside_uploads", "small gets under load", || {
-            block_on(limits::beside_uploads())
         }),
         Benchmark::new("speed::idle", "the writes of an idle server", || {
             block_on(limits::idle())

@@ -8,6 +8,7 @@
 
 mod aged;
 pub mod backup;
+pub mod clients;
 pub mod compression;
 mod connection;
 mod content;
@@ -204,8 +205,13 @@ fn state_goal(row: Row, setup: Setup, medians: &Medians) {
     let wanted = match setup {
         Setup::One | Setup::Tls => goals[0],
         Setup::Three => goals[1],
-        // The goal is lower, because in this set-up only kvfs uses TLS between its servers.
-        Setup::Coded => 0.9,
+        Setup::SixDisks if row == Row::LargePut => 2.0,
+        // Only kvfs uses TLS between its servers in this set-up.
+        Setup::Coded if row == Row::LargePut => 1.25,
+        Setup::Coded if row == Row::Stream => 1.1,
+        Setup::Coded if row == Row::LargeGet => 1.2,
+        Setup::SixDisks | Setup::Coded => 1.0,
+        Setup::CodedTls if row == Row::LargePut => 1.6,
         Setup::CodedPlain | Setup::CodedTls => 1.2,
     };
     if row == Row::Memory {

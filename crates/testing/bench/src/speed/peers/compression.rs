@@ -10,7 +10,8 @@ use super::{content, measure_rows, options, with_own_network};
 
 const ROWS: [Row; 4] = [Row::LargePut, Row::FirstGet, Row::PopularGet, Row::Space];
 
-const OTHERS: [Program; 3] = [
+const OTHERS: [Program; 4] = [
+    Program::LastRelease,
     Program::KvfsUncompressed,
     Program::Minio,
     Program::MinioCompressed,
@@ -21,7 +22,7 @@ type Goal = (Row, Program, f64);
 
 /// The goals for text. The last one applies only to a single server.
 const TEXT_GOALS: [Goal; 5] = [
-    (Row::LargePut, Program::MinioCompressed, 1.0),
+    (Row::LargePut, Program::MinioCompressed, 1.25),
     (Row::FirstGet, Program::MinioCompressed, 1.0),
     (Row::Space, Program::MinioCompressed, 1.0),
     (Row::PopularGet, Program::Minio, 1.5),

@@ -8,7 +8,7 @@ use harness::report::goal;
 use super::load::Operation::{Get, Put};
 use super::load::{Load, Operation};
 use super::options::count;
-use super::rows::{LARGE, SMALL, until_ready};
+use super::rows::{LARGE, until_ready};
 use super::stores::{Shape, Store};
 use crate::speed::{RUNS, median};
 
@@ -16,9 +16,6 @@ const LENGTH: Duration = Duration::from_secs(3);
 
 /// Time in which a load reaches its steady state.
 const WARM_UP: Duration = Duration::from_secs(1);
-
-/// The numbers of the objects that [`until_ready`] has stored.
-const EXISTING: std::ops::Range<u64> = 0..30;
 
 pub(super) fn load(operation: Operation, size: u64, connections: usize) -> Load {
     Load {
@@ -90,22 +87,6 @@ pub async fn slow_disks() -> Result<()> {
             .per_second;
     }
     compare("puts of 65 KiB against 64 KiB", rates, "a second", 0.8);
-    store.stop().await
-}
-
-/// Measures how much uploads delay small requests.
-pub async fn beside_uploads() -> Result<()> {
-    let store = start(Shape::default()).await?;
-    let mut get = load(Get, SMALL, 1);
-    get.objects = EXISTING;
-    let alone = 1e3 / get.clone().run(&store.endpoint).await?.per_second;
-    let beside = ms_beside(&store, get, load(Put, LARGE, 4)).await?;
-    compare(
-        "a small get beside four uploads, against alone",
-        [beside, alone],
-        "ms",
-        3.0,
-    );
     store.stop().await
 }
 

@@ -1,5 +1,7 @@
 //! The rows of the comparison, and one run of them on a new store.
 
+mod further;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -48,6 +50,10 @@ pub enum Row {
     LargeGet,
     PopularGet,
     ColdGet,
+    EncryptedGet,
+    PutBesideGets,
+    PutBesideLoops,
+    P99BesidePuts,
     Percentile,
     SingleMedian,
     SingleP99,
@@ -66,7 +72,7 @@ impl Row {
         use Row::*;
         let small: &[Self] = match setup {
             // kvfs stores small objects as copies even with 4+2, so two rows are enough.
-            Setup::Coded | Setup::CodedPlain | Setup::CodedTls => &[Put, Get],
+            Setup::SixDisks | Setup::Coded | Setup::CodedPlain | Setup::CodedTls => &[Put, Get],
             Setup::Tls => &[Put, Get, Percentile, Memory],
             Setup::One | Setup::Three => &[
                 Put, SignedPut, Get, SinglePut, SingleGet, Head, Delete, LongerPut, MediumPut,
@@ -80,6 +86,9 @@ impl Row {
         rows.extend([
             LargePut, Stream, Upload, FirstGet, SecondGet, LargeGet, PopularGet, ColdGet,
         ]);
+        if matches!(setup, Setup::One | Setup::Coded) {
+            rows.extend([EncryptedGet, PutBesideGets, PutBesideLoops, P99BesidePuts]);
+        }
         rows
     }
 
@@ -105,6 +114,10 @@ impl Row {
             Self::SecondGet =>  ("second GET of 64 MiB × 8",           "MiB/s", [1.0, 1.0]),
             Self::FirstGet =>   ("first GET of 64 MiB × 8",            "MiB/s", [1.0, 1.0]),
             Self::ColdGet =>    ("cold GET of 64 MiB × 8",             "MiB/s", [1.0, 1.0]),
+            Self::EncryptedGet => ("GET 16 MiB with SSE-S3 × 8",       "MiB/s", [1.0, 1.0]),
+            Self::PutBesideGets => ("PUT 16 MiB × 4 beside small gets", "MiB/s", [1.0, 1.0]),
+            Self::PutBesideLoops => ("PUT 64 MiB × 4 beside busy loops", "MiB/s", [1.0, 1.0]),
+            Self::P99BesidePuts => ("99th percentile of GET 4 KiB × 1 beside large puts", "µs", [1.0, 1.0]),
             Self::Percentile => ("99th percentile of PUT 4 KiB × 16",  "ms",    [1.0, 1.0]),
             Self::SingleMedian => ("median of PUT 4 KiB × 1",          "µs",    [0.5, 0.5]),
             Self::SingleP99 =>  ("99th percentile of PUT 4 KiB × 1",   "µs",    [1.0, 1.0]),
@@ -206,6 +219,7 @@ impl Run<'_> {
         self.values.insert(Row::Memory, self.store.memory_mib()?);
         self.small().await?;
         self.large().await?;
+        self.beside_others().await?;
         if self.wants_any(&[Row::Backup, Row::Restore]) {
             let [backup, restore] = jobs::restic(self.store).await?;
             self.values
@@ -213,6 +227,11 @@ impl Run<'_> {
         }
         if self.wants_any(&[Row::Scan]) {
             self.values.insert(Row::Scan, jobs::scan(self.store).await?);
+        }
+        // This row comes last, because it changes the bucket.
+        let can_encrypt = !matches!(self.program, Program::Seaweed | Program::Garage);
+        if self.wants_any(&[Row::EncryptedGet]) && can_encrypt {
+            self.encrypted_gets().await?;
         }
         Ok(())
     }
@@ -374,7 +393,7 @@ impl Run<'_> {
     async fn row(&mut self, row: Row, mut load: Load, objects: &Range<u64>) -> Result<Measured> {
         let (name, unit, _) = row.about();
         load.objects = objects.clone();
-        let factor = if load.size == LARGE { LARGE >> 20 } else { 1 };
+        let factor = if unit == "MiB/s" { load.size >> 20 } else { 1 };
         let (before, written) = (self.store.processor_ms()?, self.store.written_bytes()?);
         let measured = load.run(&self.store.endpoint).await.context(name)?;
         let each_ms = (self.store.processor_ms()? - before) / measured.count as f64;

@@ -26,6 +26,9 @@ use super::hard_disk::HardDisk;
 const KEY_ID: &str = "GK00112233445566778899aabb";
 const SECRET: &str = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
 
+/// The name of the key with which MinIO encrypts objects, and the key in base64.
+const MINIO_KMS_KEY: &str = "bench:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
+
 /// An additional address of the loopback interface. MinIO needs it, because it refuses a cluster of
 /// several servers in 127.0.0.0/8.
 pub const OTHER_HOST: &str = "10.99.0.1";
@@ -53,6 +56,8 @@ pub struct Shape {
 pub enum Setup {
     /// One server with one disk.
     One,
+    /// One server with six disks, and 4+2.
+    SixDisks,
     /// Three servers with three copies. MinIO has no copies, and is set up as in [`Self::Coded`].
     Three,
     /// Three servers with two disks each, for which kvfs chooses 4+2.
@@ -125,7 +130,7 @@ impl Program {
 
 impl Setup {
     fn is_coded(self) -> bool {
-        matches!(self, Self::Coded | Self::CodedPlain | Self::CodedTls)
+        !matches!(self, Self::One | Self::Three | Self::Tls)
     }
 
     fn has_tls(self) -> bool {
@@ -133,10 +138,9 @@ impl Setup {
     }
 
     pub fn servers(self) -> usize {
-        if self == Self::Three || self.is_coded() {
-            3
-        } else {
-            1
+        match self {
+            Self::One | Self::SixDisks | Self::Tls => 1,
+            Self::Three | Self::Coded | Self::CodedPlain | Self::CodedTls => 3,
         }
     }
 }
@@ -214,7 +218,11 @@ impl Store {
                 let shape = Shape {
                     is_last_release: program == Program::LastRelease,
                     servers: setup.servers(),
-                    disks: if setup.is_coded() { 2 } else { 0 },
+                    disks: if setup.is_coded() {
+                        6 / setup.servers()
+                    } else {
+                        0
+                    },
                     settings: match setup {
                         Setup::CodedPlain => &[("KVFS_CLUSTER_TLS", "false")],
                         _ => &[],
@@ -523,11 +531,12 @@ impl Store {
             ("MINIO_UPDATE", "off"),
             ("MINIO_BROWSER", "off"),
             ("MINIO_CALLHOME_ENABLE", "off"),
+            ("MINIO_KMS_SECRET_KEY", MINIO_KMS_KEY),
             // Lets MinIO have all its disks on one file system.
             ("MINIO_CI_CD", "1"),
         ];
         let servers = self.setup.servers();
-        if servers == 1 && self.hard_disks.is_empty() {
+        if servers == 1 && self.hard_disks.is_empty() && !self.setup.is_coded() {
             let (port, tls) = (self.s3_port()?, self.with_tls("--certs-dir tls"));
             let arguments = format!("server --quiet --address 127.0.0.1:{port} {tls} d0");
             return self.spawn("minio", &arguments, &variables);

@@ -280,9 +280,11 @@ def check_surplus_requests() -> None:
     s3.create_bucket(Bucket="docs")
     for line, expected in ("POST /v1/session/zip", "try again"), ("POST /docs?delete", "<Code>SlowDown<"):
         with contextlib.ExitStack() as held:
-            connections = [held.enter_context(connect(HOST)) for _ in range(20)]
-            for connection in connections:
-                connection.sendall(head(line, 1_000_000, {}) + b"x" * 999_990)
+            connections = []
+            for _ in range(20):
+                # A connection that stays silent for long is closed, so each is opened when it is needed.
+                connections.append(held.enter_context(connect(HOST)))
+                connections[-1].sendall(head(line, 1_000_000, {}) + b"x" * 999_990)
                 until(lambda: has_read_all(HOST))
             response = http.client.HTTPResponse(connections[0])
             connections[0].sendall(b"x" * 10)

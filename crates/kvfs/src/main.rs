@@ -159,7 +159,7 @@ async fn run(
         variables::warn_about_unknown();
         ignored::refuse_misspelled(role)?;
     }
-    api::background::on_panic(|name| {
+    platform::background::on_panic(|name| {
         tracing::error!(name, "a background loop panicked, which is a bug; stopping");
         bootstrap::watchdog::exit();
     });
@@ -291,7 +291,7 @@ fn report(error: &anyhow::Error) -> ExitCode {
     // If this fails, the exit code still reports the error.
     Filter(log_queue::Stderr).write_all(text.as_bytes()).ok();
     if processes::is_poisoned(error) {
-        return ExitCode::from(api::poison::EXIT_POISONED);
+        return ExitCode::from(platform::poison::EXIT_POISONED);
     }
     ExitCode::from(cli::exit_code(error))
 }

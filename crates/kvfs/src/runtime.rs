@@ -21,8 +21,8 @@ pub fn serve<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     builder.thread_name("worker");
     #[cfg(all(debug_assertions, tokio_unstable))]
     builder
-        .on_before_task_poll(|_| api::workers::mark_worker(true))
-        .on_after_task_poll(|_| api::workers::mark_worker(false));
+        .on_before_task_poll(|_| platform::workers::mark_worker(true))
+        .on_after_task_poll(|_| platform::workers::mark_worker(false));
     run(builder, work)
 }
 
@@ -36,7 +36,7 @@ fn run<T>(mut builder: Builder, work: impl Future<Output = Result<T>>) -> Result
         builder.disable_lifo_slot();
     }
     let runtime = builder
-        .max_blocking_threads(api::workers::SPARE_THREADS)
+        .max_blocking_threads(platform::workers::SPARE_THREADS)
         .enable_all()
         .build()
         .context("starting the runtime")?;
@@ -48,8 +48,8 @@ fn run<T>(mut builder: Builder, work: impl Future<Output = Result<T>>) -> Result
 
 #[cfg(all(test, debug_assertions, tokio_unstable))]
 mod tests {
-    use api::Disk;
     use bootstrap::RealDisk;
+    use platform::Disk;
 
     use super::*;
 
@@ -57,9 +57,9 @@ mod tests {
     fn wait_for_a_disk_under_a_lock_panics() -> Result<()> {
         serve(async {
             let task = tokio::spawn(async {
-                let lock = api::sync::Mutex::new(());
+                let lock = platform::sync::Mutex::new(());
                 let _held = lock.lock();
-                api::workers::blocking(|| ());
+                platform::workers::blocking(|| ());
             });
             assert!(task.await.is_err_and(|error| error.is_panic()));
             Ok(())
@@ -72,8 +72,8 @@ mod tests {
         serve(async {
             let direct = tokio::spawn(async move { list() }).await;
             assert!(direct.is_err_and(|error| error.is_panic()));
-            tokio::spawn(async move { api::workers::blocking(list) }).await??;
-            tokio::spawn(api::disk::run(&RealDisk, list)).await??;
+            tokio::spawn(async move { platform::workers::blocking(list) }).await??;
+            tokio::spawn(platform::disk::run(&RealDisk, list)).await??;
             Ok(())
         })
     }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::keys::NewAccessKey;
+use admin_api::keys::NewAccessKey;
 use bootstrap::Secret;
 use bootstrap::proxies::TrustedProxies;
 use domain::redundancy::StoreRedundancy;

@@ -11,7 +11,7 @@ use consensus::{Formation, FormationConfig, Group};
 use coord::http::{Health, HealthCheck, raft_router};
 
 use crate::config::Member;
-use crate::platform::Platform;
+use crate::process::environment::Platform;
 
 /// The Raft group of this process's coordinator.
 #[derive(Clone)]

@@ -6,15 +6,15 @@ mod former;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use admin_api::endpoints::{ACCESS_KEYS, PUT_ACCESS_KEY};
+use admin_api::keys::{NewAccessKey, access_key_id};
 use anyhow::{Context, Result, ensure};
-use api::endpoints::{ACCESS_KEYS, PUT_ACCESS_KEY};
-use api::keys::{NewAccessKey, access_key_id};
-use api::workers::blocking;
-use api::{Disk, Entropy};
 use bootstrap::client_file::secret_text;
 use bootstrap::client_file::{ClientFile, FIRST_KID};
 use bootstrap::{RealDisk, Secret, secrets};
 use client::HttpAdmin;
+use platform::workers::blocking;
+use platform::{Disk, Entropy};
 use s3::cluster::ADMIN;
 
 /// The file in `secrets` with the first access key.
@@ -105,7 +105,7 @@ impl DataDir {
     pub fn create(&self) -> Result<()> {
         self.refuse_first_format()?;
         let dir = self.secrets();
-        api::disk::make_dir(&*self.disk, &dir)
+        platform::disk::make_dir(&*self.disk, &dir)
             .with_context(|| format!("making {}", dir.display()))?;
         // Create the `UNREGISTERED` file first, so that the key is still registered later if this
         // start is interrupted.
@@ -157,7 +157,7 @@ impl DataDir {
     pub(crate) fn refuse_first_format(&self) -> Result<()> {
         let is_old = |number| {
             let disk_header = self.node(&node_name(number)).join(dn::disk_header::NAME);
-            api::disk::read(&*self.disk, &disk_header)
+            platform::disk::read(&*self.disk, &disk_header)
                 .is_ok_and(|bytes| dn::disk_header::convert_first_format(&bytes).is_some())
         };
         let path = self.path.display();
@@ -180,7 +180,7 @@ impl DataDir {
 
     /// Replaces a file durably. Other users cannot read it.
     pub(crate) fn write(&self, path: &Path, bytes: &[u8]) -> Result<()> {
-        blocking(|| api::disk::replace(&*self.disk, path, bytes))
+        blocking(|| platform::disk::replace(&*self.disk, path, bytes))
             .with_context(|| format!("writing {}", path.display()))?;
         // The umask is not enough in a directory with a default ACL.
         blocking(|| self.disk.make_private(path));

@@ -11,13 +11,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use admin_api::endpoints::responses::DiskCondition;
 use anyhow::{Context, Result};
+use api::ChunkStore;
 use api::chunk_store::{HUNG_DISK, NodeIdentity};
-use api::endpoints::responses::DiskCondition;
 use api::frames::{Recipient, SERVER_PATH};
 use api::pass::Progress;
-use api::sync::Mutex;
-use api::{ChunkStore, Disk};
 use axum::Router;
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
@@ -29,10 +28,12 @@ use datapath::Connect;
 use dn::segments::Opening;
 use domain::view::NodeView;
 use membership::names;
+use platform::Disk;
+use platform::sync::Mutex;
 
 use crate::config::Config;
 use crate::data_dir::DataDir;
-use crate::platform::Platform;
+use crate::process::environment::Platform;
 use crate::routing::deferred::DeferredRouter;
 
 /// Interval between attempts to open a disk.

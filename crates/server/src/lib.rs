@@ -22,7 +22,6 @@ mod disks;
 mod gateway;
 mod handle;
 mod measure;
-mod platform;
 mod process;
 mod roles;
 mod routing;
@@ -38,7 +37,7 @@ pub use crate::cluster::{extension, formats};
 pub use crate::config::{Config, Peers};
 pub use crate::gateway::replication::local_source_connector;
 pub use crate::handle::Handle;
-pub use crate::platform::{DirectCalls, Listen, Platform};
+pub use crate::process::environment::{DirectCalls, Listen, Platform};
 pub use crate::process::{Exit, Ready};
 use crate::process::{KillOnDrop, Process};
 

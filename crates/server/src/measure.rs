@@ -4,12 +4,12 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::admin::{ClusterStatus, MetaInfo};
-use api::history::CursorInfo;
-use api::repair::{DataReport, DataState};
-use api::usage::BucketUsage;
-use api::warning::WarningCode;
-use api::{ChunkStore, Clock, NodeStatus};
+use admin_api::buckets::history::CursorInfo;
+use admin_api::buckets::usage::BucketUsage;
+use admin_api::repair::{DataReport, DataState};
+use admin_api::status::warning::WarningCode;
+use admin_api::status::{ClusterStatus, MetaInfo};
+use api::{ChunkStore, NodeStatus};
 use bootstrap::metrics::Value::{Counter, Gauge, Gauges};
 use bootstrap::metrics::{ByLabel, Metrics, Row};
 use consensus::{FileSizes, Group};
@@ -17,6 +17,7 @@ use coord::Coordinator;
 use domain::view::Health;
 use futures_util::future::join_all;
 use objects::Objects;
+use platform::Clock;
 
 #[rustfmt::skip]
 const GATEWAY: &[Row<Objects>] = &[
@@ -338,7 +339,7 @@ impl ClusterSample {
             .collect()
     }
 
-    fn by_site(&self, age: fn(&api::admin::OffsiteInfo) -> Option<u64>) -> ByLabel {
+    fn by_site(&self, age: fn(&admin_api::status::OffsiteInfo) -> Option<u64>) -> ByLabel {
         let sites = self.status.iter().flat_map(|status| &status.offsite);
         sites
             .filter_map(|site| Some((site.name.clone(), age(site)?)))

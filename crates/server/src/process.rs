@@ -1,11 +1,12 @@
 //! The parts of a process: how each of them starts, and the order in which they stop.
 
+pub mod environment;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use api::poison::{EXIT_POISONED, EXIT_TRY_AGAIN};
 use api::{Metadata, routes};
 use axum::Router;
 use bootstrap::access_log::{self, Verbosity};
@@ -24,6 +25,7 @@ use coord::http::{admin_router, health_router, rpc_router};
 use domain::urlkey::UrlKey;
 use futures_util::future::{OptionFuture, join, join_all};
 use objects::Objects;
+use platform::poison::{EXIT_POISONED, EXIT_TRY_AGAIN};
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
@@ -31,7 +33,7 @@ use crate::config::{Config, CoordinatorConfig, Member, MetricsAccess, Peers};
 use crate::coordinator_mode::CoordinatorMode;
 use crate::disks::{Disks, Location};
 use crate::measure;
-use crate::platform::Platform;
+use crate::process::environment::Platform;
 use crate::routing::metrics_route;
 use crate::routing::paths::PathRouter;
 use crate::tasks::Tasks;
@@ -407,7 +409,7 @@ impl Process {
             process
                 .objects
                 .get()
-                .map_or(api::pace::SLOWEST, Objects::slowest)
+                .map_or(platform::pace::SLOWEST, Objects::slowest)
         });
         // Estimate the file descriptors that one client needs. Unless the data nodes are in this
         // process, a request may connect to each node with a copy, to one more node that replaces a

@@ -22,7 +22,7 @@ use crate::config::FixedPeers;
 use crate::coordinator_mode::CoordinatorMode;
 use crate::disks::{Disks, Location};
 use crate::gateway::{Administration, Gateway};
-use crate::platform::Platform;
+use crate::process::environment::Platform;
 use crate::process::{
     CoordinatorKeys, Exit, Port, Process, Ready, coordinator_routes, with_group_routes,
 };

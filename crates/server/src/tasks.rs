@@ -1,7 +1,7 @@
 //! The background tasks of a process.
 
-use api::background::essential;
 use futures_util::future::BoxFuture;
+use platform::background::essential;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 

@@ -7,12 +7,12 @@ pub(crate) mod hardware;
 pub(crate) mod next_step;
 pub(crate) mod warnings;
 
-use api::admin::ClusterStatus;
-use api::data_health::HealthCode;
-use api::finding::StatusFinding;
+use admin_api::repair::{DataState, Reason};
+use admin_api::status::ClusterStatus;
+use admin_api::status::data_health::HealthCode;
+use admin_api::status::finding::StatusFinding;
+use admin_api::status::warning::WarningCode;
 use api::log_replica::LogReplicaState;
-use api::repair::{DataState, Reason};
-use api::warning::WarningCode;
 use domain::failure_forecast::{FailureForecast, UploadProblem};
 use domain::hold::HoldCause;
 

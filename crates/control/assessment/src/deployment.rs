@@ -1,7 +1,7 @@
 //! The two kinds of deployment, which need different names and commands in the status.
 
-use api::AdminError;
-use api::admin::ClusterStatus;
+use admin_api::AdminError;
+use admin_api::status::ClusterStatus;
 use domain::NodeId;
 use domain::registry::NodeRow;
 use membership::disk_names::DiskNames;

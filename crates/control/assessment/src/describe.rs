@@ -10,11 +10,11 @@ mod sites;
 mod steps;
 pub(crate) mod verdict;
 
-use api::admin::ClusterStatus;
-use api::data_health::{DataHealth, HealthCode};
-use api::health::{HealthCounts, HealthSummary};
-use api::repair::Reason;
-use api::servers::LocalStatus;
+use admin_api::repair::Reason;
+use admin_api::status::ClusterStatus;
+use admin_api::status::data_health::{DataHealth, HealthCode};
+use admin_api::status::health::{HealthCounts, HealthSummary};
+use admin_api::status::servers::LocalStatus;
 use domain::plural::counted;
 
 use crate::assess::{Access, Assessment, HiddenLoss, Outage, has_one_disk};

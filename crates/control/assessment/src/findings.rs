@@ -1,7 +1,7 @@
 //! The findings about the stored data. A status has each of them as a code and as a sentence.
 
-use api::kms::NamedKeys;
-use api::repair::{DataReport, DataState, Reason};
+use admin_api::keys::kms::NamedKeys;
+use admin_api::repair::{DataReport, DataState, Reason};
 use domain::plural::{counted, counted_as};
 
 use crate::deployment::Deployment;

@@ -13,7 +13,7 @@
 //! All of these are pure functions of the status, so they also work on the status of a leader that
 //! runs another release.
 //!
-//! [`StatusFinding`]: api::finding::StatusFinding
+//! [`StatusFinding`]: admin_api::status::finding::StatusFinding
 
 mod assess;
 mod deployment;
@@ -23,10 +23,10 @@ mod findings;
 #[cfg(test)]
 mod tests;
 
-use api::admin::ClusterStatus;
-use api::data_health::HealthCode;
-use api::kms::NamedKeys;
-use api::repair::DataState;
+use admin_api::keys::kms::NamedKeys;
+use admin_api::repair::DataState;
+use admin_api::status::ClusterStatus;
+use admin_api::status::data_health::HealthCode;
 
 pub use crate::assess::warnings::{is_echo, order_warnings};
 pub use crate::assess::{Assessment, assess};

@@ -1,12 +1,14 @@
 //! Tables of cases. Each case changes the status of a healthy cluster of three servers.
 
-use api::admin::{ClusterStatus, ConsensusInfo, OffsiteInfo};
-use api::data_health::HealthCode::{Checking, Reduced, Safe, Unprotected, Unreadable};
-use api::finding::StatusFinding;
-use api::kms::NamedKeys;
-use api::repair::{DataState, GcReport, Reason};
-use api::servers::{Loss, ServerState};
-use api::warning::{Step, Warning, WarningCode as Code};
+use admin_api::keys::kms::NamedKeys;
+use admin_api::repair::{DataState, GcReport, Reason};
+use admin_api::status::data_health::HealthCode::{
+    Checking, Reduced, Safe, Unprotected, Unreadable,
+};
+use admin_api::status::finding::StatusFinding;
+use admin_api::status::servers::{Loss, ServerState};
+use admin_api::status::warning::{Step, Warning, WarningCode as Code};
+use admin_api::status::{ClusterStatus, ConsensusInfo, OffsiteInfo};
 use domain::failure_forecast::{FailureForecast, UploadProblem};
 use domain::record::Paused;
 use domain::registry::{LossCause, NodeState};

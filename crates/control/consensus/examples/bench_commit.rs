@@ -7,11 +7,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::clock::Clock;
-use api::disk::Disk;
 use bootstrap::{RealDisk, SystemClock};
 use consensus::{Group, Settings};
 use meta::Command;
+use platform::clock::Clock;
+use platform::disk::Disk;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {

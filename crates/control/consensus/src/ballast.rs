@@ -7,7 +7,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use api::disk::{Disk, Space};
+use platform::disk::{Disk, Space};
 
 /// Number of bytes that are allocated at once.
 const STEP: usize = 1 << 20;

@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use platform::sync::Mutex;
 
 use crate::group::Group;
 use crate::raft::transport::{self, Transport, Unreachable};

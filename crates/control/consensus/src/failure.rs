@@ -1,6 +1,6 @@
 //! The record of the first storage failure. It stops the group.
 //!
-//! After a failed write or `fsync` the state of the disk is unknown ([`api::poison`]). So nothing
+//! After a failed write or `fsync` the state of the disk is unknown ([`platform::poison`]). So nothing
 //! is retried. The failure is recorded here, the log and the tables refuse all further writes, and
 //! the process exits. Only the first reason is kept, because later ones follow from it. A failed
 //! write also leaves a *poison marker*, a file that tells the next process not to trust the disk.
@@ -15,10 +15,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use api::disk::Disk;
-use api::poison::Marker;
-use api::sync::watch;
-use api::workers::blocking;
+use platform::disk::Disk;
+use platform::poison::Marker;
+use platform::sync::watch;
+use platform::workers::blocking;
 
 use crate::error::ConsensusError;
 
@@ -149,7 +149,7 @@ impl Failure {
     /// too many files were open, or the log was closed.
     pub(crate) fn noting_write<T>(&self, doing: &str, result: io::Result<T>) -> io::Result<T> {
         match &result {
-            Err(error) if !api::disk::is_shortage(error) => self.noting_sync(doing, result),
+            Err(error) if !platform::disk::is_shortage(error) => self.noting_sync(doing, result),
             _ => self.noting(doing, result),
         }
     }
@@ -164,7 +164,7 @@ impl Failure {
         // flags select the exit code that forbids a restart. The marker file is written afterwards.
         let mark = own && !self.0.marked.swap(true, Ordering::AcqRel);
         if mark {
-            api::poison::forbid_restart();
+            platform::poison::forbid_restart();
         }
         let result = self.noting(doing, result);
         if let Err(error) = &result

@@ -22,13 +22,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::clock::Clock;
-use api::disk::Disk;
-use api::entropy::Entropy;
-use api::sync::{Mutex, watch};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
+use platform::clock::Clock;
+use platform::disk::Disk;
+use platform::entropy::Entropy;
+use platform::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 
 use crate::discovery::Discovery;
@@ -307,7 +307,7 @@ impl Formation {
             self.inner.config.settings.dir.clone(),
         );
         let written = identity.clone();
-        let write = api::disk::run(&*self.inner.config.disk, move || {
+        let write = platform::disk::run(&*self.inner.config.disk, move || {
             written.write(disk.as_ref(), &dir)
         });
         write.await.map_err(ConsensusError::storage(

@@ -28,14 +28,14 @@ mod withdrawal;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use api::clock::Clock;
-use api::disk::{self, Disk};
-use api::sync::{Mutex, watch};
 use domain::codec;
 use futures_util::future::BoxFuture;
 use meta::Command;
 use openraft::async_runtime::Instant as _;
 use openraft::raft::TransferLeaderRequest;
+use platform::clock::Clock;
+use platform::disk::{self, Disk};
+use platform::sync::{Mutex, watch};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -84,7 +84,7 @@ pub(crate) struct Inner {
     /// The Raft vote under which this member has last been the leader, and a read index that
     /// openraft has confirmed in that term. Later reads in the same term can then be confirmed
     /// without openraft.
-    confirmed: api::sync::Mutex<Option<(crate::record::StoredVote, u64)>>,
+    confirmed: platform::sync::Mutex<Option<(crate::record::StoredVote, u64)>>,
     read_rounds: Arc<ReadRounds>,
     pub(crate) store: Arc<Store>,
     pub(crate) log: Arc<Log>,

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use api::clock::Clock;
-use api::disk::{self, Disk};
 use futures_util::future::BoxFuture;
+use platform::clock::Clock;
+use platform::disk::{self, Disk};
 
 use crate::error::ConsensusError;
 use crate::group::Group;

@@ -7,8 +7,8 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use api::disk::{self, Disk};
 use domain::codec;
+use platform::disk::{self, Disk};
 use serde::{Deserialize, Serialize};
 
 use crate::record::decode;

@@ -29,10 +29,10 @@
 //!
 //! # Real and simulated processes
 //!
-//! The log and redb use [`api::disk::Disk`] for their files, and also to run blocking jobs. A real
+//! The log and redb use [`platform::disk::Disk`] for their files, and also to run blocking jobs. A real
 //! disk runs these jobs on a thread pool, and the simulated disk runs them on the simulation's only
 //! thread. This crate never reads the system clock or starts a thread. It uses tokio's timers and
-//! [`api::clock::Clock`].
+//! [`platform::clock::Clock`].
 //!
 //! # Several members
 //!

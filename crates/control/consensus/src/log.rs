@@ -38,8 +38,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use api::disk::Disk;
-use api::sync::Mutex;
+use platform::disk::Disk;
+use platform::sync::Mutex;
 use tokio::time::Instant;
 
 use self::contents::Contents;

@@ -27,8 +27,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::{self, Disk};
 use domain::codec::{self, FIRST_FORMAT};
+use platform::disk::{self, Disk};
 
 use self::source::{OldBackup, OldTables, Source};
 use crate::failure::Failure;

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Weak};
 
 use api::pass::{PassKind, Progress};
-use api::sync::Mutex;
+use platform::sync::Mutex;
 use tokio::time::Instant;
 
 /// The running passes. Clones share their state.

@@ -58,7 +58,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(api::workers::watched("Raft", future))
+        TokioRuntime::spawn(platform::workers::watched("Raft", future))
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

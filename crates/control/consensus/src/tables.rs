@@ -34,10 +34,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::disk::Disk;
-use api::sync::{Mutex, watch};
 use meta::placements::Placements;
 use meta::{Table, TablesMut};
+use platform::disk::Disk;
+use platform::sync::{Mutex, watch};
 use redb::{Database, WriteTransaction};
 
 use crate::failure::Failure;

@@ -1,4 +1,4 @@
-//! The handlers of the admin API, whose endpoints `api::endpoints` declares.
+//! The handlers of the admin API, whose endpoints `admin_api::endpoints` declares.
 //!
 //! Each file adds its routes in `add_to`. A handler takes the coordinator, the query and the body.
 //! Operations that are also used without HTTP are methods of [`Coordinator`].
@@ -20,10 +20,10 @@ mod nodes;
 mod repair;
 mod routing;
 
-use api::AdminError;
-use api::admin::{ClusterStatus, ConsensusInfo, MetaInfo};
-use api::offsite::{MAX_ORDER_BYTES, ORDER_ROUTE};
-use api::repair::CheckReport;
+use admin_api::AdminError;
+use admin_api::recovery::offsite::{MAX_ORDER_BYTES, ORDER_ROUTE};
+use admin_api::repair::CheckReport;
+use admin_api::status::{ClusterStatus, ConsensusInfo, MetaInfo};
 use assessment::Deployment;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::post;

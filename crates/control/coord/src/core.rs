@@ -21,10 +21,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use admin_api::AdminError;
+use admin_api::repair::{CheckReport, GcReport};
+use api::MetaError;
 use api::pass::Budget;
-use api::repair::{CheckReport, GcReport};
-use api::sync::{Mutex, watch};
-use api::{AdminError, Clock, Entropy, MetaError};
 use consensus::{Group, Snapshot};
 use datapath::Connect;
 use domain::NodeId;
@@ -33,6 +33,8 @@ use domain::record::ClusterRow;
 use domain::registry::NodeRow;
 use domain::view::ClusterView;
 use meta::{StorageError, Tables, query};
+use platform::sync::{Mutex, watch};
+use platform::{Clock, Entropy};
 use tokio::sync::Notify;
 
 pub(crate) use self::backup_state::{BACKUPS_AT_A_TIME, Backups, RestoreTest};

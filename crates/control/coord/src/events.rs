@@ -8,8 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::status::CoordInfo;
 use api::MetaError;
-use api::admin::CoordInfo;
 use domain::event::{Event, EventKind};
 use domain::repair::Rank;
 use domain::view::{Health, NodeView};

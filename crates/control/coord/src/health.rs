@@ -42,8 +42,8 @@ pub(crate) mod warnings;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use admin_api::repair::{CheckReport, DataReport};
 use api::MetaError;
-use api::repair::{CheckReport, DataReport};
 use assessment::{DataFinding, Deployment};
 use domain::NodeId;
 use domain::capacity::device_of;

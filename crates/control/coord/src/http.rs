@@ -1,7 +1,7 @@
 //! The HTTP interface of the coordinator: the `Metadata` interface for gateways, and the admin API
 //! for operators.
 //!
-//! [`ROUTES`] and `api::endpoints` list the paths. Authentication comes before the path is looked
+//! [`ROUTES`] and `admin_api::endpoints` list the paths. Authentication comes before the path is looked
 //! up, so an unknown path and a forbidden one look the same to a stranger.
 //!
 //! The admin API is served under `/v1/admin/`. It is also served under `/v1/coord/admin/`, in the
@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use api::endpoints::{self, ServedBy};
+use admin_api::endpoints::{self, ServedBy};
 use api::rpc::{self, MetaReply, MetaRequest};
 use api::{ErrorCode, MetaError, Metadata, routes};
 use axum::body::{Body, Bytes};

@@ -10,10 +10,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::repair::CheckReport;
 use api::MetaError;
-use api::background::essential;
-use api::repair::CheckReport;
 use meta::{Command, Reply, query};
+use platform::background::essential;
 use tokio::task::JoinSet;
 
 use crate::backups::{log_backups, node_backups, restore_test};

@@ -31,13 +31,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use api::MetaError;
 use api::log_replica::{
     CURRENT_REPLICA_SET_FILE, LogReplicaReport, LogReplicaState, ReplicaSetId, ReplicaSetRecord,
 };
-use api::{MetaError, disk};
 use consensus::LogHold;
 use domain::{Incarnation, codec};
 use meta::backups;
+use platform::disk;
 use tokio::time::{Instant, sleep, timeout};
 
 use self::disks::{Disks, Location, StoredRecord};

@@ -7,7 +7,7 @@ pub(crate) mod heartbeat;
 pub(crate) mod identity;
 mod moves;
 
-use api::AdminError;
+use admin_api::AdminError;
 
 /// Fails unless `addr` has the form `host:port`.
 pub(crate) fn check_address(addr: &str) -> Result<(), AdminError> {

@@ -8,8 +8,8 @@ mod data_restore;
 mod pull;
 mod scan;
 
-use api::offsite::{self, KeyFile, OperatorRequest};
-use api::{AdminCode, AdminError};
+use admin_api::recovery::offsite::{self, KeyFile, OperatorRequest};
+use admin_api::{AdminCode, AdminError};
 use bootstrap::Secret;
 use bytes::Bytes;
 use domain::ChunkId;
@@ -51,7 +51,7 @@ impl Coordinator {
                 OperatorRequest::Resume => {
                     let pending_rollback = meta::sites::pending_rollback(&core.read().await?);
                     let pending_rollback = pending_rollback.map_err(api::MetaError::from)?;
-                    api::restore::ensure_chosen(pending_rollback.as_ref(), None)?;
+                    admin_api::recovery::restore::ensure_chosen(pending_rollback.as_ref(), None)?;
                     (String::new(), OffsiteChange::Resume)
                 }
                 OperatorRequest::ResumeWithChoice(choice) => {

@@ -3,12 +3,10 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use api::admin::ClusterStatus;
-use api::background::essential;
+use admin_api::repair::GcReport;
+use admin_api::status::ClusterStatus;
+use api::MetaError;
 use api::log_replica::{LogReplicaReport, LogReplicaState};
-use api::repair::GcReport;
-use api::sync::{Mutex, watch};
-use api::{Clock, Entropy, MetaError};
 use consensus::Group;
 use datapath::Connect;
 use domain::passes::RestoreTestNews;
@@ -17,6 +15,9 @@ use domain::view::ClusterView;
 use futures_util::future::BoxFuture;
 use membership::disk_names::DiskNames;
 use meta::query;
+use platform::background::essential;
+use platform::sync::{Mutex, watch};
+use platform::{Clock, Entropy};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 

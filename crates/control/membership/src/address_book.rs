@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use api::sync::Mutex;
+use platform::sync::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

@@ -29,13 +29,13 @@ pub mod rules;
 
 use std::time::Duration;
 
-use api::Entropy;
 use bootstrap::Secret;
 use bootstrap::seal::{Purpose, Sealer};
 use client::{Http, HttpRequest};
 use domain::config::root_key_hash;
 use domain::secret::Sealed;
 use http::Method;
+use platform::Entropy;
 use rand_core::{CryptoRng, RngCore};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -12,8 +12,8 @@ mod stripes;
 
 use std::collections::BTreeSet;
 
-use api::admin::{ClusterStatus, NodeInfo};
-use api::warning::{Step, Warning, WarningCode as Code};
+use admin_api::status::warning::{Step, Warning, WarningCode as Code};
+use admin_api::status::{ClusterStatus, NodeInfo};
 use domain::registry::NodeState;
 use domain::view::Health;
 use domain::{NodeId, Scheme};

@@ -6,8 +6,8 @@
 //! ([`refusal_reason`]). A cluster with several voters keeps no log replicas, so its disks can
 //! never prove that.
 
-use api::recovery::RecoveryPlan;
-use api::servers::{LocalStatus, ServerRole};
+use admin_api::recovery::RecoveryPlan;
+use admin_api::status::servers::{LocalStatus, ServerRole};
 
 /// What a server does that has started without metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,9 +62,9 @@ pub fn refusal_reason(plan: &RecoveryPlan) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use api::data_health::{DataHealth, HealthCode};
-    use api::servers::ServerState;
-    use api::warning::Step;
+    use admin_api::status::data_health::{DataHealth, HealthCode};
+    use admin_api::status::servers::ServerState;
+    use admin_api::status::warning::Step;
 
     use super::*;
 

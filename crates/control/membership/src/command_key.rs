@@ -14,8 +14,8 @@
 //! A change of the cluster secret replaces a key that was derived from the old secret, because
 //! anybody who has that secret can compute the key.
 
-use api::keys::{AccessKeyInfo, access_key_id};
-use api::warning::{Step, Warning, WarningCode};
+use admin_api::keys::{AccessKeyInfo, access_key_id};
+use admin_api::status::warning::{Step, Warning, WarningCode};
 use bootstrap::Secret;
 
 use crate::credentials::{Rotation, access_key};

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use api::admin::NodeInfo;
-use api::endpoints::responses::Mount;
+use admin_api::endpoints::responses::Mount;
+use admin_api::status::NodeInfo;
 
 use crate::names;
 

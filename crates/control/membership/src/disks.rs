@@ -48,11 +48,11 @@ pub mod slots;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use admin_api::endpoints::responses::DiskCondition;
 use api::chunk_store::NodeIdentity;
-use api::disk::file_systems::{DirectoryId, MountEntry};
-use api::endpoints::responses::DiskCondition;
 use bootstrap::Secret;
 use domain::backup::BackupInfo;
+use platform::disk::file_systems::{DirectoryId, MountEntry};
 use serde::{Deserialize, Serialize};
 
 use crate::secret::{fingerprint, forms};

@@ -23,7 +23,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::warning::Step;
+use admin_api::status::warning::Step;
 use domain::Incarnation;
 use domain::backup::Succession;
 use serde::{Deserialize, Serialize};

@@ -14,7 +14,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::sync::Mutex;
 use axum::extract::{ConnectInfo, State};
 use axum::response::IntoResponse;
 use axum::routing::post;
@@ -22,6 +21,7 @@ use axum::{Json, Router};
 use client::{Http, HttpRequest};
 use futures_util::future::join_all;
 use http::{HeaderMap, Method};
+use platform::sync::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use api::data_health::{DataHealth, HealthCode};
-use api::endpoints::responses::DiskCondition;
-use api::servers::LocalStatus;
-use api::warning::Step;
+use admin_api::endpoints::responses::DiskCondition;
+use admin_api::status::data_health::{DataHealth, HealthCode};
+use admin_api::status::servers::LocalStatus;
+use admin_api::status::warning::Step;
 use domain::failure_forecast::{Store, Voter};
 
 use crate::{Report, Roster, lost_disks, names};
@@ -217,8 +217,8 @@ fn lost_values(roster: &Roster, name: &str) -> BTreeSet<String> {
 
 #[cfg(test)]
 mod tests {
-    use api::admin::CoordInfo;
-    use api::endpoints::responses::Mount;
+    use admin_api::endpoints::responses::Mount;
+    use admin_api::status::CoordInfo;
 
     use super::*;
     use crate::admission::Description;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use api::admin::{CoordInfo, NodeInfo};
-use api::endpoints::responses::Server;
+use admin_api::endpoints::responses::Server;
+use admin_api::status::{CoordInfo, NodeInfo};
 
 use crate::{PeerStatus, names};
 

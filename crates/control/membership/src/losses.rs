@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::admin::{ClusterStatus, CoordInfo};
-use api::finding::StatusFinding;
-use api::repair::Reason;
-use api::servers::{Check, Loss};
+use admin_api::repair::Reason;
+use admin_api::status::finding::StatusFinding;
+use admin_api::status::servers::{Check, Loss};
+use admin_api::status::{ClusterStatus, CoordInfo};
 use domain::failure_forecast::{FailureForecast, Store, UploadProblem};
 use serde::{Deserialize, Serialize};
 

@@ -11,7 +11,7 @@
 //!
 //! Neither form removes a server from the cluster.
 
-use api::endpoints::responses::{DiskCondition, Mount};
+use admin_api::endpoints::responses::{DiskCondition, Mount};
 
 use crate::names;
 

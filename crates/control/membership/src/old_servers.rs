@@ -6,7 +6,7 @@
 //! binary can start again. Once the level is recorded, there is no way back. The old server is then
 //! the one that must go, and it must not keep the others from restarting.
 
-use api::warning::Step;
+use admin_api::status::warning::Step;
 use domain::level::{MINIMUM_LEVEL, UPGRADE_RULE, split_holder};
 
 use crate::Report;

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use api::admin::CoordInfo;
-use api::endpoints::responses::Mount;
+use admin_api::endpoints::responses::Mount;
+use admin_api::status::CoordInfo;
+use admin_api::status::warning::{Notices, Step};
 use api::log_replica::ReplicaSetId;
-use api::warning::{Notices, Step};
 use domain::passes::RestoreTestNews;
 use serde::{Deserialize, Serialize};
 

@@ -17,7 +17,7 @@
 
 use std::collections::BTreeSet;
 
-use api::restore::{Blocker, RestoreOptions, RestoreRecord, RestoreSituation};
+use admin_api::recovery::restore::{Blocker, RestoreOptions, RestoreRecord, RestoreSituation};
 
 use crate::generations::{Lineage, Promise};
 use crate::gossip::Gossip;
@@ -356,7 +356,7 @@ mod tests {
                 silent_addresses: set_if("silent", "c.example.com:9002"),
             };
             let options = options("", flags, lost);
-            let plan = api::restore::RestorePlan {
+            let plan = admin_api::recovery::restore::RestorePlan {
                 blockers: blockers(&servers, &options),
                 ..Default::default()
             };

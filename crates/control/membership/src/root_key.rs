@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 
-use api::keys::NewAccessKey;
+use admin_api::keys::NewAccessKey;
 use api::reads::Credential;
 use bootstrap::Secret;
 use domain::config::root_key_hash;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::admin::CoordInfo;
-use api::endpoints::responses::Mount;
-use api::servers::{ServerRole, ServerState};
+use admin_api::endpoints::responses::Mount;
+use admin_api::status::CoordInfo;
+use admin_api::status::servers::{ServerRole, ServerState};
 
 use crate::admission::Description;
 use crate::gossip::{Gossip, Responses};

@@ -13,14 +13,15 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use api::endpoints::Route;
-use api::restore::{CHALLENGE, Proof};
-use api::sync::Mutex;
-use api::{AdminError, AdminErrorKind, Entropy};
+use admin_api::endpoints::Route;
+use admin_api::recovery::restore::{CHALLENGE, Proof};
+use admin_api::{AdminError, AdminErrorKind};
 use axum::body::Bytes;
 use bootstrap::Secret;
 use client::HttpAdmin;
 use domain::ChunkId;
+use platform::Entropy;
+use platform::sync::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -184,8 +185,8 @@ fn decode<R: DeserializeOwned>(json: &[u8]) -> Result<R, AdminError> {
 mod tests {
     use std::sync::atomic::{AtomicU8, Ordering};
 
-    use api::AdminErrorKind::{Refused, Unavailable};
-    use api::restore::{RESTORE, UPLOAD};
+    use admin_api::AdminErrorKind::{Refused, Unavailable};
+    use admin_api::recovery::restore::{RESTORE, UPLOAD};
 
     use super::*;
 

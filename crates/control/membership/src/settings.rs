@@ -8,12 +8,12 @@
 
 use std::collections::BTreeMap;
 
-use api::Entropy;
-use api::endpoints::responses::SealedSettings;
+use admin_api::endpoints::responses::SealedSettings;
 use bootstrap::Secret;
 use bootstrap::seal::{Purpose, SealError, Sealer};
 use domain::id::{hex, unhex};
 use domain::secret::Sealed;
+use platform::Entropy;
 
 /// The name under which the settings are encrypted. No row of the configuration has such a path.
 const SEALED_AS: &str = "the settings of a server";

@@ -16,7 +16,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::admin::{CoordChange, CoordInfo};
+use admin_api::status::{CoordChange, CoordInfo};
 use domain::failure_forecast::{Store, Voter};
 
 use crate::{PeerStatus, Profile, names};

@@ -16,8 +16,9 @@ mod log;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use admin_api::AdminError;
 use api::log_replica::{LogEntryFingerprint, LogReplicaContents, LogReplicaRequest, ReplicaSetId};
-use api::{AdminError, ChunkError, ChunkStore, NodeDirectory};
+use api::{ChunkError, ChunkStore, NodeDirectory};
 use bootstrap::BackupKey;
 use bootstrap::backup_key::BackupSegmentId;
 use bytes::Bytes;
@@ -422,7 +423,7 @@ impl<'a> Backups<'a> {
                 // Run this as a separate job, because it takes some milliseconds in which this
                 // thread could not serve requests.
                 let job = move || Ok(decrypt(bytes, keys.as_deref(), segment_id));
-                api::disk::run(&*workspace.disk, job)
+                platform::disk::run(&*workspace.disk, job)
                     .await
                     .map_err(error_context("decrypting it"))?
             };

@@ -5,14 +5,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::workers::blocking;
-use api::{Disk, disk};
 use async_trait::async_trait;
 use bootstrap::sizes::human;
 use bytes::Bytes;
 use consensus::snapshot::{Stream, Writer};
 use consensus::{BackupMerge, Group, Snapshot};
 use domain::backup::LoggedEntry;
+use platform::workers::blocking;
+use platform::{Disk, disk};
 
 use crate::log_replicas::ReplicaEntries;
 

@@ -12,9 +12,9 @@
 //! operator has named a history. `--force` alone never gives them up, because their file and the
 //! hold on deletes are the last way back after a wrong choice.
 
-use api::AdminError;
-use api::recovery::{HistoryName, RecoveryOptions, RecoverySource};
-use api::warning::{Warning, WarningCode};
+use admin_api::AdminError;
+use admin_api::recovery::{HistoryName, RecoveryOptions, RecoverySource};
+use admin_api::status::warning::{Warning, WarningCode};
 use async_trait::async_trait;
 use membership::LogEnd;
 

@@ -40,7 +40,7 @@ pub use survey::Survey;
 pub enum RecoveryError {
     /// The operator must name other nodes, or give a secret.
     #[error(transparent)]
-    Request(#[from] api::AdminError),
+    Request(#[from] admin_api::AdminError),
     /// A backup lacks one of its chunks, or cannot be decrypted.
     #[error("{0}")]
     Unreadable(String),

@@ -13,8 +13,8 @@ mod tests;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use admin_api::recovery::offsite::SpaceNeeded;
 use api::ChunkStore;
-use api::offsite::SpaceNeeded;
 use bootstrap::seal::{Purpose, Sealer};
 use domain::record::UnitRow;
 use domain::{ChunkId, LogPosition};

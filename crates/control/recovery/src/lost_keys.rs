@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use api::Entropy;
 use bootstrap::seal::{Purpose, Sealer};
 use domain::codec;
 use domain::config::{ConfigRow, NAMED_KEYS, SealedValue, USER_KEYS};
@@ -10,6 +9,7 @@ use domain::encryption::key_path;
 use domain::secret::Sealed;
 use meta::lost_secrets::{self, SecretKind};
 use meta::{Table, TablesMut, query};
+use platform::Entropy;
 
 use crate::{Result, error_context};
 

@@ -7,9 +7,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::AdminError;
-use api::endpoints::responses::{DiskCondition, Mount};
-use api::recovery::{HistoryName, PlannedHistory, RecoveryOptions, RecoveryPlan, RecoverySource};
+use admin_api::AdminError;
+use admin_api::endpoints::responses::{DiskCondition, Mount};
+use admin_api::recovery::{
+    HistoryName, PlannedHistory, RecoveryOptions, RecoveryPlan, RecoverySource,
+};
 use bootstrap::seal::Sealer;
 use consensus::Group;
 use domain::hold::HoldCause;

@@ -1,17 +1,18 @@
-//! The command's side of a restore into running servers. [`api::restore`] has the messages.
+//! The command's side of a restore into running servers. [`admin_api::recovery::restore`] has the messages.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::restore::{
+use admin_api::recovery::restore::{
     DESCRIBE, RESTORE, RestoreOptions, RestorePlan, RestorePoint, RestoreRequest, RestoreSituation,
     RestoreState, UPLOAD, UPLOAD_BYTES,
 };
-use api::{AdminError, AdminErrorKind, Disk};
+use admin_api::{AdminError, AdminErrorKind};
 use bytes::Bytes;
 use client::HttpAdmin;
 use consensus::snapshot::{Stream, Writer};
 use membership::secret_proof::Prover;
+use platform::Disk;
 
 /// Interval between requests for the state of a job.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -69,7 +70,8 @@ impl RestoreClient<'_> {
             }
             let rest = pending.split_off(pending.len().min(UPLOAD_BYTES));
             let part = Bytes::from(std::mem::replace(&mut pending, rest));
-            let message = api::offsite::encode(&(job, offset), std::slice::from_ref(&part));
+            let message =
+                admin_api::recovery::offsite::encode(&(job, offset), std::slice::from_ref(&part));
             self.prover.send::<()>(self.admin, &UPLOAD, message).await?;
             offset += part.len() as u64;
             progress(offset);

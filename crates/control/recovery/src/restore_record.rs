@@ -1,7 +1,7 @@
 //! Reads and writes the record of a restore into running servers. It is a row of the configuration,
 //! which [`meta::offsite::prepare_data_restore`] removes, so it always describes the last restore.
 
-use api::restore::RestoreRecord;
+use admin_api::recovery::restore::RestoreRecord;
 use domain::codec;
 use domain::config::{ConfigRow, LAST_RESTORE, SealedValue};
 use meta::{StorageError, Table, Tables, TablesMut};
@@ -75,7 +75,7 @@ fn damaged_record_error(error: impl std::fmt::Display) -> StorageError {
 
 #[cfg(test)]
 mod tests {
-    use api::restore::RestorePoint;
+    use admin_api::recovery::restore::RestorePoint;
     use meta::mem_tables::MemTables;
 
     use super::*;

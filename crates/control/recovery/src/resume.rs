@@ -3,12 +3,12 @@
 //!
 //! A server takes these steps for the command. With the separate roles, the command takes them.
 
-use api::AdminError;
-use api::endpoints::requests::Force;
-use api::endpoints::{HOLD, RELEASE_HOLD, STATUS};
-use api::offsite::{self, ORDER_ROUTE, OperatorRequest};
-use api::restore::{Resume, Resumed};
-use api::warning::WarningCode;
+use admin_api::AdminError;
+use admin_api::endpoints::requests::Force;
+use admin_api::endpoints::{HOLD, RELEASE_HOLD, STATUS};
+use admin_api::recovery::offsite::{self, ORDER_ROUTE, OperatorRequest};
+use admin_api::recovery::restore::{Resume, Resumed};
+use admin_api::status::warning::WarningCode;
 use bytes::Bytes;
 use client::HttpAdmin;
 use domain::feed::sites::{RollbackChoice, RollbackRow};
@@ -90,7 +90,7 @@ fn ensure_may_resume(facts: &ResumeFacts, request: Resume) -> AdminResult<()> {
                 .into(),
         );
     }
-    api::restore::ensure_chosen(facts.rollback.as_ref(), request.choice)?;
+    admin_api::recovery::restore::ensure_chosen(facts.rollback.as_ref(), request.choice)?;
     if facts.has_hold && !facts.has_compared_disks {
         let why = "the comparison of the disks with the metadata has not finished; try again";
         return Err(AdminError::Unavailable(why.into()));
@@ -122,7 +122,7 @@ async fn order(leader: &HttpAdmin, order: OperatorRequest) -> AdminResult<Bytes>
 
 #[cfg(test)]
 mod tests {
-    use api::AdminErrorKind::{Conflict, Unavailable};
+    use admin_api::AdminErrorKind::{Conflict, Unavailable};
 
     use super::*;
 

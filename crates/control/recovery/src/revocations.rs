@@ -20,7 +20,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::keys::access_key_id;
+use admin_api::keys::access_key_id;
 use bootstrap::seal::{Purpose, Sealer};
 use domain::codec;
 use domain::config::{

@@ -9,11 +9,11 @@ mod newest;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use admin_api::recovery::RecoverySource;
 use api::log_replica::{CURRENT_REPLICA_SET_FILE, ReplicaSetId};
-use api::recovery::RecoverySource;
-use api::workers::blocking;
 use consensus::{Group, Snapshot};
 use membership::names;
+use platform::workers::blocking;
 
 use self::newest::SourceReader;
 use crate::survey::Survey;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::endpoints::responses::{DiskCondition, Mount};
 use api::chunk_store::NodeIdentity;
-use api::endpoints::responses::{DiskCondition, Mount};
 use api::pass::PassKind;
 use api::{ChunkError, ChunkStore};
 use bootstrap::BackupKey;

@@ -284,7 +284,8 @@ pub const VIEW_POLL: Duration = Duration::from_secs(20);
 
 /// How long callers wait for a coordinator that is working on a change, or on a read that waits for
 /// one. The coordinator may wait for a disk to spin up, and then needs a few syncs.
-pub const RESPONSE_WITHIN: Duration = crate::disk::SPIN_UP.saturating_add(Duration::from_secs(5));
+pub const RESPONSE_WITHIN: Duration =
+    platform::disk::SPIN_UP.saturating_add(Duration::from_secs(5));
 
 /// The largest number of buckets in a page.
 pub const MAX_BUCKETS: usize = 1000;

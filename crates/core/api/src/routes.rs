@@ -31,7 +31,7 @@ pub const BUCKETS: &str = "/v1/b";
 pub const COORD_RPC: &str = "/v1/coord/rpc";
 /// Messages between coordinators.
 pub const COORD_RAFT: &str = "/v1/coord/raft";
-/// Prefix of the admin API. [`crate::endpoints`] has its paths.
+/// Prefix of the admin API. `admin_api::endpoints` has its paths.
 pub const ADMIN_PREFIX: &str = "/v1/admin/";
 /// Prefix of the coordinator's admin API in the older Go implementation of kvfs.
 pub const COORD_ADMIN_PREFIX: &str = "/v1/coord/admin/";

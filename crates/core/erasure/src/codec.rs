@@ -39,7 +39,7 @@ use crate::{Error, ShardSet};
 ///     rebuild.run(&sources, &mut [&mut lost[0][part]])?;
 /// }
 /// assert_eq!(&lost[0], data[3]);
-/// # Ok::<_, erasure::Error>(())
+/// # Ok::<_, crate::Error>(())
 /// ```
 #[derive(Debug)]
 pub struct Codec {

@@ -7,7 +7,7 @@ use std::fmt;
 /// from 0.
 ///
 /// ```
-/// use erasure::ShardSet;
+/// use crate::ShardSet;
 ///
 /// let lost = ShardSet::from_iter([5, 1]);
 /// assert_eq!(lost.iter().collect::<Vec<_>>(), [1, 5]);

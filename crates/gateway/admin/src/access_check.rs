@@ -4,12 +4,11 @@
 //! signature or a session of the web console, compares the caller's permission with the one that
 //! the endpoint declares, and only then adds the token.
 
-use api::caller::{AdminPermission, HEADER_ADMIN_TOKEN, SignedIn, UsedKey, WithAdminToken};
-use api::diagnostics::Authorship;
-use api::endpoints::{self, PLAN_REPAIRS, RECOVER, Route, STATUS};
+use admin_api::caller::{AdminPermission, HEADER_ADMIN_TOKEN, SignedIn, UsedKey, WithAdminToken};
+use admin_api::diagnostics::Authorship;
+use admin_api::endpoints::{self, PLAN_REPAIRS, RECOVER, Route, STATUS};
+use admin_api::{AdminCode, AdminError};
 use api::routes::{ADMIN_PREFIX, CallerName};
-use api::shares::Shares;
-use api::{AdminCode, AdminError};
 use axum::body::Bytes;
 use axum::extract::Request;
 use axum::http::request::Parts;
@@ -21,6 +20,7 @@ use bootstrap::bearer::has_token;
 use bootstrap::respond::Respond;
 use bootstrap::{Secret, short_body};
 use futures_util::future::BoxFuture;
+use platform::shares::Shares;
 use s3::service::{AdminCaller, S3Service, author, is_for_bucket, name_in_logs};
 use s3::wire::error::Code;
 use s3::wire::{address, query};

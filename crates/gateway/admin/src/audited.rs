@@ -6,9 +6,8 @@
 
 use std::sync::Arc;
 
-use api::Clock;
-use api::caller::{AdminPermission, UsedKey};
-use api::endpoints::{self, Route};
+use admin_api::caller::{AdminPermission, UsedKey};
+use admin_api::endpoints::{self, Route};
 use api::routes::{ADMIN_PREFIX, COORD_ADMIN_PREFIX, CallerName};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode};
@@ -16,6 +15,7 @@ use axum::response::Response;
 use bootstrap::audit::{Action, Audit, reserve, to_its_end};
 use bootstrap::respond::{Respond, Service};
 use futures_util::future::BoxFuture;
+use platform::Clock;
 
 use crate::access_check::Subject;
 

@@ -1,11 +1,11 @@
 //! Lists and summaries of buckets.
 
-use api::AdminError;
-use api::caller::AdminPermission;
-use api::endpoints::requests::{Nothing, WhichBucket};
-use api::endpoints::{BUCKET_POLICY, HISTORIES, HISTORY, USAGE};
-use api::summary::{BucketList, BucketPage, BucketSummary, WhichSummary};
-use api::usage::UsageQuery;
+use admin_api::AdminError;
+use admin_api::buckets::summary::{BucketList, BucketPage, BucketSummary, WhichSummary};
+use admin_api::buckets::usage::UsageQuery;
+use admin_api::caller::AdminPermission;
+use admin_api::endpoints::requests::{Nothing, WhichBucket};
+use admin_api::endpoints::{BUCKET_POLICY, HISTORIES, HISTORY, USAGE};
 use domain::BucketName;
 use s3::diagnostics::summary::Subject;
 

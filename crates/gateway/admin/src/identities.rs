@@ -1,11 +1,13 @@
 //! The endpoints for accounts, OIDC issuers and targets.
 
-use api::caller::AdminPermission;
-use api::endpoints::requests::{Nothing, SecretOrigin, WhichUser};
-use api::endpoints::responses::Permissions;
-use api::history::{NewTarget, Target, TargetCheck, TargetCheckOptions, WhichTarget};
-use api::keys::AccountInfo;
-use api::sign_on::{IssuerInfo, NewIssuer, WhichIssuer};
+use admin_api::buckets::history::{
+    NewTarget, Target, TargetCheck, TargetCheckOptions, WhichTarget,
+};
+use admin_api::caller::AdminPermission;
+use admin_api::endpoints::requests::{Nothing, SecretOrigin, WhichUser};
+use admin_api::endpoints::responses::Permissions;
+use admin_api::keys::AccountInfo;
+use admin_api::keys::sign_on::{IssuerInfo, NewIssuer, WhichIssuer};
 use s3::iam::{accounts, issuers, targets};
 
 use crate::context::{Call, Outcome, failed};

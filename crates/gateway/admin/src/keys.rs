@@ -1,12 +1,12 @@
 //! The endpoints that describe the caller, the access keys of all accounts, and the token for
 //! scraping metrics.
 
-use api::AdminError;
-use api::caller::{AdminPermission, CallerInfo};
-use api::endpoints::ACCESS_KEYS;
-use api::endpoints::requests::{AccessKeySwitch, Nothing};
-use api::keys::{AllKeys, KeyDetails};
-use api::traffic::Scrape;
+use admin_api::AdminError;
+use admin_api::caller::{AdminPermission, CallerInfo};
+use admin_api::endpoints::ACCESS_KEYS;
+use admin_api::endpoints::requests::{AccessKeySwitch, Nothing};
+use admin_api::keys::{AllKeys, KeyDetails};
+use admin_api::traffic::Scrape;
 use bootstrap::Secret;
 use domain::timestamp::rfc3339;
 use s3::iam::{Identities, user_keys};

@@ -28,7 +28,7 @@ pub mod traffic;
 
 use std::sync::Arc;
 
-use api::endpoints;
+use admin_api::endpoints;
 use axum::Router;
 use bootstrap::Secret;
 use bootstrap::admin_router::{ErrorResponse, Routes};

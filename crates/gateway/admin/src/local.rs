@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use api::Clock;
-use api::trace::TraceQuery;
-use api::warning::Warning;
+use admin_api::status::warning::Warning;
+use admin_api::trace::TraceQuery;
 use async_trait::async_trait;
 use bootstrap::tls::ServerTls;
+use platform::Clock;
 use s3::service::requests::Requests;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -88,7 +88,7 @@ impl Local {
                 certificate_expires_s: self
                     .tls
                     .as_ref()
-                    .and_then(|tls| api::workers::blocking(|| tls.expires_s())),
+                    .and_then(|tls| platform::workers::blocking(|| tls.expires_s())),
             }),
         }
     }

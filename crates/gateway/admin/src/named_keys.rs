@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::kms::{KeyChange, NamedKeyInfo, NamedKeys, Root};
+use admin_api::keys::kms::{NamedKeyInfo, NamedKeys};
+use api::key_change::{KeyChange, Root};
 use axum::http::StatusCode;
 use bootstrap::admin_router::ErrorResponse;
 use objects::encryption::{Keyring, NamedKey};

@@ -2,12 +2,13 @@
 //! existing objects of a bucket again, with the redundancy that the bucket's storage policy now
 //! asks for. Only a gateway knows which redundancy that is.
 
-use api::admin::NodeInfo;
-use api::endpoints::requests::Nothing;
-use api::endpoints::{FOOTPRINT, STATUS, USAGE};
-use api::space::{Footprint, RewritePlan, StoredKind, WhichRewrite};
-use api::usage::{BucketUsage, UsageQuery};
-use api::{AdminError, Query};
+use admin_api::AdminError;
+use admin_api::buckets::usage::{BucketUsage, UsageQuery};
+use admin_api::endpoints::requests::Nothing;
+use admin_api::endpoints::{FOOTPRINT, STATUS, USAGE};
+use admin_api::status::NodeInfo;
+use admin_api::status::space::{Footprint, RewritePlan, StoredKind, WhichRewrite};
+use api::Query;
 use domain::capacity::Disk;
 use domain::form::{Form, Rule};
 use domain::policy::{Redundancy, StoragePolicy};

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use api::endpoints::requests::{ExistingRules, Nothing};
-use api::history::{SiteRule, WhichTarget};
-use api::warning::{Warning, WarningCode};
+use admin_api::buckets::history::{SiteRule, WhichTarget};
+use admin_api::endpoints::requests::{ExistingRules, Nothing};
+use admin_api::status::warning::{Warning, WarningCode};
 use s3::cluster::{Cluster, Route};
 use s3::iam::Identities;
 

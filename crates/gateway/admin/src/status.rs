@@ -1,9 +1,9 @@
 //! Completes the metadata leader's report for `kvfs status` on its way through a gateway, with the
 //! facts that only a gateway knows.
 
-use api::admin::ClusterStatus;
-use api::kms::NamedKeys;
-use api::warning::Warning;
+use admin_api::keys::kms::NamedKeys;
+use admin_api::status::ClusterStatus;
+use admin_api::status::warning::Warning;
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};

@@ -12,11 +12,10 @@ mod totals;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::Clock;
-use api::admin::NodeInfo;
-use api::endpoints::{NODES, responses::NodeList};
-use api::sync::Mutex;
-use api::traffic::{Capacity, TrafficReport};
+use admin_api::endpoints::NODES;
+use admin_api::endpoints::responses::NodeList;
+use admin_api::status::NodeInfo;
+use admin_api::traffic::{Capacity, TrafficReport};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
@@ -24,6 +23,8 @@ use axum::http::{HeaderValue, header};
 use bootstrap::Secret;
 use bootstrap::metrics::Metrics;
 use bootstrap::respond::forward;
+use platform::Clock;
+use platform::sync::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 
 pub use self::bodies::{Api, ByteCounters};

@@ -4,8 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::sync::watch;
-use api::{Clock, ErrorCode, MetaError, Metadata};
+use api::{ErrorCode, MetaError, Metadata};
 use axum::http::request::Parts;
 use axum::http::{Method, Uri};
 use domain::keys_version::KeysVersion;
@@ -13,6 +12,8 @@ use domain::urlkey::{self, Presented, UrlKey, UrlKeyError};
 use domain::view::ClusterView;
 use futures_util::future::BoxFuture;
 use objects::{Credentials, FollowedKeys, KeyCheck, ObjectError, Objects};
+use platform::Clock;
+use platform::sync::watch;
 
 use crate::path;
 use crate::reply::Failure;

@@ -1,6 +1,5 @@
 //! Handlers for PUT and DELETE of an object.
 
-use api::pace::TooSlow;
 use api::routes;
 use axum::Json;
 use axum::body::Body;
@@ -15,6 +14,7 @@ use domain::view::ClusterView;
 use domain::{ChunkId, Incarnation, NodeId, Scheme, etag, quorum};
 use futures_util::StreamExt;
 use objects::{BodyError, PutDone, PutRequest};
+use platform::pace::TooSlow;
 use serde::Serialize;
 use serde_json::json;
 

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use api::Clock;
 use axum::http::HeaderValue;
 use bootstrap::audit::Audit;
 use bootstrap::metrics::{Counters, Metrics};
 use objects::Objects;
+use platform::Clock;
 
 use crate::auth::Auth;
 

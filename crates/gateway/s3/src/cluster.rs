@@ -35,12 +35,13 @@ use std::sync::{Arc, Weak};
 use ::objects::encryption::KeyError;
 use ::objects::{FollowedKeys, ObjectError, Objects};
 use api::reads::Credential;
-use api::sync::watch;
-use api::{Clock, Entropy, ErrorCode, Metadata, Query};
+use api::{ErrorCode, Metadata, Query};
 use domain::change::guarded::BucketChange;
 use domain::change::{Outcome, Precondition, Refusal};
 use domain::encryption::{Encryption, Envelope};
 use domain::feed::Problem;
+use platform::sync::watch;
+use platform::{Clock, Entropy};
 
 pub use self::buckets::BucketRange;
 pub use ::objects::{ContentState, Healing};
@@ -68,8 +69,8 @@ pub struct Cluster {
     noted_senders: sites::NotedSenders,
     /// The client for requests to other sites. The reference is weak, because the client keeps the
     /// store alive, and a cycle would leak both.
-    target_client: api::sync::Mutex<Option<Weak<dyn TargetClient>>>,
-    root: api::sync::Mutex<root::RootRecord>,
+    target_client: platform::sync::Mutex<Option<Weak<dyn TargetClient>>>,
+    root: platform::sync::Mutex<root::RootRecord>,
     /// The revision of the access keys and the configuration at which the cache `buckets` was last
     /// emptied.
     keys_revision: AtomicU64,

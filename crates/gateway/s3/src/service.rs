@@ -34,9 +34,6 @@ use std::sync::Arc;
 
 use ::objects::KeyCheck;
 use api::routes::OperationName;
-use api::shares::Shares;
-use api::sync::Mutex;
-use api::{Clock, request_id};
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
@@ -45,6 +42,9 @@ use bootstrap::audit::{Audit, Unwritable, reserve, to_its_end};
 use bootstrap::header_case::spell_like_aws;
 use bootstrap::respond::{Respond, Service};
 use futures_util::future::BoxFuture;
+use platform::shares::Shares;
+use platform::sync::Mutex;
+use platform::{Clock, request_id};
 use tokio::sync::Semaphore;
 
 use crate::cluster::Cluster;

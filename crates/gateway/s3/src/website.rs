@@ -10,8 +10,8 @@ mod redirects;
 use std::sync::Arc;
 
 use ::objects::OUTDATED_METADATA;
+use admin_api::buckets::summary::Reach;
 use api::routes::OperationName;
-use api::summary::Reach;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};

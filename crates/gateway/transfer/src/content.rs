@@ -11,13 +11,13 @@
 
 use std::ops::Range;
 
-use api::sync::Mutex;
 use bytes::Bytes;
 use client::{Download, ErrorCode, Payload};
 use domain::id::{hex, unhex};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Method, StatusCode, header};
 use md5::{Digest, Md5};
+use platform::sync::Mutex;
 use s3::wire::checksum::Algorithm;
 
 use crate::encryption::Encryption;

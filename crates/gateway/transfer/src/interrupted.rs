@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use api::sync::Mutex;
 use http::HeaderMap;
+use platform::sync::Mutex;
 
 use crate::parts::{Begun, Written};
 

@@ -16,9 +16,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::retry::{Backoff, retry, retry_after_s};
-use api::sync::Mutex;
-use api::{Clock, Entropy};
 use bootstrap::{SystemClock, SystemEntropy};
 use bytes::Bytes;
 use client::error::{ErrorDocument, MAX_ERROR_BYTES};
@@ -27,6 +24,9 @@ use client::{Connector, Download, Endpoint, ErrorCode, HttpError, Payload, S3, T
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use platform::retry::{Backoff, retry, retry_after_s};
+use platform::sync::Mutex;
+use platform::{Clock, Entropy};
 use s3::wire::xml::Element;
 use tokio::sync::SemaphorePermit;
 

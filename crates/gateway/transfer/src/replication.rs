@@ -25,8 +25,6 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use api::sync::Mutex;
-use api::{Clock, Entropy};
 use client::{Connector, Endpoint, ExternalConnector};
 use domain::feed::ChangeKind;
 use domain::feed::replication::{FailureQuery, RuleState, RuleStep};
@@ -35,6 +33,8 @@ use domain::version::number::VersionNumber;
 use domain::version::{ListRequest, VersionId};
 use domain::{BucketName, ObjectKey};
 use futures_util::future::BoxFuture;
+use platform::sync::Mutex;
+use platform::{Clock, Entropy};
 use s3::cluster::rounds::{self, Follower, Pair, Pending};
 use s3::cluster::{Cluster, LocalVersion, TargetClient};
 use s3::iam::Identities;
@@ -251,7 +251,7 @@ impl Replicator {
             return Ok(simulated.clone());
         }
         // This reads the files of the certificate authorities, so it must run as blocking work.
-        let connector = api::workers::blocking(|| {
+        let connector = platform::workers::blocking(|| {
             ExternalConnector::to_target(endpoint, ca, self.ca.as_deref())
         })?;
         Ok(Arc::new(connector.with_ca_option(CA_OPTION)))

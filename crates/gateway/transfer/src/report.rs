@@ -3,7 +3,7 @@
 
 use std::fmt::Display;
 
-use api::sync::Mutex;
+use platform::sync::Mutex;
 use serde::Serialize;
 
 use crate::error::TransferError;

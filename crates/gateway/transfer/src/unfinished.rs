@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use api::sync::Mutex;
 use futures_util::future::{BoxFuture, join_all};
+use platform::sync::Mutex;
 
 /// The registered clean-up actions. There is at most one for each running job, and one for each
 /// interrupted upload.

@@ -14,14 +14,12 @@ mod tests;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::caller::WithAdminToken;
+use admin_api::caller::WithAdminToken;
+use admin_api::keys::sign_on::{REVOCATION_MARK, SignOn};
+use api::ErrorCode;
 use api::query::raw_pairs;
 use api::reads::Credential;
 use api::routes::OperationName;
-use api::shares::Shares;
-use api::sign_on::{REVOCATION_MARK, SignOn};
-use api::sync::{Mutex, watch};
-use api::{Clock, ErrorCode};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::Request;
@@ -31,6 +29,9 @@ use axum::response::{IntoResponse, Response};
 use bootstrap::respond::{Respond, Service};
 use domain::sigv4::{AccessKey, Unsigned};
 use futures_util::future::BoxFuture;
+use platform::Clock;
+use platform::shares::Shares;
+use platform::sync::{Mutex, watch};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -39,7 +40,7 @@ use crate::files;
 use crate::session::Subject;
 
 /// Signs a person in: POST with `{"token": "…"}`, or with the `id` and `secret` of an access key.
-/// `time_s` and a [`signature`](api::sign_on::sign_in_signature) can replace the secret. With
+/// `time_s` and a [`signature`](admin_api::keys::sign_on::sign_in_signature) can replace the secret. With
 /// `"wants_link": true`, it returns a short-lived sign-in link instead of a session. POST with
 /// `{"link": "…"}` exchanges that link for a session. DELETE with a session revokes that session.
 pub const SESSION: &str = "/v1/session";
@@ -53,7 +54,7 @@ pub const LINK: &str = "/v1/session/link";
 pub const ZIP: &str = "/v1/session/zip";
 
 /// Single sign-on. GET lists the issuers, and says whether `plain_http` is allowed. POST with an
-/// [`Attempt`](api::sign_on::Attempt) returns the `url` of the provider's sign-in page. A second
+/// [`Attempt`](admin_api::keys::sign_on::Attempt) returns the `url` of the provider's sign-in page. A second
 /// POST, which also has the provider's authorization `code`, returns a session for each role that
 /// the person may assume.
 pub const PROVIDER: &str = "/v1/session/provider";

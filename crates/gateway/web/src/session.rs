@@ -2,7 +2,7 @@
 //!
 //! A token is signed with the secret that its owner has used to sign in. All gateways know these
 //! secrets, so a session works on each of them, and none has to remember it. A token is stored only
-//! if it is revoked before its expiry (see [`api::sign_on::SignOn::revoke`]).
+//! if it is revoked before its expiry (see [`admin_api::keys::sign_on::SignOn::revoke`]).
 //!
 //! If a secret changes or is removed, its sessions end. Adding the same secret again must not
 //! revive them. So the store counts the changes to its access keys, and records the count, the

@@ -1,10 +1,10 @@
 //! Handles a server start after the drive with the data directory (the metadata and secrets) was
 //! lost, and after that drive has returned.
 
-use api::Clock;
 use bootstrap::RealDisk;
 use consensus::Identity;
 use minio::launch::ON_DISK;
+use platform::Clock;
 use server::Peers;
 use server::data_dir::DataDir;
 

@@ -6,8 +6,8 @@
 
 use std::path::PathBuf;
 
+use admin_api::AdminError;
 use anyhow::{Result, bail};
-use api::AdminError;
 use bootstrap::text::variable;
 use minio::launch::ON_DISK;
 use server::data_dir::DataDir;

@@ -85,7 +85,7 @@ pub fn log_quietly(resolved: &[Resolved]) {
 /// process is ready.
 pub fn write_ready_file(settings: &Settings, address: &str) -> Result<()> {
     let write = |path: &Path| {
-        api::disk::replace(&RealDisk, path, format!("{address}\n").as_bytes())
+        platform::disk::replace(&RealDisk, path, format!("{address}\n").as_bytes())
             .with_context(|| format!("writing {}", path.display()))
     };
     settings.ready_file.as_deref().map_or(Ok(()), write)

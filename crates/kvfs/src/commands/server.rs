@@ -6,9 +6,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use admin_api::endpoints::{ACCESS_KEYS, STATUS};
+use admin_api::status::space::SpaceReport;
 use anyhow::{Context, Result};
-use api::endpoints::{ACCESS_KEYS, STATUS};
-use api::space::SpaceReport;
 use bootstrap::settings::{Resolved, Sources};
 use bootstrap::shutdown;
 use domain::view::Health;

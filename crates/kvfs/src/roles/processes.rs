@@ -15,13 +15,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use api::poison::EXIT_POISONED;
-use api::retry::Backoff;
 use bootstrap::client_file::ClientFile;
 use bootstrap::ports::free_port;
 use bootstrap::settings::{Resolved, Sources};
 use bootstrap::{Launch, Process, ProcessError, RealDisk, shutdown};
 use client::{Http, HttpAdmin, TcpConnector};
+use platform::poison::EXIT_POISONED;
+use platform::retry::Backoff;
 use serde::{Deserialize, Serialize};
 use server::Platform;
 use server::data_dir::{DataDir, GeneratedSecrets, add_first_key, node_name};
@@ -172,7 +172,7 @@ impl Ports {
             ports.nodes.push(free_port()?);
         }
         let text = toml::to_string(&ports)?;
-        api::disk::replace(&RealDisk, &path, text.as_bytes())
+        platform::disk::replace(&RealDisk, &path, text.as_bytes())
             .with_context(|| format!("writing {}", path.display()))?;
         Ok(ports)
     }

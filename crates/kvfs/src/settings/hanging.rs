@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::mpsc;
 use std::time::Instant;
 
-use api::disk::SPIN_UP;
 use minio::launch::ON_DISK;
+use platform::disk::SPIN_UP;
 
 /// Returns the disks that do not respond in time. Each disk is probed in its own thread, which
 /// stays blocked for as long as the disk hangs.

@@ -2,14 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
-use api::Disk;
-use api::keys::NewAccessKey;
+use admin_api::keys::NewAccessKey;
 use bootstrap::settings::Sources;
 use bootstrap::{RealDisk, durations, text};
 use domain::policy::Redundancy;
 use domain::redundancy::StoreRedundancy;
 use domain::registry::NodeLabels;
 use minio::variables::ALIASES;
+use platform::Disk;
 use s3::cluster::ADMIN;
 use s3::wire::address::problem_with_name;
 use server::config::{ClusterConfig, GatewayConfig, Secrets};

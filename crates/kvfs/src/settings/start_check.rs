@@ -14,9 +14,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::keys::NewAccessKey;
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use api::Clock;
-use api::keys::NewAccessKey;
 use bootstrap::key_files::is_stream;
 use bootstrap::settings::Sources;
 use bootstrap::tls::{ClientFiles, ClientTls, ServerTls};
@@ -24,6 +23,7 @@ use bootstrap::{Secret, SystemClock, text};
 use domain::secret::{ROOT_KEY_ID_FORM, is_root_key_id, refuse_placeholder};
 use domain::timestamp::rfc3339;
 use objects::encryption::MasterKeys;
+use platform::Clock;
 use server::config::{StartCheck, StartProblem};
 use tokio::sync::{Semaphore, oneshot};
 

@@ -18,7 +18,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Output;
 
-use api::endpoints::USAGE;
+use admin_api::endpoints::USAGE;
 use harness::RoleCluster;
 use tempfile::TempDir;
 

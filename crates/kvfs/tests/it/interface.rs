@@ -30,7 +30,7 @@ fn json_fields_exit_codes_and_metrics_match_the_list() {
     let failures = script::run(&script, &mut Cluster::start(), &mut items);
 
     // This exit code needs a full disk, so it is taken from the constant that servers use.
-    let try_again = api::poison::EXIT_TRY_AGAIN;
+    let try_again = platform::poison::EXIT_TRY_AGAIN;
     items.insert(format!("exit {try_again} disk of the metadata is full"));
 
     // The help of metrics goes into the manual, and is no part of the interface.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::process::Output;
 
-use api::endpoints::{BACKUP_HISTORY, STATUS};
+use admin_api::endpoints::{BACKUP_HISTORY, STATUS};
 use domain::backup::{BackupRef, decode_list};
 use domain::record::ChunkRef;
 use harness::{Role, RoleCluster, Shape};
@@ -303,7 +303,8 @@ fn log_on_the_nodes_restores_what_no_full_backup_has() {
     for key in ["b/first", "b/second"] {
         std::fs::write(cluster.dir.join("file"), key).unwrap();
         assert!(run(&cluster, &["put", "file", key]).status.success());
-        let now = domain::timestamp::rfc3339(api::Clock::wall_ms(&bootstrap::SystemClock::new()));
+        let now =
+            domain::timestamp::rfc3339(platform::Clock::wall_ms(&bootstrap::SystemClock::new()));
         while history(&cluster)["log_time"].as_str() < Some(&now) {
             assert!(deadline.pause(), "{now}: {}", history(&cluster));
             let filler = cluster.send_request("PUT", "/v1/o/b/filler", &[], key.as_bytes());

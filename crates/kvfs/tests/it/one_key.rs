@@ -3,10 +3,10 @@
 use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
+use admin_api::AdminError;
+use admin_api::caller::AdminPermission;
+use admin_api::endpoints::{self, STATUS};
 use anyhow::{Result, ensure};
-use api::AdminError;
-use api::caller::AdminPermission;
-use api::endpoints::{self, STATUS};
 use client::s3::S3Path;
 use client::{Http, HttpAdmin, HttpRequest, TcpConnector};
 use domain::sigv4::AccessKey;
@@ -277,7 +277,7 @@ async fn each_key_has_only_its_own_permission() -> Result<()> {
         {
             let result = admin.forward(route, "", route.example.into()).await;
             let is_refused =
-                matches!(&result, Err(error) if error.kind() == api::AdminErrorKind::Refused);
+                matches!(&result, Err(error) if error.kind() == admin_api::AdminErrorKind::Refused);
             assert_eq!(
                 is_refused,
                 route.needs > permission,

@@ -1,7 +1,7 @@
 //! Administration: node labels, keys and inspection, with the command line and with the HTTP paths
 //! of the older Go program that is also called kvfs.
 
-use api::endpoints::{self, ServedBy};
+use admin_api::endpoints::{self, ServedBy};
 use harness::RoleCluster;
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use api::endpoints::STATUS;
+use admin_api::endpoints::STATUS;
 use bootstrap::RealDisk;
 use harness::{Role, RoleCluster};
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! A restore never destroys the only copy of what is newer than its backup.
 
-use api::endpoints::STATUS;
+use admin_api::endpoints::STATUS;
 use harness::{Role, RoleCluster};
 use serde_json::Value;
 
@@ -96,7 +96,7 @@ fn nodes_that_are_newer_than_the_backup_keep_their_numbers() {
     let add = |cluster: &RoleCluster, nth: usize| {
         let address = &cluster.node_addrs[nth];
         succeed(cluster, &format!("node add {address}"));
-        let is_formatted = |node: &api::admin::NodeInfo| node.incarnation.is_some();
+        let is_formatted = |node: &admin_api::status::NodeInfo| node.incarnation.is_some();
         let operator = cluster.operator();
         wait(operator.until_node("it has joined", address, is_formatted)).id
     };

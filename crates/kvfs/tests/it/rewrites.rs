@@ -1,6 +1,6 @@
 //! `kvfs bucket rewrite` gives existing objects another redundancy.
 
-use api::endpoints::META_INFO;
+use admin_api::endpoints::META_INFO;
 use serde_json::Value;
 
 use super::support::{self, noise};

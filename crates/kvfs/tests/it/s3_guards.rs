@@ -22,7 +22,7 @@ pub struct User<'a> {
 impl<'a> User<'a> {
     fn with_secret(store: &'a RoleCluster, secret: &str) -> Self {
         let key = AccessKey {
-            id: api::keys::access_key_id(secret),
+            id: admin_api::keys::access_key_id(secret),
             secret: secret.into(),
             region: "us-east-1".into(),
         };

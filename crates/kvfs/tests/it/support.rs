@@ -319,7 +319,7 @@ pub fn noise(bytes: usize, seed: u64) -> Vec<u8> {
 /// Writes a backup of the metadata, once the last copy of each put has its record.
 pub fn back_up(store: &RoleCluster, file: &str) {
     until("all copies are recorded", || {
-        wait(async { Ok(store.admin().fetch(&api::endpoints::STATUS).await?) }).degraded == 0
+        wait(async { Ok(store.admin().fetch(&admin_api::endpoints::STATUS).await?) }).degraded == 0
     });
     let backup = store.run(&["meta", "backup", "--out", file]);
     assert!(backup.status.success(), "{backup:?}");

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use api::endpoints::PUT_ACCESS_KEY;
-use api::keys::{NewAccessKey, access_key_id};
+use admin_api::endpoints::PUT_ACCESS_KEY;
+use admin_api::keys::{NewAccessKey, access_key_id};
 use client::s3::S3Path;
 use client::{S3, TcpConnector};
 use domain::sigv4::AccessKey;

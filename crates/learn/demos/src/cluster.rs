@@ -9,7 +9,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use api::AdminError;
+use admin_api::AdminError;
 use async_trait::async_trait;
 use bootstrap::ProcessError;
 use client::{Http, HttpAdmin, HttpError, Native, NativeError};

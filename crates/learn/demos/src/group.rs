@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use api::AdminError;
-use api::admin::CoordChange;
-use api::endpoints::requests::{WhichNode, WhichUrlKey};
-use api::endpoints::{
+use admin_api::AdminError;
+use admin_api::endpoints::requests::{WhichNode, WhichUrlKey};
+use admin_api::endpoints::{
     CHANGE_MEMBERS, HEARTBEAT, LABEL_NODE, REMOVE_URL_KEY, ROLE, ROTATE_URL_KEY, STATE_HASH,
 };
-use api::keys::Rotation;
+use admin_api::keys::Rotation;
+use admin_api::status::CoordChange;
 use domain::registry::NodeLabels;
 use tokio::time::Instant;
 

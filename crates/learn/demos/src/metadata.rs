@@ -3,8 +3,8 @@
 //!
 //! They run `kvfs meta …`, as an operator would, and show its output.
 
-use api::AdminError;
-use api::endpoints::{BACKUP_HISTORY, STATE_HASH};
+use admin_api::AdminError;
+use admin_api::endpoints::{BACKUP_HISTORY, STATE_HASH};
 use serde_json::Value;
 use tokio::time::Instant;
 

@@ -14,7 +14,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::endpoints::{META_INFO, STATUS};
+use admin_api::endpoints::{META_INFO, STATUS};
 use domain::ChunkId;
 use tokio::time::Instant;
 

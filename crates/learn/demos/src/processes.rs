@@ -9,12 +9,12 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 
-use api::Clock;
 use async_trait::async_trait;
 use bootstrap::Launch;
 use bootstrap::ports::free_port;
 use client::{Http, HttpAdmin, Native, TcpConnector};
 use domain::ChunkId;
+use platform::Clock;
 use tempfile::TempDir;
 
 use crate::cluster::{
@@ -357,7 +357,7 @@ impl Cluster for Processes {
             .env("KVFS_SECRET_ACCESS_KEY", environment::ACCESS_SECRET)
             .env(
                 "AWS_ACCESS_KEY_ID",
-                api::keys::access_key_id(environment::ACCESS_SECRET),
+                admin_api::keys::access_key_id(environment::ACCESS_SECRET),
             )
             .env("AWS_SECRET_ACCESS_KEY", environment::ACCESS_SECRET)
             .kill_on_drop(true);

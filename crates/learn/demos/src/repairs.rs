@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::admin::ClusterStatus;
-use api::endpoints::requests::Most;
-use api::endpoints::{CHANGE_REPAIRS, CHECK_DATA, PLAN_REPAIRS, RUN_REPAIRS, STATUS};
-use api::repair::{CheckState, DataState, RepairChange, WhatIf};
+use admin_api::endpoints::requests::Most;
+use admin_api::endpoints::{CHANGE_REPAIRS, CHECK_DATA, PLAN_REPAIRS, RUN_REPAIRS, STATUS};
+use admin_api::repair::{CheckState, DataState, RepairChange, WhatIf};
+use admin_api::status::ClusterStatus;
 use client::HttpRequest;
 use domain::ChunkId;
 use domain::record::Paused;

@@ -4,8 +4,8 @@
 use std::io;
 use std::sync::Arc;
 
-use api::Clock;
 use futures_util::future::LocalBoxFuture;
+use platform::Clock;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
@@ -137,9 +137,9 @@ mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::time::Duration;
 
-    use api::admin::MetaInfo;
-    use api::endpoints::responses::Counts;
-    use api::endpoints::{META_INFO, STATUS};
+    use admin_api::endpoints::responses::Counts;
+    use admin_api::endpoints::{META_INFO, STATUS};
+    use admin_api::status::MetaInfo;
     use async_trait::async_trait;
     use client::{Connector, Http, HttpAdmin, Native, Stream, TcpConnector};
     use domain::ChunkId;

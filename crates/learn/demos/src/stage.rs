@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use api::Clock;
-use api::endpoints::STATUS;
+use admin_api::endpoints::STATUS;
 use client::Download;
 use client::native::{PutChunk, PutResponse, PutStripe};
 use domain::ChunkId;
 use domain::registry::NodeState;
+use platform::Clock;
 
 use crate::cluster::{Cluster, Condition, DemoError, GatewaySettings, ProcessId};
 use crate::content::Content;

@@ -1,7 +1,7 @@
 //! Runs one line of a script: maps each verb, the first word of a line, to its implementation.
 
-use api::endpoints::requests::{NodeDrain, WhichNode};
-use api::endpoints::{
+use admin_api::endpoints::requests::{NodeDrain, WhichNode};
+use admin_api::endpoints::{
     ADD_NODE, DRAIN_NODE, META_INFO, REMOVE_NODE, REPLACE_NODE, STATUS, URL_KEYS,
 };
 use tokio::time::Instant;
@@ -282,7 +282,7 @@ impl Stage {
                     _ => format!("{} nodes are registered", self.registry.len()),
                 })
             }
-            Err(error) if error.kind() == api::AdminErrorKind::Conflict => {
+            Err(error) if error.kind() == admin_api::AdminErrorKind::Conflict => {
                 self.note(error.to_string());
                 Ok("refused".into())
             }

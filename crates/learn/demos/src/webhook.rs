@@ -3,9 +3,9 @@
 use std::collections::HashSet;
 use std::net::SocketAddr;
 
-use api::sync::watch;
 use axum::{Json, Router};
 use http::StatusCode;
+use platform::sync::watch;
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;

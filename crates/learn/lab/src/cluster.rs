@@ -12,8 +12,8 @@ use demos::words::Words;
 use demos::{CommandOutput, Condition, DemoError, GatewaySettings, Link, Shape, Signal};
 use domain::ChunkId;
 
-use api::sync::Mutex;
 use fsck::{FsckError, Nodes, Records, RecordsReader, Report, Verdict};
+use platform::sync::Mutex;
 use sim::cluster::{BootError, Cluster, home};
 use sim::directory::Directory;
 use sim::injected_bug::InjectedBug;
@@ -379,7 +379,7 @@ impl demos::Cluster for Simulated {
 
     fn temporary_files(&self, node: demos::ProcessId) -> Result<usize, DemoError> {
         let (cluster, nth) = (self.cluster()?, self.number(node)?);
-        let files = api::Disk::list(cluster.node_disk(nth), &home(nth).join("tmp"));
+        let files = platform::Disk::list(cluster.node_disk(nth), &home(nth).join("tmp"));
         Ok(files.map_or(0, |files| files.len()))
     }
 

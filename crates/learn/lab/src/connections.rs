@@ -4,10 +4,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::sync::Mutex;
 use async_trait::async_trait;
 use client::{Connector, Stream};
 use percent_encoding::percent_decode_str;
+use platform::sync::Mutex;
 use sim::cluster::Cluster;
 use sim::process_id::ProcessId;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, split};

@@ -14,9 +14,9 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::sync::Mutex;
 use consensus::Group;
 use domain::Crc32c;
+use platform::sync::Mutex;
 
 use crate::process_id::ProcessId;
 

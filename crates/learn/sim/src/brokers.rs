@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use api::broker::{Broker, Message, Publisher};
-use api::sync::Mutex;
 use async_trait::async_trait;
+use platform::sync::Mutex;
 
 /// The brokers that all processes of a simulation reach. There are none until a test supplies them.
 #[derive(Default)]

@@ -10,16 +10,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use api::poison::Marker;
 use api::rpc::Remote;
-use api::sync::Mutex;
-use api::{Clock, Disk, Entropy, Metadata, NodeDirectory};
+use api::{Metadata, NodeDirectory};
 use bootstrap::Secret;
 use client::Connector;
 use coord::Coordinator;
 use domain::ChunkId;
 use futures_util::future::{BoxFuture, try_join_all};
 use objects::Objects;
+use platform::poison::Marker;
+use platform::sync::Mutex;
+use platform::{Clock, Disk, Entropy};
 use server::{Config, DirectCalls, Exit, Handle, Platform};
 use simio::clock::SimClock;
 use simio::entropy::SeededEntropy;
@@ -462,7 +463,7 @@ impl Cluster {
             entropy: parts.entropy.clone(),
             host_name: who.to_string(),
             file_systems,
-            swap: api::endpoints::responses::DiskSwap::Live,
+            swap: admin_api::endpoints::responses::DiskSwap::Live,
             listeners: streams.clone(),
             tls: None,
             to_nodes: streams.clone(),
@@ -549,7 +550,7 @@ impl Cluster {
         let mut missing = disks.filter(|path| !disk.exists(path) && !is_exchanged(path));
         missing.try_for_each(|path| {
             disk.mount(path, None);
-            api::disk::make_dir(disk, path)
+            platform::disk::make_dir(disk, path)
         })
     }
 }

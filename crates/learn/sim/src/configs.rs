@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::Entropy;
-use api::keys::NewAccessKey;
+use admin_api::keys::NewAccessKey;
 use bootstrap::Secret;
 use objects::encryption::KeySettings;
+use platform::Entropy;
 use server::config::{
     ClusterConfig, CoordinatorConfig, FixedPeers, Member, MetricsAccess, Secrets,
 };

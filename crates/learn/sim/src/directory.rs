@@ -9,15 +9,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use api::rpc::MetaRequest;
-use api::{ChunkStore, Clock, Metadata};
+use api::{ChunkStore, Metadata};
 use bootstrap::Secret;
 use client::{Connector, Http, HttpChunkStore, http_metadata};
 use consensus::{Formation, Group};
 use coord::Coordinator;
 use domain::NodeId;
 use domain::change::Renewal;
+use platform::Clock;
 
-use api::sync::Mutex;
+use platform::sync::Mutex;
 use server::Handle;
 
 use crate::injected_bug::InjectedBug;

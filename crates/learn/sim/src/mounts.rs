@@ -7,9 +7,9 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use api::Disk;
-use api::disk::Space;
-use api::sync::Mutex;
+use platform::Disk;
+use platform::disk::Space;
+use platform::sync::Mutex;
 
 /// A fault of the file system at a mount point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

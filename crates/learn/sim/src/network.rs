@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::sync::Mutex;
 use domain::ChunkId;
+use platform::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 

@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use api::disk::file_systems::{DirectoryId, FileSystems, MountEntry};
-use api::disk::{Disk, DiskDir, DiskFile, Names, Space};
-use api::sync::{Mutex, watch};
+use platform::disk::file_systems::{DirectoryId, FileSystems, MountEntry};
+use platform::disk::{Disk, DiskDir, DiskFile, Names, Space};
+use platform::sync::{Mutex, watch};
 use simio::sim_disk::SimDisk;
 
 use crate::mounts::{Anchor, MountFault, Mounts};

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use api::sync::Mutex;
 use consensus::Status;
 use domain::ChunkId;
+use platform::sync::Mutex;
 use serde::Serialize;
 use tokio::time::Instant;
 

@@ -14,11 +14,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use api::sync::Mutex;
 use async_trait::async_trait;
 use bootstrap::server::{Server, Socket};
 use client::{Connector, Stream};
 use futures_util::{StreamExt, stream};
+use platform::sync::Mutex;
 use server::Listen;
 use tokio::io::{
     AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf, duplex, split,

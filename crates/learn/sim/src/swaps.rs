@@ -8,7 +8,7 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use api::Disk;
+use platform::Disk;
 use simio::sim_disk::SimDisk;
 
 use crate::power::Power;
@@ -34,7 +34,7 @@ impl Power {
         assert_eq!(disk.mount_point(point), point, "nothing is mounted there");
         let away = free_place(disk, point);
         self.move_disk(who, point, &away);
-        api::disk::make_dir(disk, point).expect("the parent exists");
+        platform::disk::make_dir(disk, point).expect("the parent exists");
         self.mounts(who).add_point(point);
         away
     }
@@ -46,7 +46,7 @@ impl Power {
     pub fn mount(&self, who: ProcessId, point: &Path, away: &Path) {
         let disk = self.powered_disk(who);
         assert_ne!(disk.mount_point(point), point, "a disk is mounted there");
-        api::disk::make_dir(disk, point).expect("the mount point can be created");
+        platform::disk::make_dir(disk, point).expect("the mount point can be created");
         disk.remove_dir(point)
             .expect("nothing has written to the bare mount point");
         self.move_disk(who, away, point);
@@ -60,7 +60,7 @@ impl Power {
     pub fn mount_new(&self, who: ProcessId, point: &Path) {
         let disk = self.powered_disk(who);
         let away = free_place(disk, point);
-        api::disk::make_dir(disk, &away.join("lost+found")).expect("the disk works");
+        platform::disk::make_dir(disk, &away.join("lost+found")).expect("the disk works");
         self.mount(who, point, &away);
     }
 

@@ -10,12 +10,12 @@ use api::headers::Named;
 use api::routes::{
     ADMIN_PREFIX, COORD_RAFT, CallerName, HEADER_LEADER, HEADER_REQUEST_ID, OperationName,
 };
-use api::{Clock, Entropy, request_id};
 use axum::extract::{ConnectInfo, Request};
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Method, header};
 use http_body::Body as _;
+use platform::{Clock, Entropy, request_id};
 use tracing::{Instrument, Span};
 
 use crate::metrics::{Metrics, operation};

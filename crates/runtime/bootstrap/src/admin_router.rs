@@ -1,4 +1,4 @@
-//! Connects the endpoints of `api::endpoints` with their handlers, in every role.
+//! Connects the endpoints of `admin_api::endpoints` with their handlers, in every role.
 //!
 //! [`Routes`] parses queries and bodies, and writes JSON. The only way to serve them is
 //! [`AdminRouter::guard`], which checks the admin token first. So no endpoint is open by mistake.
@@ -6,9 +6,10 @@
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use api::endpoints::responses::Failure;
-use api::endpoints::{Endpoint, Route};
-use api::{AdminCode, AdminError, AdminErrorKind, ErrorCode};
+use admin_api::endpoints::responses::Failure;
+use admin_api::endpoints::{Endpoint, Route};
+use admin_api::{AdminCode, AdminError, AdminErrorKind};
+use api::ErrorCode;
 use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;

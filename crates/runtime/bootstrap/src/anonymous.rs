@@ -19,13 +19,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::task::{Context, Poll, Waker};
 
-use api::sync::Mutex;
 use axum::BoxError;
 use axum::body::Body;
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use http::{Extensions, Request, Response, StatusCode, header};
 use http_body::{Frame, SizeHint};
+use platform::sync::Mutex;
 
 /// The budget of a port. Eight `DeleteObjects` documents of the maximum size nearly fill it.
 const BUDGET_BYTES: usize = 16 << 20;

@@ -16,7 +16,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use api::{Clock, request_id};
 use axum::body::{Body, Bytes, HttpBody};
 use axum::extract::ConnectInfo;
 use axum::http::request::Parts;
@@ -24,6 +23,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use domain::timestamp::rfc3339;
 use http_body::{Frame, SizeHint};
+use platform::{Clock, request_id};
 use serde::Serialize;
 use tokio::sync::mpsc::{OwnedPermit, Sender};
 use tracing::Instrument;
@@ -163,7 +163,7 @@ pub fn reserve(
 /// Runs a handler in a separate task, so that it always gets to write its audit line. Otherwise a
 /// client that disconnects would cancel the handler, although its change is still committed.
 pub async fn to_its_end(handler: impl Future<Output = Response> + Send + 'static) -> Response {
-    let handler = api::workers::watched("request", handler);
+    let handler = platform::workers::watched("request", handler);
     let handled = tokio::spawn(request_id::carry(handler).in_current_span()).await;
     handled.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
 }

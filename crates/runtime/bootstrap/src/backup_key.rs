@@ -15,11 +15,11 @@
 use std::fmt;
 use std::sync::Arc;
 
-use api::Entropy;
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
 use domain::backup::BackupInfo;
 use hkdf::Hkdf;
+use platform::Entropy;
 use sha2::Sha256;
 
 use crate::Secret;

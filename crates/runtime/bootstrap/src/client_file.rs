@@ -115,7 +115,7 @@ pub fn secret_bytes(text: &str) -> Result<Vec<u8>> {
     match text.strip_prefix(HEX) {
         None => Ok(text.as_bytes().to_vec()),
         Some(digits) => {
-            let rotation = api::keys::Rotation {
+            let rotation = admin_api::keys::Rotation {
                 kid: String::new(),
                 secret_hex: digits.to_string(),
                 is_primary: None,

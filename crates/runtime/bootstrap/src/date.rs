@@ -8,8 +8,8 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use api::Clock;
 use http::HeaderValue;
+use platform::Clock;
 
 use crate::system::SystemClock;
 

@@ -7,10 +7,10 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::Disk;
-use api::disk::file_systems::{DirectoryId, FileSystems, MountEntry};
-use api::endpoints::responses::DiskSwap;
-use api::workers::assert_may_block;
+use admin_api::endpoints::responses::DiskSwap;
+use platform::Disk;
+use platform::disk::file_systems::{DirectoryId, FileSystems, MountEntry};
+use platform::workers::assert_may_block;
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::{getegid, geteuid};

@@ -9,7 +9,6 @@ use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
-use api::Entropy;
 use api::frames::{
     Call, CallResult, FrameError, FrameRequest, FrameResponse, Frames, HEADER_NONCE,
     MAX_CHUNK_BYTES, PROTOCOL,
@@ -24,6 +23,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::{Method, StatusCode, header};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use platform::Entropy;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};

@@ -9,7 +9,7 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use api::sync::Mutex;
+use platform::sync::Mutex;
 
 /// Maximum size to read, far more than a bundle of all public CAs. The limit is needed because a
 /// device such as /dev/urandom has no end.
@@ -21,7 +21,7 @@ static STREAMS: Mutex<BTreeMap<PathBuf, Vec<u8>>> = Mutex::new(BTreeMap::new());
 
 /// Returns the first 16 MiB of a file as it is now, or what a pipe gave at its first read.
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
-    api::workers::assert_may_block();
+    platform::workers::assert_may_block();
     if !is_stream(path) {
         return read_now(path);
     }

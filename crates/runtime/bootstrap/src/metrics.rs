@@ -15,12 +15,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::sync::Mutex;
 use axum::Router;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use futures_util::future::BoxFuture;
 use http::{Method, StatusCode, header};
+use platform::sync::Mutex;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -207,7 +207,7 @@ pub fn operation(method: &Method, path: &str) -> &'static str {
             by_method("object.put", "object.get", "object.head", "object.delete"),
         ),
         (api::routes::LIST_PREFIX, "object.list"),
-        (api::offsite::PULL_ROUTE.path, "admin"),
+        (admin_api::recovery::offsite::PULL_ROUTE.path, "admin"),
         (
             api::routes::BUCKETS,
             by_method("bucket.put", "bucket.get", "bucket.get", "bucket.delete"),

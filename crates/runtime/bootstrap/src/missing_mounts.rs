@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 
-use api::disk::SPIN_UP;
+use platform::disk::SPIN_UP;
 
 use crate::mounts::{Mounts, resolve_links, unescape};
 

@@ -1,4 +1,4 @@
-//! Enforces the minimum speed of connections that [`api::pace`] defines.
+//! Enforces the minimum speed of connections that [`platform::pace`] defines.
 //!
 //! [`PacedBody`] measures the sender of a request. Hyper reads from the socket only while a handler
 //! waits for the body, so time in which the handler is busy does not count. [`PacedStream`]
@@ -15,9 +15,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use api::pace::{Pace, SLOWEST, TooSlow};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
+use platform::pace::{Pace, SLOWEST, TooSlow};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep};
 

@@ -17,8 +17,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::routes;
 use api::routes::{HEADER_AUTH, HEADER_CRC, HEADER_TIME};
-use api::{Clock, routes};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -28,6 +28,7 @@ use domain::Crc32c;
 use domain::peer_auth::{self, PeerError, Signed};
 use http::{HeaderMap, Method, StatusCode, header};
 use http_body_util::BodyExt;
+use platform::Clock;
 
 use crate::Secret;
 use crate::anonymous::mark_caller_known;

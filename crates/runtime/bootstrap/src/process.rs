@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use api::retry::Backoff;
 use futures_util::future::BoxFuture;
+use platform::retry::Backoff;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::shutdown;

@@ -24,9 +24,9 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use api::disk::{Disk, DiskDir, DiskFile, Space};
-use api::sync::Mutex;
-use api::workers::assert_may_block;
+use platform::disk::{Disk, DiskDir, DiskFile, Space};
+use platform::sync::Mutex;
+use platform::workers::assert_may_block;
 use rustix::fs::{CWD, FlockOperation, StatVfs, StatVfsMountFlags};
 use rustix::io::Errno;
 
@@ -113,7 +113,7 @@ impl Disk for RealDisk {
         self.names(path)?.collect()
     }
 
-    fn names(&self, path: &Path) -> io::Result<api::disk::Names> {
+    fn names(&self, path: &Path) -> io::Result<platform::disk::Names> {
         assert_may_block();
         let visible = |entry: fs::DirEntry| {
             let name = entry.file_name().to_string_lossy().into_owned();
@@ -268,7 +268,7 @@ impl RealFile {
         }
         let end = start + out.len();
 
-        let blocks = api::pages::aligned(end.next_multiple_of(BLOCK), |blocks| {
+        let blocks = platform::pages::aligned(end.next_multiple_of(BLOCK), |blocks| {
             // The file may end within the last block.
             if file.read_at(blocks, offset - start as u64)? < end {
                 return Err(io::ErrorKind::UnexpectedEof.into());
@@ -294,7 +294,7 @@ impl RealFile {
         if blocks.as_ptr().addr().is_multiple_of(BLOCK) {
             return write_blocks(file, blocks, offset);
         }
-        let copy = api::pages::aligned(blocks.len(), |out| {
+        let copy = platform::pages::aligned(blocks.len(), |out| {
             out.copy_from_slice(blocks);
             Ok(())
         });
@@ -346,7 +346,7 @@ impl DiskFile for RealFile {
 
     fn note(&self) -> Option<Vec<u8>> {
         assert_may_block();
-        let mut note = [0; api::disk::MAX_NOTE_BYTES];
+        let mut note = [0; platform::disk::MAX_NOTE_BYTES];
         let length = rustix::fs::fgetxattr(&self.file, NOTE, &mut note[..]).ok()?;
         Some(note[..length].to_vec())
     }
@@ -439,10 +439,10 @@ mod tests {
     fn real_disk_replaces_and_lists_files() -> io::Result<()> {
         let home = tempfile::tempdir()?;
         let path = home.path().join("stamp");
-        api::disk::replace(&RealDisk, &path, b"old")?;
-        api::disk::replace(&RealDisk, &path, b"newer")?;
+        platform::disk::replace(&RealDisk, &path, b"old")?;
+        platform::disk::replace(&RealDisk, &path, b"newer")?;
         RealDisk.drop_cache(&path)?;
-        assert_eq!(api::disk::read(&RealDisk, &path)?, b"newer");
+        assert_eq!(platform::disk::read(&RealDisk, &path)?, b"newer");
         assert_eq!(RealDisk.list(home.path())?, ["stamp"]);
         assert_eq!(RealDisk.len(&path)?, 5);
         let space = RealDisk.space(home.path())?;

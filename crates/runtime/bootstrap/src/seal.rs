@@ -17,11 +17,11 @@
 use std::fmt;
 use std::sync::Arc;
 
-use api::Entropy;
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
 use domain::secret::Sealed;
 use hkdf::Hkdf;
+use platform::Entropy;
 use sha2::Sha256;
 
 const LAYOUT: u8 = 1;

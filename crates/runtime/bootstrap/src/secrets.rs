@@ -7,8 +7,8 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
-use api::Entropy;
 use domain::peer_auth::MIN_SECRET_BYTES;
+use platform::Entropy;
 
 use crate::{SystemEntropy, os};
 

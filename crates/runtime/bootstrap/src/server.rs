@@ -17,7 +17,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use api::routes::HEADER_REQUEST_ID;
-use api::sync::Mutex;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::response::IntoResponse;
@@ -28,6 +27,7 @@ use http::{Extensions, HeaderValue, Method, Request, Response, StatusCode, Versi
 use hyper::service::service_fn;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use platform::sync::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_util::sync::CancellationToken;
@@ -54,7 +54,7 @@ pub struct ServerOptions {
     pub header_timeout: Duration,
     /// Time for which a connection can be idle between two requests.
     pub idle_timeout: Duration,
-    /// The speed of a connection is measured in windows ([`api::pace`]). A window ends when the
+    /// The speed of a connection is measured in windows ([`platform::pace`]). A window ends when the
     /// server has waited this long for the client in total.
     pub pace_window: Duration,
     /// Minimum speed at which a client must read a response.
@@ -239,7 +239,7 @@ impl Server {
                 let options = options.clone();
                 let shutdown = shutdown.clone();
                 let serving = serve_socket(stream, slot, client, tls, router, options, shutdown);
-                let serving = api::workers::watched("connection", serving);
+                let serving = platform::workers::watched("connection", serving);
                 connections.spawn(async move {
                     let _permit = permit;
                     tokio::select! {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use api::{Clock, Entropy};
+use platform::{Clock, Entropy};
 
 pub use crate::os::{
     addresses, avoid_huge_pages, host_name, open_files, resident_bytes, usable_memory,

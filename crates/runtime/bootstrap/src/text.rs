@@ -34,7 +34,7 @@ pub fn variable(name: &str) -> Option<String> {
 
 /// Reads a text file, without its byte order mark.
 pub fn read(path: &Path) -> io::Result<String> {
-    api::workers::assert_may_block();
+    platform::workers::assert_may_block();
     let mut bytes = Vec::new();
     fs::File::open(path)?
         .take(MAX_BYTES + 1)
@@ -47,8 +47,8 @@ pub fn read(path: &Path) -> io::Result<String> {
 }
 
 /// Does the same as [`read`], for a regular file on any disk.
-pub fn read_from(disk: &dyn api::Disk, path: &Path) -> io::Result<String> {
-    decode(api::disk::read(disk, path)?)
+pub fn read_from(disk: &dyn platform::Disk, path: &Path) -> io::Result<String> {
+    decode(platform::disk::read(disk, path)?)
 }
 
 /// Decodes UTF-8, or the UTF-16 with a byte order mark that Windows PowerShell writes.

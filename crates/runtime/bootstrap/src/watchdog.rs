@@ -23,7 +23,7 @@ use std::path::Path;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use api::workers::{self, Activity};
+use platform::workers::{self, Activity};
 use tokio_util::task::AbortOnDropHandle;
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -100,7 +100,7 @@ impl Watchdog {
 /// Ends the process without a shutdown. That is as safe as a power failure.
 pub fn exit() -> ! {
     crate::log_queue::flush();
-    std::process::exit(api::poison::abrupt_exit_code().into())
+    std::process::exit(platform::poison::abrupt_exit_code().into())
 }
 
 /// How long each thread, and the whole runtime, has made no progress.

@@ -76,7 +76,7 @@ impl Dialer {
         if !self.broker.address.has_tls() {
             return self.network.connect(address).await;
         }
-        let tls = api::workers::blocking(|| self.tls())?;
+        let tls = platform::workers::blocking(|| self.tls())?;
         let stream = self.network.connect(address).await?;
         tls.handshake(address, stream).await
     }

@@ -16,11 +16,11 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use api::Clock;
 use api::broker::{HostPort, KafkaAddress};
 use bootstrap::SystemClock;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use platform::Clock;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use self::link::{Link, not_kafka};

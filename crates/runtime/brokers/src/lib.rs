@@ -21,9 +21,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::broker::{Broker, BrokerAddress, Message, Publisher};
-use api::sync::Mutex;
 use async_trait::async_trait;
 use client::Connector;
+use platform::sync::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout_at};

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use ::http::StatusCode;
-use api::admin::CoordInfo;
-use api::diagnostics::ObjectRecord;
-use api::endpoints::requests::Nothing;
-use api::endpoints::{self, Endpoint, Route};
+use admin_api::diagnostics::ObjectRecord;
+use admin_api::endpoints::requests::Nothing;
+use admin_api::endpoints::{self, Endpoint, Route};
+use admin_api::status::CoordInfo;
+use admin_api::{AdminCode, AdminError};
 use api::query::raw_assignments;
-use api::{AdminCode, AdminError, routes};
+use api::routes;
 use bytes::Bytes;
 use domain::record::ObjectName;
 use domain::sigv4::{AccessKey, Unsigned};
@@ -380,7 +381,7 @@ fn escape(bytes: &[u8]) -> String {
 mod tests {
     use std::sync::Arc;
 
-    use api::keys::UrlKeyInfo;
+    use admin_api::keys::UrlKeyInfo;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 
@@ -410,7 +411,7 @@ mod tests {
 
     #[test]
     fn only_the_field_decides_the_code_of_an_error() {
-        use api::AdminCode::{StripesTooWide, WrongSignature};
+        use admin_api::AdminCode::{StripesTooWide, WrongSignature};
 
         #[rustfmt::skip]
         let cases = [

@@ -12,11 +12,11 @@ use std::time::Duration;
 use api::bulk::{BulkResponse, Operation, Outcome, PROTOCOL, Request};
 use api::chunk_store::{CHUNK_TIMEOUT, ChunkError};
 use api::frames::Recipient;
-use api::pages::Incoming;
-use api::request_id;
-use api::sync::Mutex;
 use bytes::{Buf, Bytes, BytesMut};
 use domain::chunking::MAX_CHUNK_BYTES;
+use platform::pages::Incoming;
+use platform::request_id;
+use platform::sync::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::frames::{Call, CallResult, MAX_CHUNK_BYTES};
-use api::sync::Mutex;
 use bytes::Bytes;
+use platform::sync::Mutex;
 
 use crate::frames::{FrameClient, NoResponse, Silence};
 use crate::http::Http;

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use ::http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use api::headers::{CONTENT_LENGTH_COPY, WANT_LENGTH};
-use api::pages::Gathered;
 use bytes::Bytes;
 use http_body::Body;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use platform::pages::Gathered;
 
 use crate::request::{HttpError, HttpRequest, causes};
 

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::http_client::{HttpClient, IgnoreBody, MAX_RESPONSE_BYTES, TrustedCa};
-use api::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::{Request, Response};
+use platform::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
 pub use self::connect::{Endpoint, ExternalConnector};
@@ -94,7 +94,7 @@ impl ExternalClient {
         }
 
         // Creating the connector may block, because it reads the CA files.
-        let mut connector = api::workers::blocking(|| {
+        let mut connector = platform::workers::blocking(|| {
             ExternalConnector::to_target(endpoint, key.ca.as_deref(), self.ca.as_deref())
         })?;
         if let Some(option) = self.ca_option {

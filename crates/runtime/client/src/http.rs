@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use ::http::{HeaderMap, StatusCode};
 use api::routes::{HEADER_AUTH, HEADER_CRC, HEADER_REQUEST_ID, HEADER_TIME};
-use api::sync::Mutex;
-use api::{Clock, request_id};
 use domain::Crc32c;
 use domain::peer_auth::{self, Signed};
 use futures_util::future::BoxFuture;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use platform::sync::Mutex;
+use platform::{Clock, request_id};
 
 use crate::connect::Connector;
 use crate::download::Download;

@@ -19,9 +19,9 @@ use api::metadata::{MetaError, VIEW_POLL};
 use api::reads::Read;
 use api::routes;
 use api::rpc::{MetaReply, MetaRequest, Remote, Transport};
-use api::sync::{Mutex, watch};
 use async_trait::async_trait;
 use domain::codec;
+use platform::sync::{Mutex, watch};
 use tokio::time::Instant;
 
 use crate::calls::Calls;

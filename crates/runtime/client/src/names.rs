@@ -14,7 +14,7 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::sync::{Mutex, watch};
+use platform::sync::{Mutex, watch};
 
 /// Maximum wait for a lookup if the name has addresses from an earlier one.
 const WAIT_IF_KNOWN: Duration = Duration::from_millis(100);

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 use ::http::{HeaderMap, Method, StatusCode, header};
-use api::{Clock, routes};
+use api::routes;
 use bytes::Bytes;
 use domain::BucketName;
 use domain::sigv4::AccessKey;
@@ -12,6 +12,7 @@ use domain::urlkey;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
+use platform::Clock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

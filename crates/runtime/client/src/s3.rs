@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::http::{HeaderMap, HeaderValue, Method, StatusCode};
-use api::Clock;
 use bytes::Bytes;
 use domain::sigv4::{AccessKey, Unsigned};
 use domain::timestamp::stamp;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use platform::Clock;
 
 use crate::connect::Connector;
 use crate::download::Download;
@@ -151,7 +151,7 @@ impl S3 {
         if let Ok(mut token) = HeaderValue::from_str(token) {
             token.set_sensitive(true);
             self.iam_headers
-                .insert(api::caller::HEADER_ADMIN_TOKEN, token);
+                .insert(admin_api::caller::HEADER_ADMIN_TOKEN, token);
         }
         self
     }

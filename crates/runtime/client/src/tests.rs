@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use api::sync::Mutex;
 use bytes::Bytes;
 use domain::sigv4::AccessKey;
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, Method};
+use platform::sync::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, sleep};
 

@@ -106,7 +106,7 @@ pub enum TlsProblem {
 impl TlsProblem {
     /// Returns the problem that the message of an error reports.
     ///
-    /// A failed connection becomes an [`api::AdminError`]. Servers of all releases exchange those
+    /// A failed connection becomes an [`admin_api::AdminError`]. Servers of all releases exchange those
     /// errors, so they can carry this cause only as text.
     pub fn parse_reported(message: &str) -> Option<Self> {
         let mut all = [Self::UnknownCa, Self::UnknownOutsideCa, Self::NoTls].into_iter();

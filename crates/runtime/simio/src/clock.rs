@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use api::Clock;
+use platform::Clock;
 use tokio::time::Instant;
 
 /// The monotonic time is the time since the creation of this value. The wall time is the monotonic

@@ -1,7 +1,7 @@
 //! Random numbers determined by a seed.
 
-use api::Entropy;
-use api::sync::Mutex;
+use platform::Entropy;
+use platform::sync::Mutex;
 
 /// Returns the first seed of a random test: 0, unless a nightly run has set `KVFS_SEED`.
 ///

@@ -24,8 +24,8 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::disk::{Disk, DiskDir, DiskFile, Names, Space};
-use api::sync::{Mutex, MutexGuard};
+use platform::disk::{Disk, DiskDir, DiskFile, Names, Space};
+use platform::sync::{Mutex, MutexGuard};
 
 use crate::entropy::split_mix;
 use state::{Change, Contents, Dir, DiskState, Entry, Renaming, Synced, broken, dead, names, off};
@@ -639,7 +639,7 @@ mod tests {
             assert!(disk.list(&path("/")).is_err() && disk.is_down());
             disk.restart();
             assert!(file.len().is_err(), "handles must be invalid after a crash");
-            match api::disk::read(&disk, &path("/name")) {
+            match platform::disk::read(&disk, &path("/name")) {
                 Err(_) => "none",
                 Ok(bytes) if bytes == [7; 1000] => "whole",
                 Ok(_) => "torn",
@@ -666,9 +666,9 @@ mod tests {
         disk.fail_sync(1);
         assert!(file.sync_data().is_err());
         file.sync_data().unwrap();
-        assert_eq!(api::disk::read(&disk, &path("/f")).unwrap(), b"bytes");
+        assert_eq!(platform::disk::read(&disk, &path("/f")).unwrap(), b"bytes");
         disk.drop_cache(&path("/f")).unwrap();
-        assert_eq!(api::disk::read(&disk, &path("/f")).unwrap(), b"");
+        assert_eq!(platform::disk::read(&disk, &path("/f")).unwrap(), b"");
     }
 
     #[test]

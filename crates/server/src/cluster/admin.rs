@@ -3,17 +3,18 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context, Result, ensure};
-use api::admin::NodeInfo;
-use api::credentials::{PROGRESS, ROTATE};
-use api::endpoints::requests::{Nothing, WhichSecret};
-use api::endpoints::responses::{Confirmed, Listing, SealedSettings};
-use api::endpoints::{
+use admin_api::AdminError;
+use admin_api::endpoints::requests::{Nothing, WhichSecret};
+use admin_api::endpoints::responses::{Confirmed, Listing, SealedSettings};
+use admin_api::endpoints::{
     ATTACH_DISK, CHECK_SERVERS, CONFIRM_SECRET, DETACH_DISK, LOCAL_STATUS, RECOVER,
     SERVER_SETTINGS, SERVERS, SET_STORE_REDUNDANCY, STATUS, STORE_REDUNDANCY,
 };
-use api::servers::{Check, Without};
-use api::{AdminError, ErrorCode};
+use admin_api::keys::credentials::{PROGRESS, ROTATE};
+use admin_api::status::NodeInfo;
+use admin_api::status::servers::{Check, Without};
+use anyhow::{Context, Result, ensure};
+use api::ErrorCode;
 use axum::body::Bytes;
 use axum::extract::Request;
 use axum::http::StatusCode;

@@ -7,12 +7,12 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use api::Disk;
-use api::disk::file_systems::FileSystems;
-use api::disk::revocable::RevocableDisk;
-use api::disk::vacant::VacantDirectory;
-use api::poison::Marker;
 use membership::disks::Drive;
+use platform::Disk;
+use platform::disk::file_systems::FileSystems;
+use platform::disk::revocable::RevocableDisk;
+use platform::disk::vacant::VacantDirectory;
+use platform::poison::Marker;
 
 use super::inspection::{Inspector, NODE_DIR};
 
@@ -121,7 +121,7 @@ pub fn test_writes(files: &dyn Disk, path: &Path) -> io::Result<()> {
     });
     remove_if_present(files, &path)?;
     match tested {
-        Err(error) if api::disk::is_full(&error) => Ok(()),
+        Err(error) if platform::disk::is_full(&error) => Ok(()),
         Ok(()) if read != written => Err(io::Error::other("it returns other bytes than it got")),
         tested => tested,
     }

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin::{OtherServers, Topic};
+use admin_api::endpoints::requests::WhichDisk;
+use admin_api::recovery::RecoveryRequest;
+use admin_api::status::CoordInfo;
+use admin_api::status::warning::Warning;
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use api::admin::CoordInfo;
 use api::chunk_store::NodeIdentity;
-use api::endpoints::requests::WhichDisk;
-use api::recovery::RecoveryRequest;
-use api::warning::Warning;
 use client::HttpRequest;
 use domain::NodeId;
 use futures_util::future::join_all;

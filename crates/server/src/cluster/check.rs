@@ -7,9 +7,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::status::servers::Check;
 use anyhow::{Context, Result, anyhow};
-use api::servers::Check;
-use api::sync::Mutex;
 use axum::Router;
 use axum::extract::Request;
 use axum::http::StatusCode;
@@ -18,6 +17,7 @@ use bootstrap::respond::Respond;
 use coord::{Coordinator, Depth};
 use futures_util::future::BoxFuture;
 use membership::losses::UnknownName;
+use platform::sync::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 

@@ -7,14 +7,14 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Result, bail, ensure};
-use api::AdminError;
-use api::credentials::Rotated;
-use api::endpoints::requests::{WhichAccessKey, WhichUrlKey};
-use api::endpoints::{
+use admin_api::AdminError;
+use admin_api::endpoints::requests::{WhichAccessKey, WhichUrlKey};
+use admin_api::endpoints::{
     ACCESS_KEYS, PUT_ACCESS_KEY, REMOVE_ACCESS_KEY, REMOVE_URL_KEY, ROTATE_URL_KEY, URL_KEYS,
 };
-use api::keys::NewAccessKey;
+use admin_api::keys::NewAccessKey;
+use admin_api::keys::credentials::Rotated;
+use anyhow::{Result, bail, ensure};
 use bootstrap::Secret;
 use membership::command_key;
 use membership::credentials::{self, Rotation};
@@ -131,7 +131,7 @@ async fn replace_keys(state: &State, rotation: &Rotation) -> Result<()> {
     let (kid, secret) = rotation.url_key(&state.keys.cluster);
     let url_keys = admin.fetch(&URL_KEYS).await?.kids;
     if !url_keys.iter().any(|key| key.kid == kid && key.is_primary) {
-        let new = api::keys::Rotation {
+        let new = admin_api::keys::Rotation {
             kid: kid.clone(),
             secret_hex: domain::id::hex(secret.expose()),
             is_primary: Some(true),

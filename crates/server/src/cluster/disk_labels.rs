@@ -111,5 +111,5 @@ fn update(files: &DataDir, path: &Path, content: &str) -> io::Result<()> {
     if files.read(path).is_ok_and(|stored| stored == content) {
         return Ok(());
     }
-    api::disk::replace(&*files.disk, path, content.as_bytes())
+    platform::disk::replace(&*files.disk, path, content.as_bytes())
 }

@@ -7,7 +7,7 @@ use membership::disks::drives::{self, FileSystem};
 
 use super::inspection;
 use crate::config::Config;
-use crate::platform::Platform;
+use crate::process::environment::Platform;
 
 /// Returns the configured disks that are on dedicated drives.
 pub async fn dedicated(machine: &Platform, config: &Config) -> Vec<PathBuf> {

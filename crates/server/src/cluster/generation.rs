@@ -10,9 +10,9 @@
 
 use std::collections::BTreeSet;
 
+use admin_api::recovery::Side;
+use admin_api::status::warning::{Step, Warning, WarningCode};
 use anyhow::Result;
-use api::recovery::Side;
-use api::warning::{Step, Warning, WarningCode};
 use futures_util::future::join_all;
 use membership::generation_rules::{self, AfterStop, Decisions, Reaction};
 use membership::generations::{Lineage, first_on_new_machines};

@@ -6,12 +6,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::status::warning::{Step, Warning, WarningCode};
 use anyhow::{Context, Result};
-use api::disk::Space;
-use api::warning::{Step, Warning, WarningCode};
 use domain::sizing::{Resources, Rows, Shortfall};
 use membership::names;
 use meta::{Table, Tables, query};
+use platform::disk::Space;
 
 use super::inspection;
 use super::state::State;
@@ -37,7 +37,7 @@ async fn shortfall(state: &State) -> Result<Shortfall> {
     };
     let mut free = BTreeMap::new();
     for mount in super::mounts::current(state) {
-        if mount.condition == api::endpoints::responses::DiskCondition::Good {
+        if mount.condition == admin_api::endpoints::responses::DiskCondition::Good {
             let space = space(state, Path::new(&mount.path)).await?;
             free.insert(space.device, space.free);
         }

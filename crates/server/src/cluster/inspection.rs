@@ -7,17 +7,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::Disk;
-use api::disk::file_systems::FileSystems;
-use api::endpoints::responses::DiskCondition;
-use api::poison::Marker;
+use admin_api::endpoints::responses::DiskCondition;
 use futures_util::future::join_all;
 use membership::disks::new_drive::{self, OwnPaths};
 use membership::disks::{Drive, Inspection, Inspections};
+use platform::Disk;
+use platform::disk::file_systems::FileSystems;
+use platform::poison::Marker;
 
 use super::disk_labels::{self, LABEL};
 use crate::data_dir::DataDir;
-use crate::platform::Platform;
+use crate::process::environment::Platform;
 
 /// Time after which the server starts without a disk that does not respond. If the server has used
 /// that disk before, it opens the disk later, as soon as the disk responds.
@@ -91,7 +91,7 @@ pub async fn in_directory<T: Send + 'static>(
     job: impl FnOnce(&DataDir) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let disk = directory.disk.clone();
-    let done = api::disk::run(&*disk, move || job(&directory));
+    let done = platform::disk::run(&*disk, move || job(&directory));
     tokio::time::timeout(RESPONDS_WITHIN, done).await?
 }
 
@@ -133,7 +133,7 @@ impl Inspector {
     /// Describes the file system at `path`. Looks for other files only if it `may_be_new`. Blocks.
     fn drive(&self, path: &Path, may_be_new: bool) -> io::Result<Drive> {
         let file_systems = &self.file_systems;
-        let mut candidates = [path].into_iter().chain(api::disk::ancestors(path));
+        let mut candidates = [path].into_iter().chain(platform::disk::ancestors(path));
         let (existing, directory) = loop {
             let candidate = candidates.next().ok_or(ErrorKind::NotFound)?;
             match file_systems.identify(candidate) {
@@ -187,7 +187,7 @@ pub fn inspect(mount: &DataDir, system: &[Option<u64>]) -> io::Result<Inspection
     let of_parent = path
         .parent()
         .and_then(|parent| disk.file_system(parent).ok());
-    let label = if_present(api::disk::read(&**disk, &path.join(LABEL)))?;
+    let label = if_present(platform::disk::read(&**disk, &path.join(LABEL)))?;
     let directory = path.join(NODE_DIR);
     let disk_labels = disk_labels::read(mount, &directory);
     let of_error = disk_labels.as_ref().err().map(failed);

@@ -5,12 +5,12 @@
 //! makes a weak secret harder to guess.
 
 use anyhow::{Context, Result};
-use api::Entropy;
 use bootstrap::Secret;
 use bootstrap::seal::Sealer;
 use membership::credentials::{self, Rotation};
 use membership::secret::forms;
 use membership::trust::derive;
+use platform::Entropy;
 
 use crate::config::{ClusterConfig, Secrets};
 use crate::data_dir::DataDir;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use api::MetaError;
 use api::rpc::{self, MetaReply, MetaRequest, Remote, Transport};
-use api::sync::Mutex;
 use async_trait::async_trait;
 use axum::Router;
 use bootstrap::Secret;
@@ -17,10 +16,11 @@ use coord::http::forwarding_router;
 use coord::{Coordinator, Leader};
 use membership::gossip::Responses;
 use membership::{AddressBook, names};
+use platform::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::keys::{self, Keys};
-use crate::platform::Platform;
+use crate::process::environment::Platform;
 
 /// Time that a read waits for this follower's metadata tables to catch up, before the read goes to
 /// the leader instead.

@@ -13,7 +13,7 @@ use membership::{AddressBook, ByName, Profile};
 
 use super::server_file::ServerFile;
 use crate::config::ClusterConfig;
-use crate::platform::Platform;
+use crate::process::environment::Platform;
 
 /// The client side and the server side of the connections between servers.
 pub struct Links {

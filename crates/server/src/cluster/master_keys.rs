@@ -1,8 +1,8 @@
 //! Compares the master keys of this server with those of the other servers, and with the metadata.
 //! A master key encrypts the KMS keys of server-side encryption.
 
+use admin_api::status::warning::{Step, Warning, WarningCode};
 use anyhow::Result;
-use api::warning::{Step, Warning, WarningCode};
 use domain::config::{Config, Value};
 use membership::master_keys::{has_more, lacks_first};
 use membership::secret::fingerprint;

@@ -11,7 +11,7 @@ use membership::disks::Inspections;
 use super::inspection::visible_folder;
 use super::server_file::ServerFile;
 use crate::data_dir::DataDir;
-use crate::platform::Platform;
+use crate::process::environment::Platform;
 
 /// The suggested name of the folder.
 const HIDDEN: &str = ".kvfs";
@@ -46,7 +46,7 @@ pub fn check(
         let folder = found.get(path)?.minio_folder.clone()?;
         Some((folder, is_known(path)))
     });
-    let of_data_dir = api::workers::blocking(|| {
+    let of_data_dir = platform::workers::blocking(|| {
         let path = platform.file_systems.resolve(&data_dir.path);
         visible_folder(&*data_dir.disk, &path)
     });

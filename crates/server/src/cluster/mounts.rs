@@ -3,9 +3,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use admin_api::endpoints::responses::{DiskCondition, DiskSwap, Mount, NeedsReplace};
+use admin_api::status::warning::{Step, Warning, WarningCode};
 use api::chunk_store::NodeIdentity;
-use api::endpoints::responses::{DiskCondition, DiskSwap, Mount, NeedsReplace};
-use api::warning::{Step, Warning, WarningCode};
 use domain::capacity;
 use membership::disks::drives::drive_of;
 use membership::disks::new_drive::{self, Place};

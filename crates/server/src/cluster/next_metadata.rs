@@ -8,8 +8,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use api::Clock;
-use api::workers::blocking;
+use platform::Clock;
+use platform::workers::blocking;
 
 use crate::data_dir::DataDir;
 
@@ -115,7 +115,7 @@ fn path(data_dir: &DataDir) -> PathBuf {
 mod tests {
     use std::sync::Arc;
 
-    use api::Disk;
+    use platform::Disk;
     use simio::clock::SimClock;
     use simio::sim_disk::SimDisk;
 

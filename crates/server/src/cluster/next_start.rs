@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::warning::{Step, Warning, WarningCode};
+use admin_api::status::warning::{Step, Warning, WarningCode};
 
 use super::state::State;
 

@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use anyhow::{Result, bail};
-use api::endpoints::STATUS;
-use api::offsite::{
+use admin_api::AdminError;
+use admin_api::endpoints::STATUS;
+use admin_api::recovery::offsite::{
     self, BackupRequest, MAX_ORDER_BYTES, MAX_PULL_BYTES, ORDER_ROUTE, OperatorRequest, PULL_ROUTE,
 };
-use api::pages::Gathered;
-use api::warning::WarningCode;
-use api::{AdminError, Query};
+use admin_api::status::warning::WarningCode;
+use anyhow::{Result, bail};
+use api::Query;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
@@ -23,6 +23,7 @@ use datapath::KeepAlive;
 use domain::ChunkId;
 use domain::config::LAST_RESTORE;
 use futures_util::TryStreamExt;
+use platform::pages::Gathered;
 
 use super::state::State;
 

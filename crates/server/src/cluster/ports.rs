@@ -5,10 +5,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use api::endpoints::{ATTACH_DISK, LOCAL_STATUS, RECOVER, SERVER_SETTINGS};
+use admin_api::endpoints::{ATTACH_DISK, LOCAL_STATUS, RECOVER, SERVER_SETTINGS};
 use api::query::raw_assignments;
 use api::routes::QUERY_GENERATION;
-use api::sync::Mutex;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -17,6 +16,7 @@ use axum::{Json, Router};
 use bootstrap::bearer;
 use bootstrap::respond::forward;
 use membership::{Report, names};
+use platform::sync::Mutex;
 use serde_json::json;
 
 use crate::disks::Disks;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
 
-use api::endpoints::responses::Mount;
+use admin_api::endpoints::responses::Mount;
 use bootstrap::Secret;
 use consensus::Identity;
 use membership::disks::{DiskLabels, Inspections};
@@ -30,7 +30,7 @@ use super::server_file::{ServerFile, node_directory};
 use super::{disk_labels, drives, inspection, minio_drives};
 use crate::config::{ClusterConfig, Config};
 use crate::data_dir::DataDir;
-use crate::platform::Platform;
+use crate::process::environment::Platform;
 
 /// Time within which an existing cluster contacts a machine that has replaced one of its servers.
 const CONTACTED_WITHIN: Duration = Duration::from_secs(4);

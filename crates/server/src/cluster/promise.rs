@@ -5,8 +5,8 @@
 //! Each change of a promise takes effect by a restart. So a process either may serve clients, or is
 //! stopped for one promise from its beginning to its end.
 
+use admin_api::status::warning::Step;
 use anyhow::{Result, ensure};
-use api::warning::Step;
 use membership::generations::Promise;
 use membership::gossip::Responses;
 use membership::restore_rules::PromiseOutcome;

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use api::sync::Mutex;
 use domain::view::{ClusterView, NodeView};
 use membership::disks::readiness::{self, DiskState};
 use membership::names;
 use membership::votes::Votes;
+use platform::sync::Mutex;
 
 use super::calls::{self, Request};
 use super::state::State;

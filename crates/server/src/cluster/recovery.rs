@@ -34,13 +34,11 @@ use ::recovery::{
     Workspace, lost_keys,
 };
 use ::recovery::{restore_record, settled_changes};
-use anyhow::{Context, Result, ensure};
-use api::recovery::{
+use admin_api::recovery::{
     HistoryName, RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoverySource,
     RecoveryState, Side,
 };
-use api::sync::Mutex;
-use api::workers::blocking;
+use anyhow::{Context, Result, ensure};
 use bootstrap::BackupKey;
 use consensus::snapshot::Summary;
 use domain::backup::Succession;
@@ -48,6 +46,8 @@ use domain::hold::HoldCause;
 use membership::generation_rules::recovering_server;
 use membership::{LogEnd, gossip, names};
 use meta::TablesMut;
+use platform::sync::Mutex;
+use platform::workers::blocking;
 use tokio::time::Instant;
 
 use self::phases::PhaseProgress;
@@ -498,8 +498,9 @@ impl Recovery {
             drop(candidate);
             Ok(restored?)
         };
-        let restored = api::disk::run(&*self.state.data_dir.disk, move || Ok(restore())).await??;
-        api::invariant!(
+        let restored =
+            platform::disk::run(&*self.state.data_dir.disk, move || Ok(restore())).await??;
+        platform::invariant!(
             restored.new_generation.cluster.generation > replaced_generation,
             "a recovery must begin a later generation than the one that it replaces"
         )?;

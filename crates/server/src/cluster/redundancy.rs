@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::AdminError;
+use admin_api::endpoints::requests::Nothing;
+use admin_api::status::servers::{NewRedundancy, RedundancyReport};
 use anyhow::{Context, Result};
-use api::AdminError;
-use api::endpoints::requests::Nothing;
-use api::servers::{NewRedundancy, RedundancyReport};
 use domain::Scheme;
 use domain::redundancy::StoreRedundancy;
 use membership::rows::{InterimRedundancy, Redundancy};

@@ -6,12 +6,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::AdminError;
+use admin_api::endpoints::requests::WhichNode;
+use admin_api::endpoints::responses::{DiskCondition, Mount, NeedsReplace};
+use admin_api::endpoints::{REPLACE_NODE, STATUS};
+use admin_api::status::NodeInfo;
 use anyhow::{Context, Result, bail};
-use api::AdminError;
-use api::admin::NodeInfo;
-use api::endpoints::requests::WhichNode;
-use api::endpoints::responses::{DiskCondition, Mount, NeedsReplace};
-use api::endpoints::{REPLACE_NODE, STATUS};
 use membership::disks::refill::{self, Candidate, Slot};
 use membership::names;
 use membership::rows::Refill;

@@ -4,12 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use admin_api::AdminError;
+use admin_api::endpoints::requests::{NodeMove, WhichNode};
+use admin_api::endpoints::{ADD_NODE, LABEL_NODE, MOVE_NODE, REMOVE_NODE, STATUS};
+use admin_api::status::NodeInfo;
 use anyhow::Result;
-use api::AdminError;
-use api::admin::NodeInfo;
-use api::endpoints::requests::{NodeMove, WhichNode};
-use api::endpoints::{ADD_NODE, LABEL_NODE, MOVE_NODE, REMOVE_NODE, STATUS};
-use api::sync::watch;
 use client::HttpAdmin;
 use domain::Incarnation;
 use domain::capacity::device_of;
@@ -20,6 +19,7 @@ use membership::disks::domains::{self, Registered};
 use membership::disks::registry::{self, Action};
 use membership::secret::fingerprint;
 use membership::{gossip, names};
+use platform::sync::watch;
 use tokio::time::Instant;
 
 use super::server_file::ServerFile;

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::endpoints::STATUS;
+use admin_api::endpoints::STATUS;
 use consensus::Group;
 
 use super::next_metadata;

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use admin_api::status::warning::{Notices, Step, Warning, WarningCode};
 use anyhow::{Result, bail};
-use api::warning::{Notices, Step, Warning, WarningCode};
 use coord::Coordinator;
 use membership::gossip::{self, Responses};
 use membership::{LogEnd, conflicts, names, secret, secret_form};

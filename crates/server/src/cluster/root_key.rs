@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use admin_api::AdminError;
+use admin_api::endpoints::requests::{SecretOrigin, WhichAccessKey};
+use admin_api::endpoints::{PUT_ACCESS_KEY, REMOVE_ACCESS_KEY, STATUS};
+use admin_api::keys::NewAccessKey;
 use anyhow::{Context, Result};
-use api::AdminError;
-use api::endpoints::requests::{SecretOrigin, WhichAccessKey};
-use api::endpoints::{PUT_ACCESS_KEY, REMOVE_ACCESS_KEY, STATUS};
-use api::keys::NewAccessKey;
 use api::reads::Credential;
 use domain::config::root_key_hash;
 use domain::secret::refuse_placeholder;

@@ -8,13 +8,13 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use admin_api::status::warning::{Step, Warning, WarningCode};
 use anyhow::{Context, Result};
-use api::warning::{Step, Warning, WarningCode};
-use api::workers::blocking;
 use async_trait::async_trait;
 use consensus::LOST_CHANGES_FILE;
 use consensus::snapshot::{Header, Reader};
 use membership::{LogEnd, Report, gossip, names};
+use platform::workers::blocking;
 use recovery::histories::{SavedChanges, SavedChangesReader};
 use recovery::settled_changes;
 

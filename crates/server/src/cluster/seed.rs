@@ -7,15 +7,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
-use api::Query;
-use api::endpoints::requests::{AccessKeySwitch, WhichAccessKey};
-use api::endpoints::{
+use admin_api::endpoints::requests::{AccessKeySwitch, WhichAccessKey};
+use admin_api::endpoints::{
     ACCESS_KEYS, PUT_ACCESS_KEY, REMOVE_ACCESS_KEY, ROTATE_URL_KEY, SWITCH_ACCESS_KEY,
 };
-use api::keys::NewAccessKey;
+use admin_api::keys::NewAccessKey;
+use anyhow::{Context, Result};
+use api::Query;
 use api::reads::Credential;
-use api::sync::watch;
 use bootstrap::client_file::{ClientFile, secret_text};
 use bootstrap::{BackupKey, Secret};
 use domain::level::COMPRESSION_LEVEL;
@@ -30,6 +29,7 @@ use membership::rows::{
     CommandKey, Compression, DefaultHistory, Mark, Redundancy, SecretConfirmation,
 };
 use membership::secret::fingerprint;
+use platform::sync::watch;
 use s3::cluster::ADMIN;
 
 use super::credentials;
@@ -122,7 +122,7 @@ async fn replace_derived_url_keys(state: &State, replaced: &[Secret]) -> Result<
     }
     for key in state.meta().url_keys().await? {
         if derivable.iter().any(|old| old.expose() == key.secret) {
-            let new = api::keys::Rotation {
+            let new = admin_api::keys::Rotation {
                 kid: key.kid,
                 secret_hex: domain::id::hex(url_key(&state.keys.cluster, rotation).expose()),
                 is_primary: Some(key.primary),

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
+use admin_api::endpoints::responses::Mount;
 use anyhow::{Context, Result, ensure};
-use api::endpoints::responses::Mount;
 use membership::disks::slots::{Slots, Start};
 use membership::disks::{Disk, Inspections, mounts};
 use membership::generation_rules::Decisions;

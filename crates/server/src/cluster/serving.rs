@@ -6,15 +6,15 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::endpoints::{LOCAL_STATUS, RECOVER, SERVER_SETTINGS};
 use anyhow::{Context, Result};
-use api::endpoints::{LOCAL_STATUS, RECOVER, SERVER_SETTINGS};
-use api::retry::retry;
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use bootstrap::admin_router::failure;
 use bootstrap::respond::Respond;
+use platform::retry::retry;
 
 use domain::view::{Health, NodeView};
 use futures_util::future::join_all;
@@ -190,7 +190,7 @@ impl Serving {
             .await;
         self.routers.readable.set(readable);
         self.routers.writable.set(gateway.native.clone());
-        let unconfirmed = is_unconfirmed.then_some(api::warning::KEEP_THE_SECRET);
+        let unconfirmed = is_unconfirmed.then_some(admin_api::status::warning::KEEP_THE_SECRET);
         state.process.admin.get_or_init(|| state.leader.admin());
         state.process.ready.set(Ready {
             name: state.name.clone(),
@@ -343,8 +343,14 @@ impl Serving {
                 .with(RECOVER.route.path, self.early.clone())
                 .with(LOCAL_STATUS.route.path, self.early.clone())
                 .with(SERVER_SETTINGS.route.path, self.early.clone())
-                .with(api::offsite::PULL_ROUTE.path, offsite::router(state))
-                .with(api::offsite::ORDER_ROUTE.path, offsite::router(state))
+                .with(
+                    admin_api::recovery::offsite::PULL_ROUTE.path,
+                    offsite::router(state),
+                )
+                .with(
+                    admin_api::recovery::offsite::ORDER_ROUTE.path,
+                    offsite::router(state),
+                )
                 .with_admin(admin::router(state))
         });
         self.routers.gateway.set(router.clone());

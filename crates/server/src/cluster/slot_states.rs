@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use admin_api::endpoints::responses::DiskHold;
 use api::chunk_store::NodeIdentity;
-use api::endpoints::responses::DiskHold;
-use api::sync::{Mutex, watch};
 use futures_util::future::join_all;
 use membership::disks::service::Hold;
 use membership::disks::{Disk, DiskLabels, Drive, Inspection, Inspections};
+use platform::sync::{Mutex, watch};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -226,7 +226,7 @@ impl SlotFacts {
 
 #[cfg(test)]
 mod tests {
-    use api::disk::file_systems::{DirectoryId, MountEntry};
+    use platform::disk::file_systems::{DirectoryId, MountEntry};
 
     use super::*;
 

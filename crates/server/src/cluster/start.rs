@@ -7,7 +7,6 @@ use std::sync::{Arc, OnceLock};
 
 use ::admin::Audited;
 use anyhow::{Context, Result};
-use api::sync::Mutex;
 use axum::Router;
 use bootstrap::admin_router::AdminAuth;
 use bootstrap::respond::Respond;
@@ -18,6 +17,7 @@ use domain::secret::refuse_placeholder;
 use membership::secret_proof::Verifier;
 use membership::start::{self, Start};
 use membership::{gossip, names, root_key};
+use platform::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -39,7 +39,7 @@ use super::{
 use crate::config::{ClusterConfig, Config, Member};
 use crate::coordinator_mode::{self, CoordinatorMode};
 use crate::data_dir::DataDir;
-use crate::platform::Platform;
+use crate::process::environment::Platform;
 use crate::process::{CoordinatorKeys, Exit, Port, Process, coordinator_routes, with_group_routes};
 use crate::routing::deferred::DeferredRouter;
 use crate::routing::paths::PathRouter;
@@ -67,7 +67,7 @@ pub async fn run(
         process.loops.spawn("newcomers", newcomers);
     }
 
-    let gossip = api::workers::watched("gossip", report::run_gossip(state.clone()));
+    let gossip = platform::workers::watched("gossip", report::run_gossip(state.clone()));
     tokio::select! {
         // Poll the start first, so that it subscribes to the gossip before the first round ends.
         biased;

@@ -12,23 +12,23 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 
 use admin::Local;
+use admin_api::endpoints::responses::Mount;
+use admin_api::status::warning::Warning;
 use anyhow::Result;
 use api::Metadata;
-use api::endpoints::responses::Mount;
 use api::rpc::Remote;
-use api::warning::Warning;
-use api::workers::blocking;
 use bootstrap::client_file::secret_text;
 use bootstrap::client_file::{ClientFile, FIRST_KID};
+use platform::workers::blocking;
 use tokio::time::Instant;
 
-use api::sync::{Mutex, watch};
 use membership::admission::Description;
 use membership::disks::{Disk, DiskLabels, LocalNode};
 use membership::gossip::{Gossiper, Responses};
 use membership::secret::fingerprint;
 use membership::secret_proof::Verifier;
 use membership::{AddressBook, Report, Roster};
+use platform::sync::{Mutex, watch};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -40,8 +40,8 @@ use super::slot_states::SlotStates;
 use crate::config::{ClusterConfig, GatewayConfig, MetricsAccess};
 use crate::data_dir::DataDir;
 use crate::disks::Disks;
-use crate::platform::Platform;
 use crate::process::Process;
+use crate::process::environment::Platform;
 
 /// The state of a running server, shared by its background loops and its request handlers.
 pub struct State {

@@ -6,10 +6,10 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use api::admin::{ClusterStatus, CoordInfo, WrongDirectory};
-use api::finding::StatusFinding;
-use api::servers::{LocalStatus, ServerState};
-use api::space::SpaceReport;
+use admin_api::status::finding::StatusFinding;
+use admin_api::status::servers::{LocalStatus, ServerState};
+use admin_api::status::space::SpaceReport;
+use admin_api::status::{ClusterStatus, CoordInfo, WrongDirectory};
 use coord::{Coordinator, Survey};
 use domain::Scheme;
 use domain::capacity::Layout;

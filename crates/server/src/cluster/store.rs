@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::endpoints::SWITCH_ACCESS_KEY;
+use admin_api::endpoints::requests::AccessKeySwitch;
 use anyhow::{Context, Result};
-use api::endpoints::SWITCH_ACCESS_KEY;
-use api::endpoints::requests::AccessKeySwitch;
 use axum::Router;
 use axum::extract::Request;
 use axum::middleware::map_request;

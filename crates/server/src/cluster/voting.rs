@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::AdminError;
-use api::admin::CoordChange;
-use api::sync::watch;
+use admin_api::AdminError;
+use admin_api::status::CoordChange;
 use coord::Coordinator;
 use membership::gossip::Responses;
 use membership::names;
 use membership::votes::{self, Registered, Votes};
+use platform::sync::watch;
 use tokio::time::Instant;
 
 use super::state::State;

@@ -14,14 +14,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::endpoints::responses::{DiskCondition, DiskHold};
 use anyhow::{Context, Result};
-use api::disk::file_systems::DirectoryId;
-use api::disk::revocable::RevocableDisk;
-use api::endpoints::responses::{DiskCondition, DiskHold};
-use api::sync::MutexGuard;
 use membership::disks::service::{self, Facts, Occasion, Verdict};
 use membership::disks::{Drive, Inspection};
 use membership::names;
+use platform::disk::file_systems::DirectoryId;
+use platform::disk::revocable::RevocableDisk;
+use platform::sync::MutexGuard;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -29,7 +29,7 @@ use super::attachment::{self, Attachment};
 use super::inspection::{self, Inspector, NODE_DIR, RESPONDS_WITHIN};
 use super::slot_states::{SlotFacts, SlotRequest};
 use super::state::State;
-use crate::platform::Platform;
+use crate::process::environment::Platform;
 
 /// Interval between two rounds.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -75,7 +75,7 @@ struct Watcher {
     address: String,
     path: PathBuf,
     /// Reaches whatever is at the path now.
-    by_path: Arc<dyn api::Disk>,
+    by_path: Arc<dyn platform::Disk>,
     /// The path without symbolic links, as far as they are known.
     resolved: PathBuf,
     /// The mount that has last contained `resolved`.
@@ -548,7 +548,7 @@ impl Watcher {
         &self,
         job: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
-        let mut done = pin!(api::disk::run(&*self.by_path, job));
+        let mut done = pin!(platform::disk::run(&*self.by_path, job));
         if let Ok(result) = tokio::time::timeout(RESPONDS_WITHIN, &mut done).await {
             return result;
         }
@@ -585,7 +585,7 @@ fn incarnation_of(found: &Inspection) -> Option<String> {
 async fn mount_id(machine: &Platform, resolved: &Path) -> Option<u64> {
     let file_systems = machine.file_systems.clone();
     let resolved = resolved.to_path_buf();
-    let mount = api::disk::run(&*machine.disk, move || file_systems.mount_of(&resolved));
+    let mount = platform::disk::run(&*machine.disk, move || file_systems.mount_of(&resolved));
     Some(mount.await.ok()?.id)
 }
 

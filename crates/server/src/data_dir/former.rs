@@ -16,7 +16,7 @@ impl DataDir {
     pub fn is_replaced_by(&self, other: &Self) -> bool {
         let read = |directory: PathBuf, name| {
             let key = Identity::read(&*self.disk, &directory).ok()??.key;
-            let bytes = api::disk::read(&*self.disk, &directory.join(name)).ok()?;
+            let bytes = platform::disk::read(&*self.disk, &directory.join(name)).ok()?;
             Some((key, codec::decode::<ReplicaSetId>(&bytes).ok()?))
         };
         // Also look in `meta.next`, because a crash can come between a recovery and the start that

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use api::sync::Mutex;
+use platform::sync::Mutex;
 use tokio::sync::oneshot;
 
 /// A budget of bytes. Clones share it.

@@ -11,8 +11,6 @@
 use std::time::Duration;
 
 use api::chunk_store::fetch::{FETCH_WITHIN, Fetch, FetchError, Fetched};
-use api::pages::Gathered;
-use api::sync::Mutex;
 use api::{ChunkError, ChunkStore};
 use bytes::Bytes;
 use domain::record::RepairCause;
@@ -20,6 +18,8 @@ use domain::{NodeId, Scheme};
 use erasure::{Codec, ShardSet};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
+use platform::pages::Gathered;
+use platform::sync::Mutex;
 
 use crate::bad_copies::cause_of;
 use crate::{BackgroundMemory, Connect, Reservation};

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::metadata::{MAX_SEEN, REPORT_EVERY, Seen};
-use api::sync::{Mutex, watch};
 use api::{ChunkError, ChunkStore};
 use domain::NodeId;
 use domain::registry::Directory;
 use domain::view::{ClusterView, Health, NodeView};
+use platform::sync::{Mutex, watch};
 use tokio::sync::Semaphore;
 
 use crate::extra_puts::GATEWAY_LIMIT;

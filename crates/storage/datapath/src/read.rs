@@ -47,7 +47,7 @@ const LARGE_HEDGE: Duration = Duration::from_millis(500);
 
 /// Time limit of a read with all its attempts. It lets a disk of this process spin up, and is
 /// shorter than the timeout of the client's request.
-pub(crate) const DEADLINE: Duration = api::disk::SPIN_UP;
+pub(crate) const DEADLINE: Duration = platform::disk::SPIN_UP;
 
 /// A part of a chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -450,10 +450,10 @@ async fn fetch_checked(peer: &Peer, chunk: &ChunkRef, part: &Part) -> Result<Byt
 mod tests {
     use super::*;
     use api::ChunkStore;
-    use api::sync::watch;
     use domain::registry::NodeState;
     use domain::view::{ClusterView, Health};
     use domain::{ChunkId, ClassId, Incarnation};
+    use platform::sync::watch;
     use testkit::mem_chunk_store::{Fault, MemChunkStore};
 
     struct InMemory(Vec<Arc<MemChunkStore>>);

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use api::metadata::Seen;
-use api::sync::Mutex;
+use platform::sync::Mutex;
 use tokio::time::Instant;
 
 /// Number of response times that are remembered. It is enough for a 95th percentile, and small

@@ -6,13 +6,13 @@
 
 use std::sync::Arc;
 
-use api::pages::Gathered;
-use api::sync::Mutex;
 use bytes::Bytes;
 use domain::record::ChunkRef;
 use domain::stripe::StripeRef;
 use domain::{ChunkId, Crc32c, Scheme, StripeId};
 use erasure::{Codec, Rebuild};
+use platform::pages::Gathered;
+use platform::sync::Mutex;
 
 use crate::compute;
 

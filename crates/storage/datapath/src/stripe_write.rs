@@ -25,14 +25,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::pages::Gathered;
-use api::{ChunkError, request_id};
+use api::ChunkError;
 use domain::change::{LateReplica, ShardAt, WrittenShard, WrittenStripe};
 use domain::placement::topology::{self, PlacementRequest};
 use domain::stripe::Unit;
 use domain::view::{Health, NodeView};
 use domain::{ClassId, Incarnation, NodeId, Scheme};
 use futures_util::future::BoxFuture;
+use platform::pages::Gathered;
+use platform::request_id;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 

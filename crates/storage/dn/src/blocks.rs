@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::chunk_store::ChunkPart;
-use api::sync::Mutex;
 use bytes::Bytes;
 use domain::{ChunkId, Crc32c};
+use platform::sync::Mutex;
 
 /// Length of a block. Gateways read parts that are aligned to block boundaries.
 pub const BLOCK_BYTES: usize = 256 << 10;

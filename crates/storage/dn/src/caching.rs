@@ -8,8 +8,8 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use api::rate_limit::RateLimiter;
-use api::sync::Mutex;
+use platform::rate_limit::RateLimiter;
+use platform::sync::Mutex;
 
 use crate::blocks::Verified;
 use crate::layout::Cache;

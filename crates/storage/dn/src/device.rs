@@ -17,8 +17,8 @@ use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use api::sync::Mutex;
 use domain::ChunkId;
+use platform::sync::Mutex;
 
 /// The shortest interval between two checks, and between two errors in the log.
 const EVERY: Duration = Duration::from_secs(1);
@@ -86,7 +86,9 @@ impl Device {
             Ok(())
         };
 
-        let error = checked.err().filter(|error| !api::disk::is_shortage(error));
+        let error = checked
+            .err()
+            .filter(|error| !platform::disk::is_shortage(error));
         let before = std::mem::replace(
             &mut *self.failure.lock(),
             error.as_ref().map(ToString::to_string),

@@ -4,10 +4,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use api::NodeDirectory;
 use api::chunk_store::NodeIdentity;
 use api::log_replica::LogReplicaContents;
-use api::{Disk, NodeDirectory};
 use domain::ChunkId;
+use platform::Disk;
 
 use crate::disk_header::DiskHeaderFile;
 use crate::error::{DiskError, OpenError};

@@ -15,10 +15,10 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use api::Disk;
 use api::chunk_store::NodeIdentity;
-use api::sync::Mutex;
 use domain::codec::{self, CodecError};
+use platform::Disk;
+use platform::sync::Mutex;
 
 use crate::error::{DiskError, OpenError, wrong_bytes};
 use crate::framed;
@@ -112,7 +112,7 @@ impl DiskHeaderFile {
 
 /// Returns the bytes of the file. One slot may be unreadable, and then counts as damaged.
 fn read_slots(disk: &dyn Disk, path: &Path) -> io::Result<Vec<u8>> {
-    api::disk::read(disk, path).or_else(|error| {
+    platform::disk::read(disk, path).or_else(|error| {
         let file = disk.open(path)?;
         let mut bytes = vec![0; 2 * SLOT_BYTES];
         let mut readable = 0;

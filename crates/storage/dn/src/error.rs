@@ -3,9 +3,9 @@
 use std::io;
 use std::path::PathBuf;
 
-pub use api::disk::durable::DiskError;
-use api::disk::revocable::is_revoked;
 use domain::codec::CodecError;
+pub use platform::disk::durable::DiskError;
+use platform::disk::revocable::is_revoked;
 
 /// The reason why a directory could not be opened.
 #[derive(Debug, thiserror::Error)]

@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::ChunkError;
-use api::disk::Space;
-use api::sync::Mutex;
+use platform::disk::Space;
+use platform::sync::Mutex;
 
 /// The smallest default reserve of a disk of at least 10 GiB.
 const LEAST_RESERVE_BYTES: u64 = 1 << 30;

@@ -18,7 +18,7 @@ use std::time::Duration;
 use api::chunk_store::fetch::Fetch;
 use api::chunk_store::{DiskHeaderUpdate, Held, MAX_BACKUP_LIST_BYTES, Stored};
 use api::routes::{HEADER_CRC, HEADER_CRC_AROUND, HEADER_INCARNATION, HEADER_TOKEN};
-use api::{ChunkError, ChunkStore, Clock};
+use api::{ChunkError, ChunkStore};
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
@@ -29,6 +29,7 @@ use domain::chunking::MAX_CHUNK_BYTES;
 use domain::record::HoldingRow;
 use domain::{ChunkId, Crc32c, NodeId, codec, id::hex};
 use http::{HeaderMap, StatusCode, header};
+use platform::Clock;
 use serde_json::json;
 
 use crate::frames;

@@ -30,11 +30,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use api::sync::Mutex;
-use api::{Disk, DiskFile, disk, pages};
 use bytes::Bytes;
 use domain::ChunkId;
 use domain::chunking::MAX_CHUNK_BYTES;
+use platform::sync::Mutex;
+use platform::{Disk, DiskFile, disk, pages};
 
 use crate::blocks::BLOCK_BYTES;
 use crate::error::{DiskError, wrong_bytes};

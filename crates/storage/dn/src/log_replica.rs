@@ -21,14 +21,14 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::disk::durable;
 use api::log_replica::{
     LogEntryFingerprint, LogReplicaContents, LogReplicaRecord, MAX_LOG_REPLICA_BYTES,
     ReplicaSetRecord,
 };
-use api::{Disk, DiskFile};
 use domain::Incarnation;
 use domain::backup::BackupRef;
+use platform::disk::durable;
+use platform::{Disk, DiskFile};
 
 use self::frames::Frames;
 use crate::error::DiskError;
@@ -325,9 +325,9 @@ fn default_if_not_found<T: Default>(result: io::Result<T>) -> io::Result<T> {
 
 #[cfg(test)]
 mod tests {
-    use api::disk;
     use domain::Crc32c;
     use domain::backup::BackupInfo;
+    use platform::disk;
     use testkit::sim_disk::SimDisk;
 
     use super::*;

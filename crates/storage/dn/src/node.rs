@@ -30,7 +30,7 @@ use api::chunk_store::{
     Stored, check_backup_list, tokens_of,
 };
 use api::log_replica::{LogReplicaContents, LogReplicaRequest};
-use api::{ChunkError, ChunkStore, Clock, Disk, Entropy, NodeStatus, disk};
+use api::{ChunkError, ChunkStore, NodeStatus};
 use async_trait::async_trait;
 use bytes::Bytes;
 use datapath::{BackgroundMemory, Connect};
@@ -39,6 +39,7 @@ use domain::record::HoldingRow;
 use domain::registry::Directory;
 use domain::{ChunkId, Crc32c, NodeId, Token};
 use futures_util::future::BoxFuture;
+use platform::{Clock, Disk, Entropy, disk};
 use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore, mpsc, oneshot};
 
 use self::jobs::{Jobs, Queue};
@@ -96,7 +97,7 @@ struct Shared {
     check_every: Duration,
     jobs: Arc<Jobs>,
     /// The last status that the disk returned.
-    last_status: api::sync::Mutex<Option<NodeStatus>>,
+    last_status: platform::sync::Mutex<Option<NodeStatus>>,
     /// Wakes the task that lists and checks the files in the background. Dropping this ends the
     /// task.
     wake_walker: mpsc::Sender<()>,
@@ -143,7 +144,7 @@ impl Node {
                 domain: options.domain,
                 check_every: options.check_every,
                 jobs,
-                last_status: api::sync::Mutex::default(),
+                last_status: platform::sync::Mutex::default(),
                 wake_walker,
                 fetches: Semaphore::new(MAX_FETCHES),
                 is_retired: AtomicBool::new(false),
@@ -224,7 +225,7 @@ impl Node {
     }
 
     /// Waits until the store is poisoned, which means that a failed sync has stopped all writes,
-    /// and returns the reason. The process should then end with [`api::poison::EXIT_POISONED`] as
+    /// and returns the reason. The process should then end with [`platform::poison::EXIT_POISONED`] as
     /// soon as its reads are no longer needed.
     pub fn poisoned(&self) -> impl Future<Output = String> + Send + use<> {
         self.shared.store.poison().poisoned()

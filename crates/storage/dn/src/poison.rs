@@ -1,4 +1,4 @@
-//! After a failed sync, a node never accepts puts, touches or deletes again ([`api::poison`]
+//! After a failed sync, a node never accepts puts, touches or deletes again ([`platform::poison`]
 //! explains why).
 //!
 //! Such a node is *poisoned*. It still serves reads, because each is verified. A marker file keeps
@@ -7,9 +7,10 @@
 
 use std::path::Path;
 
-use api::poison::Marker;
-use api::sync::watch;
-use api::{ChunkError, Disk};
+use api::ChunkError;
+use platform::Disk;
+use platform::poison::Marker;
+use platform::sync::watch;
 
 /// Whether a node's store is poisoned, and by which error.
 #[derive(Debug)]

@@ -33,11 +33,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 
-use api::disk::prefill::{self, Prefill};
-use api::sync::{MappedMutexGuard, Mutex, MutexGuard};
-use api::{Disk, DiskFile, disk};
 use bytes::Bytes;
 use domain::{ChunkId, Crc32c};
+use platform::disk::prefill::{self, Prefill};
+use platform::sync::{MappedMutexGuard, Mutex, MutexGuard};
+use platform::{Disk, DiskFile, disk};
 
 use self::format::{Batch, Change, Scanned};
 use self::index::{Index, Position};

@@ -33,13 +33,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::chunk_store::{Held, NodeIdentity, Stored};
-use api::disk::Space;
 use api::pass::PassKind;
-use api::sync::Mutex;
-use api::{ChunkError, Clock, Disk, Entropy, NodeStatus};
+use api::{ChunkError, NodeStatus};
 use bytes::Bytes;
 use domain::merkle::{self, Bucket};
 use domain::{ChunkId, Crc32c};
+use platform::disk::Space;
+use platform::sync::Mutex;
+use platform::{Clock, Disk, Entropy};
 
 use self::walk::Walks;
 use crate::blocks::Verified;
@@ -436,7 +437,7 @@ impl FilesStore {
         };
         // Running out of resources, such as file descriptors, says nothing about the state of the
         // copy.
-        let is_known = !found.as_ref().is_err_and(api::disk::is_shortage);
+        let is_known = !found.as_ref().is_err_and(platform::disk::is_shortage);
         let found = found.map_err(|error| self.failed(error));
         let verified = found.and_then(|found| Self::verified(id, None, found));
         if is_known
@@ -596,7 +597,7 @@ impl FilesStore {
             DiskError::Sync(error) => self
                 .poison
                 .set(&*self.disk, format!("a sync failed: {error}")),
-            DiskError::Io(error) if api::disk::is_full(&error) => {
+            DiskError::Io(error) if platform::disk::is_full(&error) => {
                 let unknown = Space {
                     free: 0,
                     total: 0,

@@ -11,7 +11,6 @@ use std::str::FromStr;
 
 use api::ChunkError;
 use api::chunk_store::CHUNK_TIMEOUT;
-use api::pages::Gathered;
 use api::pass::{PassKind, Progress};
 use api::query::raw_assignments;
 use api::routes::{
@@ -29,6 +28,7 @@ use domain::{ChunkId, Crc32c, codec};
 use http::request::Parts;
 use http::{HeaderMap, StatusCode, header};
 use http_body_util::BodyExt;
+use platform::pages::Gathered;
 use serde::Serialize;
 
 use crate::budget::Share;

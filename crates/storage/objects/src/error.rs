@@ -1,11 +1,11 @@
 //! Errors of the object service, separated by what the caller should do.
 
-use api::pace::TooSlow;
 use api::{ErrorCode, MetaError};
 use datapath::{ReadError, WriteError};
 use domain::change::Refusal;
 use domain::feed::Problem;
 use domain::quorum::QuorumError;
+use platform::pace::TooSlow;
 
 use crate::encryption::KeyError;
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use api::metadata::{Changed, FoundExtent, Grant, ListPage, ListQuery, LookupResult, Seen};
 use api::reads::{ClusterFacts, Read, ReadResponse};
-use api::sync::Mutex;
 use api::{ChunkStore, MetaError, Metadata};
 use async_trait::async_trait;
 use datapath::Connect;
@@ -16,6 +15,7 @@ use domain::record::{BucketRow, ObjectName};
 use domain::urlkey::UrlKey;
 use domain::view::{ClusterView, NodeView};
 use domain::{BucketName, LogPosition, NodeId};
+use platform::sync::Mutex;
 
 /// A fault of the metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use api::Metadata;
 use api::metadata::{BUSY_CLIENTS, Changed, REPORT_EVERY};
-use api::sync::watch;
 use datapath::{LateAck, Nodes};
 use domain::LogPosition;
 use domain::change::{Change, LateReplica};
 use domain::view::ClusterView;
+use platform::sync::watch;
 use tokio::sync::mpsc;
 
 use crate::lease::{LeaseKeeper, WatermarkGuard};

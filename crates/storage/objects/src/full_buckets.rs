@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use api::sync::Mutex;
 use domain::BucketName;
+use platform::sync::Mutex;
 
 /// Maximum number of buckets that a gateway remembers. Their names need 64 KiB.
 const MAX_FULL: usize = 1024;

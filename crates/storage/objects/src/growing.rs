@@ -28,15 +28,15 @@
 //! - If a full-size buffer is late while most such buffers wait for their clients, the disks are
 //!   not the limit. All uploads then stop waiting for that memory, and write shorter chunks.
 //! - A buffer that has not filled a step in a second ends early if first steps are scarce.
-//! - The last sixteenth of the steps is [divided among clients](api::shares), so that no client
+//! - The last sixteenth of the steps is [divided among clients](platform::shares), so that no client
 //!   can take all first steps.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::pages::Gathered;
-use api::shares::Permit;
 use datapath::{KeepAlive, Reservation};
+use platform::pages::Gathered;
+use platform::shares::Permit;
 use tokio::time::{Instant, timeout};
 
 use crate::memory::{DIVIDED_STEPS, Memory, SLOW_UPLOAD_AFTER, STEP_BYTES};

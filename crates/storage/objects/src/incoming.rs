@@ -4,11 +4,11 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use api::pace::{self, Pace};
-use api::pages::Gathered;
 use bytes::{Buf, Bytes, BytesMut};
 use domain::cdc::{Cutter, Profile};
 use futures_util::{Stream, StreamExt};
+use platform::pace::{self, Pace};
+use platform::pages::Gathered;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::error::{BodyError, ObjectError};

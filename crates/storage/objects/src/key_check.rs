@@ -19,11 +19,11 @@ use std::sync::Arc;
 use api::MetaError;
 use api::metadata::Changed;
 use api::reads::{Read, ReadResponse};
-use api::sync::Mutex;
 use domain::change::{Change, NewBody, Refusal};
 use domain::encryption::Parent;
 use domain::keys_version::KeysVersion;
 use futures_util::future::BoxFuture;
+use platform::sync::Mutex;
 
 use crate::error::ObjectError;
 use crate::lease::ChangeNumber;

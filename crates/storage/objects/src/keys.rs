@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::MetaError;
-use api::sync::{Mutex, watch};
 use domain::keys_version::KeysVersion;
 use domain::view::ClusterView;
 use futures_util::future::BoxFuture;
+use platform::sync::{Mutex, watch};
 
 /// Interval between requests for the keys, if the view reports no change.
 const POLL_EVERY: Duration = Duration::from_secs(30);
@@ -63,7 +63,7 @@ impl<T: Send + Sync + 'static> FollowedKeys<T> {
                 }
             }
         };
-        tokio::spawn(api::background::essential("keys", follow));
+        tokio::spawn(platform::background::essential("keys", follow));
         followed
     }
 

@@ -44,11 +44,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::sync::{Mutex, watch};
 use api::{MetaError, Metadata, Query};
 use domain::LogPosition;
 use domain::change::{MAX_NAMED_BODIES, Renewal, Session};
 use domain::level::UPGRADE_RULE;
+use platform::sync::{Mutex, watch};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

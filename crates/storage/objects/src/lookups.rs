@@ -13,8 +13,8 @@ use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use api::metadata::LookupResult;
-use api::sync::Mutex;
 use domain::record::ObjectName;
+use platform::sync::Mutex;
 use tokio::time::Instant;
 
 /// The largest number of chunk references in the cache: about 10 MiB.

@@ -58,10 +58,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::shares::Shares;
-use api::sync::watch;
 use datapath::{ByteBudget, Reservation};
 use domain::stripe::SMALL_BODY_BYTES;
+use platform::shares::Shares;
+use platform::sync::watch;
 use tokio::time::{Instant, timeout};
 
 /// Largest number of bytes in a small request. A connection may use the same amount for its

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Query;
-use api::kms::KeyChange;
+use api::key_change::KeyChange;
 use domain::BucketName;
 use domain::change::Refusal;
 use domain::config::{MAX_CHANGED_ROWS, Value};

@@ -11,11 +11,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-use api::sync::Mutex;
 use domain::LogPosition;
 use domain::compression::{Compressed, Encoding};
 use domain::encryption::Envelope;
 use domain::version::PartRef;
+use platform::sync::Mutex;
 
 use crate::compression::BodyForm;
 

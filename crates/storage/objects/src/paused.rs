@@ -8,8 +8,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::sync::Mutex;
 use bytes::{Buf, Bytes};
+use platform::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 

@@ -22,7 +22,6 @@ use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::request_id;
 use bytes::Bytes;
 use datapath::{KeepAlive, WriteError, WriteRequest, compute};
 use domain::cdc::{Cutter, Profile};
@@ -41,6 +40,7 @@ use domain::version::MAX_OBJECT_BYTES;
 use domain::{BucketName, ChunkId, ClassId, LogPosition, Scheme, packets};
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
+use platform::request_id;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout_at};
 

@@ -10,8 +10,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use api::pages::Gathered;
-use api::sync::watch;
 use datapath::{KeepAlive, Spread, StripeWrite};
 use domain::cdc::Profile;
 use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
@@ -21,6 +19,8 @@ use domain::registry::NodeState;
 use domain::stripe::DEFAULT_PAYLOAD_BYTES;
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{ChunkId, Scheme};
+use platform::pages::Gathered;
+use platform::sync::watch;
 use tokio::time::Instant;
 
 use crate::error::ObjectError;

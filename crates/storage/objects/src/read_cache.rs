@@ -23,11 +23,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use api::pages;
-use api::sync::Mutex;
 use bytes::Bytes;
 use datapath::{Part, compute};
 use domain::stripe::Unit;
+use platform::pages;
+use platform::sync::Mutex;
 use quick_cache::unsync::Cache;
 use quick_cache::{OptionsBuilder, Weighter};
 

@@ -8,11 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::background::essential;
 use api::metadata::{Changed, ListPage, ListQuery, RESPONSE_WITHIN};
 use api::reads::{Read, ReadResponse};
-use api::sync::watch;
-use api::{MetaError, Metadata, Query, pace};
+use api::{MetaError, Metadata, Query};
 use datapath::{Connect, LateAck, Nodes};
 use domain::change::{Change, Outcome, Precondition, Refusal};
 use domain::chunking::ChunkMode;
@@ -25,6 +23,9 @@ use domain::version::Versioning;
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{BucketName, ClassId, quorum};
 use futures_util::future::BoxFuture;
+use platform::background::essential;
+use platform::pace;
+use platform::sync::watch;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -159,12 +160,12 @@ pub(crate) struct Inner {
     /// The feature level that all coordinators are known to support. A release that adds commands
     /// has a higher level.
     pub level: AtomicU32,
-    pub keys: api::sync::Mutex<Option<KnownKeys>>,
-    pub peer_keys: api::sync::Mutex<PeerKeys>,
+    pub keys: platform::sync::Mutex<Option<KnownKeys>>,
+    pub peer_keys: platform::sync::Mutex<PeerKeys>,
     pub secret_risk: OnceLock<SecretRisk>,
     /// The newest version of the access and KMS keys that any response has reported. The version in
     /// the view can be older.
-    pub newest_keys: api::sync::Mutex<KeysVersion>,
+    pub newest_keys: platform::sync::Mutex<KeysVersion>,
     view: watch::Receiver<Arc<ClusterView>>,
     _background: JoinSet<()>,
 }
@@ -207,7 +208,7 @@ impl Objects {
             follow::report_nodes(meta.clone(), keeper.clone(), nodes.clone()),
         ));
         let memory = Memory::new(settings.budget_bytes);
-        api::pages::fit_pool(settings.budget_bytes);
+        platform::pages::fit_pool(settings.budget_bytes);
         let read_cache = Arc::new(ReadCache::new(settings.cache_limit_bytes, memory.clone()));
         if read_cache.is_enabled() {
             background.spawn(essential("idle memory", read_cache.clone().release_idle()));
@@ -231,10 +232,10 @@ impl Objects {
             degraded,
             forged: AtomicU64::new(0),
             level: AtomicU32::new(0),
-            keys: api::sync::Mutex::default(),
-            peer_keys: api::sync::Mutex::default(),
+            keys: platform::sync::Mutex::default(),
+            peer_keys: platform::sync::Mutex::default(),
             secret_risk: OnceLock::new(),
-            newest_keys: api::sync::Mutex::default(),
+            newest_keys: platform::sync::Mutex::default(),
             view,
             _background: background,
         };

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use api::metadata::FoundExtent;
-use api::request_id;
-use api::sync::Mutex;
 use bytes::Bytes;
 use datapath::{Part, ReadError, Reservation, StripePart};
 use domain::change::{BadCopy, Change};
 use domain::located::{LocatedChunk, LocatedStripe};
 use domain::record::ObjectName;
 use domain::stripe::Unit;
+use platform::request_id;
+use platform::sync::Mutex;
 
 use crate::error::ObjectError;
 use crate::lease::WatermarkGuard;

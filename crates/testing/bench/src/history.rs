@@ -91,7 +91,8 @@ async fn put(s3: &S3, bucket: &str, keys: Range<u64>, length: usize) -> Result<f
     let one = async |mut nth: u64| {
         let key = format!("{:016x}", split_mix(&mut nth));
         let mut bytes = testkit::entropy::random_bytes(&mut nth, length);
-        bytes[..8].copy_from_slice(&api::Entropy::u64(&bootstrap::SystemEntropy).to_le_bytes());
+        bytes[..8]
+            .copy_from_slice(&platform::Entropy::u64(&bootstrap::SystemEntropy).to_le_bytes());
         let place = S3Path {
             bucket,
             key: key.as_bytes(),

@@ -4,8 +4,8 @@ mod watched_disk;
 
 use std::path::Path;
 
-use api::disk::durable::{self, DiskError};
-use api::{Disk, disk};
+use platform::disk::durable::{self, DiskError};
+use platform::{Disk, disk};
 use simio::sim_disk::SimDisk;
 
 use self::watched_disk::{Fault, WatchedDisk};

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::sync::watch;
 use api::{ChunkError, ChunkStore};
 use datapath::{Nodes, WriteRequest};
 use domain::record::ChunkRef;
 use domain::registry::NodeState;
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{ChunkId, ClassId, Crc32c, Incarnation, NodeId, placement};
+use platform::sync::watch;
 use testkit::mem_chunk_store::{Fault, MemChunkStore};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};

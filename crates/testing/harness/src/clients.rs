@@ -4,9 +4,9 @@ use std::process::Output;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::endpoints::PUT_ACCESS_KEY;
+use admin_api::keys::{NewAccessKey, access_key_id};
 use anyhow::{Context, Result, bail};
-use api::endpoints::PUT_ACCESS_KEY;
-use api::keys::{NewAccessKey, access_key_id};
 use bootstrap::SystemClock;
 use client::{Http, HttpAdmin, Native, S3, TcpConnector};
 use domain::sigv4::AccessKey;

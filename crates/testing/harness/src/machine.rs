@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::sync::Arc;
 
+use admin_api::endpoints::STATUS;
+use admin_api::status::ClusterStatus;
 use anyhow::{Context, Result, bail, ensure};
-use api::admin::ClusterStatus;
-use api::endpoints::STATUS;
 use bootstrap::client_file::ClientFile;
 use bootstrap::ports::free_port;
 use bootstrap::{Launch, Process, SystemClock};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use admin_api::endpoints::STATUS;
+use admin_api::status::{ClusterStatus, NodeInfo};
 use anyhow::{Context, Result, bail, ensure};
-use api::admin::{ClusterStatus, NodeInfo};
-use api::endpoints::STATUS;
 use client::HttpRequest;
 use domain::view::Health;
 use futures_util::stream::{FuturesUnordered, StreamExt};

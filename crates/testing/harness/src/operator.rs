@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use admin_api::endpoints::STATUS;
+use admin_api::status::{ClusterStatus, NodeInfo};
 use anyhow::{Context, Result, ensure};
-use api::admin::{ClusterStatus, NodeInfo};
-use api::endpoints::STATUS;
 use bootstrap::SystemClock;
 use client::{Http, HttpAdmin, TcpConnector};
 

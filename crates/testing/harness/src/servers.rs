@@ -3,8 +3,8 @@
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
 
+use admin_api::repair::DataState;
 use anyhow::{Context, Result, ensure};
-use api::repair::DataState;
 use client::S3;
 use futures_util::future::try_join_all;
 use membership::names;

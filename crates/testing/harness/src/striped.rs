@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
+use admin_api::diagnostics::StripeRecord;
+use admin_api::endpoints::STATUS;
 use anyhow::{Context, Result, ensure};
-use api::diagnostics::StripeRecord;
-use api::endpoints::STATUS;
 use client::Download;
 use client::HttpRequest;
 use client::native::PutResponse;

@@ -13,8 +13,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::Disk;
-use api::repair::CheckState;
+use admin_api::repair::CheckState;
+use platform::Disk;
 use sim::cluster::{Cluster, home, on_one_thread};
 use sim::options::Options;
 use sim::process_id::ProcessId;
@@ -207,7 +207,7 @@ impl Run {
         let kinds = Vec::from_iter(kinds);
         let (kind, paths) = self.random.pick(&kinds);
         let path = self.random.pick(paths).clone();
-        let bytes = api::disk::read(disk, &path).map_err(text)?;
+        let bytes = platform::disk::read(disk, &path).map_err(text)?;
         let used: Vec<_> = (0..bytes.len()).filter(|at| bytes[*at] != 0).collect();
         let offset = if used.is_empty() || self.random.chance(100) {
             self.random.below(bytes.len() as u64)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::Disk;
+use platform::Disk;
 use sim::cluster::{BootError, Cluster, NODE_RESERVE_BYTES};
 use sim::process_id::ProcessId;
 use sim::random::Random;

@@ -3,7 +3,7 @@
 //! The rules read the printed sentences, as an operator would, and share no code with the part of
 //! kvfs that writes them.
 
-use api::endpoints::STATUS;
+use admin_api::endpoints::STATUS;
 
 use crate::site::Site;
 

@@ -16,10 +16,10 @@ mod script;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::admin::ClusterStatus;
-use api::endpoints::LABEL_NODE;
-use api::endpoints::requests::WhichNode;
-use api::repair::DataState;
+use admin_api::endpoints::LABEL_NODE;
+use admin_api::endpoints::requests::WhichNode;
+use admin_api::repair::DataState;
+use admin_api::status::ClusterStatus;
 use domain::redundancy::COPIED_BYTES;
 use domain::registry::NodeLabels;
 use http::Method;

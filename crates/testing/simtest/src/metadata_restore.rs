@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::Disk;
 use futures_util::future::LocalBoxFuture;
+use platform::Disk;
 use sim::cluster::Cluster;
 use sim::process_id::ProcessId;
 
@@ -35,7 +35,7 @@ async fn restore(cluster: &Cluster) -> Result<(), Box<dyn std::error::Error>> {
 
     let new = simio::sim_disk::SimDisk::new(0);
     let disk: Arc<dyn Disk> = Arc::new(new.clone());
-    api::disk::replace(&*disk, Path::new("/backup"), &bytes)?;
+    platform::disk::replace(&*disk, Path::new("/backup"), &bytes)?;
     let how = consensus::RestoreParams {
         backup_path: "/backup".into(),
         force: false,

@@ -7,9 +7,9 @@
 
 use std::time::Duration;
 
+use admin_api::repair::DataState;
+use admin_api::status::ClusterStatus;
 use api::NodeDirectory;
-use api::admin::ClusterStatus;
-use api::repair::DataState;
 use domain::ChunkId;
 use fsck::{Nodes, RecordsReader, Verdict};
 use sim::cluster::{Cluster, on_one_thread};

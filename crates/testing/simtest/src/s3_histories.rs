@@ -15,8 +15,8 @@ mod requests;
 use std::cell::Cell;
 use std::time::Duration;
 
-use api::endpoints::PUT_ACCESS_KEY;
-use api::keys::NewAccessKey;
+use admin_api::endpoints::PUT_ACCESS_KEY;
+use admin_api::keys::NewAccessKey;
 use futures_util::future::{join_all, try_join_all};
 use sim::cluster::Cluster;
 use sim::options::Options;

@@ -14,8 +14,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use api::metadata::ListQuery;
-use api::sync::Mutex;
 use futures_util::future::join_all;
+use platform::sync::Mutex;
 use sim::cluster::{BootError, Cluster};
 use sim::injected_bug::InjectedBug;
 use sim::network::SILENCE;

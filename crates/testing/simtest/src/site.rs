@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::Disk;
-use api::admin::ClusterStatus;
-use api::servers::Check;
+use admin_api::status::ClusterStatus;
+use admin_api::status::servers::Check;
 use clap::{CommandFactory, FromArgMatches, Parser};
 use domain::policy::Redundancy;
 use objects::encryption::{KeySettings, MasterKeys};
+use platform::Disk;
 use serde::de::DeserializeOwned;
 use server::Peers;
 use server::config::{ClusterConfig, Flaw, ListedServer, ServerList};
@@ -356,7 +356,7 @@ impl Site {
     /// Kills a server, and leaves an empty directory at `path`. Returns where the contents are now.
     pub fn take_away(&self, nth: usize, path: &Path) -> PathBuf {
         let away = self.move_aside(nth, path);
-        api::disk::make_dir(self.files(nth), path).expect("the parent exists");
+        platform::disk::make_dir(self.files(nth), path).expect("the parent exists");
         away
     }
 
@@ -364,7 +364,7 @@ impl Site {
     /// then waits for a command, instead of accepting the disk by itself.
     pub fn exchange_for_used_disk(&self, nth: usize, path: &Path) -> PathBuf {
         let away = self.take_away(nth, path);
-        api::disk::replace(self.files(nth), &path.join("notes.txt"), b"")
+        platform::disk::replace(self.files(nth), &path.join("notes.txt"), b"")
             .expect("the disk has space");
         away
     }
@@ -501,12 +501,12 @@ impl Site {
 /// Copies a file or a directory durably. A file with a bad sector is left out.
 fn copy(from: &dyn Disk, to: &dyn Disk, path: &Path) -> std::io::Result<()> {
     let Ok(names) = from.list(path) else {
-        return match api::disk::read(from, path) {
-            Ok(bytes) => api::disk::replace(to, path, &bytes),
+        return match platform::disk::read(from, path) {
+            Ok(bytes) => platform::disk::replace(to, path, &bytes),
             Err(_) => Ok(()),
         };
     };
-    api::disk::make_dir(to, path)?;
+    platform::disk::make_dir(to, path)?;
     names
         .iter()
         .try_for_each(|name| copy(from, to, &path.join(name)))

@@ -9,13 +9,13 @@ use std::time::Duration;
 use api::chunk_store::{
     ChunkPart, DiskHeaderUpdate, Held, MerkleSummary, NodeIdentity, Stored, check_backup_list,
 };
-use api::sync::Mutex;
 use api::{ChunkError, ChunkStore, NodeStatus};
 use async_trait::async_trait;
 use bytes::Bytes;
 use domain::chunking::MAX_CHUNK_BYTES;
 use domain::record::HoldingRow;
 use domain::{ChunkId, Crc32c, Incarnation, NodeId, Token, merkle};
+use platform::sync::Mutex;
 
 use crate::entropy::split_mix;
 

@@ -89,7 +89,7 @@ pub const EXERCISES: [Exercise; 10] = [
         name: "durable-write",
         title: "A write that survives a power failure",
         chapter: "acknowledged.md",
-        file: "crates/core/api/src/disk/durable.rs",
+        file: "crates/core/platform/src/disk/durable.rs",
         function: "fn write(",
         feature: "api",
         story: Some("replication-survives-a-dead-node"),

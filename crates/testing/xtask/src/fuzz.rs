@@ -69,7 +69,7 @@ pub fn run(root: &Path, words: &[&str]) -> Result<bool> {
 
 /// The targets whose parsers read a request before its sender is authenticated.
 const BEFORE_AUTHENTICATION: [&str; 23] = [
-    // api and membership, tested in simtest
+    // admin-api and membership, tested in simtest
     "backup_requests_are_decoded_or_refused",
     "no_admission_succeeds_without_the_root_key",
     // bootstrap

@@ -11,8 +11,8 @@ pub(crate) mod place;
 mod prune;
 mod run;
 
+use admin_api::recovery::offsite::{KeyFile, OperatorRequest};
 use anyhow::Result;
-use api::offsite::{KeyFile, OperatorRequest};
 use clap::Subcommand;
 use offsite::StoreClient;
 use serde_json::json;

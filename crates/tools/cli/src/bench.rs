@@ -20,10 +20,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use api::Entropy;
 use bootstrap::{SystemEntropy, durations, sizes};
 use clap::{Args, Subcommand};
 use client::Native;
+use platform::Entropy;
 use rustix::time::{ClockId, clock_gettime};
 
 use self::meta::MetaBench;

@@ -19,10 +19,10 @@ pub(crate) mod usage;
 mod versions;
 pub(crate) mod website;
 
+use admin_api::buckets::storage_policy::PolicyJson;
+use admin_api::endpoints::requests::WhichBucket;
+use admin_api::endpoints::{BUCKET_POLICY, SET_BUCKET_POLICY};
 use anyhow::Result;
-use api::bucket_policy::PolicyJson;
-use api::endpoints::requests::WhichBucket;
-use api::endpoints::{BUCKET_POLICY, SET_BUCKET_POLICY};
 use clap::{Args, Subcommand};
 use domain::BucketName;
 

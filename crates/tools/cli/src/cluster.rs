@@ -32,14 +32,12 @@ mod weight;
 
 use std::io::{self, Write};
 
+use admin_api::AdminError;
+use admin_api::endpoints;
+use admin_api::endpoints::requests::WhichSecret;
+use admin_api::endpoints::responses::{Listing, Server};
+use admin_api::status::NodeInfo;
 use anyhow::{Context, Result};
-use api::AdminError;
-use api::admin::NodeInfo;
-use api::endpoints::requests::WhichSecret;
-use api::endpoints::{
-    self,
-    responses::{Listing, Server},
-};
 use clap::Subcommand;
 use client::HttpAdmin;
 use domain::view::Health;

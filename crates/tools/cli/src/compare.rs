@@ -12,8 +12,8 @@ mod protection;
 
 use std::io::{self, Write};
 
+use admin_api::endpoints::{CALLER, STATUS};
 use anyhow::{Context, Result, ensure};
-use api::endpoints::{CALLER, STATUS};
 use clap::Args;
 use domain::plural::counted;
 use futures_util::future::try_join;

@@ -2,9 +2,9 @@
 
 use std::io::{self, Write};
 
+use admin_api::buckets::compression::{CompressionReport, NewCompression, WhichCompression};
+use admin_api::endpoints::{COMPRESSION, SET_COMPRESSION};
 use anyhow::Result;
-use api::compression::{CompressionReport, NewCompression, WhichCompression};
-use api::endpoints::{COMPRESSION, SET_COMPRESSION};
 use clap::Args;
 use client::HttpAdmin;
 use domain::compression::{CompressionMode, CompressionTotals};

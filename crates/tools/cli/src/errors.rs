@@ -1,8 +1,8 @@
 //! Errors of commands: advice, and exit codes.
 
-use api::caller::AdminPermission;
-use api::repair::DataState;
-use api::{AdminCode, AdminError, AdminErrorKind};
+use admin_api::caller::AdminPermission;
+use admin_api::repair::DataState;
+use admin_api::{AdminCode, AdminError, AdminErrorKind};
 use bootstrap::settings::SettingsError;
 use bootstrap::text::variable;
 use client::{ErrorCode, NativeError, TlsProblem};
@@ -305,13 +305,13 @@ pub fn exit_code(error: &anyhow::Error) -> u8 {
     if let Some(ConsensusError::Poisoned { .. } | ConsensusError::Damaged { .. }) =
         error.downcast_ref()
     {
-        return api::poison::EXIT_POISONED;
+        return platform::poison::EXIT_POISONED;
     }
     match error.downcast_ref::<RestoreError>() {
         Some(RestoreError::Directory(
             ConsensusError::Poisoned { .. } | ConsensusError::Damaged { .. },
         )) => {
-            return api::poison::EXIT_POISONED;
+            return platform::poison::EXIT_POISONED;
         }
         Some(RestoreError::DirectoryNotEmpty { .. }) => return 4,
         _ => {}

@@ -8,7 +8,7 @@ pub(crate) mod undo;
 pub(crate) mod watch;
 pub(crate) mod webhooks;
 
-use api::history::CursorInfo;
+use admin_api::buckets::history::CursorInfo;
 
 use crate::confirmation::counted;
 pub(crate) use crate::feed::Keys;

@@ -31,6 +31,7 @@ mod profiles;
 mod recovery;
 mod remotes;
 mod replication;
+pub mod restore_plan;
 mod secrets;
 mod session;
 

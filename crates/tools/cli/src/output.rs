@@ -7,7 +7,7 @@ pub mod terminal;
 
 use std::io::{self, Write};
 
-use api::space::SpaceReport;
+use admin_api::status::space::SpaceReport;
 pub use bootstrap::durations::span;
 pub use bootstrap::sizes::human;
 use clap::ValueEnum;

@@ -4,8 +4,8 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use admin_api::keys::access_key_id;
 use anyhow::{Context, Result, anyhow, ensure};
-use api::keys::access_key_id;
 use bootstrap::{key_files, text};
 use clap::Args;
 use objects::encryption::MasterKeys;
@@ -154,7 +154,7 @@ pub(crate) fn read_key_file_or_stdin(path: &Path) -> Result<Vec<u8>> {
     // Do not open /dev/stdin, because the pipe of a container can belong to another user.
     let mut bytes = Vec::new();
     let mut stdin = io::stdin().take(MAX_KEY_FILE_BYTES + 1);
-    api::workers::blocking(|| stdin.read_to_end(&mut bytes))?;
+    platform::workers::blocking(|| stdin.read_to_end(&mut bytes))?;
     let long = "standard input has more than 64 KiB, so it is not a file with keys";
     ensure!(
         bytes.len() as u64 <= MAX_KEY_FILE_BYTES,
@@ -167,7 +167,7 @@ pub(crate) fn read_key_file_or_stdin(path: &Path) -> Result<Vec<u8>> {
 pub(crate) fn read_key_file(path: &Path) -> Result<Vec<u8>> {
     // A recovery and the renewal of a token call this on an async worker thread, so the read must
     // be marked as blocking.
-    let bytes = api::workers::blocking(|| key_files::read(path))
+    let bytes = platform::workers::blocking(|| key_files::read(path))
         .with_context(|| format!("reading {}", path.display()))?;
     anyhow::ensure!(
         bytes.len() as u64 <= MAX_KEY_FILE_BYTES,

@@ -14,10 +14,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::buckets::summary::{BucketSummary, WhichSummary};
+use admin_api::caller::CallerInfo;
+use admin_api::endpoints::{CALLER, SUMMARY};
 use anyhow::{Context, Result, anyhow};
-use api::caller::CallerInfo;
-use api::endpoints::{CALLER, SUMMARY};
-use api::summary::{BucketSummary, WhichSummary};
 use bootstrap::client_file::FIRST_KID;
 use bootstrap::settings::{Problem, Reader, SettingsError, Sources};
 use bootstrap::text::variable;

@@ -2,9 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
+use admin_api::endpoints::{CHANGE_NAMED_KEYS, NAMED_KEYS};
 use anyhow::{Context, Result, bail};
-use api::endpoints::{CHANGE_NAMED_KEYS, NAMED_KEYS};
-use api::kms::KeyChange;
+use api::key_change::KeyChange;
 use async_trait::async_trait;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};

@@ -1,8 +1,8 @@
 //! Translates between MinIO's settings for compression, as `mc admin config` sets and shows them,
 //! and the compression of the store.
 
-use api::compression::{NewCompression, WhichCompression};
-use api::endpoints::{COMPRESSION, SET_COMPRESSION};
+use admin_api::buckets::compression::{NewCompression, WhichCompression};
+use admin_api::endpoints::{COMPRESSION, SET_COMPRESSION};
 use client::HttpAdmin;
 use domain::compression::CompressionMode;
 

@@ -1,6 +1,6 @@
 //! A refusal, with the status and the code that MinIO's clients expect.
 
-use api::{AdminError, AdminErrorKind};
+use admin_api::{AdminError, AdminErrorKind};
 use client::NativeError;
 use http::StatusCode;
 use s3::wire::error::S3Error;

@@ -12,8 +12,8 @@ mod users;
 
 use std::sync::Arc;
 
+use admin_api::endpoints::TARGETS;
 use anyhow::{Context, Result};
-use api::endpoints::TARGETS;
 use client::s3::S3Path;
 use client::{HttpAdmin, S3};
 use http::{HeaderMap, Method, StatusCode};

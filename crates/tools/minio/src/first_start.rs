@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use admin_api::endpoints::SET_STORE_REDUNDANCY;
+use admin_api::status::servers::NewRedundancy;
 use anyhow::{Context, Result, ensure};
-use api::endpoints::SET_STORE_REDUNDANCY;
-use api::servers::NewRedundancy;
 use client::{Endpoint, S3};
 use domain::redundancy::StoreRedundancy;
 use server::extension::Store;

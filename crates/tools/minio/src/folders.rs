@@ -9,12 +9,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use api::sync::Mutex;
 use axum::extract::Request;
 use axum::response::Response;
 use bootstrap::mounts::Mounts;
 use client::s3::S3Path;
 use http::{HeaderMap, Method, StatusCode};
+use platform::sync::Mutex;
 use s3::wire::address::{Address, problem_with_name};
 use server::extension::{Respond, Store};
 

@@ -7,10 +7,10 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use api::retry::retry;
 use axum::Router;
 use bootstrap::server::ServerOptions;
 use http::{StatusCode, Uri};
+use platform::retry::retry;
 use server::config::{ListedServer, ServerList};
 use server::data_dir::DataDir;
 use server::{Config, Peers, Platform};

@@ -9,10 +9,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::admin::ClusterStatus;
-use api::data_health::HealthCode;
-use api::endpoints::{LOCAL_STATUS, STATUS};
-use api::servers::LocalStatus;
+use admin_api::endpoints::{LOCAL_STATUS, STATUS};
+use admin_api::status::ClusterStatus;
+use admin_api::status::data_health::HealthCode;
+use admin_api::status::servers::LocalStatus;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use domain::view::Health;

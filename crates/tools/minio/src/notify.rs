@@ -13,11 +13,11 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use api::AdminError;
+use admin_api::AdminError;
+use admin_api::buckets::history::{NewTarget, Target, TargetKind, WhichTarget};
+use admin_api::endpoints::requests::SecretOrigin;
+use admin_api::endpoints::{PUT_TARGET, REMOVE_TARGET, TARGETS};
 use api::broker::{Broker, BrokerAddress};
-use api::endpoints::requests::SecretOrigin;
-use api::endpoints::{PUT_TARGET, REMOVE_TARGET, TARGETS};
-use api::history::{NewTarget, Target, TargetKind, WhichTarget};
 use client::HttpAdmin;
 use s3::iam::ADMIN;
 use s3::wire::notification::minio_target;

@@ -212,7 +212,7 @@ async fn discover(store: &Store, login: &Login, progress: &mut Progress) {
     let settings = store.settings();
     let client = ExternalClient::new(settings.oidc_ca.clone(), timeout).with_ca_option(CA_OPTION);
     let own_token = settings.oidc_token.clone().map(|path| {
-        Box::new(move || api::workers::blocking(|| bootstrap::text::read(&path))) as OwnToken
+        Box::new(move || platform::workers::blocking(|| bootstrap::text::read(&path))) as OwnToken
     });
     let providers = Providers::new(Arc::new(client), Arc::new(SystemClock::default()));
     let providers = providers.with_own_token(own_token);

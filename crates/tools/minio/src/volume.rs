@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use api::sync::Mutex;
+use platform::sync::Mutex;
 use serde_json::Value;
 
 use self::drives::Drives;

@@ -22,15 +22,17 @@ mod listing;
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use admin_api::AdminError;
+use admin_api::recovery::offsite::{
+    BackupRequest, Chunk, ChunkReadResult, PULL_ROUTE, Page, PinnedState, encode,
+};
 use anyhow::{Result, bail, ensure};
-use api::AdminError;
-use api::offsite::{BackupRequest, Chunk, ChunkReadResult, PULL_ROUTE, Page, PinnedState, encode};
-use api::rate_limit::RateLimiter;
 use bytes::Bytes;
 use domain::ChunkId;
 use domain::backup::{BackupRef, encode_list};
 use domain::chunking::MAX_CHUNK_BYTES;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use platform::rate_limit::RateLimiter;
 use serde::Serialize;
 use tokio::time::Instant;
 

@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use api::Disk;
+use platform::Disk;
 
 /// Maximum length of an entry. A longer read takes more time for its bytes than for its request.
 pub const MAX_ENTRY_BYTES: u64 = 256 << 10;

@@ -13,8 +13,8 @@ mod content;
 
 use std::sync::Arc;
 
+use admin_api::AdminError;
 use anyhow::{Result, bail};
-use api::AdminError;
 use consensus::Snapshot;
 use domain::config::ConfigRow;
 use domain::record::ObjectName;

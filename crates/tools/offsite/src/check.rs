@@ -12,8 +12,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use admin_api::AdminError;
 use anyhow::{Result, bail};
-use api::AdminError;
 use domain::plural::counted_as;
 use domain::timestamp::rfc3339;
 use serde::Serialize;

@@ -5,10 +5,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::disk::DiskFile;
-use api::{Clock, Disk, Entropy};
 use bootstrap::BackupKey;
 use bootstrap::sizes::human;
+use platform::disk::DiskFile;
+use platform::{Clock, Disk, Entropy};
 
 use crate::target::BackupTarget;
 

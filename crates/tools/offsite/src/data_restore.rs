@@ -12,15 +12,17 @@ mod space;
 
 use std::time::Duration;
 
+use admin_api::AdminError;
+use admin_api::endpoints::requests::Force;
+use admin_api::endpoints::{AUDIT_HOLD, HOLD, RELEASE_HOLD, STATUS};
+use admin_api::recovery::meta_admin::{InventoryCheckState, InventoryReport};
+use admin_api::recovery::offsite::{
+    MissingUnit, ORDER_ROUTE, OperatorRequest, Page, SpaceNeeded, decode, encode,
+};
+use admin_api::repair::Reason;
+use admin_api::status::ClusterStatus;
+use admin_api::status::warning::WarningCode;
 use anyhow::{Result, bail};
-use api::AdminError;
-use api::admin::ClusterStatus;
-use api::endpoints::requests::Force;
-use api::endpoints::{AUDIT_HOLD, HOLD, RELEASE_HOLD, STATUS};
-use api::meta_admin::{InventoryCheckState, InventoryReport};
-use api::offsite::{MissingUnit, ORDER_ROUTE, OperatorRequest, Page, SpaceNeeded, decode, encode};
-use api::repair::Reason;
-use api::warning::WarningCode;
 use domain::ChunkId;
 use domain::hold::HoldCause;
 use domain::stripe::Unit;
@@ -267,7 +269,8 @@ async fn wait_for_inventory_checks(
             Ok(status) => {
                 last_response_at = Instant::now();
                 let any_node_is = |health| status.nodes.iter().any(|node| node.health == health);
-                let is_new = |node: &api::admin::NodeInfo| node.incarnation.is_none() && !node.lost;
+                let is_new =
+                    |node: &admin_api::status::NodeInfo| node.incarnation.is_none() && !node.lost;
                 let is_starting = !any_node_is(Health::Up)
                     || any_node_is(Health::Suspect)
                     || status.nodes.iter().any(is_new);

@@ -197,20 +197,20 @@ impl ExpiryPlan {
         }
 
         let stays = |name: &FileName| self.kept_points.contains_key(name);
-        api::invariant!(
+        platform::invariant!(
             self.kept_points
                 .keys()
                 .all(|name| !record.has_expired(name.number)),
             "a restore point that stays must not expire"
         )?;
-        api::invariant!(
+        platform::invariant!(
             self.points
                 .iter()
                 .any(|point| point.state == Some(PointState::Checked) && stays(&point.name))
                 || self.expiring_points().all(|point| point.state.is_none()),
             "restore points only expire while a checked one stays"
         )?;
-        api::invariant!(
+        platform::invariant!(
             self.expiring_points()
                 .all(|point| retention::may_expire(point, &self.rules)),
             "a restore point that is younger than --keep must not expire"

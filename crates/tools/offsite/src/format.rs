@@ -20,14 +20,14 @@ mod fuzz;
 use std::collections::BTreeSet;
 use std::fmt;
 
-use api::offsite::Chunk;
-use api::pages::{self, Gathered};
+use admin_api::recovery::offsite::Chunk;
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::hmac;
 use bytes::Bytes;
 use domain::ChunkId;
 use domain::backup::{BackupRef, decode_list};
 use domain::chunking::MAX_CHUNK_BYTES;
+use platform::pages::{self, Gathered};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,8 @@
 //! Makes sure that the store, the key file and the backup target of a backup run belong together.
 
+use admin_api::AdminError;
+use admin_api::recovery::offsite::{Expectations, StoreInfo};
 use anyhow::{Result, bail, ensure};
-use api::AdminError;
-use api::offsite::{Expectations, StoreInfo};
 use domain::ChunkId;
 use domain::offsite::TargetRecord;
 

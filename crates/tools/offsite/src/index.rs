@@ -16,8 +16,8 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::{Context as _, Result};
-use api::sync::Mutex;
 use domain::ChunkId;
+use platform::sync::Mutex;
 
 use self::run::{Run, RunWriter};
 use crate::context::Context;

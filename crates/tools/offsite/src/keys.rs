@@ -5,8 +5,8 @@
 //! so it can be computed again if its file is lost. The folder `keys` has one file for each backup
 //! key, which contains the target key encrypted with that backup key.
 
+use admin_api::AdminError;
 use anyhow::{Result, bail, ensure};
-use api::AdminError;
 use bootstrap::BackupKey;
 use domain::id::hex;
 use serde::{Deserialize, Serialize};

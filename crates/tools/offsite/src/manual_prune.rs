@@ -10,8 +10,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use admin_api::AdminError;
 use anyhow::{Result, bail, ensure};
-use api::AdminError;
 
 use crate::calendar::Calendar;
 use crate::check::{CheckDepth, UnrecordedCheck, newest_complete, run_check};

@@ -12,13 +12,15 @@ mod disks;
 
 use std::time::Duration;
 
+use admin_api::endpoints::{CHANGE_NAMED_KEYS, LOCAL_STATUS, STATUS};
+use admin_api::recovery::restore::{
+    RestoreOptions, RestorePlan, RestorePoint, RestoreRecord, RestoreSituation,
+};
+use admin_api::repair::DataState;
+use admin_api::status::warning::WarningCode;
+use admin_api::{AdminError, AdminErrorKind};
 use anyhow::{Context as _, Result, bail, ensure};
-use api::endpoints::{CHANGE_NAMED_KEYS, LOCAL_STATUS, STATUS};
-use api::kms::KeyChange;
-use api::repair::DataState;
-use api::restore::{RestoreOptions, RestorePlan, RestorePoint, RestoreRecord, RestoreSituation};
-use api::warning::WarningCode;
-use api::{AdminError, AdminErrorKind};
+use api::key_change::KeyChange;
 use bootstrap::Secret;
 use bootstrap::sizes::human;
 use client::HttpAdmin;

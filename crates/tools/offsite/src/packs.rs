@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use admin_api::recovery::offsite::{BATCH_BYTES, BATCH_CHUNKS, Chunk};
 use anyhow::Result;
-use api::offsite::{BATCH_BYTES, BATCH_CHUNKS, Chunk};
-use api::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use datapath::compute;
 use domain::ChunkId;
 use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use platform::sync::Mutex;
 
 use crate::cache::{Cache, MAX_ENTRY_BYTES};
 use crate::context::Context;

@@ -16,8 +16,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_api::recovery::offsite::Chunk;
 use anyhow::Result;
-use api::offsite::Chunk;
 use domain::ChunkId;
 use futures_util::{StreamExt, stream};
 use serde::Serialize;
@@ -153,7 +153,7 @@ impl Pruning<'_> {
             .filter(|name| name.number < decisions.first_check_record);
         // Only the newest record is sure to repeat all decisions of the records that are deleted.
         let newest = repository.records.keys().next_back();
-        api::invariant!(
+        platform::invariant!(
             records.clone().all(|name| Some(name) < newest),
             "a check record must be deleted only if a later one is readable"
         )?;
@@ -297,7 +297,7 @@ impl Pruning<'_> {
 
         let usage = self.usage()?;
         for nth in due_packs.into_keys() {
-            api::invariant!(
+            platform::invariant!(
                 usage[nth].needed_bytes == 0,
                 "a pack with the best copy of a needed chunk must stay"
             )?;

@@ -9,8 +9,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use admin_api::AdminError;
 use anyhow::Result;
-use api::AdminError;
 use bytes::Bytes;
 
 use crate::context::Context;

@@ -11,12 +11,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::AdminError;
 use anyhow::{Result, ensure};
-use api::AdminError;
-use api::retry::retry;
 use domain::ChunkId;
 use domain::level::LEVEL;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use platform::retry::retry;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -1,7 +1,7 @@
 //! Tests one restore point with the code of a real restore, without starting a store.
 
+use admin_api::AdminError;
 use anyhow::Result;
-use api::AdminError;
 
 use crate::format::FileName;
 use crate::packs::{Packs, ReadFailure};

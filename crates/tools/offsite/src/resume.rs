@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
+use admin_api::endpoints::{AUDIT_HOLD, HOLD, STATUS};
+use admin_api::recovery::meta_admin::InventoryCheckState;
+use admin_api::recovery::offsite::OperatorRequest;
+use admin_api::recovery::restore::{RESUME, Resume, Resumed};
+use admin_api::status::warning::WarningCode;
+use admin_api::{AdminError, AdminErrorKind};
 use anyhow::{Result, ensure};
-use api::endpoints::{AUDIT_HOLD, HOLD, STATUS};
-use api::meta_admin::InventoryCheckState;
-use api::offsite::OperatorRequest;
-use api::restore::{RESUME, Resume, Resumed};
-use api::warning::WarningCode;
-use api::{AdminError, AdminErrorKind};
 use bytes::Bytes;
 use domain::feed::sites::RollbackChoice;
 use domain::hold::HoldCause;
@@ -87,7 +87,7 @@ async fn check_preconditions(store: &StoreClient, request: Resume) -> Result<()>
     );
 
     let rollback = store.pending_rollback().await?;
-    Ok(api::restore::ensure_chosen(
+    Ok(admin_api::recovery::restore::ensure_chosen(
         rollback.as_ref(),
         request.choice,
     )?)

@@ -13,9 +13,9 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::AdminError;
+use admin_api::recovery::offsite::{BackupRequest, StoreInfo};
 use anyhow::Result;
-use api::AdminError;
-use api::offsite::{BackupRequest, StoreInfo};
 use domain::level::MINIMUM_LEVEL;
 use domain::offsite::TargetRecord;
 use domain::plural::counted;

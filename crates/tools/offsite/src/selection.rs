@@ -2,8 +2,8 @@
 
 use std::str::FromStr;
 
+use admin_api::AdminError;
 use anyhow::{Result, bail};
-use api::AdminError;
 use serde::Serialize;
 
 use crate::format::{CheckRecord, FileName};

@@ -1,16 +1,18 @@
 //! The client with which `kvfs backup` calls the store that it backs up. It sends the messages of
-//! `api::offsite`.
+//! `admin_api::recovery::offsite`.
 
 use std::time::Duration;
 
-use api::AdminError;
-use api::endpoints::requests::Nothing;
-use api::endpoints::{Endpoint, Route};
-use api::offsite::{self, BackupRequest, Expectations, ORDER_ROUTE, OperatorRequest, PULL_ROUTE};
-use api::retry::retry;
+use admin_api::AdminError;
+use admin_api::endpoints::requests::Nothing;
+use admin_api::endpoints::{Endpoint, Route};
+use admin_api::recovery::offsite::{
+    self, BackupRequest, Expectations, ORDER_ROUTE, OperatorRequest, PULL_ROUTE,
+};
 use bytes::Bytes;
 use client::HttpAdmin;
 use domain::feed::sites::RollbackRow;
+use platform::retry::retry;
 use serde::de::DeserializeOwned;
 
 /// Number of attempts for a request of a long operation, and the pause between them. Together they

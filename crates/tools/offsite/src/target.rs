@@ -5,11 +5,12 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use admin_api::AdminError;
 use anyhow::{Context, Result};
-use api::{AdminError, Disk, disk, pages};
 use async_trait::async_trait;
 use bootstrap::sizes::human;
 use bytes::Bytes;
+use platform::{Disk, disk, pages};
 
 /// The error number `EIO`, which a bad sector causes. The standard library has no `ErrorKind` for
 /// it.

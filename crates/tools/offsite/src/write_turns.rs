@@ -1,6 +1,6 @@
 //! What the backup runs of a service share with the check and the pruning that run beside them.
 
-use api::sync::Mutex;
+use platform::sync::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Lets backup runs and the writes of check records take turns, and passes on a check's progress.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use api::admin::{ClusterStatus, NodeInfo};
+use admin_api::status::{ClusterStatus, NodeInfo};
 use domain::capacity::device_of;
 use domain::view::Health;
 

@@ -1,9 +1,9 @@
 //! Chooses the operator's next step, and the advice for a store that needs no urgent step.
 
-use api::admin::{ClusterStatus, NodeInfo};
-use api::data_health::HealthCode;
-use api::repair::{DataReport, DataState, Reason};
-use api::warning::{Step, WarningCode};
+use admin_api::repair::{DataReport, DataState, Reason};
+use admin_api::status::data_health::HealthCode;
+use admin_api::status::warning::{Step, WarningCode};
+use admin_api::status::{ClusterStatus, NodeInfo};
 use domain::hold::HoldCause;
 use domain::record::Paused;
 use domain::registry::NodeState;

@@ -1,8 +1,8 @@
 //! Decides which warnings come first, and which ones only repeat another warning.
 
-use api::admin::ClusterStatus;
-use api::finding::StatusFinding;
-use api::warning::{Warning, WarningCode};
+use admin_api::status::ClusterStatus;
+use admin_api::status::finding::StatusFinding;
+use admin_api::status::warning::{Warning, WarningCode};
 use membership::names;
 
 /// How soon an operator must deal with a warning, from the most urgent to the least.

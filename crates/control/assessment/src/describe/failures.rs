@@ -4,10 +4,10 @@
 //! three servers down, three copies survive the loss of a second server, but the metadata then has
 //! no majority. So the first sentence is about the data, and the second is about the clients.
 
-use api::admin::ClusterStatus;
-use api::data_health::HealthCode;
+use admin_api::status::ClusterStatus;
+use admin_api::status::data_health::HealthCode;
+use admin_api::status::servers::{Loss, ServerRole};
 use api::log_replica::LogReplicaState;
-use api::servers::{Loss, ServerRole};
 use domain::plural::counted;
 
 use super::figures::some_of;

@@ -1,10 +1,10 @@
 //! The counts of the health summary, and its sentences about hardware, repairs and backups.
 
-use api::admin::{ClusterStatus, OffsiteInfo};
-use api::data_health::HealthCode;
-use api::health::HealthCounts;
-use api::repair::{DataReport, Reason};
-use api::warning::WarningCode;
+use admin_api::repair::{DataReport, Reason};
+use admin_api::status::data_health::HealthCode;
+use admin_api::status::health::HealthCounts;
+use admin_api::status::warning::WarningCode;
+use admin_api::status::{ClusterStatus, OffsiteInfo};
 use bootstrap::durations::span;
 use bootstrap::sizes::human;
 use domain::plural::counted;

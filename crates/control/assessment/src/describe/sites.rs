@@ -1,8 +1,8 @@
 //! The sentences of the health summary about replication rules, which copy buckets to other stores
 //! (*sites*).
 
-use api::history::CursorInfo;
-use api::replication::{ReplicationReport, SiteReport};
+use admin_api::buckets::history::CursorInfo;
+use admin_api::status::replication::{ReplicationReport, SiteReport};
 use bootstrap::durations::span;
 use domain::feed::Reader;
 use domain::plural::{counted, counted_as};

@@ -1,7 +1,7 @@
 //! Writes the next step and the advice.
 
-use api::repair::DataReport;
-use api::warning::Step;
+use admin_api::repair::DataReport;
+use admin_api::status::warning::Step;
 use bootstrap::durations::span;
 
 use crate::assess::next_step::{Advice, Next};

@@ -1,8 +1,8 @@
 //! Writes the *verdict*: the state of the store in one line, and the next step.
 
-use api::admin::ClusterStatus;
-use api::data_health::{DataHealth, HealthCode};
-use api::repair::{DataReport, DataState};
+use admin_api::repair::{DataReport, DataState};
+use admin_api::status::ClusterStatus;
+use admin_api::status::data_health::{DataHealth, HealthCode};
 
 use super::steps;
 use crate::assess::hardware::Weakness;

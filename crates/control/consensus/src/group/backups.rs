@@ -3,10 +3,10 @@
 use std::io;
 use std::ops::RangeInclusive;
 
-use api::disk;
 use api::pass::PassKind;
 use domain::backup::LoggedEntry;
 use futures_util::future::BoxFuture;
+use platform::disk;
 
 use crate::error::ReadError;
 use crate::group::Group;

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use api::disk::{self, Disk};
-use api::workers::blocking;
+use platform::disk::{self, Disk};
+use platform::workers::blocking;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

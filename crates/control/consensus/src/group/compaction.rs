@@ -13,9 +13,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::disk::{self, Disk};
 use api::pass::Share;
 use meta::passes::{RowCursor, row_count};
+use platform::disk::{self, Disk};
 use tokio::time::Instant;
 
 use crate::settings::Settings;

@@ -20,12 +20,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::disk::{self, Disk};
 use api::pass::{PassKind, Share};
-use api::sync::{Mutex, watch};
 use domain::level::PASSES_LEVEL;
 use futures_util::future::{join_all, try_join};
 use meta::passes::{RowCursor, hash_cursor, row_count};
+use platform::disk::{self, Disk};
+use platform::sync::{Mutex, watch};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use api::clock::Clock;
-use api::sync::watch;
 use meta::{Batch, Command};
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
+use platform::clock::Clock;
+use platform::sync::watch;
 
 use crate::error::ProposeError;
 use crate::failure::Failure;

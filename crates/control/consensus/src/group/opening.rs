@@ -6,10 +6,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::disk::{self, Disk};
 use domain::Crc32c;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::{Config, ReadPolicy, SnapshotPolicy};
+use platform::disk::{self, Disk};
 
 use crate::error::ConsensusError;
 use crate::failure::Failure;

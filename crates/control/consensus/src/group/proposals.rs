@@ -320,7 +320,7 @@ impl Gathered {
 
 #[cfg(test)]
 mod tests {
-    use api::sync::Mutex;
+    use platform::sync::Mutex;
 
     use super::*;
 

@@ -17,7 +17,7 @@
 
 use std::sync::Arc;
 
-use api::sync::Mutex;
+use platform::sync::Mutex;
 use tokio::sync::oneshot;
 
 use crate::error::ReadError;

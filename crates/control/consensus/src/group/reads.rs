@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use api::workers;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use openraft::ReadPolicy;
 use openraft::errors::LinearizableReadError;
 use openraft::errors::{Fatal, RaftError};
+use platform::workers;
 use tokio::time::Instant;
 
 use crate::error::ReadError;

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use api::background::essential;
-use api::clock::Clock;
-use api::disk::Disk;
-use api::sync::{Mutex, watch};
-use api::workers::blocking;
+use platform::background::essential;
+use platform::clock::Clock;
+use platform::disk::Disk;
+use platform::sync::{Mutex, watch};
+use platform::workers::blocking;
 use tokio::sync::{Notify, mpsc};
 
 use super::checkpoints::Checkpoints;
@@ -170,7 +170,7 @@ async fn open(
         Ok((lock, log, store)) => {
             let evidence = Evidence::new(&settings.dir, member.identity.key);
             let files = disk.clone();
-            api::disk::run(&**disk, move || {
+            platform::disk::run(&**disk, move || {
                 evidence.replay(&log, &store, &*files)?;
                 Ok((lock, log, store))
             })

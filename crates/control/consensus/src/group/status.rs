@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use api::disk::{self, Disk, Space};
 use api::pass::Share;
 use futures_util::future::BoxFuture;
+use platform::disk::{self, Disk, Space};
 
 use crate::error::ConsensusError;
 use crate::group::Group;

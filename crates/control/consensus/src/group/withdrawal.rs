@@ -23,9 +23,9 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use api::disk;
 use futures_util::future::join_all;
 use openraft::ReadPolicy;
+use platform::disk;
 
 use crate::group::{Group, Inner};
 use crate::log::Log;

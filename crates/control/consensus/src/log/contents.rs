@@ -22,7 +22,7 @@ impl RequestedEntries {
     pub(crate) fn read(self) -> io::Result<Vec<LogEntry>> {
         let mut entries = Vec::new();
         for (place, indexes) in self.stored {
-            entries.extend(api::workers::blocking(|| place.read(indexes))?);
+            entries.extend(platform::workers::blocking(|| place.read(indexes))?);
         }
         entries.extend(self.recent);
         Ok(entries)

@@ -25,8 +25,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use api::disk::prefill::{self, Prefill};
-use api::disk::{self, Disk, DiskFile};
+use platform::disk::prefill::{self, Prefill};
+use platform::disk::{self, Disk, DiskFile};
 
 use super::frame::{self, Operation, after, scan};
 use crate::failure::NotAttempted;

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use api::sync::Mutex;
+use platform::sync::Mutex;
 
 /// A *hold* keeps the entries from an index on, until it is dropped or the log reaches its size
 /// limit.

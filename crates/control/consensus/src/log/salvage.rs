@@ -9,7 +9,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::{self, Disk};
+use platform::disk::{self, Disk};
 
 use super::files::Directory;
 use super::frame::{self, Operation, after};

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::Disk;
 use bootstrap::RealDisk;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
+use platform::disk::Disk;
 use testkit::sim_disk::SimDisk;
 use tokio::sync::Notify;
 

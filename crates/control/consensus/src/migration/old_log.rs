@@ -10,8 +10,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
-use api::disk::Disk;
 use domain::Crc32c;
+use platform::disk::Disk;
 use raft_log::RaftLog;
 use raft_log::codeq::{Decode, Encode};
 

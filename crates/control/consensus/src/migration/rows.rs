@@ -4,11 +4,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::Disk;
 use domain::codec;
 use domain::record::{TotalsRow, UnitRow};
 use domain::stripe::ClassUnit;
 use meta::{StorageError, Table, Tables, TablesMut, keys, query};
+use platform::disk::Disk;
 use redb::{Database, Durability};
 use serde::Serialize;
 

@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::{Disk, DiskFile};
 use domain::codec::{self, FIRST_FORMAT};
+use platform::disk::{Disk, DiskFile};
 use redb::{Database, ReadableDatabase, ReadableTable, TableHandle};
 use sha2::{Digest, Sha256};
 

@@ -38,9 +38,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use api::disk::{self, Disk, DiskFile};
-use api::sync::Mutex;
 use domain::{Crc32c, codec};
+use platform::disk::{self, Disk, DiskFile};
+use platform::sync::Mutex;
 
 use crate::MAX_ENTRY_BYTES;
 use crate::log::{Log, fingerprint};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use api::clock::Clock;
-use api::sync::{Mutex, watch};
 use domain::codec;
 use domain::record::ClusterRow;
 use meta::{Table, Tables};
 use openraft::async_runtime::WatchReceiver;
+use platform::clock::Clock;
+use platform::sync::{Mutex, watch};
 
 use crate::error::ConsensusError;
 use crate::raft::machine::Raft;

@@ -6,10 +6,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::disk::{self, Disk};
-use api::sync::Mutex;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use platform::disk::{self, Disk};
+use platform::sync::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

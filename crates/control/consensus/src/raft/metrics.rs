@@ -1,12 +1,12 @@
 //! Reads the `watch` channels of openraft through a closure, so that callers cannot keep a lock
 //! guard.
 
-use api::sync::RwLock;
 use openraft::async_runtime::WatchReceiver;
+use platform::sync::RwLock;
 
 use crate::types::TypeConfig;
 
-/// Represents openraft's locks in the lock order check of [`api::sync`], which cannot see the real
+/// Represents openraft's locks in the lock order check of [`platform::sync`], which cannot see the real
 /// locks.
 static CHECKED: RwLock<()> = RwLock::new(());
 

@@ -8,7 +8,6 @@
 //! In a store with stripes, each new chunk or shard is also looked up among all shards. That table
 //! is by far the largest one, and needs the disk once it exceeds the page cache.
 
-use api::disk::{self, Disk};
 use domain::ChunkId;
 use domain::change::{Change, EncryptedContent, NewBody, WrittenUnits};
 use domain::record::ObjectName;
@@ -16,6 +15,7 @@ use domain::version::VersionId;
 use futures_util::future::join_all;
 use meta::placements::{Placements, wanted_by};
 use meta::{Batch, Command, StorageError, Table, Tables, keys, query};
+use platform::disk::{self, Disk};
 
 use crate::progress::Progress;
 use crate::record::{Kind, LogEntry};

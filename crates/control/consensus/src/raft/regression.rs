@@ -22,10 +22,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::clock::Clock;
-use api::disk::{self, Disk};
-use api::poison::Marker;
-use api::sync::{Mutex, watch};
+use platform::clock::Clock;
+use platform::disk::{self, Disk};
+use platform::poison::Marker;
+use platform::sync::{Mutex, watch};
 use tokio::sync::Notify;
 
 use crate::log::Log;

@@ -22,9 +22,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::disk::SPIN_UP;
-use api::sync::{Mutex, watch};
 use openraft::async_runtime::Instant as _;
+use platform::disk::SPIN_UP;
+use platform::sync::{Mutex, watch};
 use tokio::time::Instant;
 
 use crate::log::Log;

@@ -18,12 +18,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::disk::{self, Disk};
 use api::pass::PassKind;
-use api::sync::Mutex;
 use bytes::Bytes;
 use openraft::errors::StreamingError;
 use openraft::raft::SnapshotResponse;
+use platform::disk::{self, Disk};
+use platform::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::failure::Failure;

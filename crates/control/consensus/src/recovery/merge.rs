@@ -4,8 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::disk::Disk;
 use domain::backup::LoggedEntry;
+use platform::disk::Disk;
 
 use crate::failure::Failure;
 use crate::record::{EntryId, Kind, LogEntry};
@@ -98,7 +98,7 @@ impl BackupMerge {
     pub fn rows(&mut self) -> io::Result<Snapshot> {
         let tables = self.loaded_tables()?;
         // After a long replay, the first call takes seconds.
-        api::workers::blocking(|| tables.rows())
+        platform::workers::blocking(|| tables.rows())
     }
 
     fn loaded_tables(&mut self) -> io::Result<&mut ReplayedTables> {
@@ -119,7 +119,7 @@ impl Drop for BackupMerge {
     fn drop(&mut self) {
         // Drop the tables in a blocking section, because freeing a large write buffer takes a
         // second.
-        api::workers::blocking(|| self.stage = None);
+        platform::workers::blocking(|| self.stage = None);
         spare::remove(self.disk.as_ref(), &self.path);
     }
 }

@@ -22,7 +22,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::Disk;
+use platform::disk::Disk;
 
 use crate::error::ConsensusError;
 use crate::failure::Failure;

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::Disk;
+use platform::disk::Disk;
 
 use crate::failure::Failure;
 use crate::record::damaged;

@@ -28,9 +28,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::disk::Disk;
 use domain::timestamp;
 use meta::TablesMut;
+use platform::disk::Disk;
 
 use crate::error::ConsensusError;
 use crate::failure::Failure;
@@ -193,7 +193,7 @@ fn restore_stream(
             .map_err(backup_error)?;
     // Without the hold, the chunks that the backup does not know would be deleted as orphans.
     // Without a later generation and index, old members and leases would count as current.
-    api::invariant!(
+    platform::invariant!(
         tables.cluster.hold_deletes.is_some()
             && tables.cluster.generation > summary.header.generation
             && applied.index() > summary.header.index(),

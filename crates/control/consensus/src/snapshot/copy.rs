@@ -4,9 +4,9 @@
 use std::io;
 use std::sync::{Arc, mpsc};
 
-use api::disk::Disk;
-use api::sync::Mutex;
 use meta::Table;
+use platform::disk::Disk;
+use platform::sync::Mutex;
 
 use super::format::SnapshotError;
 use super::read::Reader;

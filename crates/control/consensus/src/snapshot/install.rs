@@ -11,8 +11,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::disk::Disk;
 use meta::{Table, TablesMut};
+use platform::disk::Disk;
 use redb::{Database, Durability};
 
 use super::copy::{Batch, NextBatch};

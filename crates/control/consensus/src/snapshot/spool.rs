@@ -26,11 +26,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::disk::{self, Disk, DiskFile};
 use api::pass::{PassKind, Share};
 use bytes::Bytes;
 use domain::Crc32c;
 use futures_util::future::BoxFuture;
+use platform::disk::{self, Disk, DiskFile};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 

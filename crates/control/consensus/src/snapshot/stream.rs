@@ -3,9 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use api::disk::{self, Disk};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use platform::disk::{self, Disk};
 
 use super::{Header, Writer};
 

@@ -62,7 +62,7 @@ fn store_of(disk: &SimDisk, rows: &MemTables, index: u64) -> Store {
     drop(writer);
     transaction.commit().unwrap();
     tables::seal(database, &applied(index)).unwrap();
-    use api::disk::Disk;
+    use platform::disk::Disk;
     disk.sync_dir(Path::new(DIR)).unwrap();
     open(disk)
 }
@@ -102,7 +102,7 @@ fn read(bytes: &[u8], step: usize) -> Result<(MemTables, Summary), SnapshotError
 }
 
 fn install(store: &Store, disk: &SimDisk, bytes: &[u8]) -> std::io::Result<()> {
-    let disk_seam: Arc<dyn api::disk::Disk> = Arc::new(disk.clone());
+    let disk_seam: Arc<dyn platform::disk::Disk> = Arc::new(disk.clone());
     let mut installer = Installer::begin(Path::new(DIR), disk_seam, failure(disk))?;
     for piece in bytes.chunks(1000) {
         installer.push(piece)?;

@@ -6,12 +6,12 @@ use std::io;
 use std::ops::Bound;
 use std::path::Path;
 
-use api::disk::Disk;
 use bytes::Bytes;
 use domain::codec;
 use domain::record::ClusterRow;
 use domain::sha256::Sha256;
 use meta::{Table, Tables, keys};
+use platform::disk::Disk;
 
 use super::format::{
     BLOCK_BYTES, FrameKind, HEAD_BYTES, Header, MAGIC, MAX_ROW_BYTES, Trailer, VERSION, checksum,

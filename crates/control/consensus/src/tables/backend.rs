@@ -1,4 +1,4 @@
-//! Lets redb use [`api::disk::DiskFile`], so that the same tables run on the simulated disk. Each
+//! Lets redb use [`platform::disk::DiskFile`], so that the same tables run on the simulated disk. Each
 //! block is compared with its checksum before redb sees it.
 
 use std::fmt;
@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use api::disk::DiskFile;
-use api::sync::{Mutex, MutexGuard};
-use api::workers::blocking;
+use platform::disk::DiskFile;
+use platform::sync::{Mutex, MutexGuard};
+use platform::workers::blocking;
 use redb::StorageBackend;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -95,7 +95,7 @@ impl StorageBackend for Backend {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        api::workers::progress();
+        platform::workers::progress();
         match self.read_without_blocking_others(out, offset) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 return Err(self.damage(format!("the tables end before byte {offset}")));

@@ -24,10 +24,10 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use api::disk::{Disk, DiskFile};
-use api::sync::Mutex;
 use domain::timestamp;
 use meta::Batch;
+use platform::disk::{Disk, DiskFile};
+use platform::sync::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
@@ -122,7 +122,7 @@ impl ChangeLog {
             .parent()
             .filter(|parent| !parent.as_os_str().is_empty())
             .unwrap_or(Path::new("."));
-        api::disk::make_dir(disk, parent)?;
+        platform::disk::make_dir(disk, parent)?;
         // If the tables are empty, rename an existing file instead of cutting it back to nothing.
         // The original tables may have been lost, and then this file is the only record of their
         // entries.
@@ -253,7 +253,7 @@ pub(crate) struct Head {
 #[cfg(test)]
 pub(crate) fn cut(bytes: &[u8], applied: u64) -> (Vec<u8>, u64) {
     let disk = testkit::sim_disk::SimDisk::new(1);
-    api::disk::replace(&disk, Path::new("/log"), bytes).expect("room");
+    platform::disk::replace(&disk, Path::new("/log"), bytes).expect("room");
     let file = disk.open(Path::new("/log")).expect("it is there");
     let (end, last) = place_to_cut(file.as_ref(), Some(applied)).expect("readable");
     (bytes[..end as usize].to_vec(), last)
@@ -281,7 +281,7 @@ mod tests {
     }
 
     fn text(disk: &SimDisk) -> String {
-        String::from_utf8(api::disk::read(disk, Path::new("/audit.jsonl")).unwrap()).unwrap()
+        String::from_utf8(platform::disk::read(disk, Path::new("/audit.jsonl")).unwrap()).unwrap()
     }
 
     #[test]

@@ -23,8 +23,8 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use api::disk::{self, Disk, DiskFile};
 use domain::Crc32c;
+use platform::disk::{self, Disk, DiskFile};
 
 /// Redb reads and writes whole blocks of this size, except for its header in block 0.
 pub(super) const BLOCK: usize = 4096;
@@ -133,7 +133,7 @@ impl Checksums {
         }
         let (mut offset, mut piece) = (BLOCK as u64, Vec::new());
         while offset < length {
-            api::workers::progress();
+            platform::workers::progress();
             piece.resize((length - offset).min(READ_BYTES as u64) as usize, 0);
             tables.read_at(&mut piece, offset)?;
             let crcs = &self.crcs[offset as usize / BLOCK..];

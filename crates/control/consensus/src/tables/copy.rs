@@ -22,9 +22,9 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::disk::Disk;
 use meta::passes::RowCursor;
 use meta::{Row, Table};
+use platform::disk::Disk;
 use redb::{Database, Durability};
 
 use super::file::{empty, open, open_synced, read_applied, read_rows, seal};

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::{self, Disk};
 use meta::{Batch, Command, Row, Table, Tables};
+use platform::disk::{self, Disk};
 use testkit::entropy::split_mix;
 use testkit::sim_disk::SimDisk;
 

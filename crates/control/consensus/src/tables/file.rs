@@ -7,8 +7,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::Disk;
-use api::sync::Mutex;
+use platform::disk::Disk;
+use platform::sync::Mutex;
 use redb::{Builder, Database, DatabaseError, StorageError};
 
 use super::backend::Backend;

@@ -99,8 +99,8 @@ impl Layers {
         keys: Keys<'_>,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        api::workers::assert_holds_no_lock();
-        api::workers::progress();
+        platform::workers::assert_holds_no_lock();
+        platform::workers::progress();
         let frozen = self.frozen.range(table, keys);
         let mut changes = merge(self.active.range(table, keys), frozen).peekable();
         let mut goes_on = |(key, value): Change<'_>| value.is_none_or(|value| visit(key, value));
@@ -168,7 +168,7 @@ impl Tables for Layers {
         // Any lookup may read from the disk, so the caller must hold no lock. Assert that before
         // the buffers are searched. Most tests never read from the disk, so they would not reach a
         // later assertion.
-        api::workers::assert_holds_no_lock();
+        platform::workers::assert_holds_no_lock();
         read(&[&self.active, &self.frozen], &self.saved, table, key)
     }
 

@@ -11,8 +11,8 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use api::sync::Mutex;
 use meta::Tables;
+use platform::sync::Mutex;
 use tokio::sync::Notify;
 
 use super::layers::Snapshot;

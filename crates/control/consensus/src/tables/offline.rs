@@ -8,8 +8,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::Disk;
 use meta::{Row, Table, Tables};
+use platform::disk::Disk;
 use redb::{Database, Durability, WriteTransaction};
 
 use super::file::{self, FILE};

@@ -8,10 +8,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::{Disk, DiskFile};
-use api::sync::Mutex;
 use meta::placements::Placements;
 use meta::{StorageError, Tables};
+use platform::disk::{Disk, DiskFile};
+use platform::sync::Mutex;
 use redb::{Builder, StorageBackend};
 
 use super::{FILE, Snapshot, read_rows, step};

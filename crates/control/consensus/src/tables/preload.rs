@@ -10,9 +10,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::disk::{self, Disk, DiskFile};
-use api::pages;
 use futures_util::future::try_join_all;
+use platform::disk::{self, Disk, DiskFile};
+use platform::pages;
 
 /// Bytes in one read.
 const STEP_BYTES: usize = 512 << 10;

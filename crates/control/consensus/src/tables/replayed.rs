@@ -77,7 +77,7 @@ impl ReplayedTables {
                     "entry {found} does not follow entry {last}"
                 )));
             }
-            api::workers::progress();
+            platform::workers::progress();
             let mut applied = self.applied.clone();
             step(self, entry, &mut applied, &mut Placements::default())?;
             self.applied = applied;
@@ -100,7 +100,7 @@ impl ReplayedTables {
         let rows = &mut self.older.rows;
         for table in Table::ALL {
             for ((_, key), changed) in std::mem::take(&mut self.changes[table as usize]) {
-                api::workers::progress();
+                platform::workers::progress();
                 match (changed.value, changed.hides) {
                     (None, _) => drop(rows.delete(table, &key)?),
                     (Some(value), true) => drop(rows.put(table, &key, &value)?),
@@ -249,9 +249,9 @@ mod tests {
     use std::path::{Path, PathBuf};
     use std::sync::Arc;
 
-    use api::disk::Disk;
     use meta::keys::after_prefix;
     use meta::mem_tables::MemTables;
+    use platform::disk::Disk;
     use testkit::entropy::split_mix;
     use testkit::sim_disk::SimDisk;
 

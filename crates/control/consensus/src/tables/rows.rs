@@ -5,8 +5,8 @@ use std::io;
 use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
 
-use api::sync::Mutex;
 use meta::{Row, StorageError, Table, Tables, TablesMut};
+use platform::sync::Mutex;
 use redb::{
     AccessGuard, Database, ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTable,
     ReadableTableMetadata, TableDefinition, WriteTransaction,

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::Disk;
+use platform::disk::Disk;
 use redb::Database;
 
 use super::layers::Layers;
@@ -71,7 +71,7 @@ impl Spare {
 /// Removes the tables at `path`, if there are any.
 pub(crate) fn remove(disk: &dyn Disk, path: &Path) {
     // If the removal fails, the next start removes the files.
-    api::workers::blocking(|| {
+    platform::workers::blocking(|| {
         let _ = disk.remove(path);
         let _ = disk.remove(&checksums::path(path));
     });

@@ -4,10 +4,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::Disk;
 use consensus::snapshot::state_hash;
 use consensus::{Group, ReplayReport, Settings};
 use meta::Command;
+use platform::disk::Disk;
 use testkit::sim_disk::SimDisk;
 
 use crate::common::{life, open_sim_with, propose, sim_settings};
@@ -95,7 +95,7 @@ fn gap_is_reported_and_filled_from_a_backup() {
         while let Some(block) = backup.next_block().await.unwrap() {
             bytes.extend_from_slice(&block);
         }
-        api::disk::replace(&disk, Path::new("/backup.kvfs"), &bytes).unwrap();
+        platform::disk::replace(&disk, Path::new("/backup.kvfs"), &bytes).unwrap();
         for n in 0..5 {
             propose(&group, &format!("after it {n}")).await.unwrap();
         }
@@ -113,14 +113,14 @@ fn gap_is_reported_and_filled_from_a_backup() {
     let replayed = replay(&disk, backup, "/two").unwrap();
     assert_eq!((replayed.index, replayed.hash), expected);
 
-    let text = String::from_utf8(api::disk::read(&disk, Path::new(LOG)).unwrap()).unwrap();
+    let text = String::from_utf8(platform::disk::read(&disk, Path::new(LOG)).unwrap()).unwrap();
     let without: Vec<_> = text
         .lines()
         .enumerate()
         .filter(|(nth, _)| *nth != 3)
         .map(|(_, line)| line)
         .collect();
-    api::disk::replace(
+    platform::disk::replace(
         &disk,
         Path::new(LOG),
         format!("{}\n", without.join("\n")).as_bytes(),
@@ -131,7 +131,7 @@ fn gap_is_reported_and_filled_from_a_backup() {
     let garbled = text
         .replacen("commands", "commandz", 1)
         .replacen("\"term\"", "\"trem\"", 1);
-    api::disk::replace(&disk, Path::new(LOG), garbled.as_bytes()).unwrap();
+    platform::disk::replace(&disk, Path::new(LOG), garbled.as_bytes()).unwrap();
     let error = replay(&disk, backup, "/four").unwrap_err().to_string();
     assert!(error.contains("line 1"), "{error}");
 }
@@ -139,7 +139,7 @@ fn gap_is_reported_and_filled_from_a_backup() {
 #[test]
 fn file_outlives_its_metadata() {
     let disk = SimDisk::new(1);
-    let read = |path: &str| api::disk::read(&disk, Path::new(path)).unwrap();
+    let read = |path: &str| platform::disk::read(&disk, Path::new(path)).unwrap();
     life(async {
         let group = open_sim_with(&disk, settings()).await.unwrap();
         propose(&group, "before the loss").await.unwrap();

@@ -6,13 +6,13 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::clock::Clock;
-use api::disk::Disk;
 use bootstrap::{RealDisk, SystemClock};
 use consensus::{ConsensusError, Group, ProposeError, Proposed, Settings};
 use domain::codec;
 use domain::record::LeaseRow;
 use meta::{Command, Table, Tables};
+use platform::clock::Clock;
+use platform::disk::Disk;
 use testkit::clock::SimClock;
 use testkit::sim_disk::SimDisk;
 

@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::disk::Disk;
 use consensus::{ConsensusError, Group};
 use futures_util::FutureExt;
 use meta::Command;
+use platform::disk::Disk;
 use testkit::sim_disk::SimDisk;
 
 use crate::common::*;
@@ -51,8 +51,8 @@ fn member_with_other_rows_than_the_majority_stops() {
     let disks = lived("a");
     consensus::seed_elections(1);
     let tables = Path::new(HOME).join("tables.redb");
-    let other = api::disk::read(&lived("b")[2], &tables).unwrap();
-    api::disk::replace(&disks[2], &tables, &other).unwrap();
+    let other = platform::disk::read(&lived("b")[2], &tables).unwrap();
+    platform::disk::replace(&disks[2], &tables, &other).unwrap();
 
     life(async {
         let cluster = TestCluster::default();
@@ -105,7 +105,7 @@ fn recovery_uses_what_is_left_of_a_damaged_log() {
         let log = files
             .find(|path| path.extension() == Some("log".as_ref()))
             .unwrap();
-        let bytes = api::disk::read(&disk, &log).unwrap();
+        let bytes = platform::disk::read(&disk, &log).unwrap();
         let at = bytes
             .windows(6)
             .position(|window| window == damaged.as_bytes());

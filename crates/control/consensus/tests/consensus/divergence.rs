@@ -171,7 +171,7 @@ async fn lose_entries(later: usize, loses_election: bool) {
 
 /// Verifies the backup, and returns its last entry.
 fn saved_index(disk: &SimDisk) -> u64 {
-    let bytes = api::disk::read(disk, &Path::new(HOME).join(LOST_CHANGES_FILE)).unwrap();
+    let bytes = platform::disk::read(disk, &Path::new(HOME).join(LOST_CHANGES_FILE)).unwrap();
     let mut reader = Reader::new();
     reader.push(&bytes, &mut |_| Ok(())).unwrap();
     reader.finish().unwrap().header.index()

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use api::disk::Disk;
 use consensus::{ConsensusError, ProposeError, ReadError};
+use platform::disk::Disk;
 use testkit::sim_disk::SimDisk;
 
 use crate::common::*;

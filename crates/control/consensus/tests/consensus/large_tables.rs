@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use api::disk::Disk;
 use consensus::snapshot::{Reader, SpooledStream};
 use consensus::{Group, Settings};
 use domain::LogPosition;
 use meta::{Command, Reply};
+use platform::disk::Disk;
 use testkit::sim_disk::SimDisk;
 
 use crate::common::*;

@@ -4,11 +4,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::Disk;
 use bootstrap::RealDisk;
 use consensus::snapshot::{Reader, state_hash};
 use consensus::{Group, RestoreError, RestoreParams, RestoreReport, Settings};
 use meta::{Command, Table, Tables, query};
+use platform::disk::Disk;
 use testkit::sim_disk::SimDisk;
 
 use crate::common::{HOME, life, marks, open_real, open_sim, propose, sim_settings, until};
@@ -32,7 +32,7 @@ async fn backup(group: &Group) -> Vec<u8> {
 }
 
 fn write(disk: &dyn Disk, path: &Path, bytes: &[u8]) {
-    api::disk::replace(disk, path, bytes).unwrap();
+    platform::disk::replace(disk, path, bytes).unwrap();
 }
 
 fn how(from: &Path, force: bool) -> RestoreParams {
@@ -187,7 +187,7 @@ fn a_power_cut_during_a_restore() {
 fn bad_backup_changes_nothing() {
     let disk = SimDisk::new(5);
     lived(&disk);
-    let good = api::disk::read(&disk, Path::new(FILE)).unwrap();
+    let good = platform::disk::read(&disk, Path::new(FILE)).unwrap();
     for (case, bytes) in [
         ("cut", good[..good.len() - 1].to_vec()),
         ("empty", Vec::new()),
@@ -366,6 +366,9 @@ fn failed_sync_of_received_tables_is_final() {
         second.fail_sync(1);
         assert!(joined.checkpoint().await.is_err());
         assert!(joined.is_poisoned());
-        assert_eq!(api::poison::abrupt_exit_code(), api::poison::EXIT_POISONED);
+        assert_eq!(
+            platform::poison::abrupt_exit_code(),
+            platform::poison::EXIT_POISONED
+        );
     });
 }

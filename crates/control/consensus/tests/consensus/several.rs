@@ -1,7 +1,7 @@
 //! Three coordinators remain one group whatever happens to one of them, and never form two groups.
 
-use api::disk::Disk;
 use consensus::{Group, MembersError, ProposeError};
+use platform::disk::Disk;
 use testkit::sim_disk::SimDisk;
 
 use crate::common::*;

@@ -5,8 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::disk::Disk;
-use api::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use consensus::{
@@ -14,6 +12,8 @@ use consensus::{
     Unreachable,
 };
 use futures_util::FutureExt;
+use platform::disk::Disk;
+use platform::sync::Mutex;
 use testkit::clock::SimClock;
 use testkit::entropy::SeededEntropy;
 use testkit::sim_disk::SimDisk;

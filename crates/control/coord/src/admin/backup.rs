@@ -5,9 +5,9 @@
 //! slowly, the backup is spooled to a file on the metadata disk. To limit that space, only a few
 //! backups run at a time, and a backup is dropped when its connection closes.
 
-use api::endpoints::requests::{Force, Nothing};
-use api::meta_admin::{BackupHistory, InventoryReport, StateHash};
-use api::{AdminError, endpoints};
+use admin_api::endpoints::requests::{Force, Nothing};
+use admin_api::recovery::meta_admin::{BackupHistory, InventoryReport, StateHash};
+use admin_api::{AdminError, endpoints};
 use axum::response::Response;
 use bootstrap::admin_router::render;
 use bytes::Bytes;
@@ -123,7 +123,7 @@ impl Coordinator {
             .read()
             .await
             .map_err(|error| AdminError::Unavailable(error.to_string()))?;
-        let hash = api::disk::run(&**self.core.group.disk(), move || {
+        let hash = platform::disk::run(&**self.core.group.disk(), move || {
             Ok((rows.index(), state_hash(&rows)?))
         })
         .await;

@@ -1,11 +1,11 @@
 //! Policies, usage and quotas of buckets, for operators.
 
-use api::bucket_policy::{PolicyJson, RewriteReport, RewriteState};
-use api::endpoints::requests::{Nothing, WhichBucket, WhichHistory};
-use api::history::{HistoryChange, HistoryReport};
+use admin_api::buckets::history::{HistoryChange, HistoryReport};
+use admin_api::buckets::storage_policy::{PolicyJson, RewriteReport, RewriteState};
+use admin_api::buckets::usage::{BucketLimit, BucketUsage, QuotaJson, UsageQuery, UsageReport};
+use admin_api::endpoints::requests::{Nothing, WhichBucket, WhichHistory};
+use admin_api::{AdminError, endpoints};
 use api::metadata::MAX_BUCKETS;
-use api::usage::{BucketLimit, BucketUsage, QuotaJson, UsageQuery, UsageReport};
-use api::{AdminError, endpoints};
 use domain::BucketName;
 use domain::policy::StoragePolicy;
 use domain::usage::Quota;

@@ -1,8 +1,8 @@
 //! Shows and changes the [compression](domain::compression) of the store or of a bucket.
 
-use api::compression::{CompressionReport, NewCompression, WhichCompression};
-use api::endpoints::requests::Nothing;
-use api::{AdminError, endpoints};
+use admin_api::buckets::compression::{CompressionReport, NewCompression, WhichCompression};
+use admin_api::endpoints::requests::Nothing;
+use admin_api::{AdminError, endpoints};
 use domain::BucketName;
 use domain::compression::CompressionMode;
 use domain::config::{Value, compression_path};

@@ -1,16 +1,17 @@
 //! Details for operators: the results of the probes of the data nodes, the event log, and the
 //! record of one object.
 
-use api::diagnostics::{
+use admin_api::diagnostics::{
     Authorship, ChunkRecord, EnvelopeRecord, EventInfo, Events, Heartbeat, MAX_AUTHORSHIPS,
     MAX_PAGE_EVENTS, MAX_RECORD_CHUNKS, NEVER, NodeHeartbeat, ObjectRecord, PAGE_EVENTS, RoleInfo,
     SchemeRecord, StripeRecord,
 };
-use api::endpoints::requests::Nothing;
-use api::endpoints::responses::Counts;
+use admin_api::endpoints::requests::Nothing;
+use admin_api::endpoints::responses::Counts;
+use admin_api::{AdminError, endpoints};
+use api::MetaError;
 use api::metadata::Seen;
 use api::query::raw_assignments;
-use api::{AdminError, MetaError, endpoints};
 use axum::response::Response;
 use bootstrap::admin_router::render;
 use bytes::Bytes;

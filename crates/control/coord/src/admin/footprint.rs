@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use api::endpoints::requests::Nothing;
-use api::space::{Footprint, StoredKind};
+use admin_api::endpoints::requests::Nothing;
+use admin_api::status::space::{Footprint, StoredKind};
 use domain::record::{BodyKind, UnitRow};
 use domain::redundancy::COPIED_BYTES;
 use domain::stripe::SMALL_BODY_BYTES;

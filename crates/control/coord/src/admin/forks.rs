@@ -1,9 +1,9 @@
 //! Begins, lists and cancels forks. A fork is a new bucket that shares the stored data of another
 //! bucket's objects.
 
-use api::endpoints::requests::{Nothing, WhichBucket};
-use api::forks::{ForkList, ForkReport, ForkState, NewFork};
-use api::{AdminError, endpoints};
+use admin_api::buckets::forks::{ForkList, ForkReport, ForkState, NewFork};
+use admin_api::endpoints::requests::{Nothing, WhichBucket};
+use admin_api::{AdminError, endpoints};
 use domain::BucketName;
 use domain::feed::{Reader, Start};
 use domain::names::problem_with_name;

@@ -3,7 +3,7 @@
 //! Only declared endpoints are forwarded. The caller's headers are dropped, because the forwarding
 //! client authenticates with the gateway's own credentials.
 
-use api::endpoints::{self, BACKUP, MEMBERS, Route, ServedBy};
+use admin_api::endpoints::{self, BACKUP, MEMBERS, Route, ServedBy};
 use axum::body::Bytes;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};

@@ -4,8 +4,8 @@
 //! A *history* is a feed that also keeps the replaced and deleted objects. A full history drops its
 //! oldest changes, unless it is *strict*, in which case it refuses further writes.
 
-use api::AdminError;
-use api::history::{GivingUp, HistoryChange, HistoryReport};
+use admin_api::AdminError;
+use admin_api::buckets::history::{GivingUp, HistoryChange, HistoryReport};
 use domain::BucketName;
 use domain::feed::{Action, ChangeRow, FeedRow, MAX_CHANGES, Now, Reader, Rule};
 use domain::timestamp::rfc3339;

@@ -14,8 +14,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use api::meta_admin::{HoldObjection, InventoryCheckState, InventoryReport};
-use api::{AdminError, MetaError};
+use admin_api::AdminError;
+use admin_api::recovery::meta_admin::{HoldObjection, InventoryCheckState, InventoryReport};
+use api::MetaError;
 use domain::repair;
 use domain::{ChunkId, NodeId};
 use meta::query::FileUse;

@@ -3,8 +3,8 @@
 //!
 //! A *tombstone* records that a name was removed. See [`domain::tombstones`].
 
-use api::AdminError;
-use api::keys::NewAccessKey;
+use admin_api::AdminError;
+use admin_api::keys::NewAccessKey;
 use domain::config::Value;
 use domain::tombstones::{Holder, NameTombstone};
 use domain::usage::NATIVE_OWNER;

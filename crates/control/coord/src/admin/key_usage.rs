@@ -6,9 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::endpoints::requests::Nothing;
-use api::kms::{KeyUsage, VersionUsage, WhichKeyVersion};
-use api::{AdminError, endpoints};
+use admin_api::endpoints::requests::Nothing;
+use admin_api::keys::kms::{KeyUsage, VersionUsage, WhichKeyVersion};
+use admin_api::{AdminError, endpoints};
 use domain::LogPosition;
 use domain::config::NAMED_KEYS;
 use domain::encryption::Parent;

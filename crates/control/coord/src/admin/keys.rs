@@ -1,10 +1,10 @@
 //! Lets operators manage the access keys for S3, and the URL keys, which sign the URLs of the
 //! native API. Responses never contain a secret.
 
-use api::endpoints::requests::{Nothing, SecretOrigin, WhichUrlKey};
-use api::endpoints::responses::{Removed, UrlKeyAdded, UrlKeyList, UrlKeysChanged};
-use api::keys::{AccessKeyInfo, NewAccessKey, Rotation, UrlKeyInfo};
-use api::{AdminError, endpoints};
+use admin_api::endpoints::requests::{Nothing, SecretOrigin, WhichUrlKey};
+use admin_api::endpoints::responses::{Removed, UrlKeyAdded, UrlKeyList, UrlKeysChanged};
+use admin_api::keys::{AccessKeyInfo, NewAccessKey, Rotation, UrlKeyInfo};
+use admin_api::{AdminError, endpoints};
 use domain::secret::{CredentialRow, CredentialState, is_key_name, refuse_placeholder};
 use domain::timestamp::rfc3339;
 use meta::{Command, query};

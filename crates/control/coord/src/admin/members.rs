@@ -1,7 +1,7 @@
 //! Lists and changes the coordinators.
 
-use api::admin::{CoordChange, CoordInfo};
-use api::{AdminError, endpoints};
+use admin_api::status::{CoordChange, CoordInfo};
+use admin_api::{AdminError, endpoints};
 use consensus::{Group, MembersError};
 
 use super::routing::Routes;

@@ -7,15 +7,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::admin::NodeInfo;
-use api::chunk_store::NodeIdentity;
-use api::endpoints::requests::{
+use admin_api::endpoints::requests::{
     Detail, NodeClass, NodeDomain, NodeDrain, NodeLoss, NodeMove, Nothing, WhichNode,
 };
-use api::endpoints::responses::{
+use admin_api::endpoints::responses::{
     Added, ListedNode, Lost, NodeAdded, NodeList, NodeRemoved, Removed,
 };
-use api::{AdminCode, AdminError, NodeStatus, endpoints};
+use admin_api::status::NodeInfo;
+use admin_api::{AdminCode, AdminError, endpoints};
+use api::NodeStatus;
+use api::chunk_store::NodeIdentity;
 use assessment::{Deployment, DiskProblem};
 use domain::NodeId;
 use domain::record::ClusterRow;

@@ -1,7 +1,7 @@
 //! The commands of operators about repairs.
 
-use api::repair::{DataReport, RepairChange, RepairPlan, RepairRun, WhatIf};
-use api::{AdminError, endpoints};
+use admin_api::repair::{DataReport, RepairChange, RepairPlan, RepairRun, WhatIf};
+use admin_api::{AdminError, endpoints};
 use domain::registry::LossCause;
 use domain::view::Health;
 use meta::{Command, Table, Tables, query};

@@ -1,6 +1,6 @@
 //! The types and helpers that the handlers of a coordinator share.
 
-use api::AdminError;
+use admin_api::AdminError;
 use axum::body::{Body, Bytes};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};

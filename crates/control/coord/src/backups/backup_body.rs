@@ -31,10 +31,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::pages::Gathered;
 use api::pass::Share;
-use api::sync::watch;
-use api::{ChunkStore, MetaError, disk};
+use api::{ChunkStore, MetaError};
 use bootstrap::BackupKey;
 use bootstrap::backup_key::{BackupSegmentId, OVERHEAD_BYTES};
 use bytes::Bytes;
@@ -50,6 +48,9 @@ use domain::registry::{NodeRow, NodeState};
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{ChunkId, ClassId, Crc32c, LogPosition, NodeId, codec, quorum};
 use meta::{Command, Reply, Tables, query};
+use platform::disk;
+use platform::pages::Gathered;
+use platform::sync::watch;
 use tokio::sync::mpsc;
 
 use super::dependencies::{RestoreSecrets, check_secret};

@@ -48,13 +48,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::meta_admin::{NodeBackup, NodeBackups};
-use api::retry::Backoff;
-use api::{AdminError, MetaError};
+use admin_api::AdminError;
+use admin_api::recovery::meta_admin::{NodeBackup, NodeBackups};
+use api::MetaError;
 use bootstrap::durations;
 use domain::backup::{BackupInfo, BackupRow, KEPT_BACKUPS};
 use domain::{ClassId, LogPosition, timestamp};
 use meta::{Command, Reply, Tables, backups, query};
+use platform::retry::Backoff;
 
 use crate::backups::backup_body::{self, PROGRAM_VERSION, SMALL_BACKUP_BYTES, copies};
 use crate::backups::dependencies::RestoreSecrets;
@@ -279,7 +280,7 @@ async fn publish(core: &Core, body: LogPosition) -> Result<(), MetaError> {
     let backup_positions = listed.into_iter().flatten();
     let backup_positions =
         Vec::from_iter(backup_positions.map(|backup| (backup.info.generation, backup.info.index)));
-    api::invariant!(
+    platform::invariant!(
         keeps_newest(&backup_positions),
         "the newest metadata backup must not be dropped"
     )

@@ -24,8 +24,6 @@ use std::time::Duration;
 
 use api::MetaError;
 use api::pass::{PassKind, Share, Step};
-use api::retry::Backoff;
-use api::sync::Mutex;
 use async_trait::async_trait;
 use consensus::passes::RunningPass;
 use domain::backup::BackupRef;
@@ -33,6 +31,8 @@ use domain::sizing::restore_test_bytes;
 use domain::view::Health;
 use meta::passes::{self, RestoreTestRow};
 use meta::{Command, backups, query};
+use platform::retry::Backoff;
+use platform::sync::Mutex;
 use recovery::losses::undecryptable_secrets;
 use recovery::{BackupSource, Backups, Progress, RecoveryError, Workspace};
 

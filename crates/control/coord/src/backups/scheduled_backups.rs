@@ -13,13 +13,13 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use api::AdminError;
-use api::disk::{self, Disk, DiskFile};
-use api::meta_admin::{BackupFile, BackupHistory};
+use admin_api::AdminError;
+use admin_api::recovery::meta_admin::{BackupFile, BackupHistory};
 use bootstrap::durations;
 use consensus::Group;
 use consensus::snapshot::{Reader, SnapshotError, SpooledStream};
 use domain::timestamp;
+use platform::disk::{self, Disk, DiskFile};
 
 use crate::core::{BackupSchedule, Core};
 
@@ -100,7 +100,7 @@ async fn write(group: &Group, schedule: &BackupSchedule, now_ms: u64) -> io::Res
 
 /// Creates the directory, and removes unfinished backups.
 fn prepare(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
-    api::disk::make_dir(disk, dir)?;
+    platform::disk::make_dir(disk, dir)?;
     for name in disk.list(dir)? {
         if name.strip_suffix(".tmp").is_some_and(is_backup_name) {
             disk.remove(&dir.join(name))?;

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::recovery::meta_admin::InventoryReport;
 use api::MetaError;
-use api::meta_admin::InventoryReport;
-use api::sync::Mutex;
 use domain::ChunkId;
 use domain::backup::BackupRef;
+use platform::sync::Mutex;
 use tokio::sync::Semaphore;
 
 use super::restore_job::RestoreJob;

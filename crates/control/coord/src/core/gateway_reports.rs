@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::metadata::{MAX_SEEN, SEEN_FOR, Seen};
-use api::sync::Mutex;
 use domain::{LogPosition, NodeId};
+use platform::sync::Mutex;
 
 /// Maximum number of gateways whose reports are kept.
 const MAX_REPORTERS: usize = 1024;

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use api::MetaError;
 use api::log_replica::LogReplicaReport;
-use api::sync::watch;
+use platform::sync::watch;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// Time for which responses wait for disks that may be spinning up. A disk that has woken needs a
 /// moment more, to pass a health probe and to store a record.
-const SPIN_UP_TIMEOUT: Duration = api::disk::SPIN_UP.saturating_add(Duration::from_secs(2));
+const SPIN_UP_TIMEOUT: Duration = platform::disk::SPIN_UP.saturating_add(Duration::from_secs(2));
 
 /// Time after which a waiting request fails. It is long enough for the log replicas to move to
 /// other disks, or for the store to enter degraded mode. Callers wait even longer, for

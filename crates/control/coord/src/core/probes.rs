@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
+use admin_api::status::WrongDirectory;
 use api::NodeStatus;
-use api::admin::WrongDirectory;
 use api::pass::{PassKind, Progress};
 use assessment::{Deployment, DiskProblem};
 use domain::Incarnation;

@@ -7,7 +7,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use api::{AdminError, MetaError};
+use admin_api::AdminError;
+use api::MetaError;
 use consensus::ProposeError;
 use meta::{Command, Reply};
 use tokio::sync::Semaphore;

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use api::admin::RepairReport;
-use api::meta_admin::DamagedObject;
+use admin_api::recovery::meta_admin::DamagedObject;
+use admin_api::status::RepairReport;
 use domain::NodeId;
 use domain::chunk_health::ChunkHealth;
 use domain::stripe::Unit;

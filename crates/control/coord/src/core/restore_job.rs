@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use api::sync::Mutex;
 use domain::backup::BackupRef;
 use domain::passes::RestoreTestNews;
 use meta::passes::RestoreTestRow;
+use platform::sync::Mutex;
 use tokio::sync::Notify;
 
 /// Interval at which a leader looks whether the test of another server has ended.

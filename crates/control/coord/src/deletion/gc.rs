@@ -248,7 +248,7 @@ async fn release_extents(
         // The command trusts the trash, so compare it with the body's own count of uses.
         let id = trashed.body;
         let uses = query::body(&tables, id)?.map_or(0, |body| body.uses);
-        if api::invariant!(uses == 0, "body {id} in the trash must not be in use").is_ok() {
+        if platform::invariant!(uses == 0, "body {id} in the trash must not be in use").is_ok() {
             few.push(trashed);
         }
     }

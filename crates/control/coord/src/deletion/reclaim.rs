@@ -55,7 +55,7 @@ pub(crate) async fn reclaim(
         };
         // The command recognizes garbage by `zero_at` alone, and would remove all of its files.
         let (_, unit) = at;
-        if api::invariant!(
+        if platform::invariant!(
             row.count == 0 || row.zero_at.is_none(),
             "{unit} has references, so it must not be marked as garbage"
         )
@@ -186,7 +186,7 @@ pub(crate) async fn with_good_replicas(
             // too few.
             let mut remaining = row.clone();
             remaining.remove_replicas(&surplus);
-            if api::invariant!(
+            if platform::invariant!(
                 surplus.is_empty() || repair::is_complete(&remaining, layout),
                 "{unit} must be complete without its surplus files"
             )

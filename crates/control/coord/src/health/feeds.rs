@@ -4,8 +4,8 @@
 //! and replication rules, and a *cursor* is the position of one reader. A *history* is a feed that
 //! also keeps the replaced objects.
 
-use api::history::CursorInfo;
-use api::warning::{Warning, WarningCode};
+use admin_api::buckets::history::CursorInfo;
+use admin_api::status::warning::{Warning, WarningCode};
 use domain::feed::replication::FailureQuery;
 use domain::feed::{FeedRow, Now, Reader};
 use domain::record::StorageError;

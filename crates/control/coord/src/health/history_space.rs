@@ -1,7 +1,7 @@
 //! Warns before a bucket's history, which keeps its replaced and deleted objects, reaches its limit
 //! in bytes or fills the disks. Quotas do not apply to a history.
 
-use api::warning::{Step, Warning, WarningCode};
+use admin_api::status::warning::{Step, Warning, WarningCode};
 use domain::record::{StorageError, TotalsRow};
 use meta::{Tables, feed, totals};
 

@@ -1,8 +1,8 @@
 //! The ages of the backups at other sites, and the steps that follow a restore from one.
 
+use admin_api::status::OffsiteInfo;
+use admin_api::status::warning::{Step, Warning, WarningCode as Code};
 use api::MetaError;
-use api::admin::OffsiteInfo;
-use api::warning::{Step, Warning, WarningCode as Code};
 use domain::feed::sites::RollbackRow;
 use meta::Tables;
 use meta::offsite::BackupRegistration;

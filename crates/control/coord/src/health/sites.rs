@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::replication::{ReplicationReport, SiteReport};
+use admin_api::status::replication::{ReplicationReport, SiteReport};
 use domain::BucketName;
 use domain::feed::Reader;
 use domain::feed::replication::{FailureQuery, RuleState};

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use admin_api::status::{ClusterStatus, NodeInfo};
 use api::MetaError;
-use api::admin::{ClusterStatus, NodeInfo};
 use consensus::Snapshot;
 use domain::failure_forecast::{Disk, Placement, Store, Voter};
 use domain::record::ShardRow;

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
+use admin_api::repair::DataReport;
+use admin_api::status::finding::StatusFinding;
+use admin_api::status::warning::{Step, Warning, WarningCode as Code};
 use api::MetaError;
-use api::finding::StatusFinding;
-use api::repair::DataReport;
-use api::warning::{Step, Warning, WarningCode as Code};
 use assessment::Deployment;
 use consensus::MemberStatus;
 use domain::NodeId;

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use api::MetaError;
 use api::log_replica::{LogEntryFingerprint, LogReplicaRecord, LogReplicaRequest};
-use api::sync::Mutex;
 use bootstrap::BackupKey;
 use bootstrap::backup_key::BackupSegmentId;
 use domain::backup::LogContent;
 use domain::codec;
+use platform::sync::Mutex;
 use tokio::task::AbortHandle;
 
 use super::disks::{CandidateDisk, DiskFailure};

@@ -23,7 +23,7 @@
 
 use std::sync::Arc;
 
-use api::admin::WrongDirectory;
+use admin_api::status::WrongDirectory;
 use api::chunk_store::{DiskHeaderUpdate, HUNG_DISK, NodeIdentity};
 use api::{ChunkStore, NodeStatus};
 use assessment::{DiskProblem, Registration};

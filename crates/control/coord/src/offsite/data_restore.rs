@@ -8,10 +8,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use admin_api::AdminError;
+use admin_api::recovery::offsite::{BATCH_CHUNKS, MissingUnit, Page, SpaceNeeded};
 use api::chunk_store::HUNG_DISK;
-use api::offsite::{BATCH_CHUNKS, MissingUnit, Page, SpaceNeeded};
-use api::pages::Gathered;
-use api::{AdminError, ChunkError, MetaError};
+use api::{ChunkError, MetaError};
 use bytes::Bytes;
 use datapath::compute;
 use domain::change::{Change, LateReplica, ShardAt};
@@ -24,6 +24,7 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use meta::objects::MAX_CONFIRM;
 use meta::{ClassUnit, query};
+use platform::pages::Gathered;
 
 use super::scan;
 use crate::core::Core;

@@ -8,12 +8,13 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use api::chunk_store::fetch::FETCH_WITHIN;
-use api::offsite::{
+use admin_api::AdminError;
+use admin_api::recovery::offsite::{
     BATCH_BYTES, BATCH_CHUNKS, BackupRequest, Chunk, ChunkReadResult, Expectations, Page,
     PinnedState, StoreInfo, encode,
 };
-use api::{AdminError, frames};
+use api::chunk_store::fetch::FETCH_WITHIN;
+use api::frames;
 use bootstrap::BackupKey;
 use bytes::Bytes;
 use consensus::Snapshot;

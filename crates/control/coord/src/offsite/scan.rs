@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use admin_api::recovery::offsite::Page;
 use api::MetaError;
-use api::offsite::Page;
 use consensus::Snapshot;
 use domain::record::UnitRow;
 use meta::{ClassUnit, query};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use admin_api::repair::{CheckReport, CheckState};
 use api::MetaError;
-use api::repair::{CheckReport, CheckState};
 use domain::repair::Rank;
 use meta::{query, totals};
 

@@ -19,9 +19,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use api::pages::Gathered;
-use api::retry::Backoff;
-use api::sync::watch;
 use api::{ChunkStore, MetaError};
 use datapath::{Connect, Nodes, Part, Spread, StripeWrite};
 use domain::change::{Change, Renewal, WrittenStripe};
@@ -32,6 +29,9 @@ use domain::{ClassId, LogPosition, NodeId, Scheme};
 use futures_util::future::join_all;
 use meta::conversions::{self, Mark};
 use meta::{Command, Tables, query};
+use platform::pages::Gathered;
+use platform::retry::Backoff;
+use platform::sync::watch;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 

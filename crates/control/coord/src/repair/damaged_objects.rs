@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::recovery::meta_admin::DamagedObject;
 use api::MetaError;
-use api::meta_admin::DamagedObject;
 use domain::feed::replication::FailureQuery;
 use domain::repair::Rank;
 use domain::stripe::ClassUnit;

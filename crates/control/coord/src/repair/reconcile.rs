@@ -26,8 +26,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::MetaError;
-use api::rate_limit::RateLimiter;
-use api::retry::Backoff;
 use domain::NodeId;
 use domain::layout::Layout;
 use domain::record::{ClusterRow, Paused, RepairCause};
@@ -37,6 +35,8 @@ use domain::stripe::ClassUnit;
 use domain::view::{Health, NodeView};
 use meta::query::{self, QueuedRepair};
 use meta::totals;
+use platform::rate_limit::RateLimiter;
+use platform::retry::Backoff;
 use tokio::task::{JoinError, JoinSet};
 
 use crate::core::Core;

@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::AdminError;
-use api::repair::{DrainForecast, Leaving, MAX_STEPS, NodePlan, PlannedStep, RepairPlan, WhatIf};
+use admin_api::AdminError;
+use admin_api::repair::{
+    DrainForecast, Leaving, MAX_STEPS, NodePlan, PlannedStep, RepairPlan, WhatIf,
+};
 use domain::layout::{Layout, LayoutNode};
 use domain::record::UnitRow;
 use domain::repair;

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use api::metadata::Changed;
 use api::rpc::{MetaReply, MetaRequest, Remote, Transport};
-use api::sync::Mutex;
 use api::{MetaError, Metadata};
 use async_trait::async_trait;
 use bootstrap::server::{ServerOptions, serve_stream};
@@ -17,6 +16,7 @@ use client::{Connector, Http, HttpMetadata, Stream, framed_metadata};
 use domain::LogPosition;
 use domain::change::{Change, Outcome, Session};
 use futures_util::future::join_all;
+use platform::sync::Mutex;
 use testkit::clock::SimClock;
 use tokio::task::JoinSet;
 

@@ -4,13 +4,14 @@
 use std::path::Path;
 use std::time::Duration;
 
-use api::admin::{ClusterStatus, WrongDirectory};
-use api::repair::CheckState;
-use api::{Disk, Metadata};
+use admin_api::repair::CheckState;
+use admin_api::status::{ClusterStatus, WrongDirectory};
+use api::Metadata;
 use bytes::Bytes;
 use coord::Settings;
 use datapath::Connect;
 use domain::{ChunkId, Crc32c};
+use platform::Disk;
 
 use crate::support::{Cluster, addr};
 
@@ -49,7 +50,7 @@ pub fn each_file(cluster: &Cluster, name: &str, change: impl Fn(&dyn Disk, &Path
 /// Changes the bytes of a file, but not its length.
 pub fn damage(disk: &dyn Disk, file: &Path) {
     let bytes = vec![b'x'; disk.len(file).unwrap() as usize];
-    api::disk::replace(disk, file, &bytes).unwrap();
+    platform::disk::replace(disk, file, &bytes).unwrap();
 }
 
 pub fn remove(disk: &dyn Disk, file: &Path) {
@@ -67,7 +68,7 @@ async fn a_file_without_a_record_stays_if_the_recorded_ones_are_damaged() {
     cluster.until_degraded(0).await;
     cluster.run(&addr(4), "4").await;
     cluster.coordinator.add_node(&addr(4)).await.unwrap();
-    let is_in = |node: &api::admin::NodeInfo| node.incarnation.is_some();
+    let is_in = |node: &admin_api::status::NodeInfo| node.incarnation.is_some();
     cluster.until("it has a directory", &addr(4), is_in).await;
 
     // Damage the recorded copies first. The new node's first inventory check may still be running,
@@ -98,7 +99,7 @@ async fn failed_inventory_check_does_not_block_other_nodes() {
         .files()
         .rename(&broken, Path::new("/removed"))
         .unwrap();
-    api::disk::replace(cluster.files(), &broken, b"not a directory").unwrap();
+    platform::disk::replace(cluster.files(), &broken, b"not a directory").unwrap();
     each_file(&cluster, "2", remove);
 
     cluster.until_degraded(u64::from(CHUNKS)).await;
@@ -136,13 +137,13 @@ async fn a_lost_node_that_returns_with_a_bad_disk_stays_lost() {
     cluster.write(CHUNKS).await;
     cluster.until_degraded(0).await;
     cluster.stop(&addr(2));
-    let is_lost = |node: &api::admin::NodeInfo| node.lost;
+    let is_lost = |node: &admin_api::status::NodeInfo| node.lost;
     cluster.until("it is lost", &addr(2), is_lost).await;
     cluster.until_unused("2").await;
     let marker = cluster.directory("2").join("poisoned");
-    api::disk::replace(cluster.files(), &marker, b"a failed sync").unwrap();
+    platform::disk::replace(cluster.files(), &marker, b"a failed sync").unwrap();
     cluster.run(&addr(2), "2").await;
-    let says_why = |node: &api::admin::NodeInfo| {
+    let says_why = |node: &admin_api::status::NodeInfo| {
         let problem = node.problem.as_deref().unwrap_or_default();
         problem.contains("serves reads only")
     };
@@ -164,17 +165,17 @@ async fn a_lost_node_returns_with_a_new_disk_or_the_old_one() {
     cluster.write(CHUNKS).await;
     cluster.until_degraded(0).await;
     cluster.stop(&addr(2));
-    let is_lost = |node: &api::admin::NodeInfo| node.lost;
+    let is_lost = |node: &admin_api::status::NodeInfo| node.lost;
     cluster.until("it is lost", &addr(2), is_lost).await;
     cluster.run(&addr(2), "empty").await;
-    let has_new = |node: &api::admin::NodeInfo| node.directory == Some(WrongDirectory::New);
+    let has_new = |node: &admin_api::status::NodeInfo| node.directory == Some(WrongDirectory::New);
     cluster.until("it says so", &addr(2), has_new).await;
 
     cluster.stop(&addr(2));
-    let is_silent = |node: &api::admin::NodeInfo| node.directory.is_none();
+    let is_silent = |node: &admin_api::status::NodeInfo| node.directory.is_none();
     cluster.until("it is silent", &addr(2), is_silent).await;
     cluster.run(&addr(2), "2").await;
-    let is_back = |node: &api::admin::NodeInfo| {
+    let is_back = |node: &admin_api::status::NodeInfo| {
         assert_eq!(node.directory, None, "it is the old one");
         !node.lost
     };

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use api::keys::Rotation;
-use api::{AdminError, Metadata};
+use admin_api::AdminError;
+use admin_api::keys::Rotation;
+use api::Metadata;
 use coord::Settings;
 use coord::seal::Sealer;
 use domain::urlkey::UrlKey;

@@ -2,8 +2,8 @@
 //! again is lost, and its replicas count as missing. If a different directory responds, the node is
 //! down until the right directory is back.
 
-use api::AdminError;
-use api::admin::{NodeInfo, WrongDirectory};
+use admin_api::AdminError;
+use admin_api::status::{NodeInfo, WrongDirectory};
 use domain::view::Health;
 
 use crate::support::{Cluster, addr};
@@ -121,7 +121,7 @@ async fn nodes_are_found_at_exchanged_addresses() {
         for (nth, directory) in (1..).zip(directories) {
             let name = addr(directory.parse().unwrap());
             let is_there =
-                |node: &api::admin::NodeInfo| node.health == Health::Up && node.name == name;
+                |node: &admin_api::status::NodeInfo| node.health == Health::Up && node.name == name;
             cluster.until("it is found", &addr(nth), is_there).await;
         }
         cluster.until_degraded(0).await;
@@ -254,7 +254,7 @@ async fn directories_of_others_cannot_replace() {
     // as a move.
     cluster.stop(&addr(3));
     cluster.run(&addr(2), "old copy").await;
-    let is_another = |node: &api::admin::NodeInfo| node.directory.is_some();
+    let is_another = |node: &admin_api::status::NodeInfo| node.directory.is_some();
     let node = cluster.until("it is another's", &addr(2), is_another).await;
     assert_eq!(node.name, addr(2));
     let taken = cluster.coordinator.replace_node(&addr(2)).await;

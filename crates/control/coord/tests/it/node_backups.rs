@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{Disk, Metadata};
+use api::Metadata;
 use bootstrap::backup_key::BackupSegmentId;
 use bootstrap::{BackupKey, Secret};
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use domain::change::{
 use domain::record::{ChunkRef, ObjectName};
 use domain::{BucketName, ChunkId, ClassId, Crc32c, ObjectKey};
 use meta::{backups, consistency};
+use platform::Disk;
 use testkit::sim_disk::SimDisk;
 
 use crate::support::{Cluster, LOOK_EVERY, addr, change};

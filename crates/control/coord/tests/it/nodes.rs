@@ -1,6 +1,7 @@
 //! Tests adding, labelling, moving and removing nodes through the admin API.
 
-use api::{AdminError, Metadata};
+use admin_api::AdminError;
+use api::Metadata;
 use domain::NodeId;
 use domain::registry::NodeLabels;
 use domain::view::Health;

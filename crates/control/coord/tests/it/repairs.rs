@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use admin_api::repair::{CheckState, RepairChange};
+use admin_api::status::ClusterStatus;
 use api::Metadata;
-use api::admin::ClusterStatus;
 use api::metadata::BUSY_CLIENTS;
-use api::repair::{CheckState, RepairChange};
 use coord::Settings;
 use domain::change::{Change, Precondition};
 use domain::level::holder;
@@ -176,7 +176,7 @@ async fn garbage_is_kept_although_a_dead_node_was_full() {
     cluster.run_full(&addr(3), "3").await;
     cluster.until_counter_advances(&addr(3)).await;
     cluster.stop(&addr(3));
-    let is_down = |node: &api::admin::NodeInfo| node.health == Health::Down;
+    let is_down = |node: &admin_api::status::NodeInfo| node.health == Health::Down;
     cluster.until("it is down", &addr(3), is_down).await;
 
     let delete = Change::DeleteObject {
@@ -203,7 +203,7 @@ const MANY: u32 = 600;
 /// Stops the nth node, and waits until the leader has noticed it.
 async fn stop(cluster: &Cluster, nth: u32) {
     cluster.stop(&addr(nth));
-    let is_down = |node: &api::admin::NodeInfo| node.health == Health::Down;
+    let is_down = |node: &admin_api::status::NodeInfo| node.health == Health::Down;
     cluster.until("it is down", &addr(nth), is_down).await;
 }
 
@@ -218,7 +218,7 @@ async fn repairs_yield_to_busy_clients_unless_no_redundancy_is_left() {
         for nth in [4, 5] {
             cluster.run(&addr(nth), &nth.to_string()).await;
             coordinator.add_node(&addr(nth)).await.unwrap();
-            let is_in = |node: &api::admin::NodeInfo| {
+            let is_in = |node: &admin_api::status::NodeInfo| {
                 node.incarnation.is_some() && node.health == Health::Up
             };
             cluster.until("it has joined", &addr(nth), is_in).await;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use admin_api::repair::{CheckState, DataState, Reason};
+use admin_api::status::ClusterStatus;
+use admin_api::status::warning::WarningCode;
 use api::Metadata;
-use api::admin::ClusterStatus;
-use api::repair::{CheckState, DataState, Reason};
-use api::warning::WarningCode;
 use coord::Settings;
 use domain::NodeId;
 use testkit::sim_disk::SimDisk;

@@ -8,10 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::admin::{ClusterStatus, NodeInfo};
+use admin_api::status::{ClusterStatus, NodeInfo};
 use api::metadata::{Changed, MetaError};
-use api::sync::Mutex;
-use api::{ChunkError, ChunkStore, Clock, Disk, Metadata};
+use api::{ChunkError, ChunkStore, Metadata};
 use bytes::Bytes;
 use consensus::Group;
 use coord::seal::Sealer;
@@ -24,6 +23,8 @@ use domain::level::holder;
 use domain::record::{ChunkRef, ObjectName};
 use domain::view::NodeView;
 use domain::{BucketName, ChunkId, ClassId, Crc32c, LogPosition, NodeId, ObjectKey};
+use platform::sync::Mutex;
+use platform::{Clock, Disk};
 use testkit::clock::SimClock;
 use testkit::entropy::SeededEntropy;
 use testkit::mem_chunk_store::{Fault, MemChunkStore};
@@ -472,7 +473,7 @@ fn copy_tree(source: &dyn Disk, from: &Path, target: &dyn Disk, to: &Path) {
             copy_tree(source, &from.join(&name), target, &to.join(&name));
         }
     } else {
-        let bytes = api::disk::read(source, from).expect("a file");
-        api::disk::replace(target, to, &bytes).expect("copied");
+        let bytes = platform::disk::read(source, from).expect("a file");
+        platform::disk::replace(target, to, &bytes).expect("copied");
     }
 }

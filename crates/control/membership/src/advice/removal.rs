@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::admin::NodeInfo;
+use admin_api::status::NodeInfo;
 
 use crate::names;
 

@@ -7,9 +7,9 @@ mod rescue;
 
 use std::collections::BTreeSet;
 
-use api::admin::{NodeInfo, WrongDirectory};
-use api::endpoints::responses::{DiskCondition, DiskHold, DiskSwap, Mount, NeedsReplace};
-use api::warning::{Step, Warning, WarningCode as Code};
+use admin_api::endpoints::responses::{DiskCondition, DiskHold, DiskSwap, Mount, NeedsReplace};
+use admin_api::status::warning::{Step, Warning, WarningCode as Code};
+use admin_api::status::{NodeInfo, WrongDirectory};
 use domain::hold::HoldCause;
 use domain::view::Health;
 

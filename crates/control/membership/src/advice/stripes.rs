@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::admin::NodeInfo;
-use api::warning::{Step, Warning, WarningCode as Code};
+use admin_api::status::NodeInfo;
+use admin_api::status::warning::{Step, Warning, WarningCode as Code};
 use bootstrap::sizes::human;
 use domain::capacity::{Layout, device_of};
 use domain::registry::NodeState;

@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
+use admin_api::endpoints::responses::DiskCondition;
 use api::chunk_store::NodeIdentity;
-use api::disk::file_systems::{DirectoryId, MountEntry};
-use api::endpoints::responses::DiskCondition;
 use domain::registry::NodeState;
 use domain::view::{Health, NodeView};
 use domain::{ClassId, Incarnation, NodeId};
+use platform::disk::file_systems::{DirectoryId, MountEntry};
 
 use super::{Disk, DiskLabels, Drive, Inspection, Inspections, LocalNode};
 use crate::names;

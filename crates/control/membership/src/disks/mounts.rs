@@ -12,7 +12,7 @@
 
 use std::path::{Path, PathBuf};
 
-use api::endpoints::responses::{DiskCondition, Mount};
+use admin_api::endpoints::responses::{DiskCondition, Mount};
 
 use super::slots::{Slots, Start};
 use super::{Disk, LocalNode};

@@ -8,7 +8,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use api::endpoints::responses::NeedsReplace;
+use admin_api::endpoints::responses::NeedsReplace;
 
 use super::Drive;
 use super::drives::{self, HIDDEN, drive_of};

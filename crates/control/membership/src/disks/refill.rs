@@ -19,9 +19,9 @@
 
 use std::path::{Path, PathBuf};
 
-use api::admin::WrongDirectory;
-use api::endpoints::responses::{DiskCondition, DiskSwap, Mount};
-use api::servers::Check;
+use admin_api::endpoints::responses::{DiskCondition, DiskSwap, Mount};
+use admin_api::status::WrongDirectory;
+use admin_api::status::servers::Check;
 use domain::NodeId;
 use domain::registry::NodeState;
 use domain::view::{Health, NodeView};

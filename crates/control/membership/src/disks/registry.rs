@@ -11,7 +11,7 @@
 //! The label matters after a restore. A backup lacks the disks that were added after it, and also
 //! those that were removed before it. Only the label tells these two kinds apart.
 
-use api::endpoints::responses::Mount;
+use admin_api::endpoints::responses::Mount;
 use domain::registry::NodeState;
 use domain::view::{Health, NodeView};
 

@@ -19,7 +19,7 @@
 
 use std::time::Duration;
 
-use api::endpoints::responses::{DiskCondition, DiskHold};
+use admin_api::endpoints::responses::{DiskCondition, DiskHold};
 
 use super::{Disk, Inspection};
 

@@ -29,7 +29,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use api::endpoints::responses::DiskCondition;
+use admin_api::endpoints::responses::DiskCondition;
 
 use super::{Disk, Inspection, Inspections};
 

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeSet;
 
+use admin_api::recovery::RecoverySource;
 use api::log_replica::LogEntryFingerprint;
-use api::recovery::RecoverySource;
 use consensus::Group;
 use domain::registry::{self, Recognition};
 use membership::names;

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::Share;
 use crate::metadata::SEEN_FOR;
-use crate::sync::Mutex;
+use platform::sync::Mutex;
 
 /// The share of the time in which passes work while clients are busy. Clients keep about a quarter
 /// of their rate during a step, and so about two thirds overall.

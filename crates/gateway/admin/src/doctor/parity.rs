@@ -3,8 +3,8 @@
 //! Such a store was usually created by an earlier release, and keeps its erasure code. More parity
 //! needs more space, so the finding is only a note, and the owner decides.
 
-use api::doctor::Finding;
-use api::warning::Step;
+use admin_api::status::doctor::Finding;
+use admin_api::status::warning::Step;
 use domain::redundancy::count_disks;
 use domain::tolerance::Tolerance;
 

@@ -1,9 +1,9 @@
 //! Advises a *rewrite* of all buckets, which stores their existing objects again with the current
 //! redundancy setting. The advice is given only if that frees space and fits on the disks.
 
-use api::doctor::Finding;
-use api::space::WhichRewrite;
-use api::warning::Step;
+use admin_api::status::doctor::Finding;
+use admin_api::status::space::WhichRewrite;
+use admin_api::status::warning::Step;
 use bootstrap::sizes::human;
 use domain::chunking::ChunkMode;
 use domain::policy::Redundancy;

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use api::doctor::Finding;
-use api::warning::Step;
+use admin_api::status::doctor::Finding;
+use admin_api::status::warning::Step;
 use s3::access::policy::Policy;
 use s3::iam::{Identities, actions};
 use s3::store::Bucket;

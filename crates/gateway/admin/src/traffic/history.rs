@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use api::traffic::{Capacity, TrafficReport, TrafficSample};
+use admin_api::traffic::{Capacity, TrafficReport, TrafficSample};
 use tokio::time::Instant;
 
 use super::totals::Totals;

@@ -1,6 +1,6 @@
 //! Adds up the traffic of several servers.
 
-use api::traffic::{TrafficReport, TrafficSample};
+use admin_api::traffic::{TrafficReport, TrafficSample};
 
 /// Adds up the reports, using the sampling periods of the server with the most samples.
 ///

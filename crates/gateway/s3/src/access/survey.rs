@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use api::summary::{Folder, Holder, HolderKind, ObjectPermissions, Reach};
+use admin_api::buckets::summary::{Folder, Holder, HolderKind, ObjectPermissions, Reach};
 
 use super::acl::Permission;
 use super::policy::{bucket_actions, has_value};

@@ -5,7 +5,7 @@ mod own_rules;
 
 use std::sync::Arc;
 
-use api::summary::Reach;
+use admin_api::buckets::summary::Reach;
 use domain::encryption::BucketEncryption;
 use domain::version::Versioning;
 use serde_json::{Value, json};

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use ::objects::ObjectError;
+use admin_api::buckets::usage::BucketUsage;
 use api::Query;
 use api::reads::FoundBucket;
-use api::sync::Mutex;
-use api::usage::BucketUsage;
 use domain::BucketName;
 use domain::change::{Change, Outcome, Refusal};
 use domain::encryption::{BucketEncryption, Encryption};
+use platform::sync::Mutex;
 
 use super::attributes::{self, Outline};
 use super::{Cluster, refused};

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use admin_api::buckets::history::{NewTarget, Target};
 use api::broker::{Broker, Publisher};
-use api::history::{NewTarget, Target};
 use domain::BucketName;
 use domain::feed::replication::{FailureQuery, RuleState, RuleStep};
 use futures_util::future::BoxFuture;

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::sync::RwLock;
-use api::sync::watch;
 use api::{MetaError, Metadata, Query};
 use async_trait::async_trait;
 use domain::config::MAX_CHANGED_ROWS;
 use domain::keys_version::KeysVersion;
 use domain::view::ClusterView;
+use platform::sync::RwLock;
+use platform::sync::watch;
 
 use super::{Cluster, attributes, refused};
 use crate::iam::rows::{self, Row};
@@ -83,7 +83,7 @@ impl Followed {
                 tokio::time::timeout(POLL_EVERY, changed).await.ok();
             }
         };
-        tokio::spawn(api::background::essential("identities", follow));
+        tokio::spawn(platform::background::essential("identities", follow));
         followed
     }
 

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::Query;
-use api::sync::Mutex;
 use domain::feed::Step;
 use domain::feed::replication::{FailureQuery, ReplicationStatus, RuleState, RuleStep};
 use domain::record::ObjectName;
 use domain::{BucketName, LogPosition, ObjectKey};
+use platform::sync::Mutex;
 use tokio::time::Instant;
 
 use super::{Cluster, ObjectLookup};

@@ -62,7 +62,7 @@ impl Cluster {
         let mut rows = self.query(Query::config()).await?.rows.into_iter();
         let row = rows.find(|row| row.0 == COMMAND_KEY);
         let secret = row.and_then(|row| row.2.secret);
-        Ok(secret.map(|secret| api::keys::access_key_id(&String::from_utf8_lossy(&secret))))
+        Ok(secret.map(|secret| admin_api::keys::access_key_id(&String::from_utf8_lossy(&secret))))
     }
 
     /// Returns whether `id` belongs to the root key, and that key is enabled.

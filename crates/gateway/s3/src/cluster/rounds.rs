@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use api::retry::Backoff;
 use domain::{BucketName, LogPosition};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use platform::retry::Backoff;
 use tokio::time::{Instant, timeout};
 
 use super::Cluster;

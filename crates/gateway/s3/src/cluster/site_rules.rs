@@ -10,7 +10,7 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use api::history::SiteRule;
+use admin_api::buckets::history::SiteRule;
 use domain::BucketName;
 use domain::id::hex;
 

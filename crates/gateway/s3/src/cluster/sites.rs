@@ -29,7 +29,7 @@ const MAX_NOTED_SENDERS: usize = 10_000;
 
 /// The time at which this gateway has recorded a sender. The key has the name and the creation time
 /// of the bucket, and the id of the sending site.
-pub(super) type NotedSenders = api::sync::Mutex<BTreeMap<(BucketName, u64, u128), u64>>;
+pub(super) type NotedSenders = platform::sync::Mutex<BTreeMap<(BucketName, u64, u128), u64>>;
 
 impl Cluster {
     /// Returns the id by which other sites know this store.

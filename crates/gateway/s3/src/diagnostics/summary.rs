@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use api::caller::AdminPermission;
-use api::summary::{BucketBrief, BucketSummary, Holder, MAX_HOLDERS, ObjectPermissions};
-use api::warning::Step;
+use admin_api::buckets::summary::{
+    BucketBrief, BucketSummary, Holder, MAX_HOLDERS, ObjectPermissions,
+};
+use admin_api::caller::AdminPermission;
+use admin_api::status::warning::Step;
 use domain::encryption::Encryption;
 use domain::timestamp::rfc3339;
 use serde_json::Value;

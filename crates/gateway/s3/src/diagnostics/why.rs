@@ -1,8 +1,8 @@
 //! Explains why a recorded request has failed and how to fix that, for `kvfs why`.
 
-use api::caller::AdminPermission;
-use api::trace::{Denial, Explanation, TracedRequest};
-use api::warning::Step;
+use admin_api::caller::AdminPermission;
+use admin_api::status::warning::Step;
+use admin_api::trace::{Denial, Explanation, TracedRequest};
 use domain::BucketName;
 
 use super::is_word;

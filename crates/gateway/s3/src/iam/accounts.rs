@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use api::keys::AccountInfo;
+use admin_api::keys::AccountInfo;
 use domain::config::MAX_CHANGED_ROWS;
 use domain::tombstones::Holder;
 

@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use api::sign_on::Issuer;
+use admin_api::keys::sign_on::Issuer;
 use domain::id::hex;
 use serde_json::json;
 

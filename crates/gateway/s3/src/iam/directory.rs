@@ -10,7 +10,7 @@ mod tombstones;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock};
 
-use api::sign_on::Issuer;
+use admin_api::keys::sign_on::Issuer;
 use domain::config::{Config, Value};
 use domain::tombstones::NameTombstone;
 use serde::de::DeserializeOwned;

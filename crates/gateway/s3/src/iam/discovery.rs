@@ -11,7 +11,7 @@
 
 use std::net::IpAddr;
 
-use api::sign_on::Issuer;
+use admin_api::keys::sign_on::Issuer;
 
 use super::parameters::{invalid, shown};
 use super::providers::check_url;

@@ -1,6 +1,6 @@
 //! The OIDC issuers that gateways may contact. Only the operator changes this list.
 
-use api::sign_on::{Issuer, IssuerInfo, NewIssuer};
+use admin_api::keys::sign_on::{Issuer, IssuerInfo, NewIssuer};
 use domain::secret::refuse_placeholder;
 
 use super::discovery::{self, address_of, document_of, is_at_own_address, is_same_address};

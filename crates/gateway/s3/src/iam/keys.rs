@@ -7,7 +7,7 @@
 //! obtain other credentials. A key with an expiry can obtain only temporary credentials, which
 //! expire with it.
 
-use api::keys::NewAccessKey;
+use admin_api::keys::NewAccessKey;
 use domain::id::hex;
 use domain::secret::refuse_placeholder;
 use domain::timestamp::{parse_rfc3339, rfc3339};

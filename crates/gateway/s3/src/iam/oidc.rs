@@ -13,11 +13,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::Clock;
+use admin_api::keys::sign_on::Issuer;
 use api::http_client::HttpClient;
-use api::sign_on::Issuer;
-use api::sync::Mutex;
 use bytes::Bytes;
+use platform::Clock;
+use platform::sync::Mutex;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};

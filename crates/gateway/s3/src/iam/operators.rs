@@ -13,7 +13,7 @@
 
 use std::sync::Arc;
 
-use api::caller::AdminPermission;
+use admin_api::caller::AdminPermission;
 
 use super::Directory;
 use super::directory::{Account, BUILT_INS};

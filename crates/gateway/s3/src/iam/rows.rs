@@ -9,7 +9,7 @@
 //! | `iam/ACCOUNT/provider/HOST` | [`Provider`] | |
 //! | `iam/ACCOUNT/pairing/ID/BUCKET` | [`Pairing`](super::pairings::Pairing) | |
 //! | `iam//key/ID` | [`UserKey`] | the secret access key |
-//! | `iam//issuer/HOST` | [`Issuer`](api::sign_on::Issuer) | that of the console's client |
+//! | `iam//issuer/HOST` | [`Issuer`](admin_api::keys::sign_on::Issuer) | that of the console's client |
 //! | `iam//target/NAME` | a [target](super::targets) | its token, login or access key |
 //! | `iam//token/key` | `{}` | the key of session tokens |
 //! | `iam//revoked/HASH` | [`RevokedToken`] | |
@@ -202,7 +202,7 @@ pub struct RevokedToken {
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct StoredTarget {
-    pub target: api::history::Target,
+    pub target: admin_api::buckets::history::Target,
     /// Distinguishes a row without a secret from a row whose secret cannot be decrypted.
     pub has_token: bool,
     /// The rule that replicates all buckets to the target, if it has one.

@@ -8,8 +8,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use api::sync::Mutex;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
+use platform::sync::Mutex;
 
 use crate::access::Caller;
 

@@ -12,8 +12,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::caller::SignedIn;
-use api::sign_on::{Attempt, Issuer, RoleSession, SignOn};
+use admin_api::caller::SignedIn;
+use admin_api::keys::sign_on::{Attempt, Issuer, RoleSession, SignOn};
 use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};

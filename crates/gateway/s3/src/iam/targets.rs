@@ -2,8 +2,8 @@
 //! other stores (*sites*) or single buckets that they are replicated to. Only the operator changes
 //! this list, so no client can make a gateway call an address of its choice.
 
+use admin_api::buckets::history::{NewTarget, SiteRule, Target, TargetCheck, TargetKind};
 use api::broker::{Broker, BrokerAddress};
-use api::history::{NewTarget, SiteRule, Target, TargetCheck, TargetKind};
 use bootstrap::tls::{Authorities, only_certificates};
 use domain::BucketName;
 use domain::secret::{is_key_name, refuse_placeholder};
@@ -23,7 +23,7 @@ const MAX_ACCOUNTS: usize = 100;
 const MAX_TEXT: usize = 2048;
 
 /// The lowest bandwidth limit, in bytes per second. Several rules can share the limit, and each
-/// request must stay above [`api::pace::SLOWEST`], or a kvfs target would close the connection.
+/// request must stay above [`platform::pace::SLOWEST`], or a kvfs target would close the connection.
 const MIN_BANDWIDTH: u64 = 16 << 10;
 
 /// Maximum size of the CAs of one target, in bytes of PEM. That is enough for about ten CAs.

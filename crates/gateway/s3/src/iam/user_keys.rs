@@ -1,6 +1,6 @@
 //! Lets operators list, enable and disable the access keys of the IAM users of all accounts.
 
-use api::keys::KeyDetails;
+use admin_api::keys::KeyDetails;
 use domain::timestamp::rfc3339;
 
 use super::request::missing;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::caller::{AdminPermission, SignedIn};
+use admin_api::caller::{AdminPermission, SignedIn};
 use axum::body::Bytes;
 use axum::http::HeaderMap;
 use axum::http::request::Parts;

@@ -2,12 +2,12 @@
 
 use std::sync::OnceLock;
 
-use api::sync::Mutex;
-use api::trace::Denial;
+use admin_api::trace::Denial;
 use axum::http::request::Parts;
 use axum::response::Response;
 use bootstrap::audit::{Action, NamedKey};
 use domain::record::ObjectName;
+use platform::sync::Mutex;
 
 use super::S3Service;
 use super::signer::{Signer, SignerSlot};

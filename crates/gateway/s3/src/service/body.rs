@@ -1,14 +1,14 @@
 //! Request bodies that are verified against their checksums.
 
 use api::headers::Named;
-use api::pace::TooSlow;
-use api::sync::Mutex;
 use axum::body::{Body, BodyDataStream, HttpBody};
 use axum::http::HeaderMap;
 use bootstrap::short_body::Blocks;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::try_unfold;
+use platform::pace::TooSlow;
+use platform::sync::Mutex;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;

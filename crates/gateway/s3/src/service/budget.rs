@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use api::sync::Mutex;
+use platform::sync::Mutex;
 
 use crate::wire::error::{Code, Result, S3Error};
 

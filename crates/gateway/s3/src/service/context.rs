@@ -6,10 +6,8 @@ mod permissions;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use admin_api::keys::sign_on::REVOCATION_MARK;
 use api::headers::Named;
-use api::shares::Permit;
-use api::sign_on::REVOCATION_MARK;
-use api::sync::Mutex;
 use axum::body::{Body, BodyDataStream};
 use axum::http::request::Parts;
 use axum::http::{Extensions, HeaderMap};
@@ -19,6 +17,8 @@ use domain::encryption::Envelope;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};
 use percent_encoding::percent_encode;
+use platform::shares::Permit;
+use platform::sync::Mutex;
 use tokio::sync::OwnedSemaphorePermit;
 
 pub(super) use self::permissions::Described;

@@ -7,7 +7,7 @@
 use std::net::IpAddr;
 use std::sync::OnceLock;
 
-use api::sync::Mutex;
+use platform::sync::Mutex;
 
 /// How long the last request from an unlisted proxy causes a warning. The value is a guess that
 /// bridges the pauses of a store with little traffic.

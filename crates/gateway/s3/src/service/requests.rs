@@ -7,9 +7,9 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
-use api::diagnostics::Authorship;
-use api::sync::Mutex;
-use api::trace::{MAX_REQUESTS, Trace, TraceQuery, TracedRequest};
+use admin_api::diagnostics::Authorship;
+use admin_api::trace::{MAX_REQUESTS, Trace, TraceQuery, TracedRequest};
+use platform::sync::Mutex;
 use tokio::sync::Notify;
 
 use super::proxy_warnings::ProxyWarnings;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use api::MetaError;
-use api::sync::Mutex;
 use domain::keys_version::KeysVersion;
 use futures_util::future::BoxFuture;
+use platform::sync::Mutex;
 
 use super::S3Service;
 use crate::access::Caller;

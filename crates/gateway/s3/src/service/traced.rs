@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use api::diagnostics::Authorship;
+use admin_api::diagnostics::Authorship;
+use admin_api::trace::{Denial, TracedRequest};
 use api::routes::CallerName;
-use api::trace::{Denial, TracedRequest};
 use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::Response;

@@ -11,8 +11,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use api::sync::Mutex;
 use bootstrap::os;
+use platform::sync::Mutex;
 
 /// Maximum number of remembered paths. Each takes about 100 bytes.
 const MAX_LISTED: usize = 1_000_000;

@@ -14,9 +14,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use api::retry::Backoff;
 use client::ErrorCode;
 use http::Method;
+use platform::retry::Backoff;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 

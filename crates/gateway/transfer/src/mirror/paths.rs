@@ -6,8 +6,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use api::sync::Mutex;
 use http::Method;
+use platform::sync::Mutex;
 
 use super::failures::MAX_KEYS;
 use super::keys::{Copier, Done, RENAMED, Task, invalid};

@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use api::rate_limit::RateLimiter;
-use api::sync::Mutex;
 use bytes::Bytes;
 use client::Payload;
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, header};
+use platform::rate_limit::RateLimiter;
+use platform::sync::Mutex;
 use s3::cluster::Cluster;
 use s3::iam::Identities;
 use tokio::sync::{Semaphore, SemaphorePermit};

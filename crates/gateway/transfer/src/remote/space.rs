@@ -9,8 +9,8 @@
 //! or held back in the previous pass is sent as a *trial*. If the store accepts it, all uploads run
 //! again.
 
-use api::sync::Mutex;
 use futures_util::future::BoxFuture;
+use platform::sync::Mutex;
 
 use crate::error::{Result, TransferError};
 

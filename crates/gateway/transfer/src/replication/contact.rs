@@ -5,7 +5,7 @@
 //! same name. Any gateway can also inspect a target without changing it: to check a new rule, or to
 //! confirm a rule's progress for a client that waits for the replication.
 
-use api::history::NewTarget;
+use admin_api::buckets::history::NewTarget;
 use domain::BucketName;
 use domain::feed::replication::{ComparisonDepth, PeerBucket, RuleState, RuleStep};
 use futures_util::future::BoxFuture;

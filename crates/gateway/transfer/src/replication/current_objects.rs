@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use api::sync::Mutex;
 use domain::ObjectKey;
 use domain::feed::ChangeKind;
 use domain::record::ObjectName;
 use domain::version::number::VersionNumber;
 use domain::version::tombstone::RemovedBy;
 use http::Method;
+use platform::sync::Mutex;
 use s3::cluster::ObjectLookup;
 use s3::store::{ListRequest, Listed, VersionId};
 use s3::wire::xml::Element;
@@ -181,7 +181,7 @@ impl CurrentObjectSender {
                 }
             }
             tasks.retain(|task| {
-                api::invariant!(
+                platform::invariant!(
                     !link.rule.skips_markers || task.original.is_some(),
                     "a rule that skips delete markers deletes no copy"
                 )

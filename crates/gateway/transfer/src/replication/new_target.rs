@@ -1,6 +1,6 @@
 //! Tests a webhook or a replication target before it is stored, without changing anything there.
 
-use api::history::NewTarget;
+use admin_api::buckets::history::NewTarget;
 use client::{Endpoint, ErrorCode};
 use domain::BucketName;
 use s3::iam::targets::Site;

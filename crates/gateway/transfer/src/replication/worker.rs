@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use api::retry::Backoff;
 use client::ErrorCode;
 use domain::feed::replication::{
     ComparisonDepth, FAILURES_IN_PAGE, FailedKey, FailureQuery, FinishedWork, MAX_FAILURES,
@@ -20,6 +19,7 @@ use domain::feed::sites::{Differences, RollbackPass, RuleDetails};
 use domain::feed::{MAX_CHANGES, MAX_PROBLEM_CHARS, Page, PageQuery, Start};
 use domain::version::VersionId;
 use domain::{LogPosition, ObjectKey};
+use platform::retry::Backoff;
 use s3::iam::Identities;
 use s3::iam::targets::Site;
 use s3::replicas::comparison::ComparisonPurpose;

@@ -1,6 +1,6 @@
 // The plan of a restore: which keys it changes, in which order, and whether it may begin. It sends no request.
 //
-// It must agree with crates/core/api/src/restore_plan.rs, which has the rules. The browser tests compare both.
+// It must agree with crates/tools/cli/src/restore_plan.rs, which has the rules. The browser tests compare both.
 import { count, size } from '../text.js';
 
 /** @typedef {import('./feed.js').State} State */

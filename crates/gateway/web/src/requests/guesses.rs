@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use api::sync::Mutex;
+use platform::sync::Mutex;
 
 /// The debt for a wrong secret.
 const COST: Duration = Duration::from_secs(1);

@@ -7,15 +7,15 @@
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
 
+use admin_api::caller::{SignedIn, UsedKey};
+use admin_api::keys::sign_on::sign_in_signature;
 use api::ErrorCode;
-use api::caller::{SignedIn, UsedKey};
 use api::routes::CallerName;
-use api::sign_on::sign_in_signature;
-use api::sync::MutexGuard;
 use axum::Json;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
+use platform::sync::MutexGuard;
 use serde::Deserialize;
 use serde_json::json;
 use subtle::ConstantTimeEq;

@@ -1,7 +1,7 @@
 //! The console's requests for single sign-on.
 
+use admin_api::keys::sign_on::{Attempt, RoleSession};
 use api::ErrorCode;
-use api::sign_on::{Attempt, RoleSession};
 use axum::Json;
 use axum::extract::Request;
 use axum::http::Method;

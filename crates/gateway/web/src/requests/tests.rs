@@ -153,7 +153,7 @@ async fn a_recent_signature_signs_in_without_the_secret() {
         ("KV2", "secret of KV2", now_s + 901, 401),
         ("KV1", "secret of KV2", now_s, 401),
     ] {
-        let signature = api::sign_on::sign_in_signature(id, secret.as_bytes(), time_s);
+        let signature = admin_api::keys::sign_on::sign_in_signature(id, secret.as_bytes(), time_s);
         let body = json!({ "id": id, "time_s": time_s, "signature": signature }).to_string();
         let (response, _) = send_request(&console, "POST /v1/session", &[], &body).await;
         assert_eq!(response.status().as_u16(), status, "{body}");

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use admin_api::endpoints::STATUS;
 use anyhow::{Context, Result, bail, ensure};
-use api::endpoints::STATUS;
 use bootstrap::RealDisk;
 use client::Native;
 use domain::ChunkId;

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use admin_api::endpoints::{CHANGE_MEMBERS, STATUS};
+use admin_api::status::CoordChange;
 use anyhow::{Context, Result, bail, ensure};
-use api::admin::CoordChange;
-use api::endpoints::{CHANGE_MEMBERS, STATUS};
 use bytes::Bytes;
 use harness::report::number;
 use harness::{

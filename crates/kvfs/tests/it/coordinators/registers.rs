@@ -9,11 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use api::sync::Mutex;
 use client::s3::S3Path;
 use client::{NativeError, S3};
 use harness::{Stopwatch, until_counted};
 use http::{HeaderMap, Method, StatusCode, header};
+use platform::sync::Mutex;
 use testkit::entropy::split_mix;
 use tokio::task::JoinSet;
 

@@ -1,9 +1,9 @@
 //! Restarts of all processes, one after the other and all at once, and data nodes whose data
 //! directory was emptied, rolled back or swapped.
 
+use admin_api::endpoints::STATUS;
+use admin_api::status::{ClusterStatus, NodeInfo};
 use anyhow::{Context, Result, ensure};
-use api::admin::{ClusterStatus, NodeInfo};
-use api::endpoints::STATUS;
 use harness::report::number;
 use harness::{RoleCluster, Scale, Shape, scenario};
 

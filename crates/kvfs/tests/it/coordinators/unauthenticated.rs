@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use admin_api::endpoints::{META_INFO, STATUS, URL_KEYS};
 use anyhow::{Context, Result, ensure};
-use api::endpoints::{META_INFO, STATUS, URL_KEYS};
-use api::{Clock, routes};
+use api::routes;
 use bootstrap::{Process, Secret, SystemClock, peer_layer};
 use bytes::Bytes;
 use client::{Http, HttpAdmin, HttpRequest, TcpConnector};
@@ -22,6 +22,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::report::number;
 use harness::{ADMIN_TOKEN, CLUSTER_SECRET, RoleCluster, Scale, Shape, USUAL, free_port, scenario};
 use http::{HeaderMap, Method};
+use platform::Clock;
 use serde::Serialize;
 
 use crate::files::chunks;
@@ -199,7 +200,7 @@ async fn hosting_edge(dir: &Path) -> Result<(Process, Process)> {
 /// Returns the paths of all route tables, and those in [`LIKELY`].
 fn paths() -> BTreeSet<String> {
     let node = dn::http::ENDPOINTS.iter().map(|endpoint| endpoint.path);
-    let coordinator = api::endpoints::ALL
+    let coordinator = admin_api::endpoints::ALL
         .iter()
         .map(|route| route.path)
         .chain(ROUTES);

@@ -6,8 +6,8 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::ffi::OsStrExt;
 use std::thread;
 
-use api::compression::WhichCompression;
-use api::endpoints::COMPRESSION;
+use admin_api::buckets::compression::WhichCompression;
+use admin_api::endpoints::COMPRESSION;
 use client::s3::S3Path;
 use http::{HeaderMap, Method};
 

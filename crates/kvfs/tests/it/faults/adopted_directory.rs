@@ -4,9 +4,9 @@
 //! The files may be another store's, so the node is not accepted and none of them is deleted. If
 //! the node has lost its own disk header, `kvfs node replace` makes the store use its files again.
 
+use admin_api::endpoints::requests::WhichNode;
+use admin_api::endpoints::{ADD_NODE, REPLACE_NODE};
 use anyhow::{Result, ensure};
-use api::endpoints::requests::WhichNode;
-use api::endpoints::{ADD_NODE, REPLACE_NODE};
 use domain::ChunkId;
 use domain::view::Health;
 use harness::report::number;

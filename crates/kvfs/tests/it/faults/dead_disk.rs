@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use admin_api::repair::DataState;
+use admin_api::status::{ClusterStatus, NodeInfo};
 use anyhow::{Result, ensure};
-use api::admin::{ClusterStatus, NodeInfo};
-use api::repair::DataState;
 use domain::view::Health;
 use harness::report::{number, within};
 use harness::{Role, RoleCluster, Scale, Stopwatch, scenario};

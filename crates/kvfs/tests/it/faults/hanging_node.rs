@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use admin_api::endpoints::ADD_NODE;
+use admin_api::endpoints::requests::WhichNode;
 use anyhow::{Context, Result, ensure};
-use api::endpoints::ADD_NODE;
-use api::endpoints::requests::WhichNode;
 use domain::view::Health;
 use harness::report::{number, within};
 use harness::{DEADLINE, RoleCluster, Stopwatch, scenario};
@@ -78,7 +78,7 @@ async fn run() -> Result<()> {
             .context("a put while one of four disks hangs")?;
     }
 
-    let hung = |node: &api::admin::NodeInfo| node.health != Health::Up;
+    let hung = |node: &admin_api::status::NodeInfo| node.health != Health::Up;
     let node = operator
         .until_node("the node whose disk hangs is not up", &new, hung)
         .await?;

@@ -1,7 +1,7 @@
 //! While a node is down, `kvfs status` counts the chunks that have a replica on it.
 
+use admin_api::endpoints::STATUS;
 use anyhow::{Result, ensure};
-use api::endpoints::STATUS;
 use domain::view::Health;
 use harness::report::number;
 use harness::{RoleCluster, scenario};

@@ -8,9 +8,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use admin_api::endpoints::STATUS;
 use anyhow::{Context, Result, ensure};
 use api::ChunkStore;
-use api::endpoints::STATUS;
 use bootstrap::SystemClock;
 use client::{Http, HttpChunkStore, TcpConnector};
 use harness::report::number;

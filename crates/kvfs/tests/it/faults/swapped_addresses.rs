@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
+use admin_api::endpoints::requests::{NodeMove, WhichNode};
+use admin_api::endpoints::{ADD_NODE, LABEL_NODE, MOVE_NODE};
+use admin_api::status::ClusterStatus;
+use admin_api::status::warning::WarningCode;
 use anyhow::{Context, Result, ensure};
-use api::admin::ClusterStatus;
-use api::endpoints::requests::{NodeMove, WhichNode};
-use api::endpoints::{ADD_NODE, LABEL_NODE, MOVE_NODE};
-use api::warning::WarningCode;
 use domain::registry::NodeLabels;
 use domain::view::Health;
 use harness::report::{number, within};
@@ -151,7 +151,8 @@ async fn shared_hosts() -> Result<()> {
     let new = fleet.start_another().await?;
     let new = &fleet.node_addrs[new];
     operator.admin.send(&ADD_NODE, &WhichNode::new(new)).await?;
-    let has_its_host = |node: &api::admin::NodeInfo| new.starts_with(&format!("{}:", node.domain));
+    let has_its_host =
+        |node: &admin_api::status::NodeInfo| new.starts_with(&format!("{}:", node.domain));
     operator
         .until_node("an empty node gets its host", new, has_its_host)
         .await

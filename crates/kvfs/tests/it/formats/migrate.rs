@@ -5,10 +5,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use api::Disk;
 use bootstrap::RealDisk;
 use domain::ChunkId;
 use harness::Stopwatch;
+use platform::Disk;
 use serde_json::{Value, json};
 
 use super::{FIRST, copy, opens, run, start, unpack};

@@ -10,12 +10,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use admin_api::endpoints::BACKUP_HISTORY;
+use admin_api::repair::{DataState, Reason};
+use admin_api::status::ClusterStatus;
+use admin_api::status::warning::WarningCode;
 use anyhow::{Context, Result, ensure};
-use api::admin::ClusterStatus;
-use api::endpoints::BACKUP_HISTORY;
-use api::repair::{DataState, Reason};
-use api::warning::WarningCode;
-use api::{Clock, Disk};
 use bootstrap::{RealDisk, SystemClock};
 use bytes::Bytes;
 use client::s3::S3Path;
@@ -25,6 +24,7 @@ use domain::level::MINIMUM_LEVEL;
 use futures_util::future::try_join_all;
 use harness::{Machine, ROOT_PASSWORD, ROOT_USER, free_port};
 use http::{HeaderMap, Method};
+use platform::{Clock, Disk};
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use api::endpoints::requests::WhichDisk;
-use api::recovery::{RecoveryOptions, RecoveryRequest};
+use admin_api::endpoints::requests::WhichDisk;
+use admin_api::recovery::{RecoveryOptions, RecoveryRequest};
 use domain::NodeId;
 use membership::LogEnd;
 use membership::generations::Promise;

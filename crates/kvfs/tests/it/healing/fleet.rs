@@ -5,10 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::endpoints::{CHECK_DATA, STATUS};
+use admin_api::repair::{CheckState, DataReport, DataState};
+use admin_api::status::ClusterStatus;
 use anyhow::{Result, ensure};
-use api::admin::ClusterStatus;
-use api::endpoints::{CHECK_DATA, STATUS};
-use api::repair::{CheckState, DataReport, DataState};
 use bootstrap::RealDisk;
 use client::{HttpAdmin, Native};
 use futures_util::{StreamExt, TryStreamExt, stream};

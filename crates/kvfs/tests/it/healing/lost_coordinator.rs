@@ -6,15 +6,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use admin_api::endpoints::BACKUP_HISTORY;
+use admin_api::recovery::meta_admin::NodeBackup;
 use anyhow::{Context, Result, bail, ensure};
-use api::Clock;
-use api::endpoints::BACKUP_HISTORY;
-use api::meta_admin::NodeBackup;
 use bootstrap::SystemClock;
 use client::Native;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::report::number;
 use harness::{Role, RoleCluster, Scale, Shape, Stopwatch, eventually, scenario, until_counted};
+use platform::Clock;
 
 use crate::workload::{BUCKET, is_there, key, put, put_all};
 

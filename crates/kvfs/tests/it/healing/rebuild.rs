@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::endpoints::requests::NodeLoss;
+use admin_api::endpoints::{CHANGE_REPAIRS, LOSE_NODE, STATUS};
+use admin_api::repair::RepairChange;
 use anyhow::{Context, Result, ensure};
 use api::ChunkStore;
-use api::endpoints::requests::NodeLoss;
-use api::endpoints::{CHANGE_REPAIRS, LOSE_NODE, STATUS};
-use api::repair::RepairChange;
 use bootstrap::SystemClock;
 use bytes::Bytes;
 use client::{Http, HttpAdmin, HttpChunkStore, TcpConnector};
@@ -104,7 +104,7 @@ async fn run() -> Result<()> {
 async fn lose(store: &mut RoleCluster, admin: &HttpAdmin, node: usize) -> Result<f64> {
     let address = store.node_addrs[node].clone();
     store.kill_node(node).await?;
-    let is_down = |status: &api::admin::ClusterStatus| {
+    let is_down = |status: &admin_api::status::ClusterStatus| {
         let mut nodes = status.nodes.iter();
         nodes.any(|node| node.addr == address && node.health != domain::view::Health::Up)
     };
@@ -115,8 +115,9 @@ async fn lose(store: &mut RoleCluster, admin: &HttpAdmin, node: usize) -> Result
         .send(&LOSE_NODE, &NodeLoss::new(&address, false))
         .await
         .ok(); // It may count as lost already.
-    let is_complete =
-        |status: &api::admin::ClusterStatus| status.degraded == 0 && status.repair.bytes > before;
+    let is_complete = |status: &admin_api::status::ClusterStatus| {
+        status.degraded == 0 && status.repair.bytes > before
+    };
     let status = fleet::until(admin, "it is repaired", REPAIRED_WITHIN, is_complete).await?;
     Ok((status.repair.bytes - before) as f64 / begun.elapsed().as_secs_f64())
 }

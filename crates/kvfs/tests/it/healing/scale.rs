@@ -5,10 +5,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::repair::DataState;
+use admin_api::status::ClusterStatus;
 use anyhow::{Context, Result, ensure};
-use api::admin::ClusterStatus;
-use api::repair::DataState;
-use api::{ChunkStore, Clock, Metadata};
+use api::{ChunkStore, Metadata};
 use bootstrap::{RealDisk, SystemClock, SystemEntropy};
 use bytes::Bytes;
 use consensus::Group;
@@ -24,6 +24,7 @@ use domain::view::{ClusterView, NodeView};
 use domain::{BucketName, ChunkId, ClassId, Crc32c, LogPosition, ObjectKey};
 use harness::report::{goal, number};
 use harness::{Stopwatch, eventually_within, scenario};
+use platform::Clock;
 use testkit::mem_chunk_store::MemChunkStore;
 
 const NODES: [&str; 2] = ["dn1:8080", "dn2:8080"];

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use admin_api::endpoints::requests::WhichNode;
+use admin_api::endpoints::{REPLACE_NODE, STATUS};
+use admin_api::repair::DataState;
+use admin_api::status::ClusterStatus;
 use anyhow::{Context, Result, ensure};
-use api::admin::ClusterStatus;
-use api::endpoints::requests::WhichNode;
-use api::endpoints::{REPLACE_NODE, STATUS};
-use api::repair::DataState;
 use bootstrap::RealDisk;
 use client::Native;
 use fsck::{Nodes, Records, Verdict};
@@ -222,14 +222,14 @@ fn pick(faults: &[Fault], random: &mut u64) -> Fault {
 /// fail.
 struct Load {
     is_over: Arc<AtomicBool>,
-    written: api::sync::watch::Receiver<u64>,
+    written: platform::sync::watch::Receiver<u64>,
     task: JoinHandle<Result<BTreeMap<String, Content>>>,
 }
 
 impl Load {
     fn start(native: &Native) -> Self {
         let (native, is_over) = (native.clone(), Arc::new(AtomicBool::new(false)));
-        let (progress, written) = api::sync::watch::channel(0);
+        let (progress, written) = platform::sync::watch::channel(0);
         let over = is_over.clone();
         let task = tokio::spawn(async move {
             let (mut objects, mut nth) = (BTreeMap::new(), 0);

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
-use api::Clock;
 use bootstrap::SystemClock;
 use bootstrap::server::max_connections;
 use client::Native;
@@ -13,6 +12,7 @@ use futures_util::future::try_join_all;
 use harness::content::Content;
 use harness::report::{at_most, number};
 use harness::{Servers, scenario};
+use platform::Clock;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use api::Clock;
 use bootstrap::{Secret, SystemClock, peer_layer};
 use client::Native;
 use domain::peer_auth::Signed;
+use platform::Clock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

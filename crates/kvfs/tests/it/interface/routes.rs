@@ -53,11 +53,11 @@ fn paths() -> BTreeSet<&'static str> {
     paths.extend(edge::ROUTES.iter().map(|(path, _)| *path));
     paths.extend([membership::gossip::PATH, "/v1/servers/call"]);
     paths.extend([
-        api::offsite::PULL_ROUTE.path,
-        api::offsite::ORDER_ROUTE.path,
+        admin_api::recovery::offsite::PULL_ROUTE.path,
+        admin_api::recovery::offsite::ORDER_ROUTE.path,
     ]);
     paths.extend(coord::http::ROUTES);
-    paths.extend(api::endpoints::ALL.iter().map(|route| route.path));
+    paths.extend(admin_api::endpoints::ALL.iter().map(|route| route.path));
     paths.extend(dn::http::ENDPOINTS.iter().map(|endpoint| endpoint.path));
 
     // A router can use a constant that is in none of these tables. Prefixes end with a slash.

@@ -6,9 +6,9 @@
 use std::path::Path;
 use std::process::{Output, Stdio};
 
+use admin_api::endpoints::PUT_ACCESS_KEY;
+use admin_api::keys::NewAccessKey;
 use anyhow::{Context, Result, ensure};
-use api::endpoints::PUT_ACCESS_KEY;
-use api::keys::NewAccessKey;
 use harness::report::number;
 use harness::{Servers, scenario};
 use needs::Need;
@@ -131,10 +131,10 @@ async fn run(tests: &Path) -> Result<()> {
         admin.send(&PUT_ACCESS_KEY, &key).await?;
     }
     for name in ["testkey-1", "testkey-2"] {
-        let create = api::kms::KeyChange::Create { name: name.into() };
+        let create = api::key_change::KeyChange::Create { name: name.into() };
         admin
             .call(
-                &api::endpoints::CHANGE_NAMED_KEYS,
+                &admin_api::endpoints::CHANGE_NAMED_KEYS,
                 &Default::default(),
                 &create,
             )

@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use admin_api::endpoints::STATUS;
 use anyhow::{Context, Result, bail, ensure};
-use api::endpoints::STATUS;
-use api::sync::{Mutex, watch};
 use axum::{Json, Router};
 use client::NativeError;
 use client::s3::S3Path;
@@ -18,6 +17,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::report::number;
 use harness::{RoleCluster, Scale, Shape, Stopwatch, eventually_within, free_port, scenario};
 use http::{HeaderMap, Method, StatusCode};
+use platform::sync::{Mutex, watch};
 use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;

@@ -4,11 +4,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use api::sync::watch;
 use client::s3::S3Path;
 use client::{NativeError, S3};
 use harness::eventually;
 use http::{HeaderMap, Method};
+use platform::sync::watch;
 
 /// Attempts for a request. This is the default of the AWS SDKs.
 const ATTEMPTS: usize = 3;

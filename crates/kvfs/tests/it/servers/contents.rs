@@ -2,17 +2,17 @@
 
 use std::ops::Range;
 
+use admin_api::endpoints::BACKUP_HISTORY;
+use admin_api::status::ClusterStatus;
+use admin_api::status::warning::WarningCode;
 use anyhow::{Context, Result, ensure};
-use api::Clock;
-use api::admin::ClusterStatus;
-use api::endpoints::BACKUP_HISTORY;
-use api::warning::WarningCode;
 use bootstrap::SystemClock;
 use client::S3;
 use client::s3::S3Path;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use harness::{Machine, Servers};
 use http::{HeaderMap, Method};
+use platform::Clock;
 use serde_json::Value;
 
 /// The bucket of all objects.

@@ -1,10 +1,10 @@
 //! `kvfs cluster rotate-credentials` replaces a leaked `client.toml` for good, and `kvfs kms
 //! rewrap` says how long the old master key is needed.
 
+use admin_api::endpoints::{ACCESS_KEYS, BACKUP_HISTORY, STATUS, URL_KEYS};
+use admin_api::keys::access_key_id;
+use admin_api::status::warning::WarningCode;
 use anyhow::{Context, Result, ensure};
-use api::endpoints::{ACCESS_KEYS, BACKUP_HISTORY, STATUS, URL_KEYS};
-use api::keys::access_key_id;
-use api::warning::WarningCode;
 use bootstrap::client_file::ClientFile;
 use client::HttpAdmin;
 use harness::{Machine, RANDOM_SECRET, Servers, scenario};
@@ -181,10 +181,16 @@ fn rotation_rollback_and_resumption_are_in_the_audit_log() {
         let has_all = || async {
             let log = std::fs::read_to_string(&file)?;
             for (path, subject) in [
-                (api::credentials::ROTATE.path, ""),
-                (api::restore::RESTORE.path, r#""subject":"rollback, "#),
-                (api::restore::RESUME.path, r#""subject":"resume""#),
-                (api::endpoints::RECOVER.route.path, ""),
+                (admin_api::keys::credentials::ROTATE.path, ""),
+                (
+                    admin_api::recovery::restore::RESTORE.path,
+                    r#""subject":"rollback, "#,
+                ),
+                (
+                    admin_api::recovery::restore::RESUME.path,
+                    r#""subject":"resume""#,
+                ),
+                (admin_api::endpoints::RECOVER.route.path, ""),
             ] {
                 let resource = format!("\"POST {path}\"");
                 let parts = [resource.as_str(), subject, r#""status":200"#];
@@ -195,7 +201,8 @@ fn rotation_rollback_and_resumption_are_in_the_audit_log() {
         };
         let log = server.eventually("the log has all lines", has_all).await?;
         let is_challenge = |line: &str| {
-            line.contains(api::restore::CHALLENGE.path) && line.contains(r#""status":200"#)
+            line.contains(admin_api::recovery::restore::CHALLENGE.path)
+                && line.contains(r#""status":200"#)
         };
         ensure!(!log.lines().any(is_challenge), "{log}");
         Ok(())

@@ -5,13 +5,13 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use api::Disk;
 use bootstrap::RealDisk;
 use client::HttpRequest;
 use futures_util::future::join_all;
 use harness::{DEADLINE, Machine, Servers, scenario};
 use http::{Method, StatusCode};
 use needs::Need;
+use platform::Disk;
 use rustix::process::Signal;
 use tokio::net::UnixDatagram;
 use tokio::process::Command;

@@ -1,7 +1,7 @@
 //! Gray failures with real processes. Each test runs in namespaces of its own.
 
+use admin_api::status::warning::WarningCode;
 use anyhow::{Context, Result};
-use api::warning::WarningCode;
 use client::s3::S3Path;
 use demos::net;
 use harness::report::number;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::endpoints::{STATUS, STORE_REDUNDANCY};
 use anyhow::{Result, ensure};
-use api::endpoints::{STATUS, STORE_REDUNDANCY};
 use bootstrap::RealDisk;
 use client::S3;
 use domain::view::Health;

@@ -1,7 +1,7 @@
 //! Stops each server in turn under load, and compares what clients see with `kvfs cluster check`.
 
+use admin_api::status::servers::Check;
 use anyhow::{Result, ensure};
-use api::servers::Check;
 use client::s3::S3Path;
 use demos::net;
 use futures_util::future::try_join_all;

@@ -1,7 +1,7 @@
 //! Servers that start with the output of `kvfs cluster token --name` join the cluster.
 
+use admin_api::endpoints::{SERVER_SETTINGS, SERVERS};
 use anyhow::{Context, Result, ensure};
-use api::endpoints::{SERVER_SETTINGS, SERVERS};
 use harness::{Machine, RANDOM_SECRET, Servers, scenario};
 use tokio::process::Command;
 

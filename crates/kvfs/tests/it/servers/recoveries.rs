@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use admin_api::endpoints::{BACKUP_HISTORY, STATUS};
+use admin_api::status::warning::WarningCode;
 use anyhow::{Context, Result, ensure};
-use api::endpoints::{BACKUP_HISTORY, STATUS};
-use api::warning::WarningCode;
 use bootstrap::RealDisk;
 use domain::backup::decode_list;
 use harness::{Machine, RANDOM_SECRET, Servers, scenario};
@@ -72,7 +72,7 @@ async fn moved_disks() -> Result<()> {
         .set("KVFS_CLUSTER_SECRET", RANDOM_SECRET)
         .spawn()?;
     new.until_unready("/readyz", "recover").await?;
-    let (refusal, _) = new.probe(api::endpoints::RECOVER.route.path).await?;
+    let (refusal, _) = new.probe(admin_api::endpoints::RECOVER.route.path).await?;
     ensure!(refusal == 401, "{refusal}");
     let shown = new.kvfs(&["cluster", "recover", "--dry-run"]).await?;
     ensure!(

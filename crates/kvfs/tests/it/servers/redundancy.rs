@@ -2,8 +2,8 @@
 
 use std::fs::File;
 
+use admin_api::endpoints::STORE_REDUNDANCY;
 use anyhow::{Context, Result, ensure};
-use api::endpoints::STORE_REDUNDANCY;
 use harness::{Machine, Servers, scenario};
 use serde_json::Value;
 use tokio::process::Command;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use admin_api::status::warning::WarningCode;
 use anyhow::{Result, ensure};
-use api::warning::WarningCode;
 use domain::ChunkId;
 use harness::{Machine, RANDOM_SECRET, ROOT_USER, Servers, scenario};
 
@@ -184,7 +184,7 @@ async fn passwords() -> Result<()> {
         "the access key is derived"
     );
     let warns = |text| {
-        move |status: &api::admin::ClusterStatus| {
+        move |status: &admin_api::status::ClusterStatus| {
             status
                 .warnings
                 .iter()

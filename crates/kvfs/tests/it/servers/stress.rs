@@ -7,8 +7,8 @@ mod stacks;
 
 use std::time::Duration;
 
+use admin_api::endpoints::RUN_REPAIRS;
 use anyhow::{Result, ensure};
-use api::endpoints::RUN_REPAIRS;
 use harness::report::number;
 use harness::{Machine, Scale, Servers, scenario};
 use needs::Need;

@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
+use admin_api::endpoints::{BACKUP_HISTORY, STATUS};
+use admin_api::status::warning::WarningCode;
 use anyhow::{Context, Result, ensure};
-use api::endpoints::{BACKUP_HISTORY, STATUS};
-use api::warning::WarningCode;
 use futures_util::future::join_all;
 use harness::report::number;
 use harness::{Machine, RANDOM_SECRET, Servers, Stopwatch, scenario};

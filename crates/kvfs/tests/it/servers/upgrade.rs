@@ -5,8 +5,8 @@ use std::cell::Cell;
 use std::ops::Range;
 use std::path::Path;
 
+use admin_api::status::warning::WarningCode;
 use anyhow::{Context, Result, ensure};
-use api::warning::WarningCode;
 use client::s3::S3Path;
 use client::{NativeError, S3};
 use harness::report::number;

@@ -3,10 +3,9 @@
 
 use std::time::Duration;
 
+use admin_api::endpoints::requests::NodeLoss;
+use admin_api::endpoints::{LOSE_NODE, STATUS};
 use anyhow::{Context, Result, ensure};
-use api::Disk;
-use api::endpoints::requests::NodeLoss;
-use api::endpoints::{LOSE_NODE, STATUS};
 use bootstrap::{Process, RealDisk};
 use futures_util::future::try_join_all;
 use harness::content::Content;
@@ -14,6 +13,7 @@ use harness::measure::{SMALL, measure_for};
 use harness::report::{at_most, goal};
 use harness::{Scale, Servers, scenario};
 use http::HeaderMap;
+use platform::Disk;
 
 const BUCKET: &str = "data";
 const CONNECTIONS: usize = 16;

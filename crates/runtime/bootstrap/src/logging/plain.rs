@@ -28,7 +28,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> FormatEvent<S, DefaultFields> for P
         let about = event.metadata();
         let level = about.level().as_str();
         line.push([&"      "[level.len()..], level, " "]);
-        if let Some(id) = api::request_id::current() {
+        if let Some(id) = platform::request_id::current() {
             write!(line.0, "request{{id={id:?}}}: ")?;
         }
         line.push([about.target(), ":"]);

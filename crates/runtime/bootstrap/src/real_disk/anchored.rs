@@ -10,8 +10,8 @@ use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use api::disk::{Disk, DiskDir, DiskFile, Names, Space};
-use api::workers::assert_may_block;
+use platform::disk::{Disk, DiskDir, DiskFile, Names, Space};
+use platform::workers::assert_may_block;
 use rustix::fs::{self, AtFlags, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
@@ -172,7 +172,7 @@ impl Disk for AnchoredDisk {
         let found = match self.open_with(path, OFlags::RDONLY) {
             Ok(file) => fs::fstatvfs(&file)?,
             // The leader's probes ask for the space, and must work with too many open files too.
-            Err(error) if api::disk::is_shortage(&error) => fs::fstatvfs(&self.directory)?,
+            Err(error) if platform::disk::is_shortage(&error) => fs::fstatvfs(&self.directory)?,
             Err(error) => return Err(error),
         };
         Ok(space_of(path, &found, &self.pools))
@@ -245,8 +245,8 @@ mod tests {
         std::fs::rename(&root, &moved)?;
         std::fs::create_dir(&root)?;
 
-        api::disk::make_dir(&disk, &root.join("a/b"))?;
-        api::disk::replace(&disk, &root.join("a/b/file"), b"late")?;
+        platform::disk::make_dir(&disk, &root.join("a/b"))?;
+        platform::disk::replace(&disk, &root.join("a/b/file"), b"late")?;
         disk.create(&root.join("a/b/other"))?;
         disk.remove(&root.join("a/b/other"))?;
 

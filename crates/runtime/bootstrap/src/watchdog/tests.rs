@@ -69,7 +69,7 @@ fn deadlock_ends_the_process_and_names_its_task() {
 
 #[test]
 fn freeze_after_a_failed_sync_forbids_a_restart() {
-    deadlock_exits_with(74, api::poison::forbid_restart);
+    deadlock_exits_with(74, platform::poison::forbid_restart);
 }
 
 /// Runs the current test again in a child process, which calls `before` and then freezes.
@@ -94,7 +94,7 @@ fn deadlock_exits_with(code: i32, before: fn()) {
     let _context = runtime.enter();
     let pause = Duration::from_millis(100);
     let _watchdog = Watchdog::start_with_pause(pause, Box::new(|| false)).unwrap();
-    let deadlock = runtime.spawn(api::background::essential("repairs", async {
+    let deadlock = runtime.spawn(platform::background::essential("repairs", async {
         let unchecked = parking_lot::Mutex::new(());
         let _first = unchecked.lock();
         drop(unchecked.try_lock_for(Duration::from_secs(120)));

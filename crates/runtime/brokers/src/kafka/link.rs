@@ -1,9 +1,9 @@
 //! A connection to one Kafka broker, with one request at a time.
 
-use api::Entropy;
 use api::broker::{HostPort, Login, Sasl};
 use bootstrap::SystemEntropy;
 use client::Stream;
+use platform::Entropy;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 
 use super::messages::{self, Api, Code, SASL_AUTHENTICATE, SASL_HANDSHAKE};
@@ -89,7 +89,7 @@ impl Link {
         let nonce = format!("{:032x}", SystemEntropy.u128());
         let scram = Scram { hash, login, nonce };
         let challenge = self.authenticate(dialer, &scram.first_message()).await?;
-        let proof = api::workers::blocking(|| scram.prove(&challenge))?;
+        let proof = platform::workers::blocking(|| scram.prove(&challenge))?;
         proof.verify(&self.authenticate(dialer, &proof.message).await?)
     }
 

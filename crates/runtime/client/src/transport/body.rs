@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use api::sync::Mutex;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use http_body::{Frame, SizeHint};
+use platform::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 /// Size of the pieces in which a body is passed to the connection. The pieces are not copied.

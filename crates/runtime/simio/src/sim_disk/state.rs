@@ -39,7 +39,7 @@ pub(super) struct DiskState {
     pub(super) recorded: Option<Vec<DiskState>>,
 }
 
-/// A job for [`api::disk::Disk::spawn`].
+/// A job for [`platform::disk::Disk::spawn`].
 pub(super) type Job = Box<dyn FnOnce() + Send>;
 
 #[derive(Clone, Copy, PartialEq)]

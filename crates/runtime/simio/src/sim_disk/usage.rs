@@ -51,7 +51,7 @@ impl Usage {
 mod tests {
     use std::path::Path;
 
-    use api::disk::Disk;
+    use platform::disk::Disk;
 
     use crate::entropy::split_mix;
     use crate::sim_disk::SimDisk;

@@ -11,15 +11,15 @@
 //! root key.
 
 use anyhow::Result;
-use api::workers::blocking;
 use bootstrap::Secret;
 use membership::admission::rules::{self, Blocker, Presence};
 use membership::admission::{Authentication, Description, Newcomer, Refusal, RootKey};
+use platform::workers::blocking;
 
 use crate::cluster::keys;
 use crate::config::ServerList;
 use crate::data_dir::DataDir;
-use crate::platform::Platform;
+use crate::process::environment::Platform;
 
 /// Name of the file in `secrets` that stores the offered secret.
 pub const OFFER: &str = "cluster.offered";

@@ -9,9 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use api::Entropy;
-use api::sync::Mutex;
-use api::workers::blocking;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -25,6 +22,9 @@ use membership::admission::{
     DEFAULT_PASSWORD, Description, MAX_MESSAGE_BYTES, PATH, Refusal, Request, RootKey, SessionKey,
 };
 use membership::secret::fingerprint;
+use platform::Entropy;
+use platform::sync::Mutex;
+use platform::workers::blocking;
 use tokio::time::Instant;
 
 use super::MANUAL_STEPS;
@@ -35,7 +35,7 @@ use crate::cluster::keys::{self, MissingSecret};
 use crate::cluster::ports::{IS_READY, UnreadyReason};
 use crate::config::{ClusterConfig, Config, ServerList};
 use crate::data_dir::DataDir;
-use crate::platform::Platform;
+use crate::process::environment::Platform;
 
 /// Pause between two probes of the other servers, and the minimum time between two key exchanges.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -17,7 +17,7 @@ use crate::cluster::links::Links;
 use crate::cluster::server_file::ServerFile;
 use crate::cluster::state::State;
 use crate::config::{ClusterConfig, ServerList};
-use crate::platform::Platform;
+use crate::process::environment::Platform;
 
 /// Time within which a running cluster should admit a new server. It is longer than an election,
 /// and longer than the pause between the leader's attempts to admit a server.

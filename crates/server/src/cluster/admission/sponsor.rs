@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::diagnostics::Authorship;
+use admin_api::endpoints::requests::WhichBucket;
+use admin_api::endpoints::{HISTORIES, HISTORY, RECORD_AUTHORS};
 use anyhow::Result;
-use api::diagnostics::Authorship;
-use api::endpoints::requests::WhichBucket;
-use api::endpoints::{HISTORIES, HISTORY, RECORD_AUTHORS};
 use membership::admission::{
     Authentication, DEFAULT_PASSWORD, Description, Newcomer, Refusal, RootKey, rules,
 };

@@ -2,10 +2,10 @@
 //! logged.
 
 use ::recovery::Progress;
-use api::recovery::RecoveryState;
-use api::sync::Mutex;
+use admin_api::recovery::RecoveryState;
 use async_trait::async_trait;
 use bootstrap::sizes::human;
+use platform::sync::Mutex;
 use tokio::time::Instant;
 
 /// The phases of one job.

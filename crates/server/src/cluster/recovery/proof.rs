@@ -10,16 +10,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::log_replica::{PROVEN_REPLICA_SET_FILE, ReplicaSetId};
-use api::workers::blocking;
 use domain::codec;
 use membership::Report;
+use platform::workers::blocking;
 
 use crate::cluster::state::State;
 use crate::data_dir::DataDir;
 
 /// Returns the proof in a data directory. An unreadable file proves nothing.
 pub fn read(data_dir: &DataDir) -> Option<ReplicaSetId> {
-    let bytes = blocking(|| api::disk::read(&*data_dir.disk, &path(data_dir))).ok()?;
+    let bytes = blocking(|| platform::disk::read(&*data_dir.disk, &path(data_dir))).ok()?;
     codec::decode(&bytes).ok()
 }
 

@@ -12,16 +12,16 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use api::AdminError;
-use api::recovery::RecoveryState;
-use api::restore::{
+use admin_api::AdminError;
+use admin_api::recovery::RecoveryState;
+use admin_api::recovery::restore::{
     MAX_TEXT_BYTES, RestoreOptions, RestorePoint, RestoreRecord, RestoreRequest, RestoreSituation,
     RestoreState,
 };
-use api::sync::Mutex;
-use api::workers::blocking;
 use axum::body::Bytes;
 use bootstrap::sizes::human;
+use platform::sync::Mutex;
+use platform::workers::blocking;
 
 use super::phases::PhaseProgress;
 use super::switch::{self, GenerationSwitch};
@@ -133,7 +133,7 @@ impl RestoreService {
             }
             disk.open(&path)?.write_at(&bytes, offset)
         };
-        let written = api::disk::run(&*self.state.data_dir.disk, write).await;
+        let written = platform::disk::run(&*self.state.data_dir.disk, write).await;
         self.with_job(id, |job| {
             if let Stage::Uploading(length) = &mut job.stage {
                 *length = end.max(*length);

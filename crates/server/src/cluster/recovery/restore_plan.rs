@@ -6,9 +6,9 @@ use std::path::Path;
 
 use ::recovery::revocations::{Access, Relation, Revocations};
 use ::recovery::{CandidateTables, Progress, Survey, Workspace, losses};
+use admin_api::AdminError::Unavailable;
+use admin_api::recovery::restore::{Blocker, RestoreOptions, RestorePlan};
 use anyhow::{Context, Result, ensure};
-use api::AdminError::Unavailable;
-use api::restore::{Blocker, RestoreOptions, RestorePlan};
 use bootstrap::sizes::human;
 use consensus::Snapshot;
 use membership::generations::Lineage;

@@ -1,12 +1,12 @@
-//! Serves the routes of [`api::restore`]. They work from the beginning of a start, and never pass
+//! Serves the routes of [`admin_api::recovery::restore`]. They work from the beginning of a start, and never pass
 //! through the gateway, which would accept an access key in place of the admin token.
 
 use std::sync::Arc;
 
 use admin::{Routine, Subject};
-use api::AdminError;
-use api::endpoints::Route;
-use api::restore::{
+use admin_api::AdminError;
+use admin_api::endpoints::Route;
+use admin_api::recovery::restore::{
     CHALLENGE, DESCRIBE, RESTORE, RESUME, RestoreOptions, RestoreRequest, Resume, UPLOAD,
 };
 use api::routes::CallerName;
@@ -57,7 +57,7 @@ pub fn add(
         Ok(respond(restore.step(request).await, subject))
     });
     let routes = add_route_with_secret_proof(routes, &UPLOAD, |restore, body| async move {
-        let ((job, offset), bytes) = api::offsite::decode::<(String, u64)>(&body)?;
+        let ((job, offset), bytes) = admin_api::recovery::offsite::decode::<(String, u64)>(&body)?;
         Ok(respond(restore.upload(&job, offset, bytes).await, None))
     });
 

@@ -1,8 +1,8 @@
 //! Gathers the facts from which [`restore_rules::situation`] decides whether a command begins a
 //! restore, or continues the last one.
 
-use api::AdminError;
-use api::restore::{RestoreOptions, RestoreSituation};
+use admin_api::AdminError;
+use admin_api::recovery::restore::{RestoreOptions, RestoreSituation};
 use consensus::Snapshot;
 use membership::generations::Lineage;
 use membership::restore_rules::{self, StoreFacts};

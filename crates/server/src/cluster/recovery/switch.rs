@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::recovery::{Progress, lost_keys, restore_record};
+use admin_api::AdminError::Unavailable;
+use admin_api::recovery::restore::RestoreRecord;
 use anyhow::{Result, bail, ensure};
-use api::AdminError::Unavailable;
-use api::restore::RestoreRecord;
 use consensus::snapshot::Summary;
 use domain::backup::Succession;
 use domain::timestamp::rfc3339;
@@ -68,7 +68,7 @@ impl GenerationSwitch {
             replaced: state.network.gossiper.lineage().generation,
             generation: self.stage(state, phases).await?,
         };
-        api::invariant!(
+        platform::invariant!(
             promise.blocks_serving(promise.replaced),
             "a restore must begin a later generation than the one that it replaces"
         )?;
@@ -132,7 +132,7 @@ impl GenerationSwitch {
             );
             Ok(restored)
         };
-        let restored = api::disk::run(&*disk, restore).await??;
+        let restored = platform::disk::run(&*disk, restore).await??;
         Ok(restored.new_generation.cluster.generation)
     }
 

@@ -6,10 +6,10 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, LazyLock};
 
-use api::sync::Mutex;
 use bytes::{Buf, Bytes};
 use domain::id::CrcStream;
 use lanes::{Algorithm, Hasher, Kernel, Message, Mixing, Speeds};
+use platform::sync::Mutex;
 use tokio::sync::oneshot;
 
 use super::contention::wall_time;

@@ -18,12 +18,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{ChunkError, request_id};
+use api::ChunkError;
 use domain::change::{LateReplica, ShardAt};
 use domain::placement::topology;
 use domain::stripe::Unit;
 use domain::view::{Health, NodeView};
 use domain::{Incarnation, NodeId};
+use platform::request_id;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::sync::watch;
 use api::{ChunkError, ChunkStore};
 use bytes::Bytes;
 use datapath::{LateAck, Nodes, Part, ReadError, WriteError, WriteRequest};
@@ -13,6 +12,7 @@ use domain::registry::NodeState;
 use domain::stripe::Unit;
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{ChunkId, ClassId, Crc32c, Incarnation, NodeId};
+use platform::sync::watch;
 use testkit::mem_chunk_store::{Fault, MemChunkStore};
 use tokio::sync::mpsc;
 use tokio::time::Instant;

@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::pages::Gathered;
-use api::sync::watch;
 use api::{ChunkError, ChunkStore};
 use datapath::{
     LateAck, Nodes, ReadError, Spread, StripeBytes, StripePart, StripeWrite, WriteError,
@@ -18,6 +16,8 @@ use domain::registry::NodeState;
 use domain::stripe::Unit;
 use domain::view::{ClusterView, Health, NodeView};
 use domain::{ClassId, NodeId, Scheme};
+use platform::pages::Gathered;
+use platform::sync::watch;
 use testkit::mem_chunk_store::{Fault, MemChunkStore};
 use tokio::sync::mpsc;
 use tokio::time::Instant;

@@ -1,11 +1,11 @@
 //! Reserves memory from the process's background budget for the files that a node reads for repairs
 //! and scrubbing.
 
-use api::pages::POOLED_FROM;
 use api::{ChunkError, ChunkStore};
 use bytes::Bytes;
 use datapath::KeepAlive;
 use domain::{ChunkId, Crc32c};
+use platform::pages::POOLED_FROM;
 
 use super::{Lent, Node, SLOW_DISK};
 

@@ -12,10 +12,11 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::ChunkError;
 use api::chunk_store::CHUNK_TIMEOUT;
 use api::pass::Share;
-use api::sync::Mutex;
-use api::{ChunkError, Clock, disk};
+use platform::sync::Mutex;
+use platform::{Clock, disk};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{Node, Shared};

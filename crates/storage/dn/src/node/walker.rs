@@ -12,7 +12,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::ChunkError;
-use api::background::essential;
+use platform::background::essential;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 

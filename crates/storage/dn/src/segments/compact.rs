@@ -8,9 +8,9 @@
 use std::collections::HashMap;
 use std::io;
 
-use api::DiskFile;
 use bytes::Bytes;
 use domain::{ChunkId, Crc32c};
+use platform::DiskFile;
 
 use super::format::{Batch, Change, Record};
 use super::index::Index;
@@ -97,7 +97,7 @@ impl Segments {
             return Ok(());
         }
         // `has_chunks` relies on a counter, and ignores delete records. So look up each record.
-        if api::invariant!(
+        if platform::invariant!(
             !self.has_live_record(&victim)?,
             "segment {segment} must have no live record when it is removed"
         )

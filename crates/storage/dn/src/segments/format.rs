@@ -22,10 +22,10 @@
 use std::cell::Cell;
 use std::io::{self, Write};
 
-use api::{DiskFile, pages};
 use bytes::Bytes;
 use domain::codec::CodecError;
 use domain::{ChunkId, Crc32c};
+use platform::{DiskFile, pages};
 use serde::{Deserialize, Serialize};
 
 use super::injected_bug::InjectedBug;

@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use api::pass::Progress;
-use api::sync::Mutex;
 use domain::ChunkId;
+use platform::sync::Mutex;
 
 use super::format::{Batch, Scanned};
 use super::index::{Index, Replay};

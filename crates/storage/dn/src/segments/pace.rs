@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use api::disk::prefill::{LONG_STEP, SEEK, SHORT_STEP};
 use api::pass::Share;
+use platform::disk::prefill::{LONG_STEP, SEEK, SHORT_STEP};
 
 use super::Segments;
 use crate::error::DiskError;

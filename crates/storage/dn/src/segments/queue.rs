@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::io;
 
-use api::sync::Mutex;
+use platform::sync::Mutex;
 
 use super::format::Change;
 use crate::error::DiskError;

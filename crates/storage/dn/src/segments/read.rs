@@ -6,9 +6,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use api::{DiskFile, pages};
 use bytes::Bytes;
 use domain::ChunkId;
+use platform::{DiskFile, pages};
 
 use super::format::{self, Batch};
 use super::{Segments, path};

@@ -173,7 +173,7 @@ impl Segments {
         let _no_write_shortens_it = self.writer.lock();
         let (free, missing) = self.free_and_missing()?;
         match self.extend_ballast(missing.min(free.saturating_sub(STEP)) / STEP * STEP) {
-            Err(error) if api::disk::is_full(&error) => Ok(()),
+            Err(error) if platform::disk::is_full(&error) => Ok(()),
             extended => extended,
         }
     }

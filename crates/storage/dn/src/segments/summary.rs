@@ -18,7 +18,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::atomic::Ordering;
 
-use api::DiskFile;
+use platform::DiskFile;
 use serde::{Deserialize, Serialize};
 
 use super::format::Batch;

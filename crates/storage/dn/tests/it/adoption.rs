@@ -4,8 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use api::chunk_store::DiskHeaderUpdate;
-use api::{ChunkError, ChunkStore, Disk};
+use api::{ChunkError, ChunkStore};
 use domain::{ChunkId, NodeId};
+use platform::Disk;
 use testkit::chunk_suite::chunk;
 use testkit::sim_disk::SimDisk;
 

@@ -9,10 +9,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use api::chunk_store::DiskHeaderUpdate;
-use api::{ChunkError, ChunkStore, Disk};
+use api::{ChunkError, ChunkStore};
 use bytes::Bytes;
 use dn::{Node, Options};
 use domain::{ChunkId, Crc32c, NodeId};
+use platform::Disk;
 use testkit::sim_disk::SimDisk;
 
 use crate::support::{HOME, no_reserve, node_on, open, packing};

@@ -4,10 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::{ChunkError, ChunkStore, Disk};
+use api::{ChunkError, ChunkStore};
 use bytes::Bytes;
 use dn::Node;
 use domain::{ChunkId, Crc32c, Token};
+use platform::Disk;
 use testkit::sim_disk::{Device, SimDisk};
 
 use crate::support::{HOME, no_reserve, node_on, open, packing, path_of};
@@ -27,7 +28,7 @@ async fn put(node: &Node, nth: u32) -> Result<api::Stored, ChunkError> {
 /// Returns the first segment, and the position of chunk `nth` in it.
 fn place(disk: &SimDisk, nth: u32) -> (PathBuf, usize) {
     let path = Path::new(HOME).join("segments/00000001");
-    let file = api::disk::read(disk, &path).unwrap();
+    let file = platform::disk::read(disk, &path).unwrap();
     let at = file
         .windows(1000)
         .position(|window| *window == bytes(nth)[..]);

@@ -4,11 +4,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use api::{ChunkError, ChunkStore, Disk};
+use api::{ChunkError, ChunkStore};
 use bootstrap::{RealDisk, SystemClock, SystemEntropy};
 use bytes::Bytes;
 use dn::{Node, Options};
 use domain::NodeId;
+use platform::Disk;
 use testkit::chunk_suite::chunk;
 use testkit::sim_disk::SimDisk;
 
@@ -241,16 +242,16 @@ impl Disk for Held {
     fn is_local(&self, _: &Path) -> bool {
         false
     }
-    fn open_cached(&self, path: &Path) -> Option<Box<dyn api::DiskFile>> {
+    fn open_cached(&self, path: &Path) -> Option<Box<dyn platform::DiskFile>> {
         self.disk.open_cached(path)
     }
     fn spawn(&self, job: Job) {
         let _ = self.jobs.send(job);
     }
-    fn open(&self, path: &Path) -> std::io::Result<Box<dyn api::DiskFile>> {
+    fn open(&self, path: &Path) -> std::io::Result<Box<dyn platform::DiskFile>> {
         self.disk.open(path)
     }
-    fn create(&self, path: &Path) -> std::io::Result<Box<dyn api::DiskFile>> {
+    fn create(&self, path: &Path) -> std::io::Result<Box<dyn platform::DiskFile>> {
         self.disk.create(path)
     }
     fn rename(&self, from: &Path, to: &Path) -> std::io::Result<()> {
@@ -268,10 +269,10 @@ impl Disk for Held {
     fn len(&self, path: &Path) -> std::io::Result<u64> {
         self.disk.len(path)
     }
-    fn open_dir(&self, path: &Path) -> std::io::Result<Box<dyn api::disk::DiskDir>> {
+    fn open_dir(&self, path: &Path) -> std::io::Result<Box<dyn platform::disk::DiskDir>> {
         self.disk.open_dir(path)
     }
-    fn space(&self, path: &Path) -> std::io::Result<api::disk::Space> {
+    fn space(&self, path: &Path) -> std::io::Result<platform::disk::Space> {
         self.disk.space(path)
     }
     fn drop_cache(&self, path: &Path) -> std::io::Result<()> {

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use api::chunk_store::ChunkPart;
 use api::frames::Frames;
-use api::sync::Mutex;
 use api::{ChunkError, ChunkStore, bulk};
 use async_trait::async_trait;
 use axum::Router;
@@ -20,6 +19,7 @@ use dn::Node;
 use domain::{ChunkId, Crc32c};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
+use platform::sync::Mutex;
 use testkit::clock::SimClock;
 use testkit::sim_disk::SimDisk;
 use tokio::io::{

@@ -4,10 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use api::pass::PassKind;
-use api::{ChunkError, ChunkStore, Disk};
+use api::{ChunkError, ChunkStore};
 use bytes::Bytes;
 use dn::{Node, Options};
 use domain::{ChunkId, Crc32c, Token};
+use platform::Disk;
 use testkit::sim_disk::SimDisk;
 
 use crate::support::{HOME, behind_http, no_reserve, node_on, open, packing, path_of};

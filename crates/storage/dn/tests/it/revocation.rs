@@ -4,10 +4,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use api::disk::revocable::{RevocableDisk, is_revoked};
-use api::disk::vacant::VacantDirectory;
-use api::{ChunkError, ChunkStore, Disk};
+use api::{ChunkError, ChunkStore};
 use domain::NodeId;
+use platform::Disk;
+use platform::disk::revocable::{RevocableDisk, is_revoked};
+use platform::disk::vacant::VacantDirectory;
 use testkit::chunk_suite::chunk;
 use testkit::sim_disk::SimDisk;
 

@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use api::{ChunkError, ChunkStore, Disk};
+use api::{ChunkError, ChunkStore};
 use bytes::Bytes;
 use dn::{Node, Options, SegmentSizes};
 use domain::{ChunkId, Crc32c, Token};
+use platform::Disk;
 use testkit::sim_disk::SimDisk;
 
 use crate::support::node_on;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use api::{ChunkStore, Clock, Disk};
+use api::ChunkStore;
 use async_trait::async_trait;
 use axum::Router;
 use axum::body::Body;
@@ -15,6 +15,7 @@ use bytes::Bytes;
 use client::{Connector, Http, HttpChunkStore, Stream};
 use dn::{Node, Options, SegmentSizes};
 use domain::{ChunkId, NodeId};
+use platform::{Clock, Disk};
 use testkit::chunk_suite::{Damage, Subject};
 use testkit::clock::SimClock;
 use testkit::entropy::SeededEntropy;

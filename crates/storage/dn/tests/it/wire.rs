@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use api::sync::Mutex;
-use api::{ChunkError, ChunkStore, Clock};
+use api::{ChunkError, ChunkStore};
 use async_trait::async_trait;
 use axum::body::Body;
 use bootstrap::server::{Server, ServerOptions};
@@ -20,6 +19,8 @@ use domain::{ChunkId, Crc32c, NodeId};
 use futures_util::future::BoxFuture;
 use http::{Method, Request, Response};
 use http_body_util::BodyExt;
+use platform::Clock;
+use platform::sync::Mutex;
 use serde_json::{Value, json};
 use testkit::chunk_suite::chunk;
 use testkit::clock::SimClock;

@@ -13,9 +13,9 @@
 
 use std::cell::RefCell;
 
-use api::pages;
 use bytes::Bytes;
 use domain::Crc32c;
+use platform::pages;
 use zstd_safe::{CCtx, DCtx};
 
 use crate::error::FrameError;

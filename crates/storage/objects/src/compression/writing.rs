@@ -6,13 +6,13 @@
 //! The decision depends on the bytes of the body, and not on how the network has divided them. So
 //! equal bodies get equal frames, and their chunks are still deduplicated.
 
-use api::pages::Gathered;
 use bytes::Bytes;
 use datapath::{ByteBudget, Reservation, compute};
 use domain::compression::CompressedLength;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesOrdered};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use platform::pages::Gathered;
 
 use super::frames::{
     self, ENTRY_BYTES, FRAME_BYTES, HEADER_BYTES, LONG_SAMPLE_BYTES, SAMPLED_BYTES,

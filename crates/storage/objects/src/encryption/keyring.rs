@@ -9,12 +9,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::Entropy;
-use api::kms::Root;
+use api::key_change::Root;
 use domain::config::{Config, Value};
 use domain::encryption::{Salt, key_path};
 use domain::id::{hex, unhex};
 use futures_util::future::BoxFuture;
+use platform::Entropy;
 use serde::{Deserialize, Serialize};
 
 use super::cipher::BodyKey;

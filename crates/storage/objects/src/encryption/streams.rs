@@ -9,10 +9,10 @@ use std::collections::VecDeque;
 use std::io::ErrorKind;
 use std::ops::Range;
 
-use api::pages;
 use bytes::Bytes;
 use domain::packets::{self, PLAIN_BYTES, STORED_BYTES, TAG_BYTES};
 use futures_util::{Stream, StreamExt, stream};
+use platform::pages;
 
 use super::cipher::BodyKey;
 

@@ -26,7 +26,6 @@ use std::sync::Arc;
 
 use api::Query;
 use api::damage::{Damage, DamageQuery, LostUnit};
-use api::pages::Gathered;
 use bytes::Bytes;
 use datapath::{KeepAlive, Spread, StripeWrite, WriteRequest, compute};
 use domain::change::{Change, LateReplica, ShardAt};
@@ -39,6 +38,7 @@ use domain::{Incarnation, NodeId, Scheme};
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
+use platform::pages::Gathered;
 use tokio::time::timeout;
 
 use super::ObjectReader;

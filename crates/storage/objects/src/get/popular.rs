@@ -8,11 +8,11 @@
 
 use std::ops::Range;
 
-use api::pages::Gathered;
 use bytes::Bytes;
 use datapath::Reservation;
 use domain::compression::Compressed;
 use futures_util::{StreamExt, stream};
+use platform::pages::Gathered;
 
 use super::ObjectReader;
 use crate::compression::PayloadStream;

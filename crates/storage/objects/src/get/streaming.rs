@@ -9,13 +9,14 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::Query;
 use api::metadata::FoundExtent;
-use api::sync::Mutex;
-use api::{Query, request_id};
 use bytes::Bytes;
 use domain::packets;
 use domain::version::PartRef;
 use futures_util::stream;
+use platform::request_id;
+use platform::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 

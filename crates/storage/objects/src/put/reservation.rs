@@ -4,10 +4,10 @@
 
 use std::sync::Arc;
 
-use api::pages::Gathered;
 use bytes::Bytes;
 use datapath::{KeepAlive, Spread};
 use domain::chunking::ChunkMode;
+use platform::pages::Gathered;
 use tokio::time::{Instant, timeout};
 
 use super::{Api, Upload};

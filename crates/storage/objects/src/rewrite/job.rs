@@ -8,8 +8,6 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use api::Query;
-use api::retry::Backoff;
-use api::sync::Mutex;
 use domain::change::rewrite::{Rewrite, RewriteProgress, RewriteRow, RewriteStep};
 use domain::change::{Change, Refusal};
 use domain::feed::{Cursor, PageQuery, Start};
@@ -17,6 +15,8 @@ use domain::record::ObjectName;
 use domain::version::{Entry, ListRequest, Listed};
 use domain::{BucketName, LogPosition, ObjectKey};
 use futures_util::{StreamExt, stream};
+use platform::retry::Backoff;
+use platform::sync::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 

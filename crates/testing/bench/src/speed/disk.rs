@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
-use api::disk::durable;
-use api::{Disk, pages};
 use bootstrap::RealDisk;
+use platform::disk::durable;
+use platform::{Disk, pages};
 
 /// Bytes of a write, as in a large chunk.
 const CHUNK: usize = 4 << 20;

@@ -9,9 +9,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use admin_api::endpoints::{BACKUP_HISTORY, CHANGE_MEMBERS, STATUS};
+use admin_api::status::CoordChange;
 use anyhow::{Context, Result, ensure};
-use api::admin::CoordChange;
-use api::endpoints::{BACKUP_HISTORY, CHANGE_MEMBERS, STATUS};
 use client::S3;
 use client::s3::S3Path;
 use futures_util::{StreamExt, TryStreamExt, stream};

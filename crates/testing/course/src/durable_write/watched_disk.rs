@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use api::disk::{Disk, DiskDir, DiskFile, Space};
+use platform::disk::{Disk, DiskDir, DiskFile, Space};
 use simio::sim_disk::SimDisk;
 
 use crate::property::note;

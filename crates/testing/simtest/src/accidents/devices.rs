@@ -124,7 +124,7 @@ impl Run<'_> {
                     continue;
                 }
                 let per_mille = if path.ends_with("marker") { 100 } else { 800 };
-                let content = api::disk::read(&files, &path).unwrap_or_default();
+                let content = platform::disk::read(&files, &path).unwrap_or_default();
                 let used = content.iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64;
                 if used == 0 || !self.random.chance(per_mille) {
                     continue;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use api::endpoints::requests::WhichAccessKey;
-use api::endpoints::{PUT_ACCESS_KEY, REMOVE_ACCESS_KEY};
-use api::keys::NewAccessKey;
+use admin_api::endpoints::requests::WhichAccessKey;
+use admin_api::endpoints::{PUT_ACCESS_KEY, REMOVE_ACCESS_KEY};
+use admin_api::keys::NewAccessKey;
 use http::Method;
 use sim::random::Random;
 

@@ -1,9 +1,9 @@
 //! Gets a store back after an accident, and compares what the recovery reported with the actual
 //! contents.
 
-use api::Disk;
-use api::recovery::RecoveryPlan;
-use api::warning::WarningCode;
+use admin_api::recovery::RecoveryPlan;
+use admin_api::status::warning::WarningCode;
+use platform::Disk;
 use serde::Deserialize;
 
 use super::ledger::{Change, Excuse};

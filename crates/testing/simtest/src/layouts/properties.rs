@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::admin::ClusterStatus;
-use api::repair::DataState;
-use api::warning::WarningCode;
+use admin_api::repair::DataState;
+use admin_api::status::ClusterStatus;
+use admin_api::status::warning::WarningCode;
 use domain::ChunkId;
 use sim::mounts::used_bytes;
 use sim::process_id::ProcessId::Server;

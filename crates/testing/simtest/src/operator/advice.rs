@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use api::admin::ClusterStatus;
-use api::data_health::HealthCode;
-use api::servers::{LocalStatus, ServerRole};
-use api::warning::{Step, Warning, WarningCode};
+use admin_api::status::ClusterStatus;
+use admin_api::status::data_health::HealthCode;
+use admin_api::status::servers::{LocalStatus, ServerRole};
+use admin_api::status::warning::{Step, Warning, WarningCode};
 use server::Exit;
 use server::config::Flaw;
 use sim::process_id::ProcessId::Server;

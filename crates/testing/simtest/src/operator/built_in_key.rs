@@ -1,10 +1,10 @@
 //! The operator removes or disables the built-in access key, and follows the advice of the status.
 
-use api::credentials::{ROTATE, Rotated};
-use api::endpoints::ALL_KEYS;
-use api::endpoints::requests::Nothing;
-use api::keys::KeyDetails;
-use api::warning::WarningCode;
+use admin_api::endpoints::ALL_KEYS;
+use admin_api::endpoints::requests::Nothing;
+use admin_api::keys::KeyDetails;
+use admin_api::keys::credentials::{ROTATE, Rotated};
+use admin_api::status::warning::WarningCode;
 use bootstrap::Secret;
 use client::{Http, HttpAdmin};
 use membership::command_key;

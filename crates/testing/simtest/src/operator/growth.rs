@@ -1,8 +1,8 @@
 //! The operator grows and shrinks a store that chooses its own redundancy, with a fault at each
 //! size.
 
-use api::servers::RedundancyReport;
-use api::warning::WarningCode;
+use admin_api::status::servers::RedundancyReport;
+use admin_api::status::warning::WarningCode;
 use domain::Scheme;
 use domain::redundancy::choose;
 use sim::process_id::ProcessId::Server;

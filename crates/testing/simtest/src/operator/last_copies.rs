@@ -7,7 +7,7 @@
 
 use std::path::PathBuf;
 
-use api::warning::Step;
+use admin_api::status::warning::Step;
 use domain::view::Health;
 use sim::mounts::MountFault;
 use sim::process_id::ProcessId::Server;

@@ -7,8 +7,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::admin::NodeInfo;
-use api::warning::Step;
+use admin_api::status::NodeInfo;
+use admin_api::status::warning::Step;
 use domain::view::Health;
 use sim::mounts::MountFault;
 use sim::process_id::ProcessId::Server;
@@ -159,7 +159,7 @@ impl Operator<'_> {
             }
             WithOtherFiles => {
                 let path = bay.point.join("notes.txt");
-                api::disk::replace(self.site.files(bay.machine), &path, b"notes")
+                platform::disk::replace(self.site.files(bay.machine), &path, b"notes")
                     .map_err(|error| error.to_string())?;
             }
         }

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use admin_api::status::warning::WarningCode;
 use api::routes::SERVING;
-use api::warning::WarningCode;
 use sim::configs::SERVER_DIR;
 use sim::process_id::ProcessId::Server;
 
@@ -252,7 +252,7 @@ impl Operator<'_> {
         let nth = self.any_running()?;
         let status = self.site.status(nth).await?;
         let is_repaired =
-            status.data.state == api::repair::DataState::Safe && self.shape.scheme.is_none();
+            status.data.state == admin_api::repair::DataState::Safe && self.shape.scheme.is_none();
         self.weak_point(&status)
             .filter(|_| is_repaired)
             .map_or(Ok(()), Err)

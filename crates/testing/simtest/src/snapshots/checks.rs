@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::Disk;
-use api::admin::ClusterStatus;
-use api::data_health::HealthCode;
-use api::warning::WarningCode;
+use admin_api::status::ClusterStatus;
+use admin_api::status::data_health::HealthCode;
+use admin_api::status::warning::WarningCode;
 use consensus::LOST_CHANGES_FILE;
 use consensus::snapshot::{Reader, state_hash};
+use platform::Disk;
 use sim::process_id::ProcessId::Server;
 use simio::sim_disk::SimDisk;
 use tokio::time::Instant;
@@ -324,7 +324,7 @@ impl Run<'_> {
     fn check_saved(&mut self, objects: &BTreeSet<Object>) {
         let mut keys = String::new();
         for (files, path) in self.saved_files() {
-            let bytes = api::disk::read(files, &path).unwrap_or_default();
+            let bytes = platform::disk::read(files, &path).unwrap_or_default();
             keys += &keys_in_backup(&bytes).unwrap_or_default();
         }
         let mut objects = objects.iter();

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 
+use admin_api::keys::access_key_id;
 use api::headers::ACCEPT_OUTDATED;
-use api::keys::access_key_id;
 use bootstrap::client_file::ClientFile;
 use bytes::Bytes;
 use client::NativeError;
@@ -136,7 +136,8 @@ impl Run<'_> {
         };
         // List as `kvfs ls` does on a server, which works even if the metadata is outdated.
         let path = Path::new(SERVER_DIR).join("client.toml");
-        let file = String::from_utf8(api::disk::read(self.site.files(server), &path).ok()?).ok()?;
+        let file =
+            String::from_utf8(platform::disk::read(self.site.files(server), &path).ok()?).ok()?;
         let secret = ClientFile::parse(&file).ok()?.access_secret?;
         let s3 = self.site.clients[server].s3().clone();
         let s3 = s3.with_key(&access_key_id(&secret), secret.as_bytes());

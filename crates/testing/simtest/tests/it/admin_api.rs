@@ -1,7 +1,7 @@
 //! Rules that hold for all admin endpoints of a server.
 
-use api::AdminError;
-use api::endpoints::{self, BUCKETS, PUT_ACCESS_KEY};
+use admin_api::AdminError;
+use admin_api::endpoints::{self, BUCKETS, PUT_ACCESS_KEY};
 use futures_util::future::join_all;
 use serde_json::json;
 use sim::cluster::{Cluster, on_one_thread};

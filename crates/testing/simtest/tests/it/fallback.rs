@@ -1,8 +1,8 @@
 //! Puts with 4+2 fall back to copies while servers are missing, and become stripes later.
 
-use api::endpoints::REPAIRS;
-use api::endpoints::requests::Nothing;
-use api::repair::DataReport;
+use admin_api::endpoints::REPAIRS;
+use admin_api::endpoints::requests::Nothing;
+use admin_api::repair::DataReport;
 use bytes::Bytes;
 use client::s3::S3Path;
 use domain::change::{Change, PutObject};

@@ -2,7 +2,7 @@
 
 use std::panic::AssertUnwindSafe;
 
-use api::offsite::{self, BackupRequest};
+use admin_api::recovery::offsite::{self, BackupRequest};
 use bootstrap::seal::{Purpose, Sealer};
 use bytes::Bytes;
 use membership::admission::{Request, RootKey};

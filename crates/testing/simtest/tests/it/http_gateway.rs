@@ -1,6 +1,6 @@
 //! The native API of a gateway behind the production HTTP server, with connections in memory.
 
-use api::keys::Rotation;
+use admin_api::keys::Rotation;
 use bootstrap::Secret;
 use client::Stream;
 use sim::cluster::{BEGIN_MS, Cluster};

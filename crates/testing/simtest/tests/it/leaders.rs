@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use api::admin::ClusterStatus;
-use api::repair::DataState;
-use api::warning::WarningCode;
+use admin_api::repair::DataState;
+use admin_api::status::ClusterStatus;
+use admin_api::status::warning::WarningCode;
 use coord::{Coordinator, Leader};
 use sim::cluster::{Cluster, on_one_thread};
 use sim::directory::Directory;
@@ -101,7 +101,7 @@ fn late_third_copy_is_reduced_only_after_some_seconds() {
         pass(10).await;
         let (gateway, node) = (ProcessId::GATEWAY, ProcessId::Node(0));
         cluster.network().set_cut(gateway, node, true);
-        let pause = api::repair::RepairChange {
+        let pause = admin_api::repair::RepairChange {
             paused: Some(domain::record::Paused::All),
             rate: None,
         };

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use api::admin::CoordChange;
+use admin_api::status::CoordChange;
 use sim::cluster::{Cluster, META, on_one_thread};
 use sim::directory::Directory;
 use sim::options::Options;
@@ -68,7 +68,7 @@ fn store_is_recovered_from_one_coordinator() {
 
 async fn recover_survivor(cluster: &Cluster) {
     let who = ProcessId::Coordinator(SURVIVOR);
-    let disk: Arc<dyn api::Disk> = Arc::new(cluster.power().disk(who).clone());
+    let disk: Arc<dyn platform::Disk> = Arc::new(cluster.power().disk(who).clone());
     let settings = consensus::Settings::simulated(META);
     let own = Directory::name_of_coordinator(SURVIVOR);
     let now_ms = cluster.clock().wall_ms();

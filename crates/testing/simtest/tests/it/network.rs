@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::sync::Mutex;
+use platform::sync::Mutex;
 use sim::network::Network;
 use sim::process_id::ProcessId;
 use sim::recorder::Recorder;

@@ -1,7 +1,7 @@
 //! A server that has missed a change of the keys does not respond from its old ones.
 
-use api::keys::{NewAccessKey, Rotation};
-use api::kms::KeyChange;
+use admin_api::keys::{NewAccessKey, Rotation};
+use api::key_change::KeyChange;
 use client::NativeError;
 use client::s3::S3Path;
 use coord::Coordinator;

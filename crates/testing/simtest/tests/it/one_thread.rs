@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::repair::CheckState;
+use admin_api::repair::CheckState;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use meta::Tables;

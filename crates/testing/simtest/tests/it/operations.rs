@@ -38,10 +38,10 @@ mod votes;
 
 use std::ops::Range;
 
-use api::admin::ClusterStatus;
-use api::data_health::HealthCode;
-use api::servers::ServerRole;
-use api::warning::{Warning, WarningCode};
+use admin_api::status::ClusterStatus;
+use admin_api::status::data_health::HealthCode;
+use admin_api::status::servers::ServerRole;
+use admin_api::status::warning::{Warning, WarningCode};
 use http::Method;
 use sim::configs::SERVER_DIR;
 use sim::process_id::ProcessId::Server;

@@ -1,9 +1,9 @@
 //! The copies, connections and memory of a put do not grow with the number of disks, and it waits
 //! neither for a stopped server nor for slow clients.
 
+use admin_api::endpoints::PUT_ACCESS_KEY;
+use admin_api::keys::NewAccessKey;
 use api::ChunkStore;
-use api::endpoints::PUT_ACCESS_KEY;
-use api::keys::NewAccessKey;
 use bytes::Bytes;
 use client::Payload;
 use client::s3::S3Path;

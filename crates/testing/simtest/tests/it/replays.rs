@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use api::Disk;
 use bytes::Bytes;
 use consensus::snapshot::state_hash;
 use consensus::{BackupMerge, Group, Settings};
@@ -14,6 +13,7 @@ use domain::record::ObjectName;
 use domain::version::Deletion;
 use domain::{BucketName, ClassId, ObjectKey};
 use meta::{Command, Reply, Table, Tables};
+use platform::Disk;
 use sim::cluster::on_one_thread;
 use sim::random::Random;
 use simio::entropy::first_seed;

@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use api::Disk;
-use api::endpoints::STATUS;
-use api::warning::WarningCode;
+use admin_api::endpoints::STATUS;
+use admin_api::status::warning::WarningCode;
 use consensus::{Group, LOST_CHANGES_FILE};
 use http::Method;
+use platform::Disk;
 use sim::agreement::Expected;
 use sim::cluster::{Cluster, on_one_thread};
 use sim::configs::SERVER_DIR;
@@ -127,7 +127,7 @@ fn copy_metadata(cluster: &Cluster, nth: usize) -> Vec<(PathBuf, Vec<u8>)> {
         .into_iter()
         .filter(|path| path.starts_with(Path::new(SERVER_DIR).join("meta")));
     files
-        .map(|path| (path.clone(), api::disk::read(disk, &path).unwrap()))
+        .map(|path| (path.clone(), platform::disk::read(disk, &path).unwrap()))
         .collect()
 }
 
@@ -137,6 +137,6 @@ fn set_back(cluster: &Cluster, nth: usize, copy: Vec<(PathBuf, Vec<u8>)>) {
     disk.remove_all(&Path::new(SERVER_DIR).join("meta"))
         .unwrap();
     for (path, bytes) in copy {
-        api::disk::replace(disk, &path, &bytes).unwrap();
+        platform::disk::replace(disk, &path, &bytes).unwrap();
     }
 }

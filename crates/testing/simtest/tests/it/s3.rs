@@ -38,12 +38,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::Clock;
-use api::keys::NewAccessKey;
+use admin_api::keys::NewAccessKey;
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderName, HeaderValue, Request, Response};
 use bootstrap::audit::Audit;
+use platform::Clock;
 use s3::cluster::{Cluster, ObjectLookup};
 use s3::service::{MIN_PART_BYTES, S3Service, Settings, router};
 use s3::store::Attribute;

@@ -2,12 +2,12 @@
 
 use std::ops::Range;
 
-use api::Disk;
-use api::endpoints::RECOVER;
-use api::endpoints::requests::Nothing;
-use api::recovery::{RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoverySource};
+use admin_api::endpoints::RECOVER;
+use admin_api::endpoints::requests::Nothing;
+use admin_api::recovery::{RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoverySource};
 use bootstrap::Secret;
 use http::Method;
+use platform::Disk;
 use server::config::ClusterConfig;
 use server::{Exit, Peers};
 use sim::cluster::{Cluster, on_one_thread};

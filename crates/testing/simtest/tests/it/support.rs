@@ -3,8 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use api::admin::ClusterStatus;
-use api::repair::DataState;
+use admin_api::repair::DataState;
+use admin_api::status::ClusterStatus;
 use bytes::Bytes;
 use coord::Coordinator;
 use domain::change::Precondition;

@@ -50,7 +50,19 @@ const WALLS: &[Wall] = &[
         remedy: ELSEWHERE,
     },
     Wall {
-        inside: "api",
+        inside: "dn",
+        absent: &["admin-api", "admin_api"],
+        why: "the crates that store data do not depend on the admin API",
+        remedy: "Return a value, and convert it to a message in a higher crate.",
+    },
+    without_sockets("platform"),
+    without_sockets("api"),
+    without_sockets("admin-api"),
+];
+
+const fn without_sockets(inside: &'static str) -> Wall {
+    Wall {
+        inside,
         absent: &[
             "tokio::net",
             "hyper",
@@ -59,10 +71,10 @@ const WALLS: &[Wall] = &[
             "std::net",
             "std::fs",
         ],
-        why: "api uses no sockets",
+        why: "the crates of interfaces open no sockets and no files",
         remedy: ELSEWHERE,
-    },
-];
+    }
+}
 
 /// Libraries that only one crate may use, and this crate.
 const CONFINED: &[(&str, &str)] = &[
@@ -90,17 +102,17 @@ const REAL: &[&str] = &[
 
 /// The names through which code would reach those resources directly, and the trait to use instead.
 const SEAMS: &[(&str, &str)] = &[
-    ("std::fs", "`api::Disk`"),
-    ("tokio::fs", "`api::Disk`"),
-    ("std::time::Instant", "`api::Clock`"),
-    ("SystemTime::now", "`api::Clock`"),
-    ("getrandom", "`api::Entropy`"),
+    ("std::fs", "`platform::Disk`"),
+    ("tokio::fs", "`platform::Disk`"),
+    ("std::time::Instant", "`platform::Clock`"),
+    ("SystemTime::now", "`platform::Clock`"),
+    ("getrandom", "`platform::Entropy`"),
 ];
 
-/// Lock types whose locking order the tests cannot check, unlike those of `api::sync`. Each comes
+/// Lock types whose locking order the tests cannot check, unlike those of `platform::sync`. Each comes
 /// with the files that may use it anyway, mostly because they need a `Condvar`.
 const UNCHECKED_LOCKS: &[(&[&str], &[&str])] = &[
-    (&["tokio::sync", "watch"], &["api/src/sync/watch.rs"]),
+    (&["tokio::sync", "watch"], &["platform/src/sync/watch.rs"]),
     (&["borrow_watched"], &["consensus/src/raft/metrics.rs"]),
     (
         &["parking_lot"],
@@ -217,7 +229,7 @@ fn unchecked_locks(tree: &Tree) -> Vec<Finding> {
                         &source.path,
                         number,
                         what,
-                        "Use `api::sync`.",
+                        "Use `platform::sync`.",
                     ));
                 }
             }
@@ -268,7 +280,7 @@ mod tests {
         let text = "//! Docs.\nuse tokio::sync::{mpsc, watch};\n";
         let files = [
             ("crates/dn/src/a.rs", text),
-            ("crates/api/src/sync/watch.rs", text),
+            ("crates/platform/src/sync/watch.rs", text),
         ];
         assert_eq!(
             whats(&planted(&[], &files)),

@@ -1,15 +1,15 @@
 //! The buckets of `kvfs apply`, and their settings.
 
-use anyhow::{Context, Result};
-use api::AdminError;
-use api::compression::{NewCompression, WhichCompression};
-use api::endpoints::requests::WhichBucket;
-use api::endpoints::{
+use admin_api::AdminError;
+use admin_api::buckets::compression::{NewCompression, WhichCompression};
+use admin_api::buckets::history::{HistoryChange, HistoryReport};
+use admin_api::buckets::usage::QuotaJson;
+use admin_api::endpoints::requests::WhichBucket;
+use admin_api::endpoints::{
     CHANGE_HISTORY, CHANGE_NAMED_KEYS, COMPRESSION, HISTORY, NAMED_KEYS, SET_COMPRESSION, SET_QUOTA,
 };
-use api::history::{HistoryChange, HistoryReport};
-use api::kms::KeyChange;
-use api::usage::QuotaJson;
+use anyhow::{Context, Result};
+use api::key_change::KeyChange;
 use client::s3::S3Path;
 use client::{NativeError, S3};
 use domain::BucketName;

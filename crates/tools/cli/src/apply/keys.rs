@@ -3,16 +3,16 @@
 
 use std::path::{Path, PathBuf};
 
+use admin_api::endpoints::requests::{AccessKeySwitch, Nothing};
+use admin_api::endpoints::{ALL_KEYS, PUT_ACCESS_KEY, SWITCH_ACCESS_KEY};
+use admin_api::keys::NewAccessKey;
 use anyhow::{Context, Result, ensure};
-use api::Clock;
-use api::endpoints::requests::{AccessKeySwitch, Nothing};
-use api::endpoints::{ALL_KEYS, PUT_ACCESS_KEY, SWITCH_ACCESS_KEY};
-use api::keys::NewAccessKey;
 use bootstrap::SystemClock;
 use client::ErrorCode;
 use client::iam::Node;
 use domain::secret::refuse_placeholder;
 use domain::timestamp::{parse_rfc3339, rfc3339};
+use platform::Clock;
 use serde::Deserialize;
 
 use super::policy::Policy;

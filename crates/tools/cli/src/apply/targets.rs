@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use admin_api::AdminErrorKind;
+use admin_api::buckets::history::{NewTarget, SiteRule, Target, TargetKind, WhichTarget};
+use admin_api::endpoints::requests::{ExistingRules, Nothing};
+use admin_api::endpoints::{PUT_SITE_RULE, PUT_TARGET, REMOVE_SITE_RULE, SITE_RULES, TARGETS};
 use anyhow::{Context, Result, ensure};
-use api::AdminErrorKind;
-use api::endpoints::requests::{ExistingRules, Nothing};
-use api::endpoints::{PUT_SITE_RULE, PUT_TARGET, REMOVE_SITE_RULE, SITE_RULES, TARGETS};
-use api::history::{NewTarget, SiteRule, Target, TargetKind, WhichTarget};
 
 use super::file::File;
 use super::values::Limit;

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use admin_api::buckets::history::{Target, TargetKind};
 use anyhow::{Result, ensure};
-use api::history::{Target, TargetKind};
 use s3::iam::targets::SiteAddress;
 use serde::Deserialize;
 
@@ -29,7 +29,7 @@ pub(super) struct WantedTarget {
     pub all_buckets: Limit<AllBuckets>,
     #[serde(default, deserialize_with = "values::removable")]
     ca: Limit<PathBuf>,
-    /// The certificates in the file `ca`, in the form of [`api::history::NewTarget::ca`].
+    /// The certificates in the file `ca`, in the form of [`admin_api::buckets::history::NewTarget::ca`].
     #[serde(skip)]
     pub certificates: Option<String>,
     /// The token of a webhook or a broker, or the access key as `ID:SECRET`.

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
+use admin_api::AdminError;
 use anyhow::{Context, Result, ensure};
-use api::AdminError;
 use clap::Args;
 use offsite::{CheckDepth, CheckReport, Repository};
 use serde::Serialize;

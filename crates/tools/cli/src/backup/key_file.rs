@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use admin_api::recovery::offsite::KeyFile;
 use anyhow::Result;
-use api::offsite::KeyFile;
 use bootstrap::BackupKey;
 
 use crate::errors::WrongUsage;

@@ -4,8 +4,8 @@
 use std::io::{self, Write};
 use std::path::Path;
 
+use admin_api::AdminError;
 use anyhow::{Context, Result, ensure};
-use api::AdminError;
 use bootstrap::seal::Sealer;
 use bootstrap::{BackupKey, Secret};
 use domain::plural::counted_as;

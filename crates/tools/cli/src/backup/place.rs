@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
-use api::{Clock, Disk};
 use bootstrap::text::variable;
 use bootstrap::{BackupKey, RealDisk, SystemClock, SystemEntropy};
 use clap::Args;
 use offsite::{BackupTarget, Context, DirectoryTarget, FileName, PointSelector, Repository};
+use platform::{Clock, Disk};
 use recovery::Workspace;
 use transfer::remote::Credentials;
 
@@ -171,7 +171,7 @@ pub(crate) fn add_scratch_dir_in(
     // Remove the directory on a signal too, because it can contain the names of all objects.
     let path = scratch.path().to_owned();
     let on_signal = transfer::files::Unfinished::new(async move {
-        api::workers::blocking(|| fs::remove_dir_all(path)).ok();
+        platform::workers::blocking(|| fs::remove_dir_all(path)).ok();
     });
     Ok((scratch, lock, on_signal))
 }

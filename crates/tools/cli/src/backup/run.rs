@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::AdminError;
 use anyhow::{Result, bail, ensure};
-use api::AdminError;
 use bootstrap::{SystemClock, durations, shutdown, sizes};
 use clap::Args;
 use client::{Http, HttpAdmin};

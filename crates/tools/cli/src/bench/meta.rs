@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow, bail};
-use api::sync::Mutex;
 use api::{MetaError, Metadata};
 use bytes::Bytes;
 use client::{HttpMetadata, Native};
@@ -25,6 +24,7 @@ use domain::view::ClusterView;
 use domain::{BucketName, ChunkId, ClassId, Crc32c, LogPosition, ObjectKey};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::HeaderMap;
+use platform::sync::Mutex;
 use serde::Serialize;
 use tokio::task::JoinSet;
 

@@ -17,12 +17,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
-use api::sync::Mutex;
 use bytes::Bytes;
 use client::Native;
 use futures_util::{StreamExt, stream};
 use hdrhistogram::Histogram;
 use http::HeaderMap;
+use platform::sync::Mutex;
 use serde::Serialize;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

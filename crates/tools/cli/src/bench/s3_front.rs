@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use admin_api::keys::NewAccessKey;
 use anyhow::{Result, anyhow, ensure};
-use api::keys::NewAccessKey;
-use api::{ChunkStore, Clock};
+use api::ChunkStore;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use bootstrap::seal::Sealer;
@@ -17,6 +17,7 @@ use domain::sigv4::{AccessKey, Unsigned};
 use domain::view::NodeView;
 use http::{Method, Request, StatusCode};
 use objects::Objects;
+use platform::Clock;
 use s3::cluster::Cluster;
 use s3::service::{S3Service, Settings, router};
 use serde::Serialize;

@@ -6,9 +6,9 @@
 
 use std::io::Write;
 
+use admin_api::AdminError;
+use admin_api::buckets::summary::{BucketSummary, Holder, HolderKind, Reach};
 use anyhow::{Context, Result, bail};
-use api::AdminError;
-use api::summary::{BucketSummary, Holder, HolderKind, Reach};
 use clap::Args;
 use client::NativeError;
 use http::StatusCode;

@@ -1,7 +1,7 @@
 //! `kvfs mb` and `kvfs rb`, which are also `kvfs bucket create` and `kvfs bucket remove`.
 
+use admin_api::AdminError;
 use anyhow::{Result, ensure};
-use api::AdminError;
 use clap::Args;
 use client::native::check_bucket;
 use client::s3::S3Path;

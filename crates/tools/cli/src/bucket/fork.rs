@@ -3,11 +3,11 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use admin_api::buckets::forks::{ForkReport, ForkState, NewFork};
+use admin_api::endpoints::requests::WhichBucket;
+use admin_api::endpoints::{CANCEL_FORK, FORKS, START_FORK};
+use admin_api::{AdminCode, AdminError};
 use anyhow::{Context, Result, bail};
-use api::endpoints::requests::WhichBucket;
-use api::endpoints::{CANCEL_FORK, FORKS, START_FORK};
-use api::forks::{ForkReport, ForkState, NewFork};
-use api::{AdminCode, AdminError};
 use clap::Args;
 use client::HttpAdmin;
 use domain::BucketName;

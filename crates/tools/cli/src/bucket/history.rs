@@ -3,10 +3,10 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use admin_api::buckets::history::{GivingUp, HistoryChange, HistoryReport};
+use admin_api::endpoints::requests::WhichBucket;
+use admin_api::endpoints::{CHANGE_HISTORY, HISTORY};
 use anyhow::Result;
-use api::endpoints::requests::WhichBucket;
-use api::endpoints::{CHANGE_HISTORY, HISTORY};
-use api::history::{GivingUp, HistoryChange, HistoryReport};
 use bootstrap::durations::HistoryLength;
 use clap::Args;
 use domain::BucketName;

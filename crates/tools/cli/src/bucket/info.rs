@@ -3,9 +3,9 @@
 
 use std::io::{self, Write};
 
+use admin_api::buckets::summary::{BucketBrief, BucketPage, BucketSummary, Holder, HolderKind};
+use admin_api::endpoints::BUCKETS;
 use anyhow::Result;
-use api::endpoints::BUCKETS;
-use api::summary::{BucketBrief, BucketPage, BucketSummary, Holder, HolderKind};
 use clap::Args;
 
 use crate::output::Column::Left;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use api::Clock;
 use bootstrap::{SystemClock, durations};
 use clap::Args;
+use platform::Clock;
 use s3::wire::lifecycle::{DAY_MS, Expire, Filter, Rule};
 use serde::Serialize;
 use transfer::files::Objects;

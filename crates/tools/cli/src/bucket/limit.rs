@@ -1,8 +1,8 @@
 //! `kvfs bucket limit`: the maximum number of buckets for each account.
 
+use admin_api::buckets::usage::{BucketLimit, UsageQuery};
+use admin_api::endpoints::{SET_BUCKET_LIMIT, USAGE};
 use anyhow::Result;
-use api::endpoints::{SET_BUCKET_LIMIT, USAGE};
-use api::usage::{BucketLimit, UsageQuery};
 use clap::Args;
 
 use crate::session::Session;

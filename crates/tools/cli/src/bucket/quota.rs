@@ -1,9 +1,9 @@
 //! `kvfs bucket quota`: the limits on the contents of a bucket.
 
+use admin_api::buckets::usage::{BucketUsage, QuotaJson, UsageQuery};
+use admin_api::endpoints::requests::WhichBucket;
+use admin_api::endpoints::{SET_QUOTA, USAGE};
 use anyhow::{Context, Result};
-use api::endpoints::requests::WhichBucket;
-use api::endpoints::{SET_QUOTA, USAGE};
-use api::usage::{BucketUsage, QuotaJson, UsageQuery};
 use bootstrap::sizes;
 use clap::Args;
 use client::HttpAdmin;

@@ -4,16 +4,16 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail, ensure};
-use api::AdminError;
-use api::bucket_policy::{RewriteReport, RewriteState};
-use api::compression::WhichCompression;
-use api::endpoints::requests::WhichBucket;
-use api::endpoints::{
+use admin_api::AdminError;
+use admin_api::buckets::compression::WhichCompression;
+use admin_api::buckets::storage_policy::{RewriteReport, RewriteState};
+use admin_api::endpoints::requests::WhichBucket;
+use admin_api::endpoints::{
     COMPRESSION, FOOTPRINT, REWRITE, REWRITE_PLAN, START_COMPRESSING_REWRITE, START_REWRITE,
     STOP_REWRITE,
 };
-use api::space::{RewritePlan, WhichRewrite};
+use admin_api::status::space::{RewritePlan, WhichRewrite};
+use anyhow::{Result, anyhow, bail, ensure};
 use clap::Args;
 use client::HttpAdmin;
 use domain::BucketName;

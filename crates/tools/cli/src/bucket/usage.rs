@@ -2,9 +2,9 @@
 
 use std::io::{self, Write};
 
+use admin_api::buckets::usage::{BucketUsage, UsageQuery};
+use admin_api::endpoints::USAGE;
 use anyhow::Result;
-use api::endpoints::USAGE;
-use api::usage::{BucketUsage, UsageQuery};
 use clap::Args;
 use client::HttpAdmin;
 use serde_json::json;

@@ -1,7 +1,7 @@
 //! `kvfs bucket website`.
 
+use admin_api::buckets::summary::{HolderKind, Reach};
 use anyhow::Result;
-use api::summary::{HolderKind, Reach};
 use clap::Args;
 use s3::wire::website::Website;
 use serde::Deserialize;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use api::history::HistoryReport;
+use admin_api::buckets::history::HistoryReport;
 use bootstrap::{durations, sizes};
 use domain::encryption::{BucketEncryption, Encryption};
 use domain::plural::counted;

@@ -4,11 +4,11 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use admin_api::AdminError;
+use admin_api::endpoints::{CHECK_SERVERS, STATUS};
+use admin_api::repair::DataState;
+use admin_api::status::servers::{Check, Without};
 use anyhow::Result;
-use api::AdminError;
-use api::endpoints::{CHECK_SERVERS, STATUS};
-use api::repair::DataState;
-use api::servers::{Check, Without};
 use bootstrap::durations;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;

@@ -1,8 +1,8 @@
 //! `kvfs cluster choose`: resolves a split brain between a recovered store and its old servers.
 
+use admin_api::AdminError;
+use admin_api::recovery::{RecoveryRequest, Side};
 use anyhow::{Result, bail};
-use api::AdminError;
-use api::recovery::{RecoveryRequest, Side};
 use clap::Args;
 use serde_json::json;
 

@@ -8,15 +8,15 @@
 
 use std::fmt;
 
-use anyhow::Result;
-use api::AdminError;
-use api::admin::NodeInfo;
-use api::endpoints::requests::WhichBucket;
-use api::endpoints::{
+use admin_api::AdminError;
+use admin_api::endpoints::requests::WhichBucket;
+use admin_api::endpoints::{
     BUCKET_POLICY, FOOTPRINT, REWRITE_PLAN, SET_STORE_REDUNDANCY, STATUS, STORE_REDUNDANCY,
 };
-use api::servers::{NewRedundancy, RedundancyReport};
-use api::space::WhichRewrite;
+use admin_api::status::NodeInfo;
+use admin_api::status::servers::{NewRedundancy, RedundancyReport};
+use admin_api::status::space::WhichRewrite;
+use anyhow::Result;
 use client::HttpAdmin;
 use domain::Scheme;
 use domain::capacity::{Disk, Layout};

@@ -1,9 +1,9 @@
 //! `kvfs heartbeat`, `kvfs role`, `kvfs events` and `kvfs inspect`.
 
+use admin_api::diagnostics::{Heartbeat, MAX_PAGE_EVENTS, ObjectRecord, RoleInfo};
+use admin_api::endpoints::requests::EventPage;
+use admin_api::endpoints::{EVENTS, HEARTBEAT, ROLE};
 use anyhow::Result;
-use api::diagnostics::{Heartbeat, MAX_PAGE_EVENTS, ObjectRecord, RoleInfo};
-use api::endpoints::requests::EventPage;
-use api::endpoints::{EVENTS, HEARTBEAT, ROLE};
 use clap::Args;
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey};

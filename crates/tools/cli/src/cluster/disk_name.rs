@@ -3,9 +3,9 @@
 use std::fmt;
 use std::path::Path;
 
+use admin_api::endpoints::responses::Server;
+use admin_api::status::NodeInfo;
 use anyhow::{Result, bail};
-use api::admin::NodeInfo;
-use api::endpoints::responses::Server;
 use client::HttpAdmin;
 use membership::disk_names::DiskNames;
 use membership::names;

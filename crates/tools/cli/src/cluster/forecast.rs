@@ -1,8 +1,8 @@
 //! Predicts the effects of a drain, which moves all data away from some disks, before it begins.
 
-use api::AdminError;
-use api::endpoints::{FORECAST_DRAIN, STATUS};
-use api::repair::{DrainForecast, Leaving};
+use admin_api::AdminError;
+use admin_api::endpoints::{FORECAST_DRAIN, STATUS};
+use admin_api::repair::{DrainForecast, Leaving};
 use client::HttpAdmin;
 
 use super::servers::disk_name;

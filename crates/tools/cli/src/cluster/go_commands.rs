@@ -1,9 +1,9 @@
 //! Accepts the commands of the *Go version*, an older program with the same name and purpose, and
 //! maps them to their equivalents here. `--help` does not list them.
 
+use admin_api::AdminError;
+use admin_api::endpoints::{COLLECT_GARBAGE, STATUS};
 use anyhow::{Result, bail};
-use api::AdminError;
-use api::endpoints::{COLLECT_GARBAGE, STATUS};
 use clap::{Args, Subcommand};
 
 use crate::cluster::repair::{Plan, Repair};

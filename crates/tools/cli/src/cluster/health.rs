@@ -2,9 +2,9 @@
 
 use std::io::{self, Write};
 
-use api::health::HealthSummary;
-use api::repair::DataReport;
-use api::warning::Step;
+use admin_api::repair::DataReport;
+use admin_api::status::health::HealthSummary;
+use admin_api::status::warning::Step;
 
 use crate::output::terminal::OneLine;
 

@@ -4,10 +4,10 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use admin_api::AdminError;
+use admin_api::endpoints::CHANGE_MEMBERS;
+use admin_api::status::{CoordChange, CoordInfo};
 use anyhow::{Result, anyhow, bail};
-use api::AdminError;
-use api::admin::{CoordChange, CoordInfo};
-use api::endpoints::CHANGE_MEMBERS;
 use clap::Subcommand;
 use client::HttpAdmin;
 

@@ -4,13 +4,13 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
-use api::admin::{ClusterStatus, NodeInfo};
-use api::endpoints::requests::{NodeDrain, NodeLoss, NodeMove, WhichNode};
-use api::endpoints::{
+use admin_api::endpoints::requests::{NodeDrain, NodeLoss, NodeMove, WhichNode};
+use admin_api::endpoints::{
     ADD_NODE, DRAIN_NODE, LABEL_NODE, LOSE_NODE, MOVE_NODE, REMOVE_NODE, REPLACE_NODE, STATUS,
 };
-use api::warning::{Warning, WarningCode};
+use admin_api::status::warning::{Warning, WarningCode};
+use admin_api::status::{ClusterStatus, NodeInfo};
+use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
 use client::HttpAdmin;
 use domain::registry::{NodeLabels, NodeState};
@@ -229,7 +229,7 @@ async fn node_replace(session: &mut Session<'_>, addr: &str, force: bool) -> Res
             .iter()
             .filter(|node| node.addr == addr || node.name == addr);
         if named.any(super::replace::drops_copies) {
-            bail!(api::AdminError::Conflict(format!(
+            bail!(admin_api::AdminError::Conflict(format!(
                 "the old directory of {addr} may have the last copies of some objects. Nothing was \
                  changed: bring it back, or accept this with --force"
             )));

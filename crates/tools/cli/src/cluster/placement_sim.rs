@@ -16,8 +16,8 @@ mod layout;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use admin_api::endpoints::STATUS;
 use anyhow::{Result, ensure};
-use api::endpoints::STATUS;
 use clap::Args;
 use domain::placement::topology::{PlacementRequest, Site, place};
 use serde::Serialize;

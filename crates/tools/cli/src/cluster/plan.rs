@@ -3,8 +3,8 @@
 
 use std::io::{self, Write};
 
+use admin_api::status::space::SpaceReport;
 use anyhow::{Context, Result, ensure};
-use api::space::SpaceReport;
 use bootstrap::sizes;
 use clap::Args;
 use dn::free_space::FreeSpace;
@@ -182,7 +182,7 @@ fn parse_server(text: &str) -> Result<Server> {
 }
 
 fn empty_disk(server: usize, size: u64) -> Disk {
-    let reserve = FreeSpace::new(None).reserve(api::disk::Space {
+    let reserve = FreeSpace::new(None).reserve(platform::disk::Space {
         free: size,
         total: size,
         free_inodes: u64::MAX,

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use admin_api::AdminError;
+use admin_api::endpoints::{CHECK_SERVERS, LOCAL_STATUS};
+use admin_api::status::servers::{Check, LocalStatus, Without};
 use anyhow::{Result, bail};
-use api::AdminError;
-use api::endpoints::{CHECK_SERVERS, LOCAL_STATUS};
-use api::servers::{Check, LocalStatus, Without};
 use bootstrap::durations;
 use clap::Args;
 use client::HttpAdmin;
@@ -116,7 +116,7 @@ fn awaited<'a>(status: &'a LocalStatus, check: &'a Check) -> Option<&'a String> 
 
 #[cfg(test)]
 mod tests {
-    use api::servers::ServerState;
+    use admin_api::status::servers::ServerState;
 
     use super::*;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::AdminError;
 use anyhow::Result;
-use api::AdminError;
 use bootstrap::{SystemClock, durations};
 use clap::Args;
 use client::{Http, HttpRequest};

@@ -10,21 +10,21 @@ mod from_target;
 use std::io::{self, Write};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
-use api::admin::NodeInfo;
-use api::endpoints::requests::{Force, NodeLoss, Nothing, WhichNode};
-use api::endpoints::{
+use admin_api::endpoints::requests::{Force, NodeLoss, Nothing, WhichNode};
+use admin_api::endpoints::{
     AUDIT_HOLD, CHANGE_NAMED_KEYS, HOLD, LOSE_NODE, RECOVER, RELEASE_HOLD, REPLACE_NODE, STATUS,
 };
-use api::kms::KeyChange;
-use api::meta_admin::InventoryCheckState;
-use api::pass::PassKind;
-use api::recovery::{
+use admin_api::recovery::meta_admin::InventoryCheckState;
+use admin_api::recovery::restore::RestoreOptions;
+use admin_api::recovery::{
     HistoryName, RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoverySource,
     RecoveryState,
 };
-use api::restore::RestoreOptions;
-use api::{AdminError, AdminErrorKind};
+use admin_api::status::NodeInfo;
+use admin_api::{AdminError, AdminErrorKind};
+use anyhow::{Context, Result, bail, ensure};
+use api::key_change::KeyChange;
+use api::pass::PassKind;
 use clap::Args;
 use domain::hold::HoldCause;
 use domain::plural::counted;
@@ -390,7 +390,7 @@ async fn give_up_failed_disks(admin: &client::HttpAdmin, plan: &mut RecoveryPlan
 
 /// Repeats a request while the servers are starting.
 async fn retry<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
-    api::retry::retry(attempt, |error, failures| {
+    platform::retry::retry(attempt, |error, failures| {
         let is_before_timeout = failures.elapsed < RESTART_TIMEOUT;
         if is_before_timeout {
             Ok(POLL_INTERVAL)

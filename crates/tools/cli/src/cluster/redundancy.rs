@@ -1,8 +1,8 @@
 //! `kvfs cluster redundancy`.
 
+use admin_api::endpoints::{SET_STORE_REDUNDANCY, STORE_REDUNDANCY};
+use admin_api::status::servers::NewRedundancy;
 use anyhow::Result;
-use api::endpoints::{SET_STORE_REDUNDANCY, STORE_REDUNDANCY};
-use api::servers::NewRedundancy;
 use clap::Args;
 use domain::redundancy::StoreRedundancy;
 

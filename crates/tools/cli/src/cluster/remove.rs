@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
+use admin_api::endpoints::requests::{NodeDrain, NodeLoss, WhichNode};
+use admin_api::endpoints::responses::{Listing, Server};
+use admin_api::endpoints::{COLLECT_GARBAGE, DRAIN_NODE, LOSE_NODE, REMOVE_NODE, STATUS};
+use admin_api::status::NodeInfo;
+use admin_api::status::warning::WarningCode;
+use admin_api::{AdminCode, AdminError, AdminErrorKind};
 use anyhow::{Result, bail};
-use api::admin::NodeInfo;
-use api::endpoints::requests::{NodeDrain, NodeLoss, WhichNode};
-use api::endpoints::responses::{Listing, Server};
-use api::endpoints::{COLLECT_GARBAGE, DRAIN_NODE, LOSE_NODE, REMOVE_NODE, STATUS};
-use api::warning::WarningCode;
-use api::{AdminCode, AdminError, AdminErrorKind};
 use clap::Args;
 use client::HttpAdmin;
 use domain::view::Health;

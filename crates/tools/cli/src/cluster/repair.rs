@@ -3,10 +3,10 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use admin_api::endpoints::requests::Most;
+use admin_api::endpoints::{CHANGE_REPAIRS, CHECK_DATA, PLAN_REPAIRS, RUN_REPAIRS, STATUS};
+use admin_api::repair::{CheckState, DataReport, RepairChange, RepairPlan, RepairRun, WhatIf};
 use anyhow::{Result, bail};
-use api::endpoints::requests::Most;
-use api::endpoints::{CHANGE_REPAIRS, CHECK_DATA, PLAN_REPAIRS, RUN_REPAIRS, STATUS};
-use api::repair::{CheckState, DataReport, RepairChange, RepairPlan, RepairRun, WhatIf};
 use bootstrap::sizes;
 use clap::{Args, Subcommand};
 use domain::record::Paused;

@@ -1,12 +1,12 @@
 //! `kvfs cluster replace`: accepts the empty disks of a server as new, and declares its missing
 //! disks lost. `kvfs disk replace` does the same for one disk.
 
+use admin_api::endpoints::requests::{NodeDrain, NodeLoss, WhichNode};
+use admin_api::endpoints::responses::{DiskCondition, DiskSwap, Mount, Server};
+use admin_api::endpoints::{ADD_NODE, DRAIN_NODE, LOSE_NODE, REPLACE_NODE};
+use admin_api::status::{NodeInfo, WrongDirectory};
+use admin_api::{AdminError, AdminErrorKind};
 use anyhow::{Result, bail};
-use api::admin::{NodeInfo, WrongDirectory};
-use api::endpoints::requests::{NodeDrain, NodeLoss, WhichNode};
-use api::endpoints::responses::{DiskCondition, DiskSwap, Mount, Server};
-use api::endpoints::{ADD_NODE, DRAIN_NODE, LOSE_NODE, REPLACE_NODE};
-use api::{AdminError, AdminErrorKind};
 use clap::Args;
 use client::HttpAdmin;
 use membership::advice::{LAST_COPIES, replacement};

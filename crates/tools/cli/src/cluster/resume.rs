@@ -5,8 +5,8 @@ mod choice;
 
 use std::io::{self, Write};
 
+use admin_api::recovery::restore::Resumed;
 use anyhow::Result;
-use api::restore::Resumed;
 use clap::Args;
 
 use self::choice::{RollbackFlags, choice_name, show_choice};
@@ -40,7 +40,7 @@ impl Resume {
         let pending = store.pending_rollback().await?;
         self.choice.check(&store, self.force).await?;
 
-        let request = api::restore::Resume {
+        let request = admin_api::recovery::restore::Resume {
             choice: self.choice.chosen(),
             force: self.force,
         };

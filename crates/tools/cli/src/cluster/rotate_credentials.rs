@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::Duration;
 
+use admin_api::AdminError;
+use admin_api::endpoints::requests::Nothing;
+use admin_api::keys::credentials::{PROGRESS, ROTATE, Rotated};
 use anyhow::{Context, Result, ensure};
-use api::AdminError;
-use api::credentials::{PROGRESS, ROTATE, Rotated};
-use api::endpoints::requests::Nothing;
 use clap::Args;
 use membership::secret_proof::Prover;
 use tokio::time::Instant;

@@ -2,11 +2,11 @@
 
 use std::io::{self, Write};
 
+use admin_api::AdminError;
+use admin_api::endpoints::LOCAL_STATUS;
+use admin_api::status::NodeInfo;
+use admin_api::status::servers::{Loss, ServerRole, ServerState};
 use anyhow::Result;
-use api::AdminError;
-use api::admin::NodeInfo;
-use api::endpoints::LOCAL_STATUS;
-use api::servers::{Loss, ServerRole, ServerState};
 use domain::registry::NodeState;
 
 use crate::output::Column::{Left, Right};

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, Write};
 
+use admin_api::endpoints::{META_INFO, STATUS};
+use admin_api::keys::kms::NamedKeys;
+use admin_api::repair::{DataReport, DataState};
+use admin_api::status::data_health::HealthCode;
+use admin_api::status::health::HealthSummary;
+use admin_api::status::warning::WarningCode;
+use admin_api::status::{ClusterStatus, NodeInfo};
 use anyhow::Result;
-use api::admin::{ClusterStatus, NodeInfo};
-use api::data_health::HealthCode;
-use api::endpoints::{META_INFO, STATUS};
-use api::health::HealthSummary;
-use api::kms::NamedKeys;
 use api::pass::{Pass, PassKind};
-use api::repair::{DataReport, DataState};
-use api::warning::WarningCode;
 use clap::Args;
 use domain::plural::counted;
 

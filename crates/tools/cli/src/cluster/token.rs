@@ -5,10 +5,10 @@ mod settings_file;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use admin_api::AdminError;
+use admin_api::endpoints::responses::Server;
+use admin_api::endpoints::{LOCAL_STATUS, SERVER_SETTINGS};
 use anyhow::{Context, Result, bail};
-use api::AdminError;
-use api::endpoints::responses::Server;
-use api::endpoints::{LOCAL_STATUS, SERVER_SETTINGS};
 use bootstrap::seal::SealError;
 use bootstrap::text::variable;
 use bootstrap::{Secret, text};

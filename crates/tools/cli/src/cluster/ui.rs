@@ -5,12 +5,12 @@
 
 use std::sync::Arc;
 
+use admin_api::keys::sign_on::sign_in_signature;
 use anyhow::{Result, bail};
-use api::Clock;
-use api::sign_on::sign_in_signature;
 use bootstrap::SystemClock;
 use client::{Http, HttpRequest};
 use http::Method;
+use platform::Clock;
 use serde::Deserialize;
 use serde_json::json;
 

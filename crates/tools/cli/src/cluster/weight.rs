@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use api::admin::NodeInfo;
+use admin_api::status::NodeInfo;
 use domain::registry::NodeState;
 
 /// A weight causes a warning if it is more than this factor away from the weight that fits the

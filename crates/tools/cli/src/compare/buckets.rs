@@ -3,12 +3,12 @@
 
 use std::fmt::Debug;
 
+use admin_api::buckets::compression::WhichCompression;
+use admin_api::buckets::summary::BucketPage;
+use admin_api::buckets::usage::{BucketUsage, QuotaJson, UsageQuery};
+use admin_api::endpoints::requests::WhichBucket;
+use admin_api::endpoints::{BUCKETS, COMPRESSION, HISTORY, USAGE};
 use anyhow::Result;
-use api::compression::WhichCompression;
-use api::endpoints::requests::WhichBucket;
-use api::endpoints::{BUCKETS, COMPRESSION, HISTORY, USAGE};
-use api::summary::BucketPage;
-use api::usage::{BucketUsage, QuotaJson, UsageQuery};
 use client::{HttpAdmin, S3};
 use domain::BucketName;
 use futures_util::{StreamExt, stream};

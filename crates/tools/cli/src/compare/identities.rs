@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use admin_api::endpoints::{ACCOUNTS, ALL_KEYS};
 use anyhow::Result;
-use api::Clock;
-use api::endpoints::{ACCOUNTS, ALL_KEYS};
 use bootstrap::SystemClock;
 use client::HttpAdmin;
 use client::iam::Node;
 use domain::timestamp::parse_rfc3339;
 use futures_util::{StreamExt, stream};
+use platform::Clock;
 use s3::iam::DISABLED;
 
 use super::inventory::{CONCURRENCY, Fields, Inventory, Item, Kind, Value, unordered, value_of};

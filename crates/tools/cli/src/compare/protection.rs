@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_api::caller::CallerInfo;
+use admin_api::endpoints::TARGETS;
 use anyhow::Result;
-use api::caller::CallerInfo;
-use api::endpoints::TARGETS;
 use client::{Endpoint, S3};
 use futures_util::{StreamExt, stream};
 use s3::wire::replication::{Report, RuleReport};

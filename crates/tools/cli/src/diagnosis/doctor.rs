@@ -2,10 +2,10 @@
 
 use std::io::{self, Write};
 
+use admin_api::endpoints::{DOCTOR, LOCAL_STATUS};
+use admin_api::status::data_health::HealthCode;
+use admin_api::status::doctor::Finding;
 use anyhow::{Result, ensure};
-use api::data_health::HealthCode;
-use api::doctor::Finding;
-use api::endpoints::{DOCTOR, LOCAL_STATUS};
 use clap::Args;
 
 use crate::cluster::health;

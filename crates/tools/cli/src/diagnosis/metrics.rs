@@ -1,7 +1,7 @@
 //! `kvfs metrics config`.
 
+use admin_api::endpoints::SCRAPE;
 use anyhow::Result;
-use api::endpoints::SCRAPE;
 use clap::Subcommand;
 use serde_json::json;
 

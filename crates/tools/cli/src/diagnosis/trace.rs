@@ -3,10 +3,10 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use admin_api::AdminError;
+use admin_api::endpoints::{TRACE, WHY};
+use admin_api::trace::{MAX_REQUESTS, TraceQuery, TracedRequest, WhichRequest};
 use anyhow::Result;
-use api::AdminError;
-use api::endpoints::{TRACE, WHY};
-use api::trace::{MAX_REQUESTS, TraceQuery, TracedRequest, WhichRequest};
 use bootstrap::durations;
 use clap::Args;
 use domain::plural::{counted, counted_as};
@@ -72,7 +72,7 @@ impl Trace {
         let mut missing = Vec::new();
         loop {
             let trace = match (admin.query(&TRACE, &query).await, &query.after) {
-                (Err(AdminError::Unavailable(_)), Some(cursor)) => api::trace::Trace {
+                (Err(AdminError::Unavailable(_)), Some(cursor)) => admin_api::trace::Trace {
                     cursor: cursor.clone(),
                     unreachable: vec!["the store".into()],
                     ..Default::default()

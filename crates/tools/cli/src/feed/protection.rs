@@ -1,8 +1,8 @@
 //! Finds out how a bucket keeps deleted objects, and which command brings them back. A bucket can
 //! keep them as S3 versions, or in its *history*, a log of changes with the earlier objects.
 
+use admin_api::AdminError;
 use anyhow::{Result, ensure};
-use api::AdminError;
 use api::changes::ChangesPage;
 use domain::timestamp::rfc3339;
 use jiff::Timestamp;

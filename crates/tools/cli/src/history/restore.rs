@@ -9,9 +9,9 @@ mod versions;
 
 use std::time::Duration;
 
+use crate::restore_plan::{BucketRestorePlan, ChangedKeys};
 use anyhow::{Context, Result, ensure};
 use api::changes::{RevertRequest, RevertResponse};
-use api::restore_plan::{BucketRestorePlan, ChangedKeys};
 use clap::Args;
 use client::S3;
 use domain::feed::{Cursor, ONLY_RESTORES};

@@ -1,10 +1,10 @@
 //! `kvfs snapshot`: named positions in the history of a bucket, which lists its changes and keeps
 //! the earlier objects.
 
+use admin_api::buckets::history::HistoryChange;
+use admin_api::endpoints::requests::WhichBucket;
+use admin_api::endpoints::{CHANGE_HISTORY, HISTORY};
 use anyhow::Result;
-use api::endpoints::requests::WhichBucket;
-use api::endpoints::{CHANGE_HISTORY, HISTORY};
-use api::history::HistoryChange;
 use clap::Subcommand;
 use domain::BucketName;
 use serde_json::json;

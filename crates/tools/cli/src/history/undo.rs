@@ -5,8 +5,8 @@
 mod deleted;
 mod folder;
 
+use admin_api::AdminError;
 use anyhow::{Result, bail};
-use api::AdminError;
 use api::changes::{ChangeJson, RevertRequest, RevertResponse, Undone};
 use clap::Args;
 use client::{NativeError, S3};

@@ -5,10 +5,10 @@ pub(crate) mod new_target;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
+use admin_api::buckets::history::{HistoryChange, NewTarget, Target, TargetKind, WhichTarget};
+use admin_api::endpoints::requests::{Nothing, WhichBucket};
+use admin_api::endpoints::{CHANGE_HISTORY, REMOVE_TARGET, TARGETS};
 use anyhow::{Result, ensure};
-use api::endpoints::requests::{Nothing, WhichBucket};
-use api::endpoints::{CHANGE_HISTORY, REMOVE_TARGET, TARGETS};
-use api::history::{HistoryChange, NewTarget, Target, TargetKind, WhichTarget};
 use bootstrap::sizes::{self, InvalidSize};
 use clap::Subcommand;
 use domain::BucketName;

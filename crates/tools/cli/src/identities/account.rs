@@ -2,11 +2,11 @@
 
 use std::io::{self, Write};
 
+use admin_api::AdminError;
+use admin_api::endpoints::requests::{Nothing, WhichAccessKey, WhichUser};
+use admin_api::endpoints::{ACCESS_KEYS, ACCOUNTS, REMOVE_ACCESS_KEY, REMOVE_ACCOUNT};
+use admin_api::keys::AccountInfo;
 use anyhow::Result;
-use api::AdminError;
-use api::endpoints::requests::{Nothing, WhichAccessKey, WhichUser};
-use api::endpoints::{ACCESS_KEYS, ACCOUNTS, REMOVE_ACCESS_KEY, REMOVE_ACCOUNT};
-use api::keys::AccountInfo;
 use clap::Subcommand;
 use domain::usage::NATIVE_OWNER;
 use serde_json::json;

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use admin_api::AdminError;
+use admin_api::endpoints::{ACCESS_KEYS, SERVERS};
+use admin_api::keys::access_key_id;
+use admin_api::status::warning::Warning;
 use anyhow::{Error, Result};
-use api::AdminError;
-use api::endpoints::{ACCESS_KEYS, SERVERS};
-use api::keys::access_key_id;
-use api::warning::Warning;
 use bootstrap::client_file::ClientFile;
 use client::NativeError;
 use http::StatusCode;

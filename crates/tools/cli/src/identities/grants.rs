@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::Result;
-use api::endpoints::{BUCKETS, CALLER, SUMMARY};
-use api::summary::{
+use admin_api::buckets::summary::{
     BucketPage, Holder, HolderKind, MAX_HOLDERS, ObjectPermissions, Reach, WhichSummary,
 };
+use admin_api::endpoints::{BUCKETS, CALLER, SUMMARY};
+use anyhow::Result;
 use serde::Serialize;
 
 use super::iam::permissions::{self, BucketPermissions, Permission};

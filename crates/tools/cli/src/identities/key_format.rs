@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use api::Clock;
 use bootstrap::SystemClock;
 use clap::{Args, ValueEnum};
 use client::iam::Node;
 use domain::sigv4::AccessKey;
 use domain::timestamp::{parse_rfc3339, rfc3339};
+use platform::Clock;
 use serde_json::json;
 
 use super::iam::Iam;

@@ -1,11 +1,11 @@
 //! `kvfs keys list`.
 
+use admin_api::endpoints::{ACCESS_KEYS, ALL_KEYS};
+use admin_api::keys::{AccessKeyInfo, AllKeys, KeyDetails};
 use anyhow::Result;
-use api::Clock;
-use api::endpoints::{ACCESS_KEYS, ALL_KEYS};
-use api::keys::{AccessKeyInfo, AllKeys, KeyDetails};
 use bootstrap::SystemClock;
 use domain::timestamp::rfc3339;
+use platform::Clock;
 
 use crate::output::Column::Left;
 use crate::output::Table;

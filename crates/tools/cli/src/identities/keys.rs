@@ -1,13 +1,13 @@
 //! `kvfs keys`: access keys for S3. Only `create` prints a secret, and only once.
 
-use anyhow::{Context, Result};
-use api::AdminError;
-use api::endpoints::requests::{AccessKeySwitch, WhichAccessKey};
-use api::endpoints::{
+use admin_api::AdminError;
+use admin_api::endpoints::requests::{AccessKeySwitch, WhichAccessKey};
+use admin_api::endpoints::{
     ACCESS_KEYS, INHERIT_ACCOUNT, PUT_ACCESS_KEY, REMOVE_ACCESS_KEY, SWITCH_ACCESS_KEY,
     SWITCH_USER_KEY,
 };
-use api::keys::{AccessKeyInfo, NewAccessKey, access_key_id};
+use admin_api::keys::{AccessKeyInfo, NewAccessKey, access_key_id};
+use anyhow::{Context, Result};
 use bootstrap::client_file::ClientFile;
 use bootstrap::{Secret, SystemEntropy};
 use clap::Subcommand;

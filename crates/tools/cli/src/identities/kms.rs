@@ -3,12 +3,13 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
+use admin_api::endpoints::requests::Nothing;
+use admin_api::endpoints::{CHANGE_NAMED_KEYS, KEY_USAGE, NAMED_KEYS, STATUS};
+use admin_api::keys::kms::{KeyUsage, NamedKeys, WhichKeyVersion};
+use admin_api::status::warning::WarningCode;
+use admin_api::{AdminError, AdminErrorKind};
 use anyhow::{Result, ensure};
-use api::endpoints::requests::Nothing;
-use api::endpoints::{CHANGE_NAMED_KEYS, KEY_USAGE, NAMED_KEYS, STATUS};
-use api::kms::{KeyChange, KeyUsage, NamedKeys, Root, WhichKeyVersion};
-use api::warning::WarningCode;
-use api::{AdminError, AdminErrorKind};
+use api::key_change::{KeyChange, Root};
 use bootstrap::durations;
 use clap::{Subcommand, ValueEnum};
 use tokio::time::Instant;

@@ -6,10 +6,10 @@ mod role;
 use std::io::{self, Write};
 use std::path::PathBuf;
 
+use admin_api::endpoints::requests::Nothing;
+use admin_api::endpoints::{ISSUERS, REMOVE_ISSUER};
+use admin_api::keys::sign_on::{IssuerInfo, WhichIssuer};
 use anyhow::Result;
-use api::endpoints::requests::Nothing;
-use api::endpoints::{ISSUERS, REMOVE_ISSUER};
-use api::sign_on::{IssuerInfo, WhichIssuer};
 use clap::{Args, Subcommand};
 use s3::iam::discovery::{address_in, address_of};
 use s3::iam::rows::host_of;

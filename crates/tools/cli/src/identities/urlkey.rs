@@ -3,15 +3,15 @@
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use admin_api::endpoints::requests::WhichUrlKey;
+use admin_api::endpoints::{REMOVE_URL_KEY, ROTATE_URL_KEY, URL_KEYS};
+use admin_api::keys::{Rotation, UrlKeyInfo};
 use anyhow::{Context, Result, anyhow};
-use api::Clock;
-use api::endpoints::requests::WhichUrlKey;
-use api::endpoints::{REMOVE_URL_KEY, ROTATE_URL_KEY, URL_KEYS};
-use api::keys::{Rotation, UrlKeyInfo};
 use bootstrap::client_file::{ClientFile, secret_text};
 use bootstrap::{Secret, SystemClock, SystemEntropy, secrets};
 use clap::Subcommand;
 use domain::id::hex;
+use platform::Clock;
 use serde_json::json;
 
 use crate::errors::NowhereToKeep;

@@ -6,8 +6,8 @@ pub(crate) mod suspend;
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use admin_api::keys::NewAccessKey;
 use anyhow::{Context, Result, bail, ensure};
-use api::keys::NewAccessKey;
 use clap::{Args, Subcommand};
 use client::ErrorCode;
 use s3::access::Verdict;

@@ -7,11 +7,9 @@
 
 use std::time::Duration;
 
+use admin_api::endpoints::requests::{Nothing, WhichUser};
+use admin_api::endpoints::{self, ACCESS_KEYS};
 use anyhow::Result;
-use api::endpoints::{
-    self, ACCESS_KEYS,
-    requests::{Nothing, WhichUser},
-};
 
 use crate::session::Session;
 

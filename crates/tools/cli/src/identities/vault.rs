@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use api::http_client::HttpClient;
-use api::sync::Mutex;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bootstrap::text;
@@ -19,6 +18,7 @@ use clap::Args;
 use client::{Endpoint, ExternalClient};
 use http::{HeaderValue, Method, Request, Response};
 use objects::encryption::MasterKeys;
+use platform::sync::Mutex;
 use serde_json::{Value, json};
 
 use crate::output::terminal::OneLine;

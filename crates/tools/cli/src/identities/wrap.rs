@@ -56,7 +56,7 @@ impl Wrap {
             text += &(vault.encrypt(key).await? + "\n");
         }
         let path = std::path::absolute(&vault.file)?;
-        let written = api::disk::replace(&RealDisk, &path, text.as_bytes());
+        let written = platform::disk::replace(&RealDisk, &path, text.as_bytes());
         written.with_context(|| format!("writing {}", path.display()))?;
 
         session.show(

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
-use api::Disk;
 use bootstrap::{RealDisk, os};
 use consensus::migration::{self, Converted, Step};
+use platform::Disk;
 
 use super::files::{self, KEPT, SCRATCH, Scratch};
 use super::{Outcome, Prepared};

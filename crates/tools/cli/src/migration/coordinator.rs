@@ -16,9 +16,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
-use api::Disk;
 use bootstrap::RealDisk;
 use consensus::migration::{self, CONVERTED_FILES, Converted, MIGRATING, RESTORING, Step};
+use platform::Disk;
 
 use super::files::{self, KEPT, SCRATCH, Scratch};
 use super::{Outcome, Prepared};
@@ -113,7 +113,7 @@ impl Prepared for Coordinator {
             State::Interrupted => None,
             State::Ready(scratch, converted) => {
                 scratch.keep();
-                api::disk::replace(&RealDisk, &marker, MIGRATING)?;
+                platform::disk::replace(&RealDisk, &marker, MIGRATING)?;
                 Some(converted)
             }
         };

@@ -6,9 +6,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use api::Disk;
-use api::poison::Marker;
 use bootstrap::RealDisk;
+use platform::Disk;
+use platform::poison::Marker;
 
 /// The name, or the suffix, under which the old files are kept.
 pub(super) const KEPT: &str = "format-1";
@@ -70,7 +70,7 @@ pub(super) fn check_not_poisoned(dir: &Path) -> Result<()> {
 
 /// Creates a directory durably, unless it exists.
 pub(super) fn make_directory(path: &Path) -> Result<()> {
-    api::disk::make_dir(&RealDisk, path).with_context(|| format!("making {}", path.display()))
+    platform::disk::make_dir(&RealDisk, path).with_context(|| format!("making {}", path.display()))
 }
 
 /// Removes a directory with its contents, if it exists.

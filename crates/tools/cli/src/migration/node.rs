@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Result;
-use api::Disk;
 use bootstrap::RealDisk;
 use dn::disk_header;
+use platform::Disk;
 
 use super::files::{self, KEPT};
 use super::{Outcome, Prepared};
@@ -57,8 +57,8 @@ impl Prepared for Node {
             return Ok(Outcome::default());
         };
         let kept = self.disk_header.with_added_extension(KEPT);
-        api::disk::replace(&RealDisk, &kept, &self.old)?;
-        api::disk::replace(&RealDisk, &self.disk_header, new)?;
+        platform::disk::replace(&RealDisk, &kept, &self.old)?;
+        platform::disk::replace(&RealDisk, &self.disk_header, new)?;
         Ok(Outcome {
             converted: true,
             kept: Some(kept),

@@ -1,8 +1,8 @@
 //! Chooses between S3 and kvfs's own *native* HTTP API, for the commands that can use both.
 
+use admin_api::endpoints::requests::WhichBucket;
+use admin_api::endpoints::{BUCKET_POLICY, STORE_REDUNDANCY};
 use anyhow::{Result, anyhow, ensure};
-use api::endpoints::requests::WhichBucket;
-use api::endpoints::{BUCKET_POLICY, STORE_REDUNDANCY};
 use bootstrap::text::variable;
 use client::{Native, NativeError};
 use domain::redundancy::COPIED_BYTES;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use admin_api::AdminError;
 use anyhow::{Context, Result, bail, ensure};
-use api::AdminError;
 use clap::Args;
 use client::Native;
 use http::{HeaderMap, HeaderName, HeaderValue};

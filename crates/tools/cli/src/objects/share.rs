@@ -1,12 +1,12 @@
 //! `kvfs share`: a presigned URL of S3.
 
 use anyhow::{Context, Result};
-use api::Clock;
 use bootstrap::{SystemClock, durations};
 use clap::Args;
 use client::NativeError;
 use domain::sigv4::Unsigned;
 use domain::timestamp::{parse_rfc3339_ms, rfc3339};
+use platform::Clock;
 use s3::wire::query::encode;
 use serde_json::json;
 use transfer::files::Listed;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
+use admin_api::endpoints::META_INFO;
+use admin_api::status::MetaInfo;
 use anyhow::Result;
-use api::admin::MetaInfo;
-use api::endpoints::META_INFO;
 use clap::Args;
 use http::HeaderMap;
 use serde::Serialize;

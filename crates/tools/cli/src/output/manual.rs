@@ -14,7 +14,7 @@ pub(crate) fn link(out: &mut dyn Write, code: &str) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use api::warning::WarningCode;
+    use admin_api::status::warning::WarningCode;
 
     use super::*;
 

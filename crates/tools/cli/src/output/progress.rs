@@ -8,8 +8,8 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use api::sync::Mutex;
 use indicatif::{ProgressBar, ProgressStyle};
+use platform::sync::Mutex;
 
 use crate::output::terminal::OneLine;
 use crate::output::{Output, human, span};

@@ -7,11 +7,11 @@
 use std::io::{self, Read, Write};
 
 use anyhow::{Context, Result, ensure};
-use api::Entropy;
 use bootstrap::SystemEntropy;
 use consensus::snapshot::ENCRYPTED_MAGIC;
 use domain::packets::{PLAIN_BYTES, STORED_BYTES};
 use objects::encryption::{BodyKey, MasterKeys};
+use platform::Entropy;
 
 /// Writes a backup, encrypted if it has a key.
 pub struct Writer<W> {

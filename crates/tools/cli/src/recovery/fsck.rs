@@ -6,12 +6,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use api::{Disk, NodeDirectory};
+use api::NodeDirectory;
 use bootstrap::RealDisk;
 use clap::Args;
 use domain::plural::{counted, counted_as};
 use domain::timestamp;
 use fsck::{Nodes, Records, RecordsReader, Report, Verdict};
+use platform::Disk;
 use recovery::{BackupSource, Backups};
 
 use crate::errors::{Incomplete, WrongUsage};

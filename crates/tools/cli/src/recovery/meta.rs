@@ -4,11 +4,13 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use admin_api::endpoints::requests::Force;
+use admin_api::endpoints::{AUDIT_HOLD, BACKUP_HISTORY, HOLD, META_INFO, RELEASE_HOLD, STATE_HASH};
+use admin_api::recovery::meta_admin::{
+    BackupHistory, InventoryCheckState, InventoryReport, NodeBackups,
+};
+use admin_api::status::MetaInfo;
 use anyhow::Result;
-use api::admin::MetaInfo;
-use api::endpoints::requests::Force;
-use api::endpoints::{AUDIT_HOLD, BACKUP_HISTORY, HOLD, META_INFO, RELEASE_HOLD, STATE_HASH};
-use api::meta_admin::{BackupHistory, InventoryCheckState, InventoryReport, NodeBackups};
 use clap::Subcommand;
 use domain::plural::{counted, counted_as};
 
@@ -293,7 +295,7 @@ fn show_inventory(out: &mut dyn Write, inventory: &InventoryReport) -> io::Resul
             "{} chunks:",
             counted_as(inventory.objects_hurt, "object lacks", "objects lack")
         )?;
-        let line = |hurt: &api::meta_admin::DamagedObject| {
+        let line = |hurt: &admin_api::recovery::meta_admin::DamagedObject| {
             format!(
                 "{}  {} missing, {}",
                 OneLine(&hurt.name),

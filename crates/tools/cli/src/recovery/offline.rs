@@ -7,14 +7,15 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use admin_api::AdminError;
 use anyhow::{Context, Result};
-use api::{AdminError, Clock, Disk};
 use bootstrap::{RealDisk, SystemClock, SystemEntropy, os};
 use consensus::Settings;
 use consensus::snapshot::{Block, Reader, SnapshotError, StateHash, Summary};
 use domain::id::hex;
 use domain::timestamp;
 use objects::encryption::MasterKeys;
+use platform::{Clock, Disk};
 use serde_json::json;
 
 use crate::confirmation::{Ask, Loss};

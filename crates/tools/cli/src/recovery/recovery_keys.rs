@@ -102,8 +102,10 @@ impl RecoveryKeys {
             .and_then(|key| key.versions.get(version));
         let key = key.ok_or_else(|| KeyError::Unknown(name.clone()).to_string())?;
         key.bytes.map_err(|_| match key.root {
-            api::kms::Root::Cluster => format!("the key {name:?} needs its KVFS_CLUSTER_SECRET"),
-            api::kms::Root::File => {
+            api::key_change::Root::Cluster => {
+                format!("the key {name:?} needs its KVFS_CLUSTER_SECRET")
+            }
+            api::key_change::Root::File => {
                 format!("the key {name:?} needs its --master-key-file or --wrapped-key-file")
             }
         })

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use api::{Clock, Disk, NodeDirectory};
+use api::NodeDirectory;
 use bootstrap::seal::{Purpose, Sealer};
 use bootstrap::{BackupKey, RealDisk, Secret, SystemClock, durations, secrets};
 use clap::Args;
@@ -18,6 +18,7 @@ use domain::secret::Sealed;
 use domain::timestamp;
 use futures_util::future::join_all;
 use meta::lost_secrets::{self, SecretKind};
+use platform::{Clock, Disk};
 use recovery::revocations::{Access, Relation, Revocations};
 use recovery::{BackupSource, Backups, LoadedBackup};
 use serde_json::{Value, json};
@@ -395,7 +396,7 @@ impl MetaRestore {
         // The restore has moved all old files aside. Put the key file back, because the coordinator
         // needs it to decrypt the restored URL keys.
         if let Some(key) = key {
-            api::disk::replace(&*disk, &dir.join("cluster.key"), key.expose())
+            platform::disk::replace(&*disk, &dir.join("cluster.key"), key.expose())
                 .with_context(|| format!("writing cluster.key in {}", dir.display()))?;
         }
         Ok(MetaRestoreResult {

@@ -3,10 +3,10 @@
 use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
+use admin_api::caller::{AdminPermission, CallerInfo};
+use admin_api::endpoints::CALLER;
+use admin_api::{AdminCode, AdminError};
 use anyhow::{Context, Result, ensure};
-use api::caller::{AdminPermission, CallerInfo};
-use api::endpoints::CALLER;
-use api::{AdminCode, AdminError};
 use bootstrap::text::{trimmed, variable};
 use clap::Args;
 use client::Endpoint;

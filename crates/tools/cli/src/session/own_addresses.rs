@@ -8,7 +8,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use api::endpoints::CALLER;
+use admin_api::endpoints::CALLER;
 use bootstrap::SystemClock;
 use bootstrap::client_file::ClientFile;
 use bootstrap::text::variable;

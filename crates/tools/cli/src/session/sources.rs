@@ -10,8 +10,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use admin_api::keys::access_key_id;
 use anyhow::Result;
-use api::keys::access_key_id;
 use bootstrap::Secret;
 use bootstrap::client_file::{ClientFile, DEFAULT_REGION, FIRST_KID};
 use bootstrap::settings::{Problem, SettingsError};

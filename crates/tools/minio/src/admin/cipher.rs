@@ -11,10 +11,10 @@
 
 use std::sync::Arc;
 
-use api::Entropy;
 use argon2::{Algorithm, Argon2, Params, Version};
 use aws_lc_rs::aead::{self, Aad, LessSafeKey, Nonce, UnboundKey};
 use bootstrap::SystemEntropy;
+use platform::Entropy;
 use tokio::sync::Semaphore;
 
 use crate::error::{Refusal, Result};

@@ -1,8 +1,8 @@
 //! The part of `mc admin config` that is about webhooks and brokers.
 
+use admin_api::buckets::history::Target;
+use admin_api::endpoints::TARGETS;
 use api::broker::Broker;
-use api::endpoints::TARGETS;
-use api::history::Target;
 use s3::iam::Identities;
 use s3::iam::targets::Receiver;
 

@@ -1,8 +1,8 @@
 //! The calls of operators: quotas, targets of events, compression, and the state of the store.
 
-use api::endpoints::requests::SecretOrigin;
-use api::endpoints::{SERVERS, TARGETS};
-use api::usage::BucketUsage;
+use admin_api::buckets::usage::BucketUsage;
+use admin_api::endpoints::requests::SecretOrigin;
+use admin_api::endpoints::{SERVERS, TARGETS};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use domain::view::Health;

@@ -4,8 +4,8 @@
 //! whole store and have names, so the name is derived from the local bucket and the remote address.
 //! All rules that replicate a bucket to the same remote bucket therefore share one target.
 
-use api::endpoints::{PUT_TARGET, REMOVE_TARGET, TARGETS};
-use api::history::{NewTarget, Target, WhichTarget};
+use admin_api::buckets::history::{NewTarget, Target, WhichTarget};
+use admin_api::endpoints::{PUT_TARGET, REMOVE_TARGET, TARGETS};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use domain::BucketName;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
-use api::keys::NewAccessKey;
+use admin_api::keys::NewAccessKey;
 use s3::iam::credentials::TEMPORARY;
 use s3::iam::{ADMIN, MAX_ATTACHED, MAX_GROUPS};
 use serde_json::Value;

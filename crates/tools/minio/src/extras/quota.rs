@@ -1,8 +1,8 @@
 //! Reads and sets the quotas of buckets.
 
-use api::endpoints::requests::WhichBucket;
-use api::endpoints::{SET_QUOTA, USAGE};
-use api::usage::{BucketUsage, QuotaJson, UsageQuery};
+use admin_api::buckets::usage::{BucketUsage, QuotaJson, UsageQuery};
+use admin_api::endpoints::requests::WhichBucket;
+use admin_api::endpoints::{SET_QUOTA, USAGE};
 use client::HttpAdmin;
 use domain::BucketName;
 use serde_json::Value;

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use api::Disk;
-use api::disk::Space;
 use bootstrap::RealDisk;
 use domain::capacity::{self, Layout};
 use domain::redundancy::StoreRedundancy;
 use domain::tolerance::Tolerance;
+use platform::Disk;
+use platform::disk::Space;
 use transfer::Amount;
 
 use crate::parity;

@@ -153,8 +153,8 @@ pub(super) fn last_resort() -> String {
 /// and the file only informs `--check`.
 pub(super) async fn write_note(data_dir: &Path, text: String) {
     let path = data_dir.join(NOTE);
-    let write = move || api::disk::replace(&RealDisk, &path, text.as_bytes());
-    if let Err(error) = api::disk::run(&RealDisk, write).await {
+    let write = move || platform::disk::replace(&RealDisk, &path, text.as_bytes());
+    if let Err(error) = platform::disk::run(&RealDisk, write).await {
         tracing::warn!(%error, "failed to write {NOTE} in the data directory");
     }
 }

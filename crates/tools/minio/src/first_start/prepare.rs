@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use api::rate_limit::RateLimiter;
-use api::sync::Mutex;
 use async_trait::async_trait;
 use client::{Connector, Stream};
+use platform::rate_limit::RateLimiter;
+use platform::sync::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 use transfer::{Skipped, Transfer};

@@ -2,9 +2,9 @@
 //! leftovers of earlier starts that the copy would keep, so that a resumed copy has the same result
 //! as a new one. The removals are ordinary requests, so object lock can stop them.
 
+use admin_api::buckets::history::WhichTarget;
+use admin_api::endpoints::{REMOVE_TARGET, TARGETS};
 use anyhow::{Context, Result, ensure};
-use api::endpoints::{REMOVE_TARGET, TARGETS};
-use api::history::WhichTarget;
 use bytes::Bytes;
 use client::S3;
 use client::s3::S3Path;

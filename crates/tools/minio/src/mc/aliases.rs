@@ -62,7 +62,7 @@ impl Aliases {
                 .unwrap_or_default();
             return Ok(Some(Alias {
                 url,
-                id: api::keys::access_key_id(&secret),
+                id: admin_api::keys::access_key_id(&secret),
                 secret,
             }));
         }
@@ -81,7 +81,7 @@ impl Aliases {
             .insert(name.into(), entry);
         let written = std::fs::create_dir_all(self.file.parent().unwrap_or(Path::new(".")))
             .and_then(|()| {
-                api::disk::replace(&RealDisk, &self.file, config.to_string().as_bytes())
+                platform::disk::replace(&RealDisk, &self.file, config.to_string().as_bytes())
             });
         written.with_context(|| format!("writing {}", self.file.display()))
     }

@@ -1,8 +1,8 @@
 //! MinIO's settings `notify_amqp`, in both directions. MinIO has the login in the setting `url`,
 //! and kvfs has it in the target's token.
 
+use admin_api::buckets::history::TargetKind;
 use api::broker::{AmqpAddress, BrokerAddress, Login};
-use api::history::TargetKind;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use super::{Destination, Kind, Settings, on_or_off, switch};

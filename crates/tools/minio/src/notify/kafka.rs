@@ -1,7 +1,7 @@
 //! MinIO's settings `notify_kafka`, in both directions.
 
+use admin_api::buckets::history::TargetKind;
 use api::broker::{BrokerAddress, HostPort, KafkaAddress, Sasl};
-use api::history::TargetKind;
 
 use super::{Destination, Kind, Settings, missing, on_or_off, switch};
 use crate::error::{Refusal, Result};

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use admin_api::buckets::history::{Target, TargetKind};
+use admin_api::endpoints::TARGETS;
 use anyhow::{Context, Result};
-use api::endpoints::TARGETS;
-use api::history::{Target, TargetKind};
 use s3::wire::notification::minio_target;
 use server::extension::Store;
 

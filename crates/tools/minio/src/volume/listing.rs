@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, sync_channel};
 
 use anyhow::{Context, Result};
-use api::sync::Mutex;
 use domain::timestamp::rfc3339;
+use platform::sync::Mutex;
 use s3::wire::query::encode;
 use s3::wire::xml::{NAMESPACE, XmlWriter};
 

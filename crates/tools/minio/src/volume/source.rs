@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use api::disk;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -19,6 +18,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{Stream, TryStreamExt};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use platform::disk;
 use s3::wire::address::Address;
 use s3::wire::query;
 use s3::wire::xml::{NAMESPACE, XmlWriter};

@@ -6,9 +6,9 @@
 use std::collections::VecDeque;
 use std::io;
 
+use admin_api::recovery::offsite::Chunk;
 use anyhow::{Context as _, Result};
-use api::disk::DiskFile;
-use api::offsite::Chunk;
+use platform::disk::DiskFile;
 
 use crate::context::Context;
 use crate::format::{decode_chunks, encode_chunks};

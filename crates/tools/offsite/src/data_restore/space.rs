@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use admin_api::AdminError;
+use admin_api::endpoints::STATUS;
+use admin_api::recovery::offsite::SpaceNeeded;
+use admin_api::status::ClusterStatus;
 use anyhow::{Result, bail};
-use api::AdminError;
-use api::admin::ClusterStatus;
-use api::endpoints::STATUS;
-use api::offsite::SpaceNeeded;
 use bootstrap::sizes::human;
 use domain::view::Health;
 use tokio::time::Instant;

@@ -9,8 +9,8 @@
 use std::io;
 use std::ops::Range;
 
-use api::disk::DiskFile;
 use domain::{ChunkId, Crc32c};
+use platform::disk::DiskFile;
 
 use super::{ChunkLocation, Entry};
 
@@ -176,7 +176,7 @@ fn decode(entry: &[u8; ENTRY_BYTES]) -> Entry {
 
 #[cfg(test)]
 mod tests {
-    use api::Disk;
+    use platform::Disk;
     use simio::sim_disk::SimDisk;
 
     use super::*;

@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
+use admin_api::endpoints::requests::{NodeLoss, WhichNode};
+use admin_api::endpoints::responses::{DiskCondition, Mount, Server};
+use admin_api::endpoints::{LOSE_NODE, REPLACE_NODE, SERVERS};
+use admin_api::status::NodeInfo;
+use admin_api::{AdminError, AdminErrorKind};
 use anyhow::{Result, bail};
-use api::admin::NodeInfo;
-use api::endpoints::requests::{NodeLoss, WhichNode};
-use api::endpoints::responses::{DiskCondition, Mount, Server};
-use api::endpoints::{LOSE_NODE, REPLACE_NODE, SERVERS};
-use api::{AdminError, AdminErrorKind};
 use client::HttpAdmin;
 use domain::view::Health;
 use membership::names;

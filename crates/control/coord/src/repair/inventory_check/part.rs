@@ -109,7 +109,7 @@ async fn in_pages(
         let begun = core.clock.monotonic();
         let job = move || Ok((page(&mut search), search, page));
         let has_more;
-        (has_more, search, page) = api::disk::run(&**core.group.disk(), job)
+        (has_more, search, page) = platform::disk::run(&**core.group.disk(), job)
             .await
             .map_err(unavailable)?;
         drop(step);

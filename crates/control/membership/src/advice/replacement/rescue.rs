@@ -3,9 +3,9 @@
 //! An operator who is offered a new disk may erase the old one, or send it back. So each of these
 //! steps begins with the reason to keep the disk, and names the loss before it offers another.
 
-use api::admin::{NodeInfo, WrongDirectory};
-use api::endpoints::responses::{DiskCondition, DiskHold, Mount};
-use api::warning::Step;
+use admin_api::endpoints::responses::{DiskCondition, DiskHold, Mount};
+use admin_api::status::warning::Step;
+use admin_api::status::{NodeInfo, WrongDirectory};
 
 use super::{and_restart, clear_cache, misplaced, pace_of_returns, place, unmount};
 use crate::advice::{Advice, LAST_COPIES};

@@ -9,7 +9,7 @@
 //! Statements are compared one by one. So if a policy both allows and denies the same folder, the
 //! result for the whole bucket is "perhaps some" and not "none".
 
-use api::summary::Reach;
+use admin_api::buckets::summary::Reach;
 
 use super::condition::Condition;
 use super::document::Effect;

@@ -4,7 +4,7 @@
 //! request. `${aws:username, 'nobody'}` has a default, and `${*}`, `${?}` and `${$}` are these
 //! characters themselves. The value of a variable is literal text, even if it contains `*`.
 
-use api::summary::Reach;
+use admin_api::buckets::summary::Reach;
 
 use super::malformed;
 use crate::access::{Budget, Values};

@@ -2,7 +2,7 @@
 //! that inherit no permissions, the refusal of a `Deny` that can never apply, and the budget that
 //! limits the work of evaluating policies.
 
-use api::summary::HolderKind;
+use admin_api::buckets::summary::HolderKind;
 
 use super::aws_rules::with_fields;
 use super::*;

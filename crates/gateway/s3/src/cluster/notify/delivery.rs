@@ -9,8 +9,6 @@ use std::time::Duration;
 
 use api::broker::{Message, Publisher};
 use api::http_client::{HttpClient, IgnoreBody, TrustedCa};
-use api::retry::retry_after_s;
-use api::sync::Mutex;
 use domain::BucketName;
 use domain::encryption::Parent;
 use domain::feed::Listed;
@@ -18,6 +16,8 @@ use domain::record::ObjectName;
 use domain::version::VersionId;
 use futures_util::{FutureExt, StreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
+use platform::retry::retry_after_s;
+use platform::sync::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
 

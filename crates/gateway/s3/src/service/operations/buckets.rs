@@ -1,6 +1,6 @@
 //! Operations on buckets and their settings.
 
-use api::usage::BucketUsage;
+use admin_api::buckets::usage::BucketUsage;
 use std::sync::Arc;
 
 use axum::http::StatusCode;

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::caller::WithAdminToken;
-use api::sync::Mutex;
+use admin_api::caller::WithAdminToken;
 use axum::body::{Body, Bytes};
 use axum::http::Method;
 use axum::http::request::Parts;
@@ -13,6 +12,7 @@ use bootstrap::anonymous::mark_caller_known;
 use bootstrap::short_body;
 use domain::BucketName;
 use domain::id::hex;
+use platform::sync::Mutex;
 use sha2::{Digest, Sha256};
 
 use crate::access::arn::Arn;

@@ -4,13 +4,13 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::shares::Permit;
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use domain::BucketName;
 use domain::feed::{Cursor, Listed, MAX_CHANGES, PageQuery, Start};
 use futures_util::stream;
+use platform::shares::Permit;
 use tokio::time::Instant;
 
 use super::changes::{CONFIGURE, LOOK_EVERY, first_page, invalid};

@@ -6,9 +6,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
-use api::sync::RwLock;
 use aws_lc_rs::hmac::{HMAC_SHA256, Key};
 use domain::sigv4::signing_key;
+use platform::sync::RwLock;
 
 /// The cache is cleared when it reaches this many keys.
 const MAX_KEYS: usize = 4096;

@@ -61,12 +61,12 @@ impl Sender<'_> {
         let items = run_limited(lookups, MAX_ITEMS).await?;
         let mut items: Vec<OutgoingItem> = items.into_iter().flatten().collect();
         items.retain(|OutgoingItem { item, .. }| {
-            api::invariant!(
+            platform::invariant!(
                 !report.failures.contains_key(&item.key),
                 "the target keeps the old versions of a key until it has the new ones"
             )
             .is_ok()
-                && api::invariant!(
+                && platform::invariant!(
                     self.link.rule.deletes_versions || !matches!(item.action, Action::Delete(_)),
                     "only a rule that passes on deletes of versions destroys one"
                 )

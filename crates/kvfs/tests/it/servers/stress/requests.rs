@@ -5,13 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use admin_api::endpoints::{
+    self, CHECK_DATA, LABEL_NODE, PLAN_REPAIRS, RUN_REPAIRS, Route, STATUS,
+};
 use anyhow::{Context, Result, ensure};
-use api::endpoints::{self, CHECK_DATA, LABEL_NODE, PLAN_REPAIRS, RUN_REPAIRS, Route, STATUS};
-use api::sync::Mutex;
 use client::HttpRequest;
 use harness::report::number;
 use harness::{Machine, ROOT_PASSWORD, ROOT_USER, Servers};
 use http::{Method, StatusCode};
+use platform::sync::Mutex;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 /// with `madvise`.
 ///
 /// A huge page is resident as a whole, even if only a few bytes of it are in use. With huge pages,
-/// the heap of a gateway grows by a third. Only the buffers of `api::pages` request them.
+/// the heap of a gateway grows by a third. Only the buffers of `platform::pages` request them.
 ///
 /// Coordinators do not call this, because their commit rate is up to 15 % higher with huge pages.
 pub fn avoid_huge_pages() {

@@ -6,7 +6,6 @@ use std::ops::Range;
 use std::sync::{Arc, LazyLock};
 
 use anyhow::{Context, Result, ensure};
-use api::Clock;
 use bootstrap::SystemClock;
 use bytes::Bytes;
 use client::Connector;
@@ -21,6 +20,7 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use platform::Clock;
 use testkit::entropy::{random_bytes, split_mix};
 
 /// Each block of this length in a body begins with a *mark*, a few unique bytes, so that no store

@@ -3,10 +3,10 @@
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, Instant};
 
+use admin_api::buckets::forks::{ForkState, NewFork};
+use admin_api::endpoints::requests::WhichBucket;
+use admin_api::endpoints::{FORKS, META_INFO, START_FORK};
 use anyhow::{Context, Result, ensure};
-use api::endpoints::requests::WhichBucket;
-use api::endpoints::{FORKS, META_INFO, START_FORK};
-use api::forks::{ForkState, NewFork};
 use bootstrap::client_file::ClientFile;
 use harness::report::{at_most, goal, number, within};
 use harness::{Machine, eventually_within};

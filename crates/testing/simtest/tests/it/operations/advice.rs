@@ -1,7 +1,7 @@
 //! The commands that `kvfs status` advises work exactly as they are printed.
 
-use api::Disk;
-use api::servers::LocalStatus;
+use admin_api::status::servers::LocalStatus;
+use platform::Disk;
 use sim::cluster::on_one_thread;
 use sim::process_id::ProcessId::Server;
 

@@ -4,11 +4,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::Disk;
+use admin_api::repair::DataState;
 use api::pass::PassKind;
-use api::repair::DataState;
 use domain::ChunkId;
 use domain::view::Health;
+use platform::Disk;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
 

@@ -13,7 +13,7 @@ mod restores;
 mod retention;
 mod slow_target;
 
-use api::offsite::{MissingUnit, ORDER_ROUTE, OperatorRequest, Page, encode};
+use admin_api::recovery::offsite::{MissingUnit, ORDER_ROUTE, OperatorRequest, Page, encode};
 use offsite::StoreClient;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
@@ -75,7 +75,7 @@ fn pin_keeps_garbage_unless_the_store_is_short_of_room() {
 #[test]
 fn list_is_refused_after_its_pin_broke() {
     on_one_thread(async {
-        use api::offsite::{BackupRequest, Chunk, PinnedState};
+        use admin_api::recovery::offsite::{BackupRequest, Chunk, PinnedState};
         let (site, far) = start_backup(ONE).await;
         far.store
             .pull::<PinnedState>(&BackupRequest::Begin(7))
@@ -385,7 +385,7 @@ fn id_to_forget(warning: &str) -> Option<&str> {
 /// Sets the target back to an earlier image of its disk, together with the store's record of the
 /// newest restore point.
 async fn rewind(far: &OtherSite, image: &simio::sim_disk::SimDisk) {
-    use api::offsite::{BackupRequest, Expectations};
+    use admin_api::recovery::offsite::{BackupRequest, Expectations};
     far.disk.restore(image);
     let expected: Expectations = far.store.pull(&BackupRequest::Expectations).await.unwrap();
     let mut record = expected.target.unwrap();
@@ -399,7 +399,7 @@ async fn rewind(far: &OtherSite, image: &simio::sim_disk::SimDisk) {
 /// Limits the disk of the target, so that this many bytes are free.
 fn leave_free(far: &OtherSite, bytes: u64) {
     far.disk.set_capacity(1 << 40);
-    let space = api::Disk::space(&far.disk, "/backup".as_ref()).unwrap();
+    let space = platform::Disk::space(&far.disk, "/backup".as_ref()).unwrap();
     far.disk.set_capacity(space.total - space.free + bytes);
 }
 
@@ -410,7 +410,7 @@ async fn largest_pack(far: &OtherSite) -> String {
 
 fn alter(far: &OtherSite, path: &str, change: fn(&mut Vec<u8>)) {
     let path = std::path::Path::new("/backup").join(path);
-    let mut bytes = api::disk::read(&far.disk, &path).unwrap();
+    let mut bytes = platform::disk::read(&far.disk, &path).unwrap();
     change(&mut bytes);
-    api::disk::replace(&far.disk, &path, &bytes).unwrap();
+    platform::disk::replace(&far.disk, &path, &bytes).unwrap();
 }

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use api::Disk;
+use platform::Disk;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
 

@@ -1,7 +1,7 @@
 //! Compares the usable space that `kvfs status` reports with what really fits.
 
-use api::endpoints::LABEL_NODE;
-use api::endpoints::requests::WhichNode;
+use admin_api::endpoints::LABEL_NODE;
+use admin_api::endpoints::requests::WhichNode;
 use client::NativeError;
 use domain::registry::NodeLabels;
 use http::StatusCode;

@@ -1,7 +1,7 @@
 //! `kvfs bucket rewrite` with compressed objects, and with the option `--compress`.
 
+use admin_api::status::space::RewritePlan;
 use api::Query;
-use api::space::RewritePlan;
 use client::s3::S3Path;
 use domain::compression::Encoding;
 use domain::id::hex;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use api::Disk;
 use domain::view::Health;
+use platform::Disk;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
 
@@ -182,7 +182,7 @@ async fn start_with_a_folder_beside_the_disk(has_data_dir: bool) -> Site {
     let point = Path::new(POINT);
     let store = point.join("store");
     for directory in [&store, &point.join("photos")] {
-        api::disk::make_dir(site.files(0), directory).unwrap();
+        platform::disk::make_dir(site.files(0), directory).unwrap();
     }
     for name in ["kvfs", "kvfs.label"] {
         site.files(0)

@@ -1,7 +1,7 @@
 //! The commands of `kvfs disk`, which take the names that the status prints.
 
-use api::endpoints::SET_STORE_REDUNDANCY;
-use api::servers::{NewRedundancy, RedundancyReport};
+use admin_api::endpoints::SET_STORE_REDUNDANCY;
+use admin_api::status::servers::{NewRedundancy, RedundancyReport};
 use serde_json::{Value, json};
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;

@@ -1,6 +1,6 @@
 //! `kvfs bucket fork` on three servers. A fork is a new bucket that shares the data of another one.
 
-use api::endpoints::META_INFO;
+use admin_api::endpoints::META_INFO;
 use client::s3::S3Path;
 use http::HeaderMap;
 use sim::cluster::on_one_thread;

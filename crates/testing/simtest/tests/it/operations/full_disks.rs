@@ -1,6 +1,6 @@
 //! The backup and the recovery of a store without free space.
 
-use api::Disk;
+use platform::Disk;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
 use simtest::site::RESERVE_BYTES;

@@ -164,7 +164,7 @@ fn all_servers_follow_a_recovery_of_an_entry_under_load() {
         pass(15 * SECOND).await;
         let backups = site.clients[0]
             .admin()
-            .fetch(&api::endpoints::BACKUP_HISTORY)
+            .fetch(&admin_api::endpoints::BACKUP_HISTORY)
             .await;
         let entry = backups.unwrap().on_nodes.unwrap().history[0].index;
         let line = format!("kvfs cluster recover --force --entry {entry}");
@@ -201,7 +201,7 @@ fn recovery_of_an_older_generation_works_with_a_clock_that_is_behind() {
         };
         pass(15 * SECOND).await;
         let backups = site.clients[0].admin();
-        let backups = backups.fetch(&api::endpoints::BACKUP_HISTORY).await;
+        let backups = backups.fetch(&admin_api::endpoints::BACKUP_HISTORY).await;
         let entry = backups.unwrap().on_nodes.unwrap().history[0].index;
         lose_metadata().await;
         expect(&site, 0, "kvfs cluster recover", 0, "recovered;").await;

@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use api::Disk;
 use bootstrap::{Secret, SystemEntropy};
 use client::Http;
 use domain::view::Health;
 use membership::admission::{Authentication, Newcomer, RootKey};
+use platform::Disk;
 use sim::cluster::on_one_thread;
 use sim::configs::{ROOT_PASSWORD, ROOT_USER};
 use simtest::server_client::ServerClient;
@@ -314,7 +314,7 @@ async fn until_refused(site: &Site, nth: usize, cause: &str) {
 
 fn stored_secret(site: &Site, nth: usize) -> Option<Secret> {
     let files: &dyn Disk = site.files(nth);
-    let bytes = api::disk::read(files, &Path::new(SERVER_DIR).join("secrets/cluster")).ok()?;
+    let bytes = platform::disk::read(files, &Path::new(SERVER_DIR).join("secrets/cluster")).ok()?;
     Secret::new(&String::from_utf8_lossy(&bytes)).ok()
 }
 

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use api::endpoints::requests::WhichAccessKey;
-use api::endpoints::{PUT_ACCESS_KEY, REMOVE_ACCESS_KEY};
-use api::keys::NewAccessKey;
+use admin_api::endpoints::requests::WhichAccessKey;
+use admin_api::endpoints::{PUT_ACCESS_KEY, REMOVE_ACCESS_KEY};
+use admin_api::keys::NewAccessKey;
 use api::log_replica::LogReplicaState;
 use futures_util::future::join_all;
 use sim::cluster::on_one_thread;

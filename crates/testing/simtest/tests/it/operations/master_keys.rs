@@ -31,7 +31,7 @@ fn sealed_vault_is_reported_before_the_next_start() {
         site.vault.set_sealed(true);
         let doctor = site.clients[1]
             .admin()
-            .fetch(&api::endpoints::DOCTOR)
+            .fetch(&admin_api::endpoints::DOCTOR)
             .await
             .unwrap();
         let sealed = doctor

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::servers::LocalStatus;
-use api::warning::Step;
+use admin_api::status::servers::LocalStatus;
+use admin_api::status::warning::Step;
 use domain::view::Health;
 use server::data_dir::DataDir;
 use sim::cluster::on_one_thread;
@@ -94,7 +94,7 @@ fn an_automatic_recovery_accepts_no_drive_with_other_files() {
     on_one_thread(async {
         let site = start_on_first_drives(&[3, 3]).await;
         replace_first_drive(&site, 0);
-        api::disk::replace(site.files(0), "/mnt/d1/notes.txt".as_ref(), b"").unwrap();
+        platform::disk::replace(site.files(0), "/mnt/d1/notes.txt".as_ref(), b"").unwrap();
         site.switch_on(0);
         let recovered = recover_by_itself(&site, 0, 200 * SECOND).await;
         assert_eq!(recovered, (Some(true), Vec::new()));

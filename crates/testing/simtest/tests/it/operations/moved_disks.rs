@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use api::Disk;
+use platform::Disk;
 use sim::cluster::on_one_thread;
 
 use super::*;

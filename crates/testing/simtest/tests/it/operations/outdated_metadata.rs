@@ -288,7 +288,7 @@ async fn native_requests(site: &Site, server: usize) -> Vec<Case> {
 
 fn client_file(site: &Site) -> ClientFile {
     let path = Path::new(SERVER_DIR).join("client.toml");
-    let text = String::from_utf8(api::disk::read(site.files(0), &path).unwrap()).unwrap();
+    let text = String::from_utf8(platform::disk::read(site.files(0), &path).unwrap()).unwrap();
     ClientFile::parse(&text).unwrap()
 }
 
@@ -305,7 +305,7 @@ async fn send(site: &Site, server: usize, request: &str, body: &'static str) -> 
 /// Sends a request with the built-in key.
 async fn rescue(site: &Site, server: usize, request: &str) -> Response {
     let secret = client_file(site).access_secret.unwrap();
-    let id = api::keys::access_key_id(&secret);
+    let id = admin_api::keys::access_key_id(&secret);
     let s3 = site.clients[server]
         .s3()
         .clone()

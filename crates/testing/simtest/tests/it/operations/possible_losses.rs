@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use api::Disk;
 use api::log_replica::LogReplicaState;
+use platform::Disk;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
 use simio::sim_disk::SimDisk;
@@ -283,7 +283,7 @@ fn disk_with_the_data_directory_records_degraded_mode() {
 #[test]
 fn damaged_end_of_a_log_replica_is_reported() {
     let flip: fn(&SimDisk, &Path) = |files, path| {
-        let content = api::disk::read(files, path).unwrap();
+        let content = platform::disk::read(files, path).unwrap();
         files.corrupt(path, content.iter().rposition(|byte| *byte != 0).unwrap());
     };
     let truncate: fn(&SimDisk, &Path) = |files, path| files.open(path).unwrap().set_len(0).unwrap();

@@ -1,7 +1,7 @@
 //! Tries what the store says is impossible on full disks, and compares the result.
 
-use api::endpoints::START_REWRITE;
-use api::endpoints::requests::WhichBucket;
+use admin_api::endpoints::START_REWRITE;
+use admin_api::endpoints::requests::WhichBucket;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
 use sim::random::Random;

@@ -1,7 +1,7 @@
 //! A recovery can be repeated after a power failure or a full disk in any of its phases.
 
-use api::Disk;
 use domain::level::LEVEL;
+use platform::Disk;
 use sim::cluster::on_one_thread;
 
 use super::*;

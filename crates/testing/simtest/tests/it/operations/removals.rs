@@ -1,9 +1,9 @@
 //! No removal stops a store that works, whichever servers and disks are down.
 
-use api::AdminError;
-use api::admin::CoordChange;
-use api::endpoints::requests::NodeDrain;
-use api::endpoints::{CHANGE_MEMBERS, DRAIN_NODE};
+use admin_api::AdminError;
+use admin_api::endpoints::requests::NodeDrain;
+use admin_api::endpoints::{CHANGE_MEMBERS, DRAIN_NODE};
+use admin_api::status::CoordChange;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
 use simtest::site::REPAIR_AFTER;

@@ -1,11 +1,11 @@
 //! `kvfs bucket rewrite`, which stores existing objects again with the bucket's current redundancy,
 //! on full disks. Also tests the garbage that it leaves.
 
-use api::disk::Disk;
-use api::endpoints::START_REWRITE;
-use api::endpoints::requests::WhichBucket;
+use admin_api::endpoints::START_REWRITE;
+use admin_api::endpoints::requests::WhichBucket;
 use client::s3::S3Path;
 use http::HeaderMap;
+use platform::disk::Disk;
 use sim::cluster::on_one_thread;
 use sim::mounts::{MountFault, used_bytes};
 use simtest::site::RESERVE_BYTES;

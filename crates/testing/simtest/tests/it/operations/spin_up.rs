@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use api::endpoints::PUT_ACCESS_KEY;
-use api::keys::NewAccessKey;
+use admin_api::endpoints::PUT_ACCESS_KEY;
+use admin_api::keys::NewAccessKey;
 use api::log_replica::LogReplicaState;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use api::Disk;
-use api::admin::NodeInfo;
+use admin_api::status::NodeInfo;
 use domain::view::Health;
+use platform::Disk;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
 use simio::sim_disk::SimDisk;
@@ -63,7 +63,7 @@ fn disk_with_other_files_needs_the_command() {
             pull(&site, POINT);
             mount_new(&site, POINT);
             let photo = Path::new(POINT).join("holidays.jpg");
-            api::disk::replace(site.files(0), &photo, b"a photo").unwrap();
+            platform::disk::replace(site.files(0), &photo, b"a photo").unwrap();
             stays_untouched(&site).await;
             site.restart(0).await;
             stays_untouched(&site).await;
@@ -73,7 +73,10 @@ fn disk_with_other_files_needs_the_command() {
             expect(&site, 0, REPLACE, 0, "").await;
             until_used(&site).await;
             assert!(!process.is_over(), "the server has restarted");
-            assert_eq!(api::disk::read(site.files(0), &photo).unwrap(), b"a photo");
+            assert_eq!(
+                platform::disk::read(site.files(0), &photo).unwrap(),
+                b"a photo"
+            );
         })
     }
 }
@@ -317,8 +320,8 @@ fn closed_disk_with_a_failed_sync_serves_reads_once_it_is_needed() {
         site.switch_on(0);
         // A marker is what a failed sync leaves behind. The simulator removes all markers when it
         // switches a machine on, but the new process does not run before the next `await`.
-        let marker = api::poison::Marker::of(&Path::new(POINT).join("kvfs"));
-        api::disk::replace(site.files(0), marker.path(), b"a sync has failed").unwrap();
+        let marker = platform::poison::Marker::of(&Path::new(POINT).join("kvfs"));
+        platform::disk::replace(site.files(0), marker.path(), b"a sync has failed").unwrap();
         until_printed(&site, 0, "`umount /mnt/d2`").await;
 
         pull(&site, OTHER_POINT);
@@ -341,7 +344,7 @@ fn given_up_disk_stays_out_after_an_earlier_automatic_replacement() {
 
         pull(&site, POINT);
         mount_new(&site, POINT);
-        api::disk::replace(site.files(0), &Path::new(POINT).join("notes"), b"").unwrap();
+        platform::disk::replace(site.files(0), &Path::new(POINT).join("notes"), b"").unwrap();
         stays_untouched(&site).await;
         expect(&site, 0, REPLACE, 0, "").await;
         until_used(&site).await;
@@ -454,8 +457,8 @@ fn mount_copy(site: &Site, machine: &SimDisk) {
     // The order of the paths puts each directory before its entries.
     for (path, contents) in tree(machine, POINT) {
         let copied = match contents {
-            Some(bytes) => api::disk::replace(site.files(0), &path, &bytes),
-            None => api::disk::make_dir(site.files(0), &path),
+            Some(bytes) => platform::disk::replace(site.files(0), &path, &bytes),
+            None => platform::disk::make_dir(site.files(0), &path),
         };
         copied.unwrap();
     }
@@ -471,7 +474,7 @@ fn tree(disk: &SimDisk, directory: &str) -> Tree {
                 open.push(path.clone());
                 found.insert(path, None);
             } else {
-                let bytes = api::disk::read(disk, &path).unwrap();
+                let bytes = platform::disk::read(disk, &path).unwrap();
                 found.insert(path, Some(bytes));
             }
         }

@@ -1,8 +1,8 @@
 //! The cluster chooses its Raft voters and its leader so that the store keeps running.
 
-use api::admin::CoordChange;
-use api::endpoints::CHANGE_MEMBERS;
-use api::repair::GcReport;
+use admin_api::endpoints::CHANGE_MEMBERS;
+use admin_api::repair::GcReport;
+use admin_api::status::CoordChange;
 use sim::cluster::on_one_thread;
 use sim::configs::SERVER_DIR;
 use sim::process_id::ProcessId::Server;

@@ -8,13 +8,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::history::{NewTarget, Target};
+use admin_api::buckets::history::{NewTarget, Target};
 use api::http_client::HttpClient;
-use api::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{Request, Response};
+use platform::sync::Mutex;
 use s3::cluster::Notifier;
 use sim::process_id::ProcessId;
 use tokio::task::JoinHandle;

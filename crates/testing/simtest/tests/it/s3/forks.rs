@@ -1,7 +1,7 @@
 //! The settings that a fork inherits, and the access to it. A fork is a new bucket that shares the
 //! data of another one, and the leader builds it in several steps.
 
-use api::kms::KeyChange;
+use api::key_change::KeyChange;
 use domain::BucketName;
 use domain::record::ObjectName;
 use domain::usage::Quota;

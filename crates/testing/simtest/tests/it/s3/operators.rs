@@ -1,6 +1,6 @@
 //! Permissions for the admin API, keys that expire, and the messages of denials.
 
-use api::caller::{AdminPermission, WithAdminToken};
+use admin_api::caller::{AdminPermission, WithAdminToken};
 use s3::iam::credentials::identify;
 use s3::iam::operators::permission_of;
 
@@ -152,7 +152,7 @@ fn a_denial_within_a_batch_is_audited_and_traced() {
             let expected = vec![json!({ "key": key, "error": "AccessDenied" }); named];
             assert_eq!(line["keys"], json!(expected));
 
-            let query = api::trace::TraceQuery {
+            let query = admin_api::trace::TraceQuery {
                 status: Some(403),
                 ..Default::default()
             };

@@ -5,10 +5,10 @@
 //! fitted was accepted.
 
 use api::ErrorCode;
-use api::sync::watch;
 use domain::usage::Quota;
 use futures_util::future::join_all;
 use objects::Objects;
+use platform::sync::watch;
 use simtest::requests::{BUCKET, bucket, put_bytes};
 
 use super::failover::{Gateway, restart_leader, start_cluster};

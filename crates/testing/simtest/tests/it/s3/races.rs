@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::pin::pin;
 
-use api::keys::NewAccessKey;
+use admin_api::keys::NewAccessKey;
 use futures_util::future::join_all;
 use sim::cluster::on_one_thread;
 use sim::options::Options;

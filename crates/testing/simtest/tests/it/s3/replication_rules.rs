@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use api::history::{NewTarget, Target};
-use api::replication::ReplicationReport;
+use admin_api::buckets::history::{NewTarget, Target};
+use admin_api::status::replication::ReplicationReport;
 use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn};

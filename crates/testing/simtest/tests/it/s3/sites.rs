@@ -25,12 +25,12 @@ mod whole;
 
 use std::sync::Arc;
 
-use api::Clock;
-use api::history::{NewTarget, Target};
+use admin_api::buckets::history::{NewTarget, Target};
 use axum::body::to_bytes;
 use domain::BucketName;
 use domain::feed::replication::{FailureQuery, RuleState};
 use http::HeaderMap;
+use platform::Clock;
 use s3::store::{ListRequest, Listed};
 use s3::wire::replication::{Rule, document};
 use serde_json::json;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use api::Entropy;
-use api::summary::{HolderKind, ObjectPermissions, Reach};
+use admin_api::buckets::summary::{HolderKind, ObjectPermissions, Reach};
+use platform::Entropy;
 use s3::access::Caller;
 use s3::diagnostics::summary::Subject;
 use s3::iam::Identities;

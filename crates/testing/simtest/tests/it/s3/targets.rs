@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::history::{NewTarget, Target};
+use admin_api::buckets::history::{NewTarget, Target};
 use api::http_client::HttpClient;
-use api::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::{Request, Response};
+use platform::sync::Mutex;
 use s3::cluster::Notifier;
 use s3::iam::targets;
 use serde_json::{Value, json};

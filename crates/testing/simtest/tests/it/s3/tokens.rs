@@ -1,11 +1,11 @@
 //! OIDC tokens against a provider in memory, and fuzz tests of all that IAM and STS parse.
 
+use admin_api::keys::sign_on::{Issuer, NewIssuer};
 use api::http_client::HttpClient;
-use api::sign_on::{Issuer, NewIssuer};
-use api::sync::Mutex;
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use platform::sync::Mutex;
 use s3::iam::oidc::Providers;
 use s3::iam::{Identities, credentials, issuers, rows};
 use serde_json::Value;

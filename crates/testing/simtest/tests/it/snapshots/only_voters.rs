@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use api::admin::ClusterStatus;
-use api::warning::WarningCode;
+use admin_api::status::ClusterStatus;
+use admin_api::status::warning::WarningCode;
 use client::NativeError;
 use http::{Method, StatusCode};
 use sim::cluster::on_one_thread;

@@ -9,8 +9,8 @@ use std::io::{self, Read, Seek};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
+use admin_api::AdminError;
 use anyhow::{Context, Result, bail, ensure};
-use api::AdminError;
 use bootstrap::os;
 use domain::BucketName;
 use domain::encryption::Parent;

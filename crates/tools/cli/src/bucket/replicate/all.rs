@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::Duration;
 
+use admin_api::buckets::history::{SiteRule, WhichTarget};
+use admin_api::buckets::summary::{BucketBrief, BucketPage};
+use admin_api::endpoints::requests::{ExistingRules, Nothing};
+use admin_api::endpoints::{BUCKETS, PUT_SITE_RULE, REMOVE_SITE_RULE, SITE_RULES};
 use anyhow::{Context, Result, ensure};
-use api::endpoints::requests::{ExistingRules, Nothing};
-use api::endpoints::{BUCKETS, PUT_SITE_RULE, REMOVE_SITE_RULE, SITE_RULES};
-use api::history::{SiteRule, WhichTarget};
-use api::summary::{BucketBrief, BucketPage};
 use client::{ErrorCode, S3};
 use domain::plural::counted;
 use futures_util::future::try_join_all;

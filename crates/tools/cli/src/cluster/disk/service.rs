@@ -1,11 +1,11 @@
 //! `kvfs disk detach` and `kvfs disk attach`: take a disk out of service while its server keeps
 //! running, and return it.
 
+use admin_api::AdminError;
+use admin_api::endpoints::requests::WhichDisk;
+use admin_api::endpoints::responses::DiskCondition;
+use admin_api::endpoints::{ATTACH_DISK, DETACH_DISK};
 use anyhow::{Result, bail};
-use api::AdminError;
-use api::endpoints::requests::WhichDisk;
-use api::endpoints::responses::DiskCondition;
-use api::endpoints::{ATTACH_DISK, DETACH_DISK};
 use clap::Args;
 use client::HttpAdmin;
 use membership::advice::replacement;

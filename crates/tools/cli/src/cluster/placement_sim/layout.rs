@@ -1,7 +1,7 @@
 //! The nodes of a simulation: generated ones or those of a running cluster, and changes to them.
 
+use admin_api::status::NodeInfo;
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use api::admin::NodeInfo;
 use domain::placement::topology::Site;
 use domain::registry::{MAX_WEIGHT, NodeState};
 

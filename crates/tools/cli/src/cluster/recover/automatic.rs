@@ -4,10 +4,10 @@
 use std::io;
 use std::time::Duration;
 
+use admin_api::endpoints::LOCAL_STATUS;
+use admin_api::recovery::{RecoveryOptions, RecoveryRequest, RecoverySource};
+use admin_api::status::servers::{LocalStatus, ServerRole, ServerState};
 use anyhow::Result;
-use api::endpoints::LOCAL_STATUS;
-use api::recovery::{RecoveryOptions, RecoveryRequest, RecoverySource};
-use api::servers::{LocalStatus, ServerRole, ServerState};
 use membership::automatic_recovery::{self, Action};
 use membership::gossip;
 use tokio::time::Instant;

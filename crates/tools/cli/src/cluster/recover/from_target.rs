@@ -8,9 +8,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use admin_api::AdminError;
+use admin_api::recovery::restore::{RestoreOptions, RestorePlan};
 use anyhow::{Result, bail, ensure};
-use api::AdminError;
-use api::restore::{RestoreOptions, RestorePlan};
 use bootstrap::text::variable;
 use clap::Args;
 use fsck::Verdict;
@@ -83,7 +83,7 @@ impl FromTarget {
             };
             session.admin()
         };
-        api::retry::retry(
+        platform::retry::retry(
             || std::future::ready(connect()),
             |error, failures| {
                 let is_before_timeout = failures.elapsed < CLIENT_FILE_TIMEOUT;

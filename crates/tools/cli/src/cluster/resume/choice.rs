@@ -3,9 +3,9 @@
 
 use std::io::{self, Write};
 
+use admin_api::AdminError;
+use admin_api::recovery::offsite::OperatorRequest;
 use anyhow::{Result, ensure};
-use api::AdminError;
-use api::offsite::OperatorRequest;
 use clap::Args;
 use domain::feed::sites::{RollbackChoice, RollbackRow};
 use offsite::StoreClient;

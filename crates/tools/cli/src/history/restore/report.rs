@@ -3,7 +3,7 @@
 
 use std::io::{self, Write};
 
-use api::restore_plan::{Action, BucketRestorePlan, PlannedKey};
+use crate::restore_plan::{Action, BucketRestorePlan, PlannedKey};
 use serde::Serialize;
 
 use crate::confirmation::counted;

@@ -14,9 +14,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::restore_plan::{Action, BucketRestorePlan, PlannedKey};
 use anyhow::Result;
 use api::changes::RevertError;
-use api::restore_plan::{Action, BucketRestorePlan, PlannedKey};
 use futures_util::future::join_all;
 use transfer::TransferError;
 use transfer::files::{Listed, Objects};

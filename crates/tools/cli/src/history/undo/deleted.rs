@@ -11,9 +11,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::restore_plan::ChangedKeys;
 use anyhow::{Context, Result, bail, ensure};
 use api::changes::ChangeJson;
-use api::restore_plan::ChangedKeys;
 use domain::timestamp::rfc3339;
 use serde::Serialize;
 use transfer::files::{Listed, Objects};

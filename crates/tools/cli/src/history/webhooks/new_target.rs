@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use admin_api::AdminError;
+use admin_api::buckets::history::{NewTarget, Target, TargetCheck, TargetCheckOptions, TargetKind};
+use admin_api::endpoints::{CHECK_TARGET, PUT_TARGET, TARGETS};
 use anyhow::{Result, ensure};
-use api::AdminError;
 use api::broker::Broker;
-use api::endpoints::{CHECK_TARGET, PUT_TARGET, TARGETS};
-use api::history::{NewTarget, Target, TargetCheck, TargetCheckOptions, TargetKind};
 use bootstrap::tls;
 use client::HttpAdmin;
 use domain::usage::NATIVE_OWNER;
@@ -18,7 +18,7 @@ use crate::output::terminal::OneLine;
 
 /// Returns the certificates in a PEM file. A private key in the same file stays on this machine.
 pub(crate) fn read_ca(path: &Path) -> Result<String> {
-    let pem = api::workers::blocking(|| tls::read_certificates(path))?;
+    let pem = platform::workers::blocking(|| tls::read_certificates(path))?;
     ensure!(
         pem.len() <= MAX_CA_BYTES,
         "{} has more than {} KiB of certificates; keep only the CA of the target",

@@ -3,10 +3,10 @@
 //! The command is repeated to add roles, so an omitted option keeps its stored value. Another
 //! client replaces that of the console only if the command gives a secret or scopes for it.
 
+use admin_api::endpoints::requests::Nothing;
+use admin_api::endpoints::{ISSUERS, PUT_ISSUER};
+use admin_api::keys::sign_on::{Issuer, IssuerInfo, NewIssuer};
 use anyhow::{Context, Result};
-use api::endpoints::requests::Nothing;
-use api::endpoints::{ISSUERS, PUT_ISSUER};
-use api::sign_on::{Issuer, IssuerInfo, NewIssuer};
 use s3::iam::discovery::{
     address_in, address_of, document_in, document_of, is_same_address, is_same_url,
     warning_about_template,

@@ -1,10 +1,10 @@
 //! Reports the settings of a kvfs source that the S3 API does not cover. An import neither copies
 //! nor compares them.
 
-use anyhow::Result;
-use api::endpoints::{
+use admin_api::endpoints::{
     ACCOUNTS, ALL_KEYS, CALLER, Endpoint, HISTORY, ISSUERS, NAMED_KEYS, TARGETS, USAGE,
 };
+use anyhow::Result;
 use minio::extras::USERS;
 use serde::de::DeserializeOwned;
 use transfer::remote::Remote;

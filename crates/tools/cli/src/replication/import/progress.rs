@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use api::sync::Mutex;
+use platform::sync::Mutex;
 use transfer::{Amount, Transfer};
 
 use crate::output::human;

@@ -12,9 +12,8 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
+use admin_api::endpoints::{BACKUP_HISTORY, STATUS};
 use anyhow::{Result, anyhow, ensure};
-use api::Disk;
-use api::endpoints::{BACKUP_HISTORY, STATUS};
 use bootstrap::RealDisk;
 use domain::change::PutObject;
 use domain::layout::Layout;
@@ -22,6 +21,7 @@ use harness::eventually_within;
 use harness::report::number;
 use http::Method;
 use meta::MAX_COMMANDS;
+use platform::Disk;
 use tokio::task::spawn_blocking;
 
 use self::metadata::Metadata;

@@ -4,9 +4,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use admin_api::endpoints::META_INFO;
+use admin_api::status::MetaInfo;
 use anyhow::{Context, Result, ensure};
-use api::admin::MetaInfo;
-use api::endpoints::META_INFO;
 use futures_util::future::join_all;
 use harness::Machine;
 use harness::report::number;

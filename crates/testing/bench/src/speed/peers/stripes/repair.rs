@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use admin_api::endpoints::STATUS;
 use anyhow::{Context, Result, ensure};
-use api::endpoints::STATUS;
 use client::HttpAdmin;
 use harness::report::{goal, number};
 

@@ -12,8 +12,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use api::Disk;
 use offsite::{CheckDepth, FileName, PointSelector, PointState, StepReport};
+use platform::Disk;
 use sim::random::Random;
 use simio::sim_disk::SimDisk;
 

@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use api::{Disk, disk};
 use offsite::{BackupTarget, Catalog, Context, Repository};
+use platform::{Disk, disk};
 use simio::sim_disk::SimDisk;
 
 use super::faulty_target::FaultyTarget;
@@ -150,7 +150,7 @@ fn backup_and_restore_work_with_an_index_in_files() {
 #[test]
 fn single_run_reads_the_indexes_rather_than_copy_everything_again() {
     on_one_thread(async {
-        use api::offsite::{BackupRequest, PinnedState};
+        use admin_api::recovery::offsite::{BackupRequest, PinnedState};
         let site = start(ONE).await;
         let large = content(9, 4 << 20).into();
         let sent = site.clients[0].send(Method::PUT, b"large", large).await;

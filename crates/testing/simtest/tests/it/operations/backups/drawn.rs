@@ -179,7 +179,7 @@ async fn compare(site: &Site, model: &Model) {
         }
     }
 
-    let is_safe = site.status(0).await.unwrap().data.state == api::repair::DataState::Safe;
+    let is_safe = site.status(0).await.unwrap().data.state == admin_api::repair::DataState::Safe;
     let mut backup = site.clients[0].admin().backup().await.unwrap();
     let mut reader = RecordsReader::default();
     while let Some(bytes) = backup.next().await.unwrap() {

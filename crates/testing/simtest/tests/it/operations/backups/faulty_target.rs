@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use api::sync::Mutex;
 use async_trait::async_trait;
 use bytes::Bytes;
 use offsite::{BackupTarget, DeleteOutcome, DirectoryTarget};
+use platform::sync::Mutex;
 use simio::sim_disk::SimDisk;
 
 /// How a target behaves during an outage.

@@ -9,9 +9,9 @@ mod secrets;
 
 use std::sync::Arc;
 
+use admin_api::recovery::restore::{RestoreOptions, RestorePlan};
+use admin_api::{AdminError, AdminErrorKind};
 use anyhow::Result;
-use api::restore::{RestoreOptions, RestorePlan};
-use api::{AdminError, AdminErrorKind};
 use bootstrap::Secret;
 use client::{HttpAdmin, NativeError};
 use offsite::{Context, FileName, OnlineRestore, OnlineRestoreReport, Repository, RestoreOutcome};

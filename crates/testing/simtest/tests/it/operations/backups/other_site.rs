@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
 use std::time::Duration;
 
+use admin_api::recovery::offsite::{KeyFile, OperatorRequest};
+use admin_api::recovery::restore::RestoreOptions;
 use anyhow::Result;
-use api::offsite::{KeyFile, OperatorRequest};
-use api::restore::RestoreOptions;
 use bootstrap::BackupKey;
 use client::{Http, HttpAdmin};
 use futures_util::FutureExt;

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use api::Clock;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::Request;
 use domain::change::Precondition;
@@ -19,6 +18,7 @@ use domain::compression::{CompressionMode, Encoding, EncodingRow};
 use domain::encryption::Salt;
 use futures_util::{StreamExt, stream};
 use objects::{ObjectError, PutRequest};
+use platform::Clock;
 use s3::cluster::Cluster;
 use s3::wire::lifecycle::DAY_MS;
 use sim::options::Options;

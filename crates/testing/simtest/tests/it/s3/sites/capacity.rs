@@ -1,7 +1,7 @@
 //! A replication rule uses the link to its target sparingly: it keeps to a bandwidth limit, sends
 //! little to a full target, and needs no further request to recognize a kvfs.
 
-use api::history::NewTarget;
+use admin_api::buckets::history::NewTarget;
 use domain::BucketName;
 use domain::usage::Quota;
 use sim::cluster::on_one_thread;

@@ -1,6 +1,6 @@
 //! When a client waits for a replication rule, the target site must confirm the rule's progress.
 
-use api::offsite::OperatorRequest;
+use admin_api::recovery::offsite::OperatorRequest;
 use domain::feed::sites::RollbackChoice;
 use s3::wire::replication::{Report, RuleReport};
 use sim::cluster::on_one_thread;

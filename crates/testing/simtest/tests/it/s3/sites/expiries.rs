@@ -1,6 +1,6 @@
 //! Each site decides for itself how long it keeps its objects, and how long it locks its replicas.
 
-use api::offsite::OperatorRequest;
+use admin_api::recovery::offsite::OperatorRequest;
 use sim::cluster::on_one_thread;
 
 use super::links::Fault;

@@ -3,8 +3,8 @@
 
 use std::ops::Range;
 
-use api::history::HistoryChange;
-use api::kms::KeyChange;
+use admin_api::buckets::history::HistoryChange;
+use api::key_change::KeyChange;
 use bytes::Bytes;
 use domain::compression::CompressionMode;
 use domain::id::hex;

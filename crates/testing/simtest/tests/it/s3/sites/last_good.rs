@@ -2,7 +2,7 @@
 //! site's later writes everywhere. Where the restored state would hide another site's newest
 //! remaining version or delete marker, that site makes it current again.
 
-use api::offsite::OperatorRequest;
+use admin_api::recovery::offsite::OperatorRequest;
 use domain::feed::sites::RollbackChoice;
 use domain::{ObjectKey, codec};
 use s3::replicas::{Action, Item, Reply, digest};

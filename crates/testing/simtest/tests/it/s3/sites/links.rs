@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
 
-use api::sync::Mutex;
 use async_trait::async_trait;
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -14,6 +13,7 @@ use bootstrap::server::{ServerOptions, serve_stream};
 use client::{Connector, Stream};
 use domain::codec;
 use http::{Method, StatusCode};
+use platform::sync::Mutex;
 use s3::replicas::{ARRIVALS_HEADER, Action, MIN_SITE_LEVEL, Reply, digest, parse_batch};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;

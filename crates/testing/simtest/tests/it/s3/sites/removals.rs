@@ -1,7 +1,7 @@
 //! A site keeps a tombstone for each version that its clients have removed, so that other sites do
 //! not send it again. A resync compares all keys, and tells where the sites differ.
 
-use api::warning::WarningCode;
+use admin_api::status::warning::WarningCode;
 use domain::feed::replication::{ComparisonDepth, FinishedWork, RuleStep};
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey, codec};

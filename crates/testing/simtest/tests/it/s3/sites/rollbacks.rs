@@ -4,11 +4,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use api::Disk;
-use api::offsite::{OperatorRequest, encode};
-use api::warning::WarningCode;
+use admin_api::recovery::offsite::{OperatorRequest, encode};
+use admin_api::status::warning::WarningCode;
 use domain::BucketName;
 use domain::feed::sites::{RollbackChoice, RollbackRow};
+use platform::Disk;
 use s3::replicas::Action;
 use sim::cluster::{META, on_one_thread};
 use sim::process_id::ProcessId;
@@ -54,7 +54,8 @@ impl Site {
         let admin = leader(&self.cluster).await;
         let request = encode(&OperatorRequest::DescribeRollback, &[]);
         let response = admin.serve_offsite(request).await.unwrap();
-        let pending: Option<RollbackRow> = api::offsite::decode(&response).unwrap().0;
+        let pending: Option<RollbackRow> =
+            admin_api::recovery::offsite::decode(&response).unwrap().0;
         pending.is_some_and(|rollback| rollback.has_sites)
     }
 
@@ -63,7 +64,7 @@ impl Site {
         let admin = leader(&self.cluster).await;
         let request = encode(&OperatorRequest::ListReceivingOnly, &[]);
         let response = admin.serve_offsite(request).await.unwrap();
-        api::offsite::decode(&response).unwrap().0
+        admin_api::recovery::offsite::decode(&response).unwrap().0
     }
 }
 
@@ -72,7 +73,7 @@ impl RestorePoint {
     pub fn restored(&self, now_ms: u64, is_rollback: bool) -> SimDisk {
         let restored = SimDisk::new(0);
         let disk: Arc<dyn Disk> = Arc::new(restored.clone());
-        api::disk::replace(&*disk, Path::new("/backup"), &self.metadata).unwrap();
+        platform::disk::replace(&*disk, Path::new("/backup"), &self.metadata).unwrap();
         let how = consensus::RestoreParams {
             backup_path: "/backup".into(),
             force: false,

@@ -1,6 +1,6 @@
 //! The server checks a replication rule when it is stored.
 
-use api::history::SiteRule;
+use admin_api::buckets::history::SiteRule;
 use s3::replicas::pairing::site_policy;
 use s3::store::Setting;
 use s3::wire::replication::{Rule, arn_of, document, parse};

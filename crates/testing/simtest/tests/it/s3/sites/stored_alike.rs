@@ -1,6 +1,6 @@
 //! With equal settings, an upload, a replica and a compressing rewrite store a body alike.
 
-use api::bucket_policy::RewriteState;
+use admin_api::buckets::storage_policy::RewriteState;
 use domain::compression::{CompressionMode, Encoding};
 use domain::id::hex;
 use domain::policy::Redundancy;

@@ -2,7 +2,7 @@
 //! whole site may only write to buckets that are paired, either because a rule has created them as
 //! copies or because an operator has named them.
 
-use api::history::{NewTarget, SiteRule, Target};
+use admin_api::buckets::history::{NewTarget, SiteRule, Target};
 use domain::change::replica::Replica;
 use domain::version::number::VersionNumber;
 use domain::{BucketName, ObjectKey, codec};

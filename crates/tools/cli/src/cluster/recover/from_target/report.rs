@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use api::restore::{RestorePlan, RestorePoint};
+use admin_api::recovery::restore::{RestorePlan, RestorePoint};
 use domain::plural::{counted, counted_as};
 use offsite::{DataRestoreReport, FileName, OnlineRestoreReport, RestoreOutcome};
 

@@ -13,7 +13,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
-use api::Disk;
 use bootstrap::RealDisk;
 use consensus::OfflineTables;
 use domain::change::{Change, NewBody, PutObject, Session, WrittenStripe, WrittenUnits};
@@ -24,6 +23,7 @@ use domain::{ClassId, Incarnation, LogPosition, NodeId, codec, level};
 use meta::mem_tables::MemTables;
 use meta::{Batch, Command, MAX_COMMANDS, Reply, Row, StorageError, Table, Tables, TablesMut};
 use meta::{keys, query};
+use platform::Disk;
 
 /// The tables whose rows are only collected, each with the position of the random id in its keys.
 const COLLECTED: [(Table, usize); 2] = [(Table::Stripes, 1), (Table::Shards, 0)];

@@ -7,7 +7,6 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, anyhow, bail};
-use api::Disk;
 use bootstrap::RealDisk;
 use bytes::Bytes;
 use dn::error::DiskError;
@@ -21,6 +20,7 @@ use domain::{
     BucketName, ChunkId, ClassId, Crc32c, Incarnation, NodeId, ObjectKey, Scheme, StripeId,
 };
 use erasure::Codec;
+use platform::Disk;
 
 use crate::speed::peers::connection::{mark, random_object};
 use crate::speed::peers::load::{BUCKET, key};

@@ -1,8 +1,8 @@
 //! The rules that keep a restore into running servers from doing harm.
 
-use api::endpoints::RECOVER;
-use api::recovery::{RecoveryOptions, RecoveryRequest};
-use api::restore::{CHALLENGE, DESCRIBE, Proof, RESTORE, UPLOAD};
+use admin_api::endpoints::RECOVER;
+use admin_api::recovery::restore::{CHALLENGE, DESCRIBE, Proof, RESTORE, UPLOAD};
+use admin_api::recovery::{RecoveryOptions, RecoveryRequest};
 use bytes::Bytes;
 use http::StatusCode;
 use membership::secret_proof::Prover;

@@ -4,11 +4,10 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use api::endpoints::{AUDIT_HOLD, HOLD, STATUS};
-use api::meta_admin::{InventoryCheckState, InventoryReport};
-use api::repair::Reason;
-use api::restore::{DESCRIBE, RestoreSituation};
-use api::sync::Mutex;
+use admin_api::endpoints::{AUDIT_HOLD, HOLD, STATUS};
+use admin_api::recovery::meta_admin::{InventoryCheckState, InventoryReport};
+use admin_api::recovery::restore::{DESCRIBE, RestoreSituation};
+use admin_api::repair::Reason;
 use async_trait::async_trait;
 use axum::Router;
 use axum::body::to_bytes;
@@ -18,6 +17,7 @@ use bootstrap::server::{ServerOptions, serve_stream};
 use client::{Connector, Http, HttpRequest, Stream};
 use http::StatusCode;
 use offsite::RestoreOutcome::Restored;
+use platform::sync::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sim::configs::ROOT_PASSWORD;

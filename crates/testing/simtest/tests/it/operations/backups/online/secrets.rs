@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use api::credentials::{ROTATE, Rotated};
-use api::endpoints::requests::Nothing;
-use api::endpoints::{ACCESS_KEYS, STATUS, URL_KEYS};
-use api::offsite::KeyFile;
+use admin_api::endpoints::requests::Nothing;
+use admin_api::endpoints::{ACCESS_KEYS, STATUS, URL_KEYS};
+use admin_api::keys::credentials::{ROTATE, Rotated};
+use admin_api::recovery::offsite::KeyFile;
 use bootstrap::BackupKey;
 use client::Http;
 use membership::secret::fingerprint;
@@ -101,11 +101,11 @@ async fn change_to_plain_secret(site: &Site, passphrase: &Secret) {
             config.secrets.old.clone_from(&former);
         });
         let recorded = fingerprint(&former.unwrap());
-        let bytes = api::disk::read(site.files(*nth), &path).unwrap();
+        let bytes = platform::disk::read(site.files(*nth), &path).unwrap();
         let text = String::from_utf8(bytes).unwrap();
         assert!(text.contains(&recorded), "{text}");
         let text = text.replace(&recorded, &fingerprint(passphrase));
-        api::disk::replace(site.files(*nth), &path, text.as_bytes()).unwrap();
+        platform::disk::replace(site.files(*nth), &path, text.as_bytes()).unwrap();
     }
     site.switch_all_on();
     for nth in site.machines.keys() {

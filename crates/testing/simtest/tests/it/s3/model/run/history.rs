@@ -2,8 +2,8 @@
 //! feed is the ordered list of a bucket's changes, and a history is a feed that also keeps the
 //! replaced objects.
 
+use admin_api::buckets::history::{HistoryChange, HistoryReport};
 use api::changes::ChangesPage;
-use api::history::{HistoryChange, HistoryReport};
 
 use super::*;
 use crate::s3::model::rules::Noise;

@@ -1,7 +1,7 @@
 //! The steps of the operator: quotas, redundancy, keys, and a restore of the metadata.
 
 use api::Query;
-use api::kms::KeyChange;
+use api::key_change::KeyChange;
 use domain::policy::{Redundancy, StoragePolicy};
 use domain::record::BodyKind;
 use meta::query;
@@ -88,10 +88,9 @@ impl World {
                 work.await.unwrap();
             }
             let report = leader_of(&self.cluster).rewrite(&id, None).await;
-            if report
-                .as_ref()
-                .is_ok_and(|report| report.state == api::bucket_policy::RewriteState::Done)
-            {
+            if report.as_ref().is_ok_and(|report| {
+                report.state == admin_api::buckets::storage_policy::RewriteState::Done
+            }) {
                 if report.is_ok_and(|report| report.failed == 0) {
                     self.check_kept(name).await?;
                     self.check_encodings(name, &before).await?;

@@ -1,7 +1,7 @@
 //! Restores a bucket with the plan of `kvfs restore`. Whatever its dry run promises must happen.
 
 use api::changes::RevertRequest;
-use api::restore_plan::{Action as Planned, BucketRestorePlan, ChangedKeys};
+use cli::restore_plan::{Action as Planned, BucketRestorePlan, ChangedKeys};
 
 use super::history::Past;
 use super::*;
@@ -37,7 +37,7 @@ impl World {
         let fits = strict.is_none_or(|most| changes + plan.keys.len() as u64 <= most);
         let is_possible = fits && self.is_possible(name, past, &plan);
         // With suspended versioning, an old version `null` blocks the restore of its own key only.
-        let is_blocked = |key: &api::restore_plan::PlannedKey| {
+        let is_blocked = |key: &cli::restore_plan::PlannedKey| {
             key.error
                 .as_ref()
                 .is_some_and(|error| error.message.contains("old version null"))

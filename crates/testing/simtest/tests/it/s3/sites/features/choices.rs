@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::offsite::OperatorRequest;
+use admin_api::recovery::offsite::OperatorRequest;
 use domain::feed::sites::RollbackChoice;
 
 use super::Program;

@@ -3,9 +3,9 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use api::Disk;
-use api::history::HistoryChange;
-use api::offsite::OperatorRequest;
+use admin_api::buckets::history::HistoryChange;
+use admin_api::recovery::offsite::OperatorRequest;
+use platform::Disk;
 use sim::cluster::{Cluster, META};
 use sim::process_id::ProcessId;
 use simio::sim_disk::SimDisk;

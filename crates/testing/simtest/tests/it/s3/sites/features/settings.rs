@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::history::{HistoryChange, NewTarget, Target};
+use admin_api::buckets::history::{HistoryChange, NewTarget, Target};
 use domain::BucketName;
 use domain::compression::CompressionMode;
 use domain::policy::{Redundancy, StoragePolicy};

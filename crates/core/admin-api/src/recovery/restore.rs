@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::caller::AdminPermission;
 use crate::endpoints::{Route, ServedBy};
-use crate::offsite::SpaceNeeded;
+use crate::recovery::offsite::SpaceNeeded;
 
 /// Returns a challenge for one [`Proof`], as a JSON string.
 pub static CHALLENGE: Route = route("/v1/admin/servers/challenge");
@@ -28,7 +28,7 @@ pub static DESCRIBE: Route = route("/v1/admin/servers/restore-situation");
 /// Takes a [`RestoreRequest`], and returns a [`RestoreState`].
 pub static RESTORE: Route = route("/v1/admin/servers/restore");
 
-/// Takes a message of [`crate::offsite::encode`]: the id of a job and an offset, followed by the
+/// Takes a message of [`crate::recovery::offsite::encode`]: the id of a job and an offset, followed by the
 /// bytes of the metadata at that offset. A repeated message does no harm.
 pub static UPLOAD: Route = route("/v1/admin/servers/restore-metadata");
 

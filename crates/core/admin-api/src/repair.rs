@@ -3,7 +3,7 @@
 use domain::record::Paused;
 use serde::{Deserialize, Serialize};
 
-use crate::pass::Pass;
+use api::pass::Pass;
 
 /// Whether all data is complete.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -5,8 +5,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::data_health::HealthCode;
-use crate::warning::Step;
+use crate::status::data_health::HealthCode;
+use crate::status::warning::Step;
 
 /// What an operator needs to know first, and the most important figures of the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

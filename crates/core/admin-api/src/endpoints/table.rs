@@ -21,32 +21,33 @@ use super::declaration::ServedBy::{AnyCoordinator, Gateway, Leader};
 use super::declaration::{Endpoint, Route};
 use super::requests::*;
 use super::responses::*;
-use crate::admin::{ClusterStatus, CoordChange, CoordInfo, NodeInfo};
-use crate::bucket_policy::{PolicyJson, RewriteReport};
-use crate::caller::AdminPermission::{self, Monitor, Operate};
-use crate::caller::CallerInfo;
-use crate::compression::{CompressionReport, NewCompression, WhichCompression};
-use crate::diagnostics::{Authorship, Events, Heartbeat, ObjectRecord, RoleInfo};
-use crate::doctor::Findings;
-use crate::forks::{ForkList, ForkReport, NewFork};
-use crate::history::{
+use crate::buckets::compression::{CompressionReport, NewCompression, WhichCompression};
+use crate::buckets::forks::{ForkList, ForkReport, NewFork};
+use crate::buckets::history::{
     HistoryChange, HistoryReport, NewTarget, SiteRule, Target, TargetCheck, TargetCheckOptions,
     WhichTarget,
 };
+use crate::buckets::storage_policy::{PolicyJson, RewriteReport};
+use crate::buckets::summary::{BucketList, BucketPage, BucketSummary, WhichSummary};
+use crate::buckets::usage::{BucketLimit, QuotaJson, UsageQuery, UsageReport};
+use crate::caller::AdminPermission::{self, Monitor, Operate};
+use crate::caller::CallerInfo;
+use crate::diagnostics::{Authorship, Events, Heartbeat, ObjectRecord, RoleInfo};
+use crate::keys::kms::{KeyUsage, NamedKeys, WhichKeyVersion};
+use crate::keys::sign_on::{IssuerInfo, NewIssuer, WhichIssuer};
 use crate::keys::{AccessKeyInfo, AccountInfo, AllKeys, NewAccessKey, Rotation, UrlKeyInfo};
-use crate::kms::{KeyChange, KeyUsage, NamedKeys, WhichKeyVersion};
-use crate::meta_admin::{BackupHistory, InventoryReport, StateHash};
+use crate::recovery::meta_admin::{BackupHistory, InventoryReport, StateHash};
 use crate::recovery::{RecoveryRequest, RecoveryState};
 use crate::repair::{
     DataReport, DrainForecast, GcReport, Leaving, RepairChange, RepairPlan, RepairRun, WhatIf,
 };
-use crate::servers::{Check, LocalStatus, NewRedundancy, RedundancyReport, Without};
-use crate::sign_on::{IssuerInfo, NewIssuer, WhichIssuer};
-use crate::space::{Footprint, RewritePlan, WhichRewrite};
-use crate::summary::{BucketList, BucketPage, BucketSummary, WhichSummary};
+use crate::status::doctor::Findings;
+use crate::status::servers::{Check, LocalStatus, NewRedundancy, RedundancyReport, Without};
+use crate::status::space::{Footprint, RewritePlan, WhichRewrite};
+use crate::status::{ClusterStatus, CoordChange, CoordInfo, NodeInfo};
 use crate::trace::{Explanation, Trace, TraceQuery, WhichRequest};
 use crate::traffic::{Scrape, TrafficReport};
-use crate::usage::{BucketLimit, QuotaJson, UsageQuery, UsageReport};
+use api::key_change::KeyChange;
 use domain::registry::NodeLabels;
 
 /// Returns the default timeout of an HTTP method. It is generous, because the coordinator contacts
@@ -54,7 +55,7 @@ use domain::registry::NodeLabels;
 const fn usual_timeout(method: &str) -> Duration {
     match method.as_bytes() {
         b"GET" => Duration::from_secs(10),
-        _ => crate::metadata::RESPONSE_WITHIN,
+        _ => api::metadata::RESPONSE_WITHIN,
     }
 }
 

@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::admin::{CoordInfo, MetaInfo, NodeInfo};
 use crate::keys::UrlKeyInfo;
+use crate::status::{CoordInfo, MetaInfo, NodeInfo};
 
 /// All data nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -1,6 +1,10 @@
 //! Administration of keys: URL keys, which sign the URLs of the native API, and access keys for S3.
 //! Responses never contain a secret.
 
+pub mod credentials;
+pub mod kms;
+pub mod sign_on;
+
 use domain::ChunkId;
 use domain::secret::{
     ACCESS_KEY_ID_FORM, ROOT_KEY_ID_FORM, is_access_key_id, is_key_name, is_root_key_id,

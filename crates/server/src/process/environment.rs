@@ -5,12 +5,10 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use admin_api::endpoints::responses::DiskSwap;
 use api::broker::Publisher;
-use api::disk::file_systems::FileSystems;
-use api::endpoints::responses::DiskSwap;
 use api::frames::Recipient;
-use api::sync::Mutex;
-use api::{ChunkStore, Clock, Disk, Entropy, Metadata};
+use api::{ChunkStore, Metadata};
 use async_trait::async_trait;
 use bootstrap::file_systems::{self, RealFileSystems};
 use bootstrap::server::Server;
@@ -22,6 +20,9 @@ use coord::HttpTransport;
 use datapath::Connect;
 use domain::view::NodeView;
 use membership::names;
+use platform::disk::file_systems::FileSystems;
+use platform::sync::Mutex;
+use platform::{Clock, Disk, Entropy};
 
 /// The machine of a process.
 #[derive(Clone)]

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::warning::Step;
+use crate::status::warning::Step;
 
 /// The state of the store in one line.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

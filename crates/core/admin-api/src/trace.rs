@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::warning::Step;
+use crate::status::warning::Step;
 
 /// Maximum number of requests in a [`Trace`].
 pub const MAX_REQUESTS: usize = 1000;

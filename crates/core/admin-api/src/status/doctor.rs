@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::warning::Step;
+use crate::status::warning::Step;
 
 /// All findings, with the warnings first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,7 +12,7 @@ pub struct Findings {
     pub findings: Vec<Finding>,
     /// The health summary, as `kvfs status` shows it. `None` without a leader.
     #[serde(default)]
-    pub health: Option<crate::health::HealthSummary>,
+    pub health: Option<crate::status::health::HealthSummary>,
 }
 
 /// One finding.

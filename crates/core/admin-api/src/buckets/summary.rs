@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::bucket_policy::PolicyJson;
-use crate::usage::QuotaJson;
+use crate::buckets::storage_policy::PolicyJson;
+use crate::buckets::usage::QuotaJson;
 
 /// Maximum number of entries in [`BucketSummary::access`].
 pub const MAX_HOLDERS: usize = 1000;

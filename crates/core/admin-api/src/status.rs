@@ -4,17 +4,26 @@
 //! the metadata. The *separate roles* are a deployment in which gateways, nodes and coordinators
 //! are processes of their own, instead of parts of `kvfs server`.
 
+pub mod data_health;
+pub mod doctor;
+pub mod finding;
+pub mod health;
+pub mod replication;
+pub mod servers;
+pub mod space;
+pub mod warning;
+
 use domain::registry::NodeState;
 use domain::view::Health;
 use domain::{NodeId, capacity};
 use serde::{Deserialize, Serialize};
 
-use crate::data_health::DataHealth;
-use crate::finding::StatusFinding;
 use crate::repair::{DataReport, GcReport};
-use crate::servers::{Loss, ServerState};
-use crate::space::SpaceReport;
-use crate::warning::Warning;
+use crate::status::data_health::DataHealth;
+use crate::status::finding::StatusFinding;
+use crate::status::servers::{Loss, ServerState};
+use crate::status::space::SpaceReport;
+use crate::status::warning::Warning;
 
 /// A node, as an operator sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,7 +136,7 @@ pub struct ClusterStatus {
     pub verdict: Option<DataHealth>,
     /// The health summary. A gateway adds it, so it is `None` straight from a coordinator.
     #[serde(default)]
-    pub health: Option<crate::health::HealthSummary>,
+    pub health: Option<crate::status::health::HealthSummary>,
     /// Further problems, which neither `data` nor `warnings` can express.
     #[serde(default)]
     pub findings: Vec<StatusFinding>,
@@ -199,16 +208,16 @@ pub struct ClusterStatus {
     /// `None` unless one server is the only voter.
     #[serde(default)]
     #[serde(rename = "tails")]
-    pub log_replicas: Option<crate::log_replica::LogReplicaReport>,
+    pub log_replicas: Option<api::log_replica::LogReplicaReport>,
     /// The backups at other sites.
     #[serde(default)]
     pub offsite: Vec<OffsiteInfo>,
     /// The 100 consumers of bucket changes, such as webhooks and mirrors, that are furthest behind.
     #[serde(default)]
-    pub readers: Vec<crate::history::CursorInfo>,
+    pub readers: Vec<crate::buckets::history::CursorInfo>,
     /// The replication to other sites.
     #[serde(default)]
-    pub replication: crate::replication::ReplicationReport,
+    pub replication: crate::status::replication::ReplicationReport,
 }
 
 /// A backup at another site, in the status.

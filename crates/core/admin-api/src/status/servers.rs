@@ -3,7 +3,7 @@
 use domain::failure_forecast::FailureForecast;
 use serde::{Deserialize, Serialize};
 
-use crate::data_health::DataHealth;
+use crate::status::data_health::DataHealth;
 
 /// The state of a server, as seen by the server that responds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,7 +95,7 @@ pub struct LocalStatus {
     pub verdict: Option<DataHealth>,
     /// The health summary, if `verdict` is set.
     #[serde(default)]
-    pub health: Option<crate::health::HealthSummary>,
+    pub health: Option<crate::status::health::HealthSummary>,
     /// The servers that it reaches or expects.
     pub servers: Vec<ServerState>,
 }

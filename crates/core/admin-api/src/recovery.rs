@@ -1,6 +1,10 @@
 //! The messages of `kvfs cluster recover`, which rebuilds the metadata after the loss of its Raft
 //! majority. A background *job* first makes a *plan*, which the operator reviews and then applies.
 
+pub mod meta_admin;
+pub mod offsite;
+pub mod restore;
+
 use serde::{Deserialize, Serialize};
 
 /// One step of a recovery.

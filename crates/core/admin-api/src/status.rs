@@ -13,6 +13,7 @@ pub mod servers;
 pub mod space;
 pub mod warning;
 
+use domain::member::{DiskId, server_of};
 use domain::registry::NodeState;
 use domain::view::Health;
 use domain::{NodeId, capacity};
@@ -95,6 +96,16 @@ pub struct NodeInfo {
 }
 
 impl NodeInfo {
+    /// Returns the disk of this node. `None` for a separate role.
+    pub fn disk_id(&self) -> Option<DiskId> {
+        DiskId::from_address(&self.addr)
+    }
+
+    /// Returns the name of this node's server. `None` for a separate role.
+    pub fn server(&self) -> Option<&str> {
+        server_of(&self.addr)
+    }
+
     /// Returns the node as an input for the prediction of free space.
     pub fn capacity(&self) -> capacity::Disk {
         let accepts = self.health != Health::Down && self.incarnation.is_some();
@@ -278,6 +289,13 @@ pub struct CoordInfo {
     /// example because its disk was set back to an older copy.
     #[serde(default)]
     pub rolled_back: Option<String>,
+}
+
+impl CoordInfo {
+    /// Returns the name of this coordinator's server. `None` for a separate role.
+    pub fn server(&self) -> Option<&str> {
+        server_of(&self.addr)
+    }
 }
 
 /// A change of the coordinators.

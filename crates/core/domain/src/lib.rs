@@ -31,6 +31,7 @@ pub mod layout;
 pub mod level;
 pub mod located;
 pub mod margins;
+pub mod member;
 pub mod merkle;
 pub mod names;
 pub mod network;
@@ -61,5 +62,6 @@ pub mod version;
 pub mod view;
 
 pub use id::{ChunkId, ClassId, Crc32c, Incarnation, LogPosition, NodeId, Token};
+pub use member::DiskId;
 pub use names::{BucketName, ObjectKey};
 pub use stripe::{Scheme, StripeId};

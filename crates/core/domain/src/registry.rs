@@ -29,6 +29,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::member::{DiskId, server_of};
 use crate::placement::topology::Site;
 use crate::{ClassId, Incarnation, LogPosition, NodeId};
 
@@ -377,6 +378,16 @@ pub struct NodeRow {
 }
 
 impl NodeRow {
+    /// Returns the disk of this node. `None` for a separate role.
+    pub fn disk_id(&self) -> Option<DiskId> {
+        DiskId::from_address(&self.addr)
+    }
+
+    /// Returns the name of this node's server. `None` for a separate role.
+    pub fn server(&self) -> Option<&str> {
+        server_of(&self.addr)
+    }
+
     /// Returns the node for placement. `None` if it accepts no chunks.
     pub fn site(&self) -> Option<Site<'_>> {
         let Self {

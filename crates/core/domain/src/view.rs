@@ -6,6 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::member::{DiskId, server_of};
 use crate::placement::topology::{self, PlacementRequest, Site};
 use crate::policy::{Redundancy, StoragePolicy};
 use crate::registry::{Directory, NodeRow, NodeState};
@@ -97,6 +98,16 @@ impl NodeView {
             class: ClassId::default(),
             weight: 1,
         }
+    }
+
+    /// Returns the disk of this node. `None` for a separate role.
+    pub fn disk_id(&self) -> Option<DiskId> {
+        DiskId::from_address(&self.addr)
+    }
+
+    /// Returns the name of this node's server. `None` for a separate role.
+    pub fn server(&self) -> Option<&str> {
+        server_of(&self.addr)
     }
 
     /// Returns whether this node counts when a small store derives its write quorum from its number

@@ -67,6 +67,11 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
+    /// Returns the name of this coordinator's server. `None` for a separate role.
+    pub fn server(&self) -> Option<&str> {
+        domain::member::server_of(&self.address)
+    }
+
     /// Returns why the member must be replaced, if a regression has excluded it from the group.
     pub fn regression_cause(&self) -> Option<RegressionCause> {
         self.rolled_back

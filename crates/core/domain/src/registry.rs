@@ -348,6 +348,16 @@ pub enum NodeState {
     Draining,
 }
 
+impl NodeState {
+    /// Returns whether placement chooses a node in this state for new data. `is_formatted` says
+    /// whether the node has an incarnation, which it lacks while it is new and after it is lost.
+    ///
+    /// The node's health does not matter, so that a short outage moves no data.
+    pub fn accepts_data(self, is_formatted: bool) -> bool {
+        self == Self::In && is_formatted
+    }
+}
+
 /// A data node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRow {
@@ -397,8 +407,8 @@ impl NodeRow {
             weight,
             ..
         } = self;
-        let takes = self.state == NodeState::In && self.incarnation.is_some();
-        takes.then_some(Site {
+        let is_formatted = self.incarnation.is_some();
+        self.state.accepts_data(is_formatted).then_some(Site {
             name,
             domain,
             class: *class,

@@ -133,8 +133,8 @@ impl NodeView {
             weight,
             ..
         } = self;
-        let takes = self.state == NodeState::In && self.incarnation.is_some();
-        takes.then_some(Site {
+        let is_formatted = self.incarnation.is_some();
+        self.state.accepts_data(is_formatted).then_some(Site {
             name,
             domain,
             class: *class,

@@ -48,10 +48,9 @@ pub fn made_up(count: u32, racks: u32, weights: &[u32]) -> Vec<Node> {
 
 /// Returns those nodes of a cluster that store chunks.
 pub fn of_cluster(nodes: &[NodeInfo]) -> Vec<Node> {
-    let takes = nodes
+    nodes
         .iter()
-        .filter(|node| node.state == NodeState::In && node.incarnation.is_some());
-    takes
+        .filter(|node| node.state.accepts_data(node.incarnation.is_some()))
         .map(|node| Node {
             name: node.name.clone(),
             domain: node.domain.clone(),

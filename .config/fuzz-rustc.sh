@@ -11,7 +11,7 @@ esac
 # The fuzzer reads all counters after each input. So only the crates under test get them, and the
 # libraries that parse for them.
 case "${CARGO_PKG_NAME-} $* " in
-"admin-api "* | "api "* | "domain "* | "quick-xml "* | "s3 "* | *" --test "*)
+"admin-api "* | "api "* | "domain "* | "iam "* | "quick-xml "* | "s3 "* | "s3-wire "* | *" --test "*)
     set -- "$@" -Cpasses=sancov-module \
         -Cllvm-args=-sanitizer-coverage-level=3 \
         -Cllvm-args=-sanitizer-coverage-inline-8bit-counters \

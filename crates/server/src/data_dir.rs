@@ -13,9 +13,9 @@ use bootstrap::client_file::secret_text;
 use bootstrap::client_file::{ClientFile, FIRST_KID};
 use bootstrap::{RealDisk, Secret, secrets};
 use client::HttpAdmin;
+use iam::ADMIN;
 use platform::workers::blocking;
 use platform::{Disk, Entropy};
-use s3::cluster::ADMIN;
 
 /// The file in `secrets` with the first access key.
 pub const ACCESS_KEY: &str = "access-key";

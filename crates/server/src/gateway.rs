@@ -20,13 +20,14 @@ use bootstrap::{Secret, audit};
 use brokers::Brokers;
 use client::{ExternalClient, Http, HttpAdmin};
 use edge::{Auth, Counts, Edge, UrlKeys};
+use iam::ADMIN;
+use iam::oidc::sign_on::ConsoleSignOn;
+use iam::oidc::{OwnToken, Providers};
 use objects::Objects;
 use platform::workers::blocking;
-use s3::cluster::{ADMIN, Cluster, Notifier};
-use s3::iam::oidc::{OwnToken, Providers};
-use s3::iam::sign_on::ConsoleSignOn;
+use replication::Replicator;
 use s3::service::S3Service;
-use transfer::replication::Replicator;
+use s3::store::{Notifier, Store};
 use web::Console;
 
 use self::read_only::read_only;
@@ -58,7 +59,7 @@ pub struct Gateway<'a> {
     settings: &'a GatewayConfig,
     objects: &'a Objects,
     auth: Auth,
-    pub buckets: Arc<Cluster>,
+    pub buckets: Arc<Store>,
     audit: Option<audit::Audit>,
     providers: Arc<Providers>,
     publisher: Arc<dyn Publisher>,
@@ -100,15 +101,15 @@ impl<'a> Gateway<'a> {
             writes_go_to: settings.writes_go_to.clone(),
         });
 
-        let buckets = Arc::new(Cluster::new(
+        let buckets = Arc::new(Store::new(
             objects.clone(),
             metadata,
             clock.clone(),
             platform.entropy.clone(),
         ));
         let to_providers =
-            ExternalClient::new(settings.oidc_ca.clone(), s3::iam::oidc::PROVIDER_WITHIN)
-                .with_ca_option(s3::iam::oidc::CA_OPTION);
+            ExternalClient::new(settings.oidc_ca.clone(), iam::oidc::PROVIDER_WITHIN)
+                .with_ca_option(iam::oidc::CA_OPTION);
         // Read the token file for each use, because Kubernetes replaces the file before the token
         // expires.
         let own_token = settings
@@ -151,7 +152,7 @@ impl<'a> Gateway<'a> {
                 store: Arc::downgrade(&buckets),
                 outside: Arc::new(
                     ExternalClient::new(settings.webhook_ca.clone(), WEBHOOK_WITHIN)
-                        .with_ca_option(s3::iam::targets::CA_OPTION),
+                        .with_ca_option(iam::targets::CA_OPTION),
                 ),
                 publisher: publisher.clone(),
                 region: settings.s3_service.own_region().into(),
@@ -298,7 +299,7 @@ impl<'a> Gateway<'a> {
     /// Begins to serve objects, and to apply lifecycle and replication rules.
     pub fn serve(&self) {
         let store = Arc::downgrade(&self.buckets);
-        let rules = Cluster::apply_rules(store, self.settings.day, self.audit.clone());
+        let rules = Store::apply_rules(store, self.settings.day, self.audit.clone());
         self.process.loops.spawn("lifecycle rules", rules);
         let replicator = Replicator {
             store: Arc::downgrade(&self.buckets),

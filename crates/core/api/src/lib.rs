@@ -6,7 +6,6 @@
 
 pub mod broker;
 pub mod bulk;
-pub mod changes;
 pub mod chunk_store;
 pub mod conditions;
 pub mod damage;

@@ -1,6 +1,6 @@
 //! The settings of a bucket that the state machine reads.
 //!
-//! Gateways store all settings as one JSON document, which is `s3::store::Bucket`. A test of that
+//! Gateways store all settings as one JSON document, which is `s3::model::Bucket`. A test of that
 //! type checks that the names here match.
 //!
 //! Each function parses only its own field, and treats an invalid value as absent. If one type

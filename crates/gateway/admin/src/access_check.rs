@@ -22,8 +22,8 @@ use bootstrap::{Secret, short_body};
 use futures_util::future::BoxFuture;
 use platform::shares::Shares;
 use s3::service::{AdminCaller, S3Service, author, is_for_bucket, name_in_logs};
-use s3::wire::error::Code;
-use s3::wire::{address, query};
+use s3_wire::error::Code;
+use s3_wire::{address, query};
 use subtle::ConstantTimeEq;
 
 use crate::named_keys::KeyService;

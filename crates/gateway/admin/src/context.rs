@@ -10,9 +10,9 @@ use bootstrap::Secret;
 use bootstrap::admin_router::ErrorResponse;
 use client::HttpAdmin;
 use futures_util::future::join_all;
-use s3::iam::oidc::Providers;
+use iam::oidc::Providers;
 use s3::service::{AdminCaller, S3Service};
-use s3::wire::error::S3Error;
+use s3_wire::error::S3Error;
 use serde::de::DeserializeOwned;
 
 use crate::local::{Local, OtherServers, Topic};

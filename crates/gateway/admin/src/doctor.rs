@@ -13,10 +13,12 @@ use admin_api::status::doctor::{Finding, Findings};
 use admin_api::status::health::HealthSummary;
 use admin_api::status::warning::{Step, WarningCode};
 use domain::timestamp::rfc3339;
+use iam::Identities;
+use iam::oidc::{discovery, issuers};
+use iam::operators::user_keys;
 use s3::diagnostics::is_word;
 use s3::diagnostics::summary::Subject;
-use s3::iam::{Identities, discovery, issuers, user_keys};
-use s3::store::Versioning;
+use s3::model::Versioning;
 
 use crate::context::{Call, Outcome, failed};
 use crate::local::{Setup, Topic};

@@ -8,7 +8,9 @@ use admin_api::endpoints::requests::{Nothing, SecretOrigin, WhichUser};
 use admin_api::endpoints::responses::Permissions;
 use admin_api::keys::AccountInfo;
 use admin_api::keys::sign_on::{IssuerInfo, NewIssuer, WhichIssuer};
-use s3::iam::{accounts, issuers, targets};
+use iam::oidc::issuers;
+use iam::operators::accounts;
+use iam::targets;
 
 use crate::context::{Call, Outcome, failed};
 

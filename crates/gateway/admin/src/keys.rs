@@ -9,7 +9,8 @@ use admin_api::keys::{AllKeys, KeyDetails};
 use admin_api::traffic::Scrape;
 use bootstrap::Secret;
 use domain::timestamp::rfc3339;
-use s3::iam::{Identities, user_keys};
+use iam::Identities;
+use iam::operators::user_keys;
 
 use crate::context::{Call, Outcome, failed};
 use crate::local::{KeyUses, Setup, Topic};

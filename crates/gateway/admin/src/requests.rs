@@ -13,7 +13,7 @@ use admin_api::endpoints::requests::Nothing;
 use admin_api::trace::{Explanation, Trace, TraceQuery, WhichRequest};
 use admin_api::traffic::TrafficReport;
 use client::HttpAdmin;
-use s3::access::Caller;
+use iam::access::Caller;
 use s3::service::requests::{Requests, keep_newest};
 
 use crate::context::{Call, Outcome};

@@ -7,8 +7,8 @@ use std::time::Duration;
 use admin_api::buckets::history::{SiteRule, WhichTarget};
 use admin_api::endpoints::requests::{ExistingRules, Nothing};
 use admin_api::status::warning::{Warning, WarningCode};
-use s3::cluster::{Cluster, Route};
-use s3::iam::Identities;
+use iam::Identities;
+use s3::store::{Route, Store};
 
 use crate::context::{Call, Outcome, failed};
 
@@ -49,7 +49,7 @@ pub async fn remove_rule(call: Call, which: WhichTarget, _: Nothing) -> Outcome<
 }
 
 /// Returns a warning for each bucket at another site into which rules merge several buckets.
-pub async fn merge_warnings(store: &Cluster) -> Vec<Warning> {
+pub async fn merge_warnings(store: &Store) -> Vec<Warning> {
     // If the rules cannot be read, add no warning, because the rest of the status says why.
     let Ok(Ok(merges)) = tokio::time::timeout(RULES_WITHIN, store.unintended_merges()).await else {
         return Vec::new();

@@ -38,9 +38,9 @@ use domain::{ObjectKey, codec};
 use serde::{Deserialize, Serialize};
 
 use self::comparison::{EntryPage, KeyState, Offer, Removal};
-use crate::access::lock::ObjectLock;
-use crate::store::{ObjectPart, StoredChecksum, Tags};
-use crate::wire::error::{Code, Result, S3Error};
+use crate::model::{ObjectPart, StoredChecksum, Tags};
+use iam::access::lock::ObjectLock;
+use s3_wire::error::{Code, Result, S3Error};
 
 /// The lowest [level](domain::level) of a site with which this one replicates. That is the level of
 /// release 0.9, whose sites know all actions of this protocol.

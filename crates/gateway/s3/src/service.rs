@@ -47,18 +47,13 @@ use platform::sync::Mutex;
 use platform::{Clock, request_id};
 use tokio::sync::Semaphore;
 
-use crate::cluster::Cluster;
-use crate::iam::oidc::Providers;
-use crate::store::Bucket;
-use crate::wire::address::Address;
-use crate::wire::cors;
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::operation::Operation;
+use crate::model::Bucket;
+use crate::store::Store;
 pub use admin_caller::AdminCaller;
 use audit::AuditContext;
 use budget::DocumentBudget;
 use context::RequestContext;
-pub use headers::bytes as header_bytes;
+use iam::oidc::Providers;
 use operations::{
     bucket_policy, buckets, changes, copy, deletes, forms, identities, list, notifications,
     objects, properties, replication, replication_for_mc, revert, uploads, website,
@@ -66,6 +61,11 @@ use operations::{
 pub use origin::ReplicationReader;
 pub use recognition::is_for_bucket;
 use refusal::{drain, refusal};
+use s3_wire::address::Address;
+use s3_wire::attributes::header_bytes;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::operation::Operation;
+use s3_wire::settings::cors;
 use signer::{RequestCredentials, with_new_keys};
 pub use traced::{author, name_in_logs};
 
@@ -105,7 +105,7 @@ const DEFAULT_REGION: &str = "us-east-1";
 #[derive(Clone)]
 pub struct S3Service {
     /// Buckets and objects.
-    pub store: Arc<Cluster>,
+    pub store: Arc<Store>,
     /// The region, the domains and the limits.
     pub settings: Arc<Settings>,
     /// Clock for the validity of signatures.
@@ -550,7 +550,7 @@ fn empty(status: StatusCode) -> Response {
 /// damaged record must not cause a panic.
 fn set(response: &mut Response, name: &str, value: &str) {
     let name = HeaderName::from_bytes(name.as_bytes());
-    let value = HeaderValue::from_bytes(&headers::bytes(value));
+    let value = HeaderValue::from_bytes(&header_bytes(value));
     if let (Ok(name), Ok(value)) = (name, value) {
         response.headers_mut().insert(name, value);
     }

@@ -24,15 +24,15 @@ use percent_encoding::{percent_decode_str, percent_encode};
 use tower::ServiceExt;
 
 use self::redirects::Url;
-use crate::access::survey::Survey;
-use crate::access::{Budget, Caller};
-use crate::cluster::Cluster;
+use crate::model::Bucket;
 use crate::service::{S3Service, add_cors, cors_of_bucket};
-use crate::store::Bucket;
-use crate::wire::address::bucket_in;
-use crate::wire::error::Code;
-use crate::wire::query::ENCODED_PATH;
-use crate::wire::website::{REDIRECT_LOCATION, Website};
+use crate::store::Store;
+use iam::access::survey::Survey;
+use iam::access::{Budget, Caller};
+use s3_wire::address::bucket_in;
+use s3_wire::error::Code;
+use s3_wire::query::ENCODED_PATH;
+use s3_wire::settings::website::{REDIRECT_LOCATION, Website};
 
 /// The header that reports the S3 error code, which would otherwise be lost when a site shows its
 /// own error page.
@@ -177,7 +177,7 @@ impl Sites {
 /// A request for a bucket that has a website.
 struct Visit<'a> {
     s3: &'a Router,
-    store: &'a Cluster,
+    store: &'a Store,
     parts: &'a Parts,
     name: &'a BucketName,
     bucket: &'a Bucket,

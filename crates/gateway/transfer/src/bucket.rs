@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use http::Method;
-use s3::wire::xml::Element;
+use s3_wire::xml::Element;
 use tokio::task::JoinSet;
 
 use crate::error::{Result, TransferError};

@@ -18,7 +18,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Method, StatusCode, header};
 use md5::{Digest, Md5};
 use platform::sync::Mutex;
-use s3::wire::checksum::Algorithm;
+use s3_wire::checksum::Algorithm;
 
 use crate::encryption::Encryption;
 use crate::error::{Result, TransferError};
@@ -205,9 +205,11 @@ impl Job {
         let Some(mark) = &new.mark else {
             return new.properties.add_to(request);
         };
-        let class = text(found, s3::store::STORAGE_CLASS);
-        if let Some(class) = class.filter(|class| s3::store::STORAGE_CLASSES.contains(class)) {
-            request = request.header(s3::store::STORAGE_CLASS, class)?;
+        let class = text(found, s3_wire::attributes::STORAGE_CLASS);
+        if let Some(class) =
+            class.filter(|class| s3_wire::attributes::STORAGE_CLASSES.contains(class))
+        {
+            request = request.header(s3_wire::attributes::STORAGE_CLASS, class)?;
         }
         if let Some((algorithm, _)) = checksum(found) {
             request = request.header("x-amz-checksum-algorithm", algorithm.name())?;

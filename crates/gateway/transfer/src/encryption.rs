@@ -1,8 +1,8 @@
 //! The server-side encryption of an object or a bucket, as any store describes it.
 
 use http::HeaderMap;
-use s3::wire::encryption::TARGET;
-use s3::wire::xml::Element;
+use s3_wire::encryption::TARGET;
+use s3_wire::xml::Element;
 
 use crate::error::Result;
 use crate::remote::{Request, text};
@@ -61,7 +61,7 @@ impl Encryption {
 
     /// Returns the document that makes this encryption the default of a bucket.
     pub fn document(&self) -> String {
-        s3::wire::encryption::document(&domain::encryption::BucketEncryption {
+        s3_wire::encryption::document(&domain::encryption::BucketEncryption {
             is_kms: self.is_kms(),
             key_id: self.key_id.clone(),
             has_bucket_key: false,

@@ -23,11 +23,11 @@
 //! | `import` | It accepts a stricter encryption or public access block. | It never removes a protection. |
 
 use domain::encryption::{BucketEncryption, Encryption};
-use s3::access::acl::{Acl, Grantee};
-use s3::access::lock::BucketLock;
-use s3::wire::encryption::{Blocked, Configuration};
-use s3::wire::website::Website;
-use s3::wire::{cors, lifecycle, notification};
+use iam::access::acl::{Acl, Grantee};
+use iam::access::lock::BucketLock;
+use s3_wire::encryption::{Blocked, Configuration};
+use s3_wire::settings::website::Website;
+use s3_wire::settings::{cors, lifecycle, notification};
 use serde_json::{Value, json};
 
 /// The beginning of the ARN of a notification rule in MinIO's form.

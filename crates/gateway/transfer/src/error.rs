@@ -78,7 +78,7 @@ pub enum TransferError {
     #[error("the list of keys is not in order")]
     Unordered,
     /// The target of a replication rule is a kvfs store below
-    /// [`MIN_SITE_LEVEL`](s3::replicas::MIN_SITE_LEVEL).
+    /// `s3::replicas::MIN_SITE_LEVEL`.
     #[error(
         "the target runs a release of kvfs from before 0.9, or has not finished its upgrade: \
          upgrade and start all servers of the target"
@@ -89,7 +89,7 @@ pub enum TransferError {
     Invalid(String),
 }
 
-pub(crate) type Result<T> = std::result::Result<T, TransferError>;
+pub type Result<T> = std::result::Result<T, TransferError>;
 
 impl From<NativeError> for TransferError {
     fn from(error: NativeError) -> Self {
@@ -97,9 +97,9 @@ impl From<NativeError> for TransferError {
     }
 }
 
-impl From<s3::wire::error::S3Error> for TransferError {
+impl From<s3_wire::error::S3Error> for TransferError {
     /// Converts an error of the store in this process.
-    fn from(error: s3::wire::error::S3Error) -> Self {
+    fn from(error: s3_wire::error::S3Error) -> Self {
         let reason = error.message.to_string();
         if error.code.status().is_server_error() {
             let store = "this store".into();

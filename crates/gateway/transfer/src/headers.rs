@@ -16,7 +16,7 @@ use crate::stamp;
 #[rustfmt::skip]
 const COPIED: [&str; 7] = [
     "cache-control", "content-disposition", "content-encoding", "content-language", "content-type",
-    "expires", s3::wire::website::REDIRECT_LOCATION,
+    "expires", s3_wire::settings::website::REDIRECT_LOCATION,
 ];
 
 /// Maximum number of text bytes in one encoded word. In base64 and with its delimiters, the word
@@ -116,7 +116,7 @@ fn decoded(word: &str) -> Option<String> {
             // The Q encoding is percent-encoding with other special characters, so convert it and
             // reuse that decoder.
             let content = content.replace('%', "%25").replace('+', "%2B");
-            s3::wire::query::decode(&content.replace('_', "%20").replace('=', "%"))
+            s3_wire::query::decode(&content.replace('_', "%20").replace('=', "%"))
         }
         _ => return None,
     };

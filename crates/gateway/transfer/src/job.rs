@@ -169,7 +169,7 @@ pub(crate) enum Scope {
 }
 
 /// The transfer of one bucket.
-pub(crate) struct Job {
+pub struct Job {
     pub transfer: Transfer,
     pub bucket: String,
     /// Whether all versions are compared, and not only the current ones.

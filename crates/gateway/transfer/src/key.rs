@@ -12,7 +12,7 @@ use std::fmt::Display;
 
 use client::ErrorCode;
 use http::Method;
-use s3::store::SourceMark;
+use s3_wire::attributes::SourceMark;
 
 use crate::content::NewCopy;
 use crate::error::{Result, TransferError};
@@ -427,7 +427,7 @@ impl KeyWork<'_> {
     /// Asks the source whether the version with this mark is really gone. A list can miss a version
     /// while clients write.
     async fn is_gone(&self, mark: &str) -> Result<bool> {
-        let id = s3::wire::query::decode(mark.split('/').nth(1).unwrap_or(NULL));
+        let id = s3_wire::query::decode(mark.split('/').nth(1).unwrap_or(NULL));
         let version = Version {
             id: String::from_utf8_lossy(&id).into(),
             ..Version::default()

@@ -1,8 +1,8 @@
 //! The tags and the user metadata of an object, as a list with `metadata=true` shows them.
 
-use s3::wire::error::Result as Parsed;
-use s3::wire::query::pairs;
-use s3::wire::xml::Element;
+use s3_wire::error::Result as Parsed;
+use s3_wire::query::pairs;
+use s3_wire::xml::Element;
 
 use crate::headers::text_of;
 

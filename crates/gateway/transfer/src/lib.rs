@@ -14,12 +14,13 @@
 //! Cost: a round lists both buckets, and holds one page of each. If the source's list lacks tags
 //! and locks, they are requested separately for each version.
 //!
-//! [`replication`] runs inside a gateway, and copies buckets to other sites as they change.
+//! [`copier`] has the parts of a mirror that the crate `replication` uses as well.
 //! [`files`] uses the same lists, retries and multipart uploads for local directories.
 //! [`equality`] decides when two settings of a bucket are equal.
 
 mod bucket;
 mod content;
+pub mod copier;
 mod deletions;
 mod encryption;
 mod encryption_choice;
@@ -39,16 +40,15 @@ mod properties;
 mod property_requests;
 mod remedy;
 pub mod remote;
-pub mod replication;
 mod report;
 mod settings;
-mod stamp;
+pub mod stamp;
 mod surplus;
 mod unfinished;
 
 pub use bucket::{buckets, count, dated_buckets, transfer};
 pub use deletions::{Deletions, mass_deletion};
-pub use error::TransferError;
+pub use error::{Result, TransferError};
 pub use job::{Options, SkipSyntax, Skipped, Transfer};
 pub use mirror::{Mirror, MirrorOptions, Round};
 pub use parts::Written;

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use api::headers::WANT_EXACT_TIMES;
 use domain::timestamp::{parse_http_date, parse_rfc3339_ms};
 use http::{HeaderMap, Method};
-use s3::store::SourceMark;
-use s3::wire::error::Result as Parsed;
-use s3::wire::query::{decode, encode};
-use s3::wire::xml::{Element, malformed};
+use s3_wire::attributes::SourceMark;
+use s3_wire::error::Result as Parsed;
+use s3_wire::query::{decode, encode};
+use s3_wire::xml::{Element, malformed};
 use tokio::time::Instant;
 
 use crate::error::{Result, TransferError};
@@ -29,7 +29,7 @@ const MAX_SORTED: usize = 200_000;
 const MAX_UNNAMED: usize = 1000;
 
 /// The reason that is reported for a key that is not UTF-8.
-pub(crate) const UNNAMED: &str = "its name is not UTF-8";
+pub const UNNAMED: &str = "its name is not UTF-8";
 
 /// A key and its versions, the oldest first.
 pub(crate) type Entry = (String, Vec<Version>);

@@ -26,12 +26,12 @@ mod work;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::changes::{ChangesPage, MirrorCursor};
 use domain::timestamp::parse_rfc3339_ms;
 use http::Method;
-use s3::access::lock::BucketLock;
-use s3::wire::query::encode;
-use s3::wire::xml::Element;
+use iam::access::lock::BucketLock;
+use s3_wire::changes::{ChangesPage, MirrorCursor};
+use s3_wire::query::encode;
+use s3_wire::xml::Element;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

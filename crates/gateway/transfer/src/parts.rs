@@ -4,7 +4,7 @@ use client::bare_etag;
 use domain::id::{hex, unhex};
 use http::{HeaderMap, Method};
 use md5::{Digest, Md5};
-use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
+use s3_wire::xml::{Element, NAMESPACE, XmlWriter};
 
 use crate::error::Result;
 use crate::remote::{Remote, Request, text};

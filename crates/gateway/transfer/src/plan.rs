@@ -14,8 +14,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use s3::store::SourceMark;
-use s3::wire::query::encode;
+use s3_wire::attributes::SourceMark;
+use s3_wire::query::encode;
 use tokio::time::Instant;
 
 use crate::labels::Labels;
@@ -29,7 +29,7 @@ const COMMIT_MS: i64 = 250;
 
 /// A version of a key, as a list shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Version {
+pub struct Version {
     pub id: String,
     /// The ETag, without quotes. Empty for a delete marker.
     pub etag: String,

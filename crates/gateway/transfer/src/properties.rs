@@ -5,9 +5,9 @@
 //! property counts as absent only once an explicit request for that kind has succeeded.
 
 use domain::timestamp::{parse_rfc3339_ms, rfc3339};
-use s3::wire::error::Result as Parsed;
-use s3::wire::query::{encode, pairs};
-use s3::wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
+use s3_wire::error::Result as Parsed;
+use s3_wire::query::{encode, pairs};
+use s3_wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
 
 use crate::error::Result;
 use crate::remote::Request;

@@ -27,14 +27,14 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use platform::retry::{Backoff, retry, retry_after_s};
 use platform::sync::Mutex;
 use platform::{Clock, Entropy};
-use s3::wire::xml::Element;
+use s3_wire::xml::Element;
 use tokio::sync::SemaphorePermit;
 
-pub(crate) use bandwidth::{Bandwidth, Bandwidths};
+pub use bandwidth::{Bandwidth, Bandwidths};
 pub use credentials::Credentials;
 pub use plain::Ranged;
-pub(crate) use request::Request;
-pub(crate) use space::Space;
+pub use request::Request;
+pub use space::Space;
 
 use crate::error::{Result, TransferError};
 use bandwidth::Throttle;
@@ -213,7 +213,7 @@ impl Remote {
     }
 
     /// Makes this client and its clones keep to a bandwidth limit.
-    pub(crate) fn limit(&self, bandwidth: Arc<Bandwidth>) {
+    pub fn limit(&self, bandwidth: Arc<Bandwidth>) {
         self.0.throttle.get_or_init(|| Throttle::new(bandwidth));
     }
 
@@ -363,7 +363,7 @@ impl Remote {
         request: &Request<'_>,
         document: &[u8],
         root: &str,
-        read: impl Fn(&Element<'_>) -> s3::wire::error::Result<T>,
+        read: impl Fn(&Element<'_>) -> s3_wire::error::Result<T>,
     ) -> Result<T> {
         let read = |root: &Element<'_>, _: &HeaderMap| read(root);
         self.ask_with_headers(request, document, root, read).await
@@ -375,7 +375,7 @@ impl Remote {
         request: &Request<'_>,
         document: &[u8],
         root: &str,
-        read: impl Fn(&Element<'_>, &HeaderMap) -> s3::wire::error::Result<T>,
+        read: impl Fn(&Element<'_>, &HeaderMap) -> s3_wire::error::Result<T>,
     ) -> Result<T> {
         let attempt = || async {
             let (headers, body) = self.exchange(request, document).await?;
@@ -611,6 +611,6 @@ impl Remote {
 }
 
 /// Returns the value of a header, if it is printable ASCII.
-pub(crate) fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+pub fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
     headers.get(name)?.to_str().ok()
 }

@@ -12,10 +12,11 @@ use std::fmt::Debug;
 use bytes::Bytes;
 use client::ErrorCode;
 use http::Method;
-use s3::access::lock::BucketLock;
-use s3::wire::website::Website;
-use s3::wire::xml::Element;
-use s3::wire::{cors, documents, lifecycle};
+use iam::access::lock::BucketLock;
+use s3_wire::documents;
+use s3_wire::settings::website::Website;
+use s3_wire::settings::{cors, lifecycle};
+use s3_wire::xml::Element;
 use serde_json::Value;
 
 use crate::equality::{NormalForm, PolicyDocument};
@@ -39,7 +40,7 @@ struct Setting {
     subresource: &'static str,
     skipped: (Skipped, &'static str),
     /// Returns the [`NormalForm`] of a document as a text. Empty if the document sets nothing.
-    meaning: fn(&[u8]) -> s3::wire::error::Result<String>,
+    meaning: fn(&[u8]) -> s3_wire::error::Result<String>,
 }
 
 const LOCK: Setting = Setting {
@@ -535,13 +536,13 @@ fn normal_text(setting: impl NormalForm + Debug) -> String {
     format!("{:?}", setting.normal_form())
 }
 
-fn tags(text: &[u8]) -> s3::wire::error::Result<String> {
+fn tags(text: &[u8]) -> s3_wire::error::Result<String> {
     let tags = documents::tags(text, usize::MAX)?.normal_form();
     Ok(tags.iter().map(|tag| format!("{tag:?}")).collect())
 }
 
-fn policy(text: &[u8]) -> s3::wire::error::Result<String> {
+fn policy(text: &[u8]) -> s3_wire::error::Result<String> {
     let policy = serde_json::from_slice(text);
-    let policy = policy.map_err(|_| s3::wire::error::Code::MalformedPolicy)?;
+    let policy = policy.map_err(|_| s3_wire::error::Code::MalformedPolicy)?;
     Ok(normal_text(PolicyDocument(policy)))
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bootstrap::proxies::TrustedProxies;
 use bootstrap::tls::{ClientFiles, ClientTls, system_cas};
-use s3::wire::address::is_region;
-use s3::wire::cors;
+use s3_wire::address::is_region;
+use s3_wire::settings::cors;
 use server::config::GatewayConfig;
 
 use crate::settings::role_reader::RoleReader;

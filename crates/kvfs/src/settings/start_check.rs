@@ -207,7 +207,7 @@ fn check_new_secret(setting: &str, value: &str) -> Outcome {
             let key = NewAccessKey {
                 id: "root".into(),
                 secret: value.into(),
-                user: s3::cluster::ADMIN.into(),
+                user: iam::ADMIN.into(),
             };
             if let Some(problem) = key.problem() {
                 bail!("expected a password: {problem}");

@@ -16,11 +16,11 @@ use admin_api::keys::NewAccessKey;
 use admin_api::keys::credentials::Rotated;
 use anyhow::{Result, bail, ensure};
 use bootstrap::Secret;
+use iam::ADMIN;
 use membership::command_key;
 use membership::credentials::{self, Rotation};
 use membership::rows::{CommandKey, RotationRecord};
 use membership::secret::fingerprint;
-use s3::cluster::ADMIN;
 
 use super::keys;
 use super::rows::Row;

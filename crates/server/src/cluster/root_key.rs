@@ -11,12 +11,12 @@ use anyhow::{Context, Result};
 use api::reads::Credential;
 use domain::config::root_key_hash;
 use domain::secret::refuse_placeholder;
+use iam::ADMIN;
 use membership::gossip;
 use membership::root_key::{self, Configured, RootKeyAction};
 use membership::rows::RootKeyHistory;
 use membership::support::Support;
 use objects::Objects;
-use s3::cluster::ADMIN;
 
 use super::rows::Row;
 use super::seed::credentials;

@@ -22,6 +22,7 @@ use domain::policy;
 use domain::sigv4::AccessKey;
 use domain::urlkey::UrlKey;
 use domain::view::ClusterView;
+use iam::ADMIN;
 use membership::command_key;
 use membership::credentials::url_key;
 use membership::defaults::{self, CompressionAction, StoreCompression};
@@ -30,7 +31,6 @@ use membership::rows::{
 };
 use membership::secret::fingerprint;
 use platform::sync::watch;
-use s3::cluster::ADMIN;
 
 use super::credentials;
 use super::keys::{self, Origin};

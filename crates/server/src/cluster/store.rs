@@ -14,9 +14,9 @@ use bootstrap::proxies::ForwardedTls;
 use client::{Connector, Http, HttpAdmin, S3};
 use domain::sigv4::AccessKey;
 use http::Extensions;
+use iam::Identities;
 use objects::Objects;
-use s3::cluster::Cluster;
-use s3::iam::Identities;
+use s3::store::Store as Cluster;
 
 use super::state::State;
 use super::{calls, root_key, seed};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use axum::Extension;
 use client::Connector;
 use domain::BucketName;
+use replication::SourceConnector;
 use s3::service::{ReplicationReader, S3Service};
-use transfer::replication::SourceConnector;
 
 use crate::routing::in_memory::InMemory;
 

@@ -11,7 +11,7 @@ use bootstrap::header_case::spell_like_aws;
 use bootstrap::respond::{Respond, Service};
 use futures_util::future::BoxFuture;
 use s3::service::is_for_bucket;
-use s3::wire::xml::XmlWriter;
+use s3_wire::xml::XmlWriter;
 
 /// A placeholder that responds with 503 until the real router is set, and then forwards requests to
 /// it.

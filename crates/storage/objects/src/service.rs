@@ -427,7 +427,7 @@ impl Objects {
         bucket: &'a BucketName,
     ) -> BoxFuture<'a, Result<(), ObjectError>> {
         Box::pin(async move {
-            // The names are those of `s3::store::Bucket`.
+            // The names are those of `s3::model::Bucket`.
             let mut settings = serde_json::json!({ "public_access": {
                 "block_acls": false, "ignore_acls": true, "block_policy": false, "restrict": false,
             }});

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use bootstrap::SystemClock;
 use client::{Http, HttpAdmin, Native, S3, TcpConnector};
 use domain::sigv4::AccessKey;
-use s3::cluster::ADMIN;
+use iam::ADMIN;
 use tokio::process::Command;
 
 use crate::cluster::RoleCluster;

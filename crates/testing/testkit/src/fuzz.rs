@@ -12,6 +12,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::entropy::{first_seed, random_bytes, split_mix};
 
+/// Texts that often break parsers or writers of XML.
+#[rustfmt::skip]
+pub const XML_TEXTS: &[&str] = &[
+    " ", "\r", "\n", "é", "&amp;", "&lt;", "&#13;", "&#1;", "&#xFFFE;", "<![CDATA[<]]>", "<!---->", "*",
+    "0", "-1", "4294967295", "18446744073709551615",
+];
+
 /// Number of generated inputs.
 const EXECUTIONS: usize = 2_000;
 

@@ -19,7 +19,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use s3::iam::targets::SiteAddress;
+use iam::targets::SiteAddress;
 
 use self::buckets::Surroundings;
 use self::file::{Entity, File};

@@ -9,13 +9,14 @@ use client::s3::S3Path;
 use client::{ErrorCode, NativeError, S3};
 use domain::encryption::BucketEncryption;
 use http::{HeaderMap, Method, StatusCode};
-use s3::access::PublicAccess;
-use s3::access::lock::BucketLock;
-use s3::wire::lifecycle::{self, Rule};
-use s3::wire::rule_warnings::{self, Checked, RuleWarning};
-use s3::wire::website::Website;
-use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
-use s3::wire::{cors, encryption, notification, replication};
+use iam::access::PublicAccess;
+use iam::access::lock::BucketLock;
+use s3_wire::encryption;
+use s3_wire::settings::lifecycle::{self, Rule};
+use s3_wire::settings::replication::rule_warnings::{self, Checked, RuleWarning};
+use s3_wire::settings::website::Website;
+use s3_wire::settings::{cors, notification, replication};
+use s3_wire::xml::{Element, NAMESPACE, XmlWriter};
 
 use crate::output::terminal::OneLine;
 

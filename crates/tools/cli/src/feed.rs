@@ -4,11 +4,11 @@
 pub(crate) mod protection;
 
 use anyhow::{Context, Result};
-use api::changes::{ChangeJson, ChangesPage};
 use client::S3;
 use client::s3::S3Path;
 use domain::BucketName;
 use http::{HeaderMap, Method};
+use s3_wire::changes::{ChangeJson, ChangesPage};
 use serde::de::DeserializeOwned;
 
 /// A bucket, or those of its keys that have a prefix.

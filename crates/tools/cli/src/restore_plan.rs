@@ -19,7 +19,7 @@ use std::ops::Range;
 use domain::feed::{Headroom, MAX_CHANGES};
 use serde::Serialize;
 
-use api::changes::{ChangeJson, Cost, RevertError, RevertRequest, RevertResponse, Undone};
+use s3_wire::changes::{ChangeJson, Cost, RevertError, RevertRequest, RevertResponse, Undone};
 
 /// A request gets no further keys once it has this many bytes to copy. Short requests let a client
 /// show progress.

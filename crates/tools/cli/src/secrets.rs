@@ -8,8 +8,8 @@ use admin_api::keys::access_key_id;
 use anyhow::{Context, Result, anyhow, ensure};
 use bootstrap::{key_files, text};
 use clap::Args;
+use iam::credentials::TEMPORARY;
 use objects::encryption::MasterKeys;
-use s3::iam::credentials::TEMPORARY;
 
 use crate::errors::WrongUsage;
 use crate::key_file;

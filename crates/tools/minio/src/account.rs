@@ -15,7 +15,7 @@
 use client::iam::Node;
 use client::{ErrorCode, S3};
 use domain::secret::refuse_placeholder;
-use s3::iam::{DENY_ALL, DISABLED};
+use iam::{DENY_ALL, DISABLED};
 use serde_json::Value;
 
 use crate::error::{Refusal, Result};

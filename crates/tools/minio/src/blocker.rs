@@ -197,7 +197,7 @@ impl Skips {
 fn parse_item(entry: &str) -> Option<(Kind, String)> {
     let (word, name) = entry.split_once(':').filter(|parts| !parts.1.is_empty())?;
     let kind = KINDS.into_iter().find(|kind| kind.word() == word)?;
-    let name = s3::wire::query::decode(&name.replace('+', "%2B"));
+    let name = s3_wire::query::decode(&name.replace('+', "%2B"));
     Some((kind, String::from_utf8(name).ok()?))
 }
 

@@ -10,9 +10,9 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use http::StatusCode;
-use s3::iam::Identities;
-use s3::iam::declared_logins::Login;
-use s3::wire::address::bucket_in;
+use iam::Identities;
+use iam::oidc::declared_logins::Login;
+use s3_wire::address::bucket_in;
 use server::extension::{Extension, Respond, Store};
 
 use crate::admin::{self, Cipher};

@@ -3,7 +3,7 @@
 use admin_api::{AdminError, AdminErrorKind};
 use client::NativeError;
 use http::StatusCode;
-use s3::wire::error::S3Error;
+use s3_wire::error::S3Error;
 
 /// Why a call has failed.
 #[derive(Debug, thiserror::Error)]

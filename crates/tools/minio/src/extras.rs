@@ -17,8 +17,8 @@ use anyhow::{Context, Result};
 use client::s3::S3Path;
 use client::{HttpAdmin, S3};
 use http::{HeaderMap, Method, StatusCode};
-use s3::access::policy::Policy;
-use s3::wire::notification;
+use iam::access::policy::Policy;
+use s3_wire::settings::notification;
 use transfer::remote::Remote;
 use transfer::{Options, Report, Skipped, TransferError};
 
@@ -137,7 +137,7 @@ fn check_setting(kind: Kind, bucket: &str, text: &[u8]) -> Result<()> {
     } else if kind == Kind::Quota {
         quota::in_document(&serde_json::from_slice(text)?)?;
     } else if let Some(document) = lifecycle::translate(text)?.document {
-        s3::wire::lifecycle::parse(document.as_bytes())?;
+        s3_wire::settings::lifecycle::parse(document.as_bytes())?;
     }
     Ok(())
 }

@@ -15,7 +15,7 @@ use bootstrap::mounts::Mounts;
 use client::s3::S3Path;
 use http::{HeaderMap, Method, StatusCode};
 use platform::sync::Mutex;
-use s3::wire::address::{Address, problem_with_name};
+use s3_wire::address::{Address, problem_with_name};
 use server::extension::{Respond, Store};
 
 use crate::volume::SYSTEM;

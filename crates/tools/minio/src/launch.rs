@@ -23,7 +23,7 @@ use anyhow::{Context, Result, bail, ensure};
 use bootstrap::text;
 use domain::redundancy::StoreRedundancy;
 use domain::tolerance::Tolerance;
-use s3::iam::declared_logins::Login;
+use iam::oidc::declared_logins::Login;
 
 use self::arguments::Arguments;
 pub use self::disks::{BITNAMI, MINIO_DISKS, ON_DISK, ON_DRIVE};

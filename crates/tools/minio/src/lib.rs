@@ -44,4 +44,4 @@ pub mod volume;
 pub mod wait_for_port;
 
 pub use compatibility::Compatibility;
-use s3::iam::minio_names as names;
+use iam::minio_names as names;

@@ -1,8 +1,8 @@
 //! Translates the lifecycle rules that MinIO has stored. The result never deletes more than the
 //! original rules.
 
-use s3::wire::error::Result;
-use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
+use s3_wire::error::Result;
+use s3_wire::xml::{Element, NAMESPACE, XmlWriter};
 
 /// The root of a document.
 pub(crate) const ROOT: &str = "LifecycleConfiguration";
@@ -88,7 +88,8 @@ mod tests {
         ] {
             let found = translated(&format!("{condition}{MOVE}{MARKERS}"));
             assert_eq!(found.left_behind.len(), 1);
-            let rules = s3::wire::lifecycle::parse(found.document.unwrap().as_bytes()).unwrap();
+            let rules =
+                s3_wire::settings::lifecycle::parse(found.document.unwrap().as_bytes()).unwrap();
             assert_eq!(rules[0].filter.prefix, "a&", "{condition}");
         }
     }

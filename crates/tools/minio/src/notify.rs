@@ -19,8 +19,8 @@ use admin_api::endpoints::requests::SecretOrigin;
 use admin_api::endpoints::{PUT_TARGET, REMOVE_TARGET, TARGETS};
 use api::broker::{Broker, BrokerAddress};
 use client::HttpAdmin;
-use s3::iam::ADMIN;
-use s3::wire::notification::minio_target;
+use iam::ADMIN;
+use s3_wire::settings::notification::minio_target;
 
 pub(crate) use self::line::Line;
 pub(crate) use self::startup::BrokerVariables;

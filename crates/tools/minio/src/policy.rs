@@ -2,8 +2,8 @@
 
 pub(crate) mod parts;
 
-use s3::access::policy::names_action;
-pub(crate) use s3::iam::minio_names::CANNED;
+use iam::access::policy::names_action;
+pub(crate) use iam::minio_names::CANNED;
 use serde_json::{Value, json};
 use transfer::remote::Dialect;
 

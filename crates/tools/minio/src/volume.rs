@@ -150,7 +150,7 @@ impl Volume {
     /// Returns those of [`Self::directories`] that can be buckets here.
     pub fn buckets(&self) -> Result<Vec<String>> {
         let mut names = self.directories()?;
-        names.retain(|name| s3::wire::address::problem_with_name(name).is_none());
+        names.retain(|name| s3_wire::address::problem_with_name(name).is_none());
         Ok(names)
     }
 

@@ -1,7 +1,7 @@
 //! Makes a fork private. A fork is a new bucket that is copied from a source bucket. This module
 //! removes permissions and Object Lock from the settings and attributes that it copies.
 //!
-//! The formats are those of `s3::cluster::attributes`, whose tests check that they match.
+//! The formats are those of `s3::store::attributes`, whose tests check that they match.
 
 use std::collections::BTreeMap;
 

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 
 use admin_api::status::doctor::Finding;
 use admin_api::status::warning::Step;
-use s3::access::policy::Policy;
-use s3::iam::{Identities, actions};
-use s3::store::Bucket;
-use s3::wire::lifecycle::Expire;
-use s3::wire::notification;
-use s3::wire::pattern::matches;
+use iam::access::policy::Policy;
+use iam::{Identities, actions};
+use s3::model::Bucket;
+use s3_wire::pattern::matches;
+use s3_wire::settings::lifecycle::Expire;
+use s3_wire::settings::notification;
 
 use crate::context::Call;
 
@@ -189,9 +189,9 @@ fn note(code: &str, subject: &str, text: String, fix: &str) -> Finding {
 
 #[cfg(test)]
 mod tests {
-    use s3::access::policy::Kind;
-    use s3::wire::website::Website;
-    use s3::wire::{lifecycle, replication};
+    use iam::access::policy::Kind;
+    use s3_wire::settings::website::Website;
+    use s3_wire::settings::{lifecycle, replication};
     use serde_json::json;
 
     use super::*;

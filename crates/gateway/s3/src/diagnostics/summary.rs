@@ -12,13 +12,13 @@ use domain::timestamp::rfc3339;
 use serde_json::Value;
 
 use super::is_word;
-use crate::access::policy::{Kind, Policy, is_managed_public};
-use crate::access::survey::{Survey, exceeds};
-use crate::access::{Budget, Caller, Ownership, PublicAccess, Scope};
-use crate::iam::Identities;
+use crate::model::{Bucket, Versioning};
 use crate::service::AdminCaller;
-use crate::store::{Bucket, Versioning};
-use crate::wire::error::{Code, Result};
+use iam::Identities;
+use iam::access::policy::{Kind, Policy, is_managed_public};
+use iam::access::survey::{Survey, exceeds};
+use iam::access::{Budget, Caller, Ownership, PublicAccess, Scope};
+use s3_wire::error::{Code, Result};
 
 /// An account name that no policy and no ACL can name. It stands for any signed-in stranger.
 const ANY_ACCOUNT: &str = "*";

@@ -7,20 +7,17 @@ use domain::BucketName;
 
 use super::is_word;
 use super::summary::Subject;
-use crate::access::Caller;
-use crate::access::policy::{READER_ACTIONS, WRITER_ACTIONS};
-use crate::cluster::Cluster;
-use crate::iam::{Identities, user_keys};
 use crate::service::AdminCaller;
-use crate::wire::error::{Code, S3Error};
-use crate::wire::signed_method;
+use crate::store::Store;
+use iam::Identities;
+use iam::access::Caller;
+use iam::access::policy::{READER_ACTIONS, WRITER_ACTIONS};
+use iam::operators::user_keys;
+use s3_wire::error::{Code, S3Error};
+use s3_wire::signature::signed_method;
 
 /// Explains a request that `who` may see.
-pub async fn explain(
-    store: &Cluster,
-    who: &AdminCaller,
-    mut request: TracedRequest,
-) -> Explanation {
+pub async fn explain(store: &Store, who: &AdminCaller, mut request: TracedRequest) -> Explanation {
     if who.permission < AdminPermission::Operate {
         hide_policies(who, &mut request);
     }
@@ -98,7 +95,7 @@ fn of_denial(request: &TracedRequest, denial: &Denial) -> String {
 
 /// Returns a sentence with the permissions that a user has in the bucket.
 async fn current_permissions(
-    store: &Cluster,
+    store: &Store,
     request: &TracedRequest,
     denial: &Denial,
 ) -> Option<String> {
@@ -194,7 +191,7 @@ fn fix(request: &TracedRequest, denial: &Denial, own_account: &str) -> Option<St
     })
 }
 
-fn of_error(store: &Cluster, request: &TracedRequest) -> (String, Option<Step>) {
+fn of_error(store: &Store, request: &TracedRequest) -> (String, Option<Step>) {
     if let Some(method) = &request.signed_method {
         let text = format!(
             "The secret key is right, but the signature fits a {method} request, and the request \

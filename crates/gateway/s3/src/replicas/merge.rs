@@ -22,7 +22,7 @@
 //! Source: Shapiro et al., "Conflict-free Replicated Data Types", 2011.
 
 use super::Version;
-use crate::access::lock::{Mode, Retention};
+use iam::access::lock::{Mode, Retention};
 
 /// Returns `ours` with each attribute of `theirs` that is greater.
 pub fn merged(ours: &Version, theirs: &Version) -> Version {

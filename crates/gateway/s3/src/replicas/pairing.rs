@@ -4,7 +4,7 @@
 //! uses one access key for all buckets. A bucket of the same name at the receiver need not be the
 //! intended copy: another user may own it, and it may be public. So the receiver accepts replicated
 //! versions only from the *source* bucket that its own bucket [is paired
-//! with](crate::iam::pairings). It records one pairing for each bucket and each user whose access
+//! with](iam::pairings). It records one pairing for each bucket and each user whose access
 //! key a site uses. A sender asks for a pairing with a [`PairingRequest`], and gets it in three
 //! cases:
 //!
@@ -25,8 +25,8 @@ use serde_json::json;
 use subtle::ConstantTimeEq;
 
 use super::digest;
-use crate::access::PublicAccess;
-pub use crate::store::{SiteLink, SiteLinks};
+pub use crate::model::{SiteLink, SiteLinks};
+use iam::access::PublicAccess;
 
 /// The query parameter that marks a request as one about pairing.
 pub const PAIRING_PARAMETER: &str = "kvfs-pairing";

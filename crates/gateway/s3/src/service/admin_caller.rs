@@ -12,10 +12,10 @@ use super::audit::AuditContext;
 use super::operations::identities::{authenticate, signing};
 use super::origin::Origin;
 use super::signer::Signer;
-use crate::access::survey::permission_in_acl;
-use crate::access::{AccessRequest, Budget, Caller, Case, Scope, Verdict, authorize};
-use crate::iam::{ADMIN, Identities, operators};
-use crate::wire::error::{Code, Result, S3Error};
+use iam::access::survey::permission_in_acl;
+use iam::access::{AccessRequest, Budget, Caller, Case, Scope, Verdict, authorize};
+use iam::{ADMIN, Identities, operators};
+use s3_wire::error::{Code, Result, S3Error};
 
 /// Maximum wait for the newest access keys, in a request that must also work while the metadata has
 /// no leader.

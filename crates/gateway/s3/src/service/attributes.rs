@@ -3,12 +3,12 @@
 use super::context::RequestContext;
 use super::headers::{sorted, stored};
 use super::{encryption, source_marks};
-use crate::access::Ownership;
-use crate::access::acl::{Acl, Permission};
-use crate::access::lock::{ObjectLock, Retention};
-use crate::iam::Identities;
-use crate::store::{Attributes, Bucket};
-use crate::wire::error::{Code, Result, S3Error};
+use crate::model::{Attributes, Bucket};
+use iam::Identities;
+use iam::access::Ownership;
+use iam::access::acl::{Acl, Permission};
+use iam::access::lock::{ObjectLock, Retention};
+use s3_wire::error::{Code, Result, S3Error};
 
 /// Maximum length of an `amz-sdk-invocation-id` that is stored with an object, in bytes. The id,
 /// normally a UUID, lets the gateway recognize a retry of the same put.

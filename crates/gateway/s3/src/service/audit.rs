@@ -11,11 +11,11 @@ use platform::sync::Mutex;
 
 use super::S3Service;
 use super::signer::{Signer, SignerSlot};
-use crate::access::Caller;
-use crate::wire::address::{Address, parse_source};
-use crate::wire::error::{Code, S3Error};
-use crate::wire::operation::Operation;
-use crate::wire::query;
+use iam::access::Caller;
+use s3_wire::address::{Address, parse_source};
+use s3_wire::error::{Code, S3Error};
+use s3_wire::operation::Operation;
+use s3_wire::query;
 
 /// The first permission that a request has lacked.
 pub(super) struct Lack {

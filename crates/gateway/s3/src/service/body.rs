@@ -14,14 +14,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use super::signer::Signer;
-use crate::store::{Incoming, StoredChecksum, Summary};
-use crate::wire::chunked::Decoder;
-use crate::wire::digests::{Digested, Digests};
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::form::FormDecoder;
-use crate::wire::form_policy::Lengths;
-use crate::wire::hashing::Hashing;
-use crate::wire::sigv4::{Payload, Seed};
+use crate::model::{Incoming, StoredChecksum, Summary};
+use s3_wire::chunked::Decoder;
+use s3_wire::digests::{Digested, Digests};
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::form::FormDecoder;
+use s3_wire::hashing::Hashing;
+use s3_wire::signature::form_policy::Lengths;
+use s3_wire::signature::sigv4::{Payload, Seed};
 
 /// A request body that is verified against the length and all digests that the client has sent.
 pub(super) struct CheckedBody {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use platform::sync::Mutex;
 
-use crate::wire::error::{Code, Result, S3Error};
+use s3_wire::error::{Code, Result, S3Error};
 
 /// A document of at most this many bytes is not counted, because its connection takes more memory
 /// anyway.

@@ -7,11 +7,11 @@ use axum::http::HeaderMap;
 
 use super::body::CheckedBody;
 use super::context::RequestContext;
-use crate::cluster::{Content, Opened};
-use crate::wire::checksum::Algorithm;
-use crate::wire::digests::Digests;
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::sigv4::Payload;
+use crate::store::{Content, Opened};
+use s3_wire::checksum::Algorithm;
+use s3_wire::digests::Digests;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::signature::sigv4::Payload;
 
 /// Returns the algorithm that a request names for the checksum of its object.
 pub(super) fn wanted(call: &RequestContext<'_>) -> Result<Option<Algorithm>> {

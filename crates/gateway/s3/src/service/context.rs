@@ -29,22 +29,22 @@ use super::headers::{self, MAX_TAGS};
 use super::origin::{Origin, Place, ReplicationReader, Signing};
 use super::signer::Signer;
 use super::{Listener, S3Service};
-use crate::access::acl::Permission;
-use crate::access::arn::is_account;
-use crate::access::lock::ObjectLock;
-use crate::access::{Budget, Caller};
-use crate::cluster::{Cluster, ObjectLookup};
-use crate::iam::credentials::stray_token;
-use crate::store::{Bucket, Tags, VersionId};
-use crate::wire::address::{Address, bucket_in};
-use crate::wire::checksum::Algorithm;
-use crate::wire::digests::Digests;
-use crate::wire::documents;
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::operation::{self, Operation};
-use crate::wire::query;
-use crate::wire::sigv2::SigV2;
-use crate::wire::sigv4::{Payload, Request, Seed, Signature};
+use crate::model::{Bucket, Tags, VersionId};
+use crate::store::{ObjectLookup, Store};
+use iam::access::acl::Permission;
+use iam::access::arn::is_account;
+use iam::access::lock::ObjectLock;
+use iam::access::{Budget, Caller};
+use iam::credentials::stray_token;
+use s3_wire::address::{Address, bucket_in};
+use s3_wire::checksum::Algorithm;
+use s3_wire::digests::Digests;
+use s3_wire::documents;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::operation::{self, Operation};
+use s3_wire::query;
+use s3_wire::signature::sigv2::SigV2;
+use s3_wire::signature::sigv4::{Payload, Request, Seed, Signature};
 
 /// The bucket or object that a permission is for.
 #[derive(Clone, Copy)]
@@ -344,7 +344,7 @@ impl<'a> RequestContext<'a> {
         self.is_paired.load(Ordering::Relaxed)
     }
 
-    pub fn store(&self) -> &'a Cluster {
+    pub fn store(&self) -> &'a Store {
         &self.s3_service.store
     }
 

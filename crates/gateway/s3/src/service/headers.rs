@@ -9,15 +9,14 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
 
 use super::set;
-use crate::store::{
-    Bucket, Object, STORAGE_CLASS, STORAGE_CLASSES, StoredChecksum, VersionId, Versioning,
-};
-use crate::wire::checksum::Algorithm;
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::lifecycle::{self, DAY_MS, Seen};
-use crate::wire::operation::Operation;
-use crate::wire::query;
-use crate::wire::website::REDIRECT_LOCATION;
+use crate::model::{Bucket, Object, StoredChecksum, VersionId, Versioning};
+use s3_wire::attributes::{STORAGE_CLASS, STORAGE_CLASSES};
+use s3_wire::checksum::Algorithm;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::operation::Operation;
+use s3_wire::query;
+use s3_wire::settings::lifecycle::{self, DAY_MS, Seen};
+use s3_wire::settings::website::REDIRECT_LOCATION;
 
 /// Maximum number of bytes of the headers and the query of a request. AWS allows 8 KiB of headers.
 /// Twice that fits the longest metadata, 10 tags and the longest source of a copy together.
@@ -161,16 +160,6 @@ pub(super) fn text(bytes: &[u8]) -> String {
         Ok(text) if text.is_ascii() => text.into(),
         _ => bytes.iter().copied().map(char::from).collect(),
     }
-}
-
-/// Converts the stored text of a header back to its bytes, one for each character. Text with other
-/// characters, such as a file name in `response-content-disposition`, becomes UTF-8.
-pub fn bytes(text: &str) -> Cow<'_, [u8]> {
-    if text.is_ascii() {
-        return text.as_bytes().into();
-    }
-    let bytes: Option<Vec<u8>> = text.chars().map(|ch| u8::try_from(ch).ok()).collect();
-    bytes.map_or(text.as_bytes().into(), Cow::Owned)
 }
 
 /// Sorts tags. They have no order of their own, but clients compare them as lists.

@@ -10,7 +10,7 @@ use bootstrap::server::TlsVersion;
 use domain::timestamp::parse_rfc3339;
 
 use super::S3Service;
-use crate::access::{OTHER_SOURCE_IPS, SOURCE_IP, time_value};
+use iam::access::{OTHER_SOURCE_IPS, SOURCE_IP, time_value};
 
 /// A request extension that lets a replication rule read its own bucket without an access key. Only
 /// code in this process can attach an extension, so no client can send one.

@@ -12,12 +12,12 @@ use api::headers::ACCEPT_OUTDATED;
 
 use super::context::{RequestContext, Resource};
 use super::signer::Signer;
-use crate::access::Caller;
-use crate::access::acl::Permission;
-use crate::cluster::Cluster;
-use crate::store::Bucket;
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::operation::Operation;
+use crate::model::Bucket;
+use crate::store::Store;
+use iam::access::Caller;
+use iam::access::acl::Permission;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::operation::Operation;
 
 /// Fails unless the request may be served from outdated metadata.
 pub(super) async fn admit(call: &RequestContext<'_>) -> Result<()> {
@@ -32,7 +32,7 @@ pub(super) async fn admit(call: &RequestContext<'_>) -> Result<()> {
 }
 
 /// Fails if the metadata is outdated, unless the signer has the built-in key.
-pub(super) async fn admit_signer(store: &Cluster, signer: &Signer) -> Result<()> {
+pub(super) async fn admit_signer(store: &Store, signer: &Signer) -> Result<()> {
     if !store.is_metadata_outdated() {
         return Ok(());
     }

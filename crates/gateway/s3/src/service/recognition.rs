@@ -5,7 +5,7 @@ use axum::extract::Request;
 use axum::http::{Method, header};
 use bootstrap::bearer;
 
-use crate::wire::{address, query};
+use s3_wire::{address, query};
 
 /// Returns whether a request is for S3, whatever its path is: it has a signature of S3, is a form,
 /// or is for the subdomain of a bucket.

@@ -13,10 +13,10 @@ use axum::response::Response;
 use futures_util::StreamExt;
 
 use super::S3Service;
-use crate::wire::address::Address;
-use crate::wire::error::{Code, S3Error};
-use crate::wire::query;
-use crate::wire::xml::XmlWriter;
+use s3_wire::address::Address;
+use s3_wire::error::{Code, S3Error};
+use s3_wire::query;
+use s3_wire::xml::XmlWriter;
 
 /// Maximum number of bytes that are drained from the body of a refused request.
 const DRAINED: usize = 1 << 20;

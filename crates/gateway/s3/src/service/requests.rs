@@ -13,7 +13,7 @@ use platform::sync::Mutex;
 use tokio::sync::Notify;
 
 use super::proxy_warnings::ProxyWarnings;
-use crate::iam::credentials::TEMPORARY;
+use iam::credentials::TEMPORARY;
 
 /// The capacity of each ring. A typical entry has 500 bytes, and an entry that explains a denial
 /// has up to 6 KiB.

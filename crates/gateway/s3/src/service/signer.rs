@@ -8,16 +8,16 @@ use futures_util::future::BoxFuture;
 use platform::sync::Mutex;
 
 use super::S3Service;
-use crate::access::Caller;
-use crate::cluster::Cluster;
-use crate::iam::Identities;
-use crate::iam::credentials::{identify, revocation_mark};
-use crate::wire::error::{Code, Result, S3Error};
+use crate::store::Store;
+use iam::Identities;
+use iam::access::Caller;
+use iam::credentials::{identify, revocation_mark};
+use s3_wire::error::{Code, Result, S3Error};
 
 /// The access key id of a request, and its caller.
 #[derive(Clone)]
 pub(super) struct Signer {
-    store: Arc<Cluster>,
+    store: Arc<Store>,
     pub id: String,
     secret: Vec<u8>,
     token: Option<String>,
@@ -116,7 +116,7 @@ pub(super) type SignerSlot = Arc<Mutex<Option<Signer>>>;
 
 /// The credentials that are checked again when a request discovers that the keys have changed.
 pub(super) struct RequestCredentials {
-    pub store: Arc<Cluster>,
+    pub store: Arc<Store>,
     pub signer: SignerSlot,
 }
 

@@ -7,9 +7,10 @@
 //! without comparing times. Lists show the marks with `?metadata=true`.
 
 use super::context::RequestContext;
-use crate::store::{Attribute, Bucket, Object, SourceMark, Versioning};
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::xml::XmlWriter;
+use crate::model::{Attribute, Bucket, Object, Versioning};
+use s3_wire::attributes::SourceMark;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::xml::XmlWriter;
 
 pub(super) const HEADER: &str = "x-amz-kvfs-source";
 

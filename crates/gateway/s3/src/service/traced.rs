@@ -14,12 +14,13 @@ use bootstrap::proxies::UnlistedProxy;
 use super::S3Service;
 use super::audit::{AuditContext, Lack};
 use super::origin::Origin;
-use crate::access::{AccessRequest, Caller, RefusedAddress, Verdict};
-use crate::iam::{ADMIN, Identities, user_keys};
-use crate::wire::address::Address;
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::operation::Operation;
-use crate::wire::signed_method::SIGNED_METHOD;
+use iam::access::{AccessRequest, Caller, RefusedAddress, Verdict};
+use iam::operators::user_keys;
+use iam::{ADMIN, Identities};
+use s3_wire::address::Address;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::operation::Operation;
+use s3_wire::signature::signed_method::SIGNED_METHOD;
 
 /// Maximum size of the policy statement that is kept with a denial, in bytes. `MAX_REASON` limits
 /// the explanation of a refusal, in characters.
@@ -149,10 +150,10 @@ pub fn author(name: &str, account: &str, key: &str) -> String {
 }
 
 /// Returns the name of a caller in the request log. `None` if it is anonymous.
-pub fn name_in_logs(caller: &crate::access::Caller) -> Option<CallerName> {
+pub fn name_in_logs(caller: &iam::access::Caller) -> Option<CallerName> {
     let account = caller.account()?;
     let mut name = caller.name();
-    if name != account && account != crate::iam::ADMIN {
+    if name != account && account != iam::ADMIN {
         name = format!("{account}/{name}");
     }
     Some(CallerName(name))

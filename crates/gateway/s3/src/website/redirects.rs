@@ -5,8 +5,8 @@
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode, utf8_percent_encode};
 
-use crate::wire::query::ENCODED_PATH;
-use crate::wire::website::{Redirect, Website};
+use s3_wire::query::ENCODED_PATH;
+use s3_wire::settings::website::{Redirect, Website};
 
 /// The characters that are encoded in a key from a routing rule. `?` and `#` are not, so that the
 /// rule's author can add a query or a fragment.
@@ -100,7 +100,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::wire::website::Rule;
+    use s3_wire::settings::website::Rule;
 
     const TEXT: &str = "[/\\\\\t\n .:@a%?#]{0,8}";
 

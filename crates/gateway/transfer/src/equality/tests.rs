@@ -2,10 +2,10 @@
 
 use std::fmt::Debug;
 
-use s3::access::acl::Permission;
-use s3::access::lock::{DefaultRetention, Mode};
-use s3::wire::lifecycle::{Expire, Filter};
-use s3::wire::website::{self, Redirect};
+use iam::access::acl::Permission;
+use iam::access::lock::{DefaultRetention, Mode};
+use s3_wire::settings::lifecycle::{Expire, Filter};
+use s3_wire::settings::website::{self, Redirect};
 
 use super::*;
 

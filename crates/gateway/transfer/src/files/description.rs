@@ -8,11 +8,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::{NativeError, Payload, bare_etag};
 use domain::encryption::Encryption;
-use domain::version::VersionRow;
+use domain::record::ObjectRow;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use s3::wire::encryption::{TARGET, describe};
-use s3::wire::query::encode;
+use s3_wire::encryption::{TARGET, describe};
+use s3_wire::query::encode;
 use sha2::{Digest, Sha256};
 
 use super::Listed;
@@ -47,21 +47,24 @@ pub enum Likeness {
 }
 
 impl Description {
-    /// Describes a version, whose body has this encryption.
-    pub fn of(row: &VersionRow, encryption: Option<Encryption>) -> Result<Self> {
-        let attributes = s3::cluster::attributes_of(row)
-            .map_err(|error| TransferError::Invalid(error.message.to_string()))?;
+    /// Describes an object with these stored headers and tags, whose body has this encryption.
+    pub fn of(
+        object: &ObjectRow,
+        stored_headers: &[(String, String)],
+        tags: Vec<(String, String)>,
+        encryption: Option<Encryption>,
+    ) -> Result<Self> {
         let mut headers = HeaderMap::new();
-        for (name, value) in &attributes.headers {
+        for (name, value) in stored_headers {
             if name != "content-type" || !value.is_empty() {
                 insert(&mut headers, name, value)?;
             }
         }
         Ok(Self {
-            bytes: row.object.size,
-            etag: row.object.etag.clone(),
+            bytes: object.size,
+            etag: object.etag.clone(),
             headers,
-            tags: attributes.tags.into_iter().collect(),
+            tags: tags.into_iter().collect(),
             encryption,
         })
     }
@@ -209,7 +212,7 @@ async fn digest(store: &Remote, request: &Request<'_>) -> Result<[u8; 32]> {
 /// can be a key.
 fn insert(headers: &mut HeaderMap, name: &str, value: &str) -> Result<()> {
     let invalid = || TransferError::Invalid(format!("its header {name:?} cannot be sent"));
-    let value = HeaderValue::from_bytes(&s3::service::header_bytes(value));
+    let value = HeaderValue::from_bytes(&s3_wire::attributes::header_bytes(value));
     headers.insert(
         HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid())?,
         value.map_err(|_| invalid())?,

@@ -7,9 +7,9 @@ use client::Payload;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, Method, StatusCode};
 use md5::{Digest, Md5};
-use s3::store::STORAGE_CLASS;
-use s3::wire::query::{encode, pairs};
-use s3::wire::website::REDIRECT_LOCATION;
+use s3_wire::attributes::STORAGE_CLASS;
+use s3_wire::query::{encode, pairs};
+use s3_wire::settings::website::REDIRECT_LOCATION;
 
 use crate::encryption::Encryption;
 use crate::error::Result;

@@ -9,7 +9,7 @@ use client::bare_etag;
 use domain::id::{hex, unhex};
 use http::{HeaderMap, Method};
 use md5::{Digest, Md5};
-use s3::wire::checksum::{Algorithm, Checksum, Hasher};
+use s3_wire::checksum::{Algorithm, Checksum, Hasher};
 
 use crate::error::{Result, TransferError};
 use crate::parts::{MAX_PARTS, is_hashed, is_md5, tag_of_parts};

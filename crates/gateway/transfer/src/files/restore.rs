@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use domain::timestamp::parse_rfc3339_ms;
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, Method, StatusCode};
-use s3::access::acl::{Acl, Grantee, Permission};
-use s3::wire::xml::Element;
+use iam::access::acl::{Acl, Grantee, Permission};
+use s3_wire::xml::Element;
 
 use super::Listed;
 use crate::error::Result;

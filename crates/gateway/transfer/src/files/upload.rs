@@ -201,8 +201,7 @@ impl Uploader {
         // A store has compared the content with `Content-MD5`, so its ETag cannot be another MD5.
         // Only the ETag of an encrypted object can merely look like one.
         let mut names = headers.keys();
-        let is_encrypted =
-            names.any(|name| name.as_str().starts_with(s3::wire::encryption::TARGET));
+        let is_encrypted = names.any(|name| name.as_str().starts_with(s3_wire::encryption::TARGET));
         if !is_encrypted && is_md5(&written.etag) && written.etag != hex(&part.md5) {
             return Err(self.store.not_a_store(StatusCode::OK));
         }

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use s3::store::SourceMark;
+use s3_wire::attributes::SourceMark;
 
 use super::KeyWork;
 use crate::error::Result;

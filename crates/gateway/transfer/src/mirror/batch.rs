@@ -14,7 +14,7 @@ use super::paths::Folders;
 use crate::error::{Result, TransferError};
 
 /// The copiers and the limits of a batch.
-pub(crate) struct Batch<'a> {
+pub struct Batch<'a> {
     /// One copier for each prefix. There is at least one.
     pub copiers: &'a [Copier],
     /// The number of keys that are copied at the same time.
@@ -27,7 +27,7 @@ pub(crate) struct Batch<'a> {
 }
 
 /// A task that has ended.
-pub(crate) struct Outcome {
+pub struct Outcome {
     pub task: Task,
     pub done: Result<Done>,
     /// The other keys that the target no longer lists, because the new copy hides them.

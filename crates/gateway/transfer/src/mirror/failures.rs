@@ -26,7 +26,7 @@ use crate::job::Job;
 use crate::stamp::is_same_timeline;
 
 /// Maximum number of keys in the list. Further ones are counted, and a comparison finds them again.
-pub(crate) const MAX_KEYS: usize = 1000;
+pub const MAX_KEYS: usize = 1000;
 
 /// The pause before failed keys are tried again. It doubles up to the limit.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
@@ -40,7 +40,7 @@ const PAUSE_FACTOR: u32 = 10;
 /// buckets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Known {
+pub struct Known {
     /// The ETags of objects that clients have replaced in the source.
     pub replaced: Vec<String>,
     /// Whether the feed has shown a delete.

@@ -29,7 +29,7 @@ use crate::stamp::{self, Stamp, probe_key};
 pub(crate) const RENAMED: &str = "the target stores this name as another key";
 
 /// The messages whose advice differs between `kvfs mirror` and a replication rule.
-pub(crate) struct Advice {
+pub struct Advice {
     pub newer: &'static str,
     pub only_copy: &'static str,
     pub plaintext: &'static str,
@@ -47,7 +47,7 @@ pub(crate) const FOR_COMMAND: Advice = Advice {
 };
 
 /// The work on a key.
-pub(crate) struct Task {
+pub struct Task {
     pub key: String,
     /// The key's current object in the source, or `None` if it has none.
     pub original: Option<Version>,
@@ -93,7 +93,7 @@ impl Sent {
 }
 
 /// The part of a mirror that the work on all keys shares.
-pub(crate) struct Copier {
+pub struct Copier {
     pub job: Job,
     pub options: MirrorOptions,
     pub advice: Advice,

@@ -14,7 +14,7 @@ use super::keys::{Copier, Done, RENAMED, Task, invalid};
 use crate::error::{Result, TransferError};
 use crate::listing::{Listing, UNNAMED};
 
-pub(crate) const HIDDEN: &str =
+pub const HIDDEN: &str =
     "the target does not list it, because an object and a folder have the same name";
 
 /// A cache for one batch of copies: for each folder name, whether the source and whether the target
@@ -156,7 +156,7 @@ impl Copier {
 
 /// Divides tasks into groups, each with the number of its tasks that may run at the same time. `/a`
 /// must not be tried while `a` or `//a` is written, because the target may treat them as one key.
-pub(crate) fn groups(tasks: Vec<Task>, jobs: usize) -> [(Vec<Task>, usize); 3] {
+pub fn groups(tasks: Vec<Task>, jobs: usize) -> [(Vec<Task>, usize); 3] {
     let (odd, usual): (Vec<_>, _) = tasks
         .into_iter()
         .partition(|task| may_be_renamed(&task.key));

@@ -18,8 +18,6 @@ use futures_util::{StreamExt, stream};
 use http::{HeaderMap, header};
 use platform::rate_limit::RateLimiter;
 use platform::sync::Mutex;
-use s3::cluster::Cluster;
-use s3::iam::Identities;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
@@ -42,12 +40,11 @@ const PERMITS: u32 = 1024;
 
 /// The limits of the targets for which this gateway has a rule.
 #[derive(Default)]
-pub(crate) struct Bandwidths(Mutex<BTreeMap<String, Weak<Bandwidth>>>);
+pub struct Bandwidths(Mutex<BTreeMap<String, Weak<Bandwidth>>>);
 
 /// The limit of one target.
-pub(crate) struct Bandwidth {
-    store: Weak<Cluster>,
-    target: String,
+pub struct Bandwidth {
+    rate: Box<dyn Fn() -> Option<u64> + Send + Sync>,
     /// The instant from which the rate limiter's time is measured.
     origin: Instant,
     limiter: Mutex<RateLimiter>,
@@ -60,16 +57,20 @@ pub(super) struct Throttle {
 }
 
 impl Bandwidths {
-    /// Returns the limit that all rules for this target share.
-    pub fn of(&self, store: &Arc<Cluster>, target: &str) -> Arc<Bandwidth> {
+    /// Returns the limit that all rules for this target share. `rate` returns its bytes per second,
+    /// or `None` while the target has no limit.
+    pub fn of(
+        &self,
+        target: &str,
+        rate: impl Fn() -> Option<u64> + Send + Sync + 'static,
+    ) -> Arc<Bandwidth> {
         let mut all = self.0.lock();
         all.retain(|_, bandwidth| bandwidth.strong_count() > 0);
         if let Some(shared) = all.get(target).and_then(Weak::upgrade) {
             return shared;
         }
         let new = Arc::new(Bandwidth {
-            store: Arc::downgrade(store),
-            target: target.into(),
+            rate: Box::new(rate),
             origin: Instant::now(),
             limiter: Mutex::default(),
         });
@@ -82,7 +83,7 @@ impl Bandwidth {
     /// Returns the bytes per second. They are read each time, so that a change also applies to an
     /// upload that takes hours.
     fn rate(&self) -> Option<u64> {
-        self.store.upgrade()?.directory().bandwidth(&self.target)
+        (self.rate)()
     }
 
     /// Waits until the limit allows the first slice of `rest`, and returns that slice.

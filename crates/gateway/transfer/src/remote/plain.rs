@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use client::{ErrorCode, Payload};
 use http::{Method, StatusCode};
-use s3::wire::xml::{Element, malformed};
+use s3_wire::xml::{Element, malformed};
 
 use super::{Remote, Request, text};
 use crate::error::{Result, TransferError};

@@ -12,14 +12,14 @@ use domain::sigv4::AccessKey;
 use http::{HeaderMap, HeaderValue, Method};
 use md5::{Digest, Md5};
 use reqsign_aws_core::Credential;
-use s3::wire::address::is_region;
+use s3_wire::address::is_region;
 
 use super::{Settings, text};
 use crate::error::{Result, TransferError};
 
 /// A request without its body.
 #[derive(Clone)]
-pub(crate) struct Request<'a> {
+pub struct Request<'a> {
     pub method: Method,
     /// Empty for the list of buckets.
     pub bucket: &'a str,

@@ -15,7 +15,7 @@ use platform::sync::Mutex;
 use crate::error::{Result, TransferError};
 
 /// What a client knows about the free space of its store.
-pub(crate) struct Space {
+pub struct Space {
     /// The name of the store in messages.
     store: String,
     /// `None` while the store is not known to be full.

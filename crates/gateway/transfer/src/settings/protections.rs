@@ -5,7 +5,7 @@
 
 use client::ErrorCode;
 use http::Method;
-use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
+use s3_wire::xml::{Element, NAMESPACE, XmlWriter};
 
 use crate::encryption::Encryption;
 use crate::error::{Result, TransferError};

@@ -1,4 +1,4 @@
-// Reads the history of a folder from the change feed. The types are those of crates/core/api/src/changes.rs.
+// Reads the history of a folder from the change feed. The types are those of crates/gateway/s3-wire/src/changes.rs.
 import { send } from '../api.js';
 
 /** @typedef {{ state: string, size: number, etag: string }} State The current object of a key. */

@@ -14,7 +14,7 @@ import { can } from './place.js';
 import { changeRules, readRules } from './rule-list.js';
 
 /**
- * @typedef {object} Progress See `RuleReport` in crates/gateway/s3/src/wire/replication.rs.
+ * @typedef {object} Progress See `RuleReport` in crates/gateway/s3-wire/src/settings/replication.rs.
  * @property {string} target
  * @property {string[]} prefixes
  * @property {string | null} [destination]

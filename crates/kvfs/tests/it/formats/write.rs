@@ -314,7 +314,7 @@ fn write_encrypted(store: &RoleCluster) -> Vec<Request> {
     owner.send(
         "PUT encrypted?encryption",
         &[],
-        &s3::wire::encryption::document(&Default::default()),
+        &s3_wire::encryption::document(&Default::default()),
     );
     let (upload, document) = owner.upload("encrypted/parts", &["a part".into()]);
     owner.send(&format!("POST {upload}"), &[], &document);

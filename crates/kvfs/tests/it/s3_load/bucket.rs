@@ -9,7 +9,7 @@ use bytes::Bytes;
 use client::s3::S3Path;
 use harness::content::Content;
 use http::{HeaderMap, Method, StatusCode, header};
-use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
+use s3_wire::xml::{Element, NAMESPACE, XmlWriter};
 
 use super::retry::Gateways;
 use crate::workload::status_of;

@@ -34,7 +34,7 @@ def variants(path, name):
 
 
 def s3_routes():
-    text = source("gateway/s3/src/wire/operation.rs")
+    text = source("gateway/s3-wire/src/operation.rs")
     rows = re.findall(r'\(Method::(\w+), On::(\w+), "([\w-]*)", Operation::(\w+)', text)
     operations = set(
         re.findall(r"^    (\w+),$", re.search(r"\noperations! {(.*?)\n}", text, re.DOTALL)[1], re.MULTILINE)
@@ -49,7 +49,7 @@ def s3_routes():
 
 
 def iam_routes():
-    names = re.findall(r'^    "(?:iam|sts)" (\w+) ', source("gateway/s3/src/iam/actions.rs"), re.MULTILINE)
+    names = re.findall(r'^    "(?:iam|sts)" (\w+) ', source("gateway/iam/src/actions.rs"), re.MULTILINE)
     assert len(names) > 70
     # These actions take an OIDC token, and ignore the signature.
     unsigned = "AssumeRoleWithClientGrants", "AssumeRoleWithWebIdentity"

@@ -27,14 +27,14 @@ counts, turns, pool = collections.Counter(), itertools.count(), concurrent.futur
 # A new variant here is a new kind of credential, which `World` must get.
 assert credentials.variants("gateway/web/src/session.rs", "Subject") == {"Admin", "Root", "Key", "Temporary"}
 assert credentials.variants("gateway/web/src/session.rs", "Kind") == {"Session", "Link"}
-assert credentials.variants("gateway/s3/src/access/policy/caller.rs", "Caller") == {
+assert credentials.variants("gateway/iam/src/access/policy/caller.rs", "Caller") == {
     "Anonymous",
     "Account",
     "Within",
     "Token",
 }
 assert credentials.variants("gateway/s3/src/service/origin.rs", "Place") == {"Header", "Url", "Form"}
-assert set(re.findall(r'"sts" (\w+)', credentials.source("gateway/s3/src/iam/actions.rs"))) == {
+assert set(re.findall(r'"sts" (\w+)', credentials.source("gateway/iam/src/actions.rs"))) == {
     "AssumeRole",
     "AssumeRoleWithClientGrants",
     "AssumeRoleWithWebIdentity",

@@ -44,11 +44,11 @@ use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderName, HeaderValue, Request, Response};
 use bootstrap::audit::Audit;
 use platform::Clock;
-use s3::cluster::{Cluster, ObjectLookup};
+use s3::model::Attribute;
 use s3::service::{MIN_PART_BYTES, S3Service, Settings, router};
-use s3::store::Attribute;
-use s3::wire::error::Code;
-use s3::wire::lifecycle::DAY_MS;
+use s3::store::{ObjectLookup, Store};
+use s3_wire::error::Code;
+use s3_wire::settings::lifecycle::DAY_MS;
 use serde_json::json;
 use sim::cluster::on_one_thread;
 use tower::ServiceExt;
@@ -105,10 +105,10 @@ async fn store_of(
     cluster: &sim::cluster::Cluster,
     nth: usize,
     clock: Arc<dyn Clock>,
-) -> Arc<Cluster> {
+) -> Arc<Store> {
     let entropy = Arc::new(testkit::entropy::SeededEntropy::new(clock.wall_ms()));
     let objects = cluster.gateway(nth).unwrap();
-    let store = Cluster::new(objects, cluster.metadata(nth), clock, entropy);
+    let store = Store::new(objects, cluster.metadata(nth), clock, entropy);
     store.until_keyed().await;
     Arc::new(store)
 }
@@ -117,7 +117,7 @@ async fn store_of(
 struct Run {
     service: S3Service,
     router: Router,
-    store: Arc<Cluster>,
+    store: Arc<Store>,
     clock: Arc<dyn Clock>,
     /// The same clock, if the script has fixed dates.
     script_clock: Option<Arc<ScriptClock>>,
@@ -160,16 +160,12 @@ impl Run {
         add_users(&cluster).await;
         let clock = cluster.clock().clone();
         let store = store_of(&cluster, 0, clock.clone()).await;
-        tokio::spawn(Cluster::apply_rules(
-            Arc::downgrade(&store),
-            SHORT_DAY,
-            None,
-        ));
+        tokio::spawn(Store::apply_rules(Arc::downgrade(&store), SHORT_DAY, None));
         Self::new(store, clock, None, Some(cluster))
     }
 
     fn new(
-        store: Arc<Cluster>,
+        store: Arc<Store>,
         clock: Arc<dyn Clock>,
         audit: Option<Audit>,
         cluster: Option<sim::cluster::Cluster>,

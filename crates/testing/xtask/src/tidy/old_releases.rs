@@ -33,7 +33,7 @@ const ALLOWED: &[&str] = &[
     "crates/core/domain/src/change/site.rs",
     "crates/core/meta/src/feed/read.rs",
     "crates/core/meta/src/sites.rs",
-    "crates/gateway/transfer/src/replication/versions/deletes.rs",
+    "crates/gateway/replication/src/versions/deletes.rs",
     "crates/tools/cli/src/identities/oidc/role.rs",
     "crates/tools/cli/src/migration",
     "crates/tools/minio/src/first_start/later.rs",

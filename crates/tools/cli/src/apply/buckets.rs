@@ -16,7 +16,7 @@ use domain::BucketName;
 use domain::encryption::{DEFAULT_KEY, key_name};
 use domain::feed;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use s3::wire::lifecycle::Rule;
+use s3_wire::settings::lifecycle::Rule;
 
 use super::file::{Bucket, File};
 use super::replication;

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use bootstrap::text;
-use s3::wire::xml::{NAMESPACE, XmlWriter};
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 use serde_json::{Map, Value};
 
 /// The fields that tools print beside the document.
@@ -24,7 +24,7 @@ pub(super) enum Document {
 
 impl Document {
     /// Reads a file with XML or JSON, and passes it to the parser of S3.
-    pub fn read<T>(self, path: &Path, parse: fn(&[u8]) -> s3::wire::error::Result<T>) -> Result<T> {
+    pub fn read<T>(self, path: &Path, parse: fn(&[u8]) -> s3_wire::error::Result<T>) -> Result<T> {
         let read = || anyhow::Ok(parse(self.xml_of(&text::read(path)?)?.as_bytes())?);
         read().with_context(|| format!("reading {}", path.display()))
     }

@@ -9,12 +9,12 @@ use std::path::Path;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use bootstrap::text;
 use domain::compression::CompressionMode;
-use s3::access::Ownership;
-use s3::access::policy::Kind;
-use s3::iam::DISABLED;
-use s3::iam::parameters::is_in_names;
-use s3::wire::website::Website;
-use s3::wire::{cors, lifecycle, replication};
+use iam::DISABLED;
+use iam::access::Ownership;
+use iam::access::policy::Kind;
+use iam::parameters::is_in_names;
+use s3_wire::settings::website::Website;
+use s3_wire::settings::{cors, lifecycle, replication};
 use serde::{Deserialize, Deserializer};
 
 use super::documents::Document;
@@ -255,7 +255,7 @@ fn check_names<'a>(what: &str, names: impl Iterator<Item = &'a String>) -> Resul
 
 impl Bucket {
     fn complete(&mut self, name: &str, dir: &Path) -> Result<()> {
-        if let Some(problem) = s3::wire::address::problem_with_name(name) {
+        if let Some(problem) = s3_wire::address::problem_with_name(name) {
             bail!("{problem}");
         }
         let has_versions = self.versions == Some(true);
@@ -303,7 +303,7 @@ impl Bucket {
         if let Limit::Set(policy) = &mut self.policy {
             policy.read(dir)?;
             let parsed =
-                s3::access::policy::Policy::for_bucket(policy.text.clone(), None, &|_| true)?;
+                iam::access::policy::Policy::for_bucket(policy.text.clone(), None, &|_| true)?;
             parsed.check_resources(name)?;
         }
         Ok(())
@@ -339,7 +339,7 @@ impl Entity {
         }
         if let Some(trust) = &mut self.trust {
             trust.read(dir)?;
-            s3::access::policy::Policy::of_kind(Kind::Trust, &trust.text)?;
+            iam::access::policy::Policy::of_kind(Kind::Trust, &trust.text)?;
         }
         check_names(
             "inline_policies",

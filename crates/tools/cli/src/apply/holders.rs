@@ -5,7 +5,7 @@
 //! site has created it as a copy, or if an operator has listed it in `replicate`.
 
 use anyhow::Result;
-use s3::iam::DISABLED;
+use iam::DISABLED;
 use s3::replicas::pairing::{SITE_POLICY_NAME, site_policy};
 
 use super::file::{Entity, File};

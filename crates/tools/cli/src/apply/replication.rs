@@ -1,7 +1,7 @@
 //! The replication rules of `kvfs apply`.
 
 use anyhow::Result;
-use s3::wire::replication::Rule;
+use s3_wire::settings::replication::Rule;
 
 use super::settings::Step;
 use super::targets::Targets;

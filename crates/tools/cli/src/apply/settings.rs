@@ -3,12 +3,12 @@
 
 use anyhow::{Result, bail};
 use domain::encryption::BucketEncryption;
-use s3::access::lock::Mode;
-use s3::access::{Ownership, PublicAccess};
-use s3::wire::encryption::{Blocked, Configuration};
-use s3::wire::lifecycle::{Expire, Rule};
-use s3::wire::notification;
-use s3::wire::xml::{NAMESPACE, XmlWriter};
+use iam::access::lock::Mode;
+use iam::access::{Ownership, PublicAccess};
+use s3_wire::encryption::{Blocked, Configuration};
+use s3_wire::settings::lifecycle::{Expire, Rule};
+use s3_wire::settings::notification;
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 use transfer::equality::{NormalForm, are_equal, blocks_client_keys, is_versioned};
 
 use super::file::Bucket;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use admin_api::buckets::history::{Target, TargetKind};
 use anyhow::{Result, ensure};
-use s3::iam::targets::SiteAddress;
+use iam::targets::SiteAddress;
 use serde::Deserialize;
 
 use super::keys::Key;

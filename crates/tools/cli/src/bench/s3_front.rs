@@ -18,8 +18,8 @@ use domain::view::NodeView;
 use http::{Method, Request, StatusCode};
 use objects::Objects;
 use platform::Clock;
-use s3::cluster::Cluster;
 use s3::service::{S3Service, Settings, router};
+use s3::store::Store;
 use serde::Serialize;
 use simio::sim_disk::SimDisk;
 use tokio::runtime::Runtime;
@@ -113,7 +113,7 @@ fn measure(effort: Effort) -> Result<Vec<S3FrontResult>> {
 }
 
 /// Starts a store with one data node and one coordinator, on a disk in memory.
-async fn start_store(key: &AccessKey, clock: Arc<dyn Clock>) -> Result<Cluster> {
+async fn start_store(key: &AccessKey, clock: Arc<dyn Clock>) -> Result<Store> {
     let disk = Arc::new(SimDisk::new(0));
     let entropy = Arc::new(SystemEntropy);
     let options = dn::Options {
@@ -157,7 +157,7 @@ async fn start_store(key: &AccessKey, clock: Arc<dyn Clock>) -> Result<Cluster> 
     };
     let objects = Objects::start(coordinator.clone(), nodes, settings);
     objects.until_ready(false).await;
-    let store = Cluster::new(objects, coordinator, clock, entropy);
+    let store = Store::new(objects, coordinator, clock, entropy);
     store.until_keyed().await;
     Ok(store)
 }

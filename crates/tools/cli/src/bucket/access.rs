@@ -12,11 +12,11 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use client::NativeError;
 use http::StatusCode;
-use s3::access::PublicAccess;
-use s3::access::acl::{Acl, Grantee};
-use s3::access::policy::{MANAGED_SID as SID, READER_ACTIONS, WRITER_ACTIONS, is_managed_public};
-use s3::iam::parameters::is_in_names;
-use s3::wire::xml::Element;
+use iam::access::PublicAccess;
+use iam::access::acl::{Acl, Grantee};
+use iam::access::policy::{MANAGED_SID as SID, READER_ACTIONS, WRITER_ACTIONS, is_managed_public};
+use iam::parameters::is_in_names;
+use s3_wire::xml::Element;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -504,7 +504,7 @@ fn owner_of(summary: Result<BucketSummary>) -> Result<Option<String>> {
 
 #[cfg(test)]
 mod tests {
-    use s3::access::policy::Policy;
+    use iam::access::policy::Policy;
 
     use super::*;
 

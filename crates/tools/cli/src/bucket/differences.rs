@@ -4,7 +4,7 @@
 use std::io::{self, Write};
 
 use domain::feed::sites::Difference;
-use s3::wire::differences::DifferenceReport;
+use s3_wire::settings::replication::differences::DifferenceReport;
 
 use crate::confirmation::counted;
 use crate::output::terminal::OneLine;

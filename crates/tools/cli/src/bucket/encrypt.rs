@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 use domain::encryption::{BucketEncryption, DEFAULT_KEY};
-use s3::wire::encryption::{Blocked, Configuration};
+use s3_wire::encryption::{Blocked, Configuration};
 use serde_json::json;
 
 use crate::bucket_settings::{Change, Settings};

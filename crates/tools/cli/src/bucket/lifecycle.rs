@@ -6,7 +6,7 @@ use anyhow::{Result, bail, ensure};
 use bootstrap::{SystemClock, durations};
 use clap::Args;
 use platform::Clock;
-use s3::wire::lifecycle::{DAY_MS, Expire, Filter, Rule};
+use s3_wire::settings::lifecycle::{DAY_MS, Expire, Filter, Rule};
 use serde::Serialize;
 use transfer::files::Objects;
 

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
-use s3::access::lock::{BucketLock, DefaultRetention, Mode};
+use iam::access::lock::{BucketLock, DefaultRetention, Mode};
 use serde_json::json;
 
 use crate::bucket_settings::{Change, Settings};

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use s3::wire::notification::Rule;
+use s3_wire::settings::notification::Rule;
 use serde_json::json;
 
 use crate::bucket_settings::{Change, Settings};

@@ -12,7 +12,7 @@ use clap::Args;
 use client::S3;
 use client::s3::S3Path;
 use http::{HeaderMap, Method};
-use s3::wire::replication::{Report, Rule, RuleReport, arn_of};
+use s3_wire::settings::replication::{Report, Rule, RuleReport, arn_of};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;

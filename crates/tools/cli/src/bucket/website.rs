@@ -3,7 +3,7 @@
 use admin_api::buckets::summary::{HolderKind, Reach};
 use anyhow::Result;
 use clap::Args;
-use s3::wire::website::Website;
+use s3_wire::settings::website::Website;
 use serde::Deserialize;
 use serde_json::json;
 

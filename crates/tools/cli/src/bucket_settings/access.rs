@@ -1,10 +1,10 @@
 //! Reads the policy, the ACL, the public access block, the ownership and the tags of a bucket.
 
 use anyhow::Result;
-use s3::access::acl::Acl;
-use s3::access::{Ownership, PublicAccess};
-use s3::wire::documents;
-use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
+use iam::access::acl::Acl;
+use iam::access::{Ownership, PublicAccess};
+use s3_wire::documents;
+use s3_wire::xml::{Element, NAMESPACE, XmlWriter};
 
 use super::Settings;
 

@@ -10,11 +10,11 @@ use admin_api::buckets::history::HistoryReport;
 use bootstrap::{durations, sizes};
 use domain::encryption::{BucketEncryption, Encryption};
 use domain::plural::counted;
-use s3::access::PublicAccess;
-use s3::access::acl::{Acl, Grantee};
-use s3::access::lock::BucketLock;
-use s3::wire::website::{Redirect, Website};
-use s3::wire::{cors, notification};
+use iam::access::PublicAccess;
+use iam::access::acl::{Acl, Grantee};
+use iam::access::lock::BucketLock;
+use s3_wire::settings::website::{Redirect, Website};
+use s3_wire::settings::{cors, notification};
 
 /// Returns a size with its unit, or in bytes if the unit would round it.
 pub fn exact_size(bytes: u64) -> String {

@@ -10,8 +10,8 @@ use client::HttpAdmin;
 use client::iam::Node;
 use domain::timestamp::parse_rfc3339;
 use futures_util::{StreamExt, stream};
+use iam::DISABLED;
 use platform::Clock;
-use s3::iam::DISABLED;
 
 use super::inventory::{CONCURRENCY, Fields, Inventory, Item, Kind, Value, unordered, value_of};
 use super::policy::Statements;

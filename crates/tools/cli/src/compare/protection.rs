@@ -8,7 +8,7 @@ use admin_api::endpoints::TARGETS;
 use anyhow::Result;
 use client::{Endpoint, S3};
 use futures_util::{StreamExt, stream};
-use s3::wire::replication::{Report, RuleReport};
+use s3_wire::settings::replication::{Report, RuleReport};
 use serde::Serialize;
 
 use super::inventory::{CONCURRENCY, Inventory, some_names};

@@ -3,9 +3,9 @@
 
 use admin_api::AdminError;
 use anyhow::{Result, ensure};
-use api::changes::ChangesPage;
 use domain::timestamp::rfc3339;
 use jiff::Timestamp;
+use s3_wire::changes::ChangesPage;
 use transfer::files::Objects;
 
 use super::{Keys, is_delete};

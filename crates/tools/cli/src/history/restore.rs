@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use crate::restore_plan::{BucketRestorePlan, ChangedKeys};
 use anyhow::{Context, Result, ensure};
-use api::changes::{RevertRequest, RevertResponse};
 use clap::Args;
 use client::S3;
 use domain::feed::{Cursor, ONLY_RESTORES};
 use domain::timestamp::rfc3339;
 use http::Method;
+use s3_wire::changes::{RevertRequest, RevertResponse};
 
 use self::report::{Report, show_plan};
 use self::versions::Versions;

@@ -7,10 +7,10 @@ mod folder;
 
 use admin_api::AdminError;
 use anyhow::{Result, bail};
-use api::changes::{ChangeJson, RevertRequest, RevertResponse, Undone};
 use clap::Args;
 use client::{NativeError, S3};
 use http::Method;
+use s3_wire::changes::{ChangeJson, RevertRequest, RevertResponse, Undone};
 use serde::Serialize;
 use transfer::TransferError;
 use transfer::files::Objects;

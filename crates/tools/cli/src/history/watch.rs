@@ -4,8 +4,8 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::Result;
-use api::changes::ChangeJson;
 use clap::Args;
+use s3_wire::changes::ChangeJson;
 
 use super::Keys;
 use crate::errors::exit_code;

@@ -11,8 +11,8 @@ use admin_api::endpoints::{ISSUERS, REMOVE_ISSUER};
 use admin_api::keys::sign_on::{IssuerInfo, WhichIssuer};
 use anyhow::Result;
 use clap::{Args, Subcommand};
-use s3::iam::discovery::{address_in, address_of};
-use s3::iam::rows::host_of;
+use iam::oidc::discovery::{address_in, address_of};
+use iam::rows::host_of;
 
 use self::role::{Outcome, Role};
 use crate::identities::iam::trust::{Admitted, Members};

@@ -10,9 +10,9 @@ use admin_api::keys::NewAccessKey;
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use client::ErrorCode;
-use s3::access::Verdict;
-use s3::iam::credentials::TEMPORARY;
-use s3::iam::operators::is_admin_policy;
+use iam::access::Verdict;
+use iam::credentials::TEMPORARY;
+use iam::operators::is_admin_policy;
 use serde_json::json;
 
 use super::grants;
@@ -325,7 +325,7 @@ pub(crate) fn check_key(id: &str, secret: &str) -> Result<()> {
     let key = NewAccessKey {
         id: id.into(),
         secret: secret.into(),
-        user: s3::iam::ADMIN.into(),
+        user: iam::ADMIN.into(),
     };
     key.problem().map_or(Ok(()), |problem| bail!(problem))
 }

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use http::{HeaderMap, HeaderValue, header};
-use s3::wire::query::encode;
+use s3_wire::query::encode;
 
 use super::sides::Sides;
 use crate::errors::WrongUsage;

@@ -7,7 +7,7 @@
 use anyhow::{Result, ensure};
 use bootstrap::sizes;
 use jiff::Timestamp;
-use s3::wire::pattern::matches;
+use s3_wire::pattern::matches;
 use transfer::files::Labels;
 
 use super::attributes::{is_list, split_pair};

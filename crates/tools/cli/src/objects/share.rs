@@ -7,7 +7,7 @@ use client::NativeError;
 use domain::sigv4::Unsigned;
 use domain::timestamp::{parse_rfc3339_ms, rfc3339};
 use platform::Clock;
-use s3::wire::query::encode;
+use s3_wire::query::encode;
 use serde_json::json;
 use transfer::files::Listed;
 

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use client::s3::S3Path;
 use http::{HeaderMap, Method};
-use s3::wire::xml::{NAMESPACE, XmlWriter};
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 use serde_json::json;
 
 use super::attributes::split_tag;

@@ -8,7 +8,7 @@ use anyhow::Result;
 use client::s3::S3Path;
 use client::{ErrorCode, NativeError};
 use http::{HeaderMap, Method};
-use s3::wire::pattern::matches;
+use s3_wire::pattern::matches;
 use serde_json::Value;
 
 use crate::session::Session;

@@ -18,8 +18,8 @@ use bootstrap::settings::{Problem, SettingsError};
 use bootstrap::text::variable;
 use client::Endpoint;
 use domain::sigv4::AccessKey;
+use iam::credentials::TEMPORARY;
 use membership::credentials::{self, Rotation};
-use s3::iam::credentials::TEMPORARY;
 
 use super::ClientOptions;
 use super::own_addresses::{AWS_ENDPOINTS, is_same};

@@ -10,8 +10,8 @@ use axum::response::{IntoResponse, Response};
 use domain::feed::replication::{FailureQuery, RuleState};
 use domain::feed::{ChangeKind, MAX_CHANGES, PageQuery, Start};
 use domain::version::{ListRequest, Listed};
-use s3::cluster::Cluster;
-use s3::wire::replication::Rule;
+use s3::store::Store;
+use s3_wire::settings::replication::Rule;
 use serde_json::json;
 
 use super::call::Call;
@@ -53,7 +53,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<Response> {
 }
 
 /// Returns the keys of the oldest changes that the rule has not sent.
-async fn changed(buckets: &Cluster, state: &RuleState, rule: &Rule) -> Result<BTreeSet<Vec<u8>>> {
+async fn changed(buckets: &Store, state: &RuleState, rule: &Rule) -> Result<BTreeSet<Vec<u8>>> {
     let mut keys = BTreeSet::new();
     if state.is_cursor_invalid || state.pending_changes == 0 {
         return Ok(keys);
@@ -84,7 +84,7 @@ async fn changed(buckets: &Cluster, state: &RuleState, rule: &Rule) -> Result<BT
 
 /// Returns the next keys of a comparison that is in progress, or that must follow because the rule
 /// has lost its position.
-async fn uncompared(buckets: &Cluster, state: &RuleState, rule: &Rule) -> Result<Vec<Vec<u8>>> {
+async fn uncompared(buckets: &Store, state: &RuleState, rule: &Rule) -> Result<Vec<Vec<u8>>> {
     let after = match &state.progress.comparison {
         _ if state.is_cursor_invalid => None,
         Some(comparison) => comparison.after.as_ref(),

@@ -3,8 +3,8 @@
 use admin_api::buckets::history::Target;
 use admin_api::endpoints::TARGETS;
 use api::broker::Broker;
-use s3::iam::Identities;
-use s3::iam::targets::Receiver;
+use iam::Identities;
+use iam::targets::Receiver;
 
 use super::call::Call;
 use crate::error::{Refusal, Result};

@@ -6,7 +6,7 @@ use admin_api::endpoints::{SERVERS, TARGETS};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use domain::view::Health;
-use s3::iam::Identities;
+use iam::Identities;
 use serde_json::{Value, json};
 
 use super::call::Call;

@@ -8,10 +8,11 @@ use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
-use s3::access::Caller;
-use s3::access::policy::{Policy, names_action};
-use s3::iam::credentials::identify;
-use s3::iam::{ADMIN, Identities, user_keys};
+use iam::access::Caller;
+use iam::access::policy::{Policy, names_action};
+use iam::credentials::identify;
+use iam::operators::user_keys;
+use iam::{ADMIN, Identities};
 use serde_json::Value;
 use server::extension::Store;
 

@@ -5,7 +5,7 @@ use axum::Json;
 use axum::response::{IntoResponse, Response};
 use domain::timestamp::rfc3339;
 use http::StatusCode;
-use s3::iam::Identities;
+use iam::Identities;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 

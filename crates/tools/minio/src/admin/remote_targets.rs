@@ -11,10 +11,10 @@ use axum::response::{IntoResponse, Response};
 use domain::BucketName;
 use domain::feed::replication::FailureQuery;
 use http::StatusCode;
-use s3::iam::Identities;
-use s3::iam::targets::Site;
-use s3::wire::error::Code;
-use s3::wire::replication::{Rule, target_name_in_arn};
+use iam::Identities;
+use iam::targets::Site;
+use s3_wire::error::Code;
+use s3_wire::settings::replication::{Rule, target_name_in_arn};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 

@@ -4,8 +4,8 @@
 use axum::response::{IntoResponse, Response};
 use domain::id::hex;
 use http::StatusCode;
-use s3::iam::Identities;
-use s3::iam::credentials::identify;
+use iam::Identities;
+use iam::credentials::identify;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 

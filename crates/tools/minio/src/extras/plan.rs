@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use admin_api::keys::NewAccessKey;
-use s3::iam::credentials::TEMPORARY;
-use s3::iam::{ADMIN, MAX_ATTACHED, MAX_GROUPS};
+use iam::credentials::TEMPORARY;
+use iam::{ADMIN, MAX_ATTACHED, MAX_GROUPS};
 use serde_json::Value;
 
 use crate::account::{Key, OF_ROOT, canned_arn};

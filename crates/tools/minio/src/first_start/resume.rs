@@ -11,8 +11,8 @@ use client::s3::S3Path;
 use domain::BucketName;
 use futures_util::future::try_join_all;
 use http::{HeaderMap, Method};
-use s3::wire::query::decode;
-use s3::wire::xml::Element;
+use s3_wire::query::decode;
+use s3_wire::xml::Element;
 use server::extension::Store;
 use transfer::Skipped;
 

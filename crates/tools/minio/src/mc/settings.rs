@@ -6,8 +6,8 @@ use client::s3::S3Path;
 use client::{NativeError, S3};
 use domain::ChunkId;
 use http::{HeaderMap, Method, StatusCode};
-use s3::wire::xml::{Element, NAMESPACE, XmlWriter};
-use s3::wire::{lifecycle, notification};
+use s3_wire::settings::{lifecycle, notification};
+use s3_wire::xml::{Element, NAMESPACE, XmlWriter};
 use serde_json::Value;
 
 use super::{Mc, unknown};

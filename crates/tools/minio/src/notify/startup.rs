@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use admin_api::buckets::history::{Target, TargetKind};
 use admin_api::endpoints::TARGETS;
 use anyhow::{Context, Result};
-use s3::wire::notification::minio_target;
+use s3_wire::settings::notification::minio_target;
 use server::extension::Store;
 
 use super::{BRIDGED, Declared, KINDS, NO_ID, Settings, bridge_advice, switch};

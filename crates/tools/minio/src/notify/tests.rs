@@ -163,7 +163,7 @@ fn the_arn_of_a_target_names_that_target() {
         };
         let arn = arn_of(&target, "eu");
         assert_eq!(arn.as_deref(), expected);
-        let named = arn.and_then(|arn| s3::wire::notification::target_of(&arn));
+        let named = arn.and_then(|arn| s3_wire::settings::notification::target_of(&arn));
         assert_eq!(named.as_deref(), expected.map(|_| name));
     }
 }

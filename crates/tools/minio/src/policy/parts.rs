@@ -1,6 +1,6 @@
 //! Turns an identity policy into documents that IAM accepts, without adding permissions.
 
-use s3::access::policy::{Kind, Policy};
+use iam::access::policy::{Kind, Policy};
 use serde_json::{Value, json};
 
 use super::{items, statements};

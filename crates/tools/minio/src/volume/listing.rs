@@ -9,8 +9,8 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use anyhow::{Context, Result};
 use domain::timestamp::rfc3339;
 use platform::sync::Mutex;
-use s3::wire::query::encode;
-use s3::wire::xml::{NAMESPACE, XmlWriter};
+use s3_wire::query::encode;
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 use super::Volume;
 use super::walk::Keys;

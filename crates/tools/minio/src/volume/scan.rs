@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use domain::redundancy::COPIED_BYTES;
-use s3::wire::address::problem_with_name;
+use s3_wire::address::problem_with_name;
 use serde::{Deserialize, Serialize};
 
 use super::walk::Keys;

@@ -7,17 +7,17 @@ use domain::encryption::Parent;
 use domain::timestamp::rfc3339;
 
 use super::{RequestContext, Resource};
-use crate::access::lock::{ObjectLock, Retention};
-use crate::access::policy::{CLIENT_ALGORITHM, ENCRYPTION, KMS_KEY, has_value};
 use crate::replicas::pairing::PAIRED_CONDITION_KEY;
-use crate::wire::address::parse_source;
-use crate::wire::lifecycle::DAY_MS;
-use crate::wire::notification::literal_prefix;
-use crate::wire::operation::Operation::{
+use iam::access::lock::{ObjectLock, Retention};
+use iam::access::policy::{CLIENT_ALGORITHM, ENCRYPTION, KMS_KEY, has_value};
+use s3_wire::address::parse_source;
+use s3_wire::operation::Operation::{
     self, CompleteMultipartUpload, CopyObject, CreateMultipartUpload, DeleteObject, ListChanges,
     ListMultipartUploads, ListObjectVersions, ListObjects, ListObjectsV2, MoveMirror, PutObject,
     RevertChanges,
 };
+use s3_wire::settings::lifecycle::DAY_MS;
+use s3_wire::settings::notification::literal_prefix;
 
 impl RequestContext<'_> {
     /// Returns the value of a condition key for one action on a bucket or object.

@@ -4,16 +4,16 @@ use axum::http::StatusCode;
 use axum::response::Response;
 
 use super::buckets::change;
-use crate::access::MemberKind;
-use crate::access::arn::{Arn, is_number};
-use crate::access::policy::{self, Policy};
-use crate::iam::Identities;
+use crate::model::Setting;
 use crate::service::context::RequestContext;
 use crate::service::{document, empty, set};
-use crate::store::Setting;
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::operation::Operation;
-use crate::wire::xml::{NAMESPACE, XmlWriter};
+use iam::Identities;
+use iam::access::MemberKind;
+use iam::access::arn::{Arn, is_number};
+use iam::access::policy::{self, Policy};
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::operation::Operation;
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 pub(in crate::service) async fn policy(call: &RequestContext<'_>) -> Result<Response> {
     match call.operation {

@@ -6,21 +6,23 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use axum::response::Response;
 
-use crate::access::acl::{Acl, Permission, write_user};
-use crate::access::lock::BucketLock;
-use crate::access::{Caller, Ownership, PublicAccess};
-use crate::cluster::BucketRange;
-use crate::iam::Identities;
+use crate::model::{Bucket, ListedBucket, Setting, Versioning};
 use crate::service::attributes::refuse_public;
 use crate::service::context::{RequestContext, Resource};
 use crate::service::headers::sorted;
 use crate::service::{DEFAULT_REGION, document, empty, set};
-use crate::store::{Bucket, ListedBucket, Setting, Versioning};
-use crate::wire::address::{is_region, problem_with_name};
-use crate::wire::error::{Code, REGION, Result, S3Error};
-use crate::wire::operation::Operation;
-use crate::wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
-use crate::wire::{cors, documents, lifecycle, rule_warnings};
+use crate::store::BucketRange;
+use iam::Identities;
+use iam::access::acl::{Acl, Permission, write_user};
+use iam::access::lock::BucketLock;
+use iam::access::{Caller, Ownership, PublicAccess};
+use s3_wire::address::{is_region, problem_with_name};
+use s3_wire::documents;
+use s3_wire::error::{Code, REGION, Result, S3Error};
+use s3_wire::operation::Operation;
+use s3_wire::settings::replication::rule_warnings;
+use s3_wire::settings::{cors, lifecycle};
+use s3_wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
 
 /// Maximum size of a document with a setting, in bytes.
 pub(super) const MAX_DOCUMENT: usize = 64 << 10;

@@ -10,18 +10,19 @@ use domain::record::ObjectName;
 
 use super::objects::{describe_new_version, write_checksum};
 use super::uploads::part_number;
-use crate::access::acl::{Acl, Permission};
-use crate::cluster::{ObjectLookup, Opened};
+use crate::model::{Bucket, StoredChecksum, Tags, VersionId, Versioning};
 use crate::service::attributes::attributes;
 use crate::service::context::{RequestContext, Resource};
 use crate::service::headers::checksum_type;
 use crate::service::{checksums, document, encryption, outdated, set};
-use crate::store::{Bucket, STORAGE_CLASS, StoredChecksum, Tags, VersionId, Versioning};
-use crate::wire::address::parse_source;
-use crate::wire::encryption::SOURCE;
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::website::REDIRECT_LOCATION;
-use crate::wire::xml::{NAMESPACE, XmlWriter};
+use crate::store::{ObjectLookup, Opened};
+use iam::access::acl::{Acl, Permission};
+use s3_wire::address::parse_source;
+use s3_wire::attributes::STORAGE_CLASS;
+use s3_wire::encryption::SOURCE;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::settings::website::REDIRECT_LOCATION;
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 /// The stored headers that a copy gets only from its request.
 const NOT_INHERITED: [&str; 2] = [STORAGE_CLASS, REDIRECT_LOCATION];

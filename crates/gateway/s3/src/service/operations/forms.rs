@@ -10,8 +10,6 @@ use domain::record::ObjectName;
 use futures_util::StreamExt;
 
 use super::objects::{receive, stored_response};
-use crate::access::acl::Permission;
-use crate::iam::credentials::stray_token;
 use crate::service::attributes::attributes;
 use crate::service::body::CheckedBody;
 use crate::service::context::RequestContext;
@@ -19,14 +17,16 @@ use crate::service::headers::{MAX_TAGS, SESSION_TOKEN, STORED, admit};
 use crate::service::origin::{Place, Signing};
 use crate::service::signer::{Signer, with_new_keys};
 use crate::service::{checksums, document, keywords, set};
-use crate::wire::digests::Digests;
-use crate::wire::documents;
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::form::{Fields, FormDecoder};
-use crate::wire::form_policy::{self, Lengths};
-use crate::wire::query::encode;
-use crate::wire::sigv4::Payload;
-use crate::wire::xml::XmlWriter;
+use iam::access::acl::Permission;
+use iam::credentials::stray_token;
+use s3_wire::digests::Digests;
+use s3_wire::documents;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::form::{Fields, FormDecoder};
+use s3_wire::query::encode;
+use s3_wire::signature::form_policy::{self, Lengths};
+use s3_wire::signature::sigv4::Payload;
+use s3_wire::xml::XmlWriter;
 
 /// Prefixes of fields that have no effect in a form. They must not become headers, because they
 /// could then satisfy the conditions that a bucket's policy has for copies and signed bodies.
@@ -40,7 +40,7 @@ const WITHOUT_EFFECT: [&str; 4] = [
 pub(in crate::service) async fn post(call: &RequestContext<'_>) -> Result<Response> {
     let mut decoder = FormDecoder::new(call.header("content-type").unwrap_or_default())?;
     let mut names = call.headers.keys().map(HeaderName::as_str);
-    if let Some(name) = names.find(|name| name.starts_with(crate::wire::encryption::TARGET)) {
+    if let Some(name) = names.find(|name| name.starts_with(s3_wire::encryption::TARGET)) {
         let message = format!("In a form, {name} must be a field, not a header.");
         return Err(S3Error::new(Code::InvalidArgument, message));
     }

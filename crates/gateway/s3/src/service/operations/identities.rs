@@ -15,23 +15,23 @@ use domain::id::hex;
 use platform::sync::Mutex;
 use sha2::{Digest, Sha256};
 
-use crate::access::arn::Arn;
-use crate::access::survey::permission_in_acl;
-use crate::access::{AccessRequest, Caller, Scope, authorize};
-use crate::iam::actions::Action;
-use crate::iam::parameters::{Parameters, invalid, shown};
-use crate::iam::request::{Explanation, Request};
-use crate::iam::{self, ADMIN, Identities, operators};
+use crate::model::Bucket;
 use crate::service::audit::AuditContext;
 use crate::service::origin::{Origin, Place, Signing};
 use crate::service::signer::{Signer, may_be_new, with_new_keys};
 use crate::service::{S3Service, headers};
-use crate::store::Bucket;
-use crate::wire::address::Address;
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::query;
-use crate::wire::sigv4::{self, Payload, Signature};
-use crate::wire::xml::XmlWriter;
+use iam::access::arn::Arn;
+use iam::access::survey::permission_in_acl;
+use iam::access::{AccessRequest, Caller, Scope, authorize};
+use iam::actions::Action;
+use iam::parameters::{Parameters, invalid, shown};
+use iam::request::{Explanation, Request};
+use iam::{ADMIN, Identities, operators};
+use s3_wire::address::Address;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::query;
+use s3_wire::signature::sigv4::{self, Payload, Signature};
+use s3_wire::xml::XmlWriter;
 
 /// Maximum size of a body, in bytes. Two of the longest policies fit, with each byte
 /// percent-encoded.

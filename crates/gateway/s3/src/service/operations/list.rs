@@ -13,17 +13,17 @@ use domain::timestamp::rfc3339;
 use percent_encoding::percent_encode;
 
 use super::list_metadata::{self, Hidden};
-use crate::access::acl::{Permission, write_user};
+use crate::model::{
+    Bucket, Entry, ListRequest, Listed, Object, Page, parse_place, place_text, upload_place,
+};
 use crate::service::context::RequestContext;
 use crate::service::headers::checksum_type;
 use crate::service::{document, source_marks};
-use crate::store::{
-    Bucket, Entry, ListRequest, Listed, Object, Page, parse_place, place_text, upload_place,
-};
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::operation::Operation;
-use crate::wire::query::ENCODED_PATH;
-use crate::wire::xml::{NAMESPACE, XmlWriter};
+use iam::access::acl::{Permission, write_user};
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::operation::Operation;
+use s3_wire::query::ENCODED_PATH;
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 /// Maximum number of entries of a page.
 const MAX_PAGE: usize = 1000;

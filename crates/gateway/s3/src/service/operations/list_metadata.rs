@@ -17,15 +17,16 @@ use domain::record::ObjectName;
 use domain::timestamp::rfc3339;
 use futures_util::{StreamExt, stream};
 
-use crate::access::acl::Permission;
-use crate::cluster::ObjectLookup;
+use crate::model::{Bucket, Entry, Object, Page};
 use crate::service::context::{RequestContext, Resource};
 use crate::service::{headers, source_marks};
-use crate::store::{Bucket, Entry, Object, Page};
-use crate::wire::error::Result;
-use crate::wire::operation::Operation;
-use crate::wire::query::encode;
-use crate::wire::xml::XmlWriter;
+use crate::store::ObjectLookup;
+use iam::access::acl::Permission;
+use s3_wire::attributes::header_bytes;
+use s3_wire::error::Result;
+use s3_wire::operation::Operation;
+use s3_wire::query::encode;
+use s3_wire::xml::XmlWriter;
 
 /// Maximum number of concurrent lookups for one page. The value is a guess.
 const LOOKUPS: usize = 32;
@@ -92,7 +93,7 @@ pub(in crate::service) fn write(
                 }
                 if let Some(name) = element_name(name) {
                     // Bytes that are not UTF-8 are probably Latin-1, as the stored text has them.
-                    let bytes = headers::bytes(value);
+                    let bytes = header_bytes(value);
                     xml.text(&name, str::from_utf8(&bytes).unwrap_or(value));
                 }
             }

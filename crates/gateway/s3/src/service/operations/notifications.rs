@@ -14,16 +14,16 @@ use platform::shares::Permit;
 use tokio::time::Instant;
 
 use super::changes::{CONFIGURE, LOOK_EVERY, first_page, invalid};
-use crate::access::{AccessRequest, Budget, Caller, Case, authorize};
-use crate::iam::Identities;
+use crate::model::{Bucket, Setting};
 use crate::service::context::RequestContext;
 use crate::service::origin::Origin;
 use crate::service::signer::Signer;
 use crate::service::{S3Service, document, empty, set};
-use crate::store::{Bucket, Setting};
-use crate::wire::error::{Code, Result};
-use crate::wire::notification::{self, Rule, Source};
-use crate::wire::operation::Operation;
+use iam::Identities;
+use iam::access::{AccessRequest, Budget, Caller, Case, authorize};
+use s3_wire::error::{Code, Result};
+use s3_wire::operation::Operation;
+use s3_wire::settings::notification::{self, Rule, Source};
 
 /// The permission to read the stream.
 const LISTEN: &str = "s3:ListenBucketNotification";

@@ -10,8 +10,7 @@ use axum::response::Response;
 use domain::record::ObjectName;
 use futures_util::StreamExt;
 
-use crate::access::acl::Permission;
-use crate::cluster::{Content, ObjectLookup, Opened, Reader};
+use crate::model::{Attributes, Bucket, Object, ObjectPart, Stored, StoredChecksum, Versioning};
 use crate::service::attributes::attributes as new_attributes;
 use crate::service::body::CheckedBody;
 use crate::service::context::{EXPECTED_OWNER, RequestContext, Resource};
@@ -19,12 +18,13 @@ use crate::service::headers::{
     STORED, checksum_type, date, describe, describe_checksum, describe_expiration, describe_version,
 };
 use crate::service::{checksums, document, empty, encryption, outdated, set};
-use crate::store::{Attributes, Bucket, Object, ObjectPart, Stored, StoredChecksum, Versioning};
-use crate::wire::encryption::TARGET;
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::lifecycle::Seen;
-use crate::wire::operation::Operation;
-use crate::wire::xml::{NAMESPACE, XmlWriter};
+use crate::store::{Content, ObjectLookup, Opened, Reader};
+use iam::access::acl::Permission;
+use s3_wire::encryption::TARGET;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::operation::Operation;
+use s3_wire::settings::lifecycle::Seen;
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 pub(in crate::service) async fn put(call: &RequestContext<'_>) -> Result<Response> {
     // Use the cached bucket settings only if they allow the put. If they are stale, the commit then
@@ -261,7 +261,7 @@ pub(in crate::service) async fn get(call: &RequestContext<'_>) -> Result<Respons
     }
     for name in STORED {
         if let Some(value) = call.prefixed_parameter("response-", name) {
-            if call.caller == crate::access::Caller::Anonymous {
+            if call.caller == iam::access::Caller::Anonymous {
                 let message = "Only signed requests can choose headers of the response.";
                 return Err(S3Error::new(Code::InvalidRequest, message));
             }

@@ -8,18 +8,18 @@ use axum::response::Response;
 
 use super::buckets::{sent_acl, tags_document};
 use super::objects::find;
-use crate::access::Ownership;
-use crate::access::acl::Permission;
-use crate::access::lock::{ObjectLock, Retention};
-use crate::cluster::Opened;
+use crate::model::{Attribute, Bucket, Object};
 use crate::service::context::RequestContext;
 use crate::service::headers::{MAX_TAGS, describe_version, sorted};
 use crate::service::{document, empty, source_marks};
-use crate::store::{Attribute, Bucket, Object};
-use crate::wire::documents;
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::operation::Operation;
-use crate::wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
+use crate::store::Opened;
+use iam::access::Ownership;
+use iam::access::acl::Permission;
+use iam::access::lock::{ObjectLock, Retention};
+use s3_wire::documents;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::operation::Operation;
+use s3_wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
 
 /// Maximum size of a document with tags, a retention or a legal hold, in bytes.
 const MAX_DOCUMENT: usize = 64 << 10;

@@ -24,8 +24,7 @@ use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use self::checks::{REPLICATE_ACTION, Receiver};
-use crate::access::acl::Permission;
-use crate::cluster::LocalVersion;
+use crate::model::{Body, Bucket, Versioning};
 use crate::replicas::comparison::{
     LEVEL_ELEMENT, SITE_HEADER, SUSPENSION_ELEMENT, TEST_ONLY_HEADER,
 };
@@ -37,9 +36,10 @@ use crate::replicas::{
 };
 use crate::service::context::{RequestContext, Resource};
 use crate::service::{document, set};
-use crate::store::{Body, Bucket, Versioning};
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::xml::{NAMESPACE, XmlWriter};
+use crate::store::LocalVersion;
+use iam::access::acl::Permission;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 /// Tells a sender the identity of the bucket, a text that changes when the bucket is created again
 /// or restored. A bucket that has never had versioning reports no identity, and the sender then

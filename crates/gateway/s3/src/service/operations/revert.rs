@@ -9,22 +9,22 @@
 
 use std::collections::btree_map::{BTreeMap, Entry};
 
-use api::changes::{Cost, RevertError, RevertRequest, RevertResponse, Undone};
 use axum::http::{HeaderMap, HeaderName};
 use axum::response::Response;
 use bootstrap::audit::NamedKey;
 use domain::encryption::{Encryption, Parent};
 use domain::feed::{MAX_CHANGES, Reversal};
+use s3_wire::changes::{Cost, RevertError, RevertRequest, RevertResponse, Undone};
 
 use super::changes::{READ, cursor, invalid};
 use super::deletes::{check_deletion, marker};
-use crate::access::acl::Permission;
-use crate::cluster::KeyToRestore;
+use crate::model::{Attributes, Bucket, Replaced};
 use crate::service::attributes::refuse_public;
 use crate::service::context::{Described, RequestContext, Resource};
 use crate::service::json;
-use crate::store::{Attributes, Bucket, Replaced};
-use crate::wire::error::{Code, Result, S3Error};
+use crate::store::KeyToRestore;
+use iam::access::acl::Permission;
+use s3_wire::error::{Code, Result, S3Error};
 
 /// Maximum size of a request, in bytes.
 const MAX_DOCUMENT: usize = 256 << 10;

@@ -11,18 +11,18 @@ use domain::BucketName;
 use futures_util::future::join_all;
 
 use super::changes::invalid;
-use crate::cluster::{Cluster, FoundObjects, Sample, TargetInspection};
-use crate::iam::Directory;
-use crate::iam::targets::{Site, SiteAddress};
-use crate::store::Bucket;
-use crate::wire::error::Result;
-use crate::wire::lifecycle::{self, Expire};
-use crate::wire::replication::Rule;
-use crate::wire::rule_warnings::{RuleWarning, WarningKind};
+use crate::model::Bucket;
+use crate::store::{FoundObjects, Sample, Store, TargetInspection};
+use iam::Directory;
+use iam::targets::{Site, SiteAddress};
+use s3_wire::error::Result;
+use s3_wire::settings::lifecycle::{self, Expire};
+use s3_wire::settings::replication::Rule;
+use s3_wire::settings::replication::rule_warnings::{RuleWarning, WarningKind};
 
 /// The bucket whose rules are checked.
 pub(super) struct Checker<'a> {
-    pub store: &'a Cluster,
+    pub store: &'a Store,
     pub name: &'a BucketName,
     /// The bucket's current settings. In a dry run, the bucket need not exist yet.
     pub bucket: &'a Bucket,

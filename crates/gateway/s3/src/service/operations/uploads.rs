@@ -10,19 +10,19 @@ use domain::version::MAX_OBJECT_BYTES;
 use md5::{Digest, Md5};
 
 use super::objects::{describe_new_version, receive, write_checksum};
-use crate::access::Caller;
-use crate::access::acl::{Permission, write_user};
-use crate::cluster::Opened;
+use crate::model::{Bucket, Completion, Part, Stored, StoredChecksum, Summary, Upload};
 use crate::service::attributes::{attributes, refuse_public};
 use crate::service::context::RequestContext;
 use crate::service::headers::{checksum_type, describe_abortion, describe_checksum};
 use crate::service::{checksums, document, empty, encryption, set};
-use crate::store::{Bucket, Completion, Part, Stored, StoredChecksum, Summary, Upload};
-use crate::wire::checksum::{Algorithm, Checksum};
-use crate::wire::digests::has_checksum;
-use crate::wire::documents::{self, MAX_PARTS, NamedPart};
-use crate::wire::error::{Code, Result, S3Error};
-use crate::wire::xml::{NAMESPACE, XmlWriter};
+use crate::store::Opened;
+use iam::access::Caller;
+use iam::access::acl::{Permission, write_user};
+use s3_wire::checksum::{Algorithm, Checksum};
+use s3_wire::digests::has_checksum;
+use s3_wire::documents::{self, MAX_PARTS, NamedPart};
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 /// Maximum size of a list of parts, in bytes.
 const MAX_DOCUMENT: usize = 3 << 20;

@@ -3,12 +3,12 @@
 use axum::response::Response;
 
 use super::buckets::{MAX_DOCUMENT, change};
+use crate::model::Setting;
 use crate::service::context::RequestContext;
 use crate::service::document;
-use crate::store::Setting;
-use crate::wire::error::{Code, Result};
-use crate::wire::operation::Operation;
-use crate::wire::website::Website;
+use s3_wire::error::{Code, Result};
+use s3_wire::operation::Operation;
+use s3_wire::settings::website::Website;
 
 pub(in crate::service) async fn setting(call: &RequestContext<'_>) -> Result<Response> {
     match call.operation {

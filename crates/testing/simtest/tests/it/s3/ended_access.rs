@@ -1,7 +1,8 @@
 //! Access that has ended stays ended, and no tenant's policies exhaust a gateway.
 
 use futures_util::StreamExt;
-use s3::iam::{Identities, accounts, revoked};
+use iam::operators::accounts;
+use iam::{Identities, revoked};
 
 use super::identities::{ADD_ANN, lines};
 use super::*;
@@ -136,7 +137,7 @@ fn revoked_tokens_are_limited_for_each_owner_and_expire() {
         lines(&mut run, ADD_ANN).await;
         let store = run.store.clone();
         let ann = store.directory().user("alice", "ann").unwrap();
-        let alice = s3::access::Caller::Account("alice".into());
+        let alice = iam::access::Caller::Account("alice".into());
         let until_s = store.now_ms() / 1000 + 1800;
         for nth in 0..=revoked::MAX_REVOKED {
             let added = revoked::add(&*store, &ann, &nth.to_string(), until_s).await;
@@ -166,7 +167,7 @@ fn a_revoked_link_stays_ended_after_tombstones_are_removed() {
         run.line(&give("all", &all)).await;
 
         for is_later in [false, true] {
-            let mark = s3::iam::credentials::revocation_mark(&run.store.directory(), "ann");
+            let mark = iam::credentials::revocation_mark(&run.store.directory(), "ann");
             let read = format!("ann GET /docs/a?kvfs-mark={}", mark.unwrap());
             run.line(&format!("{read} -> 200")).await;
             run.line("alice POST / | Action=RevokeUserSessions&UserName=ann -> 200")

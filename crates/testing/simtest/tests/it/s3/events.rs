@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{Request, Response};
 use platform::sync::Mutex;
-use s3::cluster::Notifier;
+use s3::store::Notifier;
 use sim::process_id::ProcessId;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -132,7 +132,7 @@ async fn subscribe(gateway: &Gateway) {
         accounts: vec!["alice".into()],
         bandwidth: None,
     };
-    s3::iam::targets::put(
+    iam::targets::put(
         &*gateway.store,
         &NewTarget {
             target,

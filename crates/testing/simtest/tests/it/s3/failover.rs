@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::to_bytes;
-use s3::cluster::Cluster;
+use s3::store::Store;
 use sim::options::Options;
 use sim::process_id::ProcessId;
 use tower::ServiceExt;
@@ -13,7 +13,7 @@ use super::{Run, add_users, store_of};
 
 /// The S3 API of a gateway.
 pub struct Gateway {
-    pub store: Arc<Cluster>,
+    pub store: Arc<Store>,
     service: Run,
 }
 

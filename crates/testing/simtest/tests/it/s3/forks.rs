@@ -92,7 +92,7 @@ fn fork_is_private_until_its_policy_grants_access() {
 fn fork_keeps_the_keys_and_the_quota_of_its_source() {
     on_one_thread(async {
         let mut run = Run::simulated().await;
-        let default = s3::wire::encryption::document(&Default::default());
+        let default = s3_wire::encryption::document(&Default::default());
         for line in [
             "alice PUT /docs -> 200",
             "alice PUT /docs/a | plain -> 200",

@@ -1,13 +1,13 @@
 //! Rules that hold for all actions, all policies and all gateways.
 
+use iam::access::acl::{Acl, Permission};
+use iam::access::caller::{Identity, Member, NamedPolicy, Session};
+use iam::access::policy::{Kind, Policy};
+use iam::access::{AccessRequest, Caller, MemberKind};
+use iam::actions;
 use proptest::prelude::*;
-use s3::access::acl::{Acl, Permission};
-use s3::access::caller::{Identity, Member, NamedPolicy, Session};
-use s3::access::policy::{Kind, Policy};
-use s3::access::{AccessRequest, Caller, MemberKind};
-use s3::iam::actions;
-use s3::store::Bucket;
-use s3::wire::operation::{Operation, examples};
+use s3::model::Bucket;
+use s3_wire::operation::{Operation, examples};
 
 use super::*;
 
@@ -126,7 +126,7 @@ fn temporary_credentials_expire_and_are_audited() {
         };
         let ann = format!(
             "arn:aws:iam::{}:user/ann",
-            s3::access::arn::account_number("alice")
+            iam::access::arn::account_number("alice")
         );
         assert_eq!(
             fields(1, &["operation", "resource"]),
@@ -226,7 +226,7 @@ fn all_gateways_follow_and_temporary_credentials_write_nothing() {
         // waits: as above.
         tokio::time::sleep(Duration::from_secs(1)).await;
         second.line("ann GET /docs -> 403 InvalidAccessKeyId").await;
-        for account in ["alice", &s3::access::arn::account_number("alice")] {
+        for account in ["alice", &iam::access::arn::account_number("alice")] {
             let role = format!("RoleArn=arn:aws:iam::{account}:role/r&RoleSessionName=s");
             let line = format!("bob POST / | Action=AssumeRole&{role} -> 403 AccessDenied");
             second.line(&line).await;
@@ -386,14 +386,14 @@ impl Case {
         let is_authorized = |(action, resource)| {
             let grant = (action == "s3:GetObject").then_some((&bucket.acl, Permission::Read));
             let values = &|key: &str, _| (key == "aws:referer").then(|| vec!["ann".to_string()]);
-            s3::access::authorize(
+            iam::access::authorize(
                 bucket.scope(),
                 &AccessRequest {
                     caller: &caller,
                     action,
                     resource,
                     grant,
-                    case: s3::access::Case::Exact,
+                    case: iam::access::Case::Exact,
                     budget: &Default::default(),
                     values,
                 },

@@ -143,7 +143,7 @@ fn a_long_request_id_is_not_stored() {
                 bucket: domain::BucketName::parse("docs").unwrap(),
                 key: domain::ObjectKey::parse(b"a").unwrap(),
             };
-            let (_, s3::cluster::ObjectLookup::Object(found)) =
+            let (_, s3::store::ObjectLookup::Object(found)) =
                 store.find(&name, None).await.unwrap()
             else {
                 panic!("the object is missing");
@@ -255,9 +255,9 @@ fn the_id_of_an_upload_cannot_be_guessed() {
             .await;
         run.line("alice POST /docs/a?uploads -> 200 id=<UploadId>")
             .await;
-        let place = s3::store::upload_place(&run.values["id"]).unwrap();
+        let place = s3::model::upload_place(&run.values["id"]).unwrap();
         run.values
-            .insert("guess".into(), s3::store::place_text(place));
+            .insert("guess".into(), s3::model::place_text(place));
         let parts = "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber>\
             <ETag>9dd4e461268c8034f5c8564e155c67a6</ETag></Part></CompleteMultipartUpload>";
         for line in [

@@ -1,8 +1,8 @@
 //! Permissions for the admin API, keys that expire, and the messages of denials.
 
 use admin_api::caller::{AdminPermission, WithAdminToken};
-use s3::iam::credentials::identify;
-use s3::iam::operators::permission_of;
+use iam::credentials::identify;
+use iam::operators::permission_of;
 
 use super::identities::{ADD_ANN, lines};
 use super::*;

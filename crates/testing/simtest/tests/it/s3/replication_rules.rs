@@ -14,11 +14,11 @@ use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn};
 use axum::response::IntoResponse;
+use replication::Replicator;
 use server::extension::InMemory;
 use sim::cluster::on_one_thread;
 use sim::process_id::ProcessId;
 use tokio::task::JoinHandle;
-use transfer::replication::Replicator;
 
 use super::failover::{restart_leader, start_cluster};
 use super::{Run, leader_of, secret, store_of};
@@ -56,7 +56,7 @@ async fn prepare(run: &mut Run) {
         token: Some(format!("alice:{}", secret("alice"))),
         ca: None,
     };
-    s3::iam::targets::put(&*run.store, &new).await.unwrap();
+    iam::targets::put(&*run.store, &new).await.unwrap();
     script(run, "alice PUT /docs -> 200\nalice PUT /copy -> 200").await;
     run.line(&(put_rule("") + " -> 400 Versioning")).await;
     run.line(&(versioning("Enabled") + " -> 200")).await;

@@ -3,7 +3,7 @@
 use domain::sigv4::{AccessKey, Unsigned};
 use http::HeaderMap;
 use percent_encoding::{percent_decode_str, percent_encode};
-use s3::wire::query::{ENCODED_PATH, encode, pairs};
+use s3_wire::query::{ENCODED_PATH, encode, pairs};
 
 /// Adds the date, and a signature of all headers. The body stays unsigned.
 pub fn sign(

@@ -31,8 +31,9 @@ use domain::BucketName;
 use domain::feed::replication::{FailureQuery, RuleState};
 use http::HeaderMap;
 use platform::Clock;
-use s3::store::{ListRequest, Listed};
-use s3::wire::replication::{Rule, document};
+use replication::Replicator;
+use s3::model::{ListRequest, Listed};
+use s3_wire::settings::replication::{Rule, document};
 use serde_json::json;
 use sim::cluster::{BEGIN_MS, Cluster};
 use sim::options::Options;
@@ -41,7 +42,6 @@ use simio::clock::SimClock;
 use simio::entropy::SeededEntropy;
 use tokio::task::JoinHandle;
 use tower::ServiceExt;
-use transfer::replication::Replicator;
 
 use self::links::Links;
 use super::identities::ADD_ANN;
@@ -187,7 +187,7 @@ impl Sites {
                     token,
                     ca: None,
                 };
-                s3::iam::targets::put(&*site.run.store, &new).await.unwrap();
+                iam::targets::put(&*site.run.store, &new).await.unwrap();
                 rules.push(Rule {
                     id: name.clone(),
                     target: name,

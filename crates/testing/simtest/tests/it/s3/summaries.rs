@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use admin_api::buckets::summary::{HolderKind, ObjectPermissions, Reach};
+use iam::Identities;
+use iam::access::Caller;
 use platform::Entropy;
-use s3::access::Caller;
 use s3::diagnostics::summary::Subject;
-use s3::iam::Identities;
 use s3::service::AdminCaller;
 use serde_json::Value;
 use testkit::entropy::SeededEntropy;

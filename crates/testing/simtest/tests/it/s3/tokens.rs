@@ -5,9 +5,10 @@ use api::http_client::HttpClient;
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use iam::oidc::Providers;
+use iam::oidc::issuers;
+use iam::{Identities, credentials, rows};
 use platform::sync::Mutex;
-use s3::iam::oidc::Providers;
-use s3::iam::{Identities, credentials, issuers, rows};
 use serde_json::Value;
 use testkit::fuzz::{damage, edit, spell};
 use testkit::fuzz_target;
@@ -245,7 +246,7 @@ fn a_stored_trust_policy_sees_further_claims_only_after_it_is_saved_again() {
             "role": {"trust": trust.to_string(), "description": "", "max_session_s": 3600},
         });
         let row = rows::row(rows::path("alice", "entity", "AROA1"), &role, None);
-        s3::iam::change(&*store, |_| Ok((vec![row.clone()], ())))
+        iam::change(&*store, |_| Ok((vec![row.clone()], ())))
             .await
             .unwrap();
 
@@ -408,7 +409,7 @@ mod fuzz {
         fuzz_target!(|input: &[u8]| {
             let (nth, input) = input.split_first().unwrap_or((&0, &[]));
             let (run, runtime) = &*all;
-            let actions = s3::iam::actions::ALL;
+            let actions = iam::actions::ALL;
             let action = actions[usize::from(*nth) % actions.len()].name;
             let form = [
                 format!("Action={action}").into_bytes(),

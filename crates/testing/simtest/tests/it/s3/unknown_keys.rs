@@ -7,7 +7,7 @@ use api::rpc::{MetaReply, MetaRequest, Remote, Transport, respond_to};
 use api::{MetaError, Metadata};
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use s3::cluster::Cluster;
+use s3::store::Store;
 use sim::cluster::on_one_thread;
 use tower::ServiceExt;
 
@@ -26,7 +26,7 @@ fn invented_key_or_secret_causes_one_read() {
             fails: Arc::default(),
         };
         let clock = cluster.clock().clone();
-        let store = Cluster::new(
+        let store = Store::new(
             cluster.gateway(0).unwrap(),
             Arc::new(Remote(counter.clone())),
             clock.clone(),

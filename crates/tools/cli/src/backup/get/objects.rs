@@ -101,7 +101,10 @@ impl BucketWriter {
         ObjectKey::parse(key.as_bytes()).map_err(|error| SkippedObject(error.to_string()))?;
         let encryption = self.encryption(source, object)?;
         let is_encrypted = encryption.is_some();
-        let description = Description::of(row, encryption).map_err(to_skipped_object)?;
+        let attributes = s3::store::attributes_of(row)
+            .map_err(|error| SkippedObject(error.message.to_string()))?;
+        let description = Description::of(object, &attributes.headers, attributes.tags, encryption)
+            .map_err(to_skipped_object)?;
 
         match self.compare(source, object, &description, key).await? {
             Likeness::Equal => return Ok(SaveOutcome::Equal),

@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 use client::{ErrorCode, S3};
 use domain::plural::counted;
 use futures_util::future::try_join_all;
-use s3::wire::replication::{Report, RuleReport};
+use s3_wire::settings::replication::{Report, RuleReport};
 use serde::Serialize;
 use tokio::time::Instant;
 

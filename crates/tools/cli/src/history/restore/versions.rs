@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use crate::restore_plan::{Action, BucketRestorePlan, PlannedKey};
 use anyhow::Result;
-use api::changes::RevertError;
 use futures_util::future::join_all;
+use s3_wire::changes::RevertError;
 use transfer::TransferError;
 use transfer::files::{Listed, Objects};
 use transfer::remote::Remote;

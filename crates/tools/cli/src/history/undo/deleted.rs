@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::restore_plan::ChangedKeys;
 use anyhow::{Context, Result, bail, ensure};
-use api::changes::ChangeJson;
 use domain::timestamp::rfc3339;
+use s3_wire::changes::ChangeJson;
 use serde::Serialize;
 use transfer::files::{Listed, Objects};
 

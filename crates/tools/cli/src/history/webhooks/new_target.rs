@@ -10,7 +10,7 @@ use api::broker::Broker;
 use bootstrap::tls;
 use client::HttpAdmin;
 use domain::usage::NATIVE_OWNER;
-use s3::iam::targets::MAX_CA_BYTES;
+use iam::targets::MAX_CA_BYTES;
 
 use super::Bandwidth;
 use crate::errors::WrongUsage;

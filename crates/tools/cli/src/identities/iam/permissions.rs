@@ -11,7 +11,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use client::ErrorCode;
 use domain::BucketName;
-use s3::access::policy::{Kind, Policy, READER_ACTIONS, WRITER_ACTIONS};
+use iam::access::policy::{Kind, Policy, READER_ACTIONS, WRITER_ACTIONS};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -394,7 +394,7 @@ pub(crate) fn read_policy(path: &Path) -> Result<String> {
 /// Fails if a text is not a valid identity policy, or has a `Deny` that can never apply. Warns
 /// about an `Allow` that has no effect.
 pub(crate) fn check_policy(text: &str) -> Result<()> {
-    let others: Vec<_> = s3::iam::actions::ALL
+    let others: Vec<_> = iam::actions::ALL
         .iter()
         .map(|action| action.permission)
         .collect();

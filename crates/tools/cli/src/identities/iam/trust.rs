@@ -1,7 +1,7 @@
 //! The trust policies of roles for OIDC tokens: writes them, and finds the groups that they admit.
 
 use anyhow::Result;
-use s3::wire::pattern;
+use s3_wire::pattern;
 use serde_json::{Value, json};
 
 use super::Iam;

@@ -7,11 +7,11 @@ use admin_api::endpoints::requests::Nothing;
 use admin_api::endpoints::{ISSUERS, PUT_ISSUER};
 use admin_api::keys::sign_on::{Issuer, IssuerInfo, NewIssuer};
 use anyhow::{Context, Result};
-use s3::iam::discovery::{
+use iam::oidc::discovery::{
     address_in, address_of, document_in, document_of, is_same_address, is_same_url,
     warning_about_template,
 };
-use s3::iam::rows::host_of;
+use iam::rows::host_of;
 
 use super::Add;
 use crate::output::terminal::OneLine;

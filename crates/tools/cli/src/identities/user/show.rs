@@ -1,7 +1,7 @@
 //! `kvfs user list` and `kvfs user info`.
 
 use anyhow::Result;
-use s3::iam::DISABLED;
+use iam::DISABLED;
 use serde::Serialize;
 
 use crate::identities::grants::{self, Grant};

@@ -6,7 +6,7 @@
 //! when it stores that policy.
 
 use anyhow::{Result, ensure};
-use s3::iam::{DENY_ALL, DISABLED};
+use iam::{DENY_ALL, DISABLED};
 
 use super::key_ids;
 use crate::errors::WrongUsage;

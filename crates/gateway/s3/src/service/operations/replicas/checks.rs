@@ -20,15 +20,16 @@ use domain::feed::sites::Inbound;
 use domain::record::ObjectName;
 use domain::version::MAX_OBJECT_BYTES;
 
-use crate::access::acl::Acl;
-use crate::cluster::LocalVersion;
+use crate::model::{Attributes, Bucket, StoredChecksum, VersionId};
 use crate::replicas::Version;
 use crate::replicas::merge::ends_hold;
 use crate::service::context::{Described, RequestContext, Resource};
 use crate::service::headers::{self, LAST_DATE, MAX_TAGS};
-use crate::store::{Attributes, Bucket, StoredChecksum, VersionId};
-use crate::wire::documents::check_tags;
-use crate::wire::error::{Code, Result, S3Error};
+use crate::store::LocalVersion;
+use iam::access::acl::Acl;
+use s3_wire::attributes::header_bytes;
+use s3_wire::documents::check_tags;
+use s3_wire::error::{Code, Result, S3Error};
 
 pub(super) const REPLICATE_ACTION: &str = "s3:ReplicateObject";
 
@@ -182,7 +183,7 @@ impl Receiver<'_> {
         let mut sent_headers = HeaderMap::new();
         for (name, value) in &version.headers {
             let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| invalid("header"))?;
-            let value = HeaderValue::from_bytes(&headers::bytes(value));
+            let value = HeaderValue::from_bytes(&header_bytes(value));
             let value = value.map_err(|_| invalid("header"))?;
             sent_headers
                 .try_append(name, value)

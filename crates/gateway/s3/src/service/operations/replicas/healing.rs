@@ -9,10 +9,10 @@ use std::ops::Range;
 use domain::version::VersionId;
 
 use super::checks::Receiver;
-use crate::cluster::{ContentState, Healing, Reader};
+use crate::model::Body;
 use crate::replicas::Reply;
-use crate::store::Body;
-use crate::wire::error::{Code, Result, S3Error};
+use crate::store::{ContentState, Healing, Reader};
+use s3_wire::error::{Code, Result, S3Error};
 
 impl Receiver<'_> {
     /// Replies [`Reply::Done`] if clients can read the content of a version.

@@ -11,21 +11,21 @@ use axum::response::Response;
 
 use super::checks::REPLICATE_ACTION;
 use super::{check_accepts_replicas, representative_key};
-use crate::access::acl::Acl;
-use crate::access::arn::account_number;
-use crate::access::lock::BucketLock;
-use crate::access::{AccessRequest, Budget, Caller, Case, Scope, authorize};
-use crate::iam::pairings::Pairing;
-use crate::iam::{Directory, Identities, change};
+use crate::model::{Bucket, VersionId, Versioning};
 use crate::replicas::pairing::{
     COPY_OF_PARAMETER, NewCopy, PAIRED_CONDITION_KEY, PAIRED_HEADER, PairingReply, PairingRequest,
     SiteLinks,
 };
 use crate::service::context::{RequestContext, Resource};
 use crate::service::{empty, json, set};
-use crate::store::{Bucket, VersionId, Versioning};
-use crate::wire::address::problem_with_name;
-use crate::wire::error::{Code, Result, S3Error};
+use iam::access::acl::Acl;
+use iam::access::arn::account_number;
+use iam::access::lock::BucketLock;
+use iam::access::{AccessRequest, Budget, Caller, Case, Scope, authorize};
+use iam::pairings::Pairing;
+use iam::{Directory, Identities, change};
+use s3_wire::address::problem_with_name;
+use s3_wire::error::{Code, Result, S3Error};
 
 /// Maximum size of a [`PairingRequest`], in bytes. A well-formed request has less than 300.
 const MAX_REQUEST_BYTES: usize = 1024;
@@ -399,7 +399,7 @@ fn has_permission(
     caller: &Caller,
     action: &str,
     resource: &str,
-    values: crate::access::Values<'_>,
+    values: iam::access::Values<'_>,
 ) -> bool {
     let access = AccessRequest {
         caller,

@@ -10,15 +10,15 @@ use domain::version::number::VersionNumber;
 use domain::version::tombstone::Tombstone;
 
 use super::checks::{REPLICATE_ACTION, Receiver};
-use crate::cluster::LocalVersion;
+use crate::model::{ListRequest, Listed};
 use crate::replicas::comparison::{
     EntryOrigin, EntryPage, EntrySummary, Expiry, KeyState, NoncurrentInfo, Offer, OfferedEntry,
     Removal, tags_fingerprint,
 };
 use crate::replicas::{Reply, Version};
-use crate::store::{ListRequest, Listed};
-use crate::wire::error::Result;
-use crate::wire::lifecycle::{self, Seen};
+use crate::store::LocalVersion;
+use s3_wire::error::Result;
+use s3_wire::settings::lifecycle::{self, Seen};
 
 /// Maximum number of versions that one request scans when it lists keys. The limit ensures that
 /// their keys fit into one response.

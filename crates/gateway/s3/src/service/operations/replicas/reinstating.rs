@@ -11,10 +11,10 @@
 use domain::version::number::VersionNumber;
 
 use super::checks::Receiver;
+use crate::model::VersionId;
 use crate::replicas::Reply;
 use crate::replicas::comparison::{EntryOrigin, MAX_SEARCHED_ENTRIES};
-use crate::store::VersionId;
-use crate::wire::error::{Code, Result, S3Error};
+use s3_wire::error::{Code, Result, S3Error};
 
 impl Receiver<'_> {
     /// Writes the version or the delete marker with this id again.

@@ -11,16 +11,16 @@ use domain::encryption::Encryption;
 use domain::version::number::VersionNumber;
 
 use super::checks::{REPLICATE_ACTION, Receiver, check_content, check_date};
-use crate::access::lock::ObjectLock;
-use crate::cluster::{Content, LocalVersion};
-use crate::replicas::comparison::{ComparisonPurpose, Offer, OfferedEntry};
-use crate::replicas::merge::{longer, merged};
-use crate::replicas::{Action, Reply, Version};
-use crate::store::{
+use crate::model::{
     Body, Completion, Deletion, Entry, Incoming, ListRequest, Listed, NewMarker, ObjectPart, Part,
     Summary, Upload, VersionId,
 };
-use crate::wire::error::{Code, Result, S3Error};
+use crate::replicas::comparison::{ComparisonPurpose, Offer, OfferedEntry};
+use crate::replicas::merge::{longer, merged};
+use crate::replicas::{Action, Reply, Version};
+use crate::store::{Content, LocalVersion};
+use iam::access::lock::ObjectLock;
+use s3_wire::error::{Code, Result, S3Error};
 
 /// The ETag of each part of a replica, and the prefix of the initiator that is recorded for its
 /// multipart upload. No client's part or upload can have this text, so the two kinds of uploads

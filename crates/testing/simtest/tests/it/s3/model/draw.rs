@@ -2,9 +2,9 @@
 //! exist.
 
 use domain::usage::Quota;
-use s3::access::lock::{Mode, Retention};
-use s3::store::Versioning;
-use s3::wire::lifecycle::DAY_MS;
+use iam::access::lock::{Mode, Retention};
+use s3::model::Versioning;
+use s3_wire::settings::lifecycle::DAY_MS;
 use sim::random::Random;
 
 use super::members::MEMBERS;

@@ -1,7 +1,7 @@
 //! The S3 request of each step.
 
 use domain::timestamp::rfc3339;
-use s3::store::{VersionId, Versioning};
+use s3::model::{VersionId, Versioning};
 
 use super::rules::{Action, Step};
 use super::state::State;
@@ -80,9 +80,9 @@ impl Step {
                 put("policy", policy.to_string())
             }
             Action::Encrypt(true) => {
-                let settings = s3::wire::encryption::Configuration {
+                let settings = s3_wire::encryption::Configuration {
                     default: Some(Default::default()),
-                    blocked: self.sse.map(|_| s3::wire::encryption::Blocked::ClientKeys),
+                    blocked: self.sse.map(|_| s3_wire::encryption::Blocked::ClientKeys),
                 };
                 put("encryption", settings.document()?)
             }

@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
-use s3::access::lock::{Mode, Retention};
-use s3::store::{VersionId, Versioning};
+use iam::access::lock::{Mode, Retention};
+use s3::model::{VersionId, Versioning};
 
 use super::members::Member;
 use super::state::{Bucket, Contents, NEW, Name, Owner, Part, State, Upload, Version};

@@ -19,8 +19,8 @@ use domain::encryption::Salt;
 use futures_util::{StreamExt, stream};
 use objects::{ObjectError, PutRequest};
 use platform::Clock;
-use s3::cluster::Cluster;
-use s3::wire::lifecycle::DAY_MS;
+use s3::store::Store;
+use s3_wire::settings::lifecycle::DAY_MS;
 use sim::options::Options;
 use sim::random::Random;
 use simtest::checks;
@@ -68,7 +68,7 @@ struct Paused {
 }
 
 struct Gateway {
-    store: Arc<Cluster>,
+    store: Arc<Store>,
     service: Run,
     clock: Arc<GatewayClock>,
 }

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use domain::record::ObjectName;
 use domain::usage::Quota;
 use domain::{BucketName, ObjectKey};
-use s3::access::lock::{Mode, Retention};
-use s3::cluster::Cluster;
-use s3::store::{self, Entry, ListRequest, Listed, VersionId, Versioning};
-use s3::wire::error::{Code, Result, S3Error};
+use iam::access::lock::{Mode, Retention};
+use s3::model::{self, Entry, ListRequest, Listed, VersionId, Versioning};
+use s3::store::Store;
+use s3_wire::error::{Code, Result, S3Error};
 
 pub const BUCKETS: [&str; 2] = ["one", "two"];
 pub const KEYS: [&str; 2] = ["a", "b"];
@@ -127,7 +127,7 @@ pub fn object_name(bucket: Name, key: Name) -> ObjectName {
 }
 
 /// Reads everything but the bytes.
-pub async fn observe(store: &Cluster) -> Result<State> {
+pub async fn observe(store: &Store) -> Result<State> {
     let mut state = State::new();
     for name in BUCKETS {
         match store.bucket(&BucketName::parse(name).unwrap()).await {
@@ -139,7 +139,7 @@ pub async fn observe(store: &Cluster) -> Result<State> {
     Ok(state)
 }
 
-async fn observe_bucket(store: &Cluster, name: Name, found: &store::Bucket) -> Result<Bucket> {
+async fn observe_bucket(store: &Store, name: Name, found: &model::Bucket) -> Result<Bucket> {
     let mut bucket = Bucket {
         owner: found.acl.owner.clone(),
         is_shared: found.policy.is_some(),
@@ -182,7 +182,7 @@ async fn observe_bucket(store: &Cluster, name: Name, found: &store::Bucket) -> R
                 let (_, found) = store
                     .find(&object_name(name, key), Some(version.id()))
                     .await?;
-                if let s3::cluster::ObjectLookup::Object(found) = found {
+                if let s3::store::ObjectLookup::Object(found) = found {
                     version.is_encrypted = found.content.envelope().is_some();
                 }
                 bucket.keys.entry(key).or_default().push(version);
@@ -203,7 +203,7 @@ async fn observe_bucket(store: &Cluster, name: Name, found: &store::Bucket) -> R
     Ok(bucket)
 }
 
-fn part(part: store::Part) -> (u16, Part) {
+fn part(part: model::Part) -> (u16, Part) {
     let (at, size, etag) = (part.modified_ms, part.size, part.etag);
     (part.number, Part { at, size, etag })
 }

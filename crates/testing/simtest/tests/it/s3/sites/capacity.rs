@@ -25,7 +25,7 @@ async fn set_quota(site: &Site, bytes: usize) {
 
 async fn set_bandwidth(site: &Site, rate: Option<u64>) {
     let store = &*site.run.store;
-    let mut target = s3::iam::targets::list(store).await.unwrap().remove(0);
+    let mut target = iam::targets::list(store).await.unwrap().remove(0);
     target.bandwidth = rate;
     let token = Some(format!("ann:{}", secret("ann")));
     let new = NewTarget {
@@ -33,7 +33,7 @@ async fn set_bandwidth(site: &Site, rate: Option<u64>) {
         token,
         ca: None,
     };
-    s3::iam::targets::put(store, &new).await.unwrap();
+    iam::targets::put(store, &new).await.unwrap();
 }
 
 async fn problem(site: &Site) -> String {

@@ -2,7 +2,7 @@
 
 use admin_api::recovery::offsite::OperatorRequest;
 use domain::feed::sites::RollbackChoice;
-use s3::wire::replication::{Report, RuleReport};
+use s3_wire::settings::replication::{Report, RuleReport};
 use sim::cluster::on_one_thread;
 
 use super::{Site, Sites};

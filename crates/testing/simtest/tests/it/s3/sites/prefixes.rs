@@ -1,6 +1,6 @@
 //! Several rules that copy different folders to one site.
 
-use s3::wire::replication::{Rule, document};
+use s3_wire::settings::replication::{Rule, document};
 use serde_json::json;
 use sim::cluster::on_one_thread;
 

@@ -6,8 +6,8 @@ use domain::feed::replication::{ComparisonDepth, FinishedWork, RuleStep};
 use domain::record::ObjectName;
 use domain::{BucketName, ObjectKey, codec};
 use s3::replicas::{Action, Item, Reply, digest};
-use s3::wire::differences::DifferenceReport;
-use s3::wire::replication::{Report, arn_of};
+use s3_wire::settings::replication::differences::DifferenceReport;
+use s3_wire::settings::replication::{Report, arn_of};
 use sim::cluster::on_one_thread;
 
 use super::links::Fault;

@@ -190,7 +190,7 @@ fn a_site_that_only_tests_a_restored_bucket_is_no_sender() {
         sites.restore_first(&point, true).await;
 
         let key = format!("ann:{}", secret("ann"));
-        let target = s3::iam::targets::Site::parse("s3+http://site-0:9000/docs", Some(&key));
+        let target = iam::targets::Site::parse("s3+http://site-0:9000/docs", Some(&key));
         let (target, store) = (target.unwrap(), &sites.all[2].run.store);
         // `kvfs target add` tests with a source bucket that does not exist.
         for source in ["docs", "absent"] {

@@ -1,10 +1,12 @@
 //! The server checks a replication rule when it is stored.
 
 use admin_api::buckets::history::SiteRule;
+use s3::model::Setting;
 use s3::replicas::pairing::site_policy;
-use s3::store::Setting;
-use s3::wire::replication::{Rule, arn_of, document, parse};
-use s3::wire::rule_warnings::{Checked, RuleWarning, WarningKind, in_headers};
+use s3_wire::settings::replication::rule_warnings::{
+    Checked, RuleWarning, WarningKind, in_headers,
+};
+use s3_wire::settings::replication::{Rule, arn_of, document, parse};
 use sim::cluster::on_one_thread;
 
 use super::links::Fault;

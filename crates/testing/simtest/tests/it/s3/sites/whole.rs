@@ -9,7 +9,7 @@ use domain::{BucketName, ObjectKey, codec};
 use meta::ForkStep;
 use s3::replicas::pairing::{proof, site_policy};
 use s3::replicas::{Action, Item, digest};
-use s3::wire::replication::{Report, RuleReport};
+use s3_wire::settings::replication::{Report, RuleReport};
 use serde_json::json;
 use sim::cluster::on_one_thread;
 
@@ -37,7 +37,7 @@ impl Site {
         let store = &*self.run.store;
         let checked = store.check_target_change(&new.target).await;
         checked.map_err(|error| error.to_string())?;
-        let stored = s3::iam::targets::put(store, &new).await;
+        let stored = iam::targets::put(store, &new).await;
         stored.map(drop).map_err(|error| error.to_string())
     }
 

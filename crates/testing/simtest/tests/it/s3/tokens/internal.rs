@@ -1,8 +1,8 @@
 //! Providers whose address differs from their issuer, or that use plain HTTP.
 
-use s3::iam::declared_logins::{self, Login, Skipped};
-use s3::iam::discovery::standard_document;
-use s3::iam::oidc::OwnToken;
+use iam::oidc::OwnToken;
+use iam::oidc::declared_logins::{self, Login, Skipped};
+use iam::oidc::discovery::standard_document;
 
 use super::*;
 
@@ -96,7 +96,7 @@ impl Setup {
         applied.unwrap()
     }
 
-    async fn directory(&self) -> Arc<s3::iam::Directory> {
+    async fn directory(&self) -> Arc<iam::Directory> {
         self.run.store.fresh_directory().await.unwrap()
     }
 

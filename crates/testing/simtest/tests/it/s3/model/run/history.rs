@@ -3,7 +3,7 @@
 //! replaced objects.
 
 use admin_api::buckets::history::{HistoryChange, HistoryReport};
-use api::changes::ChangesPage;
+use s3_wire::changes::ChangesPage;
 
 use super::*;
 use crate::s3::model::rules::Noise;

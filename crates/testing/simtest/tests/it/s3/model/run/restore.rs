@@ -1,7 +1,7 @@
 //! Restores a bucket with the plan of `kvfs restore`. Whatever its dry run promises must happen.
 
-use api::changes::RevertRequest;
 use cli::restore_plan::{Action as Planned, BucketRestorePlan, ChangedKeys};
+use s3_wire::changes::RevertRequest;
 
 use super::history::Past;
 use super::*;

@@ -8,9 +8,9 @@ use domain::BucketName;
 use domain::compression::CompressionMode;
 use domain::policy::{Redundancy, StoragePolicy};
 use futures_util::FutureExt;
-use s3::cluster::Cluster;
 use s3::replicas::pairing::site_policy;
-use s3::wire::replication::{Rule, document};
+use s3::store::Store;
+use s3_wire::settings::replication::{Rule, document};
 use sim::random::Random;
 
 use super::Program;
@@ -250,7 +250,7 @@ impl Site {
     /// Tells a new gateway the length of a day, which it needs to foresee what its rules would
     /// expire. The loop of the rules is dropped before its first pass, because the steps run them.
     pub(super) fn shorten_day(&self) {
-        let rules = Cluster::apply_rules(Arc::downgrade(&self.run.store), DAY, None);
+        let rules = Store::apply_rules(Arc::downgrade(&self.run.store), DAY, None);
         assert!(rules.now_or_never().is_none());
     }
 
@@ -277,7 +277,7 @@ impl Site {
             token,
             ca: None,
         };
-        s3::iam::targets::put(&*self.run.store, &new).await.unwrap();
+        iam::targets::put(&*self.run.store, &new).await.unwrap();
     }
 }
 

@@ -20,11 +20,11 @@ mod nodes;
 mod repair;
 mod routing;
 
+use ::health::Deployment;
 use admin_api::AdminError;
 use admin_api::recovery::offsite::{MAX_ORDER_BYTES, ORDER_ROUTE};
 use admin_api::repair::CheckReport;
 use admin_api::status::{ClusterStatus, ConsensusInfo, MetaInfo};
-use assessment::Deployment;
 use axum::extract::DefaultBodyLimit;
 use axum::routing::post;
 use bootstrap::admin_router::{AdminRouter, ErrorResponse};
@@ -189,7 +189,7 @@ impl Coordinator {
             },
         };
         deployment.name_disks_in(&mut status);
-        assessment::conclude(&mut status, Some(copies));
+        ::health::conclude(&mut status, Some(copies));
         Ok(status)
     }
 

@@ -44,13 +44,13 @@ use std::time::Duration;
 
 use admin_api::repair::{CheckReport, DataReport};
 use api::MetaError;
-use assessment::{DataFinding, Deployment};
 use domain::NodeId;
 use domain::capacity::device_of;
 use domain::margins::Margins;
 use domain::record::{ClusterRow, HoldingRow, Paused, RepairCause, ScanRow, TotalsRow, UnitCount};
 use domain::registry::NodeRow;
 use domain::repair::Rank;
+use health::{DataFinding, Deployment};
 use meta::{Tables, query, totals};
 
 use self::unqueued::Unqueued;
@@ -193,7 +193,7 @@ pub(crate) fn report(
 
     let is_planned = facts.placement.is_complete(cluster.epoch);
     let findings = findings(&report, &facts, cluster);
-    assessment::record(&mut report, &findings, deployment);
+    health::record(&mut report, &findings, deployment);
     report.disks_may_fail = is_planned
         .then(|| disks_may_fail(core, &facts, nodes))
         .flatten();

@@ -8,8 +8,8 @@
 //!
 //! Every server has a coordinator, which waits until the leader adds it to the group ([`votes`]).
 //!
-//! A [`Roster`] is the result of one round of gossip. The output of `kvfs status` follows from it:
-//! [`losses`] and [`advice`] on the leader, and [`leaderless`] on any server.
+//! A [`Roster`] is the result of one round of gossip. [`losses`] predicts from it which servers may
+//! stop, and the crate `health` derives the warnings about servers and their disks.
 //!
 //! The decisions of a server are pure functions in this crate, which `server::cluster` executes:
 //!
@@ -28,7 +28,6 @@
 
 mod address_book;
 pub mod admission;
-pub mod advice;
 pub mod automatic_recovery;
 pub mod command_key;
 pub mod conflicts;
@@ -40,7 +39,6 @@ pub mod disks;
 pub mod generation_rules;
 pub mod generations;
 pub mod gossip;
-pub mod leaderless;
 pub mod listing;
 pub mod losses;
 pub mod lost_disks;

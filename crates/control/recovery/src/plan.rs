@@ -17,7 +17,7 @@ use consensus::Group;
 use domain::hold::HoldCause;
 use domain::plural::{counted, counted_as};
 use domain::registry::{NodeRow, RegressionCounter};
-use membership::advice::replacement;
+use health::advice::replacement;
 use membership::disk_names::DiskNames;
 use membership::{lost_disks, names};
 use meta::{Table, Tables, query};

@@ -85,7 +85,7 @@ async fn of_status(call: &Call) -> Outcome<(HealthSummary, Vec<Finding>)> {
         status.warnings.extend(tried.into_values().flatten());
     }
     let mut found = Vec::new();
-    assessment::complete(&mut status, call.named_keys.for_status().await.as_ref());
+    health::complete(&mut status, call.named_keys.for_status().await.as_ref());
     let summary = status.health.take().unwrap_or_default();
     if !matches!(summary.code, HealthCode::Safe | HealthCode::Checking) {
         let text = format!("{}: {}", summary.code.name(), summary.data.join("; "));

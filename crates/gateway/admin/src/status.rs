@@ -11,7 +11,7 @@ use bootstrap::admin_router::ErrorResponse;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-/// Applies [`assessment::complete`] to a successful response of the leader, and adds `warnings`.
+/// Applies [`health::complete`] to a successful response of the leader, and adds `warnings`.
 pub(crate) async fn complete_response(
     response: Response,
     keys: Option<NamedKeys>,
@@ -39,7 +39,7 @@ fn complete_json(
         all.extend(warnings.iter().map(|warning| json!(warning)));
     }
     let mut status = ClusterStatus::deserialize(&document)?;
-    assessment::complete(&mut status, keys);
+    health::complete(&mut status, keys);
 
     document["health"] = json!(status.health);
     document["verdict"] = json!(status.verdict);

@@ -15,7 +15,7 @@ use admin_api::status::servers::Check;
 use admin_api::status::{NodeInfo, WrongDirectory};
 use anyhow::{Context, Result, bail};
 use domain::view::Health;
-use membership::advice::replacement;
+use health::advice::replacement;
 use membership::disks::refill;
 use membership::names;
 use objects::Objects;

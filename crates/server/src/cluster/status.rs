@@ -14,10 +14,10 @@ use coord::{Coordinator, Survey};
 use domain::Scheme;
 use domain::capacity::Layout;
 use domain::view::Health;
-use membership::advice::Advice;
+use health::advice::Advice;
 use membership::disk_names::DiskNames;
 use membership::losses::Losses;
-use membership::{Roster, gossip, leaderless, names, votes};
+use membership::{Roster, gossip, names, votes};
 
 use super::report;
 use super::state::State;
@@ -63,8 +63,8 @@ pub fn local(state: &State) -> LocalStatus {
         .all()
         .iter()
         .any(|server| server.is_up && server.profile.has_cluster);
-    let mut local = leaderless::status(&state.roster(), has_cluster);
-    local.health = assessment::describe_local(&local);
+    let mut local = health::leaderless::status(&state.roster(), has_cluster);
+    local.health = health::describe_local(&local);
     local
 }
 
@@ -152,7 +152,7 @@ fn complete(state: &State, mut survey: Survey) -> ClusterStatus {
 
     let notices = report::all_notices(state);
     status.warnings = [advice.warnings(), notices.warnings, status.warnings].concat();
-    assessment::order_warnings(&mut status);
+    health::order_warnings(&mut status);
     status.notes.extend(notices.notes);
 
     let members = state
@@ -175,7 +175,7 @@ fn complete(state: &State, mut survey: Survey) -> ClusterStatus {
     let findings = findings(state, &status, &losses, &members);
     status.findings.extend(findings);
     let copies = status.verdict.as_ref().and_then(|verdict| verdict.copies);
-    assessment::conclude(&mut status, copies);
+    health::conclude(&mut status, copies);
     status
 }
 

@@ -17,12 +17,12 @@ use admin_api::status::NodeInfo;
 use admin_api::{AdminCode, AdminError, endpoints};
 use api::NodeStatus;
 use api::chunk_store::NodeIdentity;
-use assessment::{Deployment, DiskProblem};
 use domain::NodeId;
 use domain::record::ClusterRow;
 use domain::registry::{NodeLabels, NodeRow, NodeState, Recognition};
 use domain::view::{Health, NodeView};
 use futures_util::future::BoxFuture;
+use health::{Deployment, DiskProblem};
 use meta::{Command, Reply, StorageError, Tables, query, totals};
 
 use super::routing::{Outcome, Routes, required};

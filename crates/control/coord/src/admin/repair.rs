@@ -167,7 +167,7 @@ impl Coordinator {
             &cluster,
             &nodes,
             check,
-            &assessment::Deployment::Roles,
+            &::health::Deployment::Roles,
         )?)
     }
 }

@@ -9,9 +9,9 @@ use std::time::Duration;
 use admin_api::status::WrongDirectory;
 use api::NodeStatus;
 use api::pass::{PassKind, Progress};
-use assessment::{Deployment, DiskProblem};
 use domain::Incarnation;
 use domain::view::Health;
+use health::{Deployment, DiskProblem};
 
 /// A probe without a response after this long is a miss.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -7,7 +7,6 @@ use admin_api::repair::DataReport;
 use admin_api::status::finding::StatusFinding;
 use admin_api::status::warning::{Step, Warning, WarningCode as Code};
 use api::MetaError;
-use assessment::Deployment;
 use consensus::MemberStatus;
 use domain::NodeId;
 use domain::hold::HoldCause;
@@ -15,6 +14,7 @@ use domain::record::{ClusterRow, Paused};
 use domain::registry::{NodeRow, NodeState};
 use domain::sizing::limits::Size;
 use domain::view::Health;
+use health::Deployment;
 use meta::{Table, Tables, backups, query};
 
 use crate::backups::backup_body;

@@ -26,10 +26,10 @@ use std::sync::Arc;
 use admin_api::status::WrongDirectory;
 use api::chunk_store::{DiskHeaderUpdate, HUNG_DISK, NodeIdentity};
 use api::{ChunkStore, NodeStatus};
-use assessment::{DiskProblem, Registration};
 use domain::record::ClusterRow;
 use domain::registry::{self, LossCause, NodeRow, Recognition, RegressionCounter};
 use domain::{Incarnation, NodeId};
+use health::{DiskProblem, Registration};
 use meta::{Command, Reply};
 
 use crate::core::Core;

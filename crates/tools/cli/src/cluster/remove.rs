@@ -15,7 +15,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use client::HttpAdmin;
 use domain::view::Health;
-use membership::advice::removal;
+use health::advice::removal;
 use membership::disk_names;
 use serde_json::json;
 

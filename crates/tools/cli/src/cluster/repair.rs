@@ -244,7 +244,7 @@ async fn check(session: &mut Session<'_>) -> Result<()> {
     progress.end();
     session.show(&report, |out, report| status::data(out, report))?;
     let mut current = admin.fetch(&STATUS).await?;
-    assessment::complete(&mut current, None);
+    health::complete(&mut current, None);
     status::require_safe(report.state, current.health.unwrap_or_default().code)
 }
 

@@ -9,7 +9,7 @@ use admin_api::{AdminError, AdminErrorKind};
 use anyhow::{Result, bail};
 use clap::Args;
 use client::HttpAdmin;
-use membership::advice::{LAST_COPIES, replacement};
+use health::advice::{LAST_COPIES, replacement};
 use membership::names;
 use serde_json::json;
 

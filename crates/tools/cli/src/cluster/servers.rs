@@ -22,7 +22,7 @@ pub(super) async fn or_local_status<T>(
 ) -> Result<T> {
     if let Err(AdminError::Unavailable(_)) = &response
         && let Ok(local) = session.admin()?.fetch(&LOCAL_STATUS).await
-        && let Some(summary) = assessment::describe_local(&local)
+        && let Some(summary) = health::describe_local(&local)
     {
         session.show(&local, |out, local| {
             super::health::summary(out, &summary, None)?;

@@ -82,7 +82,7 @@ impl Status {
             shown_notes = status.notes.len();
         }
         // Compute the health summary here, because a status straight from a coordinator has none.
-        assessment::complete(&mut status, keys.as_ref());
+        ::health::complete(&mut status, keys.as_ref());
         let summary = status.health.clone().unwrap_or_default();
 
         session.show(&status, |out, status| {
@@ -122,7 +122,7 @@ pub(super) fn require_safe(state: DataState, code: HealthCode) -> Result<()> {
 
 /// Writes whether the data is safe, and what is done about it.
 pub(crate) fn data(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
-    let verdict = assessment::describe_data(report);
+    let verdict = ::health::describe_data(report);
     writeln!(
         out,
         "data      {}: {}",
@@ -131,7 +131,7 @@ pub(crate) fn data(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
     )?;
     health::unreadable_objects(out, report)?;
     lines(out, "", &report.reasons)?;
-    lines(out, "repair", assessment::describe_repair(report))?;
+    lines(out, "repair", ::health::describe_repair(report))?;
     contents(out, report)
 }
 
@@ -173,7 +173,7 @@ fn warnings(
 ) -> io::Result<()> {
     let mut printed = Vec::from_iter(&summary.next);
     for warning in &status.warnings {
-        if assessment::is_echo(status, warning) {
+        if ::health::is_echo(status, warning) {
             continue;
         }
         lines(out, "warning", [warning.problem()])?;

@@ -8,7 +8,7 @@ use admin_api::endpoints::{ATTACH_DISK, DETACH_DISK};
 use anyhow::{Result, bail};
 use clap::Args;
 use client::HttpAdmin;
-use membership::advice::replacement;
+use health::advice::replacement;
 use membership::{disk_names, names};
 
 use crate::cluster::disk_name::DiskName;

@@ -9,7 +9,7 @@ use admin_api::status::servers::LocalStatus;
 use admin_api::status::warning::Step;
 use domain::failure_forecast::{Store, Voter};
 
-use crate::{Report, Roster, lost_disks, names};
+use membership::{Report, Roster, lost_disks, names};
 
 /// Builds the status that a server reports without a leader. `has_cluster` says whether any server
 /// that responds has ever belonged to a cluster.
@@ -221,8 +221,8 @@ mod tests {
     use admin_api::status::CoordInfo;
 
     use super::*;
-    use crate::admission::Description;
-    use crate::{LogEnd, Peer};
+    use membership::admission::Description;
+    use membership::{LogEnd, Peer};
 
     /// Returns what the server `c` sees of the voters `a`, `b` and `c`, each of which has the disk
     /// `/d`. Each word of `states` describes one of them.

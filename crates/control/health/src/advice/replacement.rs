@@ -14,8 +14,8 @@ use domain::hold::HoldCause;
 use domain::view::Health;
 
 use super::{Advice, STARTS_WITHIN_SECONDS};
-use crate::disks::refill::{self, Slot};
-use crate::{Report, disk_names, names};
+use membership::disks::refill::{self, Slot};
+use membership::{Report, disk_names, names};
 
 /// Returns the instruction to put a new disk in the place of this one.
 pub fn new_disk(server: &str, mount: &Mount) -> String {

@@ -18,8 +18,8 @@ use domain::registry::NodeState;
 use domain::view::Health;
 use domain::{NodeId, Scheme};
 
-use crate::losses::Losses;
-use crate::{Report, Roster, names};
+use membership::losses::Losses;
+use membership::{Report, Roster, names};
 
 /// Time in which a server opens its disks and begins to serve.
 const STARTS_WITHIN_SECONDS: u64 = 10;

@@ -9,7 +9,7 @@ use admin_api::status::{NodeInfo, WrongDirectory};
 
 use super::{and_restart, clear_cache, misplaced, pace_of_returns, place, unmount};
 use crate::advice::{Advice, LAST_COPIES};
-use crate::{disk_names, names};
+use membership::{disk_names, names};
 
 const ACCEPT_LOSS: &str = "Only if you accept the loss of those objects";
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use admin_api::status::NodeInfo;
 
-use crate::names;
+use membership::names;
 
 /// Describes what the removal of the disks for which `leaves` is true would cost, if the store
 /// becomes too small for three voters or three copies.

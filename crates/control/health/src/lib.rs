@@ -15,11 +15,13 @@
 //!
 //! [`StatusFinding`]: admin_api::status::finding::StatusFinding
 
+pub mod advice;
 mod assess;
 mod deployment;
 mod describe;
 mod disk_problem;
 mod findings;
+pub mod leaderless;
 #[cfg(test)]
 mod tests;
 

@@ -11,7 +11,7 @@ use domain::registry::NodeState;
 use domain::{Scheme, failure_forecast, redundancy};
 
 use super::Advice;
-use crate::{disk_names, names};
+use membership::{disk_names, names};
 
 impl Advice<'_> {
     /// Returns the warnings about objects that survive fewer failures than they should.

@@ -26,8 +26,8 @@ use bootstrap::{Secret, peer_layer};
 use client::HttpChunkStore;
 use datapath::Connect;
 use dn::segments::Opening;
+use domain::member::{DiskId, server_of};
 use domain::view::NodeView;
-use membership::names;
 use platform::Disk;
 use platform::sync::Mutex;
 
@@ -315,13 +315,13 @@ impl Disks {
             // Without TLS, only the `Host` header reveals that the caller meant to reach a
             // different server.
             let host = request.headers().get(header::HOST);
-            let server = host.and_then(|host| names::server(host.to_str().ok()?));
+            let server = host.and_then(|host| server_of(host.to_str().ok()?));
             let own = self
                 .own
                 .keys()
-                .filter(|address| names::server(address) == server);
+                .filter(|address| server_of(address) == server);
             let addresses: BTreeMap<_, _> = own
-                .filter_map(|address| Some((names::slot(address)?, address.clone())))
+                .filter_map(|address| Some((DiskId::from_address(address)?.slot, address.clone())))
                 .collect();
             if addresses.is_empty() {
                 return StatusCode::MISDIRECTED_REQUEST.into_response();

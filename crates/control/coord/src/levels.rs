@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use api::MetaError;
 use domain::level::{EVENTS_LEVEL, split_holder};
-use membership::names;
 use meta::{Command, Reply, query};
 
 use crate::core::Core;
@@ -119,8 +118,7 @@ async fn require_servers_of_sole_voter(core: &Core, level: u32) -> Result<(), Me
     }
     let knows_level = |server: &str| {
         members.iter().any(|member| {
-            names::server(&member.address) == Some(server)
-                && core.group.level_of(member.node) >= level
+            member.server() == Some(server) && core.group.level_of(member.node) >= level
         })
     };
 
@@ -128,7 +126,7 @@ async fn require_servers_of_sole_voter(core: &Core, level: u32) -> Result<(), Me
     let mut servers = nodes
         .iter()
         .filter(|(_, row)| row.lost.is_none())
-        .filter_map(|(_, row)| names::server(&row.addr));
+        .filter_map(|(_, row)| row.server());
     match servers.find(|server| !knows_level(server)) {
         None => Ok(()),
         Some(server) => Err(MetaError::Unavailable {

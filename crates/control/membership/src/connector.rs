@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use client::{Connector, Stream, TlsConnector};
+use domain::member::{ANY_SERVER, server_address, server_of};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::AddressBook;
 use crate::address_book::Link;
-use crate::{AddressBook, names};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -35,17 +36,17 @@ pub struct ByName {
 #[async_trait]
 impl Connector for ByName {
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Stream>> {
-        let (place, expected) = match names::server(address) {
-            None => (address.to_string(), names::ANY.to_string()),
+        let (place, expected) = match server_of(address) {
+            None => (address.to_string(), ANY_SERVER.to_string()),
             Some(name) => {
                 let unknown = || io::Error::other(format!("the server {name} was not found yet"));
                 (
                     self.address_book.address_of(name).ok_or_else(unknown)?,
-                    names::of_server(name),
+                    server_address(name),
                 )
             }
         };
-        let link = names::server(address).and_then(|name| self.address_book.link(name));
+        let link = server_of(address).and_then(|name| self.address_book.link(name));
         link.iter().try_for_each(check)?;
         let mut stream = self.network.connect(&place).await?;
         if let Some(link) = link {

@@ -19,6 +19,7 @@ use axum::response::IntoResponse;
 use axum::routing::post;
 use axum::{Json, Router};
 use client::{Http, HttpRequest};
+use domain::member::is_server_name;
 use futures_util::future::join_all;
 use http::{HeaderMap, Method};
 use platform::sync::Mutex;
@@ -27,7 +28,7 @@ use tokio::time::Instant;
 
 use crate::address_book::{DOWN_AFTER, ExchangeOutcome};
 use crate::generations::Lineage;
-use crate::{AddressBook, MAX_SERVERS, PeerStatus, Profile, Report, names};
+use crate::{AddressBook, MAX_SERVERS, PeerStatus, Profile, Report};
 
 /// The path on the cluster port.
 pub const PATH: &str = "/v1/servers/greeting";
@@ -169,7 +170,7 @@ impl Gossiper {
         let reply = reply.map_err(|_| format!("{address} does not respond"))?;
         let reply = reply.map_err(|error| error.to_string())?;
         let response = serde_json::from_slice::<Gossip>(&reply.body).ok();
-        let response = response.filter(|gossip| names::is_name(&gossip.profile.name));
+        let response = response.filter(|gossip| is_server_name(&gossip.profile.name));
         let response = response.ok_or_else(|| format!("{address}: {}", reply.text()))?;
         self.refuse_stranger(&response, address)?;
         self.address_book.note(response.profile.clone(), address);

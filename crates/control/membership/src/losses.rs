@@ -8,9 +8,10 @@ use admin_api::status::finding::StatusFinding;
 use admin_api::status::servers::{Check, Loss};
 use admin_api::status::{ClusterStatus, CoordInfo};
 use domain::failure_forecast::{FailureForecast, Store, UploadProblem};
+use domain::member::server_of;
 use serde::{Deserialize, Serialize};
 
-use crate::{Report, Roster, names};
+use crate::{Report, Roster};
 
 /// The facts from which failure forecasts are computed: the store's disks and voters by server
 /// name, and the state of each server. Servers that are down count as lost in every forecast.
@@ -47,7 +48,7 @@ impl Losses {
         members: &[CoordInfo],
         roster: &Roster,
     ) -> Self {
-        let name = |address: &str| names::server(address).unwrap_or(address).to_string();
+        let name = |address: &str| server_of(address).unwrap_or(address).to_string();
         for disk in &mut store.disks {
             disk.server = name(&disk.server);
         }

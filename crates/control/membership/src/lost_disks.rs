@@ -12,8 +12,7 @@
 //! Neither form removes a server from the cluster.
 
 use admin_api::endpoints::responses::{DiskCondition, Mount};
-
-use crate::names;
+use domain::member::{DiskId, server_of};
 
 /// Returns the name of the server in a value.
 pub fn server_of(value: &str) -> &str {
@@ -41,24 +40,21 @@ pub fn value_of_mount(server: &str, mount: &Mount) -> String {
 
 /// Returns the value for a registered disk. `mounts` are those of its server, or `None` if that
 /// server does not respond.
-pub fn value_of_disk(address: &str, mounts: Option<&[Mount]>) -> Option<String> {
-    let server = names::server(address)?;
-    let slot = names::slot(address)?;
+pub fn value_of_disk(disk: &DiskId, mounts: Option<&[Mount]>) -> String {
     let Some(mounts) = mounts else {
-        return Some(server.into());
+        return disk.server.clone();
     };
-    Some(match mounts.iter().find(|mount| mount.slot == slot) {
-        Some(mount) => value_of_mount(server, mount),
-        None => value_of_slot(server, slot),
-    })
+    match mounts.iter().find(|mount| mount.slot == disk.slot) {
+        Some(mount) => value_of_mount(&disk.server, mount),
+        None => value_of_slot(&disk.server, disk.slot),
+    }
 }
 
 /// Returns whether the values in `lost` confirm the loss of a registered disk. `mounts` are those
 /// of its server.
-pub fn confirms(lost: &[String], address: &str, mounts: &[Mount]) -> bool {
-    let Some((server, slot)) = names::server(address).zip(names::slot(address)) else {
-        return false;
-    };
+pub fn confirms(lost: &[String], disk: &DiskId, mounts: &[Mount]) -> bool {
+    let server = disk.server.as_str();
+    let slot = disk.slot;
     let has = |wanted: &str| lost.iter().any(|value| value == wanted);
     let is_named = |mount: &Mount| {
         has(&format!("{server}:{}", mount.path)) || has(&value_of_slot(server, mount.slot))
@@ -135,7 +131,7 @@ mod tests {
         let mounts = mounts();
         for (case, lost, runs, slot, expected) in table {
             let mounts: &[Mount] = if runs { &mounts } else { &[] };
-            let found = confirms(&values(lost), &names::of_disk("a", slot), mounts);
+            let found = confirms(&values(lost), &DiskId::new("a", slot), mounts);
             assert_eq!(found, expected, "{case}");
         }
     }
@@ -152,11 +148,11 @@ mod tests {
         ];
         let mounts = mounts();
         for (case, runs, slot, expected) in table {
-            let address = names::of_disk("a", slot);
+            let disk = DiskId::new("a", slot);
             let mounts = runs.then_some(mounts.as_slice());
-            let value = value_of_disk(&address, mounts).unwrap();
+            let value = value_of_disk(&disk, mounts);
             assert_eq!((&*value, server_of(&value)), (expected, "a"), "{case}");
-            assert!(confirms(&[value], &address, mounts.unwrap_or_default()));
+            assert!(confirms(&[value], &disk, mounts.unwrap_or_default()));
         }
     }
 

@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin_api::endpoints::responses::Mount;
 use admin_api::status::CoordInfo;
 use admin_api::status::servers::{ServerRole, ServerState};
+use domain::member::DiskId;
 
 use crate::admission::Description;
 use crate::gossip::{Gossip, Responses};
-use crate::{Report, names, old_servers};
+use crate::{Report, old_servers};
 
 /// The result of a round, in which a server has contacted each known address once.
 #[derive(Default)]
@@ -98,23 +99,24 @@ impl Roster {
 
     /// Returns whether the server of a member responds, and still has that member's metadata.
     pub fn has(&self, member: &CoordInfo) -> bool {
-        let server = names::server(&member.addr).and_then(|name| self.up.get(name));
+        let server = member.server().and_then(|name| self.up.get(name));
         server.is_some_and(|peer| peer.member == Some(member.node))
     }
 
     /// Returns what is known about the disk with this address.
     pub fn mount(&self, address: &str) -> Option<&Mount> {
-        let mounts = self.mounts.get(names::server(address)?)?;
-        mounts
-            .iter()
-            .find(|mount| Some(mount.slot) == names::slot(address))
+        let disk = DiskId::from_address(address)?;
+        let mounts = self.mounts.get(&disk.server)?;
+        mounts.iter().find(|mount| mount.slot == disk.slot)
     }
 
     /// Returns the name of a disk for people: `a:/mnt/d2`, or `a:disk2` without its path.
     pub fn disk_name(&self, address: &str) -> Option<String> {
-        let slot = format!("disk{}", names::slot(address)?);
-        let place = self.mount(address).map_or(&slot, |mount| &mount.path);
-        Some(format!("{}:{place}", names::server(address)?))
+        let disk = DiskId::from_address(address)?;
+        Some(match self.mount(address) {
+            Some(mount) => disk.name_at(&mount.path),
+            None => disk.to_string(),
+        })
     }
 
     /// Returns the release of a server and its level, a number that says which commands it knows.
@@ -128,7 +130,7 @@ impl Roster {
         let report = self.up.get(name).map(|peer| &peer.report);
         let own = members
             .iter()
-            .filter(|member| names::server(&member.addr) == Some(name));
+            .filter(|member| member.server() == Some(name));
         ServerState {
             name: name.into(),
             address: self.addresses.get(name).cloned(),

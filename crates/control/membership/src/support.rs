@@ -7,7 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{Report, names};
+use domain::member::{DiskId, server_of};
+
+use crate::Report;
 
 /// The support for this server's value of a setting.
 #[derive(Clone, Debug)]
@@ -30,7 +32,7 @@ impl Support {
         disks: impl Iterator<Item = &'a str>,
     ) -> Self {
         let mut servers = BTreeSet::from_iter(reports.keys().cloned());
-        servers.extend(disks.filter_map(names::server).map(String::from));
+        servers.extend(disks.filter_map(server_of).map(String::from));
         let hashes = Vec::from_iter(reports.values().filter_map(hash_of));
         let supporters = hashes.iter().filter(|hash| Some(hash.as_str()) == own);
         Self {
@@ -71,7 +73,7 @@ pub(crate) mod tests {
         let mut disks = Vec::new();
         for (name, key) in keys.chars().enumerate() {
             let name = format!("s{name}");
-            disks.extend([1, 2].map(|slot| names::of_disk(&name, slot)));
+            disks.extend([1, 2].map(|slot| DiskId::new(&name, slot).address()));
             let report = Report {
                 root_key: (key != '0').then(|| key.into()),
                 ..Report::default()

@@ -4,12 +4,11 @@
 //! it. So a server that has the secret needs nothing else to join, and no secret is ever sent.
 
 use bootstrap::Secret;
+use domain::member::{ANY_SERVER, server_address};
 use hkdf::Hkdf;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use sha2::Sha256;
-
-use crate::names;
 
 /// The bytes in front of the seed of an Ed25519 key in PKCS #8 (RFC 8410, section 10.3).
 const ED25519_HEAD: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
@@ -51,7 +50,7 @@ pub fn certificates(secret: &Secret, name: &str) -> Result<Certificates, rcgen::
     authority.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
 
     let host = |address: &str| address.split(':').next().unwrap_or_default().to_string();
-    let mut own = CertificateParams::new([host(&names::of_server(name)), host(names::ANY)])?;
+    let mut own = CertificateParams::new([host(&server_address(name)), host(ANY_SERVER)])?;
     own.distinguished_name.push(DnType::CommonName, name);
     own.not_before = authority.not_before;
     own.extended_key_usages = vec![ServerAuth, ClientAuth];

@@ -18,8 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use admin_api::status::{CoordChange, CoordInfo};
 use domain::failure_forecast::{Store, Voter};
+use domain::member::{server_address, server_of};
 
-use crate::{PeerStatus, Profile, names};
+use crate::{PeerStatus, Profile};
 
 /// Maximum number of entries that a learner may lack when it gets a vote.
 const CLOSE: u64 = 1000;
@@ -58,7 +59,7 @@ struct Risk {
 pub fn registered<'a>(nodes: impl Iterator<Item = (&'a str, Option<&'a str>)>) -> Registered<'a> {
     let mut servers = Registered::new();
     for (address, domain) in nodes {
-        if let Some(name) = names::server(address) {
+        if let Some(name) = server_of(address) {
             let known = servers.entry(name).or_default();
             *known = known.or(domain.map(|label| if label.is_empty() { name } else { label }));
         }
@@ -305,7 +306,7 @@ impl Votes<'_> {
 }
 
 fn name(member: &CoordInfo) -> &str {
-    names::server(&member.addr).unwrap_or_default()
+    member.server().unwrap_or_default()
 }
 
 fn others<'a>(voters: &'a [&CoordInfo], old: &'a CoordInfo) -> impl Iterator<Item = &'a str> {
@@ -317,7 +318,7 @@ fn others<'a>(voters: &'a [&CoordInfo], old: &'a CoordInfo) -> impl Iterator<Ite
 
 fn add(server: &str) -> CoordChange {
     CoordChange::Add {
-        addr: names::of_server(server),
+        addr: server_address(server),
     }
 }
 
@@ -345,9 +346,8 @@ mod tests {
             (Vec::new(), Vec::new(), Registered::new());
         for (node, word) in (1..).zip(words.split(' ')) {
             let (name, is_member) = (&word[..1], word.contains(['V', 'L']));
-            members.extend(
-                is_member.then(|| member(node, names::of_server(name), word.contains('V'))),
-            );
+            members
+                .extend(is_member.then(|| member(node, server_address(name), word.contains('V'))));
             let id = (is_member && !word.contains('0')).then_some(node);
             let profile = Profile {
                 name: name.into(),

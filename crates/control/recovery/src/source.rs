@@ -12,7 +12,7 @@ use std::time::Duration;
 use admin_api::recovery::RecoverySource;
 use api::log_replica::{CURRENT_REPLICA_SET_FILE, ReplicaSetId};
 use consensus::{Group, Snapshot};
-use membership::names;
+use domain::member::server_of;
 use platform::workers::blocking;
 
 use self::newest::SourceReader;
@@ -152,12 +152,12 @@ impl MetadataSource {
         }
         let nodes = meta::query::nodes(&self.tables)?;
         let formatted_nodes = nodes.iter().filter(|(_, row)| row.incarnation.is_some());
-        let mut servers = formatted_nodes.filter_map(|(_, row)| names::server(&row.addr));
+        let mut servers = formatted_nodes.filter_map(|(_, row)| row.server());
         let has_disk = |name| {
             survey
                 .disks
                 .keys()
-                .any(|disk| names::server(disk) == Some(name))
+                .any(|disk| server_of(disk) == Some(name))
         };
         Ok(servers
             .find(|name| !has_disk(*name))

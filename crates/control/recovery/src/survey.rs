@@ -10,8 +10,9 @@ use api::chunk_store::NodeIdentity;
 use api::pass::PassKind;
 use api::{ChunkError, ChunkStore};
 use bootstrap::BackupKey;
+use domain::member::DiskId;
 use futures_util::future::join_all;
-use membership::{Profile, Report, gossip, names};
+use membership::{Profile, Report, gossip};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{BackupSource, Backups, Result};
@@ -90,7 +91,7 @@ impl Survey {
     pub fn condition(&self, address: &str) -> Option<DiskCondition> {
         let found = self
             .mounts()
-            .find(|(name, mount)| names::of_disk(name, mount.slot) == address);
+            .find(|(name, mount)| DiskId::new(name, mount.slot).address() == address);
         found.map(|(_, mount)| mount.condition)
     }
 
@@ -103,7 +104,7 @@ impl Survey {
     fn unasked_disks(&self) -> BTreeSet<String> {
         let formatted = self.servers.iter().flat_map(|(name, (_, report))| {
             let slots = report.formatted.iter();
-            slots.map(move |slot| names::of_disk(name, *slot))
+            slots.map(move |slot| DiskId::new(name, *slot).address())
         });
         formatted
             .filter(|disk| {

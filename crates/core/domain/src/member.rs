@@ -54,6 +54,11 @@ impl DiskId {
         Some(Self::new(server, slot?))
     }
 
+    /// Returns whether [`Self::from_address`] accepts `address`, without an allocation.
+    pub fn is_address(address: &str) -> bool {
+        matches!(decode(address), Some((_, Some(_))))
+    }
+
     /// Returns the address under which the disk is registered and called.
     pub fn address(&self) -> String {
         format!("{}.{}{SUFFIX}", self.slot, self.server)
@@ -239,6 +244,10 @@ mod tests {
             assert_eq!(address.encode(), encoding);
             assert_eq!(address.to_string(), displayed);
             assert_eq!(server_of(encoding), address.server());
+            assert_eq!(
+                DiskId::is_address(encoding),
+                matches!(address, Address::Disk(_))
+            );
         }
     }
 

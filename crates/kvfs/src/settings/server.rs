@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use admin_api::keys::NewAccessKey;
 use bootstrap::settings::Sources;
 use bootstrap::{RealDisk, durations, text};
+use domain::member::is_server_name;
 use domain::policy::Redundancy;
 use domain::redundancy::StoreRedundancy;
 use domain::registry::NodeLabels;
@@ -272,7 +273,7 @@ fn cluster(
             )
             .unwrap_or_default(),
         name: reader.optional("NAME", "up to 63 letters, digits and dashes", |text| {
-            Some(text.to_ascii_lowercase()).filter(|name| membership::names::is_name(name))
+            Some(text.to_ascii_lowercase()).filter(|name| is_server_name(name))
         }),
         domain: reader.optional("DOMAIN", "a label such as rack-1", |text| {
             is_label(text).then(|| text.into())

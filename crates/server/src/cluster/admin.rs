@@ -25,9 +25,9 @@ use bootstrap::admin_router::{Routes, failure, render};
 use bootstrap::respond::forward;
 use domain::view::Health;
 use futures_util::future::join;
+use membership::listing;
 use membership::losses::UnknownName;
 use membership::secret::fingerprint;
-use membership::{listing, names};
 use serde_json::{Value, json};
 
 use super::calls::{self, Call, StopQuery};
@@ -158,8 +158,7 @@ async fn list(state: &State) -> Result<Listing> {
     // the last round of gossip while a disk is out of service.
     let mut reports = state.reports();
     let is_unused = |node: &NodeInfo| {
-        node.health != Health::Up
-            && names::server(&node.addr).is_some_and(|name| reports.contains_key(name))
+        node.health != Health::Up && node.server().is_some_and(|name| reports.contains_key(name))
     };
     if status.nodes.iter().any(is_unused) {
         reports = state.reports_of(&state.network.gossiper.round().await);

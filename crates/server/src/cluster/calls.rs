@@ -12,10 +12,11 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use api::chunk_store::NodeIdentity;
 use client::HttpRequest;
 use domain::NodeId;
+use domain::member::{server_address, server_of};
 use futures_util::future::join_all;
 use http::Method;
+use membership::LogEnd;
 use membership::generations::Promise;
-use membership::{LogEnd, names};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -148,7 +149,7 @@ pub async fn send<T: DeserializeOwned>(state: &State, server: &str, request: Req
         .with_context(|| format!("there is no server {server:?}"))?
         .profile
         .run;
-    send_to(state, &names::of_server(server), run, request).await
+    send_to(state, &server_address(server), run, request).await
 }
 
 /// Sends a request to the process `run` at an address.
@@ -158,7 +159,7 @@ pub async fn send_to<T: DeserializeOwned>(
     run: u64,
     request: Request,
 ) -> Result<T> {
-    let server = names::server(address).unwrap_or(address);
+    let server = server_of(address).unwrap_or(address);
     let ask = HttpRequest::new(Method::POST, PATH)
         .header("content-type", "application/json")
         .body(serde_json::to_vec(&Call { run, request })?)
@@ -226,7 +227,7 @@ pub async fn find_leader(state: &State) -> Result<(String, Vec<CoordInfo>)> {
     let leader = members
         .iter()
         .find(|member| member.leader)
-        .and_then(|member| names::server(&member.addr));
+        .and_then(|member| member.server());
     Ok((
         leader
             .context("no server is the leader at the moment; `kvfs status` shows why")?
@@ -274,7 +275,7 @@ async fn until_writes_end(state: &State) {
             node.health != domain::view::Health::Down
                 && up
                     .iter()
-                    .any(|profile| names::server(&node.addr) == Some(&profile.name))
+                    .any(|profile| node.server() == Some(&profile.name))
         });
         if members.len() < majority || usable.count() < disks.count().clamp(1, 2) {
             return;

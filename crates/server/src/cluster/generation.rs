@@ -13,11 +13,11 @@ use std::collections::BTreeSet;
 use admin_api::recovery::Side;
 use admin_api::status::warning::{Step, Warning, WarningCode};
 use anyhow::Result;
+use domain::member::server_address;
 use futures_util::future::join_all;
 use membership::generation_rules::{self, AfterStop, Decisions, Reaction};
 use membership::generations::{Lineage, first_on_new_machines};
 use membership::gossip::{Gossip, Responses};
-use membership::names;
 
 use super::calls::{self, Request};
 use super::state::State;
@@ -185,7 +185,7 @@ pub async fn react_to_later_generations(state: &State, responses: &Responses) ->
 pub async fn stay_stopped(state: &State, reason: &str) -> Result<Exit> {
     state.waiting.set(reason);
     let member = Member {
-        own: names::of_server(&state.name),
+        own: server_address(&state.name),
         peers: Vec::new(),
     };
     let secret = Some(&state.keys.cluster);
@@ -235,7 +235,7 @@ pub async fn choose_everywhere(state: &State, generation: u64) -> Option<BTreeSe
         return None;
     }
     servers.push((
-        names::of_server(&state.name),
+        server_address(&state.name),
         state.network.gossiper.message(),
     ));
     Some(send_choice(state, servers, generation).await)

@@ -9,7 +9,6 @@ use std::time::Duration;
 use admin_api::status::warning::{Step, Warning, WarningCode};
 use anyhow::{Context, Result};
 use domain::sizing::{Resources, Rows, Shortfall};
-use membership::names;
 use meta::{Table, Tables, query};
 use platform::disk::Space;
 
@@ -68,7 +67,7 @@ fn count(state: &State) -> Result<Option<(Rows, Resources)>> {
     }
     let mut server = Resources::default();
     for (id, node) in query::nodes(&tables)? {
-        if names::server(&node.addr) == Some(&state.name) {
+        if node.server() == Some(&state.name) {
             let held = query::files_on(&tables, id)?;
             server.files += held.files;
             server.stored_bytes += held.bytes;

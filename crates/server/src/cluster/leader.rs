@@ -14,8 +14,9 @@ use client::{HttpAdmin, HttpMetadata, LeaderFilter, framed_metadata};
 use consensus::ReportedLog;
 use coord::http::forwarding_router;
 use coord::{Coordinator, Leader};
+use domain::member::{server_address, server_of};
+use membership::AddressBook;
 use membership::gossip::Responses;
-use membership::{AddressBook, names};
 use platform::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -49,7 +50,7 @@ struct Shared {
 impl Shared {
     /// Returns whether the coordinator at `address` may get this server's requests.
     fn can_lead(&self, address: &str) -> bool {
-        let (Some(own), Some(name)) = (self.own.get(), names::server(address)) else {
+        let (Some(own), Some(name)) = (self.own.get(), server_of(address)) else {
             return true;
         };
         let reported = self.log_ends.lock().get(name).copied();
@@ -159,10 +160,10 @@ impl ToLeader {
             .into_iter()
             .filter(|server| server.is_up && server.profile.member.is_some());
         let mut addresses: Vec<_> = members
-            .map(|server| names::of_server(&server.profile.name))
+            .map(|server| server_address(&server.profile.name))
             .collect();
         if addresses.is_empty() {
-            addresses.push(names::of_server(&address_book.own().name));
+            addresses.push(server_address(&address_book.own().name));
         }
         let mut cached = self.0.clients.lock();
         if let Some(clients) = cached

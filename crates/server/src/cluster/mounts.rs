@@ -7,11 +7,12 @@ use admin_api::endpoints::responses::{DiskCondition, DiskSwap, Mount, NeedsRepla
 use admin_api::status::warning::{Step, Warning, WarningCode};
 use api::chunk_store::NodeIdentity;
 use domain::capacity;
+use domain::member::DiskId;
+use membership::disk_names;
 use membership::disks::drives::drive_of;
 use membership::disks::new_drive::{self, Place};
 use membership::disks::slots::{Slots, Start};
 use membership::disks::{Disk, Drive, Inspections, LocalNode, mounts};
-use membership::{disk_names, names};
 
 use super::inspection;
 use super::server_file::ServerFile;
@@ -74,7 +75,9 @@ pub async fn in_node_directory<T: Send + 'static>(
     slot: u32,
     job: impl FnOnce(&DataDir) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    let directory = state.disks.directory(&names::of_disk(&state.name, slot));
+    let directory = state
+        .disks
+        .directory(&DiskId::new(&state.name, slot).address());
     let directory = directory.ok_or_else(|| io::Error::other("the disk is not open"))?;
     inspection::in_directory(directory, job).await
 }
@@ -126,7 +129,9 @@ pub fn refusals(state: &State) -> Vec<Warning> {
 
 /// Returns the identity in a disk's header. The disk need not be open.
 pub fn disk_header(state: &State, slot: u32) -> Option<NodeIdentity> {
-    let open = state.disks.disk_header(&names::of_disk(&state.name, slot));
+    let open = state
+        .disks
+        .disk_header(&DiskId::new(&state.name, slot).address());
     open.or_else(|| state.slots.facts(slot).header())
 }
 
@@ -150,7 +155,7 @@ fn complete(
     disks: &[Disk],
     found: &Inspections,
 ) -> Mount {
-    let address = names::of_disk(&state.name, disk.slot);
+    let address = DiskId::new(&state.name, disk.slot).address();
     let node = LocalNode {
         disk_header: disk_header(state, disk.slot),
         fault: state.disks.fault(&address),

@@ -15,7 +15,8 @@ use axum::routing::get;
 use axum::{Json, Router};
 use bootstrap::bearer;
 use bootstrap::respond::forward;
-use membership::{Report, names};
+use domain::member::DiskId;
+use membership::Report;
 use platform::sync::Mutex;
 use serde_json::json;
 
@@ -224,7 +225,7 @@ async fn by_host(port: State<Arc<ClusterPort>>, request: Request) -> Response {
         .get(header::HOST)
         .and_then(|value| value.to_str().ok());
     match host
-        .filter(|host| names::slot(host).is_some())
+        .filter(|host| DiskId::is_address(host))
         .map(|host| port.disks.router(host))
     {
         None => forward(&port.rest, request).await,

@@ -15,7 +15,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use domain::view::{ClusterView, NodeView};
 use membership::disks::readiness::{self, DiskState};
-use membership::names;
 use membership::votes::Votes;
 use platform::sync::Mutex;
 
@@ -163,12 +162,14 @@ fn accepted_disks(state: &State, view: &ClusterView, is_alone: bool) -> Result<V
 }
 
 fn is_detached(state: &State, node: &NodeView, view: &ClusterView) -> bool {
-    let detached = names::slot(&node.addr).and_then(|slot| state.disk(slot)?.detached);
+    let detached = node
+        .disk_id()
+        .and_then(|disk| state.disk(disk.slot)?.detached);
     readiness::is_detached(node, view, detached.as_deref())
 }
 
 fn own_nodes<'a>(state: &'a State, view: &'a ClusterView) -> impl Iterator<Item = &'a NodeView> {
     view.nodes
         .iter()
-        .filter(|node| names::server(&node.addr) == Some(&state.name))
+        .filter(|node| node.server() == Some(&state.name))
 }

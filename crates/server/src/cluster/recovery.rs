@@ -43,8 +43,9 @@ use bootstrap::BackupKey;
 use consensus::snapshot::Summary;
 use domain::backup::Succession;
 use domain::hold::HoldCause;
+use domain::member::server_address;
 use membership::generation_rules::recovering_server;
-use membership::{LogEnd, gossip, names};
+use membership::{LogEnd, gossip};
 use meta::TablesMut;
 use platform::sync::Mutex;
 use platform::workers::blocking;
@@ -449,7 +450,7 @@ impl Recovery {
             backup_path: self.scratch(),
             force: false,
             now_ms: start_time::of_new_generation(&state, replaced.last_index),
-            own_address: Some(names::of_server(&state.name)),
+            own_address: Some(server_address(&state.name)),
         };
         let settings = consensus::Settings {
             dir: self.scratch().join("meta"),

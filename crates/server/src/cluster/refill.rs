@@ -12,8 +12,8 @@ use admin_api::endpoints::responses::{DiskCondition, Mount, NeedsReplace};
 use admin_api::endpoints::{REPLACE_NODE, STATUS};
 use admin_api::status::NodeInfo;
 use anyhow::{Context, Result, bail};
+use domain::member::DiskId;
 use membership::disks::refill::{self, Candidate, Slot};
-use membership::names;
 use membership::rows::Refill;
 use objects::Objects;
 
@@ -38,7 +38,7 @@ pub async fn follow(state: Arc<State>, objects: Objects) {
         tokio::time::sleep(LOOK_EVERY).await;
         let view = objects.view();
         let has_candidate = |mount: &Mount| {
-            let address = names::of_disk(&state.name, mount.slot);
+            let address = DiskId::new(&state.name, mount.slot).address();
             matches!(mount.condition, DiskCondition::Good | DiskCondition::Empty)
                 && view.nodes.iter().any(|node| {
                     node.addr == address
@@ -91,7 +91,7 @@ async fn accept_drives(state: &State) -> Result<Option<String>> {
     let mut reason = None;
     let mut new_drives = Vec::new();
     for mount in mounts::current(state) {
-        let address = names::of_disk(&state.name, mount.slot);
+        let address = DiskId::new(&state.name, mount.slot).address();
         let Some(node) = status.nodes.iter().find(|node| node.addr == address) else {
             continue;
         };

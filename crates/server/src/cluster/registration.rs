@@ -12,13 +12,14 @@ use anyhow::Result;
 use client::HttpAdmin;
 use domain::Incarnation;
 use domain::capacity::device_of;
+use domain::member::DiskId;
 use domain::registry::NodeLabels;
 use domain::view::{ClusterView, NodeView};
 use membership::disks::Disk;
 use membership::disks::domains::{self, Registered};
 use membership::disks::registry::{self, Action};
+use membership::gossip;
 use membership::secret::fingerprint;
-use membership::{gossip, names};
 use platform::sync::watch;
 use tokio::time::Instant;
 
@@ -36,7 +37,7 @@ impl State {
         let mut domains = self.first_domains(&server_file, &nodes).await;
         for disk in server_file.used() {
             let (address, former) = (
-                names::of_disk(&server_file.name, disk.slot),
+                DiskId::new(&server_file.name, disk.slot).address(),
                 node_name(disk.slot),
             );
             if disk.is_registered && disk.path.is_some() {
@@ -129,7 +130,7 @@ impl State {
             let (own, others): (Vec<_>, Vec<_>) = view
                 .nodes
                 .iter()
-                .partition(|node| names::server(&node.addr) == Some(&self.name));
+                .partition(|node| node.server() == Some(&self.name));
             if !others.is_empty() || own.is_empty() {
                 alone_since = Instant::now();
             }
@@ -194,7 +195,7 @@ impl State {
         let admin = self.leader.admin();
         let server_file = self.server_file.lock().clone();
         for disk in server_file.used() {
-            let address = names::of_disk(&self.name, disk.slot);
+            let address = DiskId::new(&self.name, disk.slot).address();
             let node = view.nodes.iter().find(|node| node.addr == address);
             let weigh = async || {
                 let labels = NodeLabels {
@@ -251,11 +252,10 @@ impl State {
         for node in view
             .nodes
             .iter()
-            .filter(|node| names::server(&node.addr) == Some(&self.name))
+            .filter(|node| node.server() == Some(&self.name))
         {
-            let is_used = server_file
-                .used()
-                .any(|disk| Some(disk.slot) == names::slot(&node.addr));
+            let slot = node.disk_id().map(|disk| disk.slot);
+            let is_used = server_file.used().any(|disk| Some(disk.slot) == slot);
             if registry::is_given_up(node, is_used) {
                 let nodes = admin.fetch(&STATUS).await?.nodes;
                 if nodes

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use admin_api::status::warning::{Notices, Step, Warning, WarningCode};
 use anyhow::{Result, bail};
 use coord::Coordinator;
+use domain::member::server_of;
 use membership::gossip::{self, Responses};
-use membership::{LogEnd, conflicts, names, secret, secret_form};
+use membership::{LogEnd, conflicts, secret, secret_form};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::links::Links;
@@ -198,7 +199,7 @@ pub fn refresh(state: &State) {
     // Take the expected servers from the registered disks, because the list of known addresses also
     // keeps removed servers.
     if let Some(nodes) = nodes {
-        let servers = nodes.iter().filter_map(|address| names::server(address));
+        let servers = nodes.iter().filter_map(|address| server_of(address));
         report.expects = servers
             .filter(|name| *name != state.name)
             .map(String::from)

@@ -13,7 +13,8 @@ use anyhow::{Context, Result};
 use async_trait::async_trait;
 use consensus::LOST_CHANGES_FILE;
 use consensus::snapshot::{Header, Reader};
-use membership::{LogEnd, Report, gossip, names};
+use domain::member::server_of;
+use membership::{LogEnd, Report, gossip};
 use platform::workers::blocking;
 use recovery::histories::{SavedChanges, SavedChangesReader};
 use recovery::settled_changes;
@@ -111,7 +112,7 @@ pub fn warnings(state: &State) -> Vec<Warning> {
 /// Returns whether this server was the only voter in the saved metadata with this header.
 fn was_only_voter(state: &State, header: &Header) -> bool {
     let mut voters = header.members().into_iter().filter(|(.., votes)| *votes);
-    let is_own = |address: &str| names::server(address) == Some(&state.name);
+    let is_own = |address: &str| server_of(address) == Some(&state.name);
     matches!((voters.next(), voters.next()), (Some((_, address, _)), None) if is_own(&address))
 }
 

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use domain::capacity::device_of;
+use domain::member::{DiskId, server_of};
 use domain::view::ClusterView;
 use membership::disks::secret_copies::{self, Facts};
-use membership::names;
 use objects::Objects;
 
 use super::keys::Origin;
@@ -45,7 +45,7 @@ pub fn guard_first_key(state: &Arc<State>, objects: &Objects) {
 fn has_only_copy(state: &State) -> bool {
     let disks = Vec::from_iter(state.server_file.lock().used().cloned());
     let is_alone = state.process.objects.get().is_some_and(|objects| {
-        let is_own = |address: &str| names::server(address).is_none_or(|name| name == state.name);
+        let is_own = |address: &str| server_of(address).is_none_or(|name| name == state.name);
         objects.view().nodes.iter().all(|node| is_own(&node.addr))
     });
     is_alone
@@ -86,7 +86,7 @@ impl SecretCopies {
             && state.keys.given.origin != Origin::Settings;
         let parity = view.store_scheme().map_or(0, |scheme| scheme.parity());
         let facts = Vec::from_iter(disks.iter().map(|disk| {
-            let address = names::of_disk(&state.name, disk.slot);
+            let address = DiskId::new(&state.name, disk.slot).address();
             let labels = state.slots.facts(disk.slot).labels;
             Facts {
                 disk,

@@ -8,10 +8,10 @@ use std::path::PathBuf;
 
 use admin_api::endpoints::responses::Mount;
 use anyhow::{Context, Result, ensure};
+use domain::member::{DiskId, is_server_name};
 use membership::disks::slots::{Slots, Start};
 use membership::disks::{Disk, Inspections, mounts};
 use membership::generation_rules::Decisions;
-use membership::names;
 use serde::{Deserialize, Serialize};
 
 use super::disk_labels::LABEL;
@@ -132,7 +132,7 @@ impl ServerFile {
     /// Returns the addresses and directories of the data nodes that this start uses.
     pub fn locations(&self, data_dir: &DataDir) -> Vec<Location> {
         let locate = |disk: &Disk| Location {
-            address: names::of_disk(&self.name, disk.slot),
+            address: DiskId::new(&self.name, disk.slot).address(),
             directory: node_directory(disk, data_dir),
         };
         self.used().map(locate).collect()
@@ -177,7 +177,7 @@ impl ServerFile {
         }
         let name = &self.name;
         ensure!(
-            names::is_name(name),
+            is_server_name(name),
             "{name:?} cannot be the name of a server; set KVFS_NAME to a name of up to 63 \
              letters, digits and dashes"
         );

@@ -14,6 +14,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use bootstrap::admin_router::failure;
 use bootstrap::respond::Respond;
+use domain::member::DiskId;
 use platform::retry::retry;
 
 use domain::view::{Health, NodeView};
@@ -21,7 +22,6 @@ use futures_util::future::join_all;
 use objects::Objects;
 
 use membership::disks::Disk;
-use membership::names;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -71,7 +71,7 @@ impl Serving {
                 let watch = watcher::run(state.clone(), disk.slot, path, unfinished);
                 loops.spawn("watching a disk", watch);
             } else {
-                let address = names::of_disk(&state.name, disk.slot);
+                let address = DiskId::new(&state.name, disk.slot).address();
                 let disks = state.disks.clone();
                 loops.spawn("opening a disk", async move {
                     disks.open_with_retries(&address).await;
@@ -392,7 +392,7 @@ impl Serving {
         let is_there = |name: &&String| {
             view.nodes
                 .iter()
-                .any(|node| names::server(&node.addr) == Some(name) && node.incarnation.is_some())
+                .any(|node| node.server() == Some(name) && node.incarnation.is_some())
         };
         if let Some(name) = initial_members.iter().find(|name| !is_there(name)) {
             anyhow::bail!("{name} has no disk yet");

@@ -13,10 +13,11 @@ use bootstrap::respond::Respond;
 use bootstrap::server::Server;
 use bootstrap::{audit, peer_layer};
 use consensus::{ClusterKey, Identity};
+use domain::member::server_address;
 use domain::secret::refuse_placeholder;
 use membership::secret_proof::Verifier;
 use membership::start::{self, Start};
-use membership::{gossip, names, root_key};
+use membership::{gossip, root_key};
 use platform::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -111,7 +112,7 @@ impl Listening {
         // so convert it into a group that other servers can join.
         let name = server_file.name.clone();
         let group = &process.coordinator_config()?.group;
-        coordinator_mode::grow(machine, group, &names::of_server(&name)).await?;
+        coordinator_mode::grow(machine, group, &server_address(&name)).await?;
         let identity = Identity::read(&*data_dir.disk, &data_dir.meta())?;
         if let Some(identity) = &identity {
             checked.profile.member = Some(identity.node);
@@ -245,7 +246,7 @@ impl Listening {
             .open_disks(|disk| disk.is_registered || start == Start::Create)
             .await;
 
-        let own = names::of_server(&state.name);
+        let own = server_address(&state.name);
         let peers = Vec::from_iter((start == Start::Create).then(|| own.clone()));
         let member = Member { own, peers };
         let mode = state

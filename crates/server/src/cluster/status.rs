@@ -17,7 +17,7 @@ use domain::view::Health;
 use health::advice::Advice;
 use membership::disk_names::DiskNames;
 use membership::losses::Losses;
-use membership::{Roster, gossip, names, votes};
+use membership::{Roster, gossip, votes};
 
 use super::report;
 use super::state::State;
@@ -209,7 +209,7 @@ fn silent_server_with_data<'a>(status: &'a ClusterStatus, losses: &Losses) -> Op
         .iter()
         .filter(|node| node.copies > 0 && !node.lost && node.health != Health::Down);
     counted
-        .filter_map(|node| names::server(&node.addr))
+        .filter_map(|node| node.server())
         .find(|name| losses.down.contains(*name))
 }
 
@@ -219,7 +219,7 @@ fn with_current_reason(mut server: ServerState, status: &ClusterStatus) -> Serve
     let own: Vec<_> = status
         .nodes
         .iter()
-        .filter(|node| names::server(&node.addr) == Some(server.name.as_str()))
+        .filter(|node| node.server() == Some(server.name.as_str()))
         .collect();
     let are_accepted = !own.is_empty()
         && own
@@ -248,7 +248,9 @@ fn complete_disks(status: &mut ClusterStatus, roster: &Roster) {
         let Some(problem) = &mut node.problem else {
             continue;
         };
-        let is_up = names::server(&node.addr).is_some_and(|name| roster.up.contains_key(name));
+        let is_up = node
+            .server()
+            .is_some_and(|name| roster.up.contains_key(name));
         if !is_up {
             *problem = "its server does not respond".into();
         } else if node.directory == Some(WrongDirectory::Empty) {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use domain::member::DiskId;
 use futures_util::future::join_all;
-use membership::names;
 
 use super::state::State;
 use super::{calls, disk_labels, mounts};
@@ -75,7 +75,7 @@ async fn mark(state: &State, first: u64, last: u64) -> Result<()> {
 
     let mut disks: Vec<_> = state.server_file.lock().used().cloned().collect();
     disks.retain(|disk| {
-        let address = names::of_disk(&state.name, disk.slot);
+        let address = DiskId::new(&state.name, disk.slot).address();
         state.local_node(&address).works()
     });
     join_all(disks.into_iter().map(|disk| async move {

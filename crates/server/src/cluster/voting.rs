@@ -6,8 +6,8 @@ use std::time::Duration;
 use admin_api::AdminError;
 use admin_api::status::CoordChange;
 use coord::Coordinator;
+use domain::member::server_of;
 use membership::gossip::Responses;
-use membership::names;
 use membership::votes::{self, Registered, Votes};
 use platform::sync::watch;
 use tokio::time::Instant;
@@ -127,7 +127,7 @@ impl State {
     fn better_leader(&self) -> Option<(&Coordinator, u64)> {
         let coordinator = self.leader.own_leader()?;
         let roster = self.roster();
-        let links = |address: &str| names::server(address).map_or(0, |name| roster.links_of(name));
+        let links = |address: &str| server_of(address).map_or(0, |name| roster.links_of(name));
         let best = coordinator
             .successors()
             .into_iter()

@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use admin_api::endpoints::responses::{DiskCondition, DiskHold};
 use anyhow::{Context, Result};
+use domain::member::DiskId;
 use membership::disks::service::{self, Facts, Occasion, Verdict};
 use membership::disks::{Drive, Inspection};
-use membership::names;
 use platform::disk::file_systems::DirectoryId;
 use platform::disk::revocable::RevocableDisk;
 use platform::sync::MutexGuard;
@@ -109,7 +109,7 @@ impl Watcher {
         let recorded = state.disk(slot).and_then(|disk| disk.mount_point);
         let resolved = inspected.map(|drive| drive.path).or(recorded);
         Self {
-            address: names::of_disk(&state.name, slot),
+            address: DiskId::new(&state.name, slot).address(),
             by_path: (state.machine.disk_at)(&path),
             resolved: resolved.unwrap_or_else(|| path.clone()),
             state,

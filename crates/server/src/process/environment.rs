@@ -18,8 +18,8 @@ use client::{Connector, Http, HttpChunkStore, ServerLink, TcpConnector, framed_m
 use consensus::Transport;
 use coord::HttpTransport;
 use datapath::Connect;
+use domain::member::{DiskId, server_address};
 use domain::view::NodeView;
-use membership::names;
 use platform::disk::file_systems::FileSystems;
 use platform::sync::Mutex;
 use platform::{Clock, Disk, Entropy};
@@ -164,7 +164,7 @@ impl HttpNodes {
     fn store(&self, node: &NodeView) -> HttpChunkStore {
         let store = HttpChunkStore::new(self.http.clone(), node.addr.clone())
             .for_caller(node.generation, node.directory());
-        let Some((server, slot)) = names::server(&node.addr).zip(names::slot(&node.addr)) else {
+        let Some(DiskId { server, slot }) = node.disk_id() else {
             return store;
         };
 
@@ -175,8 +175,8 @@ impl HttpNodes {
         };
         let mut servers = self.servers.lock();
         let link = servers
-            .entry(server.into())
-            .or_insert_with(|| ServerLink::new(&self.http, names::of_server(server)));
+            .entry(server)
+            .or_insert_with_key(|server| ServerLink::new(&self.http, server_address(server)));
         store.in_server(link.clone(), recipient)
     }
 }

@@ -6,8 +6,8 @@ use std::path::Path;
 use admin_api::repair::DataState;
 use anyhow::{Context, Result, ensure};
 use client::S3;
+use domain::member::server_address;
 use futures_util::future::try_join_all;
-use membership::names;
 use tempfile::TempDir;
 
 use crate::machine::Machine;
@@ -142,7 +142,7 @@ impl Servers {
                 .iter()
                 .find(|member| member.leader)
                 .context("none leads")?;
-            let leads = |server: &Machine| names::of_server(&server.name()) == leader.addr;
+            let leads = |server: &Machine| server_address(&server.name()) == leader.addr;
             self.iter().position(leads).context("the leader is unknown")
         })
         .await

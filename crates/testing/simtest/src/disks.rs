@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::NodeDirectory;
+use domain::member::DiskId;
 use sim::cluster::{Cluster, home};
 use sim::process_id::ProcessId;
 
@@ -35,10 +36,7 @@ pub(crate) fn all(cluster: &Cluster) -> Vec<DataDisk> {
                         .iter()
                         .enumerate()
                         .map(|(nth, mount)| DataDisk {
-                            address: membership::names::of_disk(
-                                &machine.to_string(),
-                                nth as u32 + 1,
-                            ),
+                            address: DiskId::new(&machine.to_string(), nth as u32 + 1).address(),
                             machine,
                             nth,
                             path: mount.join("kvfs"),

@@ -20,6 +20,7 @@ use admin_api::endpoints::LABEL_NODE;
 use admin_api::endpoints::requests::WhichNode;
 use admin_api::repair::DataState;
 use admin_api::status::ClusterStatus;
+use domain::member::DiskId;
 use domain::redundancy::COPIED_BYTES;
 use domain::registry::NodeLabels;
 use http::Method;
@@ -370,7 +371,7 @@ impl Run<'_> {
     async fn set_weights(&self, server: usize) -> Outcome {
         let admin = self.site.clients[0].admin();
         for ((_, nth), free_space) in self.disks.range((server, 0)..(server + 1, 0)) {
-            let address = membership::names::of_disk(&Server(server).to_string(), *nth as u32 + 1);
+            let address = DiskId::new(&Server(server).to_string(), *nth as u32 + 1).address();
             let labels = NodeLabels {
                 weight: Some(*free_space as u32),
                 ..NodeLabels::default()

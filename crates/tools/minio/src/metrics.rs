@@ -17,7 +17,6 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use domain::view::Health;
 use http::{StatusCode, Uri, header};
-use membership::names;
 use server::extension::{Respond, Store};
 use tokio::time::timeout;
 
@@ -129,7 +128,7 @@ fn add_counts(gauges: &mut Gauges, store: &Store, local: &LocalStatus) {
     let mut all = Drives::default();
     let mut own = Drives::default();
     for node in &store.view().nodes {
-        let server = names::server(&node.addr).unwrap_or_default();
+        let server = node.server().unwrap_or_default();
         // Also require that the drive's server is up, because without a leader the last known state
         // still shows the drives of a dead server as up.
         let is_online = node.health != Health::Down && up.contains(&server);

@@ -14,10 +14,10 @@ use api::log_replica::{
 use api::{ChunkError, ChunkStore, MetaError};
 use domain::Incarnation;
 use domain::capacity::device_of;
+use domain::member::server_of;
 use domain::registry::NodeState;
 use domain::view::{Health, NodeView};
 use futures_util::future::join_all;
-use membership::names;
 use meta::Command;
 use tokio::time::Instant;
 
@@ -318,8 +318,8 @@ impl Disks {
         let view = core.view.get();
         self.registered_count = view.nodes.len();
         for node in &view.nodes {
-            let server = names::server(&node.addr);
-            let is_remote = server.is_some() && server != names::server(&leader);
+            let server = node.server();
+            let is_remote = server.is_some() && server != server_of(&leader);
             let device = (core.probes.lock().get(&node.id))
                 .and_then(|probe| Some(device_of(probe.status.as_ref()?.device)));
             let location = if is_remote {

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use api::MetaError;
 use domain::registry::LossCause;
-use membership::names;
 use meta::Command;
 use tokio::time::Instant;
 
@@ -29,13 +28,12 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// the first response of its coordinator after `since`, because its disks may have responded
 /// sooner.
 pub(super) async fn has_used(core: &Core, known: &Known, since: Instant) -> bool {
-    let Some(server) = names::server(&known.row.addr).filter(|_| !core.is_sole_voter()) else {
+    let Some(server) = known.row.server().filter(|_| !core.is_sole_voter()) else {
         return false;
     };
     loop {
         let mut members = core.group.members().into_iter();
-        let Some(member) = members.find(|member| names::server(&member.address) == Some(server))
-        else {
+        let Some(member) = members.find(|member| member.server() == Some(server)) else {
             return false;
         };
         let waited = since.elapsed();
@@ -51,9 +49,7 @@ pub(super) async fn has_used(core: &Core, known: &Known, since: Instant) -> bool
 pub(super) fn servers(core: &Core) -> Vec<String> {
     let mut members = core.group.members();
     members.retain(|member| core.group.was_only_voter(member.node));
-    let servers = members
-        .iter()
-        .filter_map(|member| names::server(&member.address));
+    let servers = members.iter().filter_map(|member| member.server());
     servers.map(String::from).collect()
 }
 

@@ -23,7 +23,6 @@ use domain::record::ClusterRow;
 use domain::registry::{LossCause, NodeRow, Recognition};
 use domain::view::{Health, NodeView};
 use futures_util::future::join_all;
-use membership::names;
 use meta::{Command, query};
 
 use crate::core::Core;
@@ -333,7 +332,7 @@ async fn explain_counters(core: &Arc<Core>, ahead: &[(&Known, u64)]) -> Result<(
 /// Records the disks of a former only voter that do not respond as regressed, unless another disk
 /// shows that only the data directory of that server was set back.
 async fn give_up_absent_disks(core: &Core, server: &str, all: &[Probed]) -> Result<(), MetaError> {
-    let is_own = |disk: &&Probed| names::server(&disk.known.row.addr) == Some(server);
+    let is_own = |disk: &&Probed| disk.known.row.server() == Some(server);
     let is_current = |disk: &Probed| {
         let status = disk.status.as_ref();
         status.is_ok_and(|status| disk.known.compare(status) == Recognition::Itself)

@@ -17,8 +17,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use domain::member::{DiskId, server_of};
+
 use super::Disk;
-use crate::names;
 
 /// The failure domain that the data nodes in a single server's data directory share. No server can
 /// have this name.
@@ -56,7 +57,7 @@ impl Server<'_> {
     /// Returns the domain that all new disks share. `None` if this is the only server among the
     /// registered `nodes`, and has no setting.
     pub fn shared_domain(&self, nodes: &[Registered<'_>]) -> Option<String> {
-        let mut servers = nodes.iter().filter_map(|node| names::server(node.address));
+        let mut servers = nodes.iter().filter_map(|node| server_of(node.address));
         let has_others = servers.any(|server| server != self.name);
         let domain = self.setting.or(has_others.then_some(self.name));
         domain.map(String::from)
@@ -92,8 +93,9 @@ impl Server<'_> {
     /// nodes, as those of a former `kvfs up`, are all lost with that directory.
     fn shares_data_dir(&self, address: &str) -> bool {
         let used = || self.disks.iter().filter(|disk| disk.is_used);
+        let slot = DiskId::from_address(address).map(|disk| disk.slot);
         used().any(|disk| disk.path.is_some())
-            && used().any(|disk| disk.path.is_none() && Some(disk.slot) == names::slot(address))
+            && used().any(|disk| disk.path.is_none() && Some(disk.slot) == slot)
     }
 }
 
@@ -110,7 +112,7 @@ pub fn of_devices(devices: &[Vec<u32>], nodes: &[Registered<'_>]) -> BTreeMap<u3
     for slots in devices {
         let sibling = nodes.iter().find(|node| {
             !node.domain.is_empty()
-                && names::slot(node.address).is_some_and(|slot| slots.contains(&slot))
+                && DiskId::from_address(node.address).is_some_and(|disk| slots.contains(&disk.slot))
         });
         let domain = sibling.map_or(format!("{DEVICE}{}", slots[0]), |node| node.domain.into());
         domains.extend(slots.iter().map(|slot| (*slot, domain.clone())));

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use admin_api::endpoints::responses::DiskCondition;
 use api::chunk_store::NodeIdentity;
+use domain::member::DiskId;
 use domain::registry::NodeState;
 use domain::view::{Health, NodeView};
 use domain::{ClassId, Incarnation, NodeId};
 use platform::disk::file_systems::{DirectoryId, MountEntry};
 
 use super::{Disk, DiskLabels, Drive, Inspection, Inspections, LocalNode};
-use crate::names;
 
 /// Returns a disk header of node 1 with this incarnation.
 pub fn header(incarnation: u64) -> NodeIdentity {
@@ -53,8 +53,8 @@ pub fn node(slot: u32, words: &str) -> Option<NodeView> {
     };
     (words != "absent").then(|| NodeView {
         id: NodeId(slot),
-        name: names::of_disk("a", slot),
-        addr: names::of_disk("a", slot),
+        name: DiskId::new("a", slot).address(),
+        addr: DiskId::new("a", slot).address(),
         incarnation: (!words.contains("lost")).then_some(Incarnation(1)),
         boot: 1,
         state,

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use admin_api::recovery::RecoverySource;
 use api::log_replica::LogEntryFingerprint;
 use consensus::Group;
+use domain::member::server_of;
 use domain::registry::{self, Recognition};
-use membership::names;
 
 use super::{DivergedHistory, MetadataSource, SurvivingCoordinator};
 use crate::changes::{self, EntryTime};
@@ -42,7 +42,7 @@ impl SourceReader<'_> {
         }
 
         let is_given_up =
-            |disk: &str| names::server(disk).is_some_and(|name| survey.has_given_up_changes(name));
+            |disk: &str| server_of(disk).is_some_and(|name| survey.has_given_up_changes(name));
         let disks = BTreeSet::from_iter(
             survey
                 .disks

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use bootstrap::{Process, Secret, SystemClock};
 use client::{Http, HttpRequest};
+use domain::member::{DiskId, server_address};
 use harness::{RANDOM_SECRET, free_port};
 use membership::trust::derive;
-use membership::{AddressBook, ByName, Profile, names};
+use membership::{AddressBook, ByName, Profile};
 
 use crate::support::{self, SECRETS};
 
@@ -55,7 +56,7 @@ impl Server {
 
     /// Sends a request to the name of its disk. Returns the status and the header `Allow`.
     pub fn ask_disk(&self, method: &str, path: &str) -> (u16, String) {
-        self.send_request(&names::of_disk(NAME, 1), &self.secret, method, path)
+        self.send_request(&DiskId::new(NAME, 1).address(), &self.secret, method, path)
     }
 
     /// Does the same for the name of the server.
@@ -65,7 +66,7 @@ impl Server {
         } else {
             &self.coordinator_secret
         };
-        self.send_request(&names::of_server(NAME), secret, method, path)
+        self.send_request(&server_address(NAME), secret, method, path)
     }
 
     fn send_request(&self, host: &str, secret: &Secret, method: &str, path: &str) -> (u16, String) {

@@ -12,7 +12,6 @@ use anyhow::{Context, Result, ensure};
 use bootstrap::sizes::human;
 use consensus::Snapshot;
 use membership::generations::Lineage;
-use membership::names;
 use membership::restore_rules::{self, PlannedServers};
 use membership::secret::fingerprint;
 use membership::secret_form::Evidence;
@@ -153,12 +152,12 @@ fn servers(
     let mut expected_servers = BTreeSet::new();
     for (_, report) in survey.servers.values() {
         let members = report.members.iter();
-        let members = members.filter_map(|member| names::server(&member.addr));
+        let members = members.filter_map(|member| member.server());
         expected_servers.extend(members.map(String::from));
     }
     if let Some(tables) = current.or(reuses_original_disks.then_some(point)) {
         for (_, node) in query::nodes(tables)? {
-            expected_servers.extend(names::server(&node.addr).map(String::from));
+            expected_servers.extend(node.server().map(String::from));
         }
     }
     // Without the current metadata, only the address book knows the servers that have joined after

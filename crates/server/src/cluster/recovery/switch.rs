@@ -17,10 +17,11 @@ use admin_api::recovery::restore::RestoreRecord;
 use anyhow::{Result, bail, ensure};
 use consensus::snapshot::Summary;
 use domain::backup::Succession;
+use domain::member::server_address;
 use domain::timestamp::rfc3339;
 use futures_util::future::join_all;
 use membership::generations::Promise;
-use membership::{gossip, names};
+use membership::gossip;
 use meta::{Tables, TablesMut};
 use tokio::time::{Instant, timeout};
 
@@ -106,7 +107,7 @@ impl GenerationSwitch {
             backup_path: self.file.clone(),
             force: false,
             now_ms: start_time::of_new_generation(state, 0),
-            own_address: Some(names::of_server(&state.name)),
+            own_address: Some(server_address(&state.name)),
         };
         let settings = consensus::Settings {
             dir: self.meta_dir(),

@@ -1,7 +1,7 @@
 //! The operator runs commands that `kvfs status` has not advised.
 
+use domain::member::DiskId;
 use http::Method;
-use membership::names;
 use sim::process_id::ProcessId::Server;
 
 use super::{Run, pass};
@@ -102,7 +102,7 @@ impl Run<'_> {
         let slot = 1 + self
             .random
             .below(self.site.machines[&nth].disks.len() as u64) as u32;
-        let disk = names::of_disk(&server, slot);
+        let disk = DiskId::new(&server, slot).address();
         match self.random.below(14) {
             0 => format!("kvfs disk remove {server}:/mnt/d{slot}"),
             1 => format!("kvfs cluster replace {server}"),

@@ -7,8 +7,8 @@ use admin_api::endpoints::responses::Server;
 use admin_api::status::NodeInfo;
 use anyhow::{Result, bail};
 use client::HttpAdmin;
+use domain::member::DiskId;
 use membership::disk_names::DiskNames;
-use membership::names;
 
 use super::servers::disk_name;
 use super::{list, named};
@@ -51,9 +51,9 @@ pub(super) async fn all(admin: &HttpAdmin) -> DiskNames {
 impl DiskName {
     /// Parses `SERVER:PATH`. The address of a disk, which alerts and JSON contain, works too.
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
-        if let Some((server, slot)) = names::server(text).zip(names::slot(text)) {
+        if let Some(DiskId { server, slot }) = DiskId::from_address(text) {
             return Ok(Self {
-                server: server.into(),
+                server,
                 path: format!("disk{slot}"),
             });
         }
@@ -91,7 +91,9 @@ impl DiskName {
         let number = self.path.strip_prefix("disk").unwrap_or(&self.path);
         let is_named = |node: &&NodeInfo| {
             Path::new(disk_name(node)) == Path::new(&name)
-                || names::slot(&node.addr).is_some_and(|slot| number.parse() == Ok(slot))
+                || node
+                    .disk_id()
+                    .is_some_and(|disk| number.parse() == Ok(disk.slot))
         };
         if let Some(disk) = server.disks.iter().find(is_named) {
             return Ok(disk.addr.clone());
@@ -114,7 +116,7 @@ impl DiskName {
                 "there is no disk {name:?}{others}; see `kvfs disk list`"
             )));
         };
-        Ok(names::of_disk(&server.name, mount.slot))
+        Ok(DiskId::new(&server.name, mount.slot).address())
     }
 }
 

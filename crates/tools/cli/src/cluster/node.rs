@@ -345,7 +345,7 @@ async fn drain(admin: &HttpAdmin, addr: &str, wait: bool, drain: bool) -> Result
             .cloned();
         // A missing node of a server means that the drain is done: a server that was restarted
         // without the disk removes its node as soon as the node is empty.
-        if found.is_none() && membership::names::slot(addr).is_some() {
+        if found.is_none() && node.disk_id().is_some() {
             node.copies = 0;
             node.copy_bytes = 0;
             break;

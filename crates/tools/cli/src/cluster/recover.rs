@@ -27,10 +27,10 @@ use api::key_change::KeyChange;
 use api::pass::PassKind;
 use clap::Args;
 use domain::hold::HoldCause;
+use domain::member::DiskId;
 use domain::plural::counted;
 use domain::view::Health;
 use membership::disk_names::DiskNames;
-use membership::names;
 use serde_json::json;
 
 use self::from_target::FromTarget;
@@ -322,7 +322,7 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<Vec<
             .mounts
             .iter()
             .filter(|mount| mount.condition.is_faulty());
-        faulty.extend(mounts.map(|mount| names::of_disk(&server.name, mount.slot)));
+        faulty.extend(mounts.map(|mount| DiskId::new(&server.name, mount.slot).address()));
     }
     let works = |address: &&String| !faulty.contains(address);
     let working_disks: Vec<_> = plan.disks.iter().filter(works).cloned().collect();
@@ -368,7 +368,7 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<Vec<
 async fn give_up_failed_disks(admin: &client::HttpAdmin, plan: &mut RecoveryPlan) -> Result<()> {
     for server in super::list(admin).await?.servers {
         for mount in &server.mounts {
-            let address = names::of_disk(&server.name, mount.slot);
+            let address = DiskId::new(&server.name, mount.slot).address();
             let is_down = |disk: &NodeInfo| disk.addr == address && disk.health != Health::Up;
             let fault = format!(
                 "{}:{} {}",

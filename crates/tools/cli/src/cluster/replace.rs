@@ -9,8 +9,8 @@ use admin_api::{AdminError, AdminErrorKind};
 use anyhow::{Result, bail};
 use clap::Args;
 use client::HttpAdmin;
+use domain::member::DiskId;
 use health::advice::{LAST_COPIES, replacement};
-use membership::names;
 use serde_json::json;
 
 use super::check::has_all_data;
@@ -48,9 +48,8 @@ impl Replace {
         let mut server = named(list(&admin).await?, &self.name)?;
         if let Some(address) = &self.only {
             server.disks.retain(|disk| disk.addr == *address);
-            server
-                .mounts
-                .retain(|mount| Some(mount.slot) == names::slot(address));
+            let slot = DiskId::from_address(address).map(|disk| disk.slot);
+            server.mounts.retain(|mount| Some(mount.slot) == slot);
         }
         if !server.is_up {
             bail!(AdminError::Unavailable(format!(
@@ -82,8 +81,8 @@ fn is_watched(mount: &Mount) -> bool {
 }
 
 fn mount_of<'a>(server: &'a Server, disk: &NodeInfo) -> Option<&'a Mount> {
-    let mut mounts = server.mounts.iter();
-    mounts.find(|mount| Some(mount.slot) == names::slot(&disk.addr))
+    let slot = disk.disk_id()?.slot;
+    server.mounts.iter().find(|mount| mount.slot == slot)
 }
 
 /// Returns the reasons to refuse that `--force` overrides. The loss of last copies comes first, so
@@ -178,8 +177,8 @@ async fn replace(
     let mut replaced = Vec::new();
     let has_new_disk = server.disks.iter().any(|disk| disk.directory.is_some());
     let is_missing = |disk: &&NodeInfo| {
-        let slots = server.slots.as_ref().zip(names::slot(&disk.addr));
-        slots.is_some_and(|(slots, slot)| !slots.contains(&slot))
+        let slots = server.slots.as_ref().zip(disk.disk_id());
+        slots.is_some_and(|(slots, id)| !slots.contains(&id.slot))
     };
     let (missing, present): (Vec<_>, Vec<_>) = server.disks.iter().partition(is_missing);
     let is_in_use = !present.is_empty();
@@ -215,7 +214,7 @@ async fn replace(
         .iter()
         .filter(|mount| mount.is_replaced && mount.warning.is_none())
     {
-        let address = names::of_disk(&server.name, mount.slot);
+        let address = DiskId::new(&server.name, mount.slot).address();
         if server.disks.iter().all(|disk| disk.addr != address) {
             admin.send(&ADD_NODE, &WhichNode::new(&address)).await?;
             replaced.push(address);

@@ -14,8 +14,8 @@ use bootstrap::text::variable;
 use bootstrap::{Secret, text};
 use clap::Args;
 use client::HttpAdmin;
+use domain::member::is_server_name;
 use domain::registry::NodeState;
-use membership::names;
 use membership::settings::GivenSettings;
 use serde_json::json;
 
@@ -187,7 +187,7 @@ async fn given_settings(admin: &HttpAdmin, secret: &Secret) -> Result<GivenSetti
 fn mount_points(server: &Server) -> Option<Vec<String>> {
     let mut disks = Vec::from_iter(&server.disks);
     disks.retain(|disk| disk.state == NodeState::In);
-    disks.sort_by_key(|disk| names::slot(&disk.addr));
+    disks.sort_by_key(|disk| disk.disk_id());
     let paths = disks.into_iter().map(|disk| {
         let (_, path) = disk.disk.as_deref()?.split_once(':')?;
         path.starts_with('/').then(|| path.to_string())
@@ -204,7 +204,7 @@ fn failure_domain(server: &Server) -> Option<String> {
 }
 
 fn parse_name(text: &str) -> Result<String, &'static str> {
-    let name = Some(text.to_ascii_lowercase()).filter(|name| names::is_name(name));
+    let name = Some(text.to_ascii_lowercase()).filter(|name| is_server_name(name));
     name.ok_or("expected up to 63 letters, digits and dashes")
 }
 

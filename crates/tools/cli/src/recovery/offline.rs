@@ -13,6 +13,7 @@ use bootstrap::{RealDisk, SystemClock, SystemEntropy, os};
 use consensus::Settings;
 use consensus::snapshot::{Block, Reader, SnapshotError, StateHash, Summary};
 use domain::id::hex;
+use domain::member::server_of;
 use domain::timestamp;
 use objects::encryption::MasterKeys;
 use platform::{Clock, Disk};
@@ -231,11 +232,7 @@ pub fn recover(
         if let Some(kept) = &recovered.old_files_dir {
             writeln!(out, "the former metadata was moved to {}", kept.display())?;
         }
-        if own_address
-            .as_deref()
-            .and_then(membership::names::server)
-            .is_some()
-        {
+        if own_address.as_deref().and_then(server_of).is_some() {
             writeln!(
                 out,
                 "next: start all servers as they are, and run `kvfs cluster recover`"

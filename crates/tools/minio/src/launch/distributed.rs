@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs, UdpSocket};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use domain::member::is_server_name;
 
 use super::Variables;
 use super::arguments::Arguments;
@@ -162,7 +163,7 @@ impl Cluster {
                 .map(|server| first_label(&server.host).replace('_', "-")),
         );
         let are_usable = BTreeSet::from_iter(&labels).len() == labels.len()
-            && labels.iter().all(|label| membership::names::is_name(label));
+            && labels.iter().all(|label| is_server_name(label));
         if are_usable {
             labels[position].clone()
         } else {

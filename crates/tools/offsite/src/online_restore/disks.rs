@@ -12,8 +12,8 @@ use admin_api::status::NodeInfo;
 use admin_api::{AdminError, AdminErrorKind};
 use anyhow::{Result, bail};
 use client::HttpAdmin;
+use domain::member::DiskId;
 use domain::view::Health;
-use membership::names;
 use tokio::time::Instant;
 
 use super::{POLL_INTERVAL, START_TIMEOUT, is_restarting};
@@ -110,7 +110,7 @@ async fn advance(
     for server in &servers {
         let mounts = usable_mounts(server, planned_servers);
         let is_registered = |mount: &&Mount| {
-            let address = names::of_disk(&server.name, mount.slot);
+            let address = DiskId::new(&server.name, mount.slot).address();
             server.disks.iter().any(|disk| disk.addr == address)
         };
         is_done &= mounts.iter().all(is_registered);
@@ -169,7 +169,7 @@ fn usable_mounts<'a>(server: &'a Server, planned_servers: &[String]) -> Vec<&'a 
 
 impl DiskFacts {
     fn of(disk: &NodeInfo, mounts: &[&Mount]) -> Self {
-        let slot = names::slot(&disk.addr);
+        let slot = disk.disk_id().map(|id| id.slot);
         let mount = mounts.iter().find(|mount| Some(mount.slot) == slot);
         let has_other_directory = disk.directory.is_some();
         Self {

@@ -8,8 +8,9 @@ use admin_api::endpoints::{ATTACH_DISK, DETACH_DISK};
 use anyhow::{Result, bail};
 use clap::Args;
 use client::HttpAdmin;
+use domain::member::DiskId;
 use health::advice::replacement;
-use membership::{disk_names, names};
+use membership::disk_names;
 
 use crate::cluster::disk_name::DiskName;
 use crate::cluster::{list, named};
@@ -120,7 +121,9 @@ impl Attach {
 async fn present_address(admin: &HttpAdmin, name: &DiskName) -> Result<String> {
     let server = named(list(admin).await?, &name.server)?;
     let address = name.address(&server)?;
-    let slot = names::slot(&address).filter(|slot| *slot > 0);
+    let slot = DiskId::from_address(&address)
+        .map(|disk| disk.slot)
+        .filter(|slot| *slot > 0);
     let mut mounts = server.mounts.iter();
     if server.slots.is_some() && !mounts.any(|mount| Some(mount.slot) == slot) {
         bail!(NotFound(format!(

@@ -3,7 +3,7 @@
 use admin_api::status::NodeInfo;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use domain::placement::topology::Site;
-use domain::registry::{MAX_WEIGHT, NodeState};
+use domain::registry::MAX_WEIGHT;
 
 /// A node that stores chunks.
 #[derive(Clone, Debug, PartialEq, Eq)]

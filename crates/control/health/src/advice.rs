@@ -19,7 +19,7 @@ use domain::view::Health;
 use domain::{NodeId, Scheme};
 
 use membership::losses::Losses;
-use membership::{Report, Roster, names};
+use membership::{Report, Roster};
 
 /// Time in which a server opens its disks and begins to serve.
 const STARTS_WITHIN_SECONDS: u64 = 10;
@@ -100,7 +100,7 @@ impl Advice<'_> {
     }
 
     fn server_down(&self, name: &str) -> Warning {
-        let leaves = |node: &NodeInfo| names::server(&node.addr) == Some(name);
+        let leaves = |node: &NodeInfo| node.server() == Some(name);
         let start = format!(
             "start {name}. If its machine is broken, start a new machine with the same server \
              name and settings"
@@ -151,7 +151,9 @@ impl Advice<'_> {
             .filter(|node| !leaves(node) && node.state == NodeState::In);
         let is_up = |node: &&NodeInfo| {
             node.health == Health::Up
-                && names::server(&node.addr).is_some_and(|name| self.roster.up.contains_key(name))
+                && node
+                    .server()
+                    .is_some_and(|name| self.roster.up.contains_key(name))
         };
         // Enough disks must be up for all copies. Otherwise the removal would wait for another
         // server that is down.

@@ -8,8 +8,9 @@ use admin_api::status::data_health::{DataHealth, HealthCode};
 use admin_api::status::servers::LocalStatus;
 use admin_api::status::warning::Step;
 use domain::failure_forecast::{Store, Voter};
+use domain::member::server_of;
 
-use membership::{Report, Roster, lost_disks, names};
+use membership::{Report, Roster, lost_disks};
 
 /// Builds the status that a server reports without a leader. `has_cluster` says whether any server
 /// that responds has ever belonged to a cluster.
@@ -94,7 +95,7 @@ fn without_leader(roster: &Roster, name: &str, newest: &Report) -> (String, Opti
 
     // Without a leader, only a former only voter itself reports that it has withdrawn.
     let has_left = |address: &str| {
-        let server = names::server(address).and_then(|name| roster.up.get(name));
+        let server = server_of(address).and_then(|name| roster.up.get(name));
         server.is_some_and(|peer| is_former_only_voter(&peer.report))
     };
     let voters = newest
@@ -102,7 +103,7 @@ fn without_leader(roster: &Roster, name: &str, newest: &Report) -> (String, Opti
         .iter()
         .filter(|member| member.voter)
         .map(|member| Voter {
-            server: names::server(&member.addr).unwrap_or(&member.addr).into(),
+            server: member.server().unwrap_or(&member.addr).into(),
             works: roster.has(member) && member.rolled_back.is_none() && !has_left(&member.addr),
             has_space: true,
         });
@@ -219,6 +220,7 @@ fn lost_values(roster: &Roster, name: &str) -> BTreeSet<String> {
 mod tests {
     use admin_api::endpoints::responses::Mount;
     use admin_api::status::CoordInfo;
+    use domain::member::server_address;
 
     use super::*;
     use membership::admission::Description;
@@ -230,7 +232,7 @@ mod tests {
         let servers = ["a", "b", "c"];
         let member = |(node, name): (u64, &str)| CoordInfo {
             node,
-            addr: names::of_server(name),
+            addr: server_address(name),
             voter: true,
             leader: false,
             lag: None,

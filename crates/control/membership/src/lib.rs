@@ -1,6 +1,6 @@
 //! How the servers of a cluster find and trust each other, and which of them vote.
 //!
-//! The metadata contains no network address of a server, only its name ([`names`]). Servers gossip
+//! The metadata contains no network address of a server, only its name ([`domain::member`]). Servers gossip
 //! with each other every second ([`gossip`]), and note who responds where in an [`AddressBook`]. To
 //! connect, a server looks the name up there, and checks it against the certificate of the other
 //! side ([`trust`]). So addresses can change, even all at once, without a change of the metadata,
@@ -11,7 +11,7 @@
 //! A [`Roster`] is the result of one round of gossip. [`losses`] predicts from it which servers may
 //! stop, and the crate `health` derives the warnings about servers and their disks.
 //!
-//! The decisions of a server are pure functions in this crate, which `server::cluster` executes:
+//! The decisions of a server are pure functions in this crate, which `server::start` executes:
 //!
 //! | Subject | Modules |
 //! |---|---|
@@ -43,7 +43,6 @@ pub mod listing;
 pub mod losses;
 pub mod lost_disks;
 pub mod master_keys;
-pub mod names;
 pub mod old_servers;
 mod report;
 pub mod restore_rules;

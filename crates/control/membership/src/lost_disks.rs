@@ -12,7 +12,7 @@
 //! Neither form removes a server from the cluster.
 
 use admin_api::endpoints::responses::{DiskCondition, Mount};
-use domain::member::{DiskId, server_of};
+use domain::member::DiskId;
 
 /// Returns the name of the server in a value.
 pub fn server_of(value: &str) -> &str {
@@ -86,7 +86,7 @@ pub fn describe(lost: &[String]) -> String {
 }
 
 fn value_of_slot(server: &str, slot: u32) -> String {
-    format!("{server}:disk{slot}")
+    DiskId::new(server, slot).to_string()
 }
 
 #[cfg(test)]

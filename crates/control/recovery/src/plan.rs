@@ -15,11 +15,12 @@ use admin_api::recovery::{
 use bootstrap::seal::Sealer;
 use consensus::Group;
 use domain::hold::HoldCause;
+use domain::member::{DiskId, server_of};
 use domain::plural::{counted, counted_as};
 use domain::registry::{NodeRow, RegressionCounter};
 use health::advice::replacement;
 use membership::disk_names::DiskNames;
-use membership::{lost_disks, names};
+use membership::lost_disks;
 use meta::{Table, Tables, query};
 
 use crate::source::{MetadataSource, SurvivingCoordinator};
@@ -79,7 +80,7 @@ pub struct RejectedHistory {
 fn check_lost_servers(survey: &Survey, nodes: &[NodeRow], options: &RecoveryOptions) -> Result<()> {
     for value in &options.lost {
         let name = lost_disks::server_of(value);
-        let is_registered = |node: &NodeRow| names::server(&node.addr) == Some(name);
+        let is_registered = |node: &NodeRow| node.server() == Some(name);
         // While no server has metadata, the status also names the empty disks of a new server.
         let is_disk_of_running_server = name != value.as_str() && survey.servers.contains_key(name);
         if !nodes.iter().any(is_registered) && !is_disk_of_running_server {
@@ -530,7 +531,7 @@ fn absent_disk_blocker(
     let mut lost_arguments = BTreeSet::new();
     let mut is_loss_confirmed = true;
     for NodeRow { addr, .. } in absent {
-        let Some(server) = names::server(addr) else {
+        let Some(server) = server_of(addr) else {
             continue;
         };
         let mounts = mounts_of(survey, server);
@@ -574,18 +575,19 @@ fn mounts_of<'a>(survey: &'a Survey, server: &str) -> Option<&'a [Mount]> {
 
 /// Returns whether a server runs with an empty directory in the place of this disk.
 fn is_empty_replacement(survey: &Survey, address: &str) -> bool {
-    let report = names::server(address).and_then(|server| Some(&survey.servers.get(server)?.1));
+    let Some(disk) = DiskId::from_address(address) else {
+        return false;
+    };
+    let report = survey.servers.get(&disk.server).map(|(_, report)| report);
     // The condition only rules out a faulty path. The slots say whether the disk is formatted.
     let is_usable = matches!(
         survey.condition(address),
         None | Some(DiskCondition::Empty | DiskCondition::Good)
     );
     is_usable
-        && report
-            .zip(names::slot(address))
-            .is_some_and(|(report, slot)| {
-                report.slots.contains(&slot) && !report.formatted.contains(&slot)
-            })
+        && report.is_some_and(|report| {
+            report.slots.contains(&disk.slot) && !report.formatted.contains(&disk.slot)
+        })
 }
 
 /// Returns whether deletes are on hold, and a recovery would end that hold. It leaves the hold of a

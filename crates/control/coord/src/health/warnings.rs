@@ -10,6 +10,7 @@ use api::MetaError;
 use consensus::MemberStatus;
 use domain::NodeId;
 use domain::hold::HoldCause;
+use domain::member::server_of;
 use domain::record::{ClusterRow, Paused};
 use domain::registry::{NodeRow, NodeState};
 use domain::sizing::limits::Size;
@@ -177,7 +178,7 @@ fn of_member(core: &Core, member: &MemberStatus, deployment: &Deployment) -> Opt
     let warning = |code, problem: &str| {
         let text = match member.address.as_str() {
             "" => format!("the coordinator {problem}"),
-            address if membership::names::server(address).is_some() => {
+            address if server_of(address).is_some() => {
                 format!("server {} {problem}", deployment.name(address))
             }
             address => format!("coordinator {address} {problem}"),

@@ -4,17 +4,12 @@ use std::collections::BTreeSet;
 
 use admin_api::status::NodeInfo;
 
-use membership::names;
-
 /// Describes what the removal of the disks for which `leaves` is true would cost, if the store
 /// becomes too small for three voters or three copies.
 pub fn cost(nodes: &[NodeInfo], leaves: impl Fn(&NodeInfo) -> bool) -> Option<String> {
     let staying: Vec<_> = nodes.iter().filter(|node| !leaves(node)).collect();
-    let before: BTreeSet<_> = nodes.iter().map(|node| names::server(&node.addr)).collect();
-    let after: BTreeSet<_> = staying
-        .iter()
-        .map(|node| names::server(&node.addr))
-        .collect();
+    let before: BTreeSet<_> = nodes.iter().map(|node| node.server()).collect();
+    let after: BTreeSet<_> = staying.iter().map(|node| node.server()).collect();
 
     let of_servers = match after.len() {
         _ if after == before => None,

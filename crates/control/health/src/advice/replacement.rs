@@ -11,11 +11,12 @@ use admin_api::endpoints::responses::{DiskCondition, DiskHold, DiskSwap, Mount, 
 use admin_api::status::warning::{Step, Warning, WarningCode as Code};
 use admin_api::status::{NodeInfo, WrongDirectory};
 use domain::hold::HoldCause;
+use domain::member::DiskId;
 use domain::view::Health;
 
 use super::{Advice, STARTS_WITHIN_SECONDS};
 use membership::disks::refill::{self, Slot};
-use membership::{Report, disk_names, names};
+use membership::{Report, disk_names};
 
 /// Returns the instruction to put a new disk in the place of this one.
 pub fn new_disk(server: &str, mount: &Mount) -> String {
@@ -97,8 +98,9 @@ impl Advice<'_> {
     /// Warns if a slot has another disk than the registered one, such as an empty disk or an old
     /// copy.
     pub(super) fn changed_disk(&self, node: &NodeInfo) -> Option<Warning> {
-        let name =
-            names::server(&node.addr).filter(|server| self.roster.up.contains_key(*server))?;
+        let name = node
+            .server()
+            .filter(|server| self.roster.up.contains_key(*server))?;
         let disk = self.roster.disk_name(&node.addr)?;
         let mount = self.mount_of(&node.addr);
         let is_empty = node.directory? != WrongDirectory::Other;
@@ -178,8 +180,8 @@ impl Advice<'_> {
 
     /// Warns of a disk that does not work, although its server is up.
     pub(super) fn failed_disk(&self, node: &NodeInfo) -> Option<Warning> {
-        let name = names::server(&node.addr)?;
-        let slot = names::slot(&node.addr)?;
+        let name = node.server()?;
+        let slot = node.disk_id()?.slot;
         let report = &self.roster.up.get(name)?.report;
         let is_failed = node.health == Health::Down && node.directory.is_none();
         if !is_failed || report.uptime_seconds < STARTS_WITHIN_SECONDS {
@@ -218,7 +220,7 @@ impl Advice<'_> {
         let has_another = self
             .nodes
             .iter()
-            .any(|other| !is_this(other) && names::server(&other.addr) == Some(name));
+            .any(|other| !is_this(other) && other.server() == Some(name));
         let remove = format!("kvfs disk remove {argument}");
         let offer = (has_another && self.may_remove(is_this))
             .then(|| self.offer_removal("this disk", is_this));
@@ -242,7 +244,7 @@ impl Advice<'_> {
             mount.is_replaced && mount.warning.is_none() && !mount.condition.is_faulty()
         });
         let warnings = new.filter_map(|mount| {
-            let address = names::of_disk(name, mount.slot);
+            let address = DiskId::new(name, mount.slot).address();
             let problem = format!(
                 "{name}:{} is empty, in the place of a removed disk",
                 mount.path
@@ -259,10 +261,7 @@ impl Advice<'_> {
 
     /// Returns the step for a server with a registered disk that does not seem to be mounted.
     fn unmounted(&self, name: &str) -> Option<Step> {
-        let own = self
-            .nodes
-            .iter()
-            .filter(|node| names::server(&node.addr) == Some(name));
+        let own = self.nodes.iter().filter(|node| node.server() == Some(name));
         own.filter(|node| node.directory.is_some() && self.mount_of(&node.addr).warning.is_some())
             .find_map(|node| self.mount_step(name, node))
     }
@@ -278,12 +277,12 @@ impl Advice<'_> {
     fn replace_command(&self, name: &str, node: &NodeInfo) -> String {
         let slots = self.roster.up.get(name).map(|peer| &peer.report.slots);
         let is_missing = |other: &NodeInfo| {
-            let slot = slots.zip(names::slot(&other.addr));
-            slot.is_some_and(|(slots, slot)| !slots.contains(&slot))
+            let slot = slots.zip(other.disk_id());
+            slot.is_some_and(|(slots, disk)| !slots.contains(&disk.slot))
         };
         let has_further = self.nodes.iter().any(|other| {
             other.id != node.id
-                && names::server(&other.addr) == Some(name)
+                && other.server() == Some(name)
                 && (other.directory.is_some() || is_missing(other))
         });
         if has_further {
@@ -461,7 +460,7 @@ fn pace_of_returns(nodes: &[NodeInfo]) -> &'static str {
             .is_some_and(|found| found != WrongDirectory::Other)
     };
     let empty = nodes.iter().filter(is_empty);
-    let servers = BTreeSet::from_iter(empty.filter_map(|node| names::server(&node.addr)));
+    let servers = BTreeSet::from_iter(empty.filter_map(|node| node.server()));
     if servers.len() > 1 {
         " (one server at a time, each after the disks of the previous one are up)"
     } else {

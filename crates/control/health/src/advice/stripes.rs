@@ -11,7 +11,7 @@ use domain::registry::NodeState;
 use domain::{Scheme, failure_forecast, redundancy};
 
 use super::Advice;
-use membership::{disk_names, names};
+use membership::disk_names;
 
 impl Advice<'_> {
     /// Returns the warnings about objects that survive fewer failures than they should.
@@ -51,9 +51,9 @@ impl Advice<'_> {
         }
         // The removal of a single disk converts the objects itself, but that of a server does not.
         let sole_disk = self.nodes.iter().find(|node| leaves(node)).filter(|disk| {
-            let server = names::server(&disk.addr);
+            let server = disk.server();
             let mut others = self.nodes.iter().filter(|node| !leaves(node));
-            others.any(|node| names::server(&node.addr) == server)
+            others.any(|node| node.server() == server)
         });
         let setting = redundancy::narrower(&disks, scheme, self.widest_bytes);
         match (setting, sole_disk) {
@@ -171,7 +171,7 @@ impl Advice<'_> {
             let mut own = self
                 .nodes
                 .iter()
-                .filter(|node| names::server(&node.addr) == Some(name) && !node.domain.is_empty());
+                .filter(|node| node.server() == Some(name) && !node.domain.is_empty());
             let domain = &own.next()?.domain;
             let other = own.find(|node| node.domain != *domain)?;
             let problem = format!(

@@ -8,7 +8,7 @@ use domain::hold::HoldCause;
 use domain::record::Paused;
 use domain::registry::NodeState;
 use domain::view::Health;
-use membership::{disk_names, names};
+use membership::disk_names;
 
 use super::hardware::Weakness;
 use super::warnings::{Urgency, has_warning, urgency};
@@ -187,11 +187,11 @@ fn end_of_restore(status: &ClusterStatus) -> Step {
 fn end_of_removal(status: &ClusterStatus) -> Option<Next> {
     let is_drained = |node: &&NodeInfo| node.state == NodeState::Draining;
     let drained = status.nodes.iter().find(is_drained)?;
-    let server = names::server(&drained.addr)?;
+    let server = drained.server()?;
     let stays = status
         .nodes
         .iter()
-        .any(|node| node.state == NodeState::In && names::server(&node.addr) == Some(server));
+        .any(|node| node.state == NodeState::In && node.server() == Some(server));
     Some(if stays {
         Next::CompleteDiskRemoval(disk_names::argument(drained))
     } else {

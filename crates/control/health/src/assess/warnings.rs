@@ -3,7 +3,7 @@
 use admin_api::status::ClusterStatus;
 use admin_api::status::finding::StatusFinding;
 use admin_api::status::warning::{Warning, WarningCode};
-use membership::names;
+use domain::member::server_of;
 
 /// How soon an operator must deal with a warning, from the most urgent to the least.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +45,7 @@ pub fn order_warnings(status: &mut ClusterStatus) {
 pub fn is_echo(status: &ClusterStatus, warning: &Warning) -> bool {
     match warning.code {
         WarningCode::CoordinatorDown => {
-            let name = names::server(&warning.subject);
+            let name = server_of(&warning.subject);
             let mut down = status.servers.iter().filter(|server| !server.is_up);
             down.any(|server| Some(server.name.as_str()) == name)
         }

@@ -9,7 +9,7 @@ use admin_api::status::{NodeInfo, WrongDirectory};
 
 use super::{and_restart, clear_cache, misplaced, pace_of_returns, place, unmount};
 use crate::advice::{Advice, LAST_COPIES};
-use membership::{disk_names, names};
+use membership::disk_names;
 
 const ACCEPT_LOSS: &str = "Only if you accept the loss of those objects";
 
@@ -55,8 +55,7 @@ impl Advice<'_> {
     ) -> Step {
         let old = self.mount_old_disk(server, &self.mount_of(&node.addr));
         let has_unmounted = self.nodes.iter().any(|other| {
-            names::server(&other.addr) == Some(server)
-                && self.mount_of(&other.addr).warning.is_some()
+            other.server() == Some(server) && self.mount_of(&other.addr).warning.is_some()
         });
         match (directory, self.is_recovering()) {
             (WrongDirectory::Other, false) => Step::run(

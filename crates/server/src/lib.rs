@@ -1,11 +1,11 @@
 //! Assembles a process from its parts: data nodes, a coordinator and a gateway.
 //!
-//! Every command, the simulator and the teaching lab call [`start`]. A [`Config`] says which parts
+//! Every command, the simulator and the teaching lab call [`start()`]. A [`Config`] says which parts
 //! to run, and a [`Platform`] supplies the disk, the network, the clock and the entropy.
 //!
 //! | Command | Disks | Coordinator | Gateway | [`Peers`] |
 //! |---|---|---|---|---|
-//! | `server` | any | yes | yes | found by gossip (`cluster`) |
+//! | `server` | any | yes | yes | found by gossip (`start`) |
 //! | `up` | several | yes | yes | none (`roles`) |
 //! | `dn` | one | | | fixed |
 //! | `coord` | | yes | | fixed |
@@ -14,32 +14,33 @@
 //! The order in which the parts start depends on how peers are found. The module `process` has the
 //! individual steps, all listeners and the shutdown.
 
-mod cluster;
+mod admin;
 pub mod config;
-mod coordinator_mode;
 pub mod data_dir;
 mod disks;
-mod gateway;
-mod handle;
-mod measure;
+pub mod formats;
+mod identity;
+mod peers;
 mod process;
+mod recovery;
 mod roles;
-mod routing;
-mod tasks;
+mod secrets;
+mod start;
+mod status;
 
 use std::sync::{Arc, OnceLock};
 
 use anyhow::Result;
 use futures_util::future::BoxFuture;
 
-use crate::cluster::extension::Extension;
-pub use crate::cluster::{extension, formats};
 pub use crate::config::{Config, Peers};
-pub use crate::gateway::replication::local_source_connector;
-pub use crate::handle::Handle;
 pub use crate::process::environment::{DirectCalls, Listen, Platform};
+pub use crate::process::gateway::replication::local_source_connector;
+pub use crate::process::handle::Handle;
 pub use crate::process::{Exit, Ready};
 use crate::process::{KillOnDrop, Process};
+pub use crate::start::extension;
+use crate::start::extension::Extension;
 
 /// Returns a handle, and the future that runs the process until it has stopped.
 ///
@@ -48,7 +49,7 @@ pub fn start(config: Config, platform: Platform) -> (Handle, BoxFuture<'static, 
     start_with(config, platform, None)
 }
 
-/// Like [`start`], but adds a plug-in to a `kvfs server`. The other roles ignore `extension`.
+/// Like [`start()`], but adds a plug-in to a `kvfs server`. The other roles ignore `extension`.
 pub fn start_with(
     config: Config,
     platform: Platform,
@@ -73,7 +74,7 @@ async fn run(
         match &process.config.peers {
             Peers::Fixed(peers) => roles::run(&process, &platform, peers).await,
             Peers::Gossip(settings) => {
-                cluster::run(&process, &platform, settings, extension, &member).await
+                start::run(&process, &platform, settings, extension, &member).await
             }
         }
     };
@@ -90,7 +91,7 @@ async fn run(
     // Back up the last metadata changes only after a normal stop. After a failure this metadata may
     // be damaged, and after a recovery it is obsolete, so it must not become the newest backup.
     let member = member.get().filter(|_| matches!(end, Ok(Exit::Stopped)));
-    let flush = member.map(|state| cluster::flush_backups(state));
-    let announce = member.map(|state| cluster::announce_stop(state));
+    let flush = member.map(|state| recovery::unsaved::flush_backups(state));
+    let announce = member.map(|state| peers::calls::announce_stop(state));
     process.close(end, flush, announce).await
 }

@@ -1,6 +1,14 @@
 //! The parts of a process: how each of them starts, and the order in which they stop.
 
+pub mod coordinator_mode;
+pub mod data_nodes;
 pub mod environment;
+pub mod gateway;
+pub mod handle;
+pub mod measure;
+pub mod ports;
+pub mod routing;
+mod tasks;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -30,13 +38,13 @@ use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{Config, CoordinatorConfig, Member, MetricsAccess, Peers};
-use crate::coordinator_mode::CoordinatorMode;
-use crate::disks::{Disks, Location};
-use crate::measure;
+use crate::process::coordinator_mode::CoordinatorMode;
+use crate::process::data_nodes::{Disks, Location};
 use crate::process::environment::Platform;
-use crate::routing::metrics_route;
-use crate::routing::paths::PathRouter;
-use crate::tasks::Tasks;
+use crate::process::measure;
+use crate::process::routing::metrics_route;
+use crate::process::routing::paths::PathRouter;
+use crate::process::tasks::Tasks;
 
 /// Expected maximum duration of one step of a start or a shutdown. A start logs the steps that take
 /// longer, and a shutdown stops waiting for them.

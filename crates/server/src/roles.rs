@@ -19,15 +19,15 @@ use coord::http::{HealthCheck, forwarding_router, health_router};
 use futures_util::future::try_join_all;
 
 use crate::config::FixedPeers;
-use crate::coordinator_mode::CoordinatorMode;
-use crate::disks::{Disks, Location};
-use crate::gateway::{Administration, Gateway};
+use crate::process::coordinator_mode::CoordinatorMode;
+use crate::process::data_nodes::{Disks, Location};
 use crate::process::environment::Platform;
+use crate::process::gateway::{Administration, Gateway};
+use crate::process::routing::deferred::DeferredRouter;
+use crate::process::routing::paths::PathRouter;
 use crate::process::{
     CoordinatorKeys, Exit, Port, Process, Ready, coordinator_routes, with_group_routes,
 };
-use crate::routing::deferred::DeferredRouter;
-use crate::routing::paths::PathRouter;
 
 /// Starts all parts, and runs until the metadata fails.
 pub async fn run(process: &Arc<Process>, platform: &Platform, peers: &FixedPeers) -> Result<Exit> {

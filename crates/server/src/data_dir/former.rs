@@ -8,7 +8,7 @@ use api::log_replica::{CURRENT_REPLICA_SET_FILE, PROVEN_REPLICA_SET_FILE, Replic
 use consensus::Identity;
 use domain::codec;
 
-use super::DataDir;
+use crate::data_dir::DataDir;
 
 impl DataDir {
     /// Returns whether the data directory `other` comes from a recovery of this one, and provably

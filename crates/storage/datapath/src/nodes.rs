@@ -21,7 +21,7 @@ use crate::stats::NodeStats;
 use crate::stripe::Codecs;
 
 /// Creates connections to nodes: a client for an address, or the node itself if it is in this
-/// process. The implementations for real nodes are in `server::disks`.
+/// process. The implementations for real nodes are in `server::process::data_nodes`.
 pub trait Connect: Send + Sync + 'static {
     /// Returns a store for `node`. Gateways call this again when the node has a new address, has
     /// restarted or was reformatted, or when the metadata was restored. Coordinators call it for

@@ -1,0 +1,21 @@
+//! Replaces the metadata of a store after a loss, a rollback or a regression.
+//!
+//! [`rebuild`] takes the new metadata from the disks or from a surviving coordinator, and `restore`
+//! from an upload. Both begin a new [`generation`], which the other servers then follow.
+
+mod carry_over;
+pub mod generation;
+pub mod next_metadata;
+mod phases;
+pub mod promise;
+pub mod proof;
+pub mod rebuild;
+pub mod regression;
+mod restore;
+pub mod restore_plan;
+pub mod routes;
+pub mod saved_changes;
+mod situation;
+mod start_time;
+mod switch;
+pub mod unsaved;

@@ -1,0 +1,504 @@
+//! Decides after each round of gossip what this server does about other generations of its store.
+//! The rules are in `membership::generations`.
+//!
+//! Each recovery or restore of the metadata starts a new *generation*. A server's *lineage* is its
+//! generation, the recoveries that led to it, and its decisions about other generations.
+//!
+//! A server that meets a later generation stops serving before it searches its log for changes that
+//! the later generation lacks. Otherwise it could acknowledge a new change after the search. The
+//! server stores its decisions in `server.toml`, so they need no majority.
+
+use std::collections::BTreeSet;
+
+use admin_api::recovery::Side;
+use admin_api::status::warning::{Step, Warning, WarningCode};
+use anyhow::Result;
+use domain::member::server_address;
+use futures_util::future::join_all;
+use membership::generation_rules::{self, AfterStop, Decisions, Reaction};
+use membership::generations::{Lineage, first_on_new_machines};
+use membership::gossip::{Gossip, Responses};
+
+use crate::config::Member;
+use crate::disks::mounts;
+use crate::peers::calls::{self, Request};
+use crate::process::Exit;
+use crate::recovery::next_metadata;
+use crate::start::state::State;
+
+/// Minimum uptime of a leader before its generation counts as serving clients. Old servers that
+/// return after a recovery can briefly form a majority before they meet the recovered server.
+const MIN_LEADER_UPTIME_SECONDS: u64 = 20;
+
+/// Updates the lineage that this server reports in gossip.
+pub fn refresh_lineage(state: &State) {
+    let decisions = state.server_file.lock().generations.clone();
+    let slots = state.at_start.mounts.iter().map(|mount| mount.slot);
+    let disk_headers: Vec<_> = slots
+        .filter_map(|slot| mounts::disk_header(state, slot))
+        .collect();
+    let group = state.process.group();
+    let known = state.network.gossiper.lineage();
+    let ancestry = match known.successions {
+        Some(_) => known,
+        None => read_ancestry(state).unwrap_or_default(),
+    };
+
+    let non_peer_servers = non_peer_servers(state);
+    // A server of a restore registers its disks before it gets the metadata.
+    let is_new = !state.network.address_book.own().has_cluster || decisions.chosen.is_some();
+    let mut report = state.network.gossiper.report.lock();
+    let before = report.lineage.take().unwrap_or_default();
+    let metadata_generation = group
+        .map(|group| group.key().generation)
+        .or(report.generation);
+    let disk_generation = disk_headers
+        .iter()
+        .map(|disk_header| disk_header.generation)
+        .max();
+    let generation = metadata_generation
+        .or(disk_generation.max(decisions.chosen))
+        .unwrap_or(0);
+    let disks = disk_headers
+        .iter()
+        .filter(|disk_header| disk_header.generation <= generation);
+    let rival = decisions
+        .rival_generation
+        .filter(|rival| metadata_generation.is_some_and(|own| own < *rival));
+    let others = non_peer_servers.iter().map(|(_, other)| Lineage::of(other));
+    let refusing = others.filter(|other| other.refused.contains(&generation));
+    report.lineage = Some(Lineage {
+        refused_by: refusing
+            .map(|other| other.generation)
+            .chain(before.refused_by)
+            .collect(),
+        generation,
+        has_metadata: metadata_generation.is_some(),
+        disks: disks.map(|disk_header| disk_header.incarnation).collect(),
+        successions: ancestry.successions,
+        first_on_new_machines: ancestry.first_on_new_machines,
+        refused: decisions.refused,
+        rival_generation: rival,
+        needs_choice: rival.is_some() && (decisions.was_serving || before.needs_choice),
+        awaits_restore: state.settings.awaits_restore && is_new && metadata_generation.is_none(),
+    });
+}
+
+/// Returns a lineage with only the recoveries and restores that have led to this metadata.
+/// Returns `None` while the tables cannot be read, and the next round of gossip tries again.
+fn read_ancestry(state: &State) -> Option<Lineage> {
+    let tables = state.process.group()?.stale_read().ok()?;
+    // The tables of a new member are empty until it has a snapshot.
+    let cluster = meta::query::cluster(&tables)
+        .ok()?
+        .filter(|row| row.cluster_id != 0)?;
+    let successions = meta::successions(&tables).ok()?;
+    let ancestors = meta::ancestors(&tables).ok()?;
+    Some(Lineage {
+        first_on_new_machines: first_on_new_machines(&successions, &ancestors, cluster.generation),
+        successions: Some(successions),
+        ..Lineage::default()
+    })
+}
+
+/// Decides whether to ignore, join or stop for the later generations that this server has met.
+/// Returns whether the server must restart.
+pub async fn react_to_later_generations(state: &State, responses: &Responses) -> Result<bool> {
+    refresh_lineage(state);
+    let own = state.network.gossiper.lineage();
+    let known = peers(state, responses)
+        .into_iter()
+        .flat_map(|peer| peer.refused);
+    refuse(state, known.filter(|refused| *refused > own.generation))?;
+
+    // A restore on new machines may be only a test, and in any case lacks the changes after its
+    // restore point. So this server neither stops for it nor joins it, unless the operator chooses
+    // that.
+    let mut later: Vec<_> = non_peer_servers(state)
+        .iter()
+        .map(|(_, other)| Lineage::of(other))
+        .filter(|other| other.is_after(&own))
+        .collect();
+    let restored = later
+        .iter()
+        .filter(|other| other.was_restored_on_new_machines_after(&own));
+    refuse(state, restored.map(|other| other.generation))?;
+
+    let own = state.network.gossiper.lineage();
+    let decisions = state.server_file.lock().generations.clone();
+    later.retain(|other| !own.refused.contains(&other.generation));
+    let is_chosen = |other: &&Lineage| decisions.chosen == Some(other.generation);
+    if let Some(chosen) = later.iter().find(is_chosen) {
+        return join(state, chosen.generation);
+    }
+
+    // Until the other server has opened its tables, it cannot say whether it was restored on new
+    // machines. It serves no clients until then either, so the decision to stop or join can wait
+    // for the next round.
+    let has_started = state.network.gossiper.report.lock().has_started;
+    if has_started || !own.has_metadata {
+        later.retain(|other| other.successions.is_some());
+    }
+    let latest = later.iter().map(|other| other.generation).max();
+    let Some(rival) = latest.or(own.rival_generation) else {
+        return Ok(false);
+    };
+    later.retain(|other| other.generation == rival);
+    let source_disks = later.iter().flat_map(|other| other.sources(own.generation));
+    let mut source_disks: BTreeSet<_> = source_disks.map(|disk| disk.to_string()).collect();
+    if own.rival_generation == Some(rival) {
+        source_disks.extend(decisions.rival_disks);
+    }
+
+    // A disk that is in both generations proves that the later generation runs on a copy of the
+    // store. Gossip again before checking that. An older response could come from the recovered
+    // server before its recovery, and would make its disks appear in both generations.
+    let peers = peers(state, &state.network.gossiper.round().await);
+    match generation_rules::react(&own, &peers, &source_disks) {
+        Reaction::Refuse => return refuse(state, [rival]).map(|()| false),
+        Reaction::Join => return join(state, rival),
+        Reaction::Wait => return Ok(false),
+        Reaction::Stop => {}
+    }
+
+    let was_serving =
+        is_serving(state, responses) || (own.rival_generation.is_some() && decisions.was_serving);
+    update_decisions(state, |decisions| {
+        // The operator may have refused this generation during the round of gossip.
+        if !decisions.refused.contains(&rival) {
+            decisions.rival_generation = Some(rival);
+            decisions.rival_disks = source_disks;
+            decisions.was_serving = was_serving;
+        }
+    })?;
+    if state.network.gossiper.report.lock().has_started {
+        tracing::warn!(
+            rival,
+            "the store was recovered on another server; stopping all changes"
+        );
+        return Ok(true);
+    }
+    join_or_ask(state, &later, &peers).await
+}
+
+/// Keeps a server stopped because of a later generation. Opens only the metadata, so that
+/// [`react_to_later_generations`] can search the log. Returns only if the metadata fails.
+pub async fn stay_stopped(state: &State, reason: &str) -> Result<Exit> {
+    state.waiting.set(reason);
+    let member = Member {
+        own: server_address(&state.name),
+        peers: Vec::new(),
+    };
+    let secret = Some(&state.keys.cluster);
+    state
+        .process
+        .open_metadata(&state.platform, Some(&member), secret)
+        .await?;
+    state.write_client_file(|_| {})?;
+    Ok(state.process.until_failed().await)
+}
+
+/// Returns the generation of one side of the choice for which a server waits, or why there is none.
+///
+/// A store that only ignores a drill waits for nothing. To join that drill, the operator must give
+/// its number, so that a command from an earlier incident cannot roll the store back.
+pub fn generation_of_side(state: &State, side: Side) -> Result<u64, &'static str> {
+    let pair = |lineage: Lineage| Some((lineage.generation, lineage.rival_generation?));
+    let pairs: BTreeSet<_> = match pair(state.network.gossiper.lineage()) {
+        Some(own) => BTreeSet::from([own]),
+        None => non_peer_servers(state)
+            .iter()
+            .filter_map(|(_, other)| pair(Lineage::of(other)))
+            .collect(),
+    };
+    match (Vec::from_iter(pairs).as_slice(), side) {
+        ([(original, _)], Side::Original) => Ok(*original),
+        ([(_, recovered)], Side::Recovered) => Ok(*recovered),
+        ([], _) => Err("no responding server is waiting for a choice; see `kvfs status`"),
+        _ => Err("several choices are open, so run this on a server that is waiting for one"),
+    }
+}
+
+/// Sends the generation that an operator has chosen to this server, its peers, and all servers that
+/// wait for a choice. Returns the names of the servers that have acted on it, or `None` if the
+/// generation is unknown.
+pub async fn choose_everywhere(state: &State, generation: u64) -> Option<BTreeSet<String>> {
+    let mut servers = non_peer_servers(state);
+    let is_known = servers
+        .iter()
+        .any(|(_, other)| Lineage::of(other).generation == generation);
+    // Among the servers of other generations, tell only those that have stopped to wait for a
+    // choice. A command that is run on a recovered copy must not affect the real store, which is
+    // still serving.
+    servers.retain(|(_, other)| Lineage::of(other).rival_generation.is_some());
+    let own = state.network.gossiper.lineage();
+    if !is_known && own.generation != generation && own.rival_generation != Some(generation) {
+        return None;
+    }
+    servers.push((
+        server_address(&state.name),
+        state.network.gossiper.message(),
+    ));
+    Some(send_choice(state, servers, generation).await)
+}
+
+/// Tells the peers and the additional `servers` to join `generation` or to stay in it. Returns the
+/// names of the servers that have acted on the call. A server that misses the call later asks the
+/// operator, if joining would lose changes.
+pub async fn send_choice(
+    state: &State,
+    mut servers: Vec<(String, Gossip)>,
+    generation: u64,
+) -> BTreeSet<String> {
+    for (address, response) in state.network.responses.get() {
+        let peer = response.ok().filter(|peer| peer.profile.name != state.name);
+        servers.extend(peer.map(|peer| (address, peer)));
+    }
+    let calls_to_servers = servers.into_iter().map(|(address, server)| async move {
+        let call = calls::send_to(
+            state,
+            &address,
+            server.profile.run,
+            Request::Choose(generation),
+        );
+        let response = tokio::time::timeout(calls::SHORT_TIMEOUT, call).await;
+        matches!(response, Ok(Ok(true))).then_some(server.profile.name)
+    });
+    join_all(calls_to_servers)
+        .await
+        .into_iter()
+        .flatten()
+        .collect()
+}
+
+/// Records the generation that an operator has chosen. Returns whether the choice applies to this
+/// server.
+pub fn choose(state: &State, generation: u64) -> Result<bool> {
+    let own = state.network.gossiper.lineage();
+    if generation > own.generation {
+        update_decisions(state, |decisions| {
+            decisions.refused.remove(&generation);
+            decisions.chosen = Some(generation);
+        })?;
+        return Ok(true);
+    }
+    let promise = state.network.gossiper.report.lock().stopped_for.clone();
+    if let Some(promise) = promise.filter(|_| generation == own.generation) {
+        // A restoring server that responds may still commit, and relies on the promise.
+        if state.reports().contains_key(&promise.server) {
+            return Ok(false);
+        }
+        update_decisions(state, |decisions| {
+            decisions.promise = None;
+            decisions.chosen.take_if(|chosen| *chosen > generation);
+            decisions.refuse([promise.generation]);
+        })?;
+        return Ok(true);
+    }
+    let Some(rival) = own
+        .rival_generation
+        .filter(|_| generation == own.generation)
+    else {
+        return Ok(false);
+    };
+    update_decisions(state, |decisions| decisions.chosen = None)?;
+    refuse(state, [rival])?;
+    Ok(true)
+}
+
+/// Returns the warning about a server of another generation, or `None` if that server is about to
+/// join this generation.
+pub fn warning(state: &State, own: &Lineage, address: &str, other: &Gossip) -> Option<Warning> {
+    let server = format!("the server {} at {address}", other.profile.name);
+    let other = Lineage::of(other);
+    let is_ignored = own.refused.contains(&other.generation);
+    let (problem, step) = if other.is_waiting() {
+        (
+            format!("{server} waits for a restore, and is ignored"),
+            Step::by_hand(
+                "if that server is not meant for a drill, start it without KVFS_AWAIT_RESTORE, so \
+                 that it joins this store",
+            ),
+        )
+    } else if is_ignored && other.was_restored_on_new_machines_after(own) {
+        (
+            format!("{server} was restored from a backup of this store, and is ignored"),
+            Step::by_hand(format!(
+                "after a drill, stop the server at {address}. If the restored store has replaced \
+                 this one, copy out the objects that it lacks, and then run \
+                 `kvfs cluster choose {}` here, which gives up all changes after the restore point",
+                other.generation
+            )),
+        )
+    } else if is_ignored {
+        (
+            format!("{server} has recovered a copy of this store, and is ignored"),
+            Step::by_hand(format!(
+                "stop the server at {address}. To use that machine in this store, first erase its \
+                 data directory and its disks"
+            )),
+        )
+    } else if other.refused.contains(&own.generation) {
+        (
+            format!("{server} continues the store from before the recovery, and ignores this one"),
+            Step::by_hand(format!(
+                "after a drill, stop this store. Otherwise run `kvfs cluster choose {}` on that \
+                 server, which gives up its changes",
+                own.generation
+            )),
+        )
+    } else {
+        (
+            format!("{server} has stopped, and may have changes that the recovery lacks"),
+            choice(state, &other)?,
+        )
+    };
+    Some(Warning::new(WarningCode::ServerConflict, address, problem).then(step))
+}
+
+/// Returns the next step to show to the operator, if the server with the lineage `stopped` is
+/// waiting for a choice between generations.
+pub fn choice(state: &State, stopped: &Lineage) -> Option<Step> {
+    let rival = stopped.rival_generation?;
+    let mut servers = vec![state.network.gossiper.message()];
+    servers.extend(state.network.responses.get().into_values().flatten());
+    servers.extend(non_peer_servers(state).into_iter().map(|(_, other)| other));
+    let names_in = |generation| {
+        let members = servers
+            .iter()
+            .filter(|server| Lineage::of(server).generation == generation);
+        let names: BTreeSet<_> = members.map(|server| server.profile.name.clone()).collect();
+        Vec::from_iter(names)
+    };
+    stopped.choice(&names_in(stopped.generation), &names_in(rival))
+}
+
+/// Continues [`react_to_later_generations`] on a server that has stopped for the generation of the
+/// `later` servers.
+async fn join_or_ask(state: &State, later: &[Lineage], peers: &[Lineage]) -> Result<bool> {
+    refresh_lineage(state);
+    let own = state.network.gossiper.lineage();
+    let (Some(group), Some(rival)) = (state.process.group(), own.rival_generation) else {
+        return Ok(false);
+    };
+    let was_serving = state.server_file.lock().generations.was_serving;
+    match generation_rules::after_stop(&own, was_serving, peers, later) {
+        AfterStop::Ask => {}
+        AfterStop::Wait => return Ok(false),
+        AfterStop::JoinIfUnchanged { cutoff_ms } => {
+            // Changes before the cutoff were either recovered or accepted as lost. If the recovery
+            // has recorded no cutoff, use the time of the restore.
+            let cutoff_ms = cutoff_ms.unwrap_or(consensus::restored_at_ms(rival));
+            // Join only if the log shows no later change. An unreadable log does not prove that.
+            if let Ok(false) = recovery::changes::has_changed_after(&group, cutoff_ms).await {
+                return join(state, rival);
+            }
+        }
+    }
+    state
+        .network
+        .gossiper
+        .report
+        .lock()
+        .lineage
+        .get_or_insert_default()
+        .needs_choice = true;
+    Ok(false)
+}
+
+/// Decides to join `generation`. Returns whether the server must restart to move its old metadata
+/// aside.
+pub fn join(state: &State, generation: u64) -> Result<bool> {
+    tracing::warn!(
+        generation,
+        "the store was recovered on another server; joining it again"
+    );
+    update_decisions(state, |decisions| decisions.chosen = Some(generation))?;
+    let has_metadata = state.network.gossiper.lineage().has_metadata;
+    if has_metadata {
+        next_metadata::prepare(&state.data_dir, None)?;
+    }
+    Ok(has_metadata)
+}
+
+fn refuse(state: &State, generations: impl IntoIterator<Item = u64>) -> Result<()> {
+    let was_stopped = state.network.gossiper.lineage().rival_generation.is_some();
+    update_decisions(state, |decisions| decisions.refuse(generations))?;
+    if was_stopped && state.network.gossiper.lineage().rival_generation.is_none() {
+        state.restart.cancel();
+    }
+    Ok(())
+}
+
+/// Changes the decisions about generations durably. A new server has no `server.toml` yet, and
+/// saves them once it has found its cluster.
+fn update_decisions(state: &State, change: impl FnOnce(&mut Decisions)) -> Result<()> {
+    let mut has_changed = false;
+    state.with_server_file(|server_file| {
+        let before = server_file.generations.clone();
+        change(&mut server_file.generations);
+        has_changed = server_file.generations != before;
+        debug_assert!(
+            is_stopped_for_refused(&before) || !is_stopped_for_refused(&server_file.generations),
+            "a server never stops for a generation that it ignores"
+        );
+        if server_file.generations.refused != before.refused {
+            tracing::warn!(generations = ?server_file.generations.refused,
+                "ignoring servers that run a recovered copy of this store; `kvfs status` names \
+                 them");
+        }
+        if has_changed && state.data_dir.exists(&state.data_dir.server_file()) {
+            server_file.save(&state.data_dir)?;
+        }
+        Ok(())
+    })?;
+    if has_changed {
+        refresh_lineage(state);
+    }
+    Ok(())
+}
+
+/// Returns whether the generation for which the server has stopped is one that it ignores.
+fn is_stopped_for_refused(decisions: &Decisions) -> bool {
+    decisions
+        .rival_generation
+        .is_some_and(|rival| decisions.refused.contains(&rival))
+}
+
+/// Returns whether this generation has a ready leader, and so may be serving clients. A store that
+/// really needed a recovery has no such leader.
+fn is_serving(state: &State, responses: &Responses) -> bool {
+    let own = state.network.gossiper.message();
+    let generation = Lineage::of(&own).generation;
+    let all = responses.values().flatten().chain([&own]);
+    all.filter(|server| Lineage::of(server).generation == generation)
+        .filter_map(|server| server.report.as_ref())
+        .any(|report| {
+            report.leads
+                && report.unready.is_none()
+                && report.uptime_seconds >= MIN_LEADER_UPTIME_SECONDS
+        })
+}
+
+/// Returns the addresses and messages of the servers that belong to this cluster, but that gossip
+/// does not treat as peers, such as those of another generation.
+pub fn non_peer_servers(state: &State) -> Vec<(String, Gossip)> {
+    let own = state.network.address_book.own();
+    let mut strangers = state.network.gossiper.strangers();
+    strangers.retain(|(_, other)| !other.profile.is_foreign_to(&own));
+    strangers
+}
+
+/// Returns the lineages of the other servers of this generation that have responded. An empty
+/// server has no generation yet, and gets the lineages of all servers.
+fn peers(state: &State, responses: &Responses) -> Vec<Lineage> {
+    let own = state.network.gossiper.lineage().generation;
+    let others = responses
+        .values()
+        .flatten()
+        .filter(|other| other.profile.name != state.name);
+    others
+        .map(Lineage::of)
+        .filter(|other| own == 0 || other.generation == own)
+        .collect()
+}

@@ -1,0 +1,134 @@
+//! A server's part in a restore that another server runs. It *promises* to serve nothing until it
+//! knows the outcome, and then joins the restored store or continues as before.
+//! [`membership::restore_rules`] has the protocol.
+//!
+//! Each change of a promise takes effect by a restart. So a process either may serve clients, or is
+//! stopped for one promise from its beginning to its end.
+
+use admin_api::status::warning::Step;
+use anyhow::{Result, ensure};
+use membership::generations::Promise;
+use membership::gossip::Responses;
+use membership::restore_rules::PromiseOutcome;
+
+use crate::recovery::generation;
+use crate::start::state::State;
+
+/// Stores a promise, and restarts the server. Can be repeated.
+pub fn store_and_restart(state: &State, promise: Promise) -> Result<()> {
+    // Of two servers that restore at the same time, each needs the other's promise. So this
+    // refusal keeps them from beginning two generations.
+    ensure!(
+        state.network.gossiper.report.lock().switching.is_none(),
+        "{} runs another restore",
+        state.name
+    );
+    ensure!(
+        promise.blocks_serving(state.network.gossiper.lineage().generation),
+        "{} has a later generation of the metadata",
+        state.name
+    );
+    if promise_at_start(state).as_ref() == Some(&promise) {
+        return Ok(());
+    }
+
+    tracing::warn!(
+        server = promise.server,
+        "this server stops serving, because another server restores a backup"
+    );
+    save_cluster_addresses(state)?;
+    state.change_server_file(|server_file| server_file.generations.promise = Some(promise))?;
+    state.restart.cancel();
+    Ok(())
+}
+
+/// Saves what a new server needs to find the other servers of a restore after a restart.
+pub fn save_cluster_addresses(state: &State) -> Result<()> {
+    state.persist_identity()?;
+    let addresses = state.network.address_book.addresses();
+    state.change_server_file(|server_file| server_file.servers = addresses)
+}
+
+/// Returns the promise in `server.toml`, if it still binds this server.
+pub fn binding_promise(state: &State) -> Option<Promise> {
+    let generation = state.network.gossiper.lineage().generation;
+    let stored = state.server_file.lock().generations.promise.clone();
+    stored.filter(|promise| promise.blocks_serving(generation))
+}
+
+/// Returns the promise because of which this process has never served clients.
+pub fn promise_at_start(state: &State) -> Option<Promise> {
+    state.network.gossiper.report.lock().stopped_for.clone()
+}
+
+/// Acts on the outcome of the restore after a round of gossip. Returns whether the server must
+/// restart.
+pub fn apply_outcome(state: &State, responses: &Responses) -> Result<bool> {
+    let Some(promise) = promise_at_start(state) else {
+        return Ok(false);
+    };
+    if binding_promise(state).as_ref() != Some(&promise) {
+        return Ok(true);
+    }
+
+    // A server that is not a peer can prove only a commit. Its message may come from a check that
+    // the restoring server makes early in its start, which says nothing about its metadata.
+    let non_peers = generation::non_peer_servers(state).into_iter();
+    let mut messages = Vec::from_iter(non_peers.map(|(_, message)| message));
+    messages.retain(|message| {
+        promise.outcome(std::slice::from_ref(message)) == PromiseOutcome::Committed
+    });
+    messages.extend(responses.values().flatten().cloned());
+    match promise.outcome(&messages) {
+        PromiseOutcome::Unknown => return Ok(false),
+        PromiseOutcome::Committed => {
+            generation::join(state, promise.generation)?;
+        }
+        PromiseOutcome::Aborted => {
+            tracing::warn!("the restore was given up, so this server continues as before");
+            state.change_server_file(|server_file| {
+                // Another restore may have replaced the promise meanwhile.
+                let stored = &mut server_file.generations.promise;
+                stored.take_if(|stored| *stored == promise);
+            })?;
+        }
+    }
+    Ok(true)
+}
+
+/// Returns the operator's next step, if this server waits for a restore or is stopped for one.
+pub fn next_step(state: &State) -> Option<Step> {
+    let lineage = state.network.gossiper.lineage();
+    let Some(Promise { server, .. }) = promise_at_start(state) else {
+        return lineage.is_waiting().then(|| {
+            Step::by_hand(
+                "start all new servers, and run `kvfs cluster recover --from TARGET` on one of \
+                 them. To create a new store or to join a running one instead, start this server \
+                 without KVFS_AWAIT_RESTORE",
+            )
+        });
+    };
+    if state.reports().contains_key(&server) {
+        return None;
+    }
+    Some(Step::by_hand(format!(
+        "start {server}, because only that server knows whether the restore has taken effect. If \
+         it is gone for good, repeat `kvfs cluster recover --from TARGET` with `--lost {server}`, \
+         or give the restore up with `kvfs cluster choose {}`",
+        lineage.generation
+    )))
+}
+
+/// Fails if a restore excludes a recovery from the disks.
+pub fn ensure_no_restore(state: &State) -> Result<()> {
+    ensure!(
+        !state.network.gossiper.lineage().is_waiting(),
+        "this server is empty, and waits for a restore: name the backup with --from"
+    );
+    let is_switching = state.network.gossiper.report.lock().switching.is_some();
+    ensure!(
+        !is_switching && binding_promise(state).is_none(),
+        "the servers are switching to a restored backup; `kvfs status` has the next step"
+    );
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! Serves the routes of [`admin_api::recovery::restore`]. They work from the beginning of a start, and never pass
+//! through the gateway, which would accept an access key in place of the admin token.
+
+use std::sync::Arc;
+
+use admin::{Routine, Subject};
+use admin_api::AdminError;
+use admin_api::endpoints::Route;
+use admin_api::recovery::restore::{
+    CHALLENGE, DESCRIBE, RESTORE, RESUME, RestoreOptions, RestoreRequest, Resume, UPLOAD,
+};
+use api::routes::CallerName;
+use axum::Router;
+use axum::body::Bytes;
+use axum::response::Response;
+use bootstrap::admin_router::{Routes, render};
+use domain::feed::sites::RollbackChoice;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::process::routing::paths::PathRouter;
+use crate::recovery::restore::RestoreService;
+use crate::recovery::situation;
+use crate::start::state::State;
+
+type SharedService = Arc<RestoreService>;
+
+/// Adds the routes to the router of the S3 port. `with_audit_log` adds the audit log to a router.
+pub fn add(
+    router: PathRouter,
+    state: &Arc<State>,
+    with_audit_log: &dyn Fn(Router) -> Router,
+) -> PathRouter {
+    let routes = Routes::<SharedService>::default()
+        .raw(&CHALLENGE, |restore: SharedService, _, _| async move {
+            let state = &restore.state;
+            let challenge = state.secret_proofs.challenge(&*state.platform.entropy);
+            respond(Ok(challenge), None)
+        })
+        .raw(
+            &RESUME,
+            |restore: SharedService, _, body: Bytes| async move {
+                let leader = restore.state.leader.admin();
+                let subject = parse::<Resume>(&body).ok().map(subject_of_resume);
+                let resumed = async { ::recovery::resume(&leader, parse(&body)?).await }.await;
+                respond(resumed, subject)
+            },
+        );
+    let routes = add_route_with_secret_proof(routes, &DESCRIBE, |restore, body| async move {
+        let options: RestoreOptions = parse(&body)?;
+        let situation = situation::describe(&restore.state, &options).await;
+        Ok(respond(situation, None))
+    });
+    let routes = add_route_with_secret_proof(routes, &RESTORE, |restore, body| async move {
+        let request: RestoreRequest = parse(&body)?;
+        let subject = restore.audit_subject(&request);
+        Ok(respond(restore.step(request).await, subject))
+    });
+    let routes = add_route_with_secret_proof(routes, &UPLOAD, |restore, body| async move {
+        let ((job, offset), bytes) = admin_api::recovery::offsite::decode::<(String, u64)>(&body)?;
+        Ok(respond(restore.upload(&job, offset, bytes).await, None))
+    });
+
+    let paths = routes.paths();
+    let restore = Arc::new(RestoreService::new(state.clone()));
+    let restore_router = routes
+        .bind(move |_| restore.clone())
+        .guard((&state.keys.admin).into());
+    let restore_router = with_audit_log(restore_router);
+    let add = |router: PathRouter, path| router.with(path, restore_router.clone());
+    paths.into_iter().fold(router, add)
+}
+
+/// Serves a route whose handler runs only for a request that proves the cluster secret.
+fn add_route_with_secret_proof<F>(
+    routes: Routes<SharedService>,
+    route: &'static Route,
+    handler: fn(SharedService, Bytes) -> F,
+) -> Routes<SharedService>
+where
+    F: Future<Output = Result<Response, AdminError>> + Send + 'static,
+{
+    routes.raw(
+        route,
+        move |restore: SharedService, query: String, body: Bytes| async move {
+            if let Err(error) = restore.state.secret_proofs.verify(route, &query, &body) {
+                return respond::<()>(Err(error), None);
+            }
+            let handled = handler(restore, body).await;
+            handled.unwrap_or_else(|error| respond::<()>(Err(error), None))
+        },
+    )
+}
+
+/// Returns a response with its entry for the audit log. `subject` says what the request changes.
+/// A request without one only prepares or follows a restore, and is recorded only if it fails.
+fn respond<T: Serialize>(result: Result<T, AdminError>, subject: Option<String>) -> Response {
+    let is_ok = result.is_ok();
+    let mut response = render(result);
+    let extensions = response.extensions_mut();
+    extensions.insert(CallerName::admin_token());
+    if let Some(subject) = subject {
+        extensions.insert(Subject(subject));
+    } else if is_ok {
+        extensions.insert(Routine);
+    }
+    response
+}
+
+fn subject_of_resume(request: Resume) -> String {
+    let choice = match request.choice {
+        Some(RollbackChoice::Keep) => ", keep-rollback",
+        Some(_) => ", catch-up",
+        None => "",
+    };
+    let force = if request.force { ", force" } else { "" };
+    format!("resume{choice}{force}")
+}
+
+fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, AdminError> {
+    serde_json::from_slice(body)
+        .map_err(|error| AdminError::Invalid(format!("invalid request: {error}")))
+}

@@ -1,0 +1,253 @@
+//! The files in which a server saves the changes that the cluster has lost in a *regression*, when
+//! another server was set back to an old copy of itself.
+//!
+//! While such a file exists, the status warns, deletes are on hold, and `kvfs cluster recover`
+//! offers its content as the earlier history. Once a recovery has brought the changes back or has
+//! given them up, the server renames the file. It never deletes one.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use admin_api::status::warning::{Step, Warning, WarningCode};
+use anyhow::{Context, Result};
+use async_trait::async_trait;
+use consensus::LOST_CHANGES_FILE;
+use consensus::snapshot::{Header, Reader};
+use domain::member::server_of;
+use membership::{LogEnd, Report, gossip};
+use platform::workers::blocking;
+use recovery::histories::{SavedChanges, SavedChangesReader};
+use recovery::settled_changes;
+
+use crate::data_dir::DataDir;
+use crate::peers::calls::{self, Request};
+use crate::start::state::State;
+
+/// The name of the file after a recovery has dealt with it.
+const SETTLED_CHANGES: &str = "settled-changes.kvfs";
+
+/// The bytes at the start of a file that contain its header, even with hundreds of members.
+const HEADER_BYTES: u64 = 64 << 10;
+
+/// Maximum length of the part of a file that one call returns.
+const PART_BYTES: u64 = 512 << 10;
+
+/// Maximum number of gossip rounds for which [`give_up`] waits. A server rejoins after five.
+const MAX_ROUNDS: usize = 30;
+
+/// Returns the backup files in which excluded coordinators of this server have saved the changes
+/// that the regression has lost.
+pub fn of_former_coordinators(data_dir: &DataDir) -> Vec<PathBuf> {
+    // A new server has no data directory yet.
+    let names = data_dir
+        .disk
+        .list(&data_dir.path)
+        .unwrap_or_default()
+        .into_iter();
+    names
+        .filter(|name| name.starts_with("meta.before-"))
+        .map(|name| data_dir.path.join(name).join(LOST_CHANGES_FILE))
+        .filter(|path| data_dir.disk.exists(path))
+        .collect()
+}
+
+/// Returns the last log entry of each file whose header can be read.
+pub fn last_entries(state: &State) -> Vec<LogEnd> {
+    let paths = paths(state);
+    let ends = paths.iter().filter_map(|path| end_of(state, path));
+    ends.collect()
+}
+
+/// Returns a warning for each file.
+pub fn warnings(state: &State) -> Vec<Warning> {
+    let warning = |path: PathBuf| {
+        let header = header_of(state, &path);
+        let was_only_voter = header
+            .as_ref()
+            .is_some_and(|header| was_only_voter(state, header));
+        let problem = if was_only_voter {
+            format!(
+                "{} was rolled back to a copy in which it was the only voter, and may have \
+                 accepted changes alone, which the cluster lacks",
+                state.name
+            )
+        } else {
+            "the cluster has lost acknowledged changes, because a server was rolled back to an \
+             old copy"
+                .into()
+        };
+        let saved = format!(
+            "{} has saved these changes in {}",
+            state.name,
+            path.display()
+        );
+        let step = if header.is_none() {
+            Step::by_hand(format!(
+                "{saved}, but cannot read that file. Check its disk and its permissions. To give \
+                 the changes up for good, move the file away"
+            ))
+        } else if was_only_voter {
+            Step::run(
+                format!(
+                    "{saved}. Do not choose that history, because it sets the whole store back. \
+                     Upload the objects that you still need, and then end this warning with `kvfs \
+                     cluster recover --history current`. To list the objects, run"
+                ),
+                "kvfs cluster recover --dry-run",
+            )
+        } else {
+            Step::run(
+                format!(
+                    "{saved}. To bring them back, or to see both histories if you have to choose \
+                     one, run"
+                ),
+                "kvfs cluster recover",
+            )
+        };
+        Warning::new(WarningCode::ChangesLost, &state.name, problem).then(step)
+    };
+    paths(state).into_iter().map(warning).collect()
+}
+
+/// Returns whether this server was the only voter in the saved metadata with this header.
+fn was_only_voter(state: &State, header: &Header) -> bool {
+    let mut voters = header.members().into_iter().filter(|(.., votes)| *votes);
+    let is_own = |address: &str| server_of(address) == Some(&state.name);
+    matches!((voters.next(), voters.next()), (Some((_, address, _)), None) if is_own(&address))
+}
+
+/// Returns whether this server's coordinator has left the group, because it has lost changes.
+pub fn has_diverged(state: &State) -> bool {
+    state
+        .leader
+        .local_coordinator()
+        .is_some_and(|own| own.group().has_saved_lost_changes())
+}
+
+/// Returns whether this server's coordinator has lost changes, and the operator has accepted their
+/// loss, so that their file is gone.
+pub fn has_given_up(state: &State) -> bool {
+    has_diverged(state)
+        && !state
+            .data_dir
+            .exists(&state.data_dir.meta().join(LOST_CHANGES_FILE))
+}
+
+/// Returns whether the metadata of this server shows that a recovery has dealt with the saved
+/// changes that end at `end`. Tables that cannot be read show nothing.
+pub fn is_settled(state: &State, end: LogEnd) -> bool {
+    let Some(Ok(tables)) = state
+        .leader
+        .local_coordinator()
+        .map(|own| own.group().stale_read())
+    else {
+        return false;
+    };
+    settled_changes::contains(&tables, end).unwrap_or(false)
+}
+
+/// Renames the files whose last entry `is_done` accepts, which ends their warnings.
+pub fn rename_settled(state: &State, is_done: impl Fn(LogEnd) -> bool) -> Result<()> {
+    let disk = &state.data_dir.disk;
+    for path in paths(state) {
+        if !end_of(state, &path).is_some_and(&is_done) {
+            continue;
+        }
+        let settled = path.with_file_name(SETTLED_CHANGES);
+        blocking(|| {
+            disk.rename(&path, &settled)?;
+            disk.sync_dir(path.parent().unwrap_or(&path))
+        })
+        .with_context(|| format!("renaming {}", path.display()))?;
+        tracing::warn!(path = %settled.display(),
+            "a recovery has brought the saved changes back or has given them up, so their file was \
+             renamed");
+    }
+    Ok(())
+}
+
+/// Returns a part of the file that ends at `end`, in hexadecimal.
+pub fn read_part(state: &State, end: LogEnd, offset: u64) -> Result<String> {
+    let path = paths(state)
+        .into_iter()
+        .find(|path| end_of(state, path) == Some(end))
+        .context("the file with the saved changes is gone")?;
+    let bytes = read_at(state, &path, offset, PART_BYTES)
+        .with_context(|| format!("reading {}", path.display()))?;
+    Ok(domain::id::hex(&bytes))
+}
+
+/// Tells the servers to give up these saved changes, and waits until their reports show that.
+/// Otherwise the leader would put deletes on hold again after the recovery has allowed them.
+pub async fn give_up(state: &State, files: &[SavedChanges]) -> Result<()> {
+    for file in files {
+        let request = Request::GiveUpSavedChanges(file.end);
+        calls::send::<()>(state, &file.server, request).await?;
+    }
+    let is_done = |report: &Report| report.saved_changes.is_empty() && !report.has_diverged;
+    for _ in 0..MAX_ROUNDS {
+        if files.is_empty() || state.reports().values().all(is_done) {
+            break;
+        }
+        tokio::time::sleep(gossip::EVERY).await;
+    }
+    Ok(())
+}
+
+#[async_trait]
+impl SavedChangesReader for State {
+    async fn read_saved_changes(
+        &self,
+        file: &SavedChanges,
+        offset: u64,
+    ) -> Result<Vec<u8>, String> {
+        let request = Request::ReadSavedChanges(file.end, offset);
+        let text = calls::send::<String>(self, &file.server, request).await;
+        let text = text.map_err(|error| format!("{error:#}"))?;
+        let mut bytes = vec![0; text.len() / 2];
+        if domain::id::unhex(&text, &mut bytes) {
+            Ok(bytes)
+        } else {
+            Err("its response is not hexadecimal".into())
+        }
+    }
+}
+
+fn paths(state: &State) -> Vec<PathBuf> {
+    // A coordinator that was not replaced yet still has its file in `meta`.
+    let own = has_diverged(state).then(|| state.data_dir.meta().join(LOST_CHANGES_FILE));
+    let former = state.at_start.lost_changes.iter().cloned();
+    former
+        .chain(own)
+        .filter(|path| state.data_dir.exists(path))
+        .collect()
+}
+
+/// Returns the last log entry of a file, or `None` if its header cannot be read.
+fn end_of(state: &State, path: &Path) -> Option<LogEnd> {
+    header_of(state, path).map(|header| LogEnd {
+        generation: header.generation,
+        term: header.term(),
+        index: header.index(),
+    })
+}
+
+fn header_of(state: &State, path: &Path) -> Option<Header> {
+    let bytes = read_at(state, path, 0, HEADER_BYTES).ok()?;
+    let mut reader = Reader::new();
+    // Damage after the header does not matter here. A recovery verifies the whole file.
+    reader.push(&bytes, &mut |_| Ok(())).ok();
+    reader.header().cloned()
+}
+
+fn read_at(state: &State, path: &Path, offset: u64, max_bytes: u64) -> io::Result<Vec<u8>> {
+    blocking(|| {
+        let file = state.data_dir.disk.open_read_only(path)?;
+        let length = file.len()?.saturating_sub(offset).min(max_bytes);
+        let mut bytes = vec![0; length as usize];
+        if length > 0 {
+            file.read_at(&mut bytes, offset)?;
+        }
+        Ok(bytes)
+    })
+}

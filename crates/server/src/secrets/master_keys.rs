@@ -1,0 +1,143 @@
+//! Compares the master keys of this server with those of the other servers, and with the metadata.
+//! A master key encrypts the KMS keys of server-side encryption.
+
+use admin_api::status::warning::{Step, Warning, WarningCode};
+use anyhow::Result;
+use domain::config::{Config, Value};
+use membership::master_keys::{has_more, lacks_first};
+use membership::secret::fingerprint;
+use membership::trust::derive;
+use meta::Tables;
+use objects::encryption::{Keyring, MasterKeys, PeerKeys, Version};
+
+use crate::peers::calls;
+use crate::start::state::State;
+
+/// Returns the fingerprints of this server's master keys, or `None` until the keys are loaded. Each
+/// fingerprint is a keyed hash that uses the cluster secret.
+pub fn fingerprints(state: &State) -> Option<Vec<String>> {
+    let of_key = |key| {
+        let purpose = format!("master key {}", domain::id::hex(key));
+        fingerprint(&derive(&state.keys.cluster, &purpose))
+    };
+    Some(current(state)?.all().map(of_key).collect())
+}
+
+/// Tells the object service which servers have different master keys. For a server that is down,
+/// the keys that it last reported are used.
+pub fn compare(state: &State) {
+    let roster = state.roster();
+    let expected = state.network.gossiper.report.lock().expects.clone();
+    let mut known = state.network.known_master_keys.lock();
+    known.retain(|name, _| expected.contains(name) && !roster.up.contains_key(name));
+    for (name, peer) in roster
+        .up
+        .into_iter()
+        .filter(|(name, _)| expected.contains(name))
+    {
+        known.extend(peer.report.master_keys.map(|keys| (name, keys)));
+    }
+    drop(known);
+    if let Some(objects) = state.process.objects.get() {
+        objects.set_peer_keys(differences(state));
+    }
+}
+
+/// Returns the next step for the operator if this server cannot decrypt a KMS key.
+pub fn remedy(state: &State) -> Option<Step> {
+    versions(state, Version::lacks_master_key).first()?;
+    let name = &state.name;
+    Some(match differences(state).has_more {
+        Some(other) => Step::by_hand(format!("restart {name} with the master keys of {other}")),
+        None => Step::give_up(
+            format!(
+                "restart {name} with the master key. If that is lost for good, and so are the \
+                 encrypted objects, run"
+            ),
+            "kvfs kms give-up",
+        ),
+    })
+}
+
+/// Returns warnings about master keys that differ between servers, and about master keys that an
+/// operator has declared lost.
+pub fn warnings(state: &State) -> Vec<Warning> {
+    let name = &state.name;
+    let differs = differences(state).lacks_first.map(|other| {
+        let problem = format!(
+            "{other} lacks the master key of {name}, so it could not read objects that are \
+             encrypted with that key"
+        );
+        let step = Step::by_hand(
+            "give all servers one file with the keys of both, and restart them one at a time",
+        );
+        Warning::new(WarningCode::MasterKeyDiffers, other, problem).then(step)
+    });
+    let lost = versions(state, Version::is_given_up);
+    let lost = lost.first().map(|first| {
+        let text = format!(
+            "{name} cannot read the objects of {} key versions, such as {first}: their master key \
+             was given up. If you find it, add it to the master key file",
+            lost.len()
+        );
+        Warning::new(WarningCode::KeyLost, name, text)
+    });
+    differs.into_iter().chain(lost).collect()
+}
+
+/// Returns the versions of KMS keys in `tables` whose master key this server lacks. Returns none
+/// while the key service (such as Vault) fails, because an outage does not prove that a key is
+/// lost.
+pub async fn missing_in(state: &State, tables: &(dyn Tables + Sync)) -> Result<Vec<String>> {
+    let masters = match (current(state), &state.process.config.secrets.key_service) {
+        (None, Some(service)) => {
+            match tokio::time::timeout(calls::SHORT_TIMEOUT, service.master_keys()).await {
+                Ok(Ok(keys)) => keys,
+                _ => return Ok(Vec::new()),
+            }
+        }
+        (keys, _) => keys.cloned().unwrap_or_default(),
+    };
+    let rows = meta::query::plain_config(tables)?
+        .into_iter()
+        .map(|(path, row)| {
+            let value = Value {
+                document: row.value.document,
+                secret: None,
+            };
+            (path, row.created_ms, value)
+        });
+    let config = Config {
+        revision: 0,
+        rows: rows.collect(),
+    };
+    Ok(Keyring::open(config, &masters).versions_where(Version::lacks_master_key))
+}
+
+fn current(state: &State) -> Option<&MasterKeys> {
+    let config = &state.process.config;
+    let settings = match state.process.objects.get() {
+        Some(objects) => objects.settings(),
+        None if config.secrets.key_service.is_some() => return None,
+        None => config.objects.as_ref()?,
+    };
+    Some(&settings.keys.as_ref()?.master_keys)
+}
+
+fn versions(state: &State, holds: fn(&Version) -> bool) -> Vec<String> {
+    let keyring = state
+        .process
+        .objects
+        .get()
+        .and_then(|objects| objects.known_keyring());
+    keyring.map_or(Vec::new(), |keyring| keyring.versions_where(holds))
+}
+
+fn differences(state: &State) -> PeerKeys {
+    let own = fingerprints(state).unwrap_or_default();
+    let known = state.network.known_master_keys.lock();
+    PeerKeys {
+        lacks_first: lacks_first(&own, &known).cloned(),
+        has_more: has_more(&own, &known).cloned(),
+    }
+}

@@ -1,0 +1,639 @@
+//! The start of a server: it listens, finds its cluster, and opens its metadata.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
+
+use ::admin::Audited;
+use anyhow::{Context, Result};
+use axum::Router;
+use bootstrap::admin_router::AdminAuth;
+use bootstrap::respond::Respond;
+use bootstrap::server::Server;
+use bootstrap::{audit, peer_layer};
+use consensus::{ClusterKey, Identity};
+use domain::member::server_address;
+use domain::secret::refuse_placeholder;
+use membership::secret_proof::Verifier;
+use membership::start::{self, Start};
+use membership::{gossip, root_key};
+use platform::sync::Mutex;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::admin::{check, refill};
+use crate::config::{ClusterConfig, Config, Member};
+use crate::data_dir::DataDir;
+use crate::disks::slot_states::SlotStates;
+use crate::identity::keys::{self, MissingSecret, Origin};
+use crate::peers::calls;
+use crate::peers::leader::ToLeader;
+use crate::peers::links::Links;
+use crate::process::coordinator_mode::{self, CoordinatorMode};
+use crate::process::environment::Platform;
+use crate::process::ports::{self, Routers, UnreadyReason};
+use crate::process::routing::deferred::DeferredRouter;
+use crate::process::routing::paths::PathRouter;
+use crate::process::{CoordinatorKeys, Exit, Port, Process, coordinator_routes, with_group_routes};
+use crate::recovery::rebuild::Recovery;
+use crate::recovery::{
+    generation, next_metadata, promise, proof, regression, routes, saved_changes, unsaved,
+};
+use crate::start::admission::{newcomer, presence};
+use crate::start::extension::{Added, Extended, Extension};
+use crate::start::landing::Landing;
+use crate::start::preflight;
+use crate::start::serving::Serving;
+use crate::start::state::{Network, StartFacts, State, Warnings};
+use crate::status::report;
+use crate::{admin, status};
+
+/// Starts all parts, and runs until the server must end. Sets `state`, which the caller needs for
+/// the shutdown.
+pub async fn run(
+    process: &Arc<Process>,
+    machine: &Platform,
+    settings: &ClusterConfig,
+    extension: Option<Arc<dyn Extension>>,
+    state: &OnceLock<Arc<State>>,
+) -> Result<Exit> {
+    let store = OnceLock::new();
+    let added = extension.map(|extension| Arc::new(Added { extension, store }));
+    let server = Listening::open(process, machine, settings, added).await?;
+    let state = state.get_or_init(|| server.state.clone());
+    if settings.refills_drives {
+        process
+            .loops
+            .spawn("mounts", refill::await_mounts(state.clone()));
+    }
+    if settings.list.is_some() {
+        let newcomers = presence::watch_newcomers(state.clone());
+        process.loops.spawn("newcomers", newcomers);
+    }
+
+    let gossip = platform::workers::watched("gossip", report::run_gossip(state.clone()));
+    tokio::select! {
+        // Poll the start first, so that it subscribes to the gossip before the first round ends.
+        biased;
+        failed = server.start() => failed,
+        ended = gossip => ended.map(|()| Exit::Restart),
+        () = state.restart.cancelled() => Ok(Exit::Restart),
+    }
+}
+
+/// A starting server whose ports are open.
+struct Listening {
+    state: Arc<State>,
+    serving: Serving,
+    creates_from: Instant,
+}
+
+impl Listening {
+    /// Runs the preflight checks, and begins to listen.
+    async fn open(
+        process: &Arc<Process>,
+        machine: &Platform,
+        settings: &ClusterConfig,
+        added: Option<Arc<Added>>,
+    ) -> Result<Self> {
+        let config = &process.config;
+        let data_dir = DataDir {
+            disk: machine.disk.clone(),
+            path: config.data_dir.clone(),
+        };
+        // The checks must see the metadata that a recovery has prepared.
+        next_metadata::install(&data_dir, &*machine.clock)?;
+
+        // Run the checks before binding the ports. They call the addresses of --join, which may
+        // include this server, and would wait for a port that is bound but not yet served.
+        let mut checked = check_and_get_secret(machine, config, &data_dir, settings).await?;
+        let server_file = checked.server_file;
+        let is_alone = server_file.servers.is_empty();
+        let mut sockets = Sockets::bind(machine, config, settings, is_alone).await?;
+
+        // Metadata that `kvfs up` or `kvfs meta restore` has written belongs to no Raft group yet,
+        // so convert it into a group that other servers can join.
+        let name = server_file.name.clone();
+        let group = &process.coordinator_config()?.group;
+        coordinator_mode::grow(machine, group, &server_address(&name)).await?;
+        let identity = Identity::read(&*data_dir.disk, &data_dir.meta())?;
+        if let Some(identity) = &identity {
+            checked.profile.member = Some(identity.node);
+            checked.profile.cluster = Some(id_of(identity.key));
+        }
+
+        let secret = &checked.keys.cluster;
+        let cluster_address = sockets.cluster.address();
+        let links = Links::new(
+            machine,
+            settings,
+            &server_file,
+            &checked.profile,
+            secret,
+            &ports::local(cluster_address),
+        )?;
+        links.gossiper.report.lock().has_proven_secret = checked.is_proven;
+        links.gossiper.report.lock().generation = identity.map(|identity| identity.key.generation);
+        links.gossiper.report.lock().is_secret_set = checked.keys.given.origin == Origin::Settings;
+        links.gossiper.report.lock().can_restore = true;
+        links.gossiper.report.lock().proven_replica_set = proof::read(&data_dir);
+        let root = settings.root.as_ref().filter(|_| settings.list.is_some());
+        links.gossiper.report.lock().root_key = root.map(|key| root_key::keyed_hash(secret, key));
+        sockets.cluster = sockets.cluster.with_tls(links.listener_tls);
+
+        let network = Network::new(links.gossiper);
+        let plain = sockets.plain.as_ref().unwrap_or(&sockets.public);
+        let notes = config.notices.iter().cloned();
+        let state = Arc::new(State {
+            name,
+            disks: process.add_disks(
+                &links.platform,
+                server_file.locations(&data_dir),
+                Some(secret),
+            ),
+            leader: ToLeader::new(
+                network.address_book.clone(),
+                links.platform.clone(),
+                &checked.keys,
+            ),
+            network,
+            slots: SlotStates::new(server_file.used(), &checked.disk_labels, checked.found),
+            at_start: StartFacts {
+                time: Instant::now(),
+                join_address: join_address(settings, &machine.host_name, cluster_address),
+                command_address: ports::local(plain.address()),
+                disk_labels: checked.disk_labels,
+                mounts: checked.mounts,
+                dedicated_disks: checked.dedicated_disks,
+                takes_over_store: added.as_deref().is_some_and(Added::takes_over_store),
+                notes: notes.chain(next_metadata::notes(&data_dir)).collect(),
+                lost_changes: saved_changes::of_former_coordinators(&data_dir),
+            },
+            warnings: Warnings {
+                settings: Mutex::new([config.warnings.clone(), checked.warnings].concat()),
+                ..Warnings::default()
+            },
+            local: OnceLock::new(),
+            waiting: UnreadyReason::default(),
+            server_file: Mutex::new(server_file),
+            changing_server_file: Mutex::default(),
+            restart: CancellationToken::new(),
+            settings: settings.clone(),
+            gateway: config.gateway.clone().context("a server needs a gateway")?,
+            process: process.clone(),
+            machine: machine.clone(),
+            platform: links.platform,
+            secret_proofs: Verifier::new(checked.keys.given.forms[0].clone()),
+            keys: checked.keys,
+            data_dir,
+        });
+        // Fill in this server's gossip report now, so that even the first response to another
+        // server contains it.
+        report::refresh(&state);
+        let stopped_for = promise::binding_promise(&state);
+        state.network.gossiper.report.lock().stopped_for = stopped_for;
+
+        let routers = Routers::new(&state.waiting);
+        let recovery = Arc::new(Recovery::new(state.clone()));
+        sockets.listen(&recovery, &routers, added.clone())?;
+        Ok(Self {
+            state: state.clone(),
+            serving: Serving {
+                state,
+                routers,
+                early: admin::early_router(&recovery),
+                added,
+            },
+            creates_from: checked.creates_from,
+        })
+    }
+
+    /// Starts all other parts, and runs until the metadata storage fails.
+    async fn start(&self) -> Result<Exit> {
+        let state = &self.state;
+        if let Some(promise) = promise::promise_at_start(state) {
+            let reason = format!(
+                "it has stopped, because {} restores a backup",
+                promise.server
+            );
+            return generation::stay_stopped(state, &reason).await;
+        }
+        if state.network.gossiper.lineage().awaits_restore {
+            // The command that restores the backup reads the address and the token from this file.
+            state.data_dir.create()?;
+            state.write_client_file(|_| {})?;
+            state.waiting.note_restore();
+        }
+        let (start, initial_members) = self.find_cluster().await?;
+        if state.network.gossiper.lineage().rival_generation.is_some() {
+            let reason =
+                "the store was recovered on another server, and may lack changes of this one";
+            return generation::stay_stopped(state, reason).await;
+        }
+        if start == Start::Create {
+            refuse_placeholders(state)?;
+            if let Some(keep) = &state.gateway.default_history {
+                keep.check(None)
+                    .map_err(anyhow::Error::msg)
+                    .context("KVFS_DEFAULT_HISTORY")?;
+            }
+        }
+        state.waiting.clear();
+        // The cluster secret must be durable before any key in the metadata is encrypted with it.
+        state.persist_identity()?;
+        state.network.gossiper.report.lock().has_started = true;
+
+        // In a cluster, a new disk stays closed for now, so that it receives no chunk before it has
+        // its failure domain.
+        self.serving
+            .open_disks(|disk| disk.is_registered || start == Start::Create)
+            .await;
+
+        let own = server_address(&state.name);
+        let peers = Vec::from_iter((start == Start::Create).then(|| own.clone()));
+        let member = Member { own, peers };
+        let mode = state
+            .process
+            .open_metadata(&state.platform, Some(&member), Some(&state.keys.cluster))
+            .await?;
+        // Write the file from which local `kvfs` commands get the address and credentials. Do this
+        // only now that this process holds the lock on the metadata, so that a second process on
+        // the same directory cannot overwrite the file.
+        state.write_client_file(|_| {})?;
+
+        let cluster = match start {
+            Start::Join(cluster) => cluster,
+            _ => id_of(mode.group().await?.key()),
+        };
+        state
+            .network
+            .address_book
+            .change_own(|profile| profile.cluster = Some(cluster.clone()));
+        state.change_server_file(|server_file| server_file.cluster = Some(cluster))?;
+
+        // Run both at once. `become_ready` registers the server, which the leader requires before
+        // it adds the coordinator.
+        tokio::select! {
+            failed = self.coordinate(mode) => failed,
+            Err(error) = self.serving.become_ready(initial_members) => Err(error),
+        }
+    }
+
+    /// Gossips until it is clear whether this server creates a cluster or joins one. Also returns
+    /// the initial servers of a new cluster.
+    async fn find_cluster(&self) -> Result<(Start, BTreeSet<String>)> {
+        let state = &self.state;
+        let join = &state.settings.join;
+        let mut rounds = state.network.responses.subscribe();
+        let mut offers_disks = false;
+        loop {
+            rounds.changed().await?;
+            let responses = rounds.get_and_update();
+            let own = state.network.address_book.own();
+            // The servers of a new cluster usually start together, so they all reach `creates_from`
+            // at about the same time. Gossip faster around that moment, so that the cluster forms
+            // quickly.
+            let now = Instant::now();
+            if !own.has_cluster
+                && now + gossip::EVERY > self.creates_from
+                && now < self.creates_from + gossip::EVERY
+            {
+                state.network.membership_changed.notify_one();
+            }
+            let is_clone = state.network.gossiper.report.lock().is_clone;
+            let has_wrong_secret = presence::has_wrong_secret(state).await?;
+            let lineage = state.network.gossiper.lineage();
+            match start::decide(&own, join, &responses) {
+                // Keep refusing until an operator acts, even if the other server with this name
+                // disappears. It may only be restarting.
+                _ if is_clone => state.waiting.refuse(format!(
+                    "another server has the name {}, and had it first. Set KVFS_NAME on an \
+                    empty machine, or start this one again when the other is gone for good",
+                    own.name
+                )),
+                _ if lineage.is_waiting() => state
+                    .waiting
+                    .set("it waits for a restore, because KVFS_AWAIT_RESTORE is set"),
+                Start::Create if lineage.awaits_restore => state
+                    .waiting
+                    .set("waiting for a server that has the restored metadata"),
+                Start::Wait(reason) if has_wrong_secret => state.waiting.refuse(reason),
+                Start::Wait(reason) => state.waiting.set(reason),
+                Start::Recover(reason) => {
+                    if !std::mem::replace(&mut offers_disks, true) {
+                        state.data_dir.create()?;
+                        state.write_client_file(|_| {})?;
+                        self.serving
+                            .open_disks(|disk| state.at_start.disk_labels.contains_key(&disk.slot))
+                            .await;
+                    }
+                    if has_wrong_secret {
+                        state.waiting.refuse(reason);
+                    } else {
+                        state.waiting.set(reason);
+                    }
+                }
+                Start::Create if Instant::now() < self.creates_from => {}
+                start if own.has_cluster => return Ok((start, BTreeSet::new())),
+                start => return Ok((start, start::initial_members(&own, join, &responses))),
+            }
+        }
+    }
+
+    /// Runs the coordinator, once it is a member of the Raft group.
+    async fn coordinate(&self, mode: &CoordinatorMode) -> Result<Exit> {
+        let state = &self.state;
+        let State {
+            process,
+            platform,
+            keys,
+            ..
+        } = &**state;
+
+        // The leader adds this coordinator through these routes.
+        let name = state.name.clone();
+        let of_member =
+            DeferredRouter::new(move || format!("{name} is new, or has lost its metadata"));
+        let client_router = with_group_routes(
+            PathRouter::new(of_member.clone()),
+            platform,
+            mode,
+            Some(&keys.cluster),
+        );
+        self.serving.routers.coordinator.set(client_router.router());
+        let group = mode.group().await?;
+        state
+            .network
+            .address_book
+            .change_own(|profile| profile.member = Some(group.node()));
+
+        let token = keys::for_coordinators(&keys.cluster, &id_of(group.key()));
+        let keys = CoordinatorKeys {
+            sealer: keys.sealer(),
+            cluster: Some(&keys.cluster),
+            first_url_key: Some(&keys.url),
+        };
+        let coordinator = process
+            .start_coordinator(platform, group, state.disks.clone(), keys)
+            .await?;
+        let auth = AdminAuth::Token(token.expose_text().into());
+        of_member.set(coordinator_routes(
+            platform,
+            coordinator,
+            auth,
+            Some(&token),
+        ));
+        status::attach(state, coordinator);
+        state.leader.set_own(coordinator.clone());
+        report::refresh(state);
+
+        process.loops.spawn(
+            "votes",
+            state
+                .clone()
+                .move_votes(state.network.responses.subscribe()),
+        );
+        process.loops.spawn(
+            "leadership",
+            state
+                .clone()
+                .move_leadership(state.network.responses.subscribe()),
+        );
+        let copy = proof::copy_from_leader(state.clone(), coordinator.group().key().generation);
+        process.loops.spawn("proof of the recovery", copy);
+        let rejoin = regression::rejoin(state.clone(), coordinator.group().clone());
+        process.loops.spawn("rollback", rejoin);
+        process
+            .loops
+            .spawn("unsaved changes", unsaved::watch(state.clone()));
+        Ok(process.until_failed().await)
+    }
+}
+
+/// Fails if the settings would give a new store a placeholder as a secret, a password or a token.
+fn refuse_placeholders(state: &State) -> Result<()> {
+    let config = &state.process.config;
+    let root = state.settings.root.as_ref();
+    if let Some(key) = root.filter(|_| !state.at_start.takes_over_store) {
+        refuse_placeholder(&key.secret).context("KVFS_ROOT_PASSWORD or MINIO_ROOT_PASSWORD")?;
+    }
+    for (name, token) in [
+        ("KVFS_CLUSTER_SECRET", &config.secrets.cluster),
+        ("KVFS_ADMIN_TOKEN", &config.secrets.admin_token),
+        ("KVFS_METRICS_TOKEN", &config.metrics.token),
+    ] {
+        if let Some(token) = token {
+            refuse_placeholder(&token.expose_text()).context(name)?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs the preflight checks. A server from the list on a MinIO command line that lacks the cluster
+/// secret waits until another server sends it.
+async fn check_and_get_secret(
+    machine: &Platform,
+    config: &Config,
+    data_dir: &DataDir,
+    settings: &ClusterConfig,
+) -> Result<preflight::Checked> {
+    loop {
+        let missing = match preflight::check(machine, config, data_dir, settings).await {
+            Ok(checked) => return Ok(checked),
+            Err(error) => error.downcast::<MissingSecret>()?,
+        };
+        let list = settings.list.as_ref();
+        let Some((list, own)) = list.zip(list.and_then(|list| list.own)) else {
+            return Err(missing.into());
+        };
+        let wait = newcomer::Wait {
+            machine,
+            config,
+            settings,
+            data_dir,
+            list,
+            own,
+            missing: &missing,
+        };
+        wait.run().await?;
+    }
+}
+
+/// The bound ports of a server.
+struct Sockets {
+    public: Server,
+    second: Option<Server>,
+    websites: Option<Server>,
+    /// An additional port without TLS for local `kvfs` commands, because a certificate is rarely
+    /// valid for 127.0.0.1.
+    plain: Option<Server>,
+    cluster: Server,
+}
+
+/// Returns a function that adds advice to the error of a listener, whose address is in `setting`.
+fn set_by(setting: &'static str) -> impl Fn(std::io::Error) -> std::io::Error {
+    move |error| {
+        let advice = if error.kind() == ErrorKind::AddrInUse {
+            "Stop the program that uses this port, or choose another port"
+        } else {
+            "Choose another address"
+        };
+        std::io::Error::new(error.kind(), format!("{error}. {advice} with {setting}"))
+    }
+}
+
+impl Sockets {
+    async fn bind(
+        machine: &Platform,
+        config: &Config,
+        settings: &ClusterConfig,
+        is_alone: bool,
+    ) -> Result<Self> {
+        let listeners = &machine.listeners;
+        let public = listeners
+            .bind(&config.addr)
+            .await
+            .map_err(set_by("--addr or KVFS_ADDR"))?;
+        let websites = match config
+            .gateway
+            .as_ref()
+            .and_then(|gateway| gateway.website_addr.as_ref())
+        {
+            Some(address) => Some(
+                listeners
+                    .bind(address)
+                    .await
+                    .map_err(set_by("KVFS_WEBSITE_ADDR"))?,
+            ),
+            None => None,
+        };
+        let second = match &settings.second_addr {
+            Some(address) => Some(
+                listeners
+                    .bind(address)
+                    .await
+                    .map_err(set_by("KVFS_UI_ADDR"))?,
+            ),
+            None => None,
+        };
+        let may_move = is_alone && settings.may_move_cluster_port;
+        let cluster = match listeners.bind(&settings.cluster_addr).await {
+            Err(error) if may_move && error.kind() == ErrorKind::AddrInUse => {
+                tracing::warn!(
+                    "another program has the cluster port, so this server takes a free one on \
+                     loopback; set KVFS_CLUSTER_ADDR before other servers join"
+                );
+                listeners.bind("127.0.0.1:0").await
+            }
+            bound => bound,
+        };
+        let cluster = cluster.map_err(set_by("--cluster-addr or KVFS_CLUSTER_ADDR"))?;
+        let plain = match machine.tls {
+            Some(_) => Some(listeners.bind("127.0.0.1:0").await?),
+            None => None,
+        };
+        Ok(Self {
+            public: public.with_tls(machine.tls.clone()),
+            second: second.map(|listener| listener.with_tls(machine.tls.clone())),
+            websites: websites.map(|listener| listener.with_tls(machine.tls.clone())),
+            plain,
+            cluster,
+        })
+    }
+
+    fn listen(
+        self,
+        recovery: &Arc<Recovery>,
+        routers: &Routers,
+        added: Option<Arc<Added>>,
+    ) -> Result<()> {
+        let state = &recovery.state;
+        let State {
+            process,
+            platform,
+            keys,
+            ..
+        } = &**state;
+        process.address.set(ports::local(self.public.address()))?;
+
+        let audited = with_audit_log(state);
+        let next = routers.public(
+            audited(admin::early_router(recovery)),
+            |checks| check::with_maintenance(state.clone(), checks),
+            state.gateway.s3_service.domain.as_deref(),
+        );
+        let next = routes::add(next, state, &audited);
+        let router = match added {
+            Some(added) => Extended {
+                added,
+                next,
+                waiting: state.waiting.clone(),
+            }
+            .into_service(),
+            None => next.into_service(),
+        };
+        let access = state.metrics_access();
+        if let Some(server) = self.second {
+            let landing = Landing {
+                process: process.clone(),
+                rest: router.clone(),
+            };
+            process.listen(platform, Port::Main(access.clone()), server, landing);
+        }
+        if let Some(server) = self.websites {
+            process.listen(platform, Port::Websites, server, routers.websites.router());
+        }
+        for server in [self.public].into_iter().chain(self.plain) {
+            process.listen(platform, Port::Main(access.clone()), server, router.clone());
+        }
+
+        let guard =
+            |router| peer_layer::guard(router, Some(keys.cluster.clone()), platform.clock.clone());
+        let rest = PathRouter::new(routers.coordinator.clone())
+            .with(gossip::PATH, guard(state.network.gossiper.router()))
+            .with(calls::PATH, guard(admin::calls_router(recovery)));
+        let router = ports::cluster(
+            state.disks.clone(),
+            state.network.gossiper.report.clone(),
+            rest.router(),
+        );
+        process.listen(platform, Port::Cluster, self.cluster, router);
+        Ok(())
+    }
+}
+
+/// Returns a function that adds the audit log to routes that bypass the gateway. They cannot share
+/// the gateway's writer, because they also work while there is no gateway. Both writers append
+/// whole lines to the same file.
+fn with_audit_log(state: &State) -> impl Fn(Router) -> Router + use<> {
+    let path = state.gateway.audit_log.clone();
+    let log = path.map(|path| audit::open(path, state.gateway.is_audit_required));
+    let clock = state.platform.clock.clone();
+    move |router: Router| {
+        let Some(audit) = log.clone() else {
+            return router;
+        };
+        let audited = Audited {
+            next: Respond::into_service(router),
+            audit,
+            clock: clock.clone(),
+        };
+        audited.into_router()
+    }
+}
+
+/// Returns the address for the `--join` of other servers.
+fn join_address(settings: &ClusterConfig, host_name: &str, bound: SocketAddr) -> String {
+    match &settings.advertise {
+        Some(address) => address.clone(),
+        None if bound.ip().to_canonical().is_unspecified() => {
+            format!("{}:{}", host_name, bound.port())
+        }
+        None => bound.to_string(),
+    }
+}
+
+fn id_of(key: ClusterKey) -> String {
+    format!("{:032x}", key.cluster)
+}

@@ -9,6 +9,7 @@ pub mod clock;
 pub mod disk;
 pub mod entropy;
 pub mod invariant;
+pub mod latency;
 pub mod pace;
 pub mod pages;
 pub mod poison;

@@ -256,6 +256,11 @@ mod tests {
             ),
             ("unknown", "", Value::Gauge(|_| None)),
             ("reads", "", Value::Counter(|count| *count)),
+            (
+                "read_seconds",
+                "",
+                Value::Seconds("disk", |_| ByLabel::from([("/a \"b\"".into(), 1_500)])),
+            ),
         ];
         metrics.table(ROWS, async || 3);
 
@@ -267,6 +272,7 @@ mod tests {
             "kvfs_dns_runtime 3",
             "unknown -1",
             "reads_total{} 3",
+            r#"read_seconds_total{disk="/a \"b\""} 0.0015"#,
             "kvfs_request_duration_seconds_bucket\
              {le=\"0.005\",operation=\"object.put\",status=\"2xx\"} 1",
             "kvfs_request_duration_seconds_count{operation=\"object.put\",status=\"2xx\"} 1",

@@ -12,6 +12,7 @@ use api::{ChunkError, ChunkStore};
 use domain::NodeId;
 use domain::registry::Directory;
 use domain::view::{ClusterView, Health, NodeView};
+use platform::latency::IoCounters;
 use platform::sync::{Mutex, watch};
 use tokio::sync::Semaphore;
 
@@ -122,17 +123,30 @@ impl Nodes {
             .count()
     }
 
+    /// Returns the totals of this process's requests to each node of another process, with the
+    /// node's address.
+    pub fn remote_counters(&self) -> Vec<(String, IoCounters)> {
+        let known = self.known.lock();
+        let remote = known.values().filter(|peer| !peer.store.is_local());
+        remote
+            .map(|peer| (peer.addr.clone(), peer.stats.counters()))
+            .collect()
+    }
+
     pub(crate) fn peer(&self, node: &NodeView) -> Arc<Peer> {
         let named = (node.generation, node.directory());
         let mut known = self.known.lock();
         match known.get(&node.id).filter(|peer| !peer.store.is_retired()) {
             Some(peer) if (&peer.addr, peer.named) == (&node.addr, named) => peer.clone(),
             _ => {
+                // The counters continue, so that a restart of the node does not reset them.
+                let former = known.get(&node.id).filter(|peer| peer.addr == node.addr);
+                let counters = former.map(|peer| peer.stats.counters());
                 let peer = Arc::new(Peer {
                     addr: node.addr.clone(),
                     named,
                     store: self.connect.connect(node),
-                    stats: NodeStats::default(),
+                    stats: NodeStats::continuing(counters.unwrap_or_default()),
                 });
                 known.insert(node.id, peer.clone());
                 peer

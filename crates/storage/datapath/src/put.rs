@@ -61,12 +61,15 @@ pub(crate) async fn put(
 
     match response {
         Ok(stored) => {
-            peer.stats.put_took(begun.elapsed());
+            peer.stats.put_succeeded(bytes.len(), begun);
             Ok(stored.incarnation)
         }
         Err(error) => {
             match error {
-                ChunkError::Unreachable { .. } => nodes.mark_slow_and_probe(peer),
+                ChunkError::Unreachable { .. } => {
+                    peer.stats.put_abandoned(bytes.len(), begun);
+                    nodes.mark_slow_and_probe(peer);
+                }
                 ChunkError::Full { .. } => peer.stats.note_full(),
                 _ => {}
             }

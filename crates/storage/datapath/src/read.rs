@@ -34,7 +34,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::bad_copies::BadCopies;
 use crate::nodes::{Nodes, Peer, suspicion};
-use crate::stats::LARGE_READ_BYTES;
+use crate::stats::{LARGE_READ_BYTES, ReadOutcome};
 
 /// The shortest time before a hedge.
 const MIN_HEDGE: Duration = Duration::from_millis(5);
@@ -408,16 +408,14 @@ pub(crate) async fn read_from_node(
     chunk: &ChunkRef,
     part: &Part,
 ) -> Result<Bytes, ChunkError> {
-    let (_asked, begun) = (
-        peer.stats.begin_get(peer.store.pieces_received()),
-        Instant::now(),
-    );
+    let pieces = peer.store.pieces_received();
+    let asked = peer.stats.begin_get(part.bytes(chunk), pieces);
     let response = fetch_checked(peer, chunk, part).await;
-    match &response {
-        Ok(bytes) => peer.stats.get_took(bytes.len(), begun.elapsed()),
-        Err(ChunkError::Unreachable { .. }) => {}
-        Err(_) => peer.stats.get_responded(),
-    }
+    asked.end(match &response {
+        Ok(_) => ReadOutcome::Succeeded,
+        Err(ChunkError::Unreachable { .. }) => ReadOutcome::Abandoned,
+        Err(_) => ReadOutcome::Failed,
+    });
     response
 }
 

@@ -5,10 +5,13 @@
 //! separate, because a chunk of 4 MiB takes much longer than one of 4 KiB. A node that did not
 //! respond in time is *slow*. It is asked last, and only used for writes if no other node can take
 //! them, until it responds to a probe.
+//!
+//! The same measurements are added up for the metrics and the status.
 
 use std::time::Duration;
 
 use api::metadata::Seen;
+use platform::latency::{Access, IoCounters};
 use platform::sync::Mutex;
 use tokio::time::Instant;
 
@@ -23,6 +26,11 @@ pub(crate) const LARGE_READ_BYTES: usize = 64 << 10;
 /// How long a node is treated as full after it has refused a put for lack of space. The value is a
 /// guess.
 const FULL_FOR: Duration = Duration::from_secs(5);
+
+/// A request without a response is counted if it was awaited for this long. Otherwise the slowest
+/// requests, which time out or lose against a hedge, would be missing from the totals. A refused
+/// connection fails sooner, and says nothing about latency.
+const COUNT_ABANDONED_FROM: Duration = Duration::from_millis(20);
 
 /// Recent measurements of one node.
 #[derive(Debug, Default)]
@@ -42,9 +50,24 @@ struct Past {
     silent_since: Option<Instant>,
     /// Number of reply fragments that had arrived at `silent_since`.
     pieces: u64,
+    counters: IoCounters,
+    /// The end of the last request in `counters`.
+    counted_at: Option<Instant>,
 }
 
 impl Past {
+    fn count(&mut self, access: Access, bytes: usize, took: Duration, now: Instant) {
+        let gap = self.counted_at.replace(now).map_or(took, |last| now - last);
+        self.counters.record(access, bytes, took, gap);
+    }
+
+    fn count_abandoned(&mut self, access: Access, bytes: usize, begun: Instant) {
+        let now = Instant::now();
+        if now - begun >= COUNT_ABANDONED_FROM {
+            self.count(access, bytes, now - begun, now);
+        }
+    }
+
     fn gets(&mut self, bytes: usize) -> &mut Window {
         if bytes > LARGE_READ_BYTES {
             &mut self.large_gets
@@ -84,6 +107,19 @@ impl Window {
 }
 
 impl NodeStats {
+    /// Returns statistics whose counters continue from `counters`.
+    pub fn continuing(counters: IoCounters) -> Self {
+        Self(Mutex::new(Past {
+            counters,
+            ..Past::default()
+        }))
+    }
+
+    /// Returns the totals of all requests to the node.
+    pub fn counters(&self) -> IoCounters {
+        self.0.lock().counters
+    }
+
     /// Records that the node has refused a put because its disk is full.
     pub fn note_full(&self) {
         self.0.lock().full_at = Some(Instant::now());
@@ -97,42 +133,42 @@ impl NodeStats {
             .is_some_and(|at| at.elapsed() < FULL_FOR)
     }
 
-    /// Records the duration of a put.
-    pub fn put_took(&self, took: Duration) {
+    /// Records a successful put of `bytes`.
+    pub fn put_succeeded(&self, bytes: usize, begun: Instant) {
+        let now = Instant::now();
+        let took = now - begun;
         let mut past = self.0.lock();
         past.puts.add(took);
-        past.responded = Some(Instant::now());
+        past.responded = Some(now);
+        past.count(Access::Write, bytes, took, now);
     }
 
-    /// Records the start of a read. `pieces` is the number of reply fragments received so far. The
-    /// read ends when the result is dropped.
-    pub fn begin_get(&self, pieces: u64) -> Asked<'_> {
+    /// Records a put of `bytes` that got no response.
+    pub fn put_abandoned(&self, bytes: usize, begun: Instant) {
+        self.0.lock().count_abandoned(Access::Write, bytes, begun);
+    }
+
+    /// Records the start of a read of `bytes`. `pieces` is the number of reply fragments received
+    /// so far. If the result is dropped, the read counts as abandoned.
+    pub fn begin_get(&self, bytes: usize, pieces: u64) -> Asked<'_> {
+        let begun = Instant::now();
         let mut past = self.0.lock();
         past.asked += 1;
         if past.silent_since.is_none() {
-            past.silent_since = Some(Instant::now());
+            past.silent_since = Some(begun);
             past.pieces = pieces;
         }
-        Asked(self)
+        Asked {
+            stats: self,
+            bytes,
+            begun,
+            outcome: ReadOutcome::Abandoned,
+        }
     }
 
     /// Returns the number of unfinished reads.
     pub fn queue(&self) -> usize {
         self.0.lock().asked
-    }
-
-    /// Records the duration of a read of `bytes`.
-    pub fn get_took(&self, bytes: usize, took: Duration) {
-        self.0.lock().gets(bytes).add(took);
-        self.get_responded();
-    }
-
-    /// Records that a read got a response, perhaps with an error.
-    pub fn get_responded(&self) {
-        let mut past = self.0.lock();
-        let now = Some(Instant::now());
-        past.responded = now;
-        past.silent_since = now;
     }
 
     /// Returns `true`, and restarts the silence timer, if more reply fragments have arrived since
@@ -190,12 +226,47 @@ impl NodeStats {
     }
 }
 
-/// An unfinished read.
-pub(crate) struct Asked<'a>(&'a NodeStats);
+/// An unfinished read. Dropping it records its outcome.
+pub(crate) struct Asked<'a> {
+    stats: &'a NodeStats,
+    bytes: usize,
+    begun: Instant,
+    outcome: ReadOutcome,
+}
+
+/// How a read has ended.
+#[derive(Clone, Copy)]
+pub(crate) enum ReadOutcome {
+    Succeeded,
+    /// The node has responded with an error, or with wrong bytes.
+    Failed,
+    /// The node has not responded, or the reader no longer needs the response.
+    Abandoned,
+}
+
+impl Asked<'_> {
+    /// Ends the read.
+    pub fn end(mut self, outcome: ReadOutcome) {
+        self.outcome = outcome;
+    }
+}
 
 impl Drop for Asked<'_> {
     fn drop(&mut self) {
-        let mut past = self.0.0.lock();
+        let mut past = self.stats.0.lock();
+        if let ReadOutcome::Abandoned = self.outcome {
+            past.count_abandoned(Access::Read, self.bytes, self.begun);
+        } else {
+            let now = Instant::now();
+            past.responded = Some(now);
+            past.silent_since = Some(now);
+            if let ReadOutcome::Succeeded = self.outcome {
+                let took = now - self.begun;
+                past.gets(self.bytes).add(took);
+                past.count(Access::Read, self.bytes, took, now);
+            }
+        }
+
         past.asked -= 1;
         if past.asked == 0 {
             past.silent_since = None;
@@ -207,12 +278,42 @@ impl Drop for Asked<'_> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn quantiles_cover_recent_requests() {
+    async fn read(stats: &NodeStats, took: Duration, outcome: ReadOutcome) {
+        let asked = stats.begin_get(1, 0);
+        tokio::time::advance(took).await;
+        asked.end(outcome);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn counters_include_long_requests_without_a_response() {
+        let stats = NodeStats::default();
+        let ms = Duration::from_millis;
+        read(&stats, ms(3), ReadOutcome::Succeeded).await;
+        read(&stats, ms(500), ReadOutcome::Abandoned).await;
+        read(&stats, ms(1), ReadOutcome::Abandoned).await;
+        read(&stats, ms(70), ReadOutcome::Failed).await;
+        let reads = stats.counters().reads;
+        assert_eq!((reads.requests, reads.time), (2, ms(503)));
+        assert_eq!(stats.get_p95(1), Some(ms(3)), "hedges ignore them");
+
+        let begun = Instant::now();
+        tokio::time::advance(ms(2000)).await;
+        stats.put_abandoned(100, begun);
+        stats.put_succeeded(100, begun);
+        let writes = stats.counters().writes;
+        assert_eq!(
+            (writes.bytes, writes.time, writes.busy_time),
+            (200, ms(4000), ms(2000))
+        );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn quantiles_cover_recent_requests() {
         let stats = NodeStats::default();
         assert_eq!(stats.put_median(), None);
-        (0..1000).for_each(|_| stats.get_took(1, Duration::from_secs(9)));
-        (0..64).for_each(|ms| stats.get_took(1, Duration::from_millis(ms)));
+        for ms in std::iter::repeat_n(9000, 1000).chain(0..64) {
+            read(&stats, Duration::from_millis(ms), ReadOutcome::Succeeded).await;
+        }
         assert_eq!(
             stats.get_p95(1),
             Some(Duration::from_millis(60)),
@@ -229,12 +330,12 @@ mod tests {
     async fn unused_node_has_no_recent_statistics() {
         let (stats, lately) = (NodeStats::default(), Duration::from_secs(3));
         assert_eq!(stats.seen(lately), None);
-        stats.put_took(Duration::from_millis(1));
+        stats.put_succeeded(1, Instant::now());
         assert_eq!(stats.seen(lately), Some(Seen::Answers));
         // waits: the clock is paused.
         tokio::time::sleep(lately * 2).await;
         assert_eq!(stats.seen(lately), None);
-        stats.get_took(1, Duration::from_millis(1));
+        stats.begin_get(1, 0).end(ReadOutcome::Succeeded);
         assert_eq!(stats.seen(lately), Some(Seen::Answers));
         stats.mark_slow();
         assert_eq!(stats.seen(lately), Some(Seen::Silent));
@@ -246,9 +347,9 @@ mod tests {
         // waits: the clock is paused.
         let wait = || tokio::time::sleep(Duration::from_millis(40));
         let first = Instant::now();
-        let asked = stats.begin_get(0);
+        let asked = stats.begin_get(1, 0);
         wait().await;
-        let other = stats.begin_get(0);
+        let other = stats.begin_get(1, 0);
         assert_eq!(
             stats.silent_at(time),
             first + time,
@@ -260,7 +361,7 @@ mod tests {
             first + time,
             "given up is not a response"
         );
-        stats.get_responded();
+        stats.begin_get(1, 0).end(ReadOutcome::Failed);
         assert_eq!(stats.silent_at(time), Instant::now() + time);
 
         let responded = Instant::now();

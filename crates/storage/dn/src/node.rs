@@ -39,6 +39,7 @@ use domain::record::HoldingRow;
 use domain::registry::Directory;
 use domain::{ChunkId, Crc32c, NodeId, Token};
 use futures_util::future::BoxFuture;
+use platform::latency::Access;
 use platform::{Clock, Disk, Entropy, disk};
 use tokio::sync::{Mutex, OwnedMutexGuard, Semaphore, mpsc, oneshot};
 
@@ -305,31 +306,34 @@ impl Node {
         if self.shared.store.can_batch_put(&id, &bytes) {
             self.shared.store.obey(generation)?;
             let begin = |done| self.shared.store.begin_put(id, &bytes, done);
-            return self.run_in_batch((turn, share), begin).await;
+            let length = self.is_measured().then_some(bytes.len());
+            return self.run_in_batch((turn, share), length, begin).await;
         }
 
         let blocks = self.shared.blocks.get(id, crc);
         let purpose = self.purpose;
-        self.job(move |store| {
+        self.measured_job(Access::Write, move |store| {
             let _until_done = (turn, share);
             store.obey(generation)?;
             let stored = store.put(id, &bytes, purpose)?;
             blocks.inspect(|known| store.save_blocks(id, known));
-            Ok(stored)
+            Ok((stored, bytes.len()))
         })
         .await
     }
 
     /// Runs a change that shares a sync with others, and needs no disk job of its own. The guards
     /// in `held` are dropped only when the change has ended, even if the caller is cancelled
-    /// earlier.
+    /// earlier. With `written_bytes`, the change is counted as a client's write.
     async fn run_in_batch<T: Send + 'static>(
         &self,
         held: impl Send + 'static,
+        written_bytes: Option<usize>,
         begin: impl FnOnce(Callback<T>),
     ) -> Result<T, ChunkError> {
         let (sender, result) = oneshot::channel();
-        let timed = self.shared.jobs.begin(self.is_background);
+        let mut timed = self.shared.jobs.begin(self.is_background);
+        timed.written_bytes = written_bytes;
         begin(Box::new(move |result| {
             drop((held, timed));
             let _ = sender.send(result); // Its caller may be gone.
@@ -448,14 +452,12 @@ impl Node {
                 .is_some()
         };
         let found = if let Cache::Bypass = self.shared.caching.choose(known, &place, now, probe) {
-            self.job(move |store| store.read_range(id, place, Cache::Bypass))
-                .await?
+            self.read_range(id, place, Cache::Bypass).await?
         } else if let Some(bytes) = self.shared.store.read_cached_range(id, &place) {
             // Handing a cached read to another thread would cost more than the read itself.
             Some(bytes)
         } else {
-            self.job(move |store| store.read_range(id, place, Cache::Fill))
-                .await?
+            self.read_range(id, place, Cache::Fill).await?
         };
         Ok(found.and_then(|bytes| {
             let bytes = Bytes::from_owner(Lent {
@@ -544,7 +546,7 @@ impl ChunkStore for Node {
             }));
         }
         let (reads, is_background) = (self.shared.reads.clone(), self.is_background);
-        self.job(move |store| {
+        self.measured_job(Access::Read, move |store| {
             let expected = store.length(id)?.min(u64::from(MAX_CHUNK_BYTES));
             let share = reads.take(expected)?;
             let cache = if is_background && expected >= LONG_BYTES as u64 {
@@ -553,10 +555,12 @@ impl ChunkStore for Node {
                 Cache::Fill
             };
             let bytes = store.read(id, crc, cache)?;
-            Ok(Bytes::from_owner(Lent {
+            let length = bytes.len();
+            let lent = Lent {
                 bytes,
                 _share: share,
-            }))
+            };
+            Ok((Bytes::from_owner(lent), length))
         })
         .await
     }
@@ -611,7 +615,7 @@ impl ChunkStore for Node {
         if self.shared.store.is_in_segment(&id) {
             self.shared.store.obey(generation)?;
             let begin = |done| self.shared.store.begin_delete(id, token, done);
-            return self.run_in_batch(turn, begin).await;
+            return self.run_in_batch(turn, None, begin).await;
         }
 
         self.job(move |store| {

@@ -378,6 +378,11 @@ impl Objects {
         )
     }
 
+    /// Returns the totals of the requests to each data node of another process, with its address.
+    pub fn remote_counters(&self) -> Vec<(String, platform::latency::IoCounters)> {
+        self.inner.nodes.remote_counters()
+    }
+
     /// Returns the number of slow data nodes.
     pub fn silent_nodes(&self) -> usize {
         self.inner.nodes.slow_nodes()

@@ -28,6 +28,9 @@ pub enum Value<T> {
     Counter(fn(&T) -> u64),
     /// A counter for each value of the label with this name.
     Counters(&'static str, fn(&T) -> ByLabel),
+    /// Like `Counters`, for sums of durations. The function returns microseconds, and the metric
+    /// shows seconds.
+    Seconds(&'static str, fn(&T) -> ByLabel),
 }
 
 impl Metrics {
@@ -79,13 +82,16 @@ impl<T> EncodeMetric for Sampled<T> {
             Value::Counters(label, of) => of(sample).into_iter().try_for_each(|(text, number)| {
                 counter(encoder.encode_family(&[(*label, text)])?, number)
             }),
+            Value::Seconds(label, of) => of(sample).into_iter().try_for_each(|(text, micros)| {
+                seconds(encoder.encode_family(&[(*label, text)])?, micros)
+            }),
         }
     }
 
     fn metric_type(&self) -> MetricType {
         match self.value {
             Value::Gauge(_) | Value::Gauges(..) => MetricType::Gauge,
-            Value::Counter(_) | Value::Counters(..) => MetricType::Counter,
+            Value::Counter(_) | Value::Counters(..) | Value::Seconds(..) => MetricType::Counter,
         }
     }
 }
@@ -102,4 +108,8 @@ fn gauge(mut encoder: MetricEncoder, number: Option<u64>) -> fmt::Result {
 
 fn counter(mut encoder: MetricEncoder, number: u64) -> fmt::Result {
     encoder.encode_counter::<NoLabelSet, _, u64>(&number, None)
+}
+
+fn seconds(mut encoder: MetricEncoder, micros: u64) -> fmt::Result {
+    encoder.encode_counter::<NoLabelSet, _, u64>(&(micros as f64 / 1e6), None)
 }

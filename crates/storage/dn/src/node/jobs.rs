@@ -1,5 +1,5 @@
-//! Schedules the disk jobs of a node: limits their number, prioritizes them, and detects a hanging
-//! disk.
+//! Schedules the disk jobs of a node: limits their number, prioritizes them, measures them, and
+//! detects a hanging disk.
 //!
 //! A job is a blocking operation on the disk. While clients use the node, it runs one background
 //! job (for repairs, scrubs, or comparisons of its files with the metadata) at a time, and
@@ -8,6 +8,7 @@
 //! rate limit to tune.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,11 +16,16 @@ use std::time::Duration;
 use api::ChunkError;
 use api::chunk_store::CHUNK_TIMEOUT;
 use api::pass::Share;
+use bytes::Bytes;
+use domain::ChunkId;
+use platform::latency::{Access, IoCounters};
 use platform::sync::Mutex;
 use platform::{Clock, disk};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::{Node, Shared};
+use crate::free_space::Purpose;
+use crate::layout::Cache;
 use crate::segments::Activity;
 use crate::store::FilesStore;
 
@@ -79,6 +85,19 @@ struct JobsState {
     of_clients: u32,
     used_until: Duration,
     rest_until: Duration,
+    /// The reads and writes of clients. Reads that the page cache serves at once are no jobs.
+    counters: IoCounters,
+    /// The end of the last request in `counters`.
+    counted_at: Duration,
+}
+
+impl JobsState {
+    fn count(&mut self, access: Access, bytes: usize, begun: Duration, now: Duration) {
+        let gap = now.saturating_sub(self.counted_at);
+        self.counted_at = now;
+        self.counters
+            .record(access, bytes, now.saturating_sub(begun), gap);
+    }
 }
 
 /// A disk job that has not ended. Dropping it ends it.
@@ -86,6 +105,8 @@ pub(super) struct Job {
     jobs: Arc<Jobs>,
     at: (Duration, u64),
     is_background: bool,
+    /// If the job is a client's write that shares a sync with others, the length of its chunk.
+    pub written_bytes: Option<usize>,
 }
 
 impl Jobs {
@@ -114,7 +135,13 @@ impl Jobs {
             jobs: self.clone(),
             at,
             is_background,
+            written_bytes: None,
         }
+    }
+
+    /// Returns the totals of the reads and writes of clients.
+    pub fn counters(&self) -> IoCounters {
+        self.state.lock().counters
     }
 
     /// Returns the age of the oldest job.
@@ -178,6 +205,9 @@ impl Drop for Job {
         let mut state = self.jobs.state.lock();
         state.begun.remove(&self.at);
         state.of_clients -= u32::from(!self.is_background);
+        if let Some(bytes) = self.written_bytes {
+            state.count(Access::Write, bytes, self.at.0, self.jobs.clock.monotonic());
+        }
     }
 }
 
@@ -220,6 +250,51 @@ impl Node {
     ) -> Result<T, ChunkError> {
         self.unless_hung(pin!(self.shared.job(self.queue(), work)))
             .await?
+    }
+
+    /// Returns whether the caller's requests are those of clients, whose latency is measured.
+    pub(super) fn is_measured(&self) -> bool {
+        !self.is_background && self.purpose == Purpose::Objects
+    }
+
+    /// Runs a job that reads or writes a chunk, and counts it. `work` returns its result, and the
+    /// number of bytes that it has transferred.
+    ///
+    /// The measured time includes the wait for a free slot. Otherwise the queue of a slow disk
+    /// would look like a delay in the network.
+    pub(super) async fn measured_job<T: Send + 'static>(
+        &self,
+        access: Access,
+        work: impl FnOnce(&FilesStore) -> Result<(T, usize), ChunkError> + Send + 'static,
+    ) -> Result<T, ChunkError> {
+        let jobs = self.shared.jobs.clone();
+        let begun = self.is_measured().then(|| jobs.clock.monotonic());
+        self.job(move |store| {
+            let (output, bytes) = work(store)?;
+            if let Some(begun) = begun {
+                let now = jobs.clock.monotonic();
+                jobs.state.lock().count(access, bytes, begun, now);
+            }
+            Ok(output)
+        })
+        .await
+    }
+
+    /// Reads a range of a chunk in a job.
+    pub(super) async fn read_range(
+        &self,
+        id: ChunkId,
+        range: Range<u32>,
+        cache: Cache,
+    ) -> Result<Option<Bytes>, ChunkError> {
+        let length = range.len();
+        let read = move |store: &FilesStore| Ok((store.read_range(id, range, cache)?, length));
+        self.measured_job(Access::Read, read).await
+    }
+
+    /// Returns the totals of the reads and writes of clients that have needed the disk.
+    pub fn io_counters(&self) -> IoCounters {
+        self.shared.jobs.counters()
     }
 
     /// Waits for a job, a batch of writes or a lock, and fails if the disk hangs. A job that has

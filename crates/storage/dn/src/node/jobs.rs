@@ -202,11 +202,14 @@ impl Activity for Jobs {
 
 impl Drop for Job {
     fn drop(&mut self) {
+        let written = self
+            .written_bytes
+            .map(|bytes| (bytes, self.jobs.clock.monotonic()));
         let mut state = self.jobs.state.lock();
         state.begun.remove(&self.at);
         state.of_clients -= u32::from(!self.is_background);
-        if let Some(bytes) = self.written_bytes {
-            state.count(Access::Write, bytes, self.at.0, self.jobs.clock.monotonic());
+        if let Some((bytes, now)) = written {
+            state.count(Access::Write, bytes, self.at.0, now);
         }
     }
 }

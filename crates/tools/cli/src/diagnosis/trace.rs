@@ -1,5 +1,7 @@
 //! `kvfs trace`, which shows recent requests, and `kvfs why`, which explains why one was refused.
 
+mod summary;
+
 use std::io::{self, Write};
 use std::time::Duration;
 
@@ -10,7 +12,9 @@ use anyhow::Result;
 use bootstrap::durations;
 use clap::Args;
 use domain::plural::{counted, counted_as};
+use tokio::time::Instant;
 
+use self::summary::Summary;
 use crate::output::terminal::OneLine;
 use crate::session::Session;
 
@@ -18,15 +22,20 @@ use crate::session::Session;
 /// keeps up with 4,000 matching requests a second.
 const POLL_EVERY: Duration = Duration::from_millis(250);
 
+/// The time between two summaries with `--follow`. It also limits the requests that wait for their
+/// summary, to 40,000.
+const SUMMARY_EVERY: Duration = Duration::from_secs(10);
+
 /// The arguments of `kvfs trace`.
 #[derive(Args)]
 #[command(after_help = "\
 Examples:
   kvfs trace --errors --since 10m
   kvfs trace --follow --bucket photos --slower 200ms
+  kvfs trace --summary --follow
 
 Each server remembers its last 4,096 successes, 1,024 responses with 404, and 2,048 other \
-failures, until it restarts. JSON has one request in each line.")]
+failures, until it restarts. JSON has one request or summary in each line.")]
 pub struct Trace {
     /// Keep showing new requests.
     #[arg(short, long)]
@@ -49,8 +58,15 @@ pub struct Trace {
     /// Show only requests that took at least this long, such as 200ms.
     #[arg(long, value_parser = durations::parse, value_name = "TIME")]
     slower: Option<Duration>,
-    /// Show at most this many of the past requests.
-    #[arg(long, default_value_t = 100)]
+    /// Add the requests up by user and by bucket. With --follow, do so every 10 seconds.
+    #[arg(long)]
+    summary: bool,
+    /// Show at most this many of the past requests. With --summary, the default is 1000.
+    #[arg(
+        long,
+        default_value_t = 100,
+        default_value_if("summary", "true", "1000")
+    )]
     #[arg(value_parser = clap::value_parser!(u16).range(0..=MAX_REQUESTS as i64))]
     limit: u16,
 }
@@ -70,6 +86,8 @@ impl Trace {
             ..TraceQuery::default()
         };
         let mut missing = Vec::new();
+        let mut unsummarized = Vec::new();
+        let mut summary_due = Instant::now();
         loop {
             let trace = match (admin.query(&TRACE, &query).await, &query.after) {
                 (Err(AdminError::Unavailable(_)), Some(cursor)) => admin_api::trace::Trace {
@@ -89,21 +107,33 @@ impl Trace {
                     OneLine(name)
                 );
             }
+            let verb = if self.summary { "counted" } else { "shown" };
             if trace.lost > 0 && query.after.is_some() {
                 eprintln!(
-                    "warning: {} arrived too fast to be shown",
+                    "warning: {} arrived too fast to be {verb}",
                     counted(trace.lost, "request")
                 );
             } else if trace.lost > 0 {
-                eprintln!(
-                    "{} not shown; see --limit",
-                    counted_as(trace.lost, "earlier request is", "earlier requests are")
-                );
+                let earlier = counted_as(trace.lost, "earlier request is", "earlier requests are");
+                let option = if self.summary { "--follow" } else { "--limit" };
+                eprintln!("{earlier} not {verb}; see {option}");
             } else if trace.requests.is_empty() && !self.follow {
                 eprintln!("no server remembers such a request; --follow waits for new ones");
             }
-            for request in &trace.requests {
-                session.show_line(request, line)?;
+            if self.summary {
+                unsummarized.extend(trace.requests);
+                if Instant::now() >= summary_due {
+                    let summary = Summary::of(&std::mem::take(&mut unsummarized));
+                    session.show_line(&summary, |out, summary| {
+                        summary.write(out)?;
+                        if self.follow { writeln!(out) } else { Ok(()) }
+                    })?;
+                    summary_due = Instant::now() + SUMMARY_EVERY;
+                }
+            } else {
+                for request in &trace.requests {
+                    session.show_line(request, line)?;
+                }
             }
             if !self.follow {
                 return Ok(());

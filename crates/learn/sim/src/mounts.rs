@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use platform::Disk;
 use platform::disk::Space;
@@ -37,6 +38,8 @@ pub enum MountFault {
     LargestFile(u64),
     /// Reads of at least this many bytes return wrong data.
     Misreads(usize),
+    /// Each job takes this long, instead of the usual time of the machine's disks.
+    Slow(Duration),
 }
 
 type Job = Box<dyn FnOnce() + Send>;

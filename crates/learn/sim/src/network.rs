@@ -66,6 +66,8 @@ pub enum LinkFault {
     DropsAbove(usize),
     /// Only connections that the other machine opens work, as behind a firewall.
     OnlyResponses,
+    /// Each stream carries only this many bytes per second.
+    Throttled(u32),
 }
 
 /// The messages that a test holds back.
@@ -312,6 +314,10 @@ impl Network {
             }
             delay += RETRANSMIT_AFTER;
         }
+        let fault = self.faults.lock().get(&(from, to)).copied();
+        if let Some(LinkFault::Throttled(rate)) = fault {
+            delay += Duration::from_secs(bytes as u64) / rate;
+        }
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
@@ -320,7 +326,7 @@ impl Network {
         let is_dropped = || match self.faults.lock().get(&(from, to)) {
             Some(LinkFault::DropsAbove(limit)) => bytes > *limit,
             Some(LinkFault::OnlyResponses) => !message.is_response,
-            None => false,
+            Some(LinkFault::Throttled(_)) | None => false,
         };
         self.wait_while(|| self.holds(message) || is_blocked() || is_dropped())
             .await;

@@ -448,7 +448,11 @@ impl Disk for Fenced {
 
     fn spawn(&self, job: Box<dyn FnOnce() + Send>) {
         let machine = &self.power.machines[&self.who];
-        let (time, seek_time) = (*machine.disk_time.lock(), *machine.seek_time.lock());
+        let time = match machine.mounts.fault(&self.locate(&self.place)) {
+            Some(MountFault::Slow(time)) => time,
+            _ => *machine.disk_time.lock(),
+        };
+        let seek_time = *machine.seek_time.lock();
         let fence = self.clone();
         let job = move || fence.mounts().run(&fence.locate(&fence.place), job);
         if !seek_time.is_zero() && self.place.starts_with("/mnt") {

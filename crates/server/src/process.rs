@@ -198,6 +198,7 @@ impl Process {
         if has_nodes {
             let measured = disks.clone();
             measure::nodes(&self.metrics, move || measured.nodes());
+            measure::latency::disks(&self.metrics, disks.clone());
         }
         self.disks.get_or_init(|| disks).clone()
     }
@@ -281,6 +282,7 @@ impl Process {
             settings,
         );
         measure::gateway(&self.metrics, &objects);
+        measure::latency::peers(&self.metrics, objects.clone());
         Ok(self.objects.get_or_init(|| objects))
     }
 

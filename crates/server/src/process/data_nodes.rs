@@ -29,6 +29,7 @@ use dn::segments::Opening;
 use domain::member::{DiskId, server_of};
 use domain::view::NodeView;
 use platform::Disk;
+use platform::latency::IoCounters;
 use platform::sync::Mutex;
 
 use crate::config::Config;
@@ -340,6 +341,14 @@ impl Disks {
     /// Returns the nodes that are open.
     pub fn nodes(&self) -> Vec<dn::Node> {
         self.own.values().filter_map(Slot::node).collect()
+    }
+
+    /// Returns the location of each open node, with the totals of its reads and writes.
+    pub fn io_counters(&self) -> Vec<(&Location, IoCounters)> {
+        let slots = self.own.values();
+        slots
+            .filter_map(|slot| Some((&slot.location, slot.node()?.io_counters())))
+            .collect()
     }
 
     /// Returns the error of a failed sync on a disk that no other disk has replaced since.

@@ -1,5 +1,7 @@
 //! The metrics of each part of a process. To add a metric, add a row to one of the tables below.
 
+pub mod latency;
+
 use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;

@@ -39,6 +39,7 @@ pub mod disks;
 pub mod generation_rules;
 pub mod generations;
 pub mod gossip;
+pub mod latency;
 pub mod listing;
 pub mod losses;
 pub mod lost_disks;

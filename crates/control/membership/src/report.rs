@@ -13,6 +13,7 @@ use domain::passes::RestoreTestNews;
 use serde::{Deserialize, Serialize};
 
 use crate::generations::{Lineage, Promise};
+use crate::latency::LatencyReport;
 
 /// The state of a server. Unlike its name and address, it is not passed on to third servers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -70,6 +71,10 @@ pub struct Report {
     /// The servers whose gossip messages keep timing out.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub timed_out: BTreeSet<String>,
+    /// The recent latency of its disks, and of its requests to other servers. A server of release
+    /// 0.9 sends none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub latency: Option<LatencyReport>,
     /// The restore test that its coordinator has begun as the leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub restore_test: Option<RestoreTestNews>,

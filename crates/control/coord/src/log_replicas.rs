@@ -501,7 +501,9 @@ impl LogReplicas {
             )
         };
         let cause = match self.disks.failed.values().next() {
-            Some((_, failure)) if replica_disks.is_empty() => format!("; {}", failure.text),
+            Some((_, failure)) if replica_disks.is_empty() => {
+                format!("; {}", failure.describe(&self.core.disk_names()))
+            }
             _ => String::new(),
         };
         LogReplicaReport {

@@ -209,10 +209,7 @@ impl<'a> Check<'a> {
             // A store that is run by `kvfs server` may have only one or two disks. It then keeps
             // one copy on each disk, so further copies do not count as missing.
             let is_small = matches!(records.nodes.len(), 1 | 2)
-                && records
-                    .nodes
-                    .values()
-                    .all(|node| node.addr.ends_with(".kvfs:9002"));
+                && records.nodes.values().all(|node| node.server().is_some());
             let wanted = if is_small {
                 row.copies.min(records.nodes.len() as u8)
             } else {

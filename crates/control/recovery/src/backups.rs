@@ -36,8 +36,15 @@ use crate::{RecoveryError, Result, error_context};
 
 /// A data node that may have backups.
 pub enum BackupSource<'a> {
-    /// A running node, and its address.
-    Running(Arc<dyn ChunkStore>, String),
+    /// A running node.
+    Running {
+        /// The connection to it.
+        store: Arc<dyn ChunkStore>,
+        /// Its address.
+        address: String,
+        /// Its name in messages, such as `a:/mnt/d2`.
+        name: String,
+    },
     /// The directory of a node, and its path.
     Directory(&'a dyn NodeDirectory, String),
     /// The storage at another site to which `kvfs backup` writes, and one of the metadata backups
@@ -53,9 +60,18 @@ pub trait Archive: Sync {
 }
 
 impl BackupSource<'_> {
+    /// Returns the key under which its list and its log replica are kept.
+    fn key(&self) -> &str {
+        match self {
+            Self::Running { address, .. } => address,
+            Self::Directory(..) | Self::Archive(..) => self.name(),
+        }
+    }
+
+    /// Returns its name in messages.
     fn name(&self) -> &str {
         match self {
-            Self::Running(_, address) => address,
+            Self::Running { name, .. } => name,
             Self::Directory(_, path) => path,
             Self::Archive(..) => "the target",
         }
@@ -64,7 +80,7 @@ impl BackupSource<'_> {
     /// Returns the backups that the node knows.
     async fn list(&self) -> Result<Vec<BackupRef>> {
         let list = match self {
-            Self::Running(store, _) => store
+            Self::Running { store, .. } => store
                 .backups()
                 .await
                 .map_err(error_context("its list of backups"))?,
@@ -82,7 +98,7 @@ impl BackupSource<'_> {
     async fn replica(&self) -> Option<LogReplica> {
         let mut has_damaged_end = false;
         let (header, contents) = match self {
-            Self::Running(store, _) => {
+            Self::Running { store, .. } => {
                 let mut contents = store.log_replica(LogReplicaRequest::Describe).await.ok()?;
                 for file in &contents.files {
                     let read = store
@@ -124,7 +140,7 @@ impl BackupSource<'_> {
     async fn get(&self, chunk: &ChunkRef) -> Result<Bytes, ChunkError> {
         let id = chunk.id;
         let bytes = match self {
-            Self::Running(store, _) => store.get(id, Some(chunk.crc)).await?,
+            Self::Running { store, .. } => store.get(id, Some(chunk.crc)).await?,
             Self::Archive(archive, _) => archive
                 .chunk(id)
                 .await
@@ -201,7 +217,7 @@ impl<'a> Backups<'a> {
         for (node, replica) in nodes.iter().zip(replicas) {
             log_replicas
                 .disks
-                .extend(replica.map(|replica| (node.name().to_owned(), replica)));
+                .extend(replica.map(|replica| (node.key().to_owned(), replica)));
         }
 
         let lists = join_all(nodes.iter().map(BackupSource::list).collect::<Vec<_>>()).await;
@@ -213,7 +229,7 @@ impl<'a> Backups<'a> {
                         (backup.info.position(), !backup.state_after_replay().index)
                     });
                     list.dedup_by(|a, b| a.info == b.info);
-                    by_node.insert(node.name().to_owned(), list);
+                    by_node.insert(node.key().to_owned(), list);
                     responding_nodes.push(node);
                 }
                 Err(error) => {

@@ -18,6 +18,7 @@
 use api::chunk_store::NodeIdentity;
 use api::log_replica::{ReplicaSetId, ReplicaSetRecord};
 use domain::NodeId;
+use domain::member::{Address, DiskNames};
 use domain::registry::{NodeRow, RegressionCounter};
 
 use crate::log_replicas::{LogReplica, LogReplicas};
@@ -27,40 +28,75 @@ use crate::log_replicas::{LogReplica, LogReplicas};
 /// larger lag shows that the disk was down or was set back.
 const MAX_COUNTER_LAG: u64 = 1;
 
-/// The changes that recovered metadata may lack. Each message is written to follow the words "may
-/// lack".
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+/// The changes that recovered metadata may lack. [`Self::describe`] explains each case.
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(missing_docs)]
 pub enum PossibleLoss {
-    #[error("the last changes, because the disks had no replica of the log at that time")]
     NoReplica,
-    #[error("the last changes, because the replicas of the log are incomplete")]
     ReplicaGap,
-    #[error("the last changes, because the log replica on {0} cannot be read")]
-    AbsentReplica(String),
-    #[error("the last changes, because the end of the log replica on {0} is damaged")]
-    DamagedReplica(String),
-    #[error(
-        "only changes that the store accepted while the disks that are left were down. The absent \
-         disk {0} would show whether there are any"
-    )]
-    AbsentRecipient(String),
-    #[error("only changes that {0} accepted while the disks that are left were down")]
+    AbsentReplica(Address),
+    DamagedReplica(Address),
+    AbsentRecipient(Address),
     AbsentServer(String),
-    #[error("the last changes, because the disk {0} may have been set back to an earlier state")]
-    Regressed(String),
-    #[error("the changes of other metadata, with which the disk {0} was used")]
-    OtherMetadata(String),
-    #[error("the changes that the outdated data directory has accepted")]
+    Regressed(Address),
+    OtherMetadata(Address),
     OutdatedDataDir,
-    #[error("the changes of the other history, because a rollback has split the log in two")]
     OtherHistory,
-    #[error("the changes whose loss you accepted by moving lost-changes.kvfs away")]
     LossAccepted,
-    #[error("the last changes before the rollback, if they had not reached {0}")]
     NotInSavedChanges(String),
-    #[error("all changes after entry {0}")]
     ChosenEntry(u64),
+}
+
+impl PossibleLoss {
+    /// Returns the words that follow "may lack".
+    pub fn describe(&self, names: &DiskNames) -> String {
+        match self {
+            Self::NoReplica => {
+                "the last changes, because the disks had no replica of the log at that time".into()
+            }
+            Self::ReplicaGap => {
+                "the last changes, because the replicas of the log are incomplete".into()
+            }
+            Self::AbsentReplica(disk) => format!(
+                "the last changes, because the log replica on {} cannot be read",
+                names.name(disk)
+            ),
+            Self::DamagedReplica(disk) => format!(
+                "the last changes, because the end of the log replica on {} is damaged",
+                names.name(disk)
+            ),
+            Self::AbsentRecipient(disk) => format!(
+                "only changes that the store accepted while the disks that are left were down. The \
+                 absent disk {} would show whether there are any",
+                names.name(disk)
+            ),
+            Self::AbsentServer(server) => format!(
+                "only changes that {server} accepted while the disks that are left were down"
+            ),
+            Self::Regressed(disk) => format!(
+                "the last changes, because the disk {} may have been set back to an earlier state",
+                names.name(disk)
+            ),
+            Self::OtherMetadata(disk) => format!(
+                "the changes of other metadata, with which the disk {} was used",
+                names.name(disk)
+            ),
+            Self::OutdatedDataDir => {
+                "the changes that the outdated data directory has accepted".into()
+            }
+            Self::OtherHistory => {
+                "the changes of the other history, because a rollback has split the log in two"
+                    .into()
+            }
+            Self::LossAccepted => {
+                "the changes whose loss you accepted by moving lost-changes.kvfs away".into()
+            }
+            Self::NotInSavedChanges(server) => {
+                format!("the last changes before the rollback, if they had not reached {server}")
+            }
+            Self::ChosenEntry(index) => format!("all changes after entry {index}"),
+        }
+    }
 }
 
 /// The metadata to prove complete.
@@ -91,8 +127,8 @@ pub(crate) fn prove(
         .values()
         .filter_map(|disk| recovered.counter_advances(&disk.header));
     let max_advances = advances.max().unwrap_or(0);
-    for (name, disk) in &log_replicas.disks {
-        check_disk(name, disk, record, recovered, max_advances)?;
+    for (address, disk) in &log_replicas.disks {
+        check_disk(address, disk, record, recovered, max_advances)?;
     }
 
     let mut absent_recipients = Vec::from_iter(&record.recipients);
@@ -104,10 +140,10 @@ pub(crate) fn prove(
         .iter()
         .find(|(id, _)| record.replica_disks.contains(id))
     {
-        return Err(PossibleLoss::AbsentReplica(address.clone()));
+        return Err(PossibleLoss::AbsentReplica(Address::decode(address)));
     }
     match absent_recipients.first() {
-        Some((_, address)) => Err(PossibleLoss::AbsentRecipient(address.clone())),
+        Some((_, address)) => Err(PossibleLoss::AbsentRecipient(Address::decode(address))),
         None => Ok(record.id),
     }
 }
@@ -132,7 +168,7 @@ fn newest_record(log_replicas: &LogReplicas) -> Option<&ReplicaSetRecord> {
 /// Fails if one disk gives a reason to distrust `record`. `max_advances` says how far the
 /// regression counter of any disk has advanced since the recovered metadata.
 fn check_disk(
-    name: &str,
+    address: &str,
     disk: &LogReplica,
     record: &ReplicaSetRecord,
     recovered: &RecoveredMetadata<'_>,
@@ -140,7 +176,7 @@ fn check_disk(
 ) -> Result<(), PossibleLoss> {
     let header = &disk.header;
     if header.generation > record.id.generation {
-        return Err(PossibleLoss::OtherMetadata(name.into()));
+        return Err(PossibleLoss::OtherMetadata(Address::decode(address)));
     }
     if !record
         .recipients
@@ -154,7 +190,7 @@ fn check_disk(
                 || (disk_record.id == record.id && disk_record != record)
         });
         if is_of_other_leader && recovered.counter_advances(header) > Some(0) {
-            return Err(PossibleLoss::OtherMetadata(name.into()));
+            return Err(PossibleLoss::OtherMetadata(Address::decode(address)));
         }
         return Ok(());
     }
@@ -165,7 +201,7 @@ fn check_disk(
     if is_replica && (disk.has_damaged_end || disk.records.is_empty()) {
         // The second replica cannot make up for this. A change is acknowledged as soon as the
         // faster replica has it, so the damaged replica may have had the only copy.
-        return Err(PossibleLoss::DamagedReplica(name.into()));
+        return Err(PossibleLoss::DamagedReplica(Address::decode(address)));
     }
     let Some(row) = recovered.row(header) else {
         return Ok(());
@@ -178,7 +214,7 @@ fn check_disk(
     let disk_advances =
         RegressionCounter::rounds_between(row.regression_counter.before, header.regression_counter);
     if is_older_than_metadata || (is_replica && max_advances > disk_advances + MAX_COUNTER_LAG) {
-        return Err(PossibleLoss::Regressed(name.into()));
+        return Err(PossibleLoss::Regressed(Address::decode(address)));
     }
     Ok(())
 }

@@ -10,9 +10,9 @@ use api::chunk_store::NodeIdentity;
 use api::pass::PassKind;
 use api::{ChunkError, ChunkStore};
 use bootstrap::BackupKey;
-use domain::member::DiskId;
+use domain::member::{DiskId, DiskNames};
 use futures_util::future::join_all;
-use membership::{Profile, Report, gossip};
+use membership::{Profile, Report, disk_names, gossip};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{BackupSource, Backups, Result};
@@ -65,9 +65,12 @@ impl Survey {
             if addresses.is_empty() {
                 break;
             }
+            let names = survey.disk_names();
             let requests: Vec<_> = addresses
                 .iter()
-                .map(|address| wait_until_ready(address.clone(), connect(address), &show_progress))
+                .map(|address| {
+                    wait_until_ready(names.name_of(address), connect(address), &show_progress)
+                })
                 .collect();
             for (address, response) in addresses.into_iter().zip(join_all(requests).await) {
                 match response {
@@ -87,12 +90,17 @@ impl Survey {
             .flat_map(|(name, (_, report))| report.mounts.iter().map(move |mount| (name, mount)))
     }
 
+    /// Returns the names of the disks of all servers.
+    pub fn disk_names(&self) -> DiskNames {
+        disk_names::of_mounts(self.mounts())
+    }
+
     /// Returns the condition of the disk with this address, if its server runs with it.
     pub fn condition(&self, address: &str) -> Option<DiskCondition> {
-        let found = self
-            .mounts()
-            .find(|(name, mount)| DiskId::new(name, mount.slot).address() == address);
-        found.map(|(_, mount)| mount.condition)
+        let disk = DiskId::from_address(address)?;
+        let (_, report) = self.servers.get(&disk.server)?;
+        let found = report.mounts.iter().find(|mount| mount.slot == disk.slot);
+        found.map(|mount| mount.condition)
     }
 
     /// Returns whether the operator has accepted the loss of the changes that this server has.
@@ -138,10 +146,15 @@ impl Survey {
 
     /// Returns the backups on the disks.
     pub async fn backups(&self) -> Result<Backups<'static>> {
+        let names = self.disk_names();
         let nodes = self
             .disks
             .iter()
-            .map(|(address, (store, _))| BackupSource::Running(store.clone(), address.clone()))
+            .map(|(address, (store, _))| BackupSource::Running {
+                store: store.clone(),
+                address: address.clone(),
+                name: names.name_of(address),
+            })
             .collect();
         Backups::find(nodes).await
     }
@@ -150,7 +163,7 @@ impl Survey {
 /// Waits until a disk responds without a problem twice in a row. One response is not enough,
 /// because the first request only starts a check of the device.
 async fn wait_until_ready(
-    address: String,
+    name: String,
     store: Arc<dyn ChunkStore>,
     show_progress: &impl Fn(&str),
 ) -> Option<(Arc<dyn ChunkStore>, NodeIdentity)> {
@@ -169,7 +182,7 @@ async fn wait_until_ready(
             furthest_progress = Some((chunks, progress.done));
             deadline = Instant::now() + RESPONSE_TIMEOUT;
             show_progress(&format!(
-                "{address} is listing its files ({} %)",
+                "{name} is listing its files ({} %)",
                 progress.percent()
             ));
         }

@@ -142,7 +142,8 @@ pub enum MetaError {
     #[error(
         "this coordinator is not the leader; {}",
         leader
-            .as_ref()
+            .as_deref()
+            .map(domain::member::Address::decode)
             .map_or("no leader is currently known".into(), |leader| format!("{leader} does"))
     )]
     NotLeader {

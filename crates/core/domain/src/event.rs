@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::member::{DiskNames, server_of};
+use crate::sentences::name_disks;
 use crate::usage::NATIVE_OWNER;
 
 /// Number of events that are kept.
@@ -165,14 +167,12 @@ impl Event {
     }
 
     /// Returns the name of the kind for programs, and a sentence for people.
-    pub fn describe(&self) -> (&'static str, String) {
-        let Self {
-            kind,
-            subject: it,
-            detail,
-        } = self;
-        // The address of a coordinator inside `kvfs server` has the form `NAME.kvfs:9002`.
-        let member = if it.ends_with(".kvfs:9002") {
+    pub fn describe(&self, names: &DiskNames) -> (&'static str, String) {
+        let Self { kind, subject, .. } = self;
+        // Only the address of a disk or a server differs from its name.
+        let it = names.name_of(subject);
+        let detail = name_disks(&self.detail, names);
+        let member = if server_of(subject).is_some() {
             "Server"
         } else {
             "Coordinator"
@@ -243,7 +243,7 @@ impl Event {
                 format!("The {it} was created or changed"),
             ),
             EventKind::IdentityRemoved => ("identity-removed", format!("The {it} was removed")),
-            EventKind::Changed | EventKind::Administered => return ("changed", detail.clone()),
+            EventKind::Changed | EventKind::Administered => return ("changed", detail),
             // `v1` is the key for signed URLs that each store creates for itself. The id of an
             // access key is always longer, so the two cannot be confused.
             EventKind::KeyChanged if it == "v1" => {

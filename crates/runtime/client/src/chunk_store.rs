@@ -39,7 +39,7 @@ use serde::de::DeserializeOwned;
 use crate::bulk::{BulkClient, Transfer, Transferred};
 use crate::frames::{FrameClient, NoResponse, silent};
 use crate::http::Http;
-use crate::request::{HttpError, HttpRequest, Reply};
+use crate::request::{HttpError, HttpRequest, Reply, peer_name};
 use crate::server_link::{SILENCE, ServerLink};
 
 /// Time limit for a list of files, which a node reads from a disk that may be busy.
@@ -313,7 +313,7 @@ impl HttpChunkStore {
         ChunkError::Unreachable {
             reason: format!(
                 "{} is not a kvfs data node: invalid response: {what}",
-                self.address
+                peer_name(&self.address)
             ),
         }
     }
@@ -604,7 +604,8 @@ fn error_of(address: &str, reply: &Reply) -> ChunkError {
     if let Some((_, progress)) = pass_of(reply) {
         return ChunkError::Starting { progress };
     }
-    let reason = format!("{address} returned {}: {}", reply.status, reply.text());
+    let peer = peer_name(address);
+    let reason = format!("{peer} returned {}: {}", reply.status, reply.text());
     match reply.status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ChunkError::Refused { reason },
         _ => ChunkError::Unreachable { reason },

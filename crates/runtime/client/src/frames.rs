@@ -27,7 +27,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use crate::http::Http;
-use crate::request::{HttpError, HttpRequest};
+use crate::request::{HttpError, HttpRequest, peer_name};
 
 /// Maximum number of requests that wait for responses. Further ones use HTTP.
 const MAX_WAITING: usize = 1024;
@@ -235,7 +235,10 @@ pub(crate) async fn open(
 
 /// Returns the error for a request that has timed out.
 pub(crate) fn silent(address: &str) -> ChunkError {
-    let reason = format!("no response from {address} for {CHUNK_TIMEOUT:?}");
+    let reason = format!(
+        "no response from {} for {CHUNK_TIMEOUT:?}",
+        peer_name(address)
+    );
     ChunkError::Unreachable { reason }
 }
 

@@ -28,7 +28,7 @@ use crate::calls::Calls;
 use crate::frames::NoResponse;
 use crate::http::Http;
 use crate::leader::{LeaderFilter, LeaderSearch, leader_named};
-use crate::request::{HttpError, HttpRequest, Reply};
+use crate::request::{HttpError, HttpRequest, Reply, peer_name};
 
 /// Timeout for one attempt, if the coordinator does not say that it leads.
 const TRY: Duration = Duration::from_secs(1);
@@ -104,7 +104,7 @@ impl Transport for Coordinators {
 
             match response {
                 Err(MetaError::NotLeader { leader }) => {
-                    let reason = format!("{address} is not the leader");
+                    let reason = format!("{} is not the leader", peer_name(&address));
                     search.failed(address, reason, leader);
                 }
                 Err(MetaError::Unavailable { reason }) => search.failed(address, reason, None),
@@ -178,7 +178,7 @@ impl Coordinators {
             biased;
             response = self.send_request(address, ask, request) => response,
             () = deposed => Err(MetaError::Unavailable {
-                reason: format!("{address} is no longer the leader"),
+                reason: format!("{} is no longer the leader", peer_name(address)),
             }),
         }
     }
@@ -204,8 +204,8 @@ impl Coordinators {
             biased;
             response = self.send_request(address, ask, request) => response,
             () = silent => {
-                let reason = format!("no response from {address}, and no sign that it is the \
-                    leader");
+                let peer = peer_name(address);
+                let reason = format!("no response from {peer}, and no sign that it is the leader");
                 Err(if request.changes() {
                     MetaError::OutcomeUnknown { reason }
                 } else {
@@ -260,7 +260,7 @@ impl Coordinators {
                 if has_result {
                     return again;
                 }
-                let reason = format!("the response from {address} was lost");
+                let reason = format!("the response from {} was lost", peer_name(address));
                 Err(MetaError::OutcomeUnknown { reason })
             }
             Err(_) => self.ask_over_http(address, ask, request).await,
@@ -286,7 +286,10 @@ impl Coordinators {
             // During a rolling upgrade, the coordinator may be unable to decode a new kind of
             // change.
             StatusCode::BAD_REQUEST if request.changes() => Err(MetaError::Unavailable {
-                reason: format!("the coordinator {address} does not know this request: upgrade it"),
+                reason: format!(
+                    "the coordinator {} does not know this request: upgrade it",
+                    peer_name(address)
+                ),
             }),
             StatusCode::SERVICE_UNAVAILABLE if let Some(leader) = leader_named(&reply) => {
                 Err(MetaError::NotLeader {
@@ -294,7 +297,7 @@ impl Coordinators {
                 })
             }
             status => Err(MetaError::Unavailable {
-                reason: format!("{address}: {status}: {}", reply.text()),
+                reason: format!("{}: {status}: {}", peer_name(address), reply.text()),
             }),
         }
     }
@@ -319,7 +322,8 @@ fn uses_frames(request: &MetaRequest) -> bool {
 
 fn decode(address: &str, body: &[u8]) -> Result<MetaReply, MetaError> {
     codec::decode(body).unwrap_or_else(|error| {
-        let reason = format!("{address} is not a kvfs coordinator: invalid response: {error}");
+        let peer = peer_name(address);
+        let reason = format!("{peer} is not a kvfs coordinator: invalid response: {error}");
         Err(MetaError::Failed { reason })
     })
 }

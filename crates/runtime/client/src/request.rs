@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use bytes::Bytes;
+use domain::member::Address;
 
 use crate::tls;
 
@@ -138,7 +139,7 @@ impl Reply {
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// The connection failed, so the request was not sent.
-    #[error("cannot connect to {address}: {reason}")]
+    #[error("cannot connect to {}: {reason}", peer_name(address))]
     Connect {
         /// Address of the other process.
         address: String,
@@ -146,7 +147,7 @@ pub enum HttpError {
         reason: String,
     },
     /// The timeout expired. The request may have been executed or not.
-    #[error("no response from {address} for {waited:?}")]
+    #[error("no response from {} for {waited:?}", peer_name(address))]
     Silent {
         /// Address of the other process.
         address: String,
@@ -154,7 +155,7 @@ pub enum HttpError {
         waited: Duration,
     },
     /// The connection broke. The request may have been executed or not.
-    #[error("the connection to {address} was lost: {reason}")]
+    #[error("the connection to {} was lost: {reason}", peer_name(address))]
     Broken {
         /// Address of the other process.
         address: String,
@@ -163,7 +164,7 @@ pub enum HttpError {
     },
     /// Something else than a store has responded with a successful status, such as a maintenance
     /// page. The request was probably not executed.
-    #[error("{address}: {}", not_a_store(*status))]
+    #[error("{}: {}", peer_name(address), not_a_store(*status))]
     NotAStore {
         /// Address of the other process.
         address: String,
@@ -171,13 +172,22 @@ pub enum HttpError {
         status: StatusCode,
     },
     /// The address is invalid, or the response is too long.
-    #[error("{address}: {reason}")]
+    #[error("{}: {reason}", peer_name(address))]
     Invalid {
         /// Address of the other process.
         address: String,
         /// Cause.
         reason: String,
     },
+}
+
+/// Returns what an error calls the other side of a request. A client does not know the path of a
+/// disk, so it leaves the name of a disk to the caller that shows the error.
+pub(crate) fn peer_name(address: &str) -> String {
+    match Address::decode(address) {
+        Address::Disk(_) => "the disk".into(),
+        Address::Server(name) | Address::Role(name) => name,
+    }
 }
 
 /// Describes a successful status that does not come from a store.

@@ -64,32 +64,57 @@ pub struct LateAck {
 
 /// The reason why a write failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", self.describe(&|node| node.to_string()))]
 #[expect(missing_docs)]
 pub enum WriteError {
     /// Fewer than W copies are durable.
-    #[error("quorum not reached: {acknowledged}/{quorum} success; {reasons}")]
     QuorumShort {
         /// Number of durable copies.
         acknowledged: usize,
         quorum: u8,
         /// The errors of the other nodes.
-        reasons: String,
+        failures: Vec<(NodeId, ChunkError)>,
     },
     /// Too few nodes have free space.
-    #[error("the cluster is full: {reasons}")]
     Full {
         /// The errors of the nodes.
-        reasons: String,
+        failures: Vec<(NodeId, ChunkError)>,
     },
     /// Parity could not be computed. This is a bug, or the scheme is not supported.
-    #[error("the stripe could not be encoded: {reason}")]
     Encode { reason: String },
     /// Too few nodes accept more bytes right now.
-    #[error("the cluster is busy: {reasons}")]
     Busy {
         /// The errors of the nodes.
-        reasons: String,
+        failures: Vec<(NodeId, ChunkError)>,
     },
+}
+
+impl WriteError {
+    /// Returns the message, with the `name` of each node before its error.
+    pub fn describe(&self, name: &dyn Fn(NodeId) -> String) -> String {
+        let list = |failures: &[(NodeId, ChunkError)]| {
+            if failures.is_empty() {
+                return "no disk in the cluster accepts chunks".to_string();
+            }
+            let errors = failures
+                .iter()
+                .map(|(node, error)| format!("{}: {error}", name(*node)));
+            errors.collect::<Vec<_>>().join("; ")
+        };
+        match self {
+            Self::QuorumShort {
+                acknowledged,
+                quorum,
+                failures,
+            } => format!(
+                "quorum not reached: {acknowledged}/{quorum} success; {}",
+                list(failures)
+            ),
+            Self::Full { failures } => format!("the cluster is full: {}", list(failures)),
+            Self::Encode { reason } => format!("the stripe could not be encoded: {reason}"),
+            Self::Busy { failures } => format!("the cluster is busy: {}", list(failures)),
+        }
+    }
 }
 
 impl Nodes {
@@ -181,25 +206,17 @@ pub(crate) fn domain_of(node: &NodeView) -> Domain<'_> {
 /// Returns the error of a write that has made only `acknowledged` of the `quorum` required copies
 /// durable. `bad` contains the errors of the nodes.
 pub(crate) fn failure(bad: &[(NodeId, ChunkError)], acknowledged: usize, quorum: u8) -> WriteError {
-    let reasons = if bad.is_empty() {
-        "no disk in the cluster accepts chunks".to_string()
-    } else {
-        bad.iter()
-            .map(|(id, error)| format!("{id}: {error}"))
-            .collect::<Vec<_>>()
-            .join("; ")
-    };
-
+    let failures = bad.to_vec();
     let any = |test: fn(&ChunkError) -> bool| bad.iter().any(|(_, error)| test(error));
     if any(|error| matches!(error, ChunkError::Full { .. })) {
-        WriteError::Full { reasons }
+        WriteError::Full { failures }
     } else if any(|error| matches!(error, ChunkError::Busy)) {
-        WriteError::Busy { reasons }
+        WriteError::Busy { failures }
     } else {
         WriteError::QuorumShort {
             acknowledged,
             quorum,
-            reasons,
+            failures,
         }
     }
 }

@@ -122,10 +122,11 @@ impl Coordinator {
     pub async fn heartbeat(&self) -> Result<Heartbeat, AdminError> {
         let (_, nodes) = self.core.registered().await?;
         let (now, probes) = (self.core.clock.monotonic(), self.core.probes.lock().clone());
+        let names = self.core.disk_names();
         let show = |(id, row): (NodeId, domain::registry::NodeRow)| {
             let probe = probes.get(&id).cloned().unwrap_or_default();
             let health = probe.health.unwrap_or(Health::Suspect);
-            let last_error = probe.describe_problem(&row.addr);
+            let last_error = probe.describe_problem(&names.name_of(&row.addr));
             NodeHeartbeat {
                 addr: row.addr,
                 healthy: health == Health::Up,
@@ -153,8 +154,9 @@ impl Coordinator {
         let tables = self.core.read().await?;
         let (newest, limit) = (events::newest(&tables)?, limit.min(MAX_PAGE_EVENTS));
         let after = after.unwrap_or(newest.saturating_sub(limit));
+        let names = self.core.disk_names();
         let info = |(id, row): (u64, domain::event::EventRow)| {
-            let (kind, text) = row.event.describe();
+            let (kind, text) = row.event.describe(&names);
             EventInfo {
                 id,
                 time: rfc3339(row.time_ms),

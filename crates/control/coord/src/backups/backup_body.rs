@@ -370,8 +370,13 @@ impl<'a> Upload<'a> {
         let late =
             late.ok_or_else(|| to_meta_failure("the backup continues after its last segment"))?;
         let written = self.nodes.write(request, late).await;
+        let name = |node: NodeId| {
+            self.core
+                .disk_name(node)
+                .unwrap_or_else(|| node.to_string())
+        };
         written.map_err(|error| MetaError::Unavailable {
-            reason: error.to_string(),
+            reason: error.describe(&name),
         })
     }
 

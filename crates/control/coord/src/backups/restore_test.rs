@@ -403,11 +403,13 @@ async fn ensure_space(core: &Core, backup_bytes: u64) -> Result<(), String> {
 fn nodes(core: &Core) -> Vec<BackupSource<'static>> {
     let nodes = core.view.get().nodes.clone();
     let up = nodes.into_iter().filter(|node| node.health == Health::Up);
+    let names = core.disk_names();
     up.filter_map(|node| {
-        Some(BackupSource::Running(
-            core.background_store(node.id)?,
-            node.addr,
-        ))
+        Some(BackupSource::Running {
+            store: core.background_store(node.id)?,
+            name: names.name_of(&node.addr),
+            address: node.addr,
+        })
     })
     .collect()
 }

@@ -374,7 +374,11 @@ impl Batch<'_> {
                 Err(FetchError::Refused(error)) => {
                     let now = self.core.clock.monotonic();
                     self.core.repair.lock().refused.insert(node, now);
-                    created.problem = Some(format!("node {node}: {error}"));
+                    let name = self
+                        .core
+                        .disk_name(node)
+                        .unwrap_or_else(|| format!("node {node}"));
+                    created.problem = Some(format!("{name}: {error}"));
                 }
                 Err(error) => {
                     created.problem = Some(error.to_string());

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use admin_api::recovery::RecoverySource;
 use api::log_replica::LogEntryFingerprint;
 use consensus::Group;
-use domain::member::server_of;
+use domain::member::{Address, server_of};
 use domain::registry::{self, Recognition};
 
 use super::{DivergedHistory, MetadataSource, SurvivingCoordinator};
@@ -165,7 +165,7 @@ impl SourceReader<'_> {
             if let Some(disk) = replicas.find(|disk| !disks_ahead.contains(*disk)) {
                 loaded.completeness = loaded
                     .completeness
-                    .and(Err(PossibleLoss::Regressed(disk.clone())));
+                    .and(Err(PossibleLoss::Regressed(Address::decode(disk))));
             }
             // Disks that are not ahead only have a copy of the survivor's history, which
             // `survivor_only_change` below accounts for. Do not report them as a separate history.

@@ -162,7 +162,11 @@ fn changes_of_the_configuration_are_events_from_their_level_on() {
             cluster.run(Command::SetConfig { seen, rows });
 
             let new = events::after(&cluster.tables, before, 10).unwrap();
-            let text: String = new.iter().map(|(_, row)| row.event.describe().1).collect();
+            let names = domain::member::DiskNames::default();
+            let text: String = new
+                .iter()
+                .map(|(_, row)| row.event.describe(&names).1)
+                .collect();
             let is_recorded = level == SETTING_EVENTS_LEVEL;
             assert_eq!(text, if is_recorded { expected } else { "" }, "{path}");
         }

@@ -494,6 +494,8 @@ async fn error_names_refusing_nodes_and_the_quorum() {
         "{error}"
     );
     assert!(error.to_string().contains("refused"), "{error}");
+    let named = error.describe(&|_| "a:/mnt/d1".into());
+    assert!(named.contains("4/5 success; a:/mnt/d1: "), "{named}");
 }
 
 #[tokio::test(start_paused = true)]

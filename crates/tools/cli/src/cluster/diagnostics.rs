@@ -6,6 +6,7 @@ use admin_api::endpoints::{EVENTS, HEARTBEAT, ROLE};
 use anyhow::Result;
 use clap::Args;
 use domain::record::ObjectName;
+use domain::sentences;
 use domain::{BucketName, ObjectKey};
 
 use super::disk_name;
@@ -33,7 +34,7 @@ pub async fn heartbeat(session: &mut Session<'_>) -> Result<()> {
             let health = format!("{:?}", node.health);
             let latency = format!("{} ms", node.latency_ms);
             table.row(&[
-                &names.apply(&node.addr),
+                &names.name_of(&node.addr),
                 &health,
                 &node.last_seen,
                 &latency,
@@ -42,7 +43,8 @@ pub async fn heartbeat(session: &mut Session<'_>) -> Result<()> {
             ]);
 
             if let Some(error) = &node.last_error {
-                table.note(names.apply(error));
+                // A leader of release 0.9.0 sends this text with addresses.
+                table.note(sentences::name_disks(error, &names));
             }
             if node.gateways_reaching + node.gateways_missing > 0 {
                 let reaching = node.gateways_reaching;
@@ -100,13 +102,9 @@ impl Events {
                 writeln!(out, "Nothing has happened.")?;
             }
             for event in &found.events {
-                writeln!(
-                    out,
-                    "{:>6}  {}  {}",
-                    event.id,
-                    event.time,
-                    OneLine(names.apply(&event.text))
-                )?;
+                // A leader of release 0.9.0 sends this text with addresses.
+                let text = sentences::name_disks(&event.text, &names);
+                writeln!(out, "{:>6}  {}  {}", event.id, event.time, OneLine(text))?;
             }
             Ok(())
         })
@@ -135,6 +133,9 @@ impl Inspect {
         };
         let record = session.admin()?.inspect(&name).await?;
         let names = disk_name::all(&session.admin()?).await;
+        let name_all = |addresses: &[String]| {
+            Vec::from_iter(addresses.iter().map(|address| names.name_of(address))).join(" ")
+        };
         session.show(&record, |out, record: &ObjectRecord| {
             writeln!(out, "{}/{}", record.bucket, OneLine(&record.key))?;
             writeln!(
@@ -160,7 +161,7 @@ impl Inspect {
                     "chunk     {}  {:>10}  {}",
                     chunk.chunk_id,
                     human(chunk.size),
-                    OneLine(names.apply(&chunk.replicas.join(" ")))
+                    OneLine(name_all(&chunk.replicas))
                 )?;
             }
 
@@ -184,7 +185,7 @@ impl Inspect {
                         "  shard   {}  {:>10}  {}",
                         shard.chunk_id,
                         human(shard.size),
-                        OneLine(names.apply(&shard.replicas.join(" ")))
+                        OneLine(name_all(&shard.replicas))
                     )?;
                 }
             }

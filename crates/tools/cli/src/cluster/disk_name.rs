@@ -7,8 +7,8 @@ use admin_api::endpoints::responses::Server;
 use admin_api::status::NodeInfo;
 use anyhow::{Result, bail};
 use client::HttpAdmin;
-use domain::member::DiskId;
-use membership::disk_names::DiskNames;
+use domain::member::{DiskId, DiskNames};
+use membership::disk_names;
 
 use super::servers::disk_name;
 use super::{list, named};
@@ -45,7 +45,7 @@ pub(super) async fn all(admin: &HttpAdmin) -> DiskNames {
         .into_iter()
         .flat_map(|server| server.disks)
         .collect();
-    DiskNames::of_nodes(&disks)
+    disk_names::of_nodes(&disks)
 }
 
 impl DiskName {

@@ -262,7 +262,8 @@ pub(super) async fn node_label(
         .call(&LABEL_NODE, &WhichNode::new(addr), labels)
         .await?;
     let change = before.and_then(|status| WeightChange::of(&status.nodes, &node));
-    node.disk = super::disk_name::all(&admin).await.name_of(&node.addr);
+    let names = super::disk_name::all(&admin).await;
+    node.disk = node.disk_id().map(|disk| names.disk(&disk));
     let name = OneLine(super::servers::disk_name(&node));
     session.show(&node, |out, node| {
         let class = or_dash(&node.class);
@@ -307,7 +308,8 @@ pub(super) async fn node_drain(
 ) -> Result<()> {
     let admin = session.admin()?;
     // Look the name up first, because a server removes a missing disk as soon as it is empty.
-    let disk = super::disk_name::all(&admin).await.name_of(addr);
+    let names = super::disk_name::all(&admin).await;
+    let disk = domain::DiskId::from_address(addr).map(|disk| names.disk(&disk));
     let mut node = self::drain(&admin, addr, wait, drain).await?;
     node.disk.clone_from(&disk);
 

@@ -124,7 +124,7 @@ impl Plan {
         let mut named = plan.clone();
         let of_nodes = named.nodes.iter_mut().map(|node| &mut node.addr);
         for address in of_nodes.chain(named.steps.iter_mut().map(|step| &mut step.node)) {
-            *address = names.apply(address);
+            *address = names.name_of(address);
         }
         session.show(&plan, |out, _| show_plan(out, &named, rate, self.verbose))
     }

@@ -546,8 +546,9 @@ fn hold_reason(summary: &Summary, now_ms: u64) -> String {
 
 /// Returns the running node at `address`.
 fn running_node(session: &Session<'_>, address: &str) -> Result<BackupSource<'static>> {
-    Ok(BackupSource::Running(
-        Arc::new(session.data_node(address)?),
-        address.into(),
-    ))
+    Ok(BackupSource::Running {
+        store: Arc::new(session.data_node(address)?),
+        address: address.into(),
+        name: address.into(),
+    })
 }

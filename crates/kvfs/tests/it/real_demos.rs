@@ -20,9 +20,8 @@ const FIRST: &str = "replication-survives-a-dead-node";
 /// The demo that measures memory. That needs the release binary, so it only has a soak test.
 const MEMORY: &str = "memory-does-not-grow-with-object-size";
 
-/// The demos of `kvfs server`. Most wait for its default intervals, which is too slow for CI.
-const OF_SERVERS: [&str; 5] = [
-    "two-sites-converge",
+/// The demos that wait for the default intervals of three servers, which is too slow for CI.
+const SLOW: [&str; 4] = [
     "the-disks-are-enough",
     "a-backup-outlives-its-store",
     "ask-before-a-server-stops",
@@ -81,7 +80,7 @@ mod soak {
 #[test]
 fn demos_that_cannot_be_simulated_are_tested_here() {
     for name in NOT_HERE.into_iter().chain([FIRST]) {
-        let is_slow = name == MEMORY || OF_SERVERS.contains(&name);
+        let is_slow = name == MEMORY || SLOW.contains(&name);
         let test = name.replace('-', "_");
         assert!(is_slow || TESTED.contains(&test.as_str()), "{name}");
     }
@@ -123,10 +122,13 @@ fn passes(name: &str) -> Result<()> {
     let verdicts = report["oracles"].as_array().context("no oracles")?;
     let oracles = verdicts.iter().map(|verdict| &verdict["oracle"]);
     let always: Vec<_> = oracles.filter(|oracle| *oracle != "fsck").collect();
-    let expected: &[&str] = if OF_SERVERS.contains(&name) {
-        &["bodies", "logs"]
-    } else {
+    let script = demos::find(name)?.pop().context("no such demo")?;
+    let expected: &[&str] = if script.uses("cluster") {
         &["bodies", "placement", "disks", "logs"]
+    } else if script.uses("server") {
+        &["bodies", "logs", "disks"]
+    } else {
+        &["bodies", "logs"]
     };
     ensure!(always == expected, "{report:#}");
     Ok(())

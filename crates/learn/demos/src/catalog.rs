@@ -90,6 +90,55 @@ pub fn find(name: &str) -> Result<Vec<Script>, ScriptError> {
 mod tests {
     use super::*;
 
+    /// The demos that start the separate roles because those are their subject, with the reasons.
+    /// The only other demos that may start them are the counterparts of [`go_scripts`].
+    const ABOUT_SEPARATE_ROLES: [(&str, &str); 1] = [(
+        "a-node-is-drained",
+        "it drains a data node, takes it out of the registry, and stops its process",
+    )];
+
+    /// Returns the names of the Go version's scripts, from the last column of the table of its
+    /// seasons. Their counterparts start the same processes as they do, so that readers can compare
+    /// the two versions.
+    fn go_scripts() -> Vec<&'static str> {
+        let page = include_str!("../../../../docs/differences-from-the-go-version.md");
+        let (_, section) = page.split_once("## Seasons").unwrap();
+        let lines = section.lines().take_while(|line| !line.starts_with("## "));
+        lines
+            .filter_map(|row| row.strip_suffix('|')?.rsplit('|').next())
+            .flat_map(|cell| cell.split('`').skip(1).step_by(2))
+            .collect()
+    }
+
+    #[test]
+    fn demos_start_servers_unless_they_have_a_reason() {
+        let go_scripts = go_scripts();
+        for script in all().unwrap() {
+            let header = &script.header;
+            let is_from_go = go_scripts.iter().any(|name| header.is_called(name));
+            let mut exceptions = ABOUT_SEPARATE_ROLES.iter();
+            let is_about_roles = exceptions.any(|(name, _)| *name == header.name);
+            assert!(
+                !script.uses("cluster") || is_from_go || is_about_roles,
+                "{} starts the separate roles: begin it with `server` or `servers`, or give its \
+                reason in ABOUT_SEPARATE_ROLES",
+                script.file
+            );
+        }
+    }
+
+    #[test]
+    fn each_exception_names_a_demo() {
+        for name in go_scripts() {
+            assert_eq!(find(name).unwrap().len(), 1, "{name}");
+        }
+        for (name, reason) in ABOUT_SEPARATE_ROLES {
+            let scripts = find(name).unwrap();
+            let is_needed = scripts.iter().any(|script| script.uses("cluster"));
+            assert!(is_needed, "{name} no longer needs its exception: {reason}");
+        }
+    }
+
     #[test]
     fn scripts_parse_and_match_their_file_names() {
         let scripts = all().unwrap_or_else(|error| panic!("{error}"));

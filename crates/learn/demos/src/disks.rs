@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use client::native::PutChunk;
 use tokio::time::Instant;
 
 use crate::cluster::{DemoError, ProcessId};
@@ -167,25 +168,7 @@ impl Stage {
 
     /// `chunk-sizes OBJECT`: lists the chunk sizes in order, such as `4 x 65536, 1 x 1`.
     pub(crate) fn chunk_sizes(&self, words: &Words) -> Result<String, DemoError> {
-        let stored = self.object(words.word(1)?)?;
-        let mut runs: Vec<(usize, u32)> = Vec::new();
-        for chunk in &stored.chunks {
-            match runs.last_mut() {
-                Some((count, size)) if *size == chunk.size => *count += 1,
-                _ => runs.push((1, chunk.size)),
-            }
-        }
-
-        let shown: Vec<_> = runs
-            .iter()
-            .map(|(count, size)| format!("{count} x {size}"))
-            .collect();
-
-        Ok(if shown.is_empty() {
-            "none".into()
-        } else {
-            shown.join(", ")
-        })
+        Ok(describe_sizes(&self.object(words.word(1)?)?.chunks))
     }
 
     /// `chunk-names OBJECT`: counts the chunks that are named by the SHA-256 of their part of the
@@ -331,6 +314,16 @@ fn interval(trials: f64, p: f64) -> (f64, f64) {
         (mean - 5.0 * deviation).max(0.0),
         (mean + 5.0 * deviation).min(trials),
     )
+}
+
+/// Describes the sizes of chunks in their order, such as `4 x 65536, 1 x 1`.
+pub fn describe_sizes(chunks: &[PutChunk]) -> String {
+    if chunks.is_empty() {
+        return "none".into();
+    }
+    let runs = chunks.chunk_by(|chunk, next| chunk.size == next.size);
+    let runs = runs.map(|run| format!("{} x {}", run.len(), run[0].size));
+    runs.collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -20,9 +20,6 @@ pub const SECRETS: [(&str, &str); 3] = [
     ("EDGE_URLKEY_SECRET", URL_SECRET),
 ];
 
-/// The secret of the access key that the commands of a demo use.
-pub const ACCESS_SECRET: &str = "the access key of a demo";
-
 /// Short names of gateway settings, and their environment variables without the prefix `EDGE_`.
 const OF_GATEWAYS: &[(&str, &str)] = &[
     ("copies", "REPLICAS"),
@@ -31,7 +28,6 @@ const OF_GATEWAYS: &[(&str, &str)] = &[
     ("chunk-mode", "CHUNK_MODE"),
     ("body-budget", "BODY_BUDGET"),
     ("skip-auth", "SKIP_AUTH"),
-    ("encrypt", "ENCRYPT_NEW_BUCKETS"),
 ];
 
 /// Short names of coordinator settings, and their environment variables without the prefix `EDGE_`
@@ -174,6 +170,16 @@ fn host(who: ProcessId, context: &ProcessContext<'_>, add: &mut impl FnMut(&str,
     {
         add("WAL_PATH", change_log_of(who));
     }
+}
+
+/// Returns the environment variables that give these settings to a `kvfs server`.
+pub fn of_server(settings: &GatewaySettings) -> Vec<(String, String)> {
+    let variable = |(short, name): &(&str, &str)| {
+        let value = settings.get(*short)?;
+        Some((format!("KVFS_{name}"), value.clone()))
+    };
+    let names = OF_GATEWAYS.iter().chain(OF_HOSTS);
+    names.filter_map(variable).collect()
 }
 
 /// Returns the settings in shell syntax, such as `EDGE_REPLICAS=1 `.

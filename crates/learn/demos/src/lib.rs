@@ -20,15 +20,16 @@
 //! principle. `kvfs demo NAME --break` applies the sabotage, and the line marked `[break]` must
 //! then fail. A test does that for all scripts.
 //!
-//! Scripts run on a [`Cluster`]. [`Processes`] implements it with real processes of the `kvfs`
-//! binary in a temporary directory. Dropping it kills the processes and deletes the directory.
+//! A script starts either `kvfs server`, or the separate roles on a [`Cluster`]. [`Processes`]
+//! implements that trait with real processes of the `kvfs` binary in a temporary directory.
+//! Dropping it kills the processes and deletes the directory.
+//!
 //! Demos use only what users have: the binary, the public APIs and the files in a node's directory.
 //!
 //! Scripts have no branches, arithmetic or functions. If a principle needs them, write a test
 //! instead.
 
 mod catalog;
-mod changes;
 mod cluster;
 mod content;
 mod disks;

@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use crate::cluster::{Condition, DemoError, Signal};
 use crate::disks::{CONDITION_TIMEOUT, POLL_INTERVAL};
 use crate::repairs::is_settled;
+use crate::servers::Layout;
 use crate::stage::Stage;
 
 /// After this time, a missing copy is accepted if the metadata lists it as missing. Copies can be
@@ -76,11 +77,15 @@ impl Stage {
             begun = Instant::now();
         };
 
-        // Demos with `kvfs server` get only two oracles. The others need a separate file for each
-        // chunk, but a server appends small chunks to shared files.
+        // The other oracles need a separate file for each chunk, but a server appends small chunks
+        // to shared files. `kvfs fsck` can read those. It runs only for a single server, because
+        // the demos of clusters end with servers that are dead or still lack copies.
         if let Some(servers) = &mut self.servers {
             note("bodies", servers.check_bodies().await);
             note("logs", servers.check_logs());
+            if servers.layout == Layout::Single {
+                note("disks", servers.check_disk().await);
+            }
             return verdicts;
         }
 

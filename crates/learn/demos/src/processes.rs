@@ -354,12 +354,6 @@ impl Cluster for Processes {
             .stdin(Stdio::null());
         let command = command
             .envs(environment::SECRETS.iter().copied())
-            .env("KVFS_SECRET_ACCESS_KEY", environment::ACCESS_SECRET)
-            .env(
-                "AWS_ACCESS_KEY_ID",
-                admin_api::keys::access_key_id(environment::ACCESS_SECRET),
-            )
-            .env("AWS_SECRET_ACCESS_KEY", environment::ACCESS_SECRET)
             .kill_on_drop(true);
         let output = command
             .output()

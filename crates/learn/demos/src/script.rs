@@ -35,12 +35,22 @@ pub struct Script {
     pub steps: Vec<Step>,
 }
 
+impl Script {
+    /// Returns whether a line of the script begins with `verb`.
+    pub fn uses(&self, verb: &str) -> bool {
+        self.steps.iter().any(|step| match step {
+            Step::Do(line) => line.words.verb() == verb,
+            Step::Say(_) => false,
+        })
+    }
+}
+
 /// The header of a script.
 #[derive(Clone, Debug, Default, serde::Serialize)]
 pub struct Header {
     /// Name of the demo.
     pub name: String,
-    /// Short aliases, separated by `, `. They are the names of the corresponding demos in an older
+    /// Short aliases, separated by `, `. Most are the names of the corresponding demos in an older
     /// Go program that is also called kvfs.
     pub alias: String,
     /// The principle that the demo shows, in one sentence.

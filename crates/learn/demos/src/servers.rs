@@ -1,7 +1,10 @@
-//! Demos of `kvfs server`: three servers with their defaults, and the commands of an operator.
+//! Demos of `kvfs server`: one to three servers, and the commands of an operator.
 //!
 //! Each server has a directory that stands for its machine, with `disk` and `kvfs-data` in it.
 //! Commands run in that directory, so they find the server as they do on a real machine.
+
+mod changes;
+mod chunks;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,14 +15,17 @@ use bootstrap::ports::free_port;
 use bootstrap::{Launch, Process};
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::process::Command;
 use tokio::time::Instant;
 
-use crate::cluster::DemoError;
+use crate::cluster::{DemoError, GatewaySettings};
 use crate::content::Content;
+use crate::environment;
+use crate::webhook::Webhook;
 use crate::words::Words;
 
 /// The script commands that [`Servers::perform`] executes.
-pub const VERBS: [&str; 9] = [
+pub const VERBS: &[&str] = &[
     "start",
     "await-restore",
     "kill",
@@ -27,8 +33,18 @@ pub const VERBS: [&str; 9] = [
     "wipe-metadata",
     "put",
     "get",
+    "delete",
     "kvfs",
     "wait-backup",
+    "snapshot",
+    "rewind",
+    "fork",
+    "watch",
+    "mirror",
+    "webhook",
+    "received",
+    "lose",
+    "chunk-sizes",
 ];
 
 /// The names of the servers. Commands run on the first one, unless a line has `on=`.
@@ -46,8 +62,10 @@ const OUTPUT_WITHIN: Duration = Duration::from_secs(60);
 const REPEAT_EVERY: Duration = Duration::from_millis(250);
 
 /// How the servers of a demo belong together.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
+    /// The first server is the whole store.
+    Single,
     /// The three servers form one store.
     Cluster,
     /// The first two servers are two separate stores.
@@ -60,12 +78,21 @@ pub struct Servers {
     running: BTreeMap<String, Process>,
     dir: TempDir,
     binary: PathBuf,
-    layout: Layout,
+    /// How the servers belong together.
+    pub layout: Layout,
+    /// The settings in which the servers differ from their defaults.
+    settings: GatewaySettings,
     /// The command line of each server. A restart keeps its ports.
     lines: BTreeMap<&'static str, String>,
     objects: BTreeMap<String, Content>,
-    /// Words in a script's commands that are replaced by a value: `URL`, `BUCKET-AT-A`, and the
-    /// names from `time=`.
+    /// A copy of `objects` for each snapshot and each fork, by its name.
+    saved_objects: BTreeMap<String, BTreeMap<String, Content>>,
+    /// The position in the bucket's list of changes at which the next `watch` continues.
+    cursor: Option<String>,
+    /// The receiver of the bucket's event notifications.
+    webhook: Option<Webhook>,
+    /// Words in a script's commands that are replaced by a value: `URL`, `BUCKET-AT-A`, `WEBHOOK`,
+    /// and the names from `time=`.
     placeholders: BTreeMap<String, String>,
     /// The output of the commands in the current line.
     pub notes: Vec<String>,
@@ -73,15 +100,23 @@ pub struct Servers {
 
 impl Servers {
     /// Starts all servers, and waits until they are ready.
-    pub async fn create(binary: PathBuf, layout: Layout) -> Result<Self, DemoError> {
+    pub async fn create(
+        binary: PathBuf,
+        layout: Layout,
+        settings: GatewaySettings,
+    ) -> Result<Self, DemoError> {
         let dir = tempfile::Builder::new().prefix("kvfs-demo-").tempdir();
         let mut servers = Self {
             running: BTreeMap::new(),
             dir: dir.map_err(DemoError::io("making a temporary directory"))?,
             binary,
             layout,
+            settings,
             lines: command_lines(layout)?,
             objects: BTreeMap::new(),
+            saved_objects: BTreeMap::new(),
+            cursor: None,
+            webhook: None,
             placeholders: BTreeMap::new(),
             notes: Vec::new(),
         };
@@ -112,7 +147,17 @@ impl Servers {
             "kvfs" => self.command(on, words).await,
             "put" => self.put(on, words).await,
             "get" => self.get(on, words.word(1)?).await,
+            "delete" => self.delete(on, words.word(1)?).await,
             "wait-backup" => self.wait_for_backup(on, now_ms).await,
+            "snapshot" => self.snapshot(on, words.word(1)?).await,
+            "rewind" => self.rewind(on, words.word(1)?).await,
+            "fork" => self.fork(on, words.word(1)?, words.word(2)?).await,
+            "watch" => self.watch(on).await,
+            "mirror" => self.mirror(on).await,
+            "webhook" => self.control_webhook(words.word(1)?).await,
+            "received" => Ok(self.webhook()?.events().join(", ")),
+            "lose" => self.lose(words.word(1)?, words.word(2)?),
+            "chunk-sizes" => self.chunk_sizes(on, words.word(1)?).await,
             verb => {
                 for name in words.word(1)?.split(',') {
                     match verb {
@@ -128,26 +173,52 @@ impl Servers {
         }
     }
 
+    /// Runs a query that returns a number.
+    pub async fn number(&self, words: &Words) -> Result<u64, DemoError> {
+        let on = NAMES[0];
+        match words.verb() {
+            "files" => Ok(self.chunk_files(words.word(1)?)?.len() as u64),
+            "shared" => self.shared(on, [words.word(1)?, words.word(2)?]).await,
+            "distinct-chunks" => self.distinct_chunks(on).await,
+            "events" => Ok(self.webhook()?.events().len() as u64),
+            "waiting" => self.waiting(on).await,
+            "objects" => {
+                let objects = self.query(on, &["meta", "info"]).await?["objects"].as_u64();
+                objects.ok_or_else(|| DemoError::deviation("the metadata has no count of objects"))
+            }
+            other => Err(format!("a demo of servers cannot use `{other}`").into()),
+        }
+    }
+
     /// Returns a shell command that does the same as `words`. Returns `None` for a `kvfs` line,
     /// which already is a shell command.
     pub fn shell(&self, words: &Words) -> Option<String> {
-        let first = words.word(1).unwrap_or("a,b,c");
-        let command = match words.verb() {
-            "put" => return Some(format!("kvfs put {first} demo/{first}")),
-            "get" => return Some(format!("kvfs get demo/{first} - | cmp - {first}")),
-            "wait-backup" => return Some("kvfs meta history".into()),
-            "sites" => return Some("kvfs server disk &   # on a,b".into()),
-            "start" if matches!(self.layout, Layout::Sites) => "kvfs server disk &",
-            "servers" | "start" => "KVFS_CLUSTER_SECRET=… kvfs server --join a,b,c disk &",
-            "await-restore" => {
-                "KVFS_AWAIT_RESTORE=true KVFS_CLUSTER_SECRET=… kvfs server --join a,b,c disk &"
-            }
-            "kill" => "kill -KILL $!",
-            "wipe" => "rm -r kvfs-data disk/kvfs",
-            "wipe-metadata" => "rm -r kvfs-data",
+        let first = words.word(1).unwrap_or_default();
+        Some(match words.verb() {
+            "server" => self.shell_to_start("a"),
+            "sites" => self.shell_to_start("a,b"),
+            "servers" => self.shell_to_start("a,b,c"),
+            "start" => self.shell_to_start(first),
+            "await-restore" => format!("KVFS_AWAIT_RESTORE=true {}", self.shell_to_start(first)),
+            "kill" => format!("kill -KILL $!   # on {first}"),
+            "wipe" => format!("rm -r kvfs-data disk/kvfs   # on {first}"),
+            "wipe-metadata" => format!("rm -r kvfs-data   # on {first}"),
+            "put" => format!("kvfs put {first} demo/{first}"),
+            "get" => format!("kvfs get demo/{first} - | cmp - {first}"),
+            "delete" => format!("kvfs rm demo/{first}"),
+            "wait-backup" => "kvfs meta history".into(),
+            "snapshot" => format!("kvfs snapshot create demo {first}"),
+            "rewind" => format!("kvfs restore demo --snapshot {first} --delete-new"),
+            "fork" => format!("kvfs bucket fork {first} {}", words.word(2).ok()?),
+            "watch" => "kvfs watch demo --after … --no-follow".into(),
+            "mirror" => "kvfs mirror --from demo --to http://…/copy --delete --once".into(),
+            "objects" => "kvfs meta info".into(),
+            "files" => "find disk/kvfs/chunks -type f | wc -l".into(),
+            "lose" => "rm disk/kvfs/chunks/*/*".into(),
+            "chunk-sizes" => format!("kvfs inspect demo/{first} --output json"),
+            "distinct-chunks" => "kvfs inspect demo/…   # for each object".into(),
             _ => return None,
-        };
-        Some(format!("{command}   # on {first}"))
+        })
     }
 
     /// Checks that each acknowledged object reads back through each running server.
@@ -187,9 +258,23 @@ impl Servers {
         ))
     }
 
+    fn shell_to_start(&self, names: &str) -> String {
+        let variables = environment::of_server(&self.settings).into_iter();
+        let settings = variables.map(|(name, value)| name + "=" + &value + " ");
+        let settings: String = settings.collect();
+        let command = match self.layout {
+            Layout::Single => "KVFS_CLUSTER_SECRET=… kvfs server disk",
+            Layout::Cluster => "KVFS_CLUSTER_SECRET=… kvfs server --join a,b,c disk",
+            Layout::Sites => "kvfs server disk",
+        };
+        format!("{settings}{command} &   # on {names}")
+    }
+
     /// Starts a server without waiting, because it may need an operator to become ready.
     fn start(&mut self, name: &str, settings: &[(&str, &str)]) -> Result<(), DemoError> {
-        let variables = [("KVFS_CLUSTER_SECRET", SECRET)].iter().chain(settings);
+        // Demos write little data and delete it afterwards, so they may run on a nearly full disk.
+        let common = [("KVFS_CLUSTER_SECRET", SECRET), ("KVFS_RESERVE_BYTES", "0")];
+        let variables = common.iter().chain(settings);
         let dir = self.stopped_machine(name)?;
         std::fs::create_dir_all(dir.join("disk")).map_err(DemoError::io("making a disk"))?;
         let launch = Launch {
@@ -199,6 +284,7 @@ impl Servers {
             arguments: self.lines[name].split(' ').map(String::from).collect(),
             variables: variables
                 .map(|&(name, value)| (name.into(), value.into()))
+                .chain(environment::of_server(&self.settings))
                 .collect(),
             dir,
             logs: self.dir.path().into(),
@@ -275,6 +361,15 @@ impl Servers {
         Ok(format!("{} bytes, {verdict}", output.stdout.len()))
     }
 
+    async fn delete(&mut self, on: &str, name: &str) -> Result<String, DemoError> {
+        let output = self.run(on, &["rm", &format!("demo/{name}")]).await?;
+        if !output.status.success() {
+            return Ok(self.failure(&output));
+        }
+        self.objects.remove(name);
+        Ok("deleted".into())
+    }
+
     /// Waits until the metadata backup on the data disks contains all changes from before `now_ms`.
     async fn wait_for_backup(&self, on: &str, now_ms: u64) -> Result<String, DemoError> {
         // The backup's time advances only when the metadata changes. So create a bucket, or an idle
@@ -312,8 +407,23 @@ impl Servers {
         }
     }
 
+    /// Runs a command with `--output json`, and returns what it has printed. Ignores the exit code,
+    /// because that of `kvfs status` is not 0 for a store with one disk.
+    async fn query(&self, on: &str, arguments: &[&str]) -> Result<Value, DemoError> {
+        let arguments = [arguments, &["--output", "json"]].concat();
+        let output = self.run(on, &arguments).await?;
+        let value = json_values(&output).into_iter().next();
+        value.ok_or_else(|| DemoError::deviation(printed(&output)))
+    }
+
     async fn run(&self, on: &str, arguments: &[&str]) -> Result<Output, DemoError> {
-        let mut command = tokio::process::Command::new(&self.binary);
+        let output = self.prepare(on, arguments)?.output().await;
+        output.map_err(DemoError::io("running kvfs"))
+    }
+
+    /// Returns a `kvfs` command that will run on the machine of the server `on`.
+    fn prepare(&self, on: &str, arguments: &[&str]) -> Result<Command, DemoError> {
+        let mut command = Command::new(&self.binary);
         command
             .args(arguments)
             .current_dir(self.machine(on)?)
@@ -329,10 +439,16 @@ impl Servers {
         ) {
             command.env("KVFS_CLUSTER_SECRET", SECRET);
         }
-        command
-            .output()
-            .await
-            .map_err(DemoError::io("running kvfs"))
+        Ok(command)
+    }
+
+    /// Shows the output of a command, and returns `done` if the command has succeeded.
+    fn response(&mut self, output: &Output, done: &str) -> String {
+        if !output.status.success() {
+            return self.failure(output);
+        }
+        self.notes.extend(printed(output).lines().map(String::from));
+        done.into()
     }
 
     fn failure(&mut self, output: &Output) -> String {
@@ -359,6 +475,7 @@ impl Servers {
 fn command_lines(layout: Layout) -> Result<BTreeMap<&'static str, String>, DemoError> {
     let peers = [free_address()?, free_address()?, free_address()?];
     let (count, join) = match layout {
+        Layout::Single => (1, String::new()),
         Layout::Cluster => (3, format!(" --join {}", peers.join(","))),
         Layout::Sites => (2, String::new()),
     };
@@ -383,6 +500,12 @@ fn printed(output: &Output) -> String {
     let stderr = String::from_utf8_lossy(&output.stderr);
     let error = stderr.find("error: ").map_or("", |at| &stderr[at..]);
     String::from_utf8_lossy(&output.stdout).into_owned() + error
+}
+
+/// Returns the JSON values that a command has printed.
+fn json_values(output: &Output) -> Vec<Value> {
+    let values = serde_json::Deserializer::from_slice(&output.stdout).into_iter();
+    values.map_while(Result::ok).collect()
 }
 
 fn exit_code(output: &Output) -> String {

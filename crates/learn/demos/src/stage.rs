@@ -19,7 +19,6 @@ use crate::content::Content;
 use crate::hrw;
 use crate::load::Load;
 use crate::servers::Servers;
-use crate::webhook::Webhook;
 use crate::words::Variables;
 
 /// Default for the number of copies of a chunk.
@@ -85,7 +84,7 @@ pub struct Stage {
     /// The cluster.
     pub cluster: Box<dyn Cluster>,
     /// The `kvfs server` processes that are used instead of `cluster` once the script has run the
-    /// line `servers`.
+    /// line `server`, `servers` or `sites`.
     pub servers: Option<Servers>,
     /// Clock for the expiry of signatures.
     pub clock: Arc<dyn Clock>,
@@ -114,10 +113,6 @@ pub struct Stage {
     pub load: Option<Load>,
     /// Paused downloads, by the name of their reader.
     pub readers: BTreeMap<String, Download>,
-    /// The position in the bucket's list of changes at which the next `watch` continues.
-    pub cursor: Option<String>,
-    /// The receiver of the bucket's event notifications.
-    pub webhook: Option<Webhook>,
     /// An error in the logs is allowed if it contains one of these texts.
     pub allowed_errors: Vec<String>,
     /// Notes about the current line, which are printed but not compared.
@@ -143,8 +138,6 @@ impl Stage {
             registry: Vec::new(),
             load: None,
             readers: BTreeMap::new(),
-            cursor: None,
-            webhook: None,
             allowed_errors: Vec::new(),
             notes: Vec::new(),
         }

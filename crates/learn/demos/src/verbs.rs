@@ -6,7 +6,7 @@ use admin_api::endpoints::{
 };
 use tokio::time::Instant;
 
-use crate::cluster::{DemoError, Link, ProcessId, Shape, Signal};
+use crate::cluster::{DemoError, GatewaySettings, Link, ProcessId, Shape, Signal};
 use crate::disks::{CONDITION_TIMEOUT, POLL_INTERVAL};
 use crate::servers::{self, Layout, Servers};
 use crate::stage::Stage;
@@ -26,12 +26,7 @@ impl Stage {
 
         let response = match words.verb() {
             "gateway" => {
-                self.gateway.extend(
-                    words
-                        .named
-                        .iter()
-                        .map(|(name, value)| (name.clone(), plain(value))),
-                );
+                self.gateway.extend(settings(words));
                 return Ok(None);
             }
             "allow-errors" => {
@@ -50,8 +45,9 @@ impl Stage {
                 return Ok(None);
             }
             "cluster" => self.create_cluster(words).await?,
-            "servers" => self.create_servers(Layout::Cluster).await?,
-            "sites" => self.create_servers(Layout::Sites).await?,
+            "server" => self.create_servers(Layout::Single, words).await?,
+            "servers" => self.create_servers(Layout::Cluster, words).await?,
+            "sites" => self.create_servers(Layout::Sites, words).await?,
             "start" | "kill" | "stop" | "cont" => self.signal(words).await?,
             "cut" | "unplug" | "mend" => self.link(words)?,
             "add-node" | "remove-node" | "drain-node" | "replace-node" => {
@@ -71,15 +67,6 @@ impl Stage {
             "restore" => self.restore(words).await?,
             "release-hold" => self.release_hold(words).await?,
             "replay" => self.replay(words).await?,
-            "history" => self.history(words).await?,
-            "snapshot" => self.snapshot(words).await?,
-            "rewind" => self.rewind(words).await?,
-            "fork" => self.fork(words).await?,
-            "remove-bucket" => self.remove_bucket(words).await?,
-            "watch" => self.watch().await?,
-            "mirror" => self.mirror().await?,
-            "webhook" => self.webhook(words).await?,
-            "received" => self.received()?.join(", "),
             "put" => self.put(words).await?,
             "cut-put" => self.cut_put(words).await?,
             "get" => self.get(words).await?,
@@ -121,6 +108,9 @@ impl Stage {
     }
 
     async fn number(&mut self, words: &Words) -> Result<u64, DemoError> {
+        if let Some(servers) = &self.servers {
+            return servers.number(words).await;
+        }
         match words.verb() {
             "files" => self.files(words),
             "copies" => self.copies_of(words),
@@ -141,11 +131,6 @@ impl Stage {
             "chunks" => Ok(self.cluster.admin()?.fetch(&META_INFO).await?.info.chunks),
             "misplaced" => Ok(self.cluster.admin()?.fetch(&STATUS).await?.misplaced),
             "objects" => Ok(self.cluster.admin()?.fetch(&META_INFO).await?.info.objects),
-            "events" => Ok(self.received()?.len() as u64),
-            "waiting" => {
-                let readers = self.cluster.admin()?.fetch(&STATUS).await?.readers;
-                Ok(readers.iter().map(|reader| reader.waiting).sum())
-            }
             "failures" => self.failures(words).await,
             "status" => self.status_number(words).await,
             "metric" => self.metric(words).await,
@@ -200,14 +185,15 @@ impl Stage {
         })
     }
 
-    async fn create_servers(&mut self, layout: Layout) -> Result<String, DemoError> {
+    async fn create_servers(&mut self, layout: Layout, words: &Words) -> Result<String, DemoError> {
         let Some(binary) = self.cluster.binary() else {
             return Err(DemoError::usage(
                 "servers need real processes: run `kvfs demo` instead",
             ));
         };
-        self.servers = Some(Servers::create(binary, layout).await?);
+        self.servers = Some(Servers::create(binary, layout, settings(words)).await?);
         Ok(match layout {
+            Layout::Single => "a is ready".into(),
             Layout::Cluster => "a, b and c are ready".into(),
             Layout::Sites => "a and b are separate stores".into(),
         })
@@ -360,6 +346,14 @@ impl Stage {
         }
         Ok(rounds)
     }
+}
+
+/// Returns the `name=value` pairs of a line as settings.
+fn settings(words: &Words) -> GatewaySettings {
+    let pairs = words.named.iter();
+    pairs
+        .map(|(name, value)| (name.clone(), plain(value)))
+        .collect()
 }
 
 /// Converts sizes such as `64KiB` to bytes, which is the format of the settings. Returns other

@@ -32,7 +32,7 @@ pub const VERBS: &[Verb] = verbs! {
         "copies", "write-quorum", "chunk-size", "chunk-mode", "body-budget", "gc-delay",
         "gc-every", "sweep-every", "sweep-delay", "repair-rate", "repair-after",
         "rebalance-after", "skip-auth", "backup-every", "backup-keep",
-        "audit-log", "encrypt",
+        "audit-log",
     ], false;
     "cluster" "" &["nodes", "coordinators", "gateways"], true;
     "start" "PROCESS" &[], true;
@@ -45,6 +45,7 @@ pub const VERBS: &[Verb] = verbs! {
     "replace-node" "NODE" &[], true;
     "relabel" "NODE" &["class", "domain", "weight"], true;
     // Servers.
+    "server" "" &["chunk-size", "gc-delay", "gc-every"], true;
     "servers" "" &[], true;
     "sites" "" &[], true;
     "kvfs" "ARGUMENT…" &["on", "until", "save", "time"], true;
@@ -83,12 +84,10 @@ pub const VERBS: &[Verb] = verbs! {
     "backups" "PROCESS" &[], true;
     "runs" "PROCESS" &[], true;
     "objects" "" &[], true;
-    // Changes.
-    "history" "TIME" &["max"], true;
+    // Changes, which only the demos of servers can show.
     "snapshot" "NAME" &[], true;
     "rewind" "NAME" &[], true;
     "fork" "SOURCE TARGET" &[], true;
-    "remove-bucket" "NAME" &[], true;
     "watch" "" &[], true;
     "mirror" "" &[], true;
     "webhook" "ACTION" &[], true;

@@ -11,6 +11,7 @@ mod leadership;
 pub(crate) mod log_replica_gate;
 pub(crate) mod probes;
 mod proposals;
+pub(crate) mod refusals;
 mod repair_state;
 pub(crate) mod restore_job;
 mod settings;

@@ -35,10 +35,7 @@ pub(crate) async fn last_accepted_change(
 ) -> io::Result<Option<EntryTime>> {
     let mut end = group.status().applied;
     if has_regressed {
-        let marks_outdated = |batch: &Batch| {
-            let mut commands = batch.commands.iter();
-            commands.any(|command| matches!(command, Command::MarkOutdated { .. }))
-        };
+        let marks_outdated = |batch: &Batch| batch.commands.iter().any(Command::marks_outdated);
         end = last_entry_where(group, 0..=end, marks_outdated)
             .await?
             .map_or(0, |mark| mark.index);

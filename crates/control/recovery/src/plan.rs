@@ -593,8 +593,8 @@ fn is_empty_replacement(survey: &Survey, address: &str) -> bool {
 /// Returns whether deletes are on hold, and a recovery would end that hold. It leaves the hold of a
 /// restore into running servers to `kvfs cluster resume`.
 pub fn has_releasable_hold(tables: &dyn Tables) -> Result<bool> {
-    let hold = query::cluster(tables)?.and_then(|cluster| cluster.hold_deletes);
-    Ok(hold.is_some_and(|hold| HoldCause::parse(&hold) != HoldCause::ClusterRestore))
+    let hold = query::cluster(tables)?.and_then(|cluster| cluster.hold());
+    Ok(hold.is_some_and(|hold| !hold.cause.is_cluster_restore()))
 }
 
 /// Returns whether an interrupted recovery has put deletes on hold. In that case, the operator has
@@ -606,9 +606,11 @@ pub fn is_recovery_hold(tables: &dyn Tables) -> Result<bool> {
 /// Returns the cause of the hold. The hold of a restore counts as that of a recovery once a
 /// recovery has kept it, because nothing shows whether that recovery has finished.
 fn hold_cause(tables: &dyn Tables) -> Result<Option<HoldCause>> {
-    let hold = query::cluster(tables)?.and_then(|cluster| cluster.hold_deletes);
-    let cause = hold.as_deref().map(HoldCause::parse);
-    if cause == Some(HoldCause::ClusterRestore) && restore_record::was_recovered(tables)? {
+    let hold = query::cluster(tables)?.and_then(|cluster| cluster.hold());
+    let cause = hold.map(|hold| hold.cause);
+    if cause.as_ref().is_some_and(HoldCause::is_cluster_restore)
+        && restore_record::was_recovered(tables)?
+    {
         return Ok(Some(HoldCause::ClusterRecovery));
     }
     Ok(cause)

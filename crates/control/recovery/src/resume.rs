@@ -12,7 +12,6 @@ use admin_api::status::warning::WarningCode;
 use bytes::Bytes;
 use client::HttpAdmin;
 use domain::feed::sites::{RollbackChoice, RollbackRow};
-use domain::hold::HoldCause;
 use domain::plural::counted_as;
 
 type AdminResult<T> = Result<T, AdminError>;
@@ -47,10 +46,9 @@ pub async fn resume(leader: &HttpAdmin, request: Resume) -> AdminResult<Resumed>
     let facts = ResumeFacts {
         lacks_data: has_warning(WarningCode::DataRestoreNeeded),
         rollback,
-        has_hold: matches!(
-            inventory.hold.as_deref().map(HoldCause::parse),
-            Some(HoldCause::ClusterRestore | HoldCause::BackupRestore)
-        ),
+        has_hold: inventory
+            .hold_cause()
+            .is_some_and(|cause| cause.is_point_restore()),
         has_compared_disks: inventory.is_current(),
         damaged_objects: inventory.objects_hurt,
         uncompared_disks,

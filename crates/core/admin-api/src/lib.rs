@@ -8,6 +8,7 @@ pub mod caller;
 pub mod diagnostics;
 pub mod endpoints;
 pub mod error;
+mod hold;
 pub mod keys;
 pub mod recovery;
 pub mod repair;

@@ -13,12 +13,15 @@ pub mod servers;
 pub mod space;
 pub mod warning;
 
+use domain::hold::Hold;
 use domain::member::{DiskId, server_of};
 use domain::registry::NodeState;
+use domain::sentences::hold_sentence;
 use domain::view::Health;
 use domain::{NodeId, capacity};
 use serde::{Deserialize, Serialize};
 
+use crate::hold::{known_hold, received_hold};
 use crate::repair::{DataReport, GcReport};
 use crate::status::data_health::DataHealth;
 use crate::status::finding::StatusFinding;
@@ -194,6 +197,13 @@ pub struct ClusterStatus {
     pub outdated: Option<String>,
     /// The reason why no chunk is deleted right now.
     pub hold_deletes: Option<String>,
+    /// The same hold with its cause, for programs. A leader of release 0.9.0 does not send it.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "known_hold"
+    )]
+    pub delete_hold: Option<Hold>,
     /// Results of garbage collection.
     pub gc: GcReport,
     /// Results of repair.
@@ -246,6 +256,17 @@ pub struct OffsiteInfo {
 }
 
 impl ClusterStatus {
+    /// Returns the hold on deletes, whichever release has written the status.
+    pub fn hold(&self) -> Option<Hold> {
+        received_hold(self.delete_hold.as_ref(), self.hold_deletes.as_deref())
+    }
+
+    /// Sets the hold on deletes, together with its sentence.
+    pub fn set_hold(&mut self, hold: Option<Hold>) {
+        self.hold_deletes = hold.as_ref().map(hold_sentence);
+        self.delete_hold = hold;
+    }
+
     /// Returns the disks that are not being drained.
     pub fn free_space(&self) -> Vec<capacity::Disk> {
         let staying = self.nodes.iter().filter(|node| node.state == NodeState::In);

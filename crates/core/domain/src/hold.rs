@@ -1,119 +1,152 @@
-//! The reasons why a store puts its deletes on hold. During a hold, no chunk is deleted from the
-//! disks.
+//! Holds on deletes. During a hold, no chunk is deleted from the disks.
 //!
-//! The cluster's row stores the reason as a sentence for the operator, and every release must be
-//! able to read that row. So the sentence stays the stored form, and this module is the only
-//! code that looks inside it.
+//! The cause of a hold decides what may end it. For example, a recovery ends its own hold, but
+//! leaves that of a restore, whose operator may still want another restore point.
+//!
+//! These types are stored, so they follow the format rule: new variants are added at the end, and
+//! existing ones never change.
 
-/// Why deletes are on hold. The cause decides which command ends the hold.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+use serde::{Deserialize, Serialize};
+
+use crate::LogPosition;
+use crate::member::{Address, DiskNames};
+use crate::timestamp::rfc3339;
+
+/// A hold on deletes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct Hold {
+    /// Why deletes are on hold.
+    pub cause: HoldCause,
+    /// When the hold began, in Unix milliseconds. `None` if an older release has not recorded that.
+    pub since_ms: Option<u64>,
+}
+
+/// Why deletes are on hold.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
 pub enum HoldCause {
-    /// The metadata of a restore point was written for a stopped coordinator or server. `kvfs
-    /// backup fill` ends this hold if that loses nothing, and `kvfs cluster resume` in any case.
-    BackupRestore,
-    /// `kvfs cluster recover --from` has restored the metadata from a restore point. No recovery
-    /// ends this hold, so that the operator can still choose another point.
-    ClusterRestore,
-    /// `kvfs cluster recover` has replaced the metadata, and has not finished yet.
+    /// The metadata of a restore point was written for a stopped coordinator or server. The restore
+    /// of the data ends this hold if that loses nothing.
+    BackupRestore {
+        /// The time of the restore point, in Unix milliseconds.
+        point_ms: u64,
+    },
+    /// Running servers have restored the metadata from a restore point. No recovery ends this hold,
+    /// so that the operator can still choose another point.
+    ClusterRestore {
+        /// The time of the restore point, in Unix milliseconds.
+        point_ms: u64,
+    },
+    /// A recovery of the servers has replaced the metadata, and has not finished yet.
     ClusterRecovery,
-    /// `kvfs meta restore` or `kvfs coord members recover` has replaced the metadata.
-    MetadataRestore,
-    /// The metadata was set back and has lost changes. A server has saved these changes in a file,
+    /// A stopped coordinator has become the only member of its group.
+    SurvivorRecovery,
+    /// A backup of the metadata was restored into the directory of a stopped coordinator.
+    MetadataRestore {
+        /// When that backup was written, in Unix milliseconds.
+        backup_ms: u64,
+    },
+    /// The metadata has regressed and has lost changes. A server has saved these changes in a file,
     /// and their chunks must be kept.
     LostChanges,
-    /// The disks were used with newer metadata than the store has.
-    OutdatedMetadata,
-    /// Any other reason, such as rows of the metadata that contradict each other.
-    Other,
+    /// A disk was used with newer metadata than the store has. The store also accepts no changes.
+    OutdatedMetadata {
+        /// The address of that disk.
+        #[cfg_attr(feature = "openapi", schemars(with = "String"))]
+        address: Address,
+        /// What on the disk is newer.
+        evidence: Evidence,
+    },
+    /// An object refers to a chunk or stripe whose reference count is 0.
+    WrongReferenceCount {
+        /// The kind and the id of that chunk or stripe, as in `chunk 0a…`.
+        unit: String,
+    },
+    /// A command has found rows of the metadata that contradict each other.
+    Contradiction {
+        /// The log position of that command.
+        #[cfg_attr(feature = "openapi", schemars(with = "u64"))]
+        at: LogPosition,
+        /// A description of the rows.
+        what: String,
+    },
+    /// Another release has stored or sent a reason that needs no treatment of its own.
+    Unrecognized {
+        /// The reason in the words of that release.
+        text: String,
+    },
+}
+
+/// The part of a disk which shows that the metadata is outdated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum Evidence {
+    /// The disk's regression counter has a value that this metadata has never issued.
+    RegressionCounter,
+    /// The disk's log replica has entries that the coordinator's log lacks.
+    LogReplica,
+}
+
+impl Hold {
+    /// Creates a hold that begins at `since_ms`.
+    pub fn new(cause: HoldCause, since_ms: u64) -> Self {
+        Self {
+            cause,
+            since_ms: Some(since_ms),
+        }
+    }
+
+    /// Says what has happened, without advice.
+    pub fn describe(&self, names: &DiskNames) -> String {
+        let since = rfc3339(self.since_ms.unwrap_or_default());
+        match &self.cause {
+            HoldCause::BackupRestore { point_ms } | HoldCause::ClusterRestore { point_ms } => {
+                format!("restored from the point of {}", rfc3339(*point_ms))
+            }
+            HoldCause::ClusterRecovery => format!("recovered {since}"),
+            HoldCause::SurvivorRecovery => format!("recovered {since} from one coordinator"),
+            HoldCause::MetadataRestore { backup_ms } => {
+                format!("restored {since} from a backup of {}", rfc3339(*backup_ms))
+            }
+            HoldCause::LostChanges => {
+                "a rollback has lost changes, whose backup needs their chunks".into()
+            }
+            HoldCause::OutdatedMetadata { address, evidence } => {
+                let explanation = match evidence {
+                    Evidence::RegressionCounter => {
+                        "this coordinator was started from an old copy of its directory, or a copy \
+                         of it runs elsewhere"
+                    }
+                    Evidence::LogReplica => "the data directory is an old copy",
+                };
+                let disk = names.name(address);
+                format!("data node {disk} was used with newer metadata than this: {explanation}")
+            }
+            HoldCause::WrongReferenceCount { unit } => format!(
+                "{unit} counts no references, and an object refers to it: the counts are wrong"
+            ),
+            HoldCause::Contradiction { at, what } => {
+                format!("the metadata contradicts itself at log position {at}: {what}")
+            }
+            HoldCause::Unrecognized { text } => text.clone(),
+        }
+    }
 }
 
 impl HoldCause {
-    /// Returns the cause of a stored reason.
-    ///
-    /// The first words decide, because the rest of a reason can mention any command as advice, and
-    /// can contain names that users have chosen.
-    pub fn parse(reason: &str) -> Self {
-        match reason.split(' ').next() {
-            Some("restored") if reason.contains("`kvfs backup fill") => Self::BackupRestore,
-            Some("restored") if reason.contains("`kvfs cluster resume") => Self::ClusterRestore,
-            Some("recovered") if reason.contains("`kvfs cluster recover") => Self::ClusterRecovery,
-            Some("restored" | "recovered") => Self::MetadataRestore,
-            _ if reason.starts_with("a rollback ") => Self::LostChanges,
-            _ if reason.starts_with("data node ") => Self::OutdatedMetadata,
-            _ => Self::Other,
-        }
-    }
-}
-
-/// Returns a stored reason as `kvfs status` shows it. The reason of a restore advises `kvfs backup
-/// fill`. If that command has finished and the hold remains, the advice is replaced.
-pub fn with_current_advice(reason: &str, needs_data_restore: bool) -> String {
-    if needs_data_restore || HoldCause::parse(reason) != HoldCause::BackupRestore {
-        return reason.into();
-    }
-    reason.replace("`kvfs backup fill`", "`kvfs cluster resume`")
-}
-
-/// Returns the part of a stored reason that says what has happened, without the advice after it.
-pub fn without_advice(reason: &str) -> &str {
-    reason.split_once(": ").map_or(reason, |(event, _)| event)
-}
-
-/// Returns the reason that a recovery at `time` stores. The text must contain the name of the
-/// command, because [`HoldCause::parse`] searches for it.
-pub fn cluster_recovery_reason(time: &str) -> String {
-    format!(
-        "recovered {time}: `kvfs cluster recover` looks for every copy, and then allows deletes \
-         again"
-    )
-}
-
-/// Returns the reason that a restore into running servers stores. `time` is that of its point.
-pub fn cluster_restore_reason(time: &str) -> String {
-    format!("restored from the point of {time}: `kvfs cluster resume` allows deletes again")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::HoldCause::{self, *};
-
-    #[test]
-    fn reasons_of_all_releases_have_their_cause() {
-        #[rustfmt::skip]
-        let cases = [
-            (BackupRestore, "restored from the point of 2026-12-29T12:05:37Z: `kvfs backup fill` \
-                allows deletes again"),
-            (ClusterRestore, "restored from the point of 2026-12-29T12:05:37Z: `kvfs cluster \
-                resume` allows deletes again"),
-            (ClusterRecovery, "recovered 2026-12-29T12:05:37Z: `kvfs cluster recover` looks for \
-                every copy, and then allows deletes again"),
-            (MetadataRestore, "recovered 2026-12-29T12:05:37Z from one coordinator: `kvfs meta \
-                release-hold` looks for every copy, and then allows deletes again"),
-            (MetadataRestore, "restored 2026-12-29T12:05:37Z from a backup of \
-                2026-12-28T00:00:00Z: `kvfs meta release-hold` looks for every copy, and then \
-                allows deletes again"),
-            (LostChanges, "a rollback has lost changes, whose backup needs their chunks"),
-            (OutdatedMetadata, "data node n1 was used with newer metadata than these: this \
-                coordinator was started from an old copy of its directory"),
-            (OutdatedMetadata, "data node n1 was used with newer metadata than this: this \
-                coordinator was started from an old copy of its directory"),
-            (OutdatedMetadata, "data node n1 was used with newer metadata than this: the data \
-                directory is an old copy. Mount the newest one, or run `kvfs cluster recover`"),
-            (Other, "the metadata contradicts itself at log position 7: `kvfs backup fill`"),
-            (Other, "chunk 0a counts no references, and an object refers to it: the counts are \
-                wrong"),
-        ];
-        for (cause, reason) in cases {
-            assert_eq!(HoldCause::parse(reason), cause, "{reason}");
-        }
+    /// Returns whether the metadata was restored from a restore point, in either way.
+    pub fn is_point_restore(&self) -> bool {
+        matches!(
+            self,
+            Self::BackupRestore { .. } | Self::ClusterRestore { .. }
+        )
     }
 
-    #[test]
-    fn advice_begins_after_the_time() {
-        let reason = super::cluster_recovery_reason("2026-12-29T12:05:37Z");
-        assert_eq!(
-            super::without_advice(&reason),
-            "recovered 2026-12-29T12:05:37Z"
-        );
+    /// Returns whether running servers have restored the metadata from a restore point.
+    pub fn is_cluster_restore(&self) -> bool {
+        matches!(self, Self::ClusterRestore { .. })
     }
 }

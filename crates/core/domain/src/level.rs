@@ -12,7 +12,7 @@
 
 /// The highest level that this version knows. A new command raises it. So does a change of what an
 /// existing command does, and a feature that older gateways would ignore.
-pub const LEVEL: u32 = 20;
+pub const LEVEL: u32 = 21;
 
 /// The level of the oldest release that may run beside this one. The leader records it before it
 /// does any other work, and a gateway waits for that, so both can rely on all features up to this
@@ -177,6 +177,10 @@ pub const ROOT_KEY_ID_LEVEL: u32 = 20;
 
 /// From this level on, a bucket records which other sites send changes to it.
 pub const SENDERS_LEVEL: u32 = 20;
+
+/// From this level on, a [hold on deletes](crate::hold) is stored with its cause as a value, and no
+/// longer as a sentence. Gateways do not need this level.
+pub const TYPED_HOLD_LEVEL: u32 = 21;
 
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;

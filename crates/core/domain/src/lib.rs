@@ -49,6 +49,7 @@ pub mod registry;
 pub mod repair;
 pub mod rewrite_space;
 pub mod secret;
+pub mod sentences;
 pub mod sha256;
 pub mod sigv4;
 pub mod sizing;

@@ -15,7 +15,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::chunk_health::ChunkHealth;
+use crate::hold::Hold;
 use crate::policy::StoragePolicy;
+use crate::sentences::{StoredHold, optional_hold};
 use crate::stripe::StripeRef;
 use crate::{
     BucketName, ChunkId, ClassId, Crc32c, Incarnation, LogPosition, NodeId, ObjectKey, Scheme,
@@ -355,11 +357,13 @@ pub struct ClusterRow {
     pub laid_out_at: u64,
     /// Number of the next node.
     pub next_node: u32,
-    /// The reason why deletes on the disks are suspended, if they are.
-    pub hold_deletes: Option<String>,
+    /// The hold that suspends the deletes on the disks, if there is one.
+    #[serde(with = "optional_hold")]
+    pub hold_deletes: Option<StoredHold>,
     /// The reason why this metadata is known to be outdated, if a data node has been used with
     /// newer metadata. Changes are refused until the metadata is restored.
-    pub outdated: Option<String>,
+    #[serde(with = "optional_hold")]
+    pub outdated: Option<StoredHold>,
     /// Time with a leader, in milliseconds, summed over all leaders. Timeouts use this clock.
     pub ticks_ms: u64,
     /// Names of the storage classes, by [`ClassId`]. The first one is the default class, without a
@@ -370,6 +374,13 @@ pub struct ClusterRow {
     pub keys_revision: u64,
     /// What an operator has decided about repairs.
     pub repair: RepairSettings,
+}
+
+impl ClusterRow {
+    /// Returns the hold on deletes, if there is one.
+    pub fn hold(&self) -> Option<Hold> {
+        self.hold_deletes.as_ref().map(StoredHold::hold)
+    }
 }
 
 /// The sizes and numbers of everything in the store.

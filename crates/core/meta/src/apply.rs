@@ -2,7 +2,9 @@
 //! the same tables and replies.
 
 use domain::event::{Event, EventKind};
+use domain::hold::{Hold, HoldCause};
 use domain::record::{ClusterRow, RepairSettings, TotalsRow};
+use domain::sentences::StoredHold;
 use domain::{LogPosition, clock_history};
 
 use crate::command::{Batch, Command, Reply};
@@ -171,12 +173,14 @@ impl Machine<'_> {
             .get(Table::Cluster, keys::CLUSTER)?
             .unwrap_or_else(empty_cluster);
 
-        let reason = format!(
-            "the metadata contradicts itself at log position {}: {what}",
-            self.at
-        );
+        let cause = HoldCause::Contradiction {
+            at: self.at,
+            what: what.into(),
+        };
+        let hold = self.stored_form(Hold::new(cause, self.now_ms))?;
+        let reason = hold.to_string();
         if self.cluster.hold_deletes.is_none() {
-            self.cluster.hold_deletes = Some(reason.clone());
+            self.cluster.hold_deletes = Some(hold);
             self.put_cluster()?;
             self.record(Event::new(EventKind::DeletesHeld, "").with(&reason))?;
         }
@@ -195,8 +199,9 @@ impl Machine<'_> {
 
     fn step(&mut self, command: &Command) -> Result<Reply, CommandError> {
         if let (Some(reason), Some(_)) = (&self.cluster.outdated, command.change()) {
-            return Ok(Reply::Refused(reason.clone()));
+            return Ok(Reply::Refused(reason.to_string()));
         }
+        let sentence = |reason: &String| StoredHold::Sentence(reason.clone());
         match command {
             Command::InitCluster { cluster_id } => self.init_cluster(*cluster_id),
             Command::Change { session, change } => {
@@ -230,7 +235,7 @@ impl Machine<'_> {
                 shown,
                 next,
             } => self.record_regression_counter(*node, *incarnation, *boot, (*shown, *next)),
-            Command::MarkOutdated { reason } => self.mark_outdated(reason),
+            Command::MarkOutdated { reason } => self.mark_outdated(sentence(reason)),
             Command::LoseNode {
                 node,
                 incarnation,
@@ -275,7 +280,8 @@ impl Machine<'_> {
                 drain,
                 copies,
             } => self.drain_node(addr, *drain, *copies),
-            Command::HoldDeletes { reason } => self.hold_deletes(reason.clone()),
+            Command::HoldDeletes { reason } => self.set_hold(reason.as_ref().map(sentence)),
+            Command::PlaceHold { cause } => self.place_hold(cause),
             Command::SetBucketPolicy { bucket, policy } => self.set_bucket_policy(bucket, policy),
             Command::CountUsage { bucket, rows } => self.count_usage(bucket, *rows),
             Command::SetQuota { bucket, quota } => self.set_quota(bucket, *quota),
@@ -310,15 +316,6 @@ impl Machine<'_> {
             self.cluster.cluster_id = cluster_id;
             self.put_cluster()?;
         }
-        Ok(Reply::Done)
-    }
-
-    fn hold_deletes(&mut self, reason: Option<String>) -> Result<Reply, CommandError> {
-        if let (None, Some(outdated)) = (&reason, &self.cluster.outdated) {
-            return Ok(Reply::Refused(outdated.clone()));
-        }
-        self.cluster.hold_deletes = reason;
-        self.put_cluster()?;
         Ok(Reply::Done)
     }
 }

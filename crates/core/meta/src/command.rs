@@ -21,13 +21,14 @@ use domain::config::{
     REVOKED_TOKENS, SealedValue, TARGETS,
 };
 use domain::event::{Event, EventKind};
+use domain::hold::HoldCause;
 use domain::keys_version::KeysVersion;
 use domain::level::{
     ATOMIC_LEVEL, AUTHOR_LEVEL, BOUND_LEVEL, COMPRESSING_REWRITE_LEVEL, COMPRESSION_LEVEL,
     ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, FORK_LEVEL, HISTORY_LEVEL,
     IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL, OFFSITE_LEVEL,
     PASSES_LEVEL, REDUNDANCY_LEVEL, RETENTION_LEVEL, SCALE_LEVEL, SIGN_OUT_LEVEL,
-    TARGET_RECORD_LEVEL, USAGE_LEVEL,
+    TARGET_RECORD_LEVEL, TYPED_HOLD_LEVEL, USAGE_LEVEL,
 };
 use domain::passes::{RestoreTestRow, RowCursor};
 use domain::policy::StoragePolicy;
@@ -38,6 +39,8 @@ use domain::stripe::{ClassUnit, Unit};
 use domain::usage::Quota;
 use domain::{BucketName, ChunkId, ClassId, Incarnation, LogPosition, NodeId, offsite};
 use serde::{Deserialize, Serialize};
+
+use crate::blocker::Blocker;
 
 /// The content of one log entry: commands that are applied in order, in one transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -156,7 +159,8 @@ pub enum Command {
         next: u64,
     },
     /// Records that this metadata is an outdated copy, because a data node has been used with newer
-    /// metadata. Changes and deletes stop until the metadata is restored.
+    /// metadata. Changes and deletes stop until the metadata is restored. From
+    /// [`TYPED_HOLD_LEVEL`] on, [`Command::PlaceHold`] does this.
     MarkOutdated {
         /// The reason, and what the operator can do.
         reason: String,
@@ -300,7 +304,7 @@ pub enum Command {
         /// Default number of replicas of a chunk. At least this many other nodes must remain.
         copies: u8,
     },
-    /// Suspends or resumes all deletes on the disks.
+    /// Resumes the deletes on the disks. Below [`TYPED_HOLD_LEVEL`], it also suspends them.
     HoldDeletes {
         /// Why deletes are suspended. `None` resumes them.
         reason: Option<String>,
@@ -477,6 +481,11 @@ pub enum Command {
         /// Its new state.
         state: CredentialState,
     },
+    /// Suspends all deletes on the disks. If the cause is outdated metadata, changes stop too.
+    PlaceHold {
+        /// Why deletes are suspended.
+        cause: HoldCause,
+    },
 }
 
 /// The content of [`Command::Fork`].
@@ -554,6 +563,7 @@ impl Command {
             | Self::SetRepair { .. }
             | Self::DrainNode { .. }
             | Self::HoldDeletes { .. }
+            | Self::PlaceHold { .. }
             | Self::SetBucketPolicy { .. }
             | Self::RaiseLevel
             | Self::Record { .. }
@@ -609,6 +619,17 @@ impl Command {
                     }
             ),
         }
+    }
+
+    /// Returns whether the command marks the metadata as outdated.
+    pub fn marks_outdated(&self) -> bool {
+        matches!(
+            self,
+            Self::MarkOutdated { .. }
+                | Self::PlaceHold {
+                    cause: HoldCause::OutdatedMetadata { .. }
+                }
+        )
     }
 
     /// Returns the change, if a gateway has requested this command.
@@ -667,6 +688,7 @@ impl Command {
             Self::DropCopies { .. } => FALLBACK_LEVEL,
             Self::Fork { .. } => FORK_LEVEL,
             Self::SwitchCredential { .. } => ATOMIC_LEVEL,
+            Self::PlaceHold { .. } => TYPED_HOLD_LEVEL,
             Self::StartCompressingRewrite { .. } => COMPRESSING_REWRITE_LEVEL,
             Self::Offsite {
                 step: offsite::OffsiteChange::RecordTarget(_),
@@ -757,4 +779,14 @@ pub enum Reply {
         /// The files to delete, because no record refers to them on these nodes any more.
         files: Vec<(NodeId, ChunkId)>,
     },
+    /// The command was refused, for a reason that an operator can remove.
+    Blocked(Blocker),
+}
+
+impl Reply {
+    /// Returns whether the command was refused or blocked. A gateway's change has its own
+    /// [`Refusal`], which does not count here.
+    pub fn is_refusal(&self) -> bool {
+        matches!(self, Self::Refused(_) | Self::Blocked(_))
+    }
 }

@@ -8,6 +8,7 @@
 use domain::compression::{Compressed, CompressionMode, CompressionTotals, Encoding, EncodingRow};
 use domain::config::{BUCKET_COMPRESSION, ConfigRow, compression_path};
 use domain::record::BodyKind;
+use domain::sentences::refusals;
 use domain::{BucketName, LogPosition};
 
 use crate::keys;
@@ -115,12 +116,8 @@ impl Machine<'_> {
     pub(crate) fn compression_limit(&self) -> Result<Option<String>, CommandError> {
         let prefix = BUCKET_COMPRESSION.as_bytes();
         let rows = machine::scan_prefix(&*self.tables, Table::Config, prefix, MAX_BUCKET_SETTINGS)?;
-        Ok((rows.len() >= MAX_BUCKET_SETTINGS).then(|| {
-            format!(
-                "{MAX_BUCKET_SETTINGS} buckets already have their own compression setting, which \
-                is the limit. Remove one with `kvfs bucket compression BUCKET --reset`"
-            )
-        }))
+        let is_full = rows.len() >= MAX_BUCKET_SETTINGS;
+        Ok(is_full.then(|| refusals::too_many_compression_settings(MAX_BUCKET_SETTINGS)))
     }
 
     /// Copies the compression setting of the bucket `source`, if it has one, to `fork`, a new

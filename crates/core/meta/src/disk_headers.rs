@@ -66,19 +66,6 @@ impl Machine<'_> {
         Ok(Reply::Done)
     }
 
-    /// Records that this metadata is outdated, because a node has a regression counter from newer
-    /// metadata. No change is accepted and nothing is deleted until the metadata is restored.
-    pub fn mark_outdated(&mut self, reason: &str) -> Result<Reply, CommandError> {
-        if self.cluster.outdated.is_none() {
-            self.cluster.outdated = Some(reason.to_string());
-            self.cluster
-                .hold_deletes
-                .get_or_insert_with(|| reason.to_string());
-            self.put_cluster()?;
-        }
-        Ok(Reply::Done)
-    }
-
     /// Records that a directory is lost.
     pub fn lose_node(
         &mut self,

@@ -13,9 +13,11 @@ mod config;
 
 use domain::change::Change;
 use domain::event::{Event, EventKind, EventRow, KEPT_EVENTS, MAX_EVENTS, Retention};
+use domain::hold::Hold;
 use domain::level::{EVENTS_LEVEL, NAMED_LEVEL, RETENTION_LEVEL, SETTING_EVENTS_LEVEL};
 use domain::names::SELF_CHECK_BUCKET;
 use domain::record::{Paused, RepairSettings};
+use domain::sentences::hold_sentence;
 use domain::{BucketName, LogPosition, NodeId};
 
 use crate::command::{Command, Reply};
@@ -101,6 +103,14 @@ impl Machine<'_> {
             Command::HoldDeletes {
                 reason: Some(reason),
             } => Event::new(Kind::DeletesHeld, "").with(reason),
+            Command::PlaceHold { cause } => {
+                let kind = if command.marks_outdated() {
+                    Kind::MetadataOutdated
+                } else {
+                    Kind::DeletesHeld
+                };
+                Event::new(kind, "").with(hold_sentence(&Hold::new(cause.clone(), self.now_ms)))
+            }
             Command::SetRepair { settings } => {
                 Event::new(Kind::RepairsChanged, "").with(limits(*settings))
             }
@@ -149,10 +159,8 @@ impl Machine<'_> {
 
     /// Records the event of a command that was executed, unless nothing has changed.
     pub fn record_change(&mut self, event: Event, reply: &Reply) -> Result<(), CommandError> {
-        let is_refused = matches!(
-            reply,
-            Reply::Changed(Err(_)) | Reply::Refused(_) | Reply::NoSuch(_)
-        );
+        let is_refused =
+            reply.is_refusal() || matches!(reply, Reply::Changed(Err(_)) | Reply::NoSuch(_));
         if is_refused || !self.has_changed()? {
             return Ok(());
         }

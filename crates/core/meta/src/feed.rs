@@ -29,6 +29,7 @@ use domain::change::{FeedChange, NewBody, Outcome};
 use domain::feed::{ChangeKind, ChangeRow, FeedRow, Problem, Step, Summary, Time};
 use domain::level::HISTORY_LEVEL;
 use domain::record::ObjectName;
+use domain::sentences::refusals;
 use domain::version::{VersionId, VersionRow};
 use domain::{BucketName, LogPosition};
 
@@ -214,10 +215,7 @@ impl Machine<'_> {
         } else {
             return Ok(Some(feed));
         };
-        let why = format!(
-            "the history of bucket {bucket} {problem}: wait until some expire, or have the limit \
-            raised with `kvfs bucket history`"
-        );
+        let why = refusals::history_is_full(bucket, &problem);
         Err(Problem::Full.because(why).into())
     }
 

@@ -158,7 +158,7 @@ impl Machine<'_> {
         start: Option<&Start>,
     ) -> Result<(), CommandError> {
         if let Some(reason) = &self.cluster.outdated {
-            return Err(Problem::Invalid.because(reason.clone()).into());
+            return Err(Problem::Invalid.because(reason.to_string()).into());
         }
         // Refuse an invalid name, because the name becomes part of row keys, and scans fail on a
         // key that they cannot parse.

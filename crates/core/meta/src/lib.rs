@@ -30,6 +30,7 @@
 mod accounts;
 mod apply;
 pub mod backups;
+mod blocker;
 pub mod browse;
 pub mod bucket_settings;
 pub mod command;
@@ -45,6 +46,7 @@ pub mod forecast;
 pub mod forks;
 pub mod gc;
 pub mod holders;
+mod holds;
 pub mod keys;
 mod leases;
 mod levels;
@@ -80,9 +82,11 @@ mod versions;
 mod written;
 
 pub use apply::{MAX_COMMANDS, apply, apply_placed};
+pub use blocker::Blocker;
 pub use command::{Batch, Command, ForkStep, Garbage, Reply};
 pub use domain::level::{LEVEL, LOWEST_LEVEL};
 pub use domain::stripe::ClassUnit;
+pub use holds::hold_command;
 pub use levels::check_level;
 pub use replicas::MAX_UNITS;
 pub use restore::{NewGeneration, add_ancestor, add_succession, ancestors, restore, successions};

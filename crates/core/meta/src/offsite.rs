@@ -17,6 +17,7 @@ pub use domain::offsite::{
 };
 use domain::record::{RepairCause, UnitRow};
 
+use crate::blocker::Blocker;
 use crate::command::Reply;
 use crate::machine::{self, CommandError, Machine};
 use crate::tables::{StorageError, Table, Tables, TablesMut};
@@ -24,10 +25,6 @@ use crate::{keys, query, totals};
 
 /// Maximum number of backups of a store.
 pub const MAX_BACKUPS: usize = 16;
-
-/// The error message for a backup run whose pin is gone.
-pub const RUN_ENDED_MESSAGE: &str =
-    "another `kvfs backup run` with this key, or a recovery, has ended the round";
 
 const NO_ROLLBACK_MESSAGE: &str = "there is no rollback to keep, because the store was not \
     restored, or has already been told to catch up";
@@ -117,10 +114,7 @@ impl Machine<'_> {
                 offsite_row.is_paused = false;
             }
             (OffsiteChange::Add { .. }, Some(_)) => {
-                return Ok(Reply::Refused(format!(
-                    "the backup {name} exists. For a new key file, first run `kvfs backup remove \
-                    {name}`, which leaves its target as it is"
-                )));
+                return Ok(Reply::Blocked(Blocker::BackupExists { name: name.into() }));
             }
             (OffsiteChange::Add { .. }, None) if is_full => {
                 return Ok(Reply::Refused(format!(
@@ -162,7 +156,7 @@ impl Machine<'_> {
             }
             (OffsiteChange::Renew(backup_run), Some(site)) => match &mut site.pin {
                 Some(pin) if pin.backup_run == *backup_run => pin.renewed_ticks = self.ticks_ms,
-                _ => return Ok(Reply::Refused(RUN_ENDED_MESSAGE.into())),
+                _ => return Ok(Reply::Blocked(Blocker::BackupRunEnded)),
             },
             (
                 OffsiteChange::End {

@@ -8,9 +8,11 @@
 //! A node's *incarnation* is the random id that its disk gets when it is formatted.
 
 use domain::level::NAMED_LEVEL;
+use domain::member::Address;
 use domain::registry::{NodeLabels, NodeRow, NodeState, RegressionCounter};
 use domain::{ClassId, Incarnation, NodeId};
 
+use crate::blocker::Blocker;
 use crate::command::Reply;
 use crate::keys;
 use crate::machine::{CommandError, Machine};
@@ -96,9 +98,7 @@ impl Machine<'_> {
             None => Ok(Reply::NoSuch(format!("there is no node {id}"))),
             Some(row) if row.incarnation == Some(incarnation) => Ok(Reply::Done),
             Some(row) if row.incarnation.is_some() || row.lost.is_some() => {
-                Ok(Reply::Refused(format!(
-                    "{id} has been stamped already; use `kvfs node replace` for a new directory"
-                )))
+                Ok(Reply::Blocked(Blocker::AlreadyFormatted { node: id }))
             }
             Some(row) => {
                 self.lay_out(
@@ -236,18 +236,21 @@ impl Machine<'_> {
             .filter(|(other, row)| *other != id && row.state == NodeState::In && row.lost.is_none())
             .count();
         if others < usize::from(copies) {
-            return Ok(Some(Reply::Refused(format!(
-                "without {addr} there would be {others} data nodes, and chunks are wanted in \
-                {copies} copies; add a node first"
-            ))));
+            return Ok(Some(Reply::Blocked(Blocker::TooFewNodesForCopies {
+                address: Address::decode(addr),
+                remaining: others,
+                copies,
+            })));
         }
         let widest = self.totals.widths.last_key_value();
         let too_wide = widest.filter(|(width, _)| others < usize::from(**width));
         Ok(too_wide.map(|(width, stripes)| {
-            Reply::Refused(format!(
-                "without {addr} there would be {others} data nodes, and {stripes} stripes have \
-                {width} shards; add a node first"
-            ))
+            Reply::Blocked(Blocker::TooFewNodesForStripes {
+                address: Address::decode(addr),
+                remaining: others,
+                stripes: *stripes,
+                width: *width,
+            })
         }))
     }
 
@@ -257,16 +260,13 @@ impl Machine<'_> {
             return Ok(Reply::Done);
         };
         let files = query::files_on(&*self.tables, id)?.files;
-        if files > 0 && row.lost.is_some() {
-            return Ok(Reply::Refused(format!(
-                "{files} replicas of {addr} are not created again yet; see `kvfs status`"
-            )));
-        }
         if files > 0 {
-            return Ok(Reply::Refused(format!(
-                "{files} files are recorded on {addr}; empty it with `kvfs node drain {addr} \
-                --wait`"
-            )));
+            let address = Address::decode(addr);
+            return Ok(Reply::Blocked(if row.lost.is_some() {
+                Blocker::RepairsPending { address, files }
+            } else {
+                Blocker::NodeNotEmpty { address, files }
+            }));
         }
         // A lost node accepts no chunks anyway, so its removal cannot leave too few nodes.
         if row.state == NodeState::In

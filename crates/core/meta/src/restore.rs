@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use domain::backup::Succession;
+use domain::hold::Hold;
 use domain::record::ClusterRow;
 use domain::{LogPosition, codec};
 
@@ -37,17 +38,17 @@ pub struct NewGeneration {
     pub bodies: u64,
 }
 
-/// Prepares the tables of a backup. The restore is the log entry at `index`, and deletes are on
-/// hold for `reason`.
+/// Prepares the tables of a backup. The restore is the log entry at `index`, and it places
+/// `hold` on deletes.
 ///
 /// Returns an error if the cluster of the backup was never initialized. The cost grows with the
 /// number of leases and their bodies.
 pub fn restore(
     tables: &mut dyn TablesMut,
     index: u64,
-    reason: String,
+    hold: Hold,
 ) -> Result<NewGeneration, StorageError> {
-    begin_generation(tables, index, reason).map_err(CommandError::fatal)
+    begin_generation(tables, index, hold).map_err(CommandError::fatal)
 }
 
 /// Returns each generation from which these tables descend, with the last log index of that
@@ -104,7 +105,7 @@ fn insert_by_generation<T: Serialize + DeserializeOwned>(
 fn begin_generation(
     tables: &mut dyn TablesMut,
     index: u64,
-    reason: String,
+    hold: Hold,
 ) -> Result<NewGeneration, CommandError> {
     let cluster: Option<ClusterRow> = machine::get(&*tables, Table::Cluster, keys::CLUSTER)?;
     let uninitialized = || {
@@ -130,7 +131,7 @@ fn begin_generation(
     // Two restores of the same backup use different log indexes, so deriving the generation from
     // the index keeps them apart.
     machine.cluster.generation = (machine.cluster.generation + 1).max(index >> 16);
-    machine.cluster.hold_deletes = Some(reason);
+    machine.cluster.hold_deletes = Some(machine.stored_form(hold)?);
     machine.cluster.outdated = None;
     machine.put_cluster()?;
     machine.drop_pins()?;

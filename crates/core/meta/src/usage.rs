@@ -21,6 +21,7 @@ use domain::usage::{Destination, Progress, Quota, Usage, UsageRow};
 use domain::version::{PartRow, VersionId, Versioning};
 use domain::{BucketName, LogPosition};
 
+use crate::blocker::Blocker;
 use crate::bucket_settings::owner_in;
 use crate::command::Reply;
 use crate::machine::{self, CommandError, Machine, damaged_key, decode_version};
@@ -274,10 +275,8 @@ impl Machine<'_> {
             return Ok(Reply::Done);
         }
         if row.progress != Progress::Complete {
-            return Ok(Reply::Refused(format!(
-                "bucket {bucket} is still being counted after an upgrade: try again when \
-                `kvfs usage` shows its size"
-            )));
+            let bucket = bucket.clone();
+            return Ok(Reply::Blocked(Blocker::UsageNotCounted { bucket }));
         }
         // Lock out older gateways, because they could not decode the refusal of a write that
         // exceeds the quota.

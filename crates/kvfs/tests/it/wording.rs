@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::process::Output;
 
 use anyhow::Result;
+use domain::hold::{Hold, HoldCause};
 use harness::{ROOT_USER, Servers};
 
 use crate::one_key::Laptop;
@@ -146,7 +147,7 @@ async fn refusals_name_what_is_missing() -> Result<()> {
 /// Stores contain these words, and later releases search for them there.
 #[test]
 fn stored_texts_keep_their_words() {
-    let hold = domain::hold::cluster_recovery_reason("2027-01-01T00:00:00Z");
+    let hold = domain::sentences::hold_sentence(&Hold::new(HoldCause::ClusterRecovery, 0));
     assert!(hold.contains("kvfs cluster recover"), "{hold}");
     // The tests of `consensus` check that the report of a rollback contains this constant.
     assert_eq!(consensus::LOST_CHANGES_FILE, "lost-changes.kvfs");

@@ -32,7 +32,7 @@ use anyhow::{Context, Result, ensure};
 use bootstrap::BackupKey;
 use consensus::snapshot::Summary;
 use domain::backup::Succession;
-use domain::hold::HoldCause;
+use domain::hold::{Hold, HoldCause};
 use domain::member::server_address;
 use membership::generation_rules::recovering_server;
 use membership::{LogEnd, gossip};
@@ -475,13 +475,12 @@ impl Recovery {
                     .map_err(std::io::Error::other)?;
                 let cluster = meta::query::cluster(&*tables).map_err(std::io::Error::other)?;
                 let restore_hold = cluster
-                    .and_then(|row| row.hold_deletes)
-                    .filter(|hold| HoldCause::parse(hold) == HoldCause::ClusterRestore);
+                    .and_then(|row| row.hold())
+                    .filter(|hold| hold.cause.is_cluster_restore());
                 if restore_hold.is_some() {
                     restore_record::mark_recovered(tables).map_err(std::io::Error::other)?;
                 }
-                let time = domain::timestamp::rfc3339(now_ms);
-                Ok(restore_hold.unwrap_or_else(|| domain::hold::cluster_recovery_reason(&time)))
+                Ok(restore_hold.unwrap_or_else(|| Hold::new(HoldCause::ClusterRecovery, now_ms)))
             };
             let disk = &state.platform.disk;
             let backup = candidate.backup(now_ms)?;

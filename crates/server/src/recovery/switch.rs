@@ -17,8 +17,8 @@ use admin_api::recovery::restore::RestoreRecord;
 use anyhow::{Result, bail, ensure};
 use consensus::snapshot::Summary;
 use domain::backup::Succession;
+use domain::hold::{Hold, HoldCause};
 use domain::member::server_address;
-use domain::timestamp::rfc3339;
 use futures_util::future::join_all;
 use membership::generations::Promise;
 use membership::gossip;
@@ -143,7 +143,7 @@ impl GenerationSwitch {
         summary: &Summary,
         tables: &mut dyn TablesMut,
         phases: &PhaseProgress,
-    ) -> Result<String> {
+    ) -> Result<Hold> {
         let now_ms = state.platform.clock.wall_ms();
         let point = &self.record.point;
         let facts = meta::offsite::RestoreFacts {
@@ -174,9 +174,8 @@ impl GenerationSwitch {
             meta::add_succession(tables, replaced_generation, Succession::ON_NEW_MACHINES)?;
         }
         restore_record::write(tables, &self.record, now_ms)?;
-        Ok(domain::hold::cluster_restore_reason(&rfc3339(
-            point.time_ms,
-        )))
+        let point_ms = point.time_ms;
+        Ok(Hold::new(HoldCause::ClusterRestore { point_ms }, now_ms))
     }
 
     /// Waits until all other servers of the plan report that they have stopped for `promise`.

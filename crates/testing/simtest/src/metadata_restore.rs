@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use domain::hold::{Hold, HoldCause};
 use futures_util::future::LocalBoxFuture;
 use platform::Disk;
 use sim::cluster::Cluster;
@@ -43,7 +44,9 @@ async fn restore(cluster: &Cluster) -> Result<(), Box<dyn std::error::Error>> {
         own_address: None,
     };
     let settings = consensus::Settings::simulated(sim::configs::META);
-    consensus::restore(&settings, &disk, &how, |_| "restored".into())?;
+    consensus::restore(&settings, &disk, &how, |_| {
+        Hold::new(HoldCause::MetadataRestore { backup_ms: 0 }, 0)
+    })?;
     cluster
         .power()
         .disk(ProcessId::Coordinator(0))

@@ -25,6 +25,7 @@ use admin_api::status::warning::WarningCode;
 use anyhow::{Result, bail};
 use domain::ChunkId;
 use domain::hold::HoldCause;
+use domain::member::DiskNames;
 use domain::stripe::Unit;
 use domain::view::Health;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -115,15 +116,14 @@ pub async fn restore_data(
     // restore into running servers lasts until `kvfs cluster resume`, and any other hold has an
     // unknown reason.
     let offline_restore_hold = status
-        .hold_deletes
-        .as_deref()
-        .filter(|hold| HoldCause::parse(hold) == HoldCause::BackupRestore);
-    let without_advice = offline_restore_hold.map(domain::hold::without_advice);
+        .hold()
+        .filter(|hold| matches!(hold.cause, HoldCause::BackupRestore { .. }));
     let mut report = DataRestoreReport {
         completes_restore,
-        restore: without_advice
+        restore: offline_restore_hold
+            .as_ref()
             .filter(|_| completes_restore)
-            .map(String::from),
+            .map(|hold| hold.describe(&DiskNames::default())),
         is_paused: completes_restore || has_warning(WarningCode::RulesPaused),
         ..DataRestoreReport::default()
     };
@@ -366,6 +366,7 @@ async fn compare_disks(context: &Context, store: &StoreClient) -> Result<Invento
     if inventory.index < started.index {
         return Ok(InventoryReport {
             hold: inventory.hold,
+            delete_hold: inventory.delete_hold,
             ..InventoryReport::default()
         });
     }

@@ -34,7 +34,6 @@ use crate::format::FileName;
 use crate::identity::target_id;
 use crate::repository::Repository;
 use crate::restore::{is_newest, load_restorable};
-use crate::resume::is_hold_of_restore;
 use crate::store_client::{StoreClient, with_retries};
 
 /// Interval between requests while the servers start.
@@ -297,9 +296,8 @@ impl OnlineRestore<'_> {
         let status = (self.connect)()?.fetch(&STATUS).await?;
         let mut codes = status.warnings.iter().map(|warning| warning.code);
         let is_held = status
-            .hold_deletes
-            .as_deref()
-            .is_some_and(is_hold_of_restore);
+            .hold()
+            .is_some_and(|hold| hold.cause.is_point_restore());
         Ok(OnlineRestoreReport {
             has_lost_objects: status.data.state == DataState::Unreadable,
             is_paused: is_held || codes.any(|code| code == WarningCode::RulesPaused),

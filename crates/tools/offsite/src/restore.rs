@@ -15,6 +15,7 @@ use bootstrap::seal::Sealer;
 use bootstrap::sizes::human;
 use consensus::snapshot::Summary;
 use domain::backup::Succession;
+use domain::hold::{Hold, HoldCause};
 use domain::plural::counted_as;
 use domain::timestamp::rfc3339;
 use meta::{Table, Tables as _, TablesMut, query};
@@ -138,10 +139,8 @@ pub async fn restore_metadata(
             let replaced = summary.header.generation;
             meta::add_succession(tables, replaced, Succession::ON_NEW_MACHINES)
                 .map_err(io::Error::other)?;
-            let time = rfc3339(time_ms);
-            Ok(format!(
-                "restored from the point of {time}: `kvfs backup fill` allows deletes again"
-            ))
+            let cause = HoldCause::BackupRestore { point_ms: time_ms };
+            Ok(Hold::new(cause, params.now_ms))
         };
         let progress =
             |done| context.show_progress(format!("writing the metadata: {done} of {rows} rows"));

@@ -15,7 +15,6 @@ use admin_api::{AdminError, AdminErrorKind};
 use anyhow::{Result, ensure};
 use bytes::Bytes;
 use domain::feed::sites::RollbackChoice;
-use domain::hold::HoldCause;
 
 use crate::store_client::StoreClient;
 
@@ -66,14 +65,6 @@ pub async fn cancels_kept_rollback(
     Ok(store.order(&OperatorRequest::IsSendingRollback).await?)
 }
 
-/// Returns whether a restore from a target has set the hold with this reason.
-pub(crate) fn is_hold_of_restore(reason: &str) -> bool {
-    matches!(
-        HoldCause::parse(reason),
-        HoldCause::BackupRestore | HoldCause::ClusterRestore
-    )
-}
-
 /// Fails if the server would refuse the request whatever the disks have. The server checks the
 /// same, but only after the comparison of the disks, which can take hours.
 async fn check_preconditions(store: &StoreClient, request: Resume) -> Result<()> {
@@ -107,8 +98,8 @@ async fn send(store: &StoreClient, request: Resume) -> Result<Resumed, AdminErro
 /// Lets the store compare its disks with its metadata if a restore holds its deletes. Returns the
 /// number of files that the metadata does not know.
 async fn count_orphans(store: &StoreClient, show_progress: &dyn Fn(String)) -> Result<u64> {
-    let hold = store.0.fetch(&HOLD).await?.hold;
-    if !hold.as_deref().is_some_and(is_hold_of_restore) {
+    let cause = store.0.fetch(&HOLD).await?.hold_cause();
+    if !cause.is_some_and(|cause| cause.is_point_restore()) {
         return Ok(0);
     }
     let mut report = store.0.fetch(&AUDIT_HOLD).await?;

@@ -13,6 +13,7 @@ use domain::codec::{self, FIRST_FORMAT};
 use domain::record::{self as new, BodyKind, BucketRow, Extent, ObjectRow, StripeExtent, UnitRow};
 use domain::registry::{self, Loss, NodeState, RegressionCounter};
 use domain::secret::{CredentialRow, UrlKeyRow};
+use domain::sentences::StoredHold;
 use domain::stripe::{ClassUnit, Unit};
 use domain::{ChunkId, ClassId, Crc32c, Incarnation, LogPosition, NodeId, Scheme, StripeId};
 use meta::{Table, keys};
@@ -188,7 +189,7 @@ fn cluster(old: ClusterRow) -> new::ClusterRow {
         epoch: old.epoch,
         laid_out_at: 0,
         next_node: old.next_node,
-        hold_deletes: old.hold_deletes,
+        hold_deletes: old.hold_deletes.map(StoredHold::Sentence),
         outdated: None,
         ticks_ms: old.ticks_ms,
         classes: old.classes,

@@ -170,7 +170,7 @@ pub(crate) async fn send(
     // tables, because they could overwrite that newer metadata on the receiver.
     let cluster = meta::query::cluster(&rows).map_err(|error| unreachable(&error))?;
     if let Some(reason) = cluster.and_then(|cluster| cluster.outdated) {
-        return Err(unreachable(&io::Error::other(reason)));
+        return Err(unreachable(&io::Error::other(reason.to_string())));
     }
     let stream = sender
         .spools

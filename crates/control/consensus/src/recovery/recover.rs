@@ -22,6 +22,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use domain::hold::Hold;
 use platform::disk::Disk;
 
 use crate::error::ConsensusError;
@@ -45,14 +46,14 @@ const REPLAY_BYTES: usize = 8 << 20;
 /// `own_address` is the member's address, or `None` for a coordinator without a group. The old
 /// files are moved to a subdirectory.
 ///
-/// `hold_reason` creates the text that tells operators why deletes are on hold. Blocks, and must be
-/// called inside a tokio runtime. Can be repeated after an error.
+/// `hold` returns the hold that is placed on deletes. Blocks, and must be called
+/// inside a tokio runtime. Can be repeated after an error.
 pub fn recover(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     own_address: Option<&str>,
     now_ms: u64,
-    hold_reason: impl FnOnce(&Summary) -> String,
+    hold: impl FnOnce(&Summary) -> Hold,
 ) -> Result<RestoreReport, RestoreError> {
     let dir = &settings.dir;
     let failure = Failure::new(dir, disk.clone());
@@ -76,7 +77,7 @@ pub fn recover(
         own_address: own_address.map(Into::into),
     };
 
-    let report = restore(settings, disk, &params, hold_reason)?;
+    let report = restore(settings, disk, &params, hold)?;
     disk.remove(&backup_path)
         .map_err(storage_error("clearing up after recovering"))?;
     Ok(report)

@@ -28,6 +28,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use domain::hold::Hold;
 use domain::timestamp;
 use meta::TablesMut;
 use platform::disk::Disk;
@@ -120,27 +121,25 @@ pub enum RestoreError {
 
 /// Restores a backup into the directory of `settings`. Deletes are put on hold, because the data
 /// nodes may have chunks that the backup does not know, which would be deleted as orphans.
-/// `hold_reason` creates the text that explains this hold to operators. Blocks.
+/// `hold` returns that hold. Blocks.
 ///
 /// Must be called inside a tokio runtime. Can be repeated after an error.
 pub fn restore(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     params: &RestoreParams,
-    hold_reason: impl FnOnce(&Summary) -> String,
+    hold: impl FnOnce(&Summary) -> Hold,
 ) -> Result<RestoreReport, RestoreError> {
-    restore_and_edit(settings, disk, params, |summary, _| {
-        Ok(hold_reason(summary))
-    })
+    restore_and_edit(settings, disk, params, |summary, _| Ok(hold(summary)))
 }
 
 /// Does the same as [`restore`], but `edit_tables` can also change the restored tables.
-/// `edit_tables` returns the text that explains why deletes are on hold.
+/// `edit_tables` returns the hold that is placed on deletes.
 pub fn restore_and_edit(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     params: &RestoreParams,
-    edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
+    edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<Hold>,
 ) -> Result<RestoreReport, RestoreError> {
     let load_backup =
         |installer: &mut Installer| push_file(installer, &**disk, &params.backup_path);
@@ -156,7 +155,7 @@ pub fn restore_rows(
     params: &RestoreParams,
     backup: Writer,
     progress: impl Fn(u64),
-    edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
+    edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<Hold>,
 ) -> Result<RestoreReport, RestoreError> {
     let load_backup = |installer: &mut Installer| installer.copy(backup, progress);
     restore_stream(settings, disk, params, load_backup, edit_tables)
@@ -167,7 +166,7 @@ fn restore_stream(
     disk: &Arc<dyn Disk>,
     params: &RestoreParams,
     load_backup: impl FnOnce(&mut Installer) -> Result<(), SnapshotError>,
-    edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
+    edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<Hold>,
 ) -> Result<RestoreReport, RestoreError> {
     let dir = &settings.dir;
     let failure = Failure::new(dir, disk.clone());
@@ -271,7 +270,7 @@ fn build_new_tables(
     failure: Failure,
     params: &RestoreParams,
     load_backup: impl FnOnce(&mut Installer) -> Result<(), SnapshotError>,
-    edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<String>,
+    edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<Hold>,
 ) -> Result<(Summary, meta::NewGeneration, Applied), SnapshotError> {
     let mut installer = Installer::begin(dir, disk.clone(), failure)?;
     load_backup(&mut installer)?;
@@ -279,10 +278,10 @@ fn build_new_tables(
     let mut new_generation = None;
     let (installed_tables, summary) = installer.finish_with(|summary, rows| {
         let applied = restore_position(summary, params)?;
-        let hold_reason = edit_tables(summary, rows)?;
+        let hold = edit_tables(summary, rows)?;
         meta::add_ancestor(rows, summary.header.generation, summary.header.index())
             .map_err(io::Error::other)?;
-        new_generation = Some(begin_generation(rows, &applied, hold_reason)?);
+        new_generation = Some(begin_generation(rows, &applied, hold)?);
         Ok(applied)
     })?;
     let new_generation =
@@ -293,9 +292,9 @@ fn build_new_tables(
 fn begin_generation(
     rows: &mut dyn TablesMut,
     applied: &Applied,
-    hold_reason: String,
+    hold: Hold,
 ) -> io::Result<meta::NewGeneration> {
-    meta::restore(rows, applied.index(), hold_reason).map_err(|error| damaged(error.to_string()))
+    meta::restore(rows, applied.index(), hold).map_err(|error| damaged(error.to_string()))
 }
 
 /// Returns the log position of the restored tables: a new entry by the only voter.

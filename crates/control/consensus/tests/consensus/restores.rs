@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bootstrap::RealDisk;
 use consensus::snapshot::{Reader, state_hash};
 use consensus::{Group, RestoreError, RestoreParams, RestoreReport, Settings};
+use domain::hold::{Hold, HoldCause};
 use meta::{Command, Table, Tables, query};
 use platform::disk::Disk;
 use testkit::sim_disk::SimDisk;
@@ -47,7 +48,7 @@ fn how(from: &Path, force: bool) -> RestoreParams {
 fn restore_sim(disk: &SimDisk, force: bool) -> Result<RestoreReport, RestoreError> {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
     consensus::restore(&sim_settings(), &disk, &how(Path::new(FILE), force), |_| {
-        "look first".into()
+        Hold::new(HoldCause::SurvivorRecovery, 0)
     })
 }
 
@@ -100,7 +101,10 @@ fn restored_group_uses_new_numbers() {
         let rows = group.read().await.unwrap();
         let cluster = query::cluster(&rows).unwrap().unwrap();
         assert_eq!((cluster.cluster_id, cluster.generation), (77, generation));
-        assert_eq!(cluster.hold_deletes.as_deref(), Some("look first"));
+        assert_eq!(
+            cluster.hold(),
+            Some(Hold::new(HoldCause::SurvivorRecovery, 0))
+        );
         assert_eq!(
             marks(&group).await.len(),
             0,
@@ -242,8 +246,10 @@ async fn a_real_directory_is_restored_elsewhere() {
     group.shutdown().await.unwrap();
 
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    let restored =
-        consensus::restore(&new, &disk, &how(&file, false), |_| "look first".into()).unwrap();
+    let restored = consensus::restore(&new, &disk, &how(&file, false), |_| {
+        Hold::new(HoldCause::SurvivorRecovery, 0)
+    })
+    .unwrap();
     assert_eq!(restored.old_files_dir, None);
     let group = open_real(new.clone()).await;
     assert_eq!(group.read().await.unwrap().count(Table::Nodes), Ok(1));
@@ -256,8 +262,10 @@ async fn a_real_directory_is_restored_elsewhere() {
     group.shutdown().await.unwrap();
     let group = open_real(new.clone()).await;
     assert!(group.status().applied > restored.index);
-    let running =
-        consensus::restore(&new, &disk, &how(&file, true), |_| String::new()).unwrap_err();
+    let running = consensus::restore(&new, &disk, &how(&file, true), |_| {
+        Hold::new(HoldCause::SurvivorRecovery, 0)
+    })
+    .unwrap_err();
     assert!(
         running.to_string().contains("in use by another process")
             || format!("{running:?}").contains("in use")
@@ -300,7 +308,10 @@ fn restored_member_accepts_new_members() {
             own_address: Some(address(4)),
             ..how(Path::new(FILE), false)
         };
-        consensus::restore(&sim_settings(), &disk, &how, |_| "look first".into()).unwrap();
+        consensus::restore(&sim_settings(), &disk, &how, |_| {
+            Hold::new(HoldCause::SurvivorRecovery, 0)
+        })
+        .unwrap();
         let new = cluster
             .start(4, &fourth, &[])
             .await
@@ -347,7 +358,10 @@ fn failed_sync_of_received_tables_is_final() {
             own_address: Some(address(1)),
             ..how(Path::new(FILE), false)
         };
-        consensus::restore(&sim_settings(), &disk, &how, |_| "look first".into()).unwrap();
+        consensus::restore(&sim_settings(), &disk, &how, |_| {
+            Hold::new(HoldCause::SurvivorRecovery, 0)
+        })
+        .unwrap();
 
         // A restored group has no log, so a new member gets a snapshot.
         let cluster = TestCluster::default();

@@ -1,6 +1,7 @@
 //! Three coordinators remain one group whatever happens to one of them, and never form two groups.
 
 use consensus::{Group, MembersError, ProposeError};
+use domain::hold::{Hold, HoldCause};
 use platform::disk::Disk;
 use testkit::sim_disk::SimDisk;
 
@@ -506,15 +507,15 @@ fn a_survivor_begins_a_new_generation() {
             &survivor,
             Some(&address(3)),
             1_700_000_000_000,
-            |_| "recovered".into(),
+            |_| Hold::new(HoldCause::SurvivorRecovery, 0),
         )
         .unwrap()
     });
 
     assert!(recovered.new_generation.cluster.generation > 1);
     assert_eq!(
-        recovered.new_generation.cluster.hold_deletes.as_deref(),
-        Some("recovered")
+        recovered.new_generation.cluster.hold(),
+        Some(Hold::new(HoldCause::SurvivorRecovery, 0))
     );
     life(async {
         let cluster = TestCluster::default();

@@ -18,6 +18,7 @@ use admin_api::AdminError;
 use admin_api::recovery::meta_admin::{HoldObjection, InventoryCheckState, InventoryReport};
 use api::MetaError;
 use domain::repair;
+use domain::sentences::StoredHold;
 use domain::{ChunkId, NodeId};
 use meta::query::FileUse;
 use meta::{Command, Reply, Table, Tables, query};
@@ -35,7 +36,8 @@ const PAGE: usize = 1024;
 pub(crate) async fn report(core: &Core) -> Result<InventoryReport, AdminError> {
     let hold = present_hold(core).await?;
     let mut report = core.backups.inventory_check.lock().clone();
-    report.hold = hold;
+    report.hold = hold.as_ref().map(StoredHold::to_string);
+    report.delete_hold = hold.as_ref().map(StoredHold::hold);
     Ok(report)
 }
 
@@ -48,7 +50,7 @@ pub(crate) async fn begin(core: &Arc<Core>) -> Result<InventoryReport, AdminErro
         if report.state != InventoryCheckState::Running {
             *report = InventoryReport {
                 state: InventoryCheckState::Running,
-                checked_hold: hold,
+                checked_hold: hold.as_ref().map(StoredHold::to_string),
                 index,
                 ..InventoryReport::default()
             };
@@ -130,7 +132,7 @@ fn objection(report: &InventoryReport, hold: &str, force: bool) -> Option<String
     Some(format!("{objection}. {advice}"))
 }
 
-async fn present_hold(core: &Core) -> Result<Option<String>, AdminError> {
+async fn present_hold(core: &Core) -> Result<Option<StoredHold>, AdminError> {
     let tables = core.read().await?;
     let cluster = query::cluster(&tables)?;
     Ok(cluster.and_then(|cluster| cluster.hold_deletes))

@@ -14,16 +14,17 @@ use admin_api::endpoints::responses::{
     Added, ListedNode, Lost, NodeAdded, NodeList, NodeRemoved, Removed,
 };
 use admin_api::status::NodeInfo;
-use admin_api::{AdminCode, AdminError, endpoints};
+use admin_api::{AdminError, endpoints};
 use api::NodeStatus;
 use api::chunk_store::NodeIdentity;
 use domain::NodeId;
+use domain::member::DiskNames;
 use domain::record::ClusterRow;
-use domain::registry::{NodeLabels, NodeRow, NodeState, Recognition};
+use domain::registry::{NodeLabels, NodeRow, Recognition};
 use domain::view::{Health, NodeView};
 use futures_util::future::BoxFuture;
 use health::{Deployment, DiskProblem};
-use meta::{Command, Reply, StorageError, Tables, query, totals};
+use meta::{Command, Reply, StorageError, Tables, query};
 
 use super::routing::{Outcome, Routes, required};
 use crate::core::Core;
@@ -76,8 +77,7 @@ async fn add(coordinator: Coordinator, _: Nothing, which: WhichNode) -> Outcome<
 async fn remove(coordinator: Coordinator, which: WhichNode, _: Nothing) -> Outcome<NodeRemoved> {
     coordinator
         .remove_node(required("addr", &which.addr)?)
-        .await
-        .map_err(|error| coordinator.deployment().quote_refusal(error))?;
+        .await?;
     Ok(NodeRemoved {
         action: "remove".into(),
         addr: which.addr,
@@ -138,17 +138,13 @@ async fn relocate(coordinator: Coordinator, _: Nothing, asked: NodeMove) -> Outc
 }
 
 async fn drain(coordinator: Coordinator, _: Nothing, asked: NodeDrain) -> Outcome<NodeInfo> {
-    coordinator
-        .drain_node(&asked.addr, asked.drain)
-        .await
-        .map_err(|error| coordinator.deployment().quote_refusal(error))
+    coordinator.drain_node(&asked.addr, asked.drain).await
 }
 
 async fn lose(coordinator: Coordinator, _: Nothing, asked: NodeLoss) -> Outcome<Lost> {
     coordinator
         .lose_node(required("addr", &asked.addr)?, asked.force)
-        .await
-        .map_err(|error| coordinator.deployment().quote_refusal(error))?;
+        .await?;
     Ok(Lost { lost: asked.addr })
 }
 
@@ -187,19 +183,22 @@ impl Coordinator {
     pub async fn add_node(&self, addr: &str) -> Result<NodeInfo, AdminError> {
         check_address(addr)?;
         let addr = addr.to_string();
-        self.core.change_node(Command::AddNode { addr }).await
+        self.core
+            .change_node(Command::AddNode { addr }, &self.disk_names())
+            .await
     }
 
     /// Removes a node that no record refers to. Fails if too few nodes would remain.
     pub async fn remove_node(&self, addr: &str) -> Result<(), AdminError> {
         let (_, nodes) = self.core.registered().await?;
         find(&nodes, addr)?;
-        let _turn = self.core.must_keep_write_quorum(addr).await?;
+        let names = self.disk_names();
+        let _turn = self.core.must_keep_write_quorum(addr, &names).await?;
         let command = Command::RemoveNode {
             addr: addr.to_string(),
             copies: self.core.settings.fewest_nodes(),
         };
-        self.core.decide(command).await?;
+        self.core.decide_with_names(command, &names).await?;
         Ok(self.core.refresh_view().await?)
     }
 
@@ -229,13 +228,14 @@ impl Coordinator {
             addr: addr.to_string(),
             labels: labels.clone(),
         };
-        self.core.change_node(command).await
+        self.core.change_node(command, &self.disk_names()).await
     }
 
     /// Begins or cancels a drain, which moves all data away from a node.
     pub async fn drain_node(&self, addr: &str, drain: bool) -> Result<NodeInfo, AdminError> {
+        let names = self.disk_names();
         let _turn = if drain {
-            Some(self.core.must_keep_write_quorum(addr).await?)
+            Some(self.core.must_keep_write_quorum(addr, &names).await?)
         } else {
             None
         };
@@ -244,30 +244,7 @@ impl Coordinator {
             drain,
             copies: self.core.settings.fewest_nodes(),
         };
-        match self.core.change_node(command).await {
-            // Derive the error code here, because the replies of the state machine have a fixed
-            // format without a field for it.
-            Err(AdminError::Conflict(why)) if drain && self.do_stripes_need(addr).await? => {
-                Err(AdminError::Coded(AdminCode::StripesTooWide, why))
-            }
-            changed => changed,
-        }
-    }
-
-    /// Returns whether the other nodes are enough for the copies, but not for the widest stripe.
-    async fn do_stripes_need(&self, addr: &str) -> Result<bool, AdminError> {
-        let tables = self.core.read().await?;
-        let mut others = query::nodes(&tables)?;
-        others.retain(|(_, row)| {
-            row.addr != addr && row.state == NodeState::In && row.lost.is_none()
-        });
-        let widest = totals::totals(&tables)?
-            .widths
-            .into_keys()
-            .max()
-            .unwrap_or(0);
-        let fewest = self.core.settings.fewest_nodes();
-        Ok((usize::from(fewest)..usize::from(widest)).contains(&others.len()))
+        self.core.change_node(command, &names).await
     }
 
     /// Changes the address of a node. Its name stays, and so do its chunks.
@@ -277,7 +254,7 @@ impl Coordinator {
             addr: addr.to_string(),
             to: to.to_string(),
         };
-        self.core.change_node(command).await
+        self.core.change_node(command, &self.disk_names()).await
     }
 
     /// Accepts the new directory of a node. All chunks that the node held before count as missing.
@@ -388,6 +365,7 @@ impl Core {
     async fn must_keep_write_quorum(
         &self,
         addr: &str,
+        names: &DiskNames,
     ) -> Result<tokio::sync::MutexGuard<'_, ()>, AdminError> {
         let turn = self.node_leaves.lock().await;
         self.refresh_view().await?;
@@ -403,21 +381,23 @@ impl Core {
         if down.is_empty() || up.len() != quorum || up.iter().all(|node| node.addr != addr) {
             return Ok(turn);
         }
-        let down: Vec<_> = down.iter().map(|node| node.addr.as_str()).collect();
+        let name = names.name_of(addr);
+        let down: Vec<_> = down.iter().map(|node| names.name_of(&node.addr)).collect();
         Err(AdminError::Conflict(format!(
-            "without {addr}, too few disks would be up for a put, which needs {quorum}. First \
+            "without {name}, too few disks would be up for a put, which needs {quorum}. First \
              bring back, replace or remove the disks that are down: {}",
             down.join(", ")
         )))
     }
 
     /// Proposes a command about one node, and returns the node after a probe.
-    fn change_node(
-        self: &Arc<Self>,
+    fn change_node<'a>(
+        self: &'a Arc<Self>,
         command: Command,
-    ) -> BoxFuture<'_, Result<NodeInfo, AdminError>> {
+        names: &'a DiskNames,
+    ) -> BoxFuture<'a, Result<NodeInfo, AdminError>> {
         Box::pin(async move {
-            match self.decide(command).await? {
+            match self.decide_with_names(command, names).await? {
                 Reply::Node(node) => self.look_again(node).await,
                 other => Err(AdminError::Unavailable(format!(
                     "the registry returned {other:?}"

@@ -2,11 +2,13 @@
 
 use admin_api::repair::{DataReport, RepairChange, RepairPlan, RepairRun, WhatIf};
 use admin_api::{AdminError, endpoints};
+use domain::member::Address;
 use domain::registry::LossCause;
 use domain::view::Health;
 use meta::{Command, Table, Tables, query};
 
 use super::routing::Routes;
+use crate::core::refusals;
 use crate::health;
 use crate::nodes::identity::{self, Known};
 use crate::repair::reconcile::Reconciler;
@@ -126,17 +128,21 @@ impl Coordinator {
             .lock()
             .get(id)
             .and_then(|probe| probe.health);
+        let address = Address::decode(addr);
+        let names = self.disk_names();
+        let name = names.name(&address);
+        let drain = refusals::drain_command(&address, &names);
         let cause = match health {
             Some(Health::Up) if !force => {
                 return Err(AdminError::Conflict(format!(
-                    "{addr} is responding; move its data away with `kvfs node drain {addr} \
-                    --wait`, or use --force if its disk cannot be trusted"
+                    "{name} is responding; move its data away with `{drain}`, or use --force if \
+                    its disk cannot be trusted"
                 )));
             }
             Some(Health::Up) if !self.has_copies_to_spare().await? => {
                 return Err(AdminError::Conflict(format!(
-                    "{addr} may have the last copy of some chunks; wait for the repairs, or move \
-                    its data away with `kvfs node drain {addr} --wait`"
+                    "{name} may have the last copy of some chunks; wait for the repairs, or move \
+                    its data away with `{drain}`"
                 )));
             }
             // With `force`, do not use the cause `Silent`. A node that was lost for that cause is

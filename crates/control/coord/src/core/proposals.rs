@@ -10,10 +10,11 @@ use std::time::Duration;
 use admin_api::AdminError;
 use api::MetaError;
 use consensus::ProposeError;
+use domain::member::DiskNames;
 use meta::{Command, Reply};
 use tokio::sync::Semaphore;
 
-use super::Core;
+use super::{Core, refusals};
 
 /// Maximum number of proposals with removals that are queued at a time. A put waits for those
 /// before it, and each can take 50 ms in large tables.
@@ -68,13 +69,23 @@ impl Core {
 
     /// Proposes an administrative command. A refusal becomes an error for the operator.
     pub async fn decide(&self, command: Command) -> Result<Reply, AdminError> {
+        self.decide_with_names(command, &DiskNames::default()).await
+    }
+
+    /// Like [`Self::decide`], for a command whose refusal can name a disk.
+    pub async fn decide_with_names(
+        &self,
+        command: Command,
+        names: &DiskNames,
+    ) -> Result<Reply, AdminError> {
         let is_promise = self.has_begun_term();
         let (index, reply) = self.propose(command).await?;
-        if is_promise && !matches!(reply, Reply::Refused(_)) {
+        if is_promise && !reply.is_refusal() {
             self.log_replicas.wait_for_replica(index).await?;
         }
         match reply {
             Reply::Refused(reason) => Err(AdminError::Conflict(reason)),
+            Reply::Blocked(blocker) => Err(refusals::to_admin_error(&blocker, names)),
             Reply::NoSuch(reason) => Err(AdminError::NotFound(reason)),
             reply => Ok(reply),
         }
@@ -104,7 +115,7 @@ impl Core {
             .any(|change| change.body().is_some());
         let proposed = self.group.propose_in(expected_term, commands).await;
         let proposed = proposed.map_err(|error| self.to_meta_error(error))?;
-        if is_promise && !matches!(proposed.replies[..], [Reply::Refused(_)]) {
+        if is_promise && !matches!(&proposed.replies[..], [reply] if reply.is_refusal()) {
             self.last_user_change
                 .fetch_max(proposed.index, Ordering::Relaxed);
             self.log_replicas

@@ -53,7 +53,7 @@ impl Core {
                 classes: cluster.classes,
                 keys_revision: cluster.keys_revision,
                 policies,
-                outdated: cluster.outdated,
+                outdated: cluster.outdated.map(|hold| hold.to_string()),
             }
             .with_store_scheme(scheme);
             let changed = next != **known;

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use api::MetaError;
 use consensus::RegressionCause;
-use meta::{Command, query};
+use domain::hold::HoldCause;
+use meta::query;
 
 use crate::core::Core;
 
@@ -40,11 +41,11 @@ fn has_backup(core: &Core) -> bool {
 }
 
 async fn hold_deletes(core: &Core) -> Result<(), MetaError> {
-    let cluster = query::cluster(&core.read().await?)?;
-    if cluster.is_some_and(|cluster| cluster.hold_deletes.is_none()) {
-        let reason = Some("a rollback has lost changes, whose backup needs their chunks".into());
-        core.propose_in_term(Command::HoldDeletes { reason })
-            .await?;
+    let tables = core.read().await?;
+    if query::cluster(&tables)?.is_some_and(|cluster| cluster.hold_deletes.is_none()) {
+        let command = meta::hold_command(&tables, HoldCause::LostChanges)?;
+        drop(tables);
+        core.propose_in_term(command).await?;
     }
     Ok(())
 }

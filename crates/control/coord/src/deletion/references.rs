@@ -12,9 +12,11 @@
 
 use api::MetaError;
 use domain::LogPosition;
+use domain::hold::{Hold, HoldCause};
+use domain::member::DiskNames;
 use domain::stripe::ClassUnit;
 use meta::references::{self, Cursor};
-use meta::{Command, Tables, query};
+use meta::{Tables, query};
 
 use crate::core::Core;
 
@@ -135,16 +137,18 @@ fn count(tables: &dyn Tables, at: ClassUnit) -> Result<u64, MetaError> {
 }
 
 async fn hold_deletes(core: &Core, (_, unit): ClassUnit) -> Result<(), MetaError> {
-    let reason =
-        format!("{unit} counts no references, and an object refers to it: the counts are wrong");
+    let unit = unit.to_string();
+    let hold = Hold::new(
+        HoldCause::WrongReferenceCount { unit },
+        core.clock.wall_ms(),
+    );
+    let reason = hold.describe(&DiskNames::default());
     tracing::error!(
         reason,
         "deletes are on hold, because a reference count is wrong and garbage collection could \
          delete live data; see `kvfs status`"
     );
-    core.propose_in_term(Command::HoldDeletes {
-        reason: Some(reason.clone()),
-    })
-    .await?;
+    let command = meta::hold_command(&core.read_any().await?, hold.cause)?;
+    core.propose_in_term(command).await?;
     Err(MetaError::Failed { reason })
 }

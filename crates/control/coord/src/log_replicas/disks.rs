@@ -14,6 +14,8 @@ use api::log_replica::{
 use api::{ChunkError, ChunkStore, MetaError};
 use domain::Incarnation;
 use domain::capacity::device_of;
+use domain::hold::{Evidence, HoldCause};
+use domain::member::Address;
 use domain::member::server_of;
 use domain::registry::NodeState;
 use domain::view::{Health, NodeView};
@@ -179,11 +181,11 @@ impl Disks {
             "a log replica on a disk is newer than this metadata, so the store accepts no \
              changes; `kvfs status` shows the next step"
         );
-        let reason = format!(
-            "data node {addr} was used with newer metadata than this: the data directory is an \
-             old copy. Mount the newest one, or run `kvfs cluster recover`"
-        );
-        let commands = vec![Command::MarkOutdated { reason }];
+        let cause = HoldCause::OutdatedMetadata {
+            address: Address::decode(addr),
+            evidence: Evidence::LogReplica,
+        };
+        let commands = vec![meta::hold_command(&core.read_any().await?, cause)?];
         let proposed = core.group.propose_in(Some(term), commands).await;
         proposed.map_err(|error| core.to_meta_error(error))?;
         core.refresh_view().await

@@ -19,6 +19,8 @@ use std::time::Duration;
 use api::chunk_store::NodeIdentity;
 use api::{ChunkError, ChunkStore, MetaError, NodeStatus};
 use domain::NodeId;
+use domain::hold::{Evidence, HoldCause};
+use domain::member::Address;
 use domain::record::ClusterRow;
 use domain::registry::{LossCause, NodeRow, Recognition};
 use domain::view::{Health, NodeView};
@@ -373,20 +375,15 @@ async fn mark_outdated(
     }
 
     let addr = &known.row.addr;
-    let reason = format!(
-        "data node {addr} was used with newer metadata than this: this coordinator was started \
-        from an old copy of its directory, or a copy of it runs elsewhere. Stop all coordinators, \
-        and copy their directories before anything else: one with newer metadata loses it by \
-        joining this one. Then start only the one with the newest metadata; in a group, run `kvfs \
-        coord members recover` on it first. If there is none, recover this one, or use `kvfs meta \
-        restore`"
-    );
+    let cause = HoldCause::OutdatedMetadata {
+        address: Address::decode(addr),
+        evidence: Evidence::RegressionCounter,
+    };
     tracing::error!(node = %known.id, addr, witness = regression_counter,
         "this metadata is not the newest, so the store accepts no changes and deletes nothing; \
          `kvfs status` shows the next step");
-    core.propose(Command::MarkOutdated { reason })
-        .await
-        .map(drop)
+    let command = meta::hold_command(&core.read_any().await?, cause)?;
+    core.propose(command).await.map(drop)
 }
 
 fn note(core: &Core, known: &Known, verdict: Result<NodeStatus, ProbeError>, latency: Duration) {

@@ -26,6 +26,7 @@ use std::sync::Arc;
 use admin_api::status::WrongDirectory;
 use api::chunk_store::{DiskHeaderUpdate, HUNG_DISK, NodeIdentity};
 use api::{ChunkStore, NodeStatus};
+use domain::member::DiskNames;
 use domain::record::ClusterRow;
 use domain::registry::{self, LossCause, NodeRow, Recognition, RegressionCounter};
 use domain::{Incarnation, NodeId};
@@ -34,6 +35,7 @@ use meta::{Command, Reply};
 
 use crate::core::Core;
 use crate::core::probes::PROBE_TIMEOUT;
+use crate::core::refusals;
 
 /// A node as the metadata has recorded it, and its cluster.
 #[derive(Clone, Debug)]
@@ -405,6 +407,9 @@ async fn join(core: &Core, node: NodeId, incarnation: Incarnation) -> Result<(),
         Ok((_, Reply::Done)) => {
             tracing::info!(%node, %incarnation, "data node joined");
             Ok(())
+        }
+        Ok((_, Reply::Blocked(blocker))) => {
+            Err(refusals::describe(&blocker, &DiskNames::default()))
         }
         Ok((_, reply)) => Err(format!("the registry refused its incarnation: {reply:?}")),
         Err(error) => Err(error.to_string()),

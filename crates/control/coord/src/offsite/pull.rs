@@ -26,7 +26,7 @@ use domain::stripe::{ClassUnit, Unit};
 use domain::view::Health;
 use domain::{ChunkId, ClassId};
 use futures_util::{StreamExt, stream};
-use meta::offsite::{BackupRegistration, OffsiteChange, Pin, RUN_ENDED_MESSAGE, Report};
+use meta::offsite::{BackupRegistration, OffsiteChange, Pin, Report};
 use meta::{Command, Table, Tables, backups, query};
 use tokio::time::timeout;
 
@@ -34,6 +34,7 @@ use super::scan;
 use crate::backups::dependencies::RestoreSecrets;
 use crate::backups::{lists, node_backups};
 use crate::core::Core;
+use crate::core::refusals::RUN_ENDED_MESSAGE;
 use crate::lease::change_under_lease;
 use crate::repair::copy::{first_source, order_for};
 use crate::verify::verify;

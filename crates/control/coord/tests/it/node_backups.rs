@@ -15,6 +15,7 @@ use domain::backup::{BackupInfo, BackupRef, decode_list};
 use domain::change::{
     Change, NewBody, Outcome, Precondition, PutBackup, PutObject, WrittenChunk, WrittenUnits,
 };
+use domain::hold::{Hold, HoldCause};
 use domain::record::{ChunkRef, ObjectName};
 use domain::{BucketName, ChunkId, ClassId, Crc32c, ObjectKey};
 use meta::{backups, consistency};
@@ -168,7 +169,10 @@ async fn restore(cluster: &Cluster, backup: &BackupRef) -> SimDisk {
     };
     let seam: Arc<dyn Disk> = Arc::new(disk.clone());
     let settings = consensus::Settings::simulated("/kvfs/meta");
-    consensus::restore(&settings, &seam, &params, |_| "look first".into()).expect("restores");
+    consensus::restore(&settings, &seam, &params, |_| {
+        Hold::new(HoldCause::SurvivorRecovery, 0)
+    })
+    .expect("restores");
     disk
 }
 

@@ -5,8 +5,11 @@
 
 use std::fmt;
 
+use domain::hold::{Hold, HoldCause};
 use domain::plural::{counted, counted_as};
 use serde::{Deserialize, Serialize};
+
+use crate::hold::{known_hold, received_hold};
 
 /// A file of a scheduled backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,6 +150,13 @@ pub enum InventoryCheckState {
 pub struct InventoryReport {
     /// The reason why deletes are on hold; `None` if they are not.
     pub hold: Option<String>,
+    /// The same hold with its cause, for programs. A leader of release 0.9.0 does not send it.
+    #[serde(
+        default,
+        skip_serializing_if = "Option::is_none",
+        deserialize_with = "known_hold"
+    )]
+    pub delete_hold: Option<Hold>,
     /// State of the check.
     pub state: InventoryCheckState,
     /// The error, if it failed.
@@ -189,6 +199,11 @@ pub enum HoldObjection<'a> {
 }
 
 impl InventoryReport {
+    /// Returns the cause of the current hold, whichever release has written the report.
+    pub fn hold_cause(&self) -> Option<HoldCause> {
+        received_hold(self.delete_hold.as_ref(), self.hold.as_deref()).map(|hold| hold.cause)
+    }
+
     /// Returns whether the inventory check has finished, and began under the current hold.
     pub fn is_current(&self) -> bool {
         self.state == InventoryCheckState::Done
@@ -233,6 +248,27 @@ impl fmt::Display for HoldObjection<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_release_can_report_a_hold() {
+        let cause = |sentence: &str, typed: Option<serde_json::Value>| {
+            let mut json = serde_json::to_value(InventoryReport::default()).unwrap();
+            json["hold"] = sentence.into();
+            if let Some(cause) = typed {
+                json["delete_hold"] = serde_json::json!({ "cause": cause, "since_ms": 1 });
+            }
+            let report: InventoryReport = serde_json::from_value(json).unwrap();
+            report.hold_cause().unwrap()
+        };
+
+        let old = cause("a rollback has lost changes", None);
+        assert_eq!(old, HoldCause::LostChanges);
+        let current = cause("other words", Some("lost-changes".into()));
+        assert_eq!(current, HoldCause::LostChanges);
+        let text = "other words".to_string();
+        let later = cause(&text, Some("a-later-cause".into()));
+        assert_eq!(later, HoldCause::Unrecognized { text });
+    }
 
     #[test]
     fn inventory_report_names_its_most_serious_objection() {

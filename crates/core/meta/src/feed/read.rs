@@ -7,6 +7,7 @@ use domain::feed::{
     Problem, Reader, Start, Time, Waiting,
 };
 use domain::record::ClusterRow;
+use domain::sentences::refusals;
 use domain::timestamp::rfc3339;
 use domain::{BucketName, LogPosition};
 
@@ -363,9 +364,7 @@ pub(super) fn no_feed(bucket: &BucketName) -> Refusal {
 }
 
 pub(super) fn no_history(bucket: &BucketName) -> Refusal {
-    Problem::Missing.because(format!(
-        "bucket {bucket} has no history: `kvfs bucket history {bucket} --keep 7d` begins one"
-    ))
+    Problem::Missing.because(refusals::no_history(bucket))
 }
 
 pub(super) fn no_cursor(bucket: &BucketName, reader: Reader, name: &str) -> Refusal {

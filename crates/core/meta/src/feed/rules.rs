@@ -11,6 +11,7 @@ use domain::feed::{
 };
 use domain::level::{FEED_LEVEL, HISTORY_LEVEL};
 use domain::record::ObjectName;
+use domain::sentences::refusals;
 
 use super::read::{no_cursor, no_history};
 use super::{change, cursors, last_given_up, of_bucket, summary};
@@ -256,10 +257,7 @@ impl Machine<'_> {
             Some(feed)
                 if feed.rule.keeps_data && (feed.kept_versions > 0 || feed.rule.is_strict) =>
             {
-                let why = format!(
-                    "bucket {bucket} has a history: an administrator must first end it with `kvfs \
-                     bucket history {bucket} --off`"
-                );
+                let why = refusals::bucket_has_history(bucket);
                 Err(Problem::KeepsData.because(why).into())
             }
             _ => Ok(()),

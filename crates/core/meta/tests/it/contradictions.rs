@@ -49,7 +49,7 @@ fn contradiction_refuses_the_command_and_holds_deletes() {
         .unwrap()
         .unwrap()
         .hold_deletes;
-    assert!(hold.is_some_and(|why| why.contains("contradicts itself")));
+    assert!(hold.is_some_and(|why| why.to_string().contains("contradicts itself")));
 
     cluster.put("b", b"z").unwrap();
     assert_eq!(cluster.letters("b"), Some(b"z".to_vec()));

@@ -1,6 +1,7 @@
 //! Tests the feature levels of coordinators and gateways, which keep older releases from running
 //! with features that they do not know.
 
+use domain::hold::{Hold, HoldCause};
 use domain::level::holder;
 use meta::{Batch, Command, LEVEL, Reply, Table, TablesMut, keys, query};
 
@@ -79,7 +80,12 @@ fn a_required_level_keeps_older_gateways_out() {
     let lower = Command::RequireGateways { level: 1 };
     assert_eq!(cluster.run(lower), Reply::Done);
     cluster.index += 1;
-    meta::restore(&mut cluster.tables, cluster.index, "a test".into()).unwrap();
+    meta::restore(
+        &mut cluster.tables,
+        cluster.index,
+        Hold::new(HoldCause::SurvivorRecovery, 0),
+    )
+    .unwrap();
     for old in ["edge", "edge (level 3)"] {
         assert!(refusal(open(&mut cluster, old)).ends_with("upgrade this gateway"));
     }

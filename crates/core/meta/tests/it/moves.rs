@@ -4,6 +4,7 @@ use domain::change::{Change, Precondition, WrittenChunk};
 use domain::registry::LossCause;
 use domain::stripe::Unit;
 use domain::{ChunkId, NodeId};
+use meta::Blocker;
 use meta::query::FileUse;
 use meta::{Command, Reply, consistency, query};
 
@@ -183,7 +184,10 @@ fn dead_node_can_be_removed_from_a_small_cluster() {
         copies: 3,
     };
     cluster.review();
-    assert!(matches!(cluster.run(remove()), Reply::Refused(_)));
+    assert!(matches!(
+        cluster.run(remove()),
+        Reply::Blocked(Blocker::NodeNotEmpty { .. })
+    ));
 
     cluster.run(Command::DrainNode {
         addr: "dn4:8080".into(),

@@ -2,11 +2,12 @@
 //! refuses.
 
 use domain::change::{Change, Precondition, Session};
+use domain::hold::{Hold, HoldCause};
 use domain::record::{ObjectName, RepairCause};
 use domain::registry::{LossCause, NodeLabels, NodeRow, RegressionCounter};
 use domain::repair::Rank;
 use domain::{BucketName, Incarnation, NodeId, ObjectKey};
-use meta::{Command, Reply, consistency, query};
+use meta::{Blocker, Command, Reply, consistency, query};
 use proptest::prelude::*;
 
 use super::state_machine::{Cluster, chunk_of, incarnation, late};
@@ -212,10 +213,14 @@ fn enough_nodes_always_remain() {
         copies,
     };
 
-    refused(
+    assert!(matches!(
         cluster.run(remove(4, 4)),
-        "there would be 3 data nodes, and chunks are wanted in 4 copies",
-    );
+        Reply::Blocked(Blocker::TooFewNodesForCopies {
+            remaining: 3,
+            copies: 4,
+            ..
+        })
+    ));
     // The chunk has copies on the first three nodes. The fourth node can be removed at once, and
     // the others only once they are empty.
     cluster.put("k", b"a").unwrap();
@@ -230,7 +235,10 @@ fn enough_nodes_always_remain() {
         "one that was never stamped goes too"
     );
     cluster.run(Command::AddNode { addr: addr(6) });
-    refused(cluster.run(remove(1, 1)), "1 files are recorded");
+    assert!(matches!(
+        cluster.run(remove(1, 1)),
+        Reply::Blocked(Blocker::NodeNotEmpty { files: 1, .. })
+    ));
     assert_eq!(cluster.run(remove(6, 3)), Reply::Done);
     assert_eq!(cluster.run(remove(6, 3)), Reply::Done, "gone already");
     let name = ObjectName {
@@ -288,12 +296,12 @@ fn copies_in_a_lost_directory_do_not_count() {
         cluster.put("k2", &[3]).is_ok(),
         "the other two make a quorum"
     );
-    refused(
+    assert_eq!(
         cluster.run(Command::RecordIncarnation {
             node: NodeId(1),
             incarnation: Incarnation(8),
         }),
-        "use `kvfs node replace`",
+        Reply::Blocked(Blocker::AlreadyFormatted { node: NodeId(1) })
     );
 
     assert_eq!(held(&cluster, &letters, 1), 0, "its copies do not count");
@@ -497,7 +505,12 @@ fn outdated_metadata_accept_no_change_until_restored() {
         Reply::Refused("newer metadata exist".into())
     );
 
-    let restored = meta::restore(&mut cluster.tables, 1 << 36, "restored".into()).unwrap();
+    let restored = meta::restore(
+        &mut cluster.tables,
+        1 << 36,
+        Hold::new(HoldCause::MetadataRestore { backup_ms: 0 }, 0),
+    )
+    .unwrap();
     assert_eq!(restored.cluster.outdated, None);
     assert!(
         row(&cluster, 1).regression_counter.adopt,

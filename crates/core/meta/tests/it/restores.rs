@@ -1,6 +1,7 @@
 //! Tables after a restore from a backup.
 
 use domain::change::{Change, Outcome, Precondition, Refusal, Session};
+use domain::hold::{Hold, HoldCause};
 use meta::query::TrashedBody;
 use meta::{Command, Reply, Table, Tables, consistency, query};
 use testkit::mem_tables::MemTables;
@@ -33,7 +34,12 @@ fn restore_begins_a_new_generation() {
 
     let before = query::cluster(&cluster.tables).unwrap().unwrap();
     cluster.index += 1000;
-    let restored = meta::restore(&mut cluster.tables, cluster.index, "look first".into()).unwrap();
+    let restored = meta::restore(
+        &mut cluster.tables,
+        cluster.index,
+        Hold::new(HoldCause::SurvivorRecovery, 0),
+    )
+    .unwrap();
     assert_eq!((restored.leases, restored.bodies), (2, 1));
     assert!(restored.cluster.generation > before.generation);
     assert_eq!(restored.cluster.cluster_id, before.cluster_id);
@@ -79,7 +85,10 @@ fn restore_begins_a_new_generation() {
 
     assert_eq!(
         held,
-        Reply::Refused("deletes are on hold: look first".into())
+        Reply::Refused(format!(
+            "deletes are on hold: {}",
+            restored.cluster.hold_deletes.as_ref().unwrap()
+        ))
     );
     cluster.run(Command::HoldDeletes { reason: None });
     assert!(matches!(
@@ -87,7 +96,11 @@ fn restore_begins_a_new_generation() {
         Reply::Reclaimed { changed: 3, .. }
     ));
 
-    let uninitialized = meta::restore(&mut MemTables::default(), 1, String::new());
+    let uninitialized = meta::restore(
+        &mut MemTables::default(),
+        1,
+        Hold::new(HoldCause::SurvivorRecovery, 0),
+    );
     assert!(
         uninitialized
             .unwrap_err()

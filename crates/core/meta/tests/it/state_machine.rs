@@ -12,6 +12,7 @@ use domain::located::LocatedExtent;
 use domain::record::{BodyKind, ChunkRef, ObjectName, RepairCause, ReplicaState, ScanRow};
 use domain::stripe::{ClassUnit, Unit};
 use domain::{BucketName, ChunkId, ClassId, Crc32c, Incarnation, LogPosition, NodeId, ObjectKey};
+use meta::Blocker;
 use meta::query::TrashedBody;
 use meta::{Batch, Command, MAX_UNITS, Reply, Table, Tables, consistency, query};
 use testkit::mem_tables::MemTables;
@@ -678,7 +679,10 @@ fn a_node_that_copies_name_cannot_be_removed() {
         copies: 1,
     };
 
-    assert!(matches!(cluster.run(remove(1)), Reply::Refused(why) if why.contains("1 files")));
+    assert!(matches!(
+        cluster.run(remove(1)),
+        Reply::Blocked(Blocker::NodeNotEmpty { files: 1, .. })
+    ));
     assert_eq!(cluster.run(remove(4)), Reply::Done);
     let again = Command::RecordIncarnation {
         node: NodeId(1),
@@ -686,7 +690,10 @@ fn a_node_that_copies_name_cannot_be_removed() {
     };
 
     assert!(
-        matches!(cluster.run(again), Reply::Refused(_)),
+        matches!(
+            cluster.run(again),
+            Reply::Blocked(Blocker::AlreadyFormatted { .. })
+        ),
         "a stamped node keeps its stamp"
     );
 }
@@ -775,5 +782,5 @@ fn plans_of_an_earlier_term_are_refused() {
 
     assert_eq!(held(&cluster), None);
     assert_eq!(run(&mut cluster, Some(5), 5), [Reply::Done, Reply::Done]);
-    assert_eq!(held(&cluster).as_deref(), Some("planned"));
+    assert_eq!(held(&cluster).unwrap().to_string(), "planned");
 }

@@ -7,6 +7,7 @@ use domain::record::ObjectName;
 use domain::usage::{DEFAULT_BUCKET_LIMIT, Destination, Limit, Progress, Quota, Usage, UsageRow};
 use domain::version::{Entry, ListRequest, Listed, Versioning};
 use domain::{BucketName, LogPosition, codec};
+use meta::Blocker;
 use meta::{Command, Reply, Table, Tables, TablesMut, consistency, keys, query, usage};
 use proptest::prelude::*;
 
@@ -313,10 +314,10 @@ fn a_quota_needs_a_complete_count_and_new_gateways() {
     cluster.put("b", b"b").unwrap();
     let old = cluster.open_lease();
     assert_eq!(count(&mut cluster, 1), Reply::More);
-    assert!(is_refused(
+    assert_eq!(
         set_quota(&mut cluster, Some(2), None),
-        "being counted"
-    ));
+        Reply::Blocked(Blocker::UsageNotCounted { bucket: bucket() })
+    );
 
     assert_eq!(count(&mut cluster, 2), Reply::Done);
     assert!(is_refused(

@@ -435,8 +435,11 @@ async fn check_rollback(machine: &Machine) -> Result<()> {
         codes.any(|code| code == WarningCode::RulesPaused)
     };
     let status = machine.until("the rules are paused", is_paused).await?;
-    let hold = status.hold_deletes.as_deref().map(HoldCause::parse);
-    ensure!(hold == Some(HoldCause::ClusterRestore), "{hold:?}");
+    let cause = status.hold().map(|hold| hold.cause);
+    ensure!(
+        matches!(cause, Some(HoldCause::ClusterRestore { .. })),
+        "{cause:?}"
+    );
 
     // Only a store that has the record of a rollback can keep that rollback.
     let keep = || machine.kvfs(&["cluster", "resume", "--keep-rollback"]);

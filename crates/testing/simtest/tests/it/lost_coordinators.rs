@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use admin_api::status::CoordChange;
+use domain::hold::{Hold, HoldCause};
 use sim::cluster::{Cluster, META, on_one_thread};
 use sim::directory::Directory;
 use sim::options::Options;
@@ -72,7 +73,10 @@ async fn recover_survivor(cluster: &Cluster) {
     let settings = consensus::Settings::simulated(META);
     let own = Directory::name_of_coordinator(SURVIVOR);
     let now_ms = cluster.clock().wall_ms();
-    consensus::recover(&settings, &disk, Some(&own), now_ms, |_| "recovered".into()).unwrap();
+    consensus::recover(&settings, &disk, Some(&own), now_ms, |_| {
+        Hold::new(HoldCause::SurvivorRecovery, 0)
+    })
+    .unwrap();
     cluster.boot(who).await.unwrap();
 }
 

@@ -26,7 +26,6 @@ use anyhow::{Context, Result, bail, ensure};
 use api::key_change::KeyChange;
 use api::pass::PassKind;
 use clap::Args;
-use domain::hold::HoldCause;
 use domain::member::DiskId;
 use domain::plural::counted;
 use domain::view::Health;
@@ -277,7 +276,10 @@ async fn complete_recovery(
     give_up_failed_disks(&admin, plan).await?;
     // The hold of a restore keeps the data that another restore point needs, so it stays until
     // `kvfs cluster resume`.
-    if inventory.hold.as_deref().map(HoldCause::parse) == Some(HoldCause::ClusterRestore) {
+    if inventory
+        .hold_cause()
+        .is_some_and(|cause| cause.is_cluster_restore())
+    {
         return Ok(());
     }
 

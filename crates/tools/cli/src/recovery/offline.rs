@@ -12,6 +12,7 @@ use anyhow::{Context, Result};
 use bootstrap::{RealDisk, SystemClock, SystemEntropy, os};
 use consensus::Settings;
 use consensus::snapshot::{Block, Reader, SnapshotError, StateHash, Summary};
+use domain::hold::{Hold, HoldCause};
 use domain::id::hex;
 use domain::member::server_of;
 use domain::timestamp;
@@ -204,13 +205,7 @@ pub fn recover(
         &disk,
         own_address.as_deref(),
         now_ms,
-        |_| {
-            let when = timestamp::rfc3339(now_ms);
-            format!(
-                "recovered {when} from one coordinator: `kvfs meta release-hold` looks for every \
-            copy, and then allows deletes again"
-            )
-        },
+        |_| Hold::new(HoldCause::SurvivorRecovery, now_ms),
     )?;
     let cluster = &recovered.new_generation.cluster;
     let value = json!({
@@ -219,7 +214,7 @@ pub fn recover(
         "generation": cluster.generation,
         "index": recovered.index,
         "kept": recovered.old_files_dir,
-        "hold_deletes": cluster.hold_deletes,
+        "hold_deletes": cluster.hold_deletes.as_ref().map(ToString::to_string),
     });
 
     session.show(&value, |out, _| {

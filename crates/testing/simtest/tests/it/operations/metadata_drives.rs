@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use admin_api::status::servers::LocalStatus;
 use admin_api::status::warning::Step;
+use domain::hold::HoldCause;
 use domain::view::Health;
 use server::data_dir::DataDir;
 use sim::cluster::on_one_thread;
@@ -174,9 +175,9 @@ fn automatic_recovery_keeps_the_hold_of_a_rollback() {
     on_one_thread(async {
         let site = start_on_first_drives(&[4]).await;
         let group = site.cluster.handle(Server(0)).unwrap().group().unwrap();
-        let reason = Some(domain::hold::cluster_restore_reason("2027-01-01T00:00:00Z"));
-        let hold = meta::Command::HoldDeletes {
-            reason: reason.clone(),
+        let cause = HoldCause::ClusterRestore { point_ms: 1_000 };
+        let hold = meta::Command::PlaceHold {
+            cause: cause.clone(),
         };
         group.propose(vec![hold]).await.unwrap();
         drop(group);
@@ -186,7 +187,7 @@ fn automatic_recovery_keeps_the_hold_of_a_rollback() {
         site.switch_on(0);
         let recovered = recover_by_itself(&site, 0, 200 * SECOND).await;
         assert_eq!(recovered, (Some(true), Vec::new()));
-        assert_eq!(until(&site, 0, |_| true).await.hold_deletes, reason);
+        assert_eq!(until(&site, 0, |_| true).await.hold().unwrap().cause, cause);
     })
 }
 

@@ -8,6 +8,7 @@ use admin_api::recovery::offsite::{OperatorRequest, encode};
 use admin_api::status::warning::WarningCode;
 use domain::BucketName;
 use domain::feed::sites::{RollbackChoice, RollbackRow};
+use domain::hold::{Hold, HoldCause};
 use platform::Disk;
 use s3::replicas::Action;
 use sim::cluster::{META, on_one_thread};
@@ -90,7 +91,7 @@ impl RestorePoint {
         consensus::restore_and_edit(&settings, &disk, &how, |summary, tables| {
             let at = (summary.header.index(), now_ms);
             meta::offsite::prepare_data_restore(tables, at, facts, &|_| {}).unwrap();
-            Ok("restored".into())
+            Ok(Hold::new(HoldCause::MetadataRestore { backup_ms: 0 }, 0))
         })
         .unwrap();
         restored

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use admin_api::buckets::history::HistoryChange;
 use admin_api::recovery::offsite::OperatorRequest;
+use domain::hold::{Hold, HoldCause};
 use platform::Disk;
 use sim::cluster::{Cluster, META};
 use sim::process_id::ProcessId;
@@ -78,7 +79,10 @@ impl Program {
         let disk: Arc<dyn Disk> = Arc::new(disk);
         let settings = consensus::Settings::simulated(META);
         let now_ms = cluster.clock().wall_ms();
-        consensus::recover(&settings, &disk, None, now_ms, |_| "recovered".into()).unwrap();
+        consensus::recover(&settings, &disk, None, now_ms, |_| {
+            Hold::new(HoldCause::SurvivorRecovery, 0)
+        })
+        .unwrap();
         self.switch_on(nth, cluster).await;
         self.observe(nth, Cause::Maintenance).await;
     }

@@ -18,8 +18,8 @@ mod settings;
 mod view;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use admin_api::AdminError;
@@ -30,6 +30,7 @@ use consensus::{Group, Snapshot};
 use datapath::Connect;
 use domain::NodeId;
 use domain::layout::Layout;
+use domain::member::DiskNames;
 use domain::record::ClusterRow;
 use domain::registry::NodeRow;
 use domain::view::ClusterView;
@@ -71,6 +72,8 @@ pub(crate) struct Core {
     /// Samples of the applied log index over time, from which the age of garbage is derived.
     pub ages: Mutex<Ages>,
     pub probes: Mutex<BTreeMap<NodeId, Probe>>,
+    /// Asks the server of this coordinator for the names of the disks. A separate role has none.
+    pub disk_name_source: OnceLock<Box<dyn Fn() -> DiskNames + Send + Sync>>,
     /// Held while a node's id is changed to the id that is stored on its disk.
     pub renumbering: tokio::sync::Mutex<()>,
     /// Held from the check of a node's drain or removal until the result is published. Otherwise
@@ -120,6 +123,19 @@ pub(crate) struct Core {
 }
 
 impl Core {
+    /// Returns the names by which operators know the disks. This takes locks of the server, so do
+    /// not hold a lock of the core meanwhile.
+    pub fn disk_names(&self) -> DiskNames {
+        let source = self.disk_name_source.get();
+        source.map(|source| source()).unwrap_or_default()
+    }
+
+    /// Returns the name of a node's disk. `None` for a separate role and for an unknown node.
+    pub fn disk_name(&self, node: NodeId) -> Option<String> {
+        let disk = self.view.get().node(node)?.disk_id()?;
+        Some(self.disk_names().disk(&disk))
+    }
+
     /// Returns the tables as of now. The read is linearizable.
     ///
     /// Fails until the cluster is initialized: empty tables would say that no object exists.

@@ -9,11 +9,11 @@ use api::MetaError;
 use api::log_replica::{LogReplicaReport, LogReplicaState};
 use consensus::Group;
 use datapath::Connect;
+use domain::member::DiskNames;
 use domain::passes::RestoreTestNews;
 use domain::registry::NodeRow;
 use domain::view::ClusterView;
 use futures_util::future::BoxFuture;
-use membership::disk_names::DiskNames;
 use meta::query;
 use platform::background::essential;
 use platform::sync::{Mutex, watch};
@@ -77,6 +77,7 @@ impl Coordinator {
                 view: watch::Sender::new(Arc::new(first)),
                 leader_term: watch::Sender::new(None),
                 probes: Mutex::default(),
+                disk_name_source: OnceLock::new(),
                 renumbering: tokio::sync::Mutex::default(),
                 node_leaves: tokio::sync::Mutex::default(),
                 gc: Mutex::default(),
@@ -204,6 +205,14 @@ impl Coordinator {
     /// the first call has an effect.
     pub fn describe_with(&self, servers: Box<dyn Servers>) {
         self.servers.get_or_init(|| servers);
+        let servers = self.servers.clone();
+        let names = move || {
+            servers
+                .get()
+                .map(|servers| servers.disk_names())
+                .unwrap_or_default()
+        };
+        self.core.disk_name_source.get_or_init(|| Box::new(names));
     }
 
     /// Returns the other voters that could serve in the place of this leader.

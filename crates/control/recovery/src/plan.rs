@@ -15,11 +15,10 @@ use admin_api::recovery::{
 use bootstrap::seal::Sealer;
 use consensus::Group;
 use domain::hold::HoldCause;
-use domain::member::{DiskId, server_of};
+use domain::member::DiskId;
 use domain::plural::{counted, counted_as};
 use domain::registry::{NodeRow, RegressionCounter};
 use health::advice::replacement;
-use membership::disk_names::DiskNames;
 use membership::lost_disks;
 use meta::{Table, Tables, query};
 
@@ -122,8 +121,9 @@ pub async fn make(
         .iter()
         .map(|node| node.addr.clone())
         .filter(|address| !survey.disks.contains_key(address));
-    let (new_disks, missing_disks) =
+    let (new_disks, missing_disks): (Vec<_>, Vec<_>) =
         absent.partition(|address| is_empty_replacement(survey, address));
+    let names = survey.disk_names();
     let mut plan = RecoveryPlan {
         source: source.kind,
         time: source.written_ms.map(domain::timestamp::rfc3339),
@@ -133,12 +133,13 @@ pub async fn make(
             .completeness
             .clone()
             .and_then(Result::err)
-            .map(|loss| loss.to_string()),
+            .map(|loss| loss.describe(&names)),
         ends_delete_hold: Some(has_releasable_hold(tables)?),
         objects: tables.count(Table::Objects)?,
         disks: survey.disks.keys().cloned().collect(),
         faulty_disks: faulty_disks(survey),
         blockers: server_blockers(planner, survey, source, &nodes, options),
+        new_disk_names: new_disks.iter().map(|disk| names.name_of(disk)).collect(),
         new_disks,
         missing_disks,
         unreadable_objects,
@@ -196,18 +197,7 @@ pub async fn make(
              of later objects would be deleted: look for a newer data directory or backup"
         ));
     }
-    Ok(with_disk_names(plan, survey))
-}
-
-/// Replaces the addresses in the sentences of a plan by servers and paths.
-fn with_disk_names(mut plan: RecoveryPlan, survey: &Survey) -> RecoveryPlan {
-    let disk_names = DiskNames::of_mounts(survey.mounts());
-    plan.new_disk_names.clone_from(&plan.new_disks);
-    let sentences = plan.blockers.iter_mut().chain(&mut plan.possible_loss);
-    for text in sentences.chain(&mut plan.new_disk_names) {
-        *text = disk_names.apply(text);
-    }
-    plan
+    Ok(plan)
 }
 
 /// Returns whether the plan is meant to have all changes with which the store has continued.
@@ -373,8 +363,11 @@ fn disk_blockers(survey: &Survey) -> impl Iterator<Item = String> {
             .is_some_and(DiskCondition::is_faulty)
     };
     let unresponsive = survey.unresponsive_disks.iter().filter(is_unexplained);
-    let unresponsive = unresponsive
-        .map(|disk| format!("the disk {disk} does not respond; see the log of its server"));
+    let names = survey.disk_names();
+    let unresponsive = unresponsive.map(move |address| {
+        let disk = names.name_of(address);
+        format!("the disk {disk} does not respond; see the log of its server")
+    });
     let unmounted = survey
         .mounts()
         .filter(|(_, mount)| mount.condition == DiskCondition::NotMounted);
@@ -530,25 +523,20 @@ fn absent_disk_blocker(
     let mut servers = BTreeSet::new();
     let mut lost_arguments = BTreeSet::new();
     let mut is_loss_confirmed = true;
-    for NodeRow { addr, .. } in absent {
-        let Some(server) = server_of(addr) else {
-            continue;
-        };
-        let mounts = mounts_of(survey, server);
+    for disk in absent.filter_map(NodeRow::disk_id) {
+        let mounts = mounts_of(survey, &disk.server);
         if may_have_later_writes || mounts.is_none() {
             is_loss_confirmed &=
-                lost_disks::confirms(&options.lost, addr, mounts.unwrap_or_default());
-            servers.insert(server);
-            lost_arguments.extend(lost_disks::value_of_disk(addr, mounts));
+                lost_disks::confirms(&options.lost, &disk, mounts.unwrap_or_default());
+            lost_arguments.insert(lost_disks::value_of_disk(&disk, mounts));
+            servers.insert(disk.server);
         }
     }
     if is_loss_confirmed {
         return None;
     }
 
-    let are_running = servers
-        .iter()
-        .all(|name| survey.servers.contains_key(*name));
+    let are_running = servers.iter().all(|name| survey.servers.contains_key(name));
     let remedy = if are_running {
         "if you still have them, mount them again, one server at a time"
     } else {

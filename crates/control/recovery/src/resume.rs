@@ -41,7 +41,7 @@ pub async fn resume(leader: &HttpAdmin, request: Resume) -> AdminResult<Resumed>
     let is_paused = has_warning(WarningCode::RulesPaused);
     let mut uncompared_disks = inventory.silent_nodes.clone();
     for node in status.nodes.iter().filter(|node| node.lost) {
-        uncompared_disks.retain(|silent| !silent.starts_with(&node.addr));
+        uncompared_disks.retain(|silent| !domain::sentences::is_about_node(silent, &node.addr));
     }
     let facts = ResumeFacts {
         lacks_data: has_warning(WarningCode::DataRestoreNeeded),

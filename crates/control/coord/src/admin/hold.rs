@@ -183,7 +183,8 @@ async fn compare(core: &Arc<Core>) -> Result<(), MetaError> {
                 report.copies_unknown += found.orphans;
             }
             Err(error) => {
-                report.silent_nodes.push(format!("{}: {error}", node.addr));
+                let sentence = domain::sentences::silent_node_sentence(&node.addr, &error);
+                report.silent_nodes.push(sentence);
                 silent.insert(node.id);
             }
         }

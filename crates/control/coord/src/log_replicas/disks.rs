@@ -16,7 +16,7 @@ use domain::Incarnation;
 use domain::capacity::device_of;
 use domain::hold::{Evidence, HoldCause};
 use domain::member::Address;
-use domain::member::server_of;
+use domain::member::{Address, DiskNames, server_of};
 use domain::registry::NodeState;
 use domain::view::{Health, NodeView};
 use futures_util::future::join_all;
@@ -75,17 +75,30 @@ impl StoredRecord {
 /// The reason why a request has failed.
 #[derive(Clone)]
 pub(super) struct DiskFailure {
-    pub text: String,
+    /// The disk that has failed. `None` if the fault was the leader's own.
+    disk: Option<Address>,
+    error: String,
     /// Whether the disk did not respond at all. Such a disk gets no replica set records for now,
     /// because each would wait for the timeout. A disk that only refuses log entries still gets
     /// them.
     pub is_silent: bool,
 }
 
+impl DiskFailure {
+    /// Returns the error, after the name of the disk.
+    pub fn describe(&self, names: &DiskNames) -> String {
+        match &self.disk {
+            Some(disk) => format!("{}: {}", names.name(disk), self.error),
+            None => self.error.clone(),
+        }
+    }
+}
+
 impl From<MetaError> for DiskFailure {
     fn from(error: MetaError) -> Self {
         Self {
-            text: error.to_string(),
+            disk: None,
+            error: error.to_string(),
             is_silent: false,
         }
     }
@@ -102,7 +115,8 @@ impl CandidateDisk {
             Err(ChunkError::Unreachable { reason })
         });
         response.map_err(|error| DiskFailure {
-            text: format!("{}: {error}", self.node.addr),
+            disk: Some(Address::decode(&self.node.addr)),
+            error: error.to_string(),
             is_silent: matches!(error, ChunkError::Unreachable { .. }),
         })
     }

@@ -26,10 +26,9 @@ use anyhow::{Context, Result, bail, ensure};
 use api::key_change::KeyChange;
 use api::pass::PassKind;
 use clap::Args;
-use domain::member::DiskId;
+use domain::member::{Address, DiskId};
 use domain::plural::counted;
 use domain::view::Health;
-use membership::disk_names::DiskNames;
 use serde_json::json;
 
 use self::from_target::FromTarget;
@@ -243,7 +242,7 @@ async fn complete_recovery(
             inventory
                 .silent_nodes
                 .iter()
-                .any(|silent| silent.starts_with(disk))
+                .any(|silent| domain::sentences::is_about_node(silent, disk))
         };
         let is_complete = !working_disks.iter().any(is_silent)
             && inventory.objects_hurt <= plan.unreadable_objects;
@@ -438,22 +437,16 @@ fn show(out: &mut dyn Write, plan: &RecoveryPlan, server: &str, is_done: bool) -
         "disks     faulty, to be replaced afterwards:",
         &plan.faulty_disks,
     )?;
-    // Name these disks by their server and their number in it, because the path of a missing disk
-    // is not known.
-    let by_slot = |addresses: &[String]| {
-        let unknown = DiskNames::default();
-        Vec::from_iter(addresses.iter().map(|address| unknown.apply(address)))
-    };
     show_names(
         out,
         "disks     empty, to be filled again:",
-        &by_slot(&plan.new_disk_names),
+        &plan.new_disk_names,
     )?;
-    show_names(
-        out,
-        "disks     missing, to be given up:",
-        &by_slot(&plan.missing_disks),
-    )?;
+    // Name these disks by their server and their slot, because the path of a missing disk is not
+    // known.
+    let by_slot = |address: &String| Address::decode(address).to_string();
+    let missing = Vec::from_iter(plan.missing_disks.iter().map(by_slot));
+    show_names(out, "disks     missing, to be given up:", &missing)?;
     show_names(
         out,
         &format!("lost      {} objects:", plan.unreadable_objects),

@@ -14,6 +14,7 @@ use clap::Args;
 use consensus::snapshot::Summary;
 use consensus::{RestoreReport, Settings};
 use domain::backup::BackupRef;
+use domain::hold::{Hold, HoldCause};
 use domain::secret::Sealed;
 use domain::timestamp;
 use futures_util::future::join_all;
@@ -390,7 +391,8 @@ impl MetaRestore {
                 }
                 lost_keys = lost_secrets::remove(rows, &can_open).map_err(io::Error::other)?;
                 nodes = meta::query::nodes(rows).map_err(io::Error::other)?;
-                Ok(hold_reason(summary, now_ms))
+                let backup_ms = summary.header.written_ms;
+                Ok(Hold::new(HoldCause::MetadataRestore { backup_ms }, now_ms))
             })?;
 
         // The restore has moved all old files aside. Put the key file back, because the coordinator
@@ -420,7 +422,7 @@ impl MetaRestore {
             "index": restored.index,
             "leases_ended": restored.new_generation.leases,
             "uploads_ended": restored.new_generation.bodies,
-            "hold_deletes": cluster.hold_deletes,
+            "hold_deletes": cluster.hold_deletes.as_ref().map(ToString::to_string),
             "disabled_keys": result.disabled_keys,
         });
         if let (Value::Object(value), Value::Object(extra_fields)) = (&mut value, extra_fields) {
@@ -533,15 +535,6 @@ fn show_other_backups(
         )?;
     }
     Ok(())
-}
-
-fn hold_reason(summary: &Summary, now_ms: u64) -> String {
-    format!(
-        "restored {} from a backup of {}: `kvfs meta release-hold` looks for every copy, and then \
-        allows deletes again",
-        timestamp::rfc3339(now_ms),
-        timestamp::rfc3339(summary.header.written_ms)
-    )
 }
 
 /// Returns the running node at `address`.

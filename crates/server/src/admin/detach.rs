@@ -14,10 +14,10 @@ use admin_api::endpoints::responses::{DiskChange, DiskCondition, DiskHold, DiskS
 use admin_api::status::servers::Check;
 use admin_api::status::{NodeInfo, WrongDirectory};
 use anyhow::{Context, Result, bail};
+use domain::member::{DiskId, server_of};
 use domain::view::Health;
 use health::advice::replacement;
 use membership::disks::refill;
-use membership::names;
 use objects::Objects;
 use tokio::time::{Instant, timeout};
 
@@ -243,7 +243,7 @@ fn failed_slots<'a>(state: &'a State, objects: &Objects) -> Vec<&'a SlotState> {
     }
     let candidates = mounts::current(state).into_iter().filter(|mount| {
         // The leader's forecast only leaves out the disks that it knows to be down.
-        let address = names::of_disk(&state.name, mount.slot);
+        let address = DiskId::new(&state.name, mount.slot).address();
         let node = view.nodes.iter().find(|node| node.addr == address);
         node.is_none_or(|node| node.health == Health::Down) && mount.swap != DiskSwap::DataDirectory
     });
@@ -291,7 +291,7 @@ async fn forward(
     let unknown =
         || AdminError::NotFound(format!("there is no disk {address}; see `kvfs disk list`"));
     let (named, path) = address.split_once(':').unzip();
-    let server = names::server(address).or(named);
+    let server = server_of(address).or(named);
     let server = server.filter(|server| roster.addresses.contains_key(*server));
     let server = server.ok_or_else(unknown)?;
     let Some(peer) = roster.up.get(server) else {
@@ -300,14 +300,15 @@ async fn forward(
         )));
     };
     let mut mounts = peer.report.mounts.iter();
+    let slot = DiskId::from_address(address).map(|disk| disk.slot);
     let is_named = |mount: &Mount| {
-        Some(mount.slot) == names::slot(address)
+        Some(mount.slot) == slot
             || path.is_some_and(|path| Path::new(path) == Path::new(&mount.path))
     };
     let mount = mounts.find(|mount| mount.slot > 0 && is_named(mount));
     let mount = mount.ok_or_else(unknown)?;
     let request = request(WhichDisk {
-        addr: names::of_disk(server, mount.slot),
+        addr: DiskId::new(server, mount.slot).address(),
         force: disk.force,
     });
     let outcome = calls::send::<Outcome>(state, server, request).await;
@@ -327,7 +328,9 @@ struct OwnDisk<'a> {
 impl<'a> OwnDisk<'a> {
     /// Finds a disk by its address, after a fresh look at its path.
     async fn find(state: &'a State, address: &str) -> Result<Self> {
-        let slot = names::slot(address).context("the address has no slot")?;
+        let slot = DiskId::from_address(address)
+            .context("the address has no slot")?
+            .slot;
         let shared = state.slots.all.get(&slot).context("it has no such disk")?;
         state.slots.look_again().await;
         let mut own = Self {

@@ -20,8 +20,8 @@ use crate::address_book::Link;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connector that checks which server it has reached. For an address that contains a server's
-/// name (see [`domain::member`]), it accepts only that server. For any other address, it accepts every
-/// server of the cluster.
+/// name (see [`domain::member`]), it accepts only that server. For any other address, it accepts
+/// every server of the cluster.
 pub struct ByName {
     /// Opens the connections.
     pub network: Arc<dyn Connector>,

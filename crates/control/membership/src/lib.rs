@@ -1,9 +1,11 @@
 //! How the servers of a cluster find and trust each other, and which of them vote.
 //!
-//! The metadata contains no network address of a server, only its name ([`domain::member`]). Servers gossip
-//! with each other every second ([`gossip`]), and note who responds where in an [`AddressBook`]. To
-//! connect, a server looks the name up there, and checks it against the certificate of the other
-//! side ([`trust`]). So addresses can change, even all at once, without a change of the metadata,
+//! The metadata contains no network address of a server, only its name ([`domain::member`]).
+//! Servers gossip with each other every second ([`gossip`]), and note who responds where in an
+//! [`AddressBook`]. To connect, a server looks the name up there, and checks it against the
+//! certificate of the other side ([`trust`]).
+//!
+//! So addresses can change, even all at once, without a change of the metadata,
 //! and a request never reaches the wrong server.
 //!
 //! Every server has a coordinator, which waits until the leader adds it to the group ([`votes`]).

@@ -261,3 +261,32 @@ impl Event {
         (name, text)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::member::{DiskId, server_address};
+
+    #[test]
+    fn events_name_disks_and_servers() {
+        let disk = DiskId::new("a", 1);
+        let names = DiskNames::from_iter([(disk.clone(), disk.name_at("/mnt/d1"))]);
+        let cases = [
+            (
+                Event::new(EventKind::NodeMoved, disk.address()).with("it was 2.a.kvfs:9002"),
+                "Disk a:/mnt/d1 has a new address: it was a:disk2",
+            ),
+            (
+                Event::new(EventKind::LeaderElected, server_address("b")),
+                "Server b is now the leader",
+            ),
+            (
+                Event::new(EventKind::LeaderElected, "c1:9000"),
+                "Coordinator c1:9000 is now the leader",
+            ),
+        ];
+        for (event, text) in cases {
+            assert_eq!(event.describe(&names).1, text);
+        }
+    }
+}

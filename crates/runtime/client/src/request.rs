@@ -210,3 +210,26 @@ pub(crate) fn causes(error: &(dyn Error + 'static)) -> String {
         .downcast_ref::<std::io::Error>()
         .map_or_else(|| innermost.to_string(), tls::said)
 }
+
+#[cfg(test)]
+mod tests {
+    use domain::member::{DiskId, server_address};
+
+    use super::*;
+
+    #[test]
+    fn errors_show_no_internal_address() {
+        let cases = [
+            (server_address("a"), "cannot connect to a: refused"),
+            (
+                DiskId::new("a", 2).address(),
+                "cannot connect to the disk: refused",
+            ),
+            ("dn1:8080".into(), "cannot connect to dn1:8080: refused"),
+        ];
+        for (address, expected) in cases {
+            let reason = "refused".into();
+            assert_eq!(HttpError::Connect { address, reason }.to_string(), expected);
+        }
+    }
+}

@@ -2,7 +2,7 @@
 //
 // The store records a change, and a moment later the gateway records the request with its author. No id links the two,
 // so a request takes the oldest recent change of its kind and subject. Who, what and where always come from the request.
-import { withDiskNames } from './node.js';
+import { diskName } from './node.js';
 import { size, span } from './text.js';
 
 /** @typedef {Admin.EventInfo & { who?: string, key?: string, where?: string }} Row */
@@ -45,7 +45,8 @@ export function rowsOf(events) {
     }
 
     const [, action, subjects, who, key] = request;
-    const names = subjects.split(', ');
+    // The text has the names of disks, and the subject has their addresses, like the subject of the change.
+    const names = event.subject.split(', ');
     const effect = EFFECTS.find(([pattern]) => pattern.test(action))?.[1];
     unclaimed = unclaimed.filter(it => !it.who && Date.parse(event.time) - Date.parse(it.time) <= WITHIN);
     const change = unclaimed.find(
@@ -54,7 +55,7 @@ export function rowsOf(events) {
         (!subjects || action === 'CreateAccessKey' || names.includes(it.subject.replace(/.*[ /]/, ''))),
     );
     const detail = change?.text.match(/: .*/s)?.[0] ?? '';
-    const facts = { who, key, text: inWords(action) + detail, where: withDiskNames(detail ? names[0] : subjects) };
+    const facts = { who, key, text: inWords(action) + detail, where: detail ? diskName(names[0]) : subjects };
     if (change) Object.assign(change, facts);
     else rows.push({ ...event, ...facts });
   }
@@ -63,7 +64,7 @@ export function rowsOf(events) {
 
 /** @param {Admin.EventInfo} event */
 const readable = ({ text }) =>
-  String(withDiskNames(text))
+  text
     .replace(/(?<=lasts )(\d+) s/, (_, seconds) => span(Number(seconds)))
     .replace(/(?<= )(\d+) bytes/, (_, bytes) => size(Number(bytes)));
 

@@ -13,9 +13,24 @@ export function byDomain(nodes) {
   return [...domains].sort(([a], [b]) => a.localeCompare(b, 'en', { numeric: true }));
 }
 
-/** Replaces internal addresses such as `2.a.kvfs:9002` by names such as `a:/mnt/d2`, as the commands do. */
-export const withDiskNames = text => text.replace(/\b(?:(\d+)\.)?([a-z0-9-]+)\.kvfs:9002/g, (address, slot, server) =>
-  (slot ? state.status?.nodes.find(node => node.addr === address)?.disk ?? `${server}:disk${slot}` : server));
+/**
+ * Returns the server and the slot in the address of a disk, or `undefined` for any other text.
+ * @param {string} address For example `2.a.kvfs:9002`.
+ */
+export function diskId(address) {
+  const parts = /^(\d+)\.([a-z0-9-]+)\.kvfs:9002$/.exec(address);
+  return parts ? { server: parts[2], slot: Number(parts[1]) } : undefined;
+}
+
+/**
+ * Returns a name such as `a:/mnt/d2` for the address of a disk. Any other text stays as it is.
+ * @param {string} address
+ */
+export function diskName(address) {
+  const id = diskId(address);
+  if (!id) return address;
+  return state.status?.nodes.find(node => node.addr === address)?.disk ?? `${id.server}:disk${id.slot}`;
+}
 
 export const isAway = node => node.lost || node.health !== 'Up';
 

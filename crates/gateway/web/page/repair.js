@@ -1,7 +1,7 @@
 // What repairs do, and the chunks that lack a copy over time.
 import { html, nothing, svg } from './view.js';
 import { may } from './caller.js';
-import { isAway, withDiskNames } from './node.js';
+import { diskName, isAway } from './node.js';
 import { admin } from './requests.js';
 import { attempt, state } from './state.js';
 import { count, number, sentence, size, time } from './text.js';
@@ -60,7 +60,7 @@ export function notice({ data, health }) {
   const result = copies
     ? `all its copies were there again: ${all}`
     : 'no copies were missing. The new disk gets its share of the data';
-  return html`<div class="done notice" role="status"><p><strong>${withDiskNames(addr)} uses its new disk.</strong>
+  return html`<div class="done notice" role="status"><p><strong>${diskName(addr)} uses its new disk.</strong>
     ${end ? `At ${time(end)}, ${result}.` : present}</p>
     ${end ? html`<button class="quiet" @click=${hide}>Hide</button>` : nothing}</div>`;
 }

@@ -2,7 +2,7 @@
 import { html, nothing } from './view.js';
 import { get } from './api.js';
 import { ask } from './dialog.js';
-import { isAway } from './node.js';
+import { diskId, isAway } from './node.js';
 import { count } from './text.js';
 import { copyable } from './widgets.js';
 
@@ -10,10 +10,10 @@ import { copyable } from './widgets.js';
 /** @typedef {Admin.Server} Server */
 
 /**
- * Returns the name of the server in an address such as `2.alpha.kvfs:9002`, or `undefined` for other nodes.
+ * Returns the name of a disk's server, or `undefined` for a separate role.
  * @param {Disk} node
  */
-const serverOf = node => /^\d+\.([a-z0-9-]+)\.kvfs:9002$/.exec(node.addr)?.[1];
+const serverOf = node => diskId(node.addr)?.server;
 
 /**
  * Returns whether the store consists of servers. Other stores do not have the list of servers.
@@ -35,7 +35,7 @@ export const list = async nodes => (areServers(nodes) ? (await get('servers')).s
 export const mountOf = (node, servers) =>
   servers
     .find(server => server.name === serverOf(node))
-    ?.mounts.find(mount => mount.slot === Number.parseInt(node.addr, 10));
+    ?.mounts.find(mount => mount.slot === diskId(node.addr)?.slot);
 
 /**
  * Returns how many servers and disks are up, as a headline.

@@ -385,8 +385,13 @@ fn findings(report: &DataReport, facts: &Facts, cluster: &ClusterRow) -> Vec<Dat
         .hold_deletes
         .as_ref()
         .filter(|_| cluster.outdated.is_none());
-    let hold =
-        hold.map(|reason| domain::hold::with_current_advice(reason, facts.needs_data_restore));
+    let hold = hold.map(|stored| {
+        if facts.needs_data_restore {
+            stored.to_string()
+        } else {
+            domain::sentences::hold_sentence_after_data_restore(&stored.hold())
+        }
+    });
     let has_unreachable = facts.unreachable > 0;
     let failed_checks = &facts.inventory_check_problems;
 

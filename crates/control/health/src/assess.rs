@@ -118,8 +118,8 @@ pub(crate) fn code_of(state: DataState) -> HealthCode {
 fn code(status: &ClusterStatus, has_caveat: bool) -> HealthCode {
     let data = &status.data;
     // The hold of a finished restore only waits for the operator, and casts no doubt on the data.
-    let hold = status.hold_deletes.as_deref().map(HoldCause::parse);
-    let is_restored = hold == Some(HoldCause::ClusterRestore)
+    let hold = status.hold().map(|hold| hold.cause);
+    let is_restored = hold.as_ref().is_some_and(HoldCause::is_cluster_restore)
         && !has_warning(status, WarningCode::DataRestoreNeeded);
     let is_expected = |reason: &Reason| match reason {
         Reason::Critical | Reason::TooFewNodes => true,

@@ -10,8 +10,10 @@ use admin_api::status::servers::{Loss, ServerState};
 use admin_api::status::warning::{Step, Warning, WarningCode as Code};
 use admin_api::status::{ClusterStatus, ConsensusInfo, OffsiteInfo};
 use domain::failure_forecast::{FailureForecast, UploadProblem};
+use domain::hold::{Hold, HoldCause};
 use domain::record::Paused;
 use domain::registry::{LossCause, NodeState};
+use domain::sentences::hold_sentence;
 use domain::view::Health;
 use membership::disk_names::DiskNames;
 use serde_json::json;
@@ -142,8 +144,8 @@ fn caveat_is_the_first_line_even_if_its_finding_is_unknown() {
 fn hold_after_a_restore_does_not_look_like_missing_copies() {
     use DataFinding::{OnHold, TooFewDisks, Unplanned};
 
-    let restore = domain::hold::cluster_restore_reason("today");
-    let recovery = domain::hold::cluster_recovery_reason("today");
+    let restore = hold_sentence(&Hold::new(HoldCause::ClusterRestore { point_ms: 0 }, 0));
+    let recovery = hold_sentence(&Hold::new(HoldCause::ClusterRecovery, 0));
     let one = "no data is lost, but all data is on one disk, without a second copy";
     let unknown = "no data is known to be lost";
     let checks = "no data is known to be lost, and kvfs has not finished its checks";
@@ -211,7 +213,7 @@ fn restored_store_with_other_sites_gets_the_choice_and_no_plain_resume() {
     let plain = Step::run("run", "kvfs cluster resume");
     for (of_warning, command) in [(choice, None), (plain, Some("kvfs cluster resume"))] {
         let mut status = status(&[]);
-        let reason = domain::hold::cluster_restore_reason("today");
+        let reason = hold_sentence(&Hold::new(HoldCause::ClusterRestore { point_ms: 0 }, 0));
         status.hold_deletes = Some(reason.clone());
         find_in_data(&mut status, DataFinding::OnHold(reason));
         let warning = Warning::new(Code::RulesPaused, "", "paused").then(of_warning);
@@ -408,7 +410,7 @@ fn outdated(status: &mut ClusterStatus) {
 }
 
 fn recovered(status: &mut ClusterStatus) {
-    let reason = domain::hold::cluster_recovery_reason("today");
+    let reason = hold_sentence(&Hold::new(HoldCause::ClusterRecovery, 0));
     status.hold_deletes = Some(reason.clone());
     find_in_data(status, DataFinding::OnHold(reason));
 }

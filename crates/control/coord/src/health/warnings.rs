@@ -313,11 +313,13 @@ fn of_restores(
             "the last restore left out changes that the disks still have, up to {}",
             deployment.quote(&recovery::describe_backup(backup))
         );
-        let advice = match cluster.hold_deletes.as_deref().map(HoldCause::parse) {
-            Some(HoldCause::BackupRestore) if meta::offsite::row(tables)?.needs_data_restore => {
+        let advice = match cluster.hold().map(|hold| hold.cause) {
+            Some(HoldCause::BackupRestore { .. })
+                if meta::offsite::row(tables)?.needs_data_restore =>
+            {
                 "`kvfs backup fill` says how to finish the rollback; only to undo it, run"
             }
-            Some(HoldCause::BackupRestore | HoldCause::ClusterRestore) => {
+            Some(cause) if cause.is_point_restore() => {
                 "`kvfs cluster resume` gives them up once the restore is complete; only to undo \
                  the rollback, run"
             }

@@ -20,7 +20,6 @@ use domain::member::{Address, DiskNames, server_of};
 use domain::registry::NodeState;
 use domain::view::{Health, NodeView};
 use futures_util::future::join_all;
-use meta::Command;
 use tokio::time::Instant;
 
 use crate::backups::backup_body::to_meta_failure;

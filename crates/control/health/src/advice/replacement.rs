@@ -160,7 +160,7 @@ impl Advice<'_> {
     /// Returns whether a recovery was interrupted. It has to be completed anyway, and then accepts
     /// the disks itself.
     fn is_recovering(&self) -> bool {
-        let hold = self.status.hold_deletes.as_deref().map(HoldCause::parse);
+        let hold = self.status.hold().map(|hold| hold.cause);
         hold == Some(HoldCause::ClusterRecovery)
     }
 

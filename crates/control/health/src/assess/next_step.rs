@@ -156,13 +156,18 @@ fn of_warnings(status: &ClusterStatus, wanted: Option<Urgency>) -> Option<Next> 
 
 /// Returns the step that allows deletes again, after a recovery, a restore or a regression.
 fn end_of_hold(status: &ClusterStatus) -> Option<Next> {
-    match HoldCause::parse(status.hold_deletes.as_ref()?) {
-        HoldCause::BackupRestore | HoldCause::ClusterRestore => {
+    match status.hold()?.cause {
+        HoldCause::BackupRestore { .. } | HoldCause::ClusterRestore { .. } => {
             Some(Next::Given(end_of_restore(status)))
         }
         HoldCause::ClusterRecovery => Some(Next::CompleteRecovery),
-        HoldCause::MetadataRestore | HoldCause::LostChanges => Some(Next::GiveUpLostChanges),
-        HoldCause::OutdatedMetadata | HoldCause::Other => None,
+        HoldCause::MetadataRestore { .. }
+        | HoldCause::SurvivorRecovery
+        | HoldCause::LostChanges => Some(Next::GiveUpLostChanges),
+        HoldCause::OutdatedMetadata { .. }
+        | HoldCause::WrongReferenceCount { .. }
+        | HoldCause::Contradiction { .. }
+        | HoldCause::Unrecognized { .. } => None,
     }
 }
 

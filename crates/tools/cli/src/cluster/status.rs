@@ -389,7 +389,11 @@ fn background_work(out: &mut dyn Write, status: &ClusterStatus) -> io::Result<()
     if let Some(reason) = &status.hold_deletes {
         let mut codes = status.warnings.iter().map(|warning| warning.code);
         let needs_data_restore = codes.any(|code| code == WarningCode::DataRestoreNeeded);
-        let reason = domain::hold::with_current_advice(reason, needs_data_restore);
+        let after_restore = status.hold().filter(|_| !needs_data_restore);
+        let reason = after_restore.map_or_else(
+            || reason.clone(),
+            |hold| domain::sentences::hold_sentence_after_data_restore(&hold),
+        );
         deleting.push(format!("deletes are ON HOLD: {reason}"));
     }
     if status.trash + status.garbage > 0 {

@@ -11,7 +11,6 @@ use api::NodeDirectory;
 use bootstrap::seal::{Purpose, Sealer};
 use bootstrap::{BackupKey, RealDisk, Secret, SystemClock, durations, secrets};
 use clap::Args;
-use consensus::snapshot::Summary;
 use consensus::{RestoreReport, Settings};
 use domain::backup::BackupRef;
 use domain::hold::{Hold, HoldCause};

@@ -4,6 +4,7 @@
 //! A *step* is the action that the status tells the operator to take next.
 
 pub mod growth;
+mod latency;
 pub mod next_start;
 pub mod readiness;
 pub mod report;

@@ -11,6 +11,7 @@ use membership::gossip::{self, Responses};
 use membership::{LogEnd, conflicts, secret, secret_form};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use super::latency::LatencyCollector;
 use crate::disks::mounts;
 use crate::peers::links::Links;
 use crate::recovery::{generation, promise, saved_changes};
@@ -22,6 +23,7 @@ use crate::start::state::State;
 /// if it must not serve.
 pub async fn run_gossip(state: Arc<State>) -> Result<()> {
     let mut fast_until = Instant::now();
+    let mut collector = LatencyCollector::new(&state.name);
     loop {
         let begun = Instant::now();
         let is_settled = |end| saved_changes::is_settled(&state, end);
@@ -29,6 +31,8 @@ pub async fn run_gossip(state: Arc<State>) -> Result<()> {
             tracing::warn!("failed to end the warning about lost changes, will retry: {error:#}");
         }
         refresh(&state);
+        let latency = collector.collect(&state.disks, state.process.objects.get());
+        state.network.gossiper.report.lock().latency = Some(latency);
         let responses = state.network.gossiper.round().await;
         state.leader.note_log_ends(&responses, begun);
 

@@ -53,6 +53,19 @@ fn servers_join_fail_move_and_leave_across_networks_soak() {
 
 #[test]
 #[ignore = "soak test"]
+fn status_names_a_slow_link_and_a_slow_disk_soak() {
+    let needs = [
+        BOTO3,
+        Need::Namespaces,
+        Need::Program("ip"),
+        Need::Program("tc"),
+        Need::Program("cc"),
+    ];
+    scenario::run(&needs, scripts::python("slow_parts.py namespaces"));
+}
+
+#[test]
+#[ignore = "soak test"]
 fn helm_chart_renders_its_values_soak() {
     scenario::run(&[Need::Program("helm")], scripts::python("chart.py"));
 }

@@ -97,6 +97,7 @@ const WITHOUT_SERVER: &[&str] = &[
     "safe_rollbacks.py",
     "safe_starts.py",
     "sdks.py",
+    "slow_parts.py",
     "systemd_swap.py",
     "tails.py",
     "three_servers.py",

@@ -1,4 +1,5 @@
-/* Preloaded, it makes each sync below a directory `diskN` take 8 ms more. A disk does one sync at a time. */
+/* Preloaded, it makes each sync below a directory `diskN` take 8 ms more, or 80 ms while the file
+ * `diskN.slow` exists beside that directory. A disk does one sync at a time. */
 #define _GNU_SOURCE
 #include <pthread.h>
 #include <stdio.h>
@@ -17,8 +18,11 @@ static void delay(int file) {
     const char *name = readlink(link, path, sizeof path - 1) > 0 ? strstr(path, "/disk") : NULL;
     if (name) {
         pthread_mutex_t *disk = &disks[atoi(name + strlen("/disk")) % DISKS];
+        char marker[sizeof path + sizeof ".slow"];
+        int length = name - path + 1 + strcspn(name + 1, "/");
+        snprintf(marker, sizeof marker, "%.*s.slow", length, path);
         pthread_mutex_lock(disk);
-        usleep(8000);
+        usleep(access(marker, F_OK) == 0 ? 80000 : 8000);
         pthread_mutex_unlock(disk);
     }
 }

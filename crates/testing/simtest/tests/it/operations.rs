@@ -31,6 +31,7 @@ mod removals;
 mod repairs;
 mod rewrites;
 mod situations;
+mod slowness;
 mod spin_up;
 mod status;
 mod swap_guards;

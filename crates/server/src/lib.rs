@@ -85,13 +85,13 @@ async fn run(
         .unwrap_or(Ok(Exit::Stopped));
 
     if let Some(state) = member.get() {
-        state.network.gossiper.report.lock().is_stopping = true;
+        state.note_stop();
     }
 
     // Back up the last metadata changes only after a normal stop. After a failure this metadata may
     // be damaged, and after a recovery it is obsolete, so it must not become the newest backup.
     let member = member.get().filter(|_| matches!(end, Ok(Exit::Stopped)));
-    let flush = member.map(|state| recovery::unsaved::flush_backups(state));
-    let announce = member.map(|state| peers::calls::announce_stop(state));
+    let flush = member.map(|state| state.flush_backups());
+    let announce = member.map(|state| state.announce_stop());
     process.close(end, flush, announce).await
 }

@@ -3,5 +3,6 @@
 pub mod calls;
 pub mod leader;
 pub mod links;
+pub mod network;
 pub mod rows;
 pub mod voting;

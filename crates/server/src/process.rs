@@ -9,6 +9,7 @@ pub mod measure;
 pub mod ports;
 pub mod routing;
 mod tasks;
+pub mod warnings;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -41,7 +42,7 @@ use crate::config::{Config, CoordinatorConfig, Member, MetricsAccess, Peers};
 use crate::process::coordinator_mode::CoordinatorMode;
 use crate::process::data_nodes::{Disks, Location};
 use crate::process::environment::Platform;
-use crate::process::measure;
+use crate::process::ports::UnreadyReason;
 use crate::process::routing::metrics_route;
 use crate::process::routing::paths::PathRouter;
 use crate::process::tasks::Tasks;
@@ -116,7 +117,11 @@ pub struct Process {
     pub admin: OnceLock<client::HttpAdmin>,
     pub address: SetOnce<String>,
     pub ready: SetOnce<Ready>,
+    /// What a starting server is waiting for, as its health checks report it.
+    pub waiting: UnreadyReason,
     pub stop: CancellationToken,
+    /// Cancelled when a server must start again.
+    pub restart: CancellationToken,
     disks: OnceLock<Arc<Disks>>,
     main_port: Listeners,
     cluster_port: Listeners,

@@ -19,3 +19,24 @@ mod situation;
 mod start_time;
 mod switch;
 pub mod unsaved;
+
+use std::sync::Arc;
+
+use crate::config::ClusterConfig;
+use crate::disks::LocalDisks;
+use crate::identity::ServerIdentity;
+use crate::peers::leader::ToLeader;
+use crate::peers::network::Network;
+use crate::process::Process;
+use crate::process::environment::Platform;
+
+/// The parts of a server that a recovery or a restore works with.
+pub struct RecoveryHost {
+    pub process: Arc<Process>,
+    pub settings: Arc<ClusterConfig>,
+    pub platform: Platform,
+    pub identity: Arc<ServerIdentity>,
+    pub network: Arc<Network>,
+    pub leader: ToLeader,
+    pub local_disks: Arc<LocalDisks>,
+}

@@ -27,10 +27,10 @@ mod buckets;
 pub mod extension;
 mod joining;
 mod landing;
-pub mod preflight;
+mod preflight;
 mod serving;
 mod shared_settings;
-pub mod state;
+mod state;
 mod store;
 
 pub use joining::run;

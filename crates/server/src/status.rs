@@ -25,27 +25,39 @@ use membership::disk_names::DiskNames;
 use membership::losses::Losses;
 use membership::{Roster, gossip, votes};
 
-use crate::start::state::State;
-use crate::status::report;
+use crate::config::ClusterConfig;
+use crate::peers::leader::ToLeader;
+use crate::peers::network::Network;
+use crate::process::Process;
+use crate::status::report::Reporter;
 
 /// Time for which a request waits for a leader, even if most voters seem to be down.
 const LEADER_WITHIN: Duration = Duration::from_secs(3);
 
-/// Makes the status of this coordinator refer to servers and disks by their names.
-pub fn attach(state: &Arc<State>, coordinator: &Coordinator) {
-    coordinator.describe_with(Box::new(Cluster(Arc::downgrade(state))));
+/// The sources of the facts that the server of the leader adds to the status.
+pub struct Collector {
+    pub process: Arc<Process>,
+    pub settings: Arc<ClusterConfig>,
+    pub network: Arc<Network>,
+    pub leader: ToLeader,
+    pub reporter: Arc<Reporter>,
 }
 
-/// This server's knowledge of the cluster. The reference is weak, because the state owns the
+/// Makes the status of this coordinator refer to servers and disks by their names.
+pub fn attach(collector: &Arc<Collector>, coordinator: &Coordinator) {
+    coordinator.describe_with(Box::new(Cluster(Arc::downgrade(collector))));
+}
+
+/// This server's knowledge of the cluster. The reference is weak, because the collector owns the
 /// coordinator that holds it.
-struct Cluster(Weak<State>);
+struct Cluster(Weak<Collector>);
 
 impl coord::Servers for Cluster {
     fn disk_names(&self) -> DiskNames {
         let roster = self
             .0
             .upgrade()
-            .map(|state| state.roster())
+            .map(|collector| collector.network.roster())
             .unwrap_or_default();
         let mounts = roster.mounts.iter();
         DiskNames::of_mounts(
@@ -55,28 +67,27 @@ impl coord::Servers for Cluster {
 
     fn complete(&self, survey: Survey) -> ClusterStatus {
         match self.0.upgrade() {
-            Some(state) => complete(&state, survey),
+            Some(collector) => complete(&collector, survey),
             None => survey.status,
         }
     }
 }
 
 /// Returns what this server knows by itself.
-pub fn local(state: &State) -> LocalStatus {
-    let has_cluster = state
-        .network
+pub fn local(network: &Network) -> LocalStatus {
+    let has_cluster = network
         .address_book
         .all()
         .iter()
         .any(|server| server.is_up && server.profile.has_cluster);
-    let mut local = health::leaderless::status(&state.roster(), has_cluster);
+    let mut local = health::leaderless::status(&network.roster(), has_cluster);
     local.health = health::describe_local(&local);
     local
 }
 
 /// Returns why this server has no leader, with the next step.
-pub fn why_leaderless(state: &State) -> Option<String> {
-    let local = local(state);
+pub fn why_leaderless(network: &Network) -> Option<String> {
+    let local = local(network);
     let verdict = local.verdict.filter(|_| local.leader.is_none())?;
     let next = verdict
         .next
@@ -85,9 +96,9 @@ pub fn why_leaderless(state: &State) -> Option<String> {
 }
 
 /// Waits until it is clear that no leader will respond without an operator.
-pub async fn until_stuck(state: &State) {
+pub async fn until_stuck(network: &Network) {
     tokio::time::sleep(LEADER_WITHIN).await;
-    while local(state)
+    while local(network)
         .verdict
         .is_none_or(|verdict| verdict.next.is_none())
     {
@@ -98,14 +109,18 @@ pub async fn until_stuck(state: &State) {
 /// Builds the input for predicting which server failures the store would survive, from the leader's
 /// `survey` of the disks and a round of gossip. Also replaces the addresses in the survey's status
 /// by disk names.
-pub fn losses(state: &State, survey: &mut Survey, roster: &Roster) -> Losses {
+pub fn losses(
+    process: &Process,
+    leader: &ToLeader,
+    survey: &mut Survey,
+    roster: &Roster,
+) -> Losses {
     complete_disks(&mut survey.status, roster);
-    let objects = state.process.objects.get();
+    let objects = process.objects.get();
     let mut store = std::mem::take(&mut survey.store);
     store.write_quorum = objects.map_or(1, |objects| objects.largest_quorum());
     store.write_domains = objects.map_or(1, |objects| objects.most_write_domains());
-    let members = state
-        .leader
+    let members = leader
         .local_coordinator()
         .map(Coordinator::members)
         .unwrap_or_default();
@@ -117,15 +132,15 @@ pub fn losses(state: &State, survey: &mut Survey, roster: &Roster) -> Losses {
     losses
 }
 
-fn complete(state: &State, mut survey: Survey) -> ClusterStatus {
-    let mut roster = state.roster();
+fn complete(collector: &Collector, mut survey: Survey) -> ClusterStatus {
+    let mut roster = collector.network.roster();
     for (name, peer) in &mut roster.up {
         // This server is the leader, whatever the reports say. They can be older than the election.
-        peer.report.leads = *name == state.name;
+        peer.report.leads = *name == collector.network.name;
     }
-    let losses = losses(state, &mut survey, &roster);
+    let losses = losses(&collector.process, &collector.leader, &mut survey, &roster);
     let mut status = survey.status;
-    let objects = state.process.objects.get();
+    let objects = collector.process.objects.get();
     let objects =
         objects.filter(|objects| objects.view().cluster_id != 0 && !survey.free_space.is_empty());
     let policy = objects.and_then(|objects| objects.default_policy().ok());
@@ -147,21 +162,21 @@ fn complete(state: &State, mut survey: Survey) -> ClusterStatus {
         poorly_spread: survey.poorly_spread,
         scheme: policy.and_then(|policy| policy.scheme),
         fewest_disks: survey.fewest_disks,
-        copies: policies(state)
+        copies: policies(&collector.process)
             .iter()
             .map(|policy| usize::from(policy.copies))
             .max()
             .unwrap_or(1),
-        schemes: &schemes(state),
-        stored: crate::disks::redundancy::stored_scheme(state, survey.fewest_disks),
+        schemes: &schemes(&collector.process),
+        stored: crate::disks::redundancy::stored_scheme(&collector.leader, survey.fewest_disks),
     };
 
-    let notices = report::all_notices(state);
+    let notices = report::all_notices(&collector.reporter);
     status.warnings = [advice.warnings(), notices.warnings, status.warnings].concat();
     health::order_warnings(&mut status);
     status.notes.extend(notices.notes);
 
-    let members = state
+    let members = collector
         .leader
         .local_coordinator()
         .map(Coordinator::members)
@@ -178,7 +193,7 @@ fn complete(state: &State, mut survey: Survey) -> ClusterStatus {
     status.failure_forecast = Some(losses.now());
     status.uploads_survive_a_disk = Some(losses.uploads_survive_a_disk());
 
-    let findings = findings(state, &status, &losses, &members);
+    let findings = findings(&collector.settings, &status, &losses, &members);
     status.findings.extend(findings);
     let copies = status.verdict.as_ref().and_then(|verdict| verdict.copies);
     health::conclude(&mut status, copies);
@@ -188,7 +203,7 @@ fn complete(state: &State, mut survey: Survey) -> ClusterStatus {
 /// Returns the findings that the coordinator cannot make by itself, because they depend on gossip
 /// or on the settings of the servers.
 fn findings(
-    state: &State,
+    settings: &ClusterConfig,
     status: &ClusterStatus,
     losses: &Losses,
     members: &[CoordInfo],
@@ -196,7 +211,7 @@ fn findings(
     let mut findings = losses.findings();
     let voters = members.iter().filter(|member| member.voter).count();
     let up = losses.servers.difference(&losses.down).count();
-    let wanted = votes::possible(up, state.settings.voters);
+    let wanted = votes::possible(up, settings.voters);
     if voters < wanted {
         findings.push(StatusFinding::TooFewVoters { voters, wanted });
     }
@@ -265,17 +280,16 @@ fn complete_disks(status: &mut ClusterStatus, roster: &Roster) {
     }
 }
 
-fn policies(state: &State) -> Vec<objects::ResolvedPolicy> {
-    state
-        .process
+fn policies(process: &Process) -> Vec<objects::ResolvedPolicy> {
+    process
         .objects
         .get()
         .map(|objects| objects.all_policies())
         .unwrap_or_default()
 }
 
-fn schemes(state: &State) -> Vec<Scheme> {
-    let mut schemes: Vec<_> = policies(state)
+fn schemes(process: &Process) -> Vec<Scheme> {
+    let mut schemes: Vec<_> = policies(process)
         .iter()
         .filter_map(|policy| policy.scheme)
         .collect();

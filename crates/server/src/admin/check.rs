@@ -22,8 +22,10 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::peers::calls::{self, StopQuery};
+use crate::peers::leader::ToLeader;
+use crate::peers::network::Network;
+use crate::process::Process;
 use crate::process::routing::minio_health;
-use crate::start::state::State;
 use crate::status;
 
 /// Maximum number of chunk and stripe records that a check reads for an operator. Reading that many
@@ -43,25 +45,33 @@ const PUBLIC_EVERY: Duration = Duration::from_millis(500);
 const PUBLIC_WITHIN: Duration = Duration::from_secs(10);
 
 /// Asks the leader whether the servers in `stop_query` may stop.
-pub async fn ask(state: &State, stop_query: StopQuery) -> Result<Result<Check, UnknownName>> {
-    let (leader, _) = calls::find_leader(state).await?;
-    calls::send(state, &leader, calls::Request::Check(stop_query)).await
+pub async fn ask(
+    network: &Network,
+    leader: &ToLeader,
+    stop_query: StopQuery,
+) -> Result<Result<Check, UnknownName>> {
+    let (server, _) = calls::find_leader(leader).await?;
+    calls::send(network, &server, calls::Request::Check(stop_query)).await
 }
 
 /// Asks the leader what works without the disks and servers that are down.
-pub async fn ask_now(state: &State) -> Result<Check> {
+pub async fn ask_now(network: &Network, leader: &ToLeader) -> Result<Check> {
     let stop_query = StopQuery {
         without: Vec::new(),
         max_units: MAX_UNITS,
     };
-    known(ask(state, stop_query).await?)
+    known(ask(network, leader, stop_query).await?)
 }
 
 /// Asks the leader what would work if the disk with this address stopped too.
-pub async fn ask_without_disk(state: &State, address: &str) -> Result<Check> {
-    let (leader, _) = calls::find_leader(state).await?;
-    let checked = calls::send(state, &leader, calls::Request::CheckDisk(address.into())).await;
-    known(checked.with_context(|| format!("the leader {leader} has not checked the disk"))?)
+pub async fn ask_without_disk(
+    network: &Network,
+    leader: &ToLeader,
+    address: &str,
+) -> Result<Check> {
+    let (server, _) = calls::find_leader(leader).await?;
+    let checked = calls::send(network, &server, calls::Request::CheckDisk(address.into())).await;
+    known(checked.with_context(|| format!("the leader {server} has not checked the disk"))?)
 }
 
 /// Returns how long a loop pauses after a check with a bad result. The check can read millions of
@@ -77,29 +87,32 @@ fn known(checked: Result<Check, UnknownName>) -> Result<Check> {
 /// Executes the check, in which the disk with the address `without_disk` stops too. Runs on the
 /// leader.
 pub async fn respond(
-    state: &State,
-    leader: &Coordinator,
+    process: &Process,
+    network: &Network,
+    leader: &ToLeader,
+    coordinator: &Coordinator,
     stop_query: StopQuery,
     without_disk: Option<&str>,
 ) -> Result<Result<Check, UnknownName>> {
-    let roster = state.roster_of(&state.network.gossiper.round().await);
+    let roster = network.roster_of(&network.gossiper.round().await);
     let stopping = roster.addresses.len().saturating_sub(roster.up.len());
     let depth = Depth {
         domains: stop_query.without.len().max(1) + stopping,
         max_units: stop_query.max_units,
     };
-    let mut survey = leader.survey(depth).await?;
+    let mut survey = coordinator.survey(depth).await?;
     for disk in &mut survey.store.disks {
         // A survey knows the server of a disk only by the disk's address.
         disk.responds &= Some(disk.server.as_str()) != without_disk;
     }
-    Ok(status::losses(state, &mut survey, &roster).check(&stop_query.without))
+    Ok(status::losses(process, leader, &mut survey, &roster).check(&stop_query.without))
 }
 
 /// Lets the health checks handle `maintenance=true`: 200 if this server may stop, and else 412.
-pub fn with_maintenance(state: Arc<State>, checks: Router) -> Router {
+pub fn with_maintenance(network: Arc<Network>, leader: ToLeader, checks: Router) -> Router {
     Maintenance {
-        state,
+        network,
+        leader,
         checks,
         turn: Semaphore::new(1),
         last: Mutex::default(),
@@ -108,7 +121,8 @@ pub fn with_maintenance(state: Arc<State>, checks: Router) -> Router {
 }
 
 struct Maintenance {
-    state: Arc<State>,
+    network: Arc<Network>,
+    leader: ToLeader,
     checks: Router,
     turn: Semaphore,
     /// The start time and the result of the last check. The result is `None` if the caller
@@ -132,16 +146,18 @@ impl Maintenance {
         let begun = Instant::now();
         *self.last.lock() = Some((begun, None));
         let stop_query = StopQuery {
-            without: vec![self.state.name.clone()],
+            without: vec![self.network.name.clone()],
             max_units: MAX_PUBLIC_UNITS,
         };
-        let may_stop = match tokio::time::timeout(PUBLIC_WITHIN, ask(&self.state, stop_query)).await
-        {
-            Ok(Ok(Ok(check))) => check.may_stop,
-            // This server has neither a disk nor a vote in the cluster, so its stop is harmless.
-            Ok(Ok(Err(UnknownName(_)))) => true,
-            _ => false,
-        };
+        let may_stop =
+            match tokio::time::timeout(PUBLIC_WITHIN, ask(&self.network, &self.leader, stop_query))
+                .await
+            {
+                Ok(Ok(Ok(check))) => check.may_stop,
+                // This server has neither a disk nor a vote in the cluster, so its stop is harmless.
+                Ok(Ok(Err(UnknownName(_)))) => true,
+                _ => false,
+            };
         *self.last.lock() = Some((begun, Some(may_stop)));
         may_stop
     }

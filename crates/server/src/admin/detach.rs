@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use admin_api::AdminError;
 use admin_api::endpoints::STATUS;
-use admin_api::endpoints::requests::{Nothing, WhichDisk};
+use admin_api::endpoints::requests::WhichDisk;
 use admin_api::endpoints::responses::{DiskChange, DiskCondition, DiskHold, DiskSwap, Mount};
 use admin_api::status::servers::Check;
 use admin_api::status::{NodeInfo, WrongDirectory};
@@ -22,11 +22,13 @@ use objects::Objects;
 use tokio::time::{Instant, timeout};
 
 use crate::admin::check;
-use crate::disks::mounts;
 use crate::disks::slot_states::{SlotRequest, SlotState};
+use crate::disks::{LocalDisks, mounts};
+use crate::identity::ServerIdentity;
 use crate::peers::calls::{self, Request, SHORT_TIMEOUT};
-use crate::start::state::State;
-use crate::status::report;
+use crate::peers::leader::ToLeader;
+use crate::peers::network::Network;
+use crate::status::report::{self, Reporter};
 
 /// A server lets go of a disk that has been failing for this long. A shorter fault, such as the
 /// reset of a link, then does not cost a new opening, which reads the index of the whole disk.
@@ -44,39 +46,47 @@ const DOWN_WITHIN: Duration = Duration::from_secs(20);
 /// The change, or the reason why the disk's server has refused it.
 pub type Outcome = Result<DiskChange, String>;
 
+/// Detaches, attaches and releases the disks of this server.
+pub struct DiskCommands {
+    pub identity: Arc<ServerIdentity>,
+    pub network: Arc<Network>,
+    pub leader: ToLeader,
+    pub local_disks: Arc<LocalDisks>,
+    pub reporter: Arc<Reporter>,
+}
+
 /// Handles `kvfs disk detach` on any server.
-pub async fn detach(
-    state: Arc<State>,
-    _: Nothing,
-    disk: WhichDisk,
-) -> Result<DiskChange, AdminError> {
-    forward(&state, disk, Request::Detach).await
+pub async fn detach(network: &Network, disk: WhichDisk) -> Result<DiskChange, AdminError> {
+    forward(network, disk, Request::Detach).await
 }
 
 /// Handles `kvfs disk attach` on any server. It needs no leader, because a recovery of the metadata
 /// may depend on the disk.
-pub async fn attach(
-    state: Arc<State>,
-    _: Nothing,
-    disk: WhichDisk,
-) -> Result<DiskChange, AdminError> {
-    forward(&state, disk, Request::Attach).await
+pub async fn attach(network: &Network, disk: WhichDisk) -> Result<DiskChange, AdminError> {
+    forward(network, disk, Request::Attach).await
 }
 
 /// Detaches a disk of this server.
-pub async fn detach_own(state: &State, disk: WhichDisk) -> Result<Outcome> {
-    let own = OwnDisk::find(state, &disk.addr).await?;
+pub async fn detach_own(commands: &DiskCommands, disk: WhichDisk) -> Result<Outcome> {
+    let own = OwnDisk::find(commands, &disk.addr).await?;
     let name = &own.name;
     let mount = own.mount()?;
     if mount.swap == DiskSwap::DataDirectory {
-        let step = replacement::new_disk(&state.name, &mount);
+        let step = replacement::new_disk(&commands.identity.name, &mount);
         return Ok(Err(format!(
             "{name} cannot be unmounted while its server runs. To replace it, {step}"
         )));
     }
     // A disk that is away is detached too, so that it stays unused when it returns.
-    let header = mounts::disk_header(state, own.slot).or(state.slots.facts(own.slot).last_header);
-    let record = state.disk(own.slot).context("it has no such disk")?;
+    let header = mounts::disk_header(&commands.local_disks, own.slot).or(commands
+        .local_disks
+        .slots
+        .facts(own.slot)
+        .last_header);
+    let record = commands
+        .identity
+        .disk(own.slot)
+        .context("it has no such disk")?;
     let incarnation = header.map(|header| header.incarnation.to_string());
     let incarnation = incarnation.or(record.incarnation);
     let Some(incarnation) = incarnation.filter(|_| mount.condition != DiskCondition::Empty) else {
@@ -90,7 +100,7 @@ pub async fn detach_own(state: &State, disk: WhichDisk) -> Result<Outcome> {
         return own.outcome(false, false);
     }
 
-    let asked = check::ask_without_disk(state, &disk.addr);
+    let asked = check::ask_without_disk(&commands.network, &commands.leader, &disk.addr);
     let forecast = if disk.force {
         // The result only serves the warning about uploads, so do without it if there is no leader.
         timeout(SHORT_TIMEOUT, asked)
@@ -107,7 +117,7 @@ pub async fn detach_own(state: &State, disk: WhichDisk) -> Result<Outcome> {
         )
     };
     if let Some(check) = forecast.as_ref().filter(|_| !disk.force) {
-        if may_be_needed(state, &disk.addr, check).await {
+        if may_be_needed(&commands.leader, &disk.addr, check).await {
             return Ok(Err(refusal(
                 "it may have the last copies of some objects, or some are already unreadable",
             )));
@@ -120,7 +130,9 @@ pub async fn detach_own(state: &State, disk: WhichDisk) -> Result<Outcome> {
         }
     }
 
-    state.change_disk(own.slot, |disk| disk.detached = Some(incarnation.clone()))?;
+    commands
+        .identity
+        .change_disk(own.slot, |disk| disk.detached = Some(incarnation.clone()))?;
     own.shared
         .facts
         .lock()
@@ -130,9 +142,9 @@ pub async fn detach_own(state: &State, disk: WhichDisk) -> Result<Outcome> {
     // A check reserves nothing, so another disk may have been detached at the same time. Of two
     // such commands, at least one sees the other now.
     if !disk.force {
-        let checked = check::ask_now(state).await;
+        let checked = check::ask_now(&commands.network, &commands.leader).await;
         let is_confirmed = match &checked {
-            Ok(check) => !may_be_needed(state, &disk.addr, check).await,
+            Ok(check) => !may_be_needed(&commands.leader, &disk.addr, check).await,
             Err(_) => false,
         };
         if !is_confirmed {
@@ -144,11 +156,11 @@ pub async fn detach_own(state: &State, disk: WhichDisk) -> Result<Outcome> {
     let is_released = own.shared.facts.lock().is_released;
     if !is_released {
         tokio::time::sleep(LOOK_EVERY).await;
-        state.slots.look_again().await;
+        commands.local_disks.slots.look_again().await;
     }
     // Otherwise a script could find the store safe, and go on to the next disk. After the timeout,
     // the disk is detached all the same.
-    timeout(DOWN_WITHIN, until_down(state, &disk.addr))
+    timeout(DOWN_WITHIN, until_down(&commands.leader, &disk.addr))
         .await
         .ok();
     let stops_uploads = forecast.is_some_and(|check| !check.failure_forecast.can_write);
@@ -156,11 +168,11 @@ pub async fn detach_own(state: &State, disk: WhichDisk) -> Result<Outcome> {
 }
 
 /// Attaches a disk of this server.
-pub async fn attach_own(state: &State, disk: WhichDisk) -> Result<Outcome> {
-    let own = OwnDisk::find(state, &disk.addr).await?;
+pub async fn attach_own(commands: &DiskCommands, disk: WhichDisk) -> Result<Outcome> {
+    let own = OwnDisk::find(commands, &disk.addr).await?;
     let before = own.mount()?;
     if before.condition == DiskCondition::Good {
-        let node = registered(state, &disk.addr).await;
+        let node = registered(&commands.leader, &disk.addr).await;
         if node.is_some_and(|node| node.directory == Some(WrongDirectory::Other)) {
             return Ok(Err(format!(
                 "{} was rolled back or given up, so only `kvfs disk replace` returns it",
@@ -180,7 +192,11 @@ pub async fn attach_own(state: &State, disk: WhichDisk) -> Result<Outcome> {
     }
     // A disk with a failed sync must not be written, but it may have the last copies by now.
     let is_for_reads = !is_requested && {
-        let checked = timeout(SHORT_TIMEOUT, check::ask_now(state)).await;
+        let checked = timeout(
+            SHORT_TIMEOUT,
+            check::ask_now(&commands.network, &commands.leader),
+        )
+        .await;
         !matches!(checked, Ok(Ok(check)) if check.failure_forecast.has_all_data)
     };
     if is_for_reads {
@@ -189,7 +205,7 @@ pub async fn attach_own(state: &State, disk: WhichDisk) -> Result<Outcome> {
 
     let name = &own.name;
     let after = own.mount()?;
-    let is_open = state.disks.disk_header(&disk.addr).is_some();
+    let is_open = commands.local_disks.nodes.disk_header(&disk.addr).is_some();
     let serves_reads = is_open && after.condition == DiskCondition::ReadOnly;
     if is_for_reads && serves_reads && before.is_released {
         own.outcome(true, false)
@@ -210,15 +226,15 @@ pub async fn attach_own(state: &State, disk: WhichDisk) -> Result<Outcome> {
 }
 
 /// Lets go of the failed disks on which no object depends, until the future is dropped.
-pub async fn release_failed(state: Arc<State>, objects: Objects) {
+pub async fn release_failed(commands: Arc<DiskCommands>, objects: Objects) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let failed = failed_slots(&state, &objects);
+        let failed = failed_slots(&commands.identity, &commands.local_disks, &objects);
         if failed.is_empty() {
             continue;
         }
         let begun = Instant::now();
-        let checked = check::ask_now(&state).await;
+        let checked = check::ask_now(&commands.network, &commands.leader).await;
         if !checked.is_ok_and(|check| refill::has_all_data(&check)) {
             tokio::time::sleep(check::pause_after(begun).max(RELEASE_AFTER)).await;
             continue;
@@ -232,38 +248,42 @@ pub async fn release_failed(state: Arc<State>, objects: Objects) {
 }
 
 /// Returns the slots whose disks have been failing for a while, and could be closed.
-fn failed_slots<'a>(state: &'a State, objects: &Objects) -> Vec<&'a SlotState> {
+fn failed_slots<'a>(
+    identity: &'a ServerIdentity,
+    local_disks: &'a LocalDisks,
+    objects: &Objects,
+) -> Vec<&'a SlotState> {
     let has_failed = |shared: &SlotState| {
         let since = shared.facts.lock().failing_since;
         since.is_some_and(|since| since.elapsed() >= RELEASE_AFTER)
     };
     let view = objects.view();
-    if view.outdated.is_some() || !state.slots.all.values().any(has_failed) {
+    if view.outdated.is_some() || !local_disks.slots.all.values().any(has_failed) {
         return Vec::new();
     }
-    let candidates = mounts::current(state).into_iter().filter(|mount| {
+    let candidates = mounts::current(local_disks).into_iter().filter(|mount| {
         // The leader's forecast only leaves out the disks that it knows to be down.
-        let address = DiskId::new(&state.name, mount.slot).address();
+        let address = DiskId::new(&identity.name, mount.slot).address();
         let node = view.nodes.iter().find(|node| node.addr == address);
         node.is_none_or(|node| node.health == Health::Down) && mount.swap != DiskSwap::DataDirectory
     });
-    let slots = candidates.filter_map(|mount| state.slots.all.get(&mount.slot));
+    let slots = candidates.filter_map(|mount| local_disks.slots.all.get(&mount.slot));
     slots.filter(|shared| has_failed(shared)).collect()
 }
 
 /// Returns whether objects may depend on the disk with this address. `check` leaves that disk out,
 /// but covers the whole store, so it also fails for objects that were lost before.
-async fn may_be_needed(state: &State, address: &str, check: &Check) -> bool {
+async fn may_be_needed(leader: &ToLeader, address: &str, check: &Check) -> bool {
     if check.failure_forecast.has_all_data {
         return false;
     }
-    let node = registered(state, address).await;
+    let node = registered(leader, address).await;
     node.is_none_or(|node| node.copies > 0)
 }
 
 /// Waits until the leader counts the disk with this address as down, or does not report on it.
-async fn until_down(state: &State, address: &str) {
-    while registered(state, address)
+async fn until_down(leader: &ToLeader, address: &str) {
+    while registered(leader, address)
         .await
         .is_some_and(|node| node.health != Health::Down)
     {
@@ -272,8 +292,8 @@ async fn until_down(state: &State, address: &str) {
 }
 
 /// Returns the data node with this address, if the leader responds soon and lists it.
-async fn registered(state: &State, address: &str) -> Option<NodeInfo> {
-    let admin = state.leader.admin();
+async fn registered(leader: &ToLeader, address: &str) -> Option<NodeInfo> {
+    let admin = leader.admin();
     let status = timeout(SHORT_TIMEOUT, admin.fetch(&STATUS)).await;
     let mut nodes = status.ok()?.ok()?.nodes.into_iter();
     nodes.find(|node| node.addr == address)
@@ -282,11 +302,11 @@ async fn registered(state: &State, address: &str) -> Option<NodeInfo> {
 /// Sends a request to the server of a disk. A caller that cannot list the disks, because there is
 /// no leader, gives `SERVER:PATH` as the address.
 async fn forward(
-    state: &State,
+    network: &Network,
     disk: WhichDisk,
     request: fn(WhichDisk) -> Request,
 ) -> Result<DiskChange, AdminError> {
-    let roster = state.roster();
+    let roster = network.roster();
     let address = disk.addr.as_str();
     let unknown =
         || AdminError::NotFound(format!("there is no disk {address}; see `kvfs disk list`"));
@@ -311,14 +331,14 @@ async fn forward(
         addr: DiskId::new(server, mount.slot).address(),
         force: disk.force,
     });
-    let outcome = calls::send::<Outcome>(state, server, request).await;
+    let outcome = calls::send::<Outcome>(network, server, request).await;
     let outcome = outcome.map_err(|error| AdminError::Unavailable(format!("{error:#}")))?;
     outcome.map_err(AdminError::Conflict)
 }
 
 /// A disk of this server, during a command.
 struct OwnDisk<'a> {
-    state: &'a State,
+    commands: &'a DiskCommands,
     shared: &'a SlotState,
     slot: u32,
     /// The disk as `SERVER:PATH`.
@@ -327,24 +347,29 @@ struct OwnDisk<'a> {
 
 impl<'a> OwnDisk<'a> {
     /// Finds a disk by its address, after a fresh look at its path.
-    async fn find(state: &'a State, address: &str) -> Result<Self> {
+    async fn find(commands: &'a DiskCommands, address: &str) -> Result<Self> {
         let slot = DiskId::from_address(address)
             .context("the address has no slot")?
             .slot;
-        let shared = state.slots.all.get(&slot).context("it has no such disk")?;
-        state.slots.look_again().await;
+        let shared = commands
+            .local_disks
+            .slots
+            .all
+            .get(&slot)
+            .context("it has no such disk")?;
+        commands.local_disks.slots.look_again().await;
         let mut own = Self {
-            state,
+            commands,
             shared,
             slot,
             name: String::new(),
         };
-        own.name = format!("{}:{}", state.name, own.mount()?.path);
+        own.name = format!("{}:{}", commands.identity.name, own.mount()?.path);
         Ok(own)
     }
 
     fn mount(&self) -> Result<Mount> {
-        let mut mounts = mounts::current(self.state).into_iter();
+        let mut mounts = mounts::current(&self.commands.local_disks).into_iter();
         let own = mounts.find(|mount| mount.slot == self.slot);
         own.context("it has no such disk")
     }
@@ -358,7 +383,8 @@ impl<'a> OwnDisk<'a> {
 
     /// Takes back a detach, even if the disk cannot be opened at the moment.
     async fn undo_detach(&self) -> Result<()> {
-        self.state
+        self.commands
+            .identity
             .change_disk(self.slot, |disk| disk.detached = None)
             .with_context(|| format!("{} stays detached; run `kvfs disk attach`", self.name))?;
         self.shared
@@ -372,7 +398,7 @@ impl<'a> OwnDisk<'a> {
     }
 
     fn outcome(&self, changed: bool, stops_uploads: bool) -> Result<Outcome> {
-        report::refresh(self.state);
+        report::refresh(&self.commands.reporter);
         Ok(Ok(DiskChange {
             disk: self.mount()?,
             changed,

@@ -25,24 +25,32 @@ use domain::config::LAST_RESTORE;
 use futures_util::TryStreamExt;
 use platform::pages::Gathered;
 
-use crate::start::state::State;
+use crate::identity::ServerIdentity;
+use crate::peers::leader::ToLeader;
+use crate::process::Process;
 
-type SharedState = extract::State<Arc<State>>;
+type SharedState = extract::State<Arc<Forwarder>>;
 type HttpResult = Result<Bytes, ErrorResponse>;
 
+/// The state of the handlers.
+pub struct Forwarder {
+    pub process: Arc<Process>,
+    pub identity: Arc<ServerIdentity>,
+    pub leader: ToLeader,
+}
+
 /// Returns the router for [`PULL_ROUTE`] and [`ORDER_ROUTE`].
-pub fn router(state: &Arc<State>) -> Router {
+pub fn router(forwarder: &Arc<Forwarder>) -> Router {
     Router::new()
         .route(PULL_ROUTE.path, post(pull))
         .route(ORDER_ROUTE.path, post(order))
-        .with_state(state.clone())
+        .with_state(forwarder.clone())
 }
 
 /// Fails while the metadata has been restored from a backup, but the chunks have not been copied
 /// back yet.
-pub async fn ensure_data_restored(state: &State) -> Result<()> {
-    let own = state
-        .leader
+pub async fn ensure_data_restored(process: &Process, leader: &ToLeader) -> Result<()> {
+    let own = leader
         .local_coordinator()
         .and_then(|own| own.group().stale_read().ok());
     let has_cluster_row =
@@ -51,21 +59,14 @@ pub async fn ensure_data_restored(state: &State) -> Result<()> {
     // not have to ask the leader.
     let may_lack_data = match own.filter(has_cluster_row) {
         Some(tables) => meta::offsite::row(&tables)?.needs_data_restore,
-        None => state
-            .process
+        None => process
             .objects
             .get()
             // The generation is 0 until the first view of the cluster has arrived.
             .is_some_and(|objects| objects.view().generation != 1),
     };
     if may_lack_data {
-        let mut warnings = state
-            .leader
-            .admin()
-            .fetch(&STATUS)
-            .await?
-            .warnings
-            .into_iter();
+        let mut warnings = leader.admin().fetch(&STATUS).await?.warnings.into_iter();
         if let Some(warning) =
             warnings.find(|warning| warning.code == WarningCode::DataRestoreNeeded)
         {
@@ -78,19 +79,23 @@ pub async fn ensure_data_restored(state: &State) -> Result<()> {
 /// Fails while a restore into running servers lacks its chunks, so that clients get 503 instead of
 /// a store of which only a part can be read. A store whose metadata was restored while it
 /// was stopped does serve clients meanwhile.
-pub async fn ensure_may_serve(state: &State) -> Result<()> {
-    let Err(error) = ensure_data_restored(state).await else {
+pub async fn ensure_may_serve(process: &Process, leader: &ToLeader) -> Result<()> {
+    let Err(error) = ensure_data_restored(process, leader).await else {
         return Ok(());
     };
-    let rows = Query::config().send(&*state.meta()).await?.rows;
+    let rows = Query::config().send(&*leader.meta()).await?.rows;
     if rows.iter().any(|(path, _, _)| path == LAST_RESTORE) {
-        state.waiting.note_restore();
+        process.waiting.note_restore();
         return Err(error);
     }
     Ok(())
 }
 
-async fn pull(state: SharedState, headers: HeaderMap, body: Body) -> HttpResult {
+async fn pull(
+    extract::State(forwarder): SharedState,
+    headers: HeaderMap,
+    body: Body,
+) -> HttpResult {
     let missing_token = || {
         AdminError::Refused(
             "this request needs the token in the key file that `kvfs backup add` prints".into(),
@@ -102,9 +107,9 @@ async fn pull(state: SharedState, headers: HeaderMap, body: Body) -> HttpResult 
         BackupRequest::Read(chunks) => chunks.iter().map(|chunk| u64::from(chunk.length)).sum(),
         _ => 0,
     };
-    let reservation = reserve_memory(&state, chunk_bytes).await?;
+    let reservation = reserve_memory(&forwarder.process, chunk_bytes).await?;
     let bytes = forward_to_leader(
-        &state,
+        &forwarder.leader,
         offsite::encode(&OperatorRequest::Forward(token_hash, request), &[]),
     )
     .await?;
@@ -114,24 +119,24 @@ async fn pull(state: SharedState, headers: HeaderMap, body: Body) -> HttpResult 
     }))
 }
 
-async fn order(state: SharedState, parts: Parts, body: Body) -> HttpResult {
-    if !bearer::has_token(&parts.headers, &state.keys.admin) {
+async fn order(extract::State(forwarder): SharedState, parts: Parts, body: Body) -> HttpResult {
+    if !bearer::has_token(&parts.headers, &forwarder.identity.keys.admin) {
         let why = "only the admin token may do this, so an access key is not enough: run the \
             command on a server, or set KVFS_ADMIN_TOKEN";
         return Err(AdminError::Refused(why.into()).into());
     }
     mark_caller_known(&parts.extensions);
-    let _reservation = reserve_memory(&state, body.size_hint().lower()).await?;
-    forward_to_leader(&state, read_body(body, MAX_ORDER_BYTES).await?).await
+    let _reservation = reserve_memory(&forwarder.process, body.size_hint().lower()).await?;
+    forward_to_leader(&forwarder.leader, read_body(body, MAX_ORDER_BYTES).await?).await
 }
 
 /// Reserves memory for a message with `bytes` of chunks. Reserves twice that amount, because chunks
 /// are copied into a response, and restored chunks also need parity shards.
-async fn reserve_memory(state: &State, bytes: u64) -> Result<Option<KeepAlive>, AdminError> {
+async fn reserve_memory(process: &Process, bytes: u64) -> Result<Option<KeepAlive>, AdminError> {
     // Short messages, such as the renewal of a backup run, must not wait behind the messages that
     // carry chunks.
     let is_long = bytes > MAX_PULL_BYTES as u64;
-    let Some(objects) = state.process.objects.get().filter(|_| is_long) else {
+    let Some(objects) = process.objects.get().filter(|_| is_long) else {
         return Ok(None);
     };
     let bytes = bytes.min(MAX_ORDER_BYTES as u64) as usize;
@@ -170,15 +175,9 @@ async fn read_body(body: Body, limit: usize) -> HttpResult {
     Ok(message.finish())
 }
 
-async fn forward_to_leader(state: &State, message: Bytes) -> HttpResult {
-    Ok(match state.leader.own_leader() {
+async fn forward_to_leader(leader: &ToLeader, message: Bytes) -> HttpResult {
+    Ok(match leader.own_leader() {
         Some(local_leader) => local_leader.serve_offsite(message).await?,
-        None => {
-            state
-                .leader
-                .admin()
-                .forward(&ORDER_ROUTE, "", message)
-                .await?
-        }
+        None => leader.admin().forward(&ORDER_ROUTE, "", message).await?,
     })
 }

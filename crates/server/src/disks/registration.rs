@@ -23,17 +23,33 @@ use membership::secret::fingerprint;
 use platform::sync::watch;
 use tokio::time::Instant;
 
+use crate::config::ClusterConfig;
 use crate::data_dir::{DataDir, node_name};
-use crate::disks::mounts;
+use crate::disks::{LocalDisks, mounts};
 use crate::identity::server_file::ServerFile;
-use crate::identity::{disk_labels, inspection};
-use crate::start::state::State;
+use crate::identity::{ServerIdentity, disk_labels, inspection};
+use crate::peers::leader::ToLeader;
+use crate::peers::network::Network;
+use crate::process::environment::Platform;
 
-impl State {
+/// Registers the disks of this server, and keeps their entries and their labels up to date.
+pub struct Registration {
+    pub settings: Arc<ClusterConfig>,
+    pub machine: Platform,
+    pub identity: Arc<ServerIdentity>,
+    pub network: Arc<Network>,
+    pub leader: ToLeader,
+    pub local_disks: Arc<LocalDisks>,
+}
+
+impl Registration {
     /// Adds the new disks to the cluster. If `kvfs up` has created the data directory, also changes
     /// the addresses of its data nodes, so that they become disks of this server.
     pub async fn register(&self) -> Result<()> {
-        let (admin, server_file) = (self.leader.admin(), self.server_file.lock().clone());
+        let (admin, server_file) = (
+            self.leader.admin(),
+            self.identity.server_file.lock().clone(),
+        );
         let nodes = admin.fetch(&STATUS).await?.nodes;
         let mut domains = self.first_domains(&server_file, &nodes).await;
         for disk in server_file.used() {
@@ -46,7 +62,7 @@ impl State {
             }
             let labels = NodeLabels {
                 domain: domains.remove(&disk.slot),
-                weight: mounts::weight(self, &server_file, disk).await,
+                weight: mounts::weight(&self.machine, &self.identity, &server_file, disk).await,
                 class: None,
             };
             if disk.path.is_none()
@@ -60,13 +76,16 @@ impl State {
             } else if !disk.is_registered {
                 let added = admin.send(&ADD_NODE, &WhichNode::new(&address)).await?;
                 let is_taken = added.node.incarnation.is_some() || added.node.lost;
-                let local = self.local_node(&address);
+                let local = self.local_disks.local_node(&address);
                 if registry::sets_labels(local, is_taken) {
                     label(&admin, &address, &labels).await?;
                 } else {
-                    self.slots.all[&disk.slot].facts.lock().was_taken = true;
+                    self.local_disks.slots.all[&disk.slot]
+                        .facts
+                        .lock()
+                        .was_taken = true;
                 }
-                self.change_server_file(|all| {
+                self.identity.change_server_file(|all| {
                     all.disks
                         .iter_mut()
                         .for_each(|known| known.is_registered |= known.slot == disk.slot)
@@ -103,7 +122,7 @@ impl State {
 
         let mut devices = BTreeMap::<u64, Vec<u32>>::new();
         for disk in server_file.used() {
-            let path = disk.path.as_ref().unwrap_or(&self.data_dir.path);
+            let path = disk.path.as_ref().unwrap_or(&self.identity.data_dir.path);
             let space = inspection::on_disk(&self.machine, path, |at| at.disk.space(&at.path));
             if let Ok(space) = space.await {
                 let slots = devices.entry(device_of(space.device)).or_default();
@@ -115,7 +134,7 @@ impl State {
 
     fn domain_rules<'a>(&'a self, server_file: &'a ServerFile) -> domains::Server<'a> {
         domains::Server {
-            name: &self.name,
+            name: &self.identity.name,
             setting: self.settings.domain.as_deref(),
             disks: &server_file.disks,
         }
@@ -123,7 +142,7 @@ impl State {
 
     /// Keeps the failure domains of this server's disks up to date, as servers join and leave.
     pub async fn label_disks(self: Arc<Self>, views: watch::Receiver<Arc<ClusterView>>) {
-        let server_file = self.server_file.lock().clone();
+        let server_file = self.identity.server_file.lock().clone();
         let server = self.domain_rules(&server_file);
         let mut alone_since = Instant::now();
         loop {
@@ -131,7 +150,7 @@ impl State {
             let (own, others): (Vec<_>, Vec<_>) = view
                 .nodes
                 .iter()
-                .partition(|node| node.server() == Some(&self.name));
+                .partition(|node| node.server() == Some(&self.identity.name));
             if !others.is_empty() || own.is_empty() {
                 alone_since = Instant::now();
             }
@@ -158,7 +177,7 @@ impl State {
     /// server was started with.
     pub async fn follow_registry(self: Arc<Self>, mut views: watch::Receiver<Arc<ClusterView>>) {
         let mut marked = BTreeMap::new();
-        let mut disks = self.server_file.lock().used().count();
+        let mut disks = self.identity.server_file.lock().used().count();
         loop {
             let view = views.get_and_update();
             // The number of disks changes when a new server registers. That server then waits to
@@ -194,18 +213,18 @@ impl State {
             return Ok(());
         }
         let admin = self.leader.admin();
-        let server_file = self.server_file.lock().clone();
+        let server_file = self.identity.server_file.lock().clone();
         for disk in server_file.used() {
-            let address = DiskId::new(&self.name, disk.slot).address();
+            let address = DiskId::new(&self.identity.name, disk.slot).address();
             let node = view.nodes.iter().find(|node| node.addr == address);
             let weigh = async || {
                 let labels = NodeLabels {
-                    weight: mounts::weight(self, &server_file, disk).await,
+                    weight: mounts::weight(&self.machine, &self.identity, &server_file, disk).await,
                     ..NodeLabels::default()
                 };
                 label(&admin, &address, &labels).await
             };
-            let local = self.local_node(&address);
+            let local = self.local_disks.local_node(&address);
             let incarnation = local.disk_header.map(|header| header.incarnation);
             if local.fault.is_some()
                 && let Some(own) = incarnation
@@ -220,7 +239,11 @@ impl State {
                 local,
                 registered: node,
                 generation: view.generation,
-                was_removed_at_start: self.slots.facts(disk.slot).is_labelled_as_removed(),
+                was_removed_at_start: self
+                    .local_disks
+                    .slots
+                    .facts(disk.slot)
+                    .is_labelled_as_removed(),
                 labelled_as_removed: labelled.map(|(_, is_removed)| *is_removed),
             });
             match action {
@@ -253,7 +276,7 @@ impl State {
         for node in view
             .nodes
             .iter()
-            .filter(|node| node.server() == Some(&self.name))
+            .filter(|node| node.server() == Some(&self.identity.name))
         {
             let slot = node.disk_id().map(|disk| disk.slot);
             let is_used = server_file.used().any(|disk| Some(disk.slot) == slot);
@@ -276,17 +299,19 @@ impl State {
     /// upgraded. Without that record, the server would not accept the next disk by itself.
     fn learn_mount_point(&self, disk: &Disk) {
         if disk.mount_point.is_none()
-            && let Some(point) = mounts::own_mount_point(self, disk)
-            && let Err(error) = self.change_disk(disk.slot, |known| known.mount_point = Some(point))
+            && let Some(point) = mounts::own_mount_point(&self.local_disks, disk)
+            && let Err(error) = self
+                .identity
+                .change_disk(disk.slot, |known| known.mount_point = Some(point))
         {
             tracing::debug!("a mount point was not saved, will retry: {error:#}");
         }
     }
 
     fn may_be_replacement(&self, slot: u32) -> bool {
-        let facts = self.slots.facts(slot);
+        let facts = self.local_disks.slots.facts(slot);
         let may_be_taken = facts.was_taken || self.settings.refills_drives;
-        self.at_start.mounts.iter().any(|mount| {
+        self.local_disks.at_start.mounts.iter().any(|mount| {
             mount.slot == slot
                 && registry::may_be_replacement(mount, facts.labels.is_some(), may_be_taken)
         })
@@ -301,7 +326,7 @@ impl State {
         disk: &Disk,
         node: &NodeView,
     ) -> Result<(), AdminError> {
-        let measured = mounts::weight(self, server_file, disk).await;
+        let measured = mounts::weight(&self.machine, &self.identity, server_file, disk).await;
         let resize = registry::resize(disk.weight, measured, node.weight);
         let labels = NodeLabels {
             weight: resize.register,
@@ -310,12 +335,12 @@ impl State {
         label(&self.leader.admin(), &node.addr, &labels).await?;
 
         let incarnation = node.incarnation.map(|accepted| accepted.to_string());
-        let mount_point = mounts::own_mount_point(self, disk);
+        let mount_point = mounts::own_mount_point(&self.local_disks, disk);
         let is_recorded = incarnation == disk.incarnation && mount_point == disk.mount_point;
         if resize.record.is_none() && is_recorded {
             return Ok(());
         }
-        let saved = self.change_disk(disk.slot, |known| {
+        let saved = self.identity.change_disk(disk.slot, |known| {
             known.weight = resize.record.or(known.weight);
             known.incarnation = incarnation;
             known.mount_point = mount_point;
@@ -332,11 +357,11 @@ impl State {
     /// Writes the label files that identify a disk's server and cluster. Data nodes in the data
     /// directory need no such files.
     async fn mark(&self, disk: &Disk, is_removed: bool) {
-        let label = disk.label(&self.name);
-        let secret = fingerprint(&self.keys.cluster);
+        let label = disk.label(&self.identity.name);
+        let secret = fingerprint(&self.identity.keys.cluster);
         let write = move |node: &DataDir| disk_labels::write(node, &label, &secret, is_removed);
         if disk.path.is_some()
-            && let Err(error) = mounts::in_node_directory(self, disk.slot, write).await
+            && let Err(error) = mounts::in_node_directory(&self.local_disks, disk.slot, write).await
         {
             tracing::warn!(slot = disk.slot, %error,
                 "failed to write the label that identifies a disk; check that the disk is \

@@ -25,11 +25,11 @@ use platform::sync::MutexGuard;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::disks::LocalDisks;
 use crate::disks::attachment::{self, Attachment};
 use crate::disks::slot_states::{SlotFacts, SlotRequest};
 use crate::identity::inspection::{self, Inspector, NODE_DIR, RESPONDS_WITHIN};
 use crate::process::environment::Platform;
-use crate::start::state::State;
 
 /// Interval between two rounds.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -50,12 +50,17 @@ type Glance = Result<DirectoryId, ErrorKind>;
 
 /// Watches the disk of `slot` at `path`, until the future is dropped. Drops `first_round` when the
 /// first attempt to open the disk has ended. Returns at once if the slot already has a watcher.
-pub async fn run(state: Arc<State>, slot: u32, path: PathBuf, first_round: oneshot::Sender<()>) {
-    let shared = &state.slots.all[&slot];
+pub async fn run(
+    local_disks: Arc<LocalDisks>,
+    slot: u32,
+    path: PathBuf,
+    first_round: oneshot::Sender<()>,
+) {
+    let shared = &local_disks.slots.all[&slot];
     if std::mem::replace(&mut shared.facts.lock().is_watched, true) {
         return;
     }
-    let mut watcher = Watcher::new(state.clone(), slot, path);
+    let mut watcher = Watcher::new(local_disks.clone(), slot, path);
     let mut first_round = Some(first_round);
     loop {
         watcher.round().await;
@@ -70,7 +75,7 @@ pub async fn run(state: Arc<State>, slot: u32, path: PathBuf, first_round: onesh
 
 /// A disk is known by its *incarnation*, the id in its header.
 struct Watcher {
-    state: Arc<State>,
+    local_disks: Arc<LocalDisks>,
     slot: u32,
     address: String,
     path: PathBuf,
@@ -103,16 +108,19 @@ struct Former {
 }
 
 impl Watcher {
-    fn new(state: Arc<State>, slot: u32, path: PathBuf) -> Self {
+    fn new(local_disks: Arc<LocalDisks>, slot: u32, path: PathBuf) -> Self {
         // A disk that hung at the start has no inspection, so its links are unknown.
-        let inspected = state.slots.found.lock()[&path].drive.clone();
-        let recorded = state.disk(slot).and_then(|disk| disk.mount_point);
+        let inspected = local_disks.slots.found.lock()[&path].drive.clone();
+        let recorded = local_disks
+            .identity
+            .disk(slot)
+            .and_then(|disk| disk.mount_point);
         let resolved = inspected.map(|drive| drive.path).or(recorded);
         Self {
-            address: DiskId::new(&state.name, slot).address(),
-            by_path: (state.machine.disk_at)(&path),
+            address: DiskId::new(&local_disks.identity.name, slot).address(),
+            by_path: (local_disks.machine.disk_at)(&path),
             resolved: resolved.unwrap_or_else(|| path.clone()),
-            state,
+            local_disks,
             slot,
             path,
             mount: None,
@@ -135,7 +143,7 @@ impl Watcher {
                 self.follow_mount().await;
             }
             let unmounted =
-                until_other_mount(self.state.clone(), self.resolved.clone(), self.mount);
+                until_other_mount(self.local_disks.clone(), self.resolved.clone(), self.mount);
             let is_done = tokio::select! {
                 biased;
                 is_done = self.look() => Some(is_done),
@@ -154,7 +162,7 @@ impl Watcher {
 
     /// Notices if the path has another mount than before.
     async fn follow_mount(&mut self) {
-        let Some(now) = mount_id(&self.state.machine, &self.resolved).await else {
+        let Some(now) = mount_id(&self.local_disks.machine, &self.resolved).await else {
             return;
         };
         if self.mount.replace(now).is_some_and(|before| before != now) {
@@ -176,7 +184,7 @@ impl Watcher {
         let in_use = self.open.as_ref().filter(|open| open.is_in_use());
         let anchored = in_use.map(|open| open.drive.clone());
         let was_in_use = anchored.is_some();
-        let file_systems = self.state.machine.file_systems.clone();
+        let file_systems = self.local_disks.machine.file_systems.clone();
         let directory = self.path.join(NODE_DIR);
         let begun = Instant::now();
         let glance = self.on_disk(move || {
@@ -224,9 +232,9 @@ impl Watcher {
         let drive = open.drive.clone();
         self.glance = Some(glance);
 
-        let node = self.state.local_node(&self.address);
+        let node = self.local_disks.local_node(&self.address);
         let fault = node.fault.filter(|fault| *fault != DiskCondition::Hanging);
-        let error = fault.map(|_| self.state.disks.failure(&self.address));
+        let error = fault.map(|_| self.local_disks.nodes.failure(&self.address));
         let request = {
             let mut facts = self.facts();
             facts.error = error;
@@ -250,12 +258,12 @@ impl Watcher {
         let (condition, reason) = match (request, fault) {
             (Some(SlotRequest::Detach), _) => (DiskCondition::Detached, "it is detached".into()),
             (Some(SlotRequest::Read), _) => return,
-            (Some(_), Some(fault)) => (fault, self.state.disks.failure(&self.address)),
+            (Some(_), Some(fault)) => (fault, self.local_disks.nodes.failure(&self.address)),
             _ => return,
         };
 
         // Only a later change of the mount shows that the disk has been unmounted.
-        self.mount = mount_id(&self.state.machine, &self.resolved).await;
+        self.mount = mount_id(&self.local_disks.machine, &self.resolved).await;
         tracing::warn!(path = %self.path.display(), reason,
             "the server has let go of a disk, so that it can be unmounted; `kvfs status` shows the \
              next step");
@@ -271,7 +279,7 @@ impl Watcher {
             // The leader has begun to format the empty directory meanwhile.
             return;
         }
-        self.state
+        self.local_disks
             .slots
             .found
             .lock()
@@ -295,7 +303,7 @@ impl Watcher {
             self.facts().error = Some(error.root_cause().to_string());
             let reason = format!("{error:#}");
             let condition = self.condition_of(&found);
-            if self.state.disks.failure(&self.address) != reason {
+            if self.local_disks.nodes.failure(&self.address) != reason {
                 tracing::error!(path = %self.path.display(), reason,
                     "a disk cannot be opened, will retry");
             }
@@ -306,11 +314,15 @@ impl Watcher {
 
     /// Decides about an inspection, and acts. Fails if the disk should be tried again later.
     async fn execute(&mut self, occasion: Occasion, found: &Inspection) -> Result<()> {
-        let disk = self.state.disk(self.slot).context("it has no slot")?;
-        let cluster = self.state.network.address_book.own().cluster;
+        let disk = self
+            .local_disks
+            .identity
+            .disk(self.slot)
+            .context("it has no slot")?;
+        let cluster = self.local_disks.network.address_book.own().cluster;
         let hold = self.facts().hold.clone();
         let verdict = service::decide(Facts {
-            server: &self.state.name,
+            server: &self.local_disks.identity.name,
             cluster: cluster.as_deref(),
             disk: &disk,
             found,
@@ -380,16 +392,16 @@ impl Watcher {
             return Ok(());
         }
         self.let_go(DiskCondition::Empty, "its disk is being opened");
-        self.state.disks.forget_problem(&self.address);
+        self.local_disks.nodes.forget_problem(&self.address);
         let open = Attachment::of_empty(
             self.inspector(),
             self.by_path.clone(),
             &self.path,
             drive,
-            (self.state.name.clone(), self.slot),
+            (self.local_disks.identity.name.clone(), self.slot),
         );
         let files = self.open.insert(open).files.clone();
-        self.state.disks.open_on(&self.address, files).await
+        self.local_disks.nodes.open_on(&self.address, files).await
     }
 
     /// Checks the slot's own disk, and opens its data node.
@@ -401,15 +413,16 @@ impl Watcher {
             self.let_go(DiskCondition::Empty, "its disk is being opened");
         }
         if is_attached {
-            self.state
+            self.local_disks
+                .identity
                 .change_disk(self.slot, |disk| disk.detached = None)?;
             self.facts().hold = None;
         }
         if is_attached || !has_failed {
-            self.state.disks.forget_problem(&self.address);
+            self.local_disks.nodes.forget_problem(&self.address);
         }
 
-        let file_systems = self.state.machine.file_systems.clone();
+        let file_systems = self.local_disks.machine.file_systems.clone();
         let by_path = self.by_path.clone();
         let own = incarnation.to_string();
         let anchor = move || Attachment::of_formatted(&*file_systems, by_path, drive, own);
@@ -426,7 +439,7 @@ impl Watcher {
             let test = move || attachment::test_writes(&*checked, &path);
             self.on_disk(test).await.context("testing its writes")?;
         }
-        self.state.disks.open_on(&self.address, files).await?;
+        self.local_disks.nodes.open_on(&self.address, files).await?;
 
         self.failed = None;
         if is_attached {
@@ -452,12 +465,14 @@ impl Watcher {
 
     /// Ends the current data node, if there is one, and reports the disk in this condition.
     fn let_go(&mut self, condition: DiskCondition, reason: &str) {
-        let node = self.state.local_node(&self.address);
+        let node = self.local_disks.local_node(&self.address);
         // Revoke the files first. Dropping the node would close them on this thread, and may hang.
         if let Some(open) = &self.open {
             open.files.revoke();
         }
-        self.state.disks.close(&self.address, condition, reason);
+        self.local_disks
+            .nodes
+            .close(&self.address, condition, reason);
         self.facts().failing_since = None;
         let Some(open) = self.open.take() else { return };
 
@@ -527,7 +542,7 @@ impl Watcher {
         while self.former.as_ref().is_some_and(is_on_drive) {
             tokio::time::sleep(CLOSED_EVERY).await;
             if begun.elapsed() >= RESPONDS_WITHIN {
-                self.state.disks.report_hanging(&self.address);
+                self.local_disks.nodes.report_hanging(&self.address);
             }
             self.collect_former();
         }
@@ -552,7 +567,7 @@ impl Watcher {
         if let Ok(result) = tokio::time::timeout(RESPONDS_WITHIN, &mut done).await {
             return result;
         }
-        self.state.disks.report_hanging(&self.address);
+        self.local_disks.nodes.report_hanging(&self.address);
         done.await
     }
 
@@ -568,11 +583,14 @@ impl Watcher {
     }
 
     fn inspector(&self) -> Inspector {
-        Inspector::new(&self.state.machine, &self.state.data_dir)
+        Inspector::new(
+            &self.local_disks.machine,
+            &self.local_disks.identity.data_dir,
+        )
     }
 
     fn facts(&self) -> MutexGuard<'_, SlotFacts> {
-        self.state.slots.all[&self.slot].facts.lock()
+        self.local_disks.slots.all[&self.slot].facts.lock()
     }
 }
 
@@ -590,10 +608,10 @@ async fn mount_id(machine: &Platform, resolved: &Path) -> Option<u64> {
 }
 
 /// Waits until a path has another mount than `known`. Never returns if that is `None`.
-async fn until_other_mount(state: Arc<State>, resolved: PathBuf, known: Option<u64>) {
+async fn until_other_mount(local_disks: Arc<LocalDisks>, resolved: PathBuf, known: Option<u64>) {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
-        let now = mount_id(&state.machine, &resolved).await;
+        let now = mount_id(&local_disks.machine, &resolved).await;
         if now.zip(known).is_some_and(|(now, known)| now != known) {
             return;
         }

@@ -20,7 +20,11 @@ use membership::generations::Promise;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::start::state::State;
+use crate::config::ClusterConfig;
+use crate::peers::leader::ToLeader;
+use crate::peers::network::Network;
+use crate::process::Process;
+use crate::process::data_nodes::Disks;
 
 /// The path of all calls.
 pub const PATH: &str = "/v1/servers/call";
@@ -103,10 +107,9 @@ pub enum Request {
 }
 
 #[async_trait::async_trait]
-impl OtherServers for State {
+impl OtherServers for Network {
     fn names(&self) -> (String, Vec<String>) {
         let others = self
-            .network
             .gossiper
             .report
             .lock()
@@ -120,8 +123,8 @@ impl OtherServers for State {
     fn host_of(&self, name: &str) -> Option<String> {
         // For this server, prefer the address at which its peers see it. Its own host name may be
         // unknown to other machines, and missing from its certificate.
-        let own = (name == self.name)
-            .then(|| membership::gossip::seen_at(&self.network.responses.get(), name));
+        let own =
+            (name == self.name).then(|| membership::gossip::seen_at(&self.responses.get(), name));
         let address = own
             .flatten()
             .or_else(|| self.roster().addresses.remove(name))?;
@@ -138,9 +141,12 @@ impl OtherServers for State {
 }
 
 /// Sends a request to a server, which can be this one.
-pub async fn send<T: DeserializeOwned>(state: &State, server: &str, request: Request) -> Result<T> {
-    let known = state
-        .network
+pub async fn send<T: DeserializeOwned>(
+    network: &Network,
+    server: &str,
+    request: Request,
+) -> Result<T> {
+    let known = network
         .address_book
         .all()
         .into_iter()
@@ -149,12 +155,12 @@ pub async fn send<T: DeserializeOwned>(state: &State, server: &str, request: Req
         .with_context(|| format!("there is no server {server:?}"))?
         .profile
         .run;
-    send_to(state, &server_address(server), run, request).await
+    send_to(network, &server_address(server), run, request).await
 }
 
 /// Sends a request to the process `run` at an address.
 pub async fn send_to<T: DeserializeOwned>(
-    state: &State,
+    network: &Network,
     address: &str,
     run: u64,
     request: Request,
@@ -164,7 +170,7 @@ pub async fn send_to<T: DeserializeOwned>(
         .header("content-type", "application/json")
         .body(serde_json::to_vec(&Call { run, request })?)
         .timeout(TIMEOUT);
-    let reply = state.network.gossiper.http.send(address, &ask).await?;
+    let reply = network.gossiper.http.send(address, &ask).await?;
     ensure!(reply.status.is_success(), "{server}: {}", reply.text());
     serde_json::from_slice::<Result<T, String>>(&reply.body)?.map_err(|error| anyhow!(error))
 }
@@ -175,41 +181,46 @@ pub async fn send_to<T: DeserializeOwned>(
 /// Every stopping server asks. It would not be enough for the leader to back up at its own stop,
 /// because it may stop last, when no majority is left. Returns `false` if too few servers or disks
 /// remain for a backup.
-pub async fn flush_backups(state: &State) -> Result<bool> {
+pub async fn flush_backups(
+    process: &Process,
+    settings: &ClusterConfig,
+    network: &Network,
+    leader: &ToLeader,
+) -> Result<bool> {
     let flush = async {
         // An attempt fails while the leader changes, so retry.
-        while flush_once(state).await.is_err() {
+        while flush_once(network, leader).await.is_err() {
             tokio::time::sleep(RETRY).await;
         }
     };
     tokio::select! {
         () = flush => Ok(true),
-        () = until_writes_end(state) => Ok(false),
+        () = until_writes_end(process, settings, network, leader) => Ok(false),
         () = tokio::time::sleep(FLUSH_WITHIN) => bail!("that took more than {FLUSH_WITHIN:?}"),
     }
 }
 
 /// Asks the leader once to write the last changes to the disks.
-pub async fn flush_once(state: &State) -> Result<()> {
-    let (leader, _) = &find_leader(state).await?;
-    send(state, leader, Request::Flush).await
+pub async fn flush_once(network: &Network, leader: &ToLeader) -> Result<()> {
+    let (server, _) = &find_leader(leader).await?;
+    send(network, server, Request::Flush).await
 }
 
 /// Tells the leader that the disks of this server are down, so that no write waits for them. Asks
 /// all servers, because the leadership may be moving.
-pub async fn announce_stop(state: &State) {
-    if !state.process.ready.initialized() {
+pub async fn announce_stop(process: &Process, network: &Network, data_nodes: &Disks) {
+    if !process.ready.initialized() {
         return;
     }
-    let disks = Vec::from_iter(state.disks.nodes().iter().filter_map(dn::Node::identity));
-    let mut others = state.roster().up;
-    others.remove(&state.name);
+    let disks = Vec::from_iter(data_nodes.nodes().iter().filter_map(dn::Node::identity));
+    let mut others = network.roster().up;
+    others.remove(&network.name);
 
     let announce = async {
         loop {
             let calls = others
                 .keys()
-                .map(|name| send::<bool>(state, name, Request::Stopping(disks.clone())));
+                .map(|name| send::<bool>(network, name, Request::Stopping(disks.clone())));
             let leads = Vec::from_iter(join_all(calls).await.into_iter().flatten());
             if leads.is_empty() || leads.contains(&true) {
                 return;
@@ -222,14 +233,14 @@ pub async fn announce_stop(state: &State) {
 }
 
 /// Returns the name of the leader, and its list of the members.
-pub async fn find_leader(state: &State) -> Result<(String, Vec<CoordInfo>)> {
-    let members = state.leader.admin().coordinators().await?;
-    let leader = members
+pub async fn find_leader(leader: &ToLeader) -> Result<(String, Vec<CoordInfo>)> {
+    let members = leader.admin().coordinators().await?;
+    let server = members
         .iter()
         .find(|member| member.leader)
         .and_then(|member| member.server());
     Ok((
-        leader
+        server
             .context("no server is the leader at the moment; `kvfs status` shows why")?
             .into(),
         members,
@@ -238,19 +249,24 @@ pub async fn find_leader(state: &State) -> Result<(String, Vec<CoordInfo>)> {
 
 /// Waits until too few voters or disks are left for a flush. In that case, the servers that stopped
 /// earlier have already flushed.
-async fn until_writes_end(state: &State) {
-    let voters = state.leader.local_coordinator().map(|own| {
+async fn until_writes_end(
+    process: &Process,
+    settings: &ClusterConfig,
+    network: &Network,
+    leader: &ToLeader,
+) {
+    let voters = leader.local_coordinator().map(|own| {
         own.group()
             .members()
             .iter()
             .filter(|member| member.voter)
             .count()
     });
-    let majority = voters.unwrap_or(state.settings.voters.min(3)) / 2 + 1;
+    let majority = voters.unwrap_or(settings.voters.min(3)) / 2 + 1;
     loop {
         tokio::time::sleep(RETRY).await;
-        let responses = state.network.gossiper.round().await;
-        let own = state.network.address_book.own();
+        let responses = network.gossiper.round().await;
+        let own = network.address_book.own();
         let up: Vec<_> = responses
             .values()
             .flatten()
@@ -259,7 +275,7 @@ async fn until_writes_end(state: &State) {
             .collect();
         let mut members: std::collections::BTreeSet<_> =
             up.iter().filter_map(|profile| profile.member).collect();
-        if let Some(own) = state.leader.local_coordinator() {
+        if let Some(own) = leader.local_coordinator() {
             members.retain(|id| {
                 own.group()
                     .members()
@@ -267,7 +283,7 @@ async fn until_writes_end(state: &State) {
                     .any(|member| member.node == *id && member.voter)
             });
         }
-        let Some(view) = state.process.objects.get().map(|objects| objects.view()) else {
+        let Some(view) = process.objects.get().map(|objects| objects.view()) else {
             return;
         };
         let disks = view.nodes.iter().filter(|node| node.incarnation.is_some());
@@ -285,9 +301,9 @@ async fn until_writes_end(state: &State) {
 
 /// Asks all running servers to check whether they could restart. Returns the warnings of each
 /// server that has responded.
-pub async fn try_all_starts(state: &State) -> BTreeMap<String, Vec<Warning>> {
-    let trials = state.roster().up.into_keys().map(|name| async move {
-        let call = send(state, &name, Request::TryStart);
+pub async fn try_all_starts(network: &Network) -> BTreeMap<String, Vec<Warning>> {
+    let trials = network.roster().up.into_keys().map(|name| async move {
+        let call = send(network, &name, Request::TryStart);
         // For a server that is too slow, the result of its last check is used.
         let warnings = tokio::time::timeout(SHORT_TIMEOUT, call).await.ok()?.ok()?;
         Some((name, warnings))

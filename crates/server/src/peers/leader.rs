@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::MetaError;
 use api::rpc::{self, MetaReply, MetaRequest, Remote, Transport};
+use api::{MetaError, Metadata};
 use async_trait::async_trait;
 use axum::Router;
 use bootstrap::Secret;
@@ -110,6 +110,11 @@ impl ToLeader {
             .own
             .get()
             .filter(|own| matches!(own.leader(), Leader::Local))
+    }
+
+    /// Returns the metadata of the cluster.
+    pub fn meta(&self) -> Arc<dyn Metadata> {
+        Arc::new(Remote(self.clone()))
     }
 
     /// Returns a client for administration.

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use api::Query;
 use membership::rows::{Content, RowPath, RowType};
 
-use crate::start::state::State;
+use crate::peers::leader::ToLeader;
 
 /// A row of the configuration, as it was read from the metadata.
 pub struct Row<T> {
@@ -19,8 +19,8 @@ pub struct Row<T> {
 
 impl<T: RowType> Row<T> {
     /// Reads a row, which need not exist.
-    pub async fn read(state: &State, path: RowPath<T>) -> Result<Self> {
-        let config = Query::config().send(&*state.meta()).await?;
+    pub async fn read(leader: &ToLeader, path: RowPath<T>) -> Result<Self> {
+        let config = Query::config().send(&*leader.meta()).await?;
         let mut rows = config.rows.into_iter();
         let found = rows.find(|(key, _, _)| key == path.as_str());
         let stored = found
@@ -41,11 +41,11 @@ impl<T: RowType> Row<T> {
 
     /// Stores the value. Fails if the revision has changed since this row was read, so that two
     /// servers cannot overwrite each other's decisions.
-    pub async fn write(&self, state: &State) -> Result<()> {
+    pub async fn write(&self, leader: &ToLeader) -> Result<()> {
         let mut content = self.stored.clone().unwrap_or_default();
         self.value.store(&mut content);
         let rows = vec![(self.path.as_str().to_string(), content.into_value()?)];
-        let is_written = state.meta().set_config(self.revision, rows).await?;
+        let is_written = leader.meta().set_config(self.revision, rows).await?;
         ensure!(is_written, "a key was changed at the same time; try again");
         Ok(())
     }

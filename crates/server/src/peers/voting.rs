@@ -12,14 +12,22 @@ use membership::votes::{self, Registered, Votes};
 use platform::sync::watch;
 use tokio::time::Instant;
 
-use crate::config::Flaw;
-use crate::start::state::State;
+use crate::config::{ClusterConfig, Flaw};
+use crate::peers::leader::ToLeader;
+use crate::peers::network::Network;
 
 /// Time for which another voter must be better connected before it gets the leadership. Other
 /// servers can take five seconds to notice that a server has started or stopped.
 const BETTER_FOR: Duration = Duration::from_secs(5);
 
-impl State {
+/// Chooses the voters and the leader, from the responses of each round of gossip.
+pub struct Voting {
+    pub settings: Arc<ClusterConfig>,
+    pub network: Arc<Network>,
+    pub leader: ToLeader,
+}
+
+impl Voting {
     /// Adds, promotes and removes members of the Raft group while this server is the leader.
     pub async fn move_votes(self: Arc<Self>, mut responses: watch::Receiver<Responses>) {
         while responses.changed().await.is_ok() {
@@ -64,7 +72,8 @@ impl State {
         let votes = Votes {
             members: &members,
             servers: &servers,
-            registered: self.registered(
+            registered: registered(
+                &self.settings,
                 nodes
                     .iter()
                     .map(|node| (&*node.addr, node.incarnation.map(|_| &*node.domain))),
@@ -92,17 +101,6 @@ impl State {
         Ok(true)
     }
 
-    /// Groups nodes by their servers; see [`votes::registered`].
-    pub fn registered<'a>(
-        &self,
-        nodes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
-    ) -> Registered<'a> {
-        let is_flawed = self.settings.flaw == Some(Flaw::VotesStay);
-        votes::registered(
-            nodes.map(|(address, domain)| (address, if is_flawed { Some("") } else { domain })),
-        )
-    }
-
     /// Hands the leadership to a voter that more servers can reach, for example when a firewall
     /// cuts some servers off from this one.
     pub async fn move_leadership(self: Arc<Self>, mut responses: watch::Receiver<Responses>) {
@@ -126,12 +124,24 @@ impl State {
 
     fn better_leader(&self) -> Option<(&Coordinator, u64)> {
         let coordinator = self.leader.own_leader()?;
-        let roster = self.roster();
+        let roster = self.network.roster();
         let links = |address: &str| server_of(address).map_or(0, |name| roster.links_of(name));
         let best = coordinator
             .successors()
             .into_iter()
             .max_by_key(|successor| links(&successor.address))?;
-        (links(&best.address) > roster.links_of(&self.name)).then_some((coordinator, best.node))
+        (links(&best.address) > roster.links_of(&self.network.name))
+            .then_some((coordinator, best.node))
     }
+}
+
+/// Groups nodes by their servers; see [`votes::registered`].
+pub fn registered<'a>(
+    settings: &ClusterConfig,
+    nodes: impl Iterator<Item = (&'a str, Option<&'a str>)>,
+) -> Registered<'a> {
+    let is_flawed = settings.flaw == Some(Flaw::VotesStay);
+    votes::registered(
+        nodes.map(|(address, domain)| (address, if is_flawed { Some("") } else { domain })),
+    )
 }

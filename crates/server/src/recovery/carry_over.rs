@@ -6,12 +6,12 @@ use anyhow::Result;
 use domain::backup::Succession;
 use meta::{Tables, TablesMut, query};
 
-use crate::start::state::State;
+use crate::recovery::RecoveryHost;
 
 /// Writes those facts into the `restored` tables. `current` is `None` if no responding server has
 /// metadata.
 pub fn carry_over(
-    state: &State,
+    host: &RecoveryHost,
     current: Option<&dyn Tables>,
     restored: &mut dyn TablesMut,
 ) -> Result<()> {
@@ -21,18 +21,18 @@ pub fn carry_over(
             &*restored,
             &current,
             Relation::Successor,
-            &state.keys.sealer(),
+            &host.identity.keys.sealer(),
         )?
         .apply(restored)?;
     }
 
     // Record which generation the operator has given up, and until when. A server that was declared
     // lost and returns then joins by itself, unless it has served clients since.
-    let own_lineage = state.network.gossiper.lineage();
+    let own_lineage = host.network.gossiper.lineage();
     let cluster = current.map(query::cluster).transpose()?.flatten();
     let replaced_generation = cluster.map_or(own_lineage.generation, |row| row.generation);
     let succession = Succession {
-        cutoff_ms: state.platform.clock.wall_ms(),
+        cutoff_ms: host.platform.clock.wall_ms(),
         disks: own_lineage.disks,
     };
     // The restore point may descend from this generation by a restore on new machines. That record

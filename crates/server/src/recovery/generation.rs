@@ -9,6 +9,7 @@
 //! server stores its decisions in `server.toml`, so they need no majority.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use admin_api::recovery::Side;
 use admin_api::status::warning::{Step, Warning, WarningCode};
@@ -19,35 +20,68 @@ use membership::generation_rules::{self, AfterStop, Decisions, Reaction};
 use membership::generations::{Lineage, first_on_new_machines};
 use membership::gossip::{Gossip, Responses};
 
-use crate::config::Member;
-use crate::disks::mounts;
+use crate::config::ClusterConfig;
+use crate::disks::{LocalDisks, mounts};
+use crate::identity::ServerIdentity;
 use crate::peers::calls::{self, Request};
-use crate::process::Exit;
+use crate::peers::network::Network;
+use crate::process::Process;
 use crate::recovery::next_metadata;
-use crate::start::state::State;
 
 /// Minimum uptime of a leader before its generation counts as serving clients. Old servers that
 /// return after a recovery can briefly form a majority before they meet the recovered server.
 const MIN_LEADER_UPTIME_SECONDS: u64 = 20;
 
+/// Tracks the lineage of this server, and executes its decisions about other generations.
+pub struct Generations {
+    process: Arc<Process>,
+    settings: Arc<ClusterConfig>,
+    identity: Arc<ServerIdentity>,
+    network: Arc<Network>,
+    local_disks: Arc<LocalDisks>,
+}
+
+impl Generations {
+    pub fn new(
+        process: Arc<Process>,
+        settings: Arc<ClusterConfig>,
+        identity: Arc<ServerIdentity>,
+        network: Arc<Network>,
+        local_disks: Arc<LocalDisks>,
+    ) -> Self {
+        Self {
+            process,
+            settings,
+            identity,
+            network,
+            local_disks,
+        }
+    }
+}
+
 /// Updates the lineage that this server reports in gossip.
-pub fn refresh_lineage(state: &State) {
-    let decisions = state.server_file.lock().generations.clone();
-    let slots = state.at_start.mounts.iter().map(|mount| mount.slot);
+pub fn refresh_lineage(generations: &Generations) {
+    let decisions = generations.identity.server_file.lock().generations.clone();
+    let slots = generations
+        .local_disks
+        .at_start
+        .mounts
+        .iter()
+        .map(|mount| mount.slot);
     let disk_headers: Vec<_> = slots
-        .filter_map(|slot| mounts::disk_header(state, slot))
+        .filter_map(|slot| mounts::disk_header(&generations.local_disks, slot))
         .collect();
-    let group = state.process.group();
-    let known = state.network.gossiper.lineage();
+    let group = generations.process.group();
+    let known = generations.network.gossiper.lineage();
     let ancestry = match known.successions {
         Some(_) => known,
-        None => read_ancestry(state).unwrap_or_default(),
+        None => read_ancestry(&generations.process).unwrap_or_default(),
     };
 
-    let non_peer_servers = non_peer_servers(state);
+    let non_peer_servers = non_peer_servers(&generations.network);
     // A server of a restore registers its disks before it gets the metadata.
-    let is_new = !state.network.address_book.own().has_cluster || decisions.chosen.is_some();
-    let mut report = state.network.gossiper.report.lock();
+    let is_new = !generations.network.address_book.own().has_cluster || decisions.chosen.is_some();
+    let mut report = generations.network.gossiper.report.lock();
     let before = report.lineage.take().unwrap_or_default();
     let metadata_generation = group
         .map(|group| group.key().generation)
@@ -80,14 +114,16 @@ pub fn refresh_lineage(state: &State) {
         refused: decisions.refused,
         rival_generation: rival,
         needs_choice: rival.is_some() && (decisions.was_serving || before.needs_choice),
-        awaits_restore: state.settings.awaits_restore && is_new && metadata_generation.is_none(),
+        awaits_restore: generations.settings.awaits_restore
+            && is_new
+            && metadata_generation.is_none(),
     });
 }
 
 /// Returns a lineage with only the recoveries and restores that have led to this metadata.
 /// Returns `None` while the tables cannot be read, and the next round of gossip tries again.
-fn read_ancestry(state: &State) -> Option<Lineage> {
-    let tables = state.process.group()?.stale_read().ok()?;
+fn read_ancestry(process: &Process) -> Option<Lineage> {
+    let tables = process.group()?.stale_read().ok()?;
     // The tables of a new member are empty until it has a snapshot.
     let cluster = meta::query::cluster(&tables)
         .ok()?
@@ -103,18 +139,24 @@ fn read_ancestry(state: &State) -> Option<Lineage> {
 
 /// Decides whether to ignore, join or stop for the later generations that this server has met.
 /// Returns whether the server must restart.
-pub async fn react_to_later_generations(state: &State, responses: &Responses) -> Result<bool> {
-    refresh_lineage(state);
-    let own = state.network.gossiper.lineage();
-    let known = peers(state, responses)
+pub async fn react_to_later_generations(
+    generations: &Generations,
+    responses: &Responses,
+) -> Result<bool> {
+    refresh_lineage(generations);
+    let own = generations.network.gossiper.lineage();
+    let known = peers(&generations.network, responses)
         .into_iter()
         .flat_map(|peer| peer.refused);
-    refuse(state, known.filter(|refused| *refused > own.generation))?;
+    refuse(
+        generations,
+        known.filter(|refused| *refused > own.generation),
+    )?;
 
     // A restore on new machines may be only a test, and in any case lacks the changes after its
     // restore point. So this server neither stops for it nor joins it, unless the operator chooses
     // that.
-    let mut later: Vec<_> = non_peer_servers(state)
+    let mut later: Vec<_> = non_peer_servers(&generations.network)
         .iter()
         .map(|(_, other)| Lineage::of(other))
         .filter(|other| other.is_after(&own))
@@ -122,20 +164,20 @@ pub async fn react_to_later_generations(state: &State, responses: &Responses) ->
     let restored = later
         .iter()
         .filter(|other| other.was_restored_on_new_machines_after(&own));
-    refuse(state, restored.map(|other| other.generation))?;
+    refuse(generations, restored.map(|other| other.generation))?;
 
-    let own = state.network.gossiper.lineage();
-    let decisions = state.server_file.lock().generations.clone();
+    let own = generations.network.gossiper.lineage();
+    let decisions = generations.identity.server_file.lock().generations.clone();
     later.retain(|other| !own.refused.contains(&other.generation));
     let is_chosen = |other: &&Lineage| decisions.chosen == Some(other.generation);
     if let Some(chosen) = later.iter().find(is_chosen) {
-        return join(state, chosen.generation);
+        return join(generations, chosen.generation);
     }
 
     // Until the other server has opened its tables, it cannot say whether it was restored on new
     // machines. It serves no clients until then either, so the decision to stop or join can wait
     // for the next round.
-    let has_started = state.network.gossiper.report.lock().has_started;
+    let has_started = generations.network.gossiper.report.lock().has_started;
     if has_started || !own.has_metadata {
         later.retain(|other| other.successions.is_some());
     }
@@ -153,17 +195,20 @@ pub async fn react_to_later_generations(state: &State, responses: &Responses) ->
     // A disk that is in both generations proves that the later generation runs on a copy of the
     // store. Gossip again before checking that. An older response could come from the recovered
     // server before its recovery, and would make its disks appear in both generations.
-    let peers = peers(state, &state.network.gossiper.round().await);
+    let peers = peers(
+        &generations.network,
+        &generations.network.gossiper.round().await,
+    );
     match generation_rules::react(&own, &peers, &source_disks) {
-        Reaction::Refuse => return refuse(state, [rival]).map(|()| false),
-        Reaction::Join => return join(state, rival),
+        Reaction::Refuse => return refuse(generations, [rival]).map(|()| false),
+        Reaction::Join => return join(generations, rival),
         Reaction::Wait => return Ok(false),
         Reaction::Stop => {}
     }
 
-    let was_serving =
-        is_serving(state, responses) || (own.rival_generation.is_some() && decisions.was_serving);
-    update_decisions(state, |decisions| {
+    let was_serving = is_serving(&generations.network, responses)
+        || (own.rival_generation.is_some() && decisions.was_serving);
+    update_decisions(generations, |decisions| {
         // The operator may have refused this generation during the round of gossip.
         if !decisions.refused.contains(&rival) {
             decisions.rival_generation = Some(rival);
@@ -171,42 +216,25 @@ pub async fn react_to_later_generations(state: &State, responses: &Responses) ->
             decisions.was_serving = was_serving;
         }
     })?;
-    if state.network.gossiper.report.lock().has_started {
+    if generations.network.gossiper.report.lock().has_started {
         tracing::warn!(
             rival,
             "the store was recovered on another server; stopping all changes"
         );
         return Ok(true);
     }
-    join_or_ask(state, &later, &peers).await
-}
-
-/// Keeps a server stopped because of a later generation. Opens only the metadata, so that
-/// [`react_to_later_generations`] can search the log. Returns only if the metadata fails.
-pub async fn stay_stopped(state: &State, reason: &str) -> Result<Exit> {
-    state.waiting.set(reason);
-    let member = Member {
-        own: server_address(&state.name),
-        peers: Vec::new(),
-    };
-    let secret = Some(&state.keys.cluster);
-    state
-        .process
-        .open_metadata(&state.platform, Some(&member), secret)
-        .await?;
-    state.write_client_file(|_| {})?;
-    Ok(state.process.until_failed().await)
+    join_or_ask(generations, &later, &peers).await
 }
 
 /// Returns the generation of one side of the choice for which a server waits, or why there is none.
 ///
 /// A store that only ignores a drill waits for nothing. To join that drill, the operator must give
 /// its number, so that a command from an earlier incident cannot roll the store back.
-pub fn generation_of_side(state: &State, side: Side) -> Result<u64, &'static str> {
+pub fn generation_of_side(network: &Network, side: Side) -> Result<u64, &'static str> {
     let pair = |lineage: Lineage| Some((lineage.generation, lineage.rival_generation?));
-    let pairs: BTreeSet<_> = match pair(state.network.gossiper.lineage()) {
+    let pairs: BTreeSet<_> = match pair(network.gossiper.lineage()) {
         Some(own) => BTreeSet::from([own]),
-        None => non_peer_servers(state)
+        None => non_peer_servers(network)
             .iter()
             .filter_map(|(_, other)| pair(Lineage::of(other)))
             .collect(),
@@ -222,8 +250,8 @@ pub fn generation_of_side(state: &State, side: Side) -> Result<u64, &'static str
 /// Sends the generation that an operator has chosen to this server, its peers, and all servers that
 /// wait for a choice. Returns the names of the servers that have acted on it, or `None` if the
 /// generation is unknown.
-pub async fn choose_everywhere(state: &State, generation: u64) -> Option<BTreeSet<String>> {
-    let mut servers = non_peer_servers(state);
+pub async fn choose_everywhere(network: &Network, generation: u64) -> Option<BTreeSet<String>> {
+    let mut servers = non_peer_servers(network);
     let is_known = servers
         .iter()
         .any(|(_, other)| Lineage::of(other).generation == generation);
@@ -231,32 +259,31 @@ pub async fn choose_everywhere(state: &State, generation: u64) -> Option<BTreeSe
     // choice. A command that is run on a recovered copy must not affect the real store, which is
     // still serving.
     servers.retain(|(_, other)| Lineage::of(other).rival_generation.is_some());
-    let own = state.network.gossiper.lineage();
+    let own = network.gossiper.lineage();
     if !is_known && own.generation != generation && own.rival_generation != Some(generation) {
         return None;
     }
-    servers.push((
-        server_address(&state.name),
-        state.network.gossiper.message(),
-    ));
-    Some(send_choice(state, servers, generation).await)
+    servers.push((server_address(&network.name), network.gossiper.message()));
+    Some(send_choice(network, servers, generation).await)
 }
 
 /// Tells the peers and the additional `servers` to join `generation` or to stay in it. Returns the
 /// names of the servers that have acted on the call. A server that misses the call later asks the
 /// operator, if joining would lose changes.
 pub async fn send_choice(
-    state: &State,
+    network: &Network,
     mut servers: Vec<(String, Gossip)>,
     generation: u64,
 ) -> BTreeSet<String> {
-    for (address, response) in state.network.responses.get() {
-        let peer = response.ok().filter(|peer| peer.profile.name != state.name);
+    for (address, response) in network.responses.get() {
+        let peer = response
+            .ok()
+            .filter(|peer| peer.profile.name != network.name);
         servers.extend(peer.map(|peer| (address, peer)));
     }
     let calls_to_servers = servers.into_iter().map(|(address, server)| async move {
         let call = calls::send_to(
-            state,
+            network,
             &address,
             server.profile.run,
             Request::Choose(generation),
@@ -273,22 +300,28 @@ pub async fn send_choice(
 
 /// Records the generation that an operator has chosen. Returns whether the choice applies to this
 /// server.
-pub fn choose(state: &State, generation: u64) -> Result<bool> {
-    let own = state.network.gossiper.lineage();
+pub fn choose(generations: &Generations, generation: u64) -> Result<bool> {
+    let own = generations.network.gossiper.lineage();
     if generation > own.generation {
-        update_decisions(state, |decisions| {
+        update_decisions(generations, |decisions| {
             decisions.refused.remove(&generation);
             decisions.chosen = Some(generation);
         })?;
         return Ok(true);
     }
-    let promise = state.network.gossiper.report.lock().stopped_for.clone();
+    let promise = generations
+        .network
+        .gossiper
+        .report
+        .lock()
+        .stopped_for
+        .clone();
     if let Some(promise) = promise.filter(|_| generation == own.generation) {
         // A restoring server that responds may still commit, and relies on the promise.
-        if state.reports().contains_key(&promise.server) {
+        if generations.network.reports().contains_key(&promise.server) {
             return Ok(false);
         }
-        update_decisions(state, |decisions| {
+        update_decisions(generations, |decisions| {
             decisions.promise = None;
             decisions.chosen.take_if(|chosen| *chosen > generation);
             decisions.refuse([promise.generation]);
@@ -301,14 +334,14 @@ pub fn choose(state: &State, generation: u64) -> Result<bool> {
     else {
         return Ok(false);
     };
-    update_decisions(state, |decisions| decisions.chosen = None)?;
-    refuse(state, [rival])?;
+    update_decisions(generations, |decisions| decisions.chosen = None)?;
+    refuse(generations, [rival])?;
     Ok(true)
 }
 
 /// Returns the warning about a server of another generation, or `None` if that server is about to
 /// join this generation.
-pub fn warning(state: &State, own: &Lineage, address: &str, other: &Gossip) -> Option<Warning> {
+pub fn warning(network: &Network, own: &Lineage, address: &str, other: &Gossip) -> Option<Warning> {
     let server = format!("the server {} at {address}", other.profile.name);
     let other = Lineage::of(other);
     let is_ignored = own.refused.contains(&other.generation);
@@ -350,7 +383,7 @@ pub fn warning(state: &State, own: &Lineage, address: &str, other: &Gossip) -> O
     } else {
         (
             format!("{server} has stopped, and may have changes that the recovery lacks"),
-            choice(state, &other)?,
+            choice(network, &other)?,
         )
     };
     Some(Warning::new(WarningCode::ServerConflict, address, problem).then(step))
@@ -358,11 +391,15 @@ pub fn warning(state: &State, own: &Lineage, address: &str, other: &Gossip) -> O
 
 /// Returns the next step to show to the operator, if the server with the lineage `stopped` is
 /// waiting for a choice between generations.
-pub fn choice(state: &State, stopped: &Lineage) -> Option<Step> {
+pub fn choice(network: &Network, stopped: &Lineage) -> Option<Step> {
     let rival = stopped.rival_generation?;
-    let mut servers = vec![state.network.gossiper.message()];
-    servers.extend(state.network.responses.get().into_values().flatten());
-    servers.extend(non_peer_servers(state).into_iter().map(|(_, other)| other));
+    let mut servers = vec![network.gossiper.message()];
+    servers.extend(network.responses.get().into_values().flatten());
+    servers.extend(
+        non_peer_servers(network)
+            .into_iter()
+            .map(|(_, other)| other),
+    );
     let names_in = |generation| {
         let members = servers
             .iter()
@@ -375,13 +412,22 @@ pub fn choice(state: &State, stopped: &Lineage) -> Option<Step> {
 
 /// Continues [`react_to_later_generations`] on a server that has stopped for the generation of the
 /// `later` servers.
-async fn join_or_ask(state: &State, later: &[Lineage], peers: &[Lineage]) -> Result<bool> {
-    refresh_lineage(state);
-    let own = state.network.gossiper.lineage();
-    let (Some(group), Some(rival)) = (state.process.group(), own.rival_generation) else {
+async fn join_or_ask(
+    generations: &Generations,
+    later: &[Lineage],
+    peers: &[Lineage],
+) -> Result<bool> {
+    refresh_lineage(generations);
+    let own = generations.network.gossiper.lineage();
+    let (Some(group), Some(rival)) = (generations.process.group(), own.rival_generation) else {
         return Ok(false);
     };
-    let was_serving = state.server_file.lock().generations.was_serving;
+    let was_serving = generations
+        .identity
+        .server_file
+        .lock()
+        .generations
+        .was_serving;
     match generation_rules::after_stop(&own, was_serving, peers, later) {
         AfterStop::Ask => {}
         AfterStop::Wait => return Ok(false),
@@ -391,11 +437,11 @@ async fn join_or_ask(state: &State, later: &[Lineage], peers: &[Lineage]) -> Res
             let cutoff_ms = cutoff_ms.unwrap_or(consensus::restored_at_ms(rival));
             // Join only if the log shows no later change. An unreadable log does not prove that.
             if let Ok(false) = recovery::changes::has_changed_after(&group, cutoff_ms).await {
-                return join(state, rival);
+                return join(generations, rival);
             }
         }
     }
-    state
+    generations
         .network
         .gossiper
         .report
@@ -408,33 +454,45 @@ async fn join_or_ask(state: &State, later: &[Lineage], peers: &[Lineage]) -> Res
 
 /// Decides to join `generation`. Returns whether the server must restart to move its old metadata
 /// aside.
-pub fn join(state: &State, generation: u64) -> Result<bool> {
+pub fn join(generations: &Generations, generation: u64) -> Result<bool> {
     tracing::warn!(
         generation,
         "the store was recovered on another server; joining it again"
     );
-    update_decisions(state, |decisions| decisions.chosen = Some(generation))?;
-    let has_metadata = state.network.gossiper.lineage().has_metadata;
+    update_decisions(generations, |decisions| decisions.chosen = Some(generation))?;
+    let has_metadata = generations.network.gossiper.lineage().has_metadata;
     if has_metadata {
-        next_metadata::prepare(&state.data_dir, None)?;
+        next_metadata::prepare(&generations.identity.data_dir, None)?;
     }
     Ok(has_metadata)
 }
 
-fn refuse(state: &State, generations: impl IntoIterator<Item = u64>) -> Result<()> {
-    let was_stopped = state.network.gossiper.lineage().rival_generation.is_some();
-    update_decisions(state, |decisions| decisions.refuse(generations))?;
-    if was_stopped && state.network.gossiper.lineage().rival_generation.is_none() {
-        state.restart.cancel();
+fn refuse(generations: &Generations, refused: impl IntoIterator<Item = u64>) -> Result<()> {
+    let was_stopped = generations
+        .network
+        .gossiper
+        .lineage()
+        .rival_generation
+        .is_some();
+    update_decisions(generations, |decisions| decisions.refuse(refused))?;
+    if was_stopped
+        && generations
+            .network
+            .gossiper
+            .lineage()
+            .rival_generation
+            .is_none()
+    {
+        generations.process.restart.cancel();
     }
     Ok(())
 }
 
 /// Changes the decisions about generations durably. A new server has no `server.toml` yet, and
 /// saves them once it has found its cluster.
-fn update_decisions(state: &State, change: impl FnOnce(&mut Decisions)) -> Result<()> {
+fn update_decisions(generations: &Generations, change: impl FnOnce(&mut Decisions)) -> Result<()> {
     let mut has_changed = false;
-    state.with_server_file(|server_file| {
+    generations.identity.with_server_file(|server_file| {
         let before = server_file.generations.clone();
         change(&mut server_file.generations);
         has_changed = server_file.generations != before;
@@ -447,13 +505,18 @@ fn update_decisions(state: &State, change: impl FnOnce(&mut Decisions)) -> Resul
                 "ignoring servers that run a recovered copy of this store; `kvfs status` names \
                  them");
         }
-        if has_changed && state.data_dir.exists(&state.data_dir.server_file()) {
-            server_file.save(&state.data_dir)?;
+        if has_changed
+            && generations
+                .identity
+                .data_dir
+                .exists(&generations.identity.data_dir.server_file())
+        {
+            server_file.save(&generations.identity.data_dir)?;
         }
         Ok(())
     })?;
     if has_changed {
-        refresh_lineage(state);
+        refresh_lineage(generations);
     }
     Ok(())
 }
@@ -467,8 +530,8 @@ fn is_stopped_for_refused(decisions: &Decisions) -> bool {
 
 /// Returns whether this generation has a ready leader, and so may be serving clients. A store that
 /// really needed a recovery has no such leader.
-fn is_serving(state: &State, responses: &Responses) -> bool {
-    let own = state.network.gossiper.message();
+fn is_serving(network: &Network, responses: &Responses) -> bool {
+    let own = network.gossiper.message();
     let generation = Lineage::of(&own).generation;
     let all = responses.values().flatten().chain([&own]);
     all.filter(|server| Lineage::of(server).generation == generation)
@@ -482,21 +545,21 @@ fn is_serving(state: &State, responses: &Responses) -> bool {
 
 /// Returns the addresses and messages of the servers that belong to this cluster, but that gossip
 /// does not treat as peers, such as those of another generation.
-pub fn non_peer_servers(state: &State) -> Vec<(String, Gossip)> {
-    let own = state.network.address_book.own();
-    let mut strangers = state.network.gossiper.strangers();
+pub fn non_peer_servers(network: &Network) -> Vec<(String, Gossip)> {
+    let own = network.address_book.own();
+    let mut strangers = network.gossiper.strangers();
     strangers.retain(|(_, other)| !other.profile.is_foreign_to(&own));
     strangers
 }
 
 /// Returns the lineages of the other servers of this generation that have responded. An empty
 /// server has no generation yet, and gets the lineages of all servers.
-fn peers(state: &State, responses: &Responses) -> Vec<Lineage> {
-    let own = state.network.gossiper.lineage().generation;
+fn peers(network: &Network, responses: &Responses) -> Vec<Lineage> {
+    let own = network.gossiper.lineage().generation;
     let others = responses
         .values()
         .flatten()
-        .filter(|other| other.profile.name != state.name);
+        .filter(|other| other.profile.name != network.name);
     others
         .map(Lineage::of)
         .filter(|other| own == 0 || other.generation == own)

@@ -11,24 +11,31 @@ use membership::generations::Promise;
 use membership::gossip::Responses;
 use membership::restore_rules::PromiseOutcome;
 
-use crate::recovery::generation;
-use crate::start::state::State;
+use crate::identity::ServerIdentity;
+use crate::peers::network::Network;
+use crate::recovery::generation::{self, Generations};
 
 /// Stores a promise, and restarts the server. Can be repeated.
-pub fn store_and_restart(state: &State, promise: Promise) -> Result<()> {
+pub fn store_and_restart(generations: &Generations, promise: Promise) -> Result<()> {
     // Of two servers that restore at the same time, each needs the other's promise. So this
     // refusal keeps them from beginning two generations.
     ensure!(
-        state.network.gossiper.report.lock().switching.is_none(),
+        generations
+            .network
+            .gossiper
+            .report
+            .lock()
+            .switching
+            .is_none(),
         "{} runs another restore",
-        state.name
+        generations.identity.name
     );
     ensure!(
-        promise.blocks_serving(state.network.gossiper.lineage().generation),
+        promise.blocks_serving(generations.network.gossiper.lineage().generation),
         "{} has a later generation of the metadata",
-        state.name
+        generations.identity.name
     );
-    if promise_at_start(state).as_ref() == Some(&promise) {
+    if promise_at_start(&generations.network).as_ref() == Some(&promise) {
         return Ok(());
     }
 
@@ -36,44 +43,46 @@ pub fn store_and_restart(state: &State, promise: Promise) -> Result<()> {
         server = promise.server,
         "this server stops serving, because another server restores a backup"
     );
-    save_cluster_addresses(state)?;
-    state.change_server_file(|server_file| server_file.generations.promise = Some(promise))?;
-    state.restart.cancel();
+    save_cluster_addresses(&generations.identity, &generations.network)?;
+    generations
+        .identity
+        .change_server_file(|server_file| server_file.generations.promise = Some(promise))?;
+    generations.process.restart.cancel();
     Ok(())
 }
 
 /// Saves what a new server needs to find the other servers of a restore after a restart.
-pub fn save_cluster_addresses(state: &State) -> Result<()> {
-    state.persist_identity()?;
-    let addresses = state.network.address_book.addresses();
-    state.change_server_file(|server_file| server_file.servers = addresses)
+pub fn save_cluster_addresses(identity: &ServerIdentity, network: &Network) -> Result<()> {
+    identity.persist(&network.address_book)?;
+    let addresses = network.address_book.addresses();
+    identity.change_server_file(|server_file| server_file.servers = addresses)
 }
 
 /// Returns the promise in `server.toml`, if it still binds this server.
-pub fn binding_promise(state: &State) -> Option<Promise> {
-    let generation = state.network.gossiper.lineage().generation;
-    let stored = state.server_file.lock().generations.promise.clone();
+pub fn binding_promise(identity: &ServerIdentity, network: &Network) -> Option<Promise> {
+    let generation = network.gossiper.lineage().generation;
+    let stored = identity.server_file.lock().generations.promise.clone();
     stored.filter(|promise| promise.blocks_serving(generation))
 }
 
 /// Returns the promise because of which this process has never served clients.
-pub fn promise_at_start(state: &State) -> Option<Promise> {
-    state.network.gossiper.report.lock().stopped_for.clone()
+pub fn promise_at_start(network: &Network) -> Option<Promise> {
+    network.gossiper.report.lock().stopped_for.clone()
 }
 
 /// Acts on the outcome of the restore after a round of gossip. Returns whether the server must
 /// restart.
-pub fn apply_outcome(state: &State, responses: &Responses) -> Result<bool> {
-    let Some(promise) = promise_at_start(state) else {
+pub fn apply_outcome(generations: &Generations, responses: &Responses) -> Result<bool> {
+    let Some(promise) = promise_at_start(&generations.network) else {
         return Ok(false);
     };
-    if binding_promise(state).as_ref() != Some(&promise) {
+    if binding_promise(&generations.identity, &generations.network).as_ref() != Some(&promise) {
         return Ok(true);
     }
 
     // A server that is not a peer can prove only a commit. Its message may come from a check that
     // the restoring server makes early in its start, which says nothing about its metadata.
-    let non_peers = generation::non_peer_servers(state).into_iter();
+    let non_peers = generation::non_peer_servers(&generations.network).into_iter();
     let mut messages = Vec::from_iter(non_peers.map(|(_, message)| message));
     messages.retain(|message| {
         promise.outcome(std::slice::from_ref(message)) == PromiseOutcome::Committed
@@ -82,11 +91,11 @@ pub fn apply_outcome(state: &State, responses: &Responses) -> Result<bool> {
     match promise.outcome(&messages) {
         PromiseOutcome::Unknown => return Ok(false),
         PromiseOutcome::Committed => {
-            generation::join(state, promise.generation)?;
+            generation::join(generations, promise.generation)?;
         }
         PromiseOutcome::Aborted => {
             tracing::warn!("the restore was given up, so this server continues as before");
-            state.change_server_file(|server_file| {
+            generations.identity.change_server_file(|server_file| {
                 // Another restore may have replaced the promise meanwhile.
                 let stored = &mut server_file.generations.promise;
                 stored.take_if(|stored| *stored == promise);
@@ -97,9 +106,9 @@ pub fn apply_outcome(state: &State, responses: &Responses) -> Result<bool> {
 }
 
 /// Returns the operator's next step, if this server waits for a restore or is stopped for one.
-pub fn next_step(state: &State) -> Option<Step> {
-    let lineage = state.network.gossiper.lineage();
-    let Some(Promise { server, .. }) = promise_at_start(state) else {
+pub fn next_step(network: &Network) -> Option<Step> {
+    let lineage = network.gossiper.lineage();
+    let Some(Promise { server, .. }) = promise_at_start(network) else {
         return lineage.is_waiting().then(|| {
             Step::by_hand(
                 "start all new servers, and run `kvfs cluster recover --from TARGET` on one of \
@@ -108,7 +117,7 @@ pub fn next_step(state: &State) -> Option<Step> {
             )
         });
     };
-    if state.reports().contains_key(&server) {
+    if network.reports().contains_key(&server) {
         return None;
     }
     Some(Step::by_hand(format!(
@@ -120,14 +129,14 @@ pub fn next_step(state: &State) -> Option<Step> {
 }
 
 /// Fails if a restore excludes a recovery from the disks.
-pub fn ensure_no_restore(state: &State) -> Result<()> {
+pub fn ensure_no_restore(identity: &ServerIdentity, network: &Network) -> Result<()> {
     ensure!(
-        !state.network.gossiper.lineage().is_waiting(),
+        !network.gossiper.lineage().is_waiting(),
         "this server is empty, and waits for a restore: name the backup with --from"
     );
-    let is_switching = state.network.gossiper.report.lock().switching.is_some();
+    let is_switching = network.gossiper.report.lock().switching.is_some();
     ensure!(
-        !is_switching && binding_promise(state).is_none(),
+        !is_switching && binding_promise(identity, network).is_none(),
         "the servers are switching to a restored backup; `kvfs status` has the next step"
     );
     Ok(())

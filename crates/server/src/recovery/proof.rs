@@ -15,7 +15,8 @@ use membership::Report;
 use platform::workers::blocking;
 
 use crate::data_dir::DataDir;
-use crate::start::state::State;
+use crate::identity::ServerIdentity;
+use crate::peers::network::Network;
 
 /// Returns the proof in a data directory. An unreadable file proves nothing.
 pub fn read(data_dir: &DataDir) -> Option<ReplicaSetId> {
@@ -25,25 +26,29 @@ pub fn read(data_dir: &DataDir) -> Option<ReplicaSetId> {
 
 /// Waits for the leader of `generation`, which this server has joined, and stores the leader's
 /// proof if it has one.
-pub async fn copy_from_leader(state: Arc<State>, generation: u64) {
-    let own_report = &state.network.gossiper.report;
+pub async fn copy_from_leader(
+    identity: Arc<ServerIdentity>,
+    network: Arc<Network>,
+    generation: u64,
+) {
+    let own_report = &network.gossiper.report;
     if own_report.lock().proven_replica_set.is_some() {
         return;
     }
     let leads = |report: &Report| {
         report.leads && report.log.is_some_and(|log| log.generation == generation)
     };
-    let mut rounds = state.network.responses.subscribe();
+    let mut rounds = network.responses.subscribe();
     let proof = loop {
-        if let Some(leader) = state.reports().into_values().find(leads) {
+        if let Some(leader) = network.reports().into_values().find(leads) {
             break leader.proven_replica_set;
         }
-        // This cannot fail, because `state` owns the sender.
+        // This cannot fail, because `network` owns the sender.
         rounds.changed().await.ok();
     };
 
     let Some(proof) = proof else { return };
-    let data_dir = &state.data_dir;
+    let data_dir = &identity.data_dir;
     match data_dir.write(&path(data_dir), &codec::encode(&proof)) {
         Ok(()) => own_report.lock().proven_replica_set = Some(proof),
         Err(error) => tracing::warn!(

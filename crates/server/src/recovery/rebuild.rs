@@ -41,11 +41,15 @@ use platform::sync::Mutex;
 use platform::workers::blocking;
 use tokio::time::Instant;
 
+use crate::config::ClusterConfig;
+use crate::identity::ServerIdentity;
 use crate::peers::calls::{self, Request};
+use crate::peers::leader::ToLeader;
+use crate::peers::network::Network;
+use crate::process::Process;
 use crate::recovery::phases::PhaseProgress;
-use crate::recovery::{generation, next_metadata, promise, saved_changes};
+use crate::recovery::{RecoveryHost, generation, next_metadata, promise, saved_changes};
 use crate::secrets::master_keys;
-use crate::start::state::State;
 
 /// Time for which a plan can be applied. An older plan may be wrong, because servers and disks may
 /// have returned.
@@ -62,7 +66,7 @@ pub(super) const FIRST_PHASE: &str = "asking the disks";
 
 /// Runs recoveries on this server, one at a time.
 pub struct Recovery {
-    pub state: Arc<State>,
+    host: Arc<RecoveryHost>,
     job: Mutex<Job>,
 }
 
@@ -94,9 +98,9 @@ struct ReplacedGeneration {
 }
 
 impl Recovery {
-    pub fn new(state: Arc<State>) -> Self {
+    pub fn new(host: Arc<RecoveryHost>) -> Self {
         Self {
-            state,
+            host,
             job: Mutex::default(),
         }
     }
@@ -110,11 +114,11 @@ impl Recovery {
             }
             RecoveryRequest::KeepSide { side } => return Ok(self.keep_side(*side).await),
             RecoveryRequest::Plan(_) => {
-                wait_for_server_discovery(&self.state).await;
-                recovering_server(self.state.reports()).context("no server has responded")?
+                wait_for_server_discovery(&self.host.network).await;
+                recovering_server(self.host.network.reports()).context("no server has responded")?
             }
         };
-        calls::send(&self.state, &server, Request::Recover(request)).await
+        calls::send(&self.host.network, &server, Request::Recover(request)).await
     }
 
     /// Executes a request on this server, and returns the state of the recovery.
@@ -134,7 +138,7 @@ impl Recovery {
     }
 
     async fn keep_side(&self, side: Side) -> RecoveryState {
-        match generation::generation_of_side(&self.state, side) {
+        match generation::generation_of_side(&self.host.network, side) {
             Ok(chosen_generation) => RecoveryState {
                 generation: Some(chosen_generation),
                 ..self.choose(chosen_generation).await
@@ -147,7 +151,7 @@ impl Recovery {
     }
 
     async fn choose(&self, chosen_generation: u64) -> RecoveryState {
-        let servers = generation::choose_everywhere(&self.state, chosen_generation).await;
+        let servers = generation::choose_everywhere(&self.host.network, chosen_generation).await;
         let unknown = || {
             format!("this server has not seen generation {chosen_generation}; see `kvfs status`")
         };
@@ -180,8 +184,8 @@ impl Recovery {
             return Ok(());
         }
         let id = RecoveryJob {
-            server: self.state.name.clone(),
-            id: format!("{:016x}", self.state.platform.entropy.u64()),
+            server: self.host.identity.name.clone(),
+            id: format!("{:016x}", self.host.platform.entropy.u64()),
         };
         *job = Job {
             status: RecoveryState {
@@ -195,7 +199,7 @@ impl Recovery {
         };
 
         let recovery = self.clone();
-        self.state.process.loops.spawn("recovery", async move {
+        self.host.process.loops.spawn("recovery", async move {
             let plan_result = recovery.plan(&options).await;
             let is_staged = plan_result.as_ref().is_ok_and(|plan| plan.first_index > 0);
             if !is_staged {
@@ -214,13 +218,13 @@ impl Recovery {
     }
 
     async fn plan(&self, options: &RecoveryOptions) -> Result<RecoveryPlan> {
-        let state = &self.state;
-        promise::ensure_no_restore(state)?;
+        let host = &self.host;
+        promise::ensure_no_restore(&host.identity, &host.network)?;
         ensure!(
-            state.network.gossiper.lineage().rival_generation.is_none(),
+            host.network.gossiper.lineage().rival_generation.is_none(),
             "the store was already recovered on another server; `kvfs status` has the next step"
         );
-        let confirmed_snapshot = confirmed_tables(state).await;
+        let confirmed_snapshot = confirmed_tables(&host.leader).await;
         if let Some(tables) = &confirmed_snapshot
             && options.entry.is_none()
             && !plan::has_releasable_hold(tables)?
@@ -230,7 +234,7 @@ impl Recovery {
         }
         let phases = self.phases();
         phases.set_progress(FIRST_PHASE, 0, 0);
-        let survey = survey(state, |detail| phases.set_detail(detail)).await;
+        let survey = survey(host, |detail| phases.set_detail(detail)).await;
 
         self.remove_scratch();
         let (source, unused) = self
@@ -263,8 +267,8 @@ impl Recovery {
                 .map(|file| file.end.index)
                 .max(),
         );
-        let revocations = revocations(state, &source, unused.as_ref())?;
-        let planner = planner(state, &source, &phases).await?;
+        let revocations = revocations(&host.identity, &source, unused.as_ref())?;
+        let planner = planner(host, &source, &phases).await?;
         let mut plan = plan::make(&planner, &survey, &source, unused, options).await?;
         plan.saved_changes_server = saved_by;
         plan.blockers.extend(blockers);
@@ -272,7 +276,7 @@ impl Recovery {
         let may_apply = !options.dry_run && (options.force || plan.blockers.is_empty());
         if may_apply && plan.source == RecoverySource::AlreadyRestored {
             // The metadata stays in place, so no new generation records this choice.
-            saved_changes::give_up(state, &settled).await?;
+            saved_changes::give_up(&host.network, &settled).await?;
         }
         let completeness = source.completeness.clone().and_then(Result::ok);
         if let Some(candidate) = source.into_candidate().filter(|_| may_apply) {
@@ -282,7 +286,7 @@ impl Recovery {
                     .scratch()
                     .join("meta")
                     .join(api::log_replica::PROVEN_REPLICA_SET_FILE);
-                state
+                host.identity
                     .data_dir
                     .write(&path, &domain::codec::encode(&replica_set))?;
             }
@@ -300,8 +304,11 @@ impl Recovery {
         // With `--entry`, the chosen backup and the newest one are open at the same time, so they
         // share the memory.
         let candidate_count = if entry.is_some() { 2 } else { 1 };
-        let buffer_bytes =
-            buffer_bytes(&self.state, confirmed_snapshot.is_some())? / candidate_count;
+        let buffer_bytes = buffer_bytes(
+            &self.host.process,
+            &self.host.settings,
+            confirmed_snapshot.is_some(),
+        )? / candidate_count;
         let wanted = confirmed_snapshot.map_or(WantedMetadata::Newest, WantedMetadata::Current);
         let newest = self.read(survey, wanted, buffer_bytes).await;
         let other = newest
@@ -352,9 +359,9 @@ impl Recovery {
         let saved_changes_dir = self.create_scratch_subdir("saved")?;
         let survivor_dir = self.create_scratch_subdir("own")?;
         let histories = Histories {
-            survivor: survivor(&self.state),
+            survivor: survivor(&self.host.leader),
             survey,
-            saved_changes_reader: &*self.state,
+            saved_changes_reader: &*self.host.network,
             saved_changes_workspace: self.small_workspace(&saved_changes_dir, &phases),
             survivor_workspace: self.small_workspace(&survivor_dir, &phases),
         };
@@ -363,7 +370,7 @@ impl Recovery {
 
     fn small_workspace<'a>(&self, dir: &'a Path, phases: &'a PhaseProgress) -> Workspace<'a> {
         Workspace {
-            disk: self.state.platform.disk.clone(),
+            disk: self.host.platform.disk.clone(),
             dir,
             progress: phases,
             buffer_bytes: Workspace::DEFAULT_BUFFER_BYTES,
@@ -373,7 +380,7 @@ impl Recovery {
     /// Creates a directory for one set of temporary tables.
     fn create_scratch_subdir(&self, name: &str) -> Result<PathBuf> {
         let dir = self.scratch().join(name);
-        blocking(|| self.state.data_dir.disk.create_dir_all(&dir))
+        blocking(|| self.host.identity.data_dir.disk.create_dir_all(&dir))
             .with_context(|| format!("making {}", dir.display()))?;
         Ok(dir)
     }
@@ -390,13 +397,13 @@ impl Recovery {
             WantedMetadata::Entry(_) | WantedMetadata::History(_) => "chosen",
         })?;
         let workspace = Workspace {
-            disk: self.state.platform.disk.clone(),
+            disk: self.host.platform.disk.clone(),
             dir: &dir,
             progress: &*self.phases(),
             buffer_bytes,
         };
         Ok(Box::pin(MetadataSource::choose(
-            survivor(&self.state),
+            survivor(&self.host.leader),
             survey,
             &workspace,
             wanted,
@@ -406,17 +413,16 @@ impl Recovery {
 
     /// Describes the generation of the `newest` metadata.
     async fn describe_replaced(&self, newest: &MetadataSource) -> Result<ReplacedGeneration> {
-        let state = &self.state;
-        let end_ms = match (newest.written_ms, state.process.group()) {
+        let host = &self.host;
+        let end_ms = match (newest.written_ms, host.process.group()) {
             (None, Some(group)) => ::recovery::changes::last_entry(&group)
                 .await?
                 .map(|entry| entry.wall_ms),
             (written_ms, _) => written_ms,
         };
         let succession = Succession {
-            cutoff_ms: (end_ms.unwrap_or(0) + MAX_BACKUP_LAG_MS)
-                .min(state.platform.clock.wall_ms()),
-            disks: state.network.gossiper.lineage().disks,
+            cutoff_ms: (end_ms.unwrap_or(0) + MAX_BACKUP_LAG_MS).min(host.platform.clock.wall_ms()),
+            disks: host.network.gossiper.lineage().disks,
         };
         let cluster = meta::query::cluster(&newest.tables)?;
         Ok(ReplacedGeneration {
@@ -435,13 +441,17 @@ impl Recovery {
         replaced: ReplacedGeneration,
         revocations: Revocations,
     ) -> Result<u64> {
-        let state = self.state.clone();
-        let now_ms = state.platform.clock.wall_ms();
+        let host = self.host.clone();
+        let now_ms = host.platform.clock.wall_ms();
         let params = consensus::RestoreParams {
             backup_path: self.scratch(),
             force: false,
-            now_ms: start_time::of_new_generation(&state, replaced.last_index),
-            own_address: Some(server_address(&state.name)),
+            now_ms: start_time::of_new_generation(
+                &host.platform,
+                &host.network,
+                replaced.last_index,
+            ),
+            own_address: Some(server_address(&host.identity.name)),
         };
         let settings = consensus::Settings {
             dir: self.scratch().join("meta"),
@@ -460,8 +470,12 @@ impl Recovery {
             let edit_tables = |_: &Summary, tables: &mut dyn TablesMut| {
                 phases.set_progress("verifying the metadata", 0, 0);
                 revocations.apply(tables).map_err(std::io::Error::other)?;
-                lost_keys::retire(tables, &state.keys.sealer(), &*state.platform.entropy)
-                    .map_err(std::io::Error::other)?;
+                lost_keys::retire(
+                    tables,
+                    &host.identity.keys.sealer(),
+                    &*host.platform.entropy,
+                )
+                .map_err(std::io::Error::other)?;
                 if let Some(index) = replaced.discarded_history_end {
                     // Record the discarded history as an ancestor of the new generation, so that
                     // its entries count as dealt with. Otherwise `kvfs status` would offer to
@@ -482,7 +496,7 @@ impl Recovery {
                 }
                 Ok(restore_hold.unwrap_or_else(|| Hold::new(HoldCause::ClusterRecovery, now_ms)))
             };
-            let disk = &state.platform.disk;
+            let disk = &host.platform.disk;
             let backup = candidate.backup(now_ms)?;
             let restored =
                 consensus::restore_rows(&settings, disk, &params, backup, progress, edit_tables);
@@ -490,7 +504,8 @@ impl Recovery {
             Ok(restored?)
         };
         let restored =
-            platform::disk::run(&*self.state.data_dir.disk, move || Ok(restore())).await??;
+            platform::disk::run(&*self.host.identity.data_dir.disk, move || Ok(restore()))
+                .await??;
         platform::invariant!(
             restored.new_generation.cluster.generation > replaced_generation,
             "a recovery must begin a later generation than the one that it replaces"
@@ -500,20 +515,20 @@ impl Recovery {
     }
 
     async fn apply(&self, id: &RecoveryJob) -> Result<()> {
-        let state = &self.state;
-        let has_leader = confirmed_tables(state).await.is_some();
-        promise::ensure_no_restore(state)?;
+        let host = &self.host;
+        let has_leader = confirmed_tables(&host.leader).await.is_some();
+        promise::ensure_no_restore(&host.identity, &host.network)?;
         let generation = self.job.lock().take_staged_plan(id, has_leader)?;
         // Save a generated cluster secret now. It has encrypted keys in this metadata, so the next
         // start needs it.
-        state.persist_identity()?;
-        next_metadata::prepare(&state.data_dir, Some(&self.scratch().join("meta")))?;
+        host.identity.persist(&host.network.address_book)?;
+        next_metadata::prepare(&host.identity.data_dir, Some(&self.scratch().join("meta")))?;
         self.remove_scratch();
 
         // Restart when this guard is dropped, so that the restart also happens if the caller
         // disconnects during the next call.
-        let _restart = state.restart.clone().drop_guard();
-        generation::send_choice(state, Vec::new(), generation).await;
+        let _restart = host.process.restart.clone().drop_guard();
+        generation::send_choice(&host.network, Vec::new(), generation).await;
 
         Ok(())
     }
@@ -523,13 +538,13 @@ impl Recovery {
     }
 
     fn scratch(&self) -> PathBuf {
-        self.state.data_dir.path.join("meta.planned")
+        self.host.identity.data_dir.path.join("meta.planned")
     }
 
     fn remove_scratch(&self) {
         // The directory usually does not exist. If the removal fails, the next plan fails with an
         // error that names the path.
-        blocking(|| self.state.data_dir.disk.remove_all(&self.scratch())).ok();
+        blocking(|| self.host.identity.data_dir.disk.remove_all(&self.scratch())).ok();
     }
 }
 
@@ -569,7 +584,7 @@ impl Job {
 
 /// Returns the access in `source` that the `unused` metadata has revoked.
 fn revocations(
-    state: &State,
+    identity: &ServerIdentity,
     source: &MetadataSource,
     unused: Option<&UnusedMetadata>,
 ) -> Result<Revocations> {
@@ -586,52 +601,49 @@ fn revocations(
         &source.tables,
         &unused,
         relation,
-        &state.keys.sealer(),
+        &identity.keys.sealer(),
     )?)
 }
 
-fn survivor(state: &State) -> Option<SurvivingCoordinator<'_>> {
-    state
-        .leader
-        .local_coordinator()
-        .map(|own| SurvivingCoordinator {
-            group: own.group(),
-            has_regressed: own.outdated().is_some(),
-        })
+fn survivor(leader: &ToLeader) -> Option<SurvivingCoordinator<'_>> {
+    leader.local_coordinator().map(|own| SurvivingCoordinator {
+        group: own.group(),
+        has_regressed: own.outdated().is_some(),
+    })
 }
 
-pub(super) async fn confirmed_tables(state: &State) -> Option<consensus::Snapshot> {
-    survivor(state)?.confirmed_tables().await
+pub(super) async fn confirmed_tables(leader: &ToLeader) -> Option<consensus::Snapshot> {
+    survivor(leader)?.confirmed_tables().await
 }
 
 /// Returns the size of the write buffer for replaying the log. Half of `KVFS_MEMORY` is meant for
 /// requests, and a server that serves no clients can use that half for the buffer. It equals twice
 /// the size of the table cache.
-fn buffer_bytes(state: &State, is_serving: bool) -> Result<usize> {
+fn buffer_bytes(process: &Process, settings: &ClusterConfig, is_serving: bool) -> Result<usize> {
     if is_serving {
         return Ok(Workspace::DEFAULT_BUFFER_BYTES);
     }
-    let cache = state.process.coordinator_config()?.group.table_cache_bytes;
+    let cache = process.coordinator_config()?.group.table_cache_bytes;
     // Cap the result, because the cache size can also be set directly, to most of the machine's
     // memory.
-    let limit = state.settings.memory_bytes.unwrap_or(u64::MAX) / 4;
+    let limit = settings.memory_bytes.unwrap_or(u64::MAX) / 4;
     Ok((cache as u64).saturating_mul(2).min(limit) as usize)
 }
 
 async fn planner<'a>(
-    state: &'a State,
+    host: &'a RecoveryHost,
     source: &MetadataSource,
     phases: &'a PhaseProgress,
 ) -> Result<Planner<'a>> {
-    let loops = &state.process.coordinator_config()?.loops;
-    let objects = state.process.config.objects.as_ref();
+    let loops = &host.process.coordinator_config()?.loops;
+    let objects = host.process.config.objects.as_ref();
     Ok(Planner {
-        undecryptable_kms_keys: master_keys::missing_in(state, &source.tables).await?,
-        name: &state.name,
+        undecryptable_kms_keys: master_keys::missing_in(&host.process, &source.tables).await?,
+        name: &host.identity.name,
         progress: phases,
-        group: state.process.group(),
-        survivor: survivor(state),
-        sealer: state.keys.sealer(),
+        group: host.process.group(),
+        survivor: survivor(&host.leader),
+        sealer: host.identity.keys.sealer(),
         replaceable_row_prefix: membership::rows::PREFIX,
         write_quorum: objects.map_or(2, |settings| settings.write_quorum.into()),
         backup_every: loops.node_backups_every,
@@ -639,17 +651,17 @@ async fn planner<'a>(
     })
 }
 
-pub(super) async fn survey(state: &State, show_progress: impl Fn(&str)) -> Survey {
-    wait_for_server_discovery(state).await;
-    let keys = state.keys.all().map(BackupKey::derive).collect();
+pub(super) async fn survey(host: &RecoveryHost, show_progress: impl Fn(&str)) -> Survey {
+    wait_for_server_discovery(&host.network).await;
+    let keys = host.identity.keys.all().map(BackupKey::derive).collect();
     let mut survey = Survey::take(
-        || gossip_messages(state),
-        |address| state.disks.client_for_address(address),
+        || gossip_messages(&host.network),
+        |address| host.local_disks.nodes.client_for_address(address),
         keys,
         show_progress,
     )
     .await;
-    if !state.settings.allows_shared_disk {
+    if !host.settings.allows_shared_disk {
         survey.mark_unmounted_disks();
     }
     survey
@@ -657,13 +669,13 @@ pub(super) async fn survey(state: &State, show_progress: impl Fn(&str)) -> Surve
 
 /// Waits until a round of gossip finds no further server. One round is not enough, because the
 /// round in progress began before the operator's request.
-async fn wait_for_server_discovery(state: &State) {
-    let mut rounds = state.network.responses.subscribe();
+async fn wait_for_server_discovery(network: &Network) {
+    let mut rounds = network.responses.subscribe();
     let mut previous_names = None;
     for _ in 0..MAX_GOSSIP_ROUNDS {
-        // This cannot fail, because `state` owns the sender.
+        // This cannot fail, because `network` owns the sender.
         rounds.changed().await.ok();
-        let names: Vec<_> = state.reports().into_keys().collect();
+        let names: Vec<_> = network.reports().into_keys().collect();
         if previous_names.replace(names.clone()) == Some(names) {
             return;
         }
@@ -674,15 +686,14 @@ async fn wait_for_server_discovery(state: &State) {
     }
 }
 
-pub(super) fn gossip_messages(state: &State) -> Vec<gossip::Gossip> {
-    let mut messages: Vec<_> = state
-        .network
+pub(super) fn gossip_messages(network: &Network) -> Vec<gossip::Gossip> {
+    let mut messages: Vec<_> = network
         .responses
         .get()
         .values()
         .flatten()
         .cloned()
         .collect();
-    messages.push(state.network.gossiper.message());
+    messages.push(network.gossiper.message());
     messages
 }

@@ -11,8 +11,11 @@ use std::time::Duration;
 use admin_api::endpoints::STATUS;
 use consensus::Group;
 
+use crate::identity::ServerIdentity;
+use crate::peers::leader::ToLeader;
+use crate::peers::network::Network;
+use crate::process::Process;
 use crate::recovery::next_metadata;
-use crate::start::state::State;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -23,11 +26,17 @@ const REQUIRED_HEALTHY_CHECKS: u32 = 5;
 
 /// Waits until this server's member of `group` is excluded and the other servers work without it.
 /// Then restarts the server with empty metadata.
-pub async fn rejoin(state: Arc<State>, group: Group) {
+pub async fn rejoin(
+    process: Arc<Process>,
+    identity: Arc<ServerIdentity>,
+    network: Arc<Network>,
+    leader: ToLeader,
+    group: Group,
+) {
     let mut passed_checks = 0;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        passed_checks = if group.must_be_replaced() && has_healthy_leader(&state).await {
+        passed_checks = if group.must_be_replaced() && has_healthy_leader(&network, &leader).await {
             passed_checks + 1
         } else {
             0
@@ -37,8 +46,8 @@ pub async fn rejoin(state: Arc<State>, group: Group) {
         }
 
         tracing::warn!("joining the cluster again with empty metadata, after a rollback");
-        match next_metadata::prepare(&state.data_dir, None) {
-            Ok(()) => return state.restart.cancel(),
+        match next_metadata::prepare(&identity.data_dir, None) {
+            Ok(()) => return process.restart.cancel(),
             Err(error) => tracing::warn!("failed to prepare empty metadata, will retry: {error:#}"),
         }
     }
@@ -46,14 +55,13 @@ pub async fn rejoin(state: Arc<State>, group: Group) {
 
 /// Returns whether another server leads with up-to-date metadata. Otherwise `kvfs cluster recover`
 /// may still need the metadata of this server.
-async fn has_healthy_leader(state: &State) -> bool {
-    let has_leader = state
+async fn has_healthy_leader(network: &Network, leader: &ToLeader) -> bool {
+    let has_leader = network
         .reports()
         .iter()
-        .any(|(name, report)| *name != state.name && report.leads);
+        .any(|(name, report)| *name != network.name && report.leads);
     has_leader
-        && state
-            .leader
+        && leader
             .admin()
             .fetch(&STATUS)
             .await

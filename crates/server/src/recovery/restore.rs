@@ -25,14 +25,13 @@ use platform::workers::blocking;
 
 use crate::recovery::phases::PhaseProgress;
 use crate::recovery::switch::{self, GenerationSwitch};
-use crate::recovery::{next_metadata, restore_plan, situation};
-use crate::start::state::State;
+use crate::recovery::{RecoveryHost, next_metadata, restore_plan, situation};
 
 type AdminResult<T> = Result<T, AdminError>;
 
 /// Runs restores on this server, one at a time.
 pub struct RestoreService {
-    pub state: Arc<State>,
+    pub host: Arc<RecoveryHost>,
     job: Mutex<Job>,
 }
 
@@ -59,13 +58,13 @@ enum Stage {
 
 impl RestoreService {
     /// Also removes the files of a job that a restart has interrupted.
-    pub fn new(state: Arc<State>) -> Self {
+    pub fn new(host: Arc<RecoveryHost>) -> Self {
         let restore = Self {
-            state,
+            host,
             job: Mutex::default(),
         };
         restore.remove_scratch();
-        blocking(|| next_metadata::remove_staged(&restore.state.data_dir));
+        blocking(|| next_metadata::remove_staged(&restore.host.identity.data_dir));
         restore
     }
 
@@ -119,7 +118,7 @@ impl RestoreService {
         })?;
 
         let end = offset + bytes.len() as u64;
-        let disk = self.state.data_dir.disk.clone();
+        let disk = self.host.identity.data_dir.disk.clone();
         let directory = self.scratch();
         let path = self.file(id);
         let write = move || {
@@ -132,7 +131,7 @@ impl RestoreService {
             }
             disk.open(&path)?.write_at(&bytes, offset)
         };
-        let written = platform::disk::run(&*self.state.data_dir.disk, write).await;
+        let written = platform::disk::run(&*self.host.identity.data_dir.disk, write).await;
         self.with_job(id, |job| {
             if let Stage::Uploading(length) = &mut job.stage {
                 *length = end.max(*length);
@@ -156,7 +155,7 @@ impl RestoreService {
         }
         self.ensure_restore_not_begun(&options).await?;
 
-        let id = format!("{:016x}", self.state.platform.entropy.u64());
+        let id = format!("{:016x}", self.host.platform.entropy.u64());
         {
             let mut job = self.job.lock();
             if matches!(job.stage, Stage::Planning | Stage::Switching) {
@@ -176,7 +175,7 @@ impl RestoreService {
             };
         }
         self.remove_scratch();
-        let disk = &self.state.data_dir.disk;
+        let disk = &self.host.identity.data_dir.disk;
         blocking(|| {
             disk.create_dir_all(&self.scratch())?;
             disk.create(&self.file(&id)).map(drop)
@@ -203,11 +202,11 @@ impl RestoreService {
 
         let restore = self.clone();
         let id = id.to_string();
-        self.state.process.loops.spawn("restore plan", async move {
+        self.host.process.loops.spawn("restore plan", async move {
             let file = restore.file(&id);
             let scratch = restore.scratch();
             let result =
-                restore_plan::make(&restore.state, &options, &scratch, &file, &phases).await;
+                restore_plan::make(&restore.host, &options, &scratch, &file, &phases).await;
             let prepared_plan = match result {
                 Ok(prepared_plan) => prepared_plan,
                 Err(error) => return restore.fail(&error),
@@ -257,12 +256,12 @@ impl RestoreService {
                 }
             }
         })?;
-        switch::announce_switching_job(&self.state, Some(id));
+        switch::announce_switching_job(&self.host.network, Some(id));
         let restore = self.clone();
-        self.state.process.loops.spawn("restore", async move {
-            if let Err(error) = planned_switch.run(&restore.state, &phases).await {
+        self.host.process.loops.spawn("restore", async move {
+            if let Err(error) = planned_switch.run(&restore.host, &phases).await {
                 tracing::warn!("the restore was given up, and nothing was changed: {error:#}");
-                switch::announce_switching_job(&restore.state, None);
+                switch::announce_switching_job(&restore.host.network, None);
                 restore.fail(&error);
             }
         });
@@ -270,7 +269,7 @@ impl RestoreService {
     }
 
     async fn ensure_restore_not_begun(&self, options: &RestoreOptions) -> AdminResult<()> {
-        match situation::describe(&self.state, options).await? {
+        match situation::describe(&self.host, options).await? {
             RestoreSituation::New { .. } => Ok(()),
             RestoreSituation::Switching { server } => Err(AdminError::Unavailable(format!(
                 "{server} is switching to restored metadata"
@@ -314,7 +313,7 @@ impl RestoreService {
     }
 
     fn scratch(&self) -> PathBuf {
-        self.state.data_dir.path.join("meta.uploaded")
+        self.host.identity.data_dir.path.join("meta.uploaded")
     }
 
     /// Returns the file with the uploaded metadata. Its name has the id of the job, so that a late
@@ -326,6 +325,6 @@ impl RestoreService {
     fn remove_scratch(&self) {
         // The directory usually does not exist. If the removal fails, the next job fails with an
         // error that names the path.
-        blocking(|| self.state.data_dir.disk.remove_all(&self.scratch())).ok();
+        blocking(|| self.host.identity.data_dir.disk.remove_all(&self.scratch())).ok();
     }
 }

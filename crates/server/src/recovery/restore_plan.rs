@@ -17,13 +17,16 @@ use membership::secret::fingerprint;
 use membership::secret_form::Evidence;
 use meta::{Table, Tables, query};
 
-use crate::identity::inspection;
+use crate::config::ClusterConfig;
+use crate::identity::{ServerIdentity, inspection};
 use crate::peers::calls::{self, Request};
+use crate::peers::network::Network;
+use crate::process::Process;
+use crate::process::environment::Platform;
 use crate::recovery::phases::PhaseProgress;
 use crate::recovery::rebuild::{FIRST_PHASE, survey};
-use crate::recovery::{generation, situation};
+use crate::recovery::{RecoveryHost, generation, situation};
 use crate::secrets::master_keys;
-use crate::start::state::State;
 
 /// A plan, and what its switch must know besides.
 pub struct PreparedPlan {
@@ -38,14 +41,14 @@ pub struct PreparedPlan {
 
 /// Makes the plan for the metadata in `file`, with temporary tables in `scratch`.
 pub async fn make(
-    state: &State,
+    host: &RecoveryHost,
     options: &RestoreOptions,
     scratch: &Path,
     file: &Path,
     phases: &PhaseProgress,
 ) -> Result<PreparedPlan> {
     let workspace = Workspace {
-        disk: state.platform.disk.clone(),
+        disk: host.platform.disk.clone(),
         dir: scratch,
         progress: phases,
         buffer_bytes: Workspace::DEFAULT_BUFFER_BYTES,
@@ -61,12 +64,19 @@ pub async fn make(
     );
 
     phases.set_progress(FIRST_PHASE, 0, 0);
-    let survey = survey(state, |detail| phases.set_detail(detail)).await;
-    let current = situation::current(state).await;
+    let survey = survey(host, |detail| phases.set_detail(detail)).await;
+    let current = situation::current(&host.process, &host.leader).await;
     let current = current.as_ref().map(|current| &current.tables);
     let reuses_original_disks = has_disk_of_restore_point(&survey, &tables)?;
-    let servers = servers(state, &survey, &tables, current, reuses_original_disks)?;
-    let non_peers = generation::non_peer_servers(state).into_iter();
+    let servers = servers(
+        &host.settings,
+        &host.network,
+        &survey,
+        &tables,
+        current,
+        reuses_original_disks,
+    )?;
+    let non_peers = generation::non_peer_servers(&host.network).into_iter();
     let non_peers =
         BTreeMap::from_iter(non_peers.map(|(address, other)| (other.profile.name, address)));
     let describe = |(name, address)| format!("{name} at {address}");
@@ -82,13 +92,13 @@ pub async fn make(
 
     if let Some(current) = current.filter(|_| !servers.is_other_store) {
         phases.set_progress("looking for later changes", 0, 0);
-        add_losses(&mut plan, state, &tables, current).await?;
+        add_losses(&mut plan, &host.identity, &tables, current).await?;
     }
     if !servers.is_other_store {
-        add_lost_keys(&mut plan, state, &tables).await?;
-        add_space_requirement(&mut plan, state, &survey, &tables, phases).await?;
+        add_lost_keys(&mut plan, &host.process, &host.identity, &tables).await?;
+        add_space_requirement(&mut plan, &host.network, &survey, &tables, phases).await?;
     }
-    let form_fingerprint = secret_form_fingerprint(state, &tables)?;
+    let form_fingerprint = secret_form_fingerprint(&host.identity, &tables)?;
     Ok(PreparedPlan {
         plan,
         reuses_original_disks,
@@ -99,23 +109,23 @@ pub async fn make(
 /// Returns the fingerprint of the form of the cluster secret that the restore point uses, which
 /// can be a passphrase without key stretching. The key of its backup is derived from that form. If
 /// the point has another secret, this server keeps its current form.
-fn secret_form_fingerprint(state: &State, point: &Snapshot) -> Result<String> {
+fn secret_form_fingerprint(identity: &ServerIdentity, point: &Snapshot) -> Result<String> {
     let keys = query::url_keys(point)?.into_iter();
     let evidence = Evidence::Keys(keys.map(|(_, row)| row.secret).collect());
-    let mut forms = state.keys.given.forms.iter();
+    let mut forms = identity.keys.given.forms.iter();
     let form = forms.find(|form| evidence.accepts(form));
-    Ok(fingerprint(form.unwrap_or(&state.keys.cluster)))
+    Ok(fingerprint(form.unwrap_or(&identity.keys.cluster)))
 }
 
 /// Returns the free bytes of each file system with a disk of this server. It also works while the
 /// disks are not open.
-pub async fn free_space(state: &State) -> Vec<u64> {
-    let server_file = state.server_file.lock().clone();
+pub async fn free_space(machine: &Platform, identity: &ServerIdentity) -> Vec<u64> {
+    let server_file = identity.server_file.lock().clone();
     let mut file_systems = BTreeMap::new();
     for disk in server_file.used() {
-        let path = disk.path.as_ref().unwrap_or(&state.data_dir.path);
+        let path = disk.path.as_ref().unwrap_or(&identity.data_dir.path);
         // The directory of a new disk may not exist yet. A disk that fails offers no space.
-        let space = inspection::on_disk(&state.machine, path, |at| {
+        let space = inspection::on_disk(machine, path, |at| {
             let existing = at.path.ancestors().find(|path| at.disk.exists(path));
             at.disk.space(existing.unwrap_or(Path::new(".")))
         });
@@ -137,13 +147,14 @@ fn has_disk_of_restore_point(survey: &Survey, point: &Snapshot) -> Result<bool> 
 }
 
 fn servers(
-    state: &State,
+    settings: &ClusterConfig,
+    network: &Network,
     survey: &Survey,
     point: &Snapshot,
     current: Option<&Snapshot>,
     reuses_original_disks: bool,
 ) -> Result<PlannedServers> {
-    let own_cluster_id = situation::cluster_id(state);
+    let own_cluster_id = situation::cluster_id(network);
     let point_cluster_id = query::cluster(point)?.map(|row| format!("{:032x}", row.cluster_id));
     let mut servers = PlannedServers {
         has_store: own_cluster_id.is_some(),
@@ -165,14 +176,14 @@ fn servers(
     // Without the current metadata, only the address book knows the servers that have joined after
     // the restore point.
     if current.is_none() && servers.has_store {
-        expected_servers.extend(state.network.address_book.addresses().into_keys());
+        expected_servers.extend(network.address_book.addresses().into_keys());
     }
     expected_servers.retain(|name| !survey.servers.contains_key(name));
     servers.absent = expected_servers;
 
-    let responses = state.network.responses.get();
-    let strangers = state.network.gossiper.strangers();
-    for address in &state.settings.join {
+    let responses = network.responses.get();
+    let strangers = network.gossiper.strangers();
+    for address in &settings.join {
         let response = responses.get(address).and_then(|found| found.as_ref().ok());
         let is_planned =
             response.is_some_and(|peer| survey.servers.contains_key(&peer.profile.name));
@@ -189,22 +200,31 @@ fn servers(
 
 async fn add_losses(
     plan: &mut RestorePlan,
-    state: &State,
+    identity: &ServerIdentity,
     point: &Snapshot,
     current: &Snapshot,
 ) -> Result<()> {
     plan.knows_losses = true;
     (plan.later_objects, plan.later_names) = losses::later_objects(point, current).await?;
     let current = Access::read(current)?;
-    let revocations =
-        Revocations::find(point, &current, Relation::Successor, &state.keys.sealer())?;
+    let revocations = Revocations::find(
+        point,
+        &current,
+        Relation::Successor,
+        &identity.keys.sealer(),
+    )?;
     plan.disabled_keys = revocations.disabled_keys;
     plan.returning_keys = revocations.returning_keys;
     Ok(())
 }
 
-async fn add_lost_keys(plan: &mut RestorePlan, state: &State, point: &Snapshot) -> Result<()> {
-    let mut undecryptable = losses::undecryptable_secrets(point, &state.keys.sealer())?;
+async fn add_lost_keys(
+    plan: &mut RestorePlan,
+    process: &Process,
+    identity: &ServerIdentity,
+    point: &Snapshot,
+) -> Result<()> {
+    let mut undecryptable = losses::undecryptable_secrets(point, &identity.keys.sealer())?;
     undecryptable.retain(|name| !name.starts_with(membership::rows::PREFIX));
     if !undecryptable.is_empty() {
         plan.blockers.push(forceable_blocker(
@@ -216,14 +236,14 @@ async fn add_lost_keys(plan: &mut RestorePlan, state: &State, point: &Snapshot) 
     }
     plan.lost_keys.extend(undecryptable);
 
-    let locked_kms_keys = master_keys::missing_in(state, point).await?;
+    let locked_kms_keys = master_keys::missing_in(process, point).await?;
     plan.lacks_master_key = !locked_kms_keys.is_empty();
     if plan.lacks_master_key {
         plan.blockers.push(forceable_blocker(format!(
             "{} lacks a master key of this restore point, so encrypted objects would be \
              unreadable. Start all servers with the master key of that time in \
              KVFS_MASTER_KEY_FILE or KVFS_WRAPPED_KEY_FILE",
-            state.name
+            identity.name
         )));
     }
     let describe = |name: &String| format!("encryption key {name}");
@@ -233,7 +253,7 @@ async fn add_lost_keys(plan: &mut RestorePlan, state: &State, point: &Snapshot) 
 
 async fn add_space_requirement(
     plan: &mut RestorePlan,
-    state: &State,
+    network: &Network,
     survey: &Survey,
     point: &Snapshot,
     phases: &PhaseProgress,
@@ -241,7 +261,7 @@ async fn add_space_requirement(
     let mut free = Vec::new();
     let mut disks = 0;
     for (name, (_, report)) in &survey.servers {
-        let free_on_server: Vec<u64> = calls::send(state, name, Request::FreeSpace)
+        let free_on_server: Vec<u64> = calls::send(network, name, Request::FreeSpace)
             .await
             .map_err(|error| Unavailable(format!("{name} has not responded ({error:#})")))?;
         free.extend(free_on_server);

@@ -20,27 +20,29 @@ use serde::de::DeserializeOwned;
 
 use crate::process::routing::paths::PathRouter;
 use crate::recovery::restore::RestoreService;
-use crate::recovery::situation;
-use crate::start::state::State;
+use crate::recovery::{RecoveryHost, situation};
 
 type SharedService = Arc<RestoreService>;
 
 /// Adds the routes to the router of the S3 port. `with_audit_log` adds the audit log to a router.
 pub fn add(
     router: PathRouter,
-    state: &Arc<State>,
+    host: &Arc<RecoveryHost>,
     with_audit_log: &dyn Fn(Router) -> Router,
 ) -> PathRouter {
     let routes = Routes::<SharedService>::default()
         .raw(&CHALLENGE, |restore: SharedService, _, _| async move {
-            let state = &restore.state;
-            let challenge = state.secret_proofs.challenge(&*state.platform.entropy);
+            let host = &restore.host;
+            let challenge = host
+                .identity
+                .secret_proofs
+                .challenge(&*host.platform.entropy);
             respond(Ok(challenge), None)
         })
         .raw(
             &RESUME,
             |restore: SharedService, _, body: Bytes| async move {
-                let leader = restore.state.leader.admin();
+                let leader = restore.host.leader.admin();
                 let subject = parse::<Resume>(&body).ok().map(subject_of_resume);
                 let resumed = async { ::recovery::resume(&leader, parse(&body)?).await }.await;
                 respond(resumed, subject)
@@ -48,7 +50,7 @@ pub fn add(
         );
     let routes = add_route_with_secret_proof(routes, &DESCRIBE, |restore, body| async move {
         let options: RestoreOptions = parse(&body)?;
-        let situation = situation::describe(&restore.state, &options).await;
+        let situation = situation::describe(&restore.host, &options).await;
         Ok(respond(situation, None))
     });
     let routes = add_route_with_secret_proof(routes, &RESTORE, |restore, body| async move {
@@ -62,10 +64,10 @@ pub fn add(
     });
 
     let paths = routes.paths();
-    let restore = Arc::new(RestoreService::new(state.clone()));
+    let restore = Arc::new(RestoreService::new(host.clone()));
     let restore_router = routes
         .bind(move |_| restore.clone())
-        .guard((&state.keys.admin).into());
+        .guard((&host.identity.keys.admin).into());
     let restore_router = with_audit_log(restore_router);
     let add = |router: PathRouter, path| router.with(path, restore_router.clone());
     paths.into_iter().fold(router, add)
@@ -83,7 +85,12 @@ where
     routes.raw(
         route,
         move |restore: SharedService, query: String, body: Bytes| async move {
-            if let Err(error) = restore.state.secret_proofs.verify(route, &query, &body) {
+            if let Err(error) = restore
+                .host
+                .identity
+                .secret_proofs
+                .verify(route, &query, &body)
+            {
                 return respond::<()>(Err(error), None);
             }
             let handled = handler(restore, body).await;

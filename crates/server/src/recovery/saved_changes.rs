@@ -7,6 +7,7 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use admin_api::status::warning::{Step, Warning, WarningCode};
 use anyhow::{Context, Result};
@@ -20,8 +21,10 @@ use recovery::histories::{SavedChanges, SavedChangesReader};
 use recovery::settled_changes;
 
 use crate::data_dir::DataDir;
+use crate::identity::ServerIdentity;
 use crate::peers::calls::{self, Request};
-use crate::start::state::State;
+use crate::peers::leader::ToLeader;
+use crate::peers::network::Network;
 
 /// The name of the file after a recovery has dealt with it.
 const SETTLED_CHANGES: &str = "settled-changes.kvfs";
@@ -35,9 +38,27 @@ const PART_BYTES: u64 = 512 << 10;
 /// Maximum number of gossip rounds for which [`give_up`] waits. A server rejoins after five.
 const MAX_ROUNDS: usize = 30;
 
+/// The files with saved changes that this server has.
+pub struct SavedChangeFiles {
+    identity: Arc<ServerIdentity>,
+    leader: ToLeader,
+    /// The files that the start has found in the directories of former coordinators.
+    of_former_coordinators: Vec<PathBuf>,
+}
+
+impl SavedChangeFiles {
+    pub fn new(identity: Arc<ServerIdentity>, leader: ToLeader) -> Self {
+        Self {
+            of_former_coordinators: of_former_coordinators(&identity.data_dir),
+            identity,
+            leader,
+        }
+    }
+}
+
 /// Returns the backup files in which excluded coordinators of this server have saved the changes
 /// that the regression has lost.
-pub fn of_former_coordinators(data_dir: &DataDir) -> Vec<PathBuf> {
+fn of_former_coordinators(data_dir: &DataDir) -> Vec<PathBuf> {
     // A new server has no data directory yet.
     let names = data_dir
         .disk
@@ -52,24 +73,26 @@ pub fn of_former_coordinators(data_dir: &DataDir) -> Vec<PathBuf> {
 }
 
 /// Returns the last log entry of each file whose header can be read.
-pub fn last_entries(state: &State) -> Vec<LogEnd> {
-    let paths = paths(state);
-    let ends = paths.iter().filter_map(|path| end_of(state, path));
+pub fn last_entries(saved_files: &SavedChangeFiles) -> Vec<LogEnd> {
+    let paths = paths(saved_files);
+    let ends = paths
+        .iter()
+        .filter_map(|path| end_of(&saved_files.identity, path));
     ends.collect()
 }
 
 /// Returns a warning for each file.
-pub fn warnings(state: &State) -> Vec<Warning> {
+pub fn warnings(saved_files: &SavedChangeFiles) -> Vec<Warning> {
     let warning = |path: PathBuf| {
-        let header = header_of(state, &path);
+        let header = header_of(&saved_files.identity, &path);
         let was_only_voter = header
             .as_ref()
-            .is_some_and(|header| was_only_voter(state, header));
+            .is_some_and(|header| was_only_voter(&saved_files.identity, header));
         let problem = if was_only_voter {
             format!(
                 "{} was rolled back to a copy in which it was the only voter, and may have \
                  accepted changes alone, which the cluster lacks",
-                state.name
+                saved_files.identity.name
             )
         } else {
             "the cluster has lost acknowledged changes, because a server was rolled back to an \
@@ -78,7 +101,7 @@ pub fn warnings(state: &State) -> Vec<Warning> {
         };
         let saved = format!(
             "{} has saved these changes in {}",
-            state.name,
+            saved_files.identity.name,
             path.display()
         );
         let step = if header.is_none() {
@@ -104,40 +127,43 @@ pub fn warnings(state: &State) -> Vec<Warning> {
                 "kvfs cluster recover",
             )
         };
-        Warning::new(WarningCode::ChangesLost, &state.name, problem).then(step)
+        Warning::new(
+            WarningCode::ChangesLost,
+            &saved_files.identity.name,
+            problem,
+        )
+        .then(step)
     };
-    paths(state).into_iter().map(warning).collect()
+    paths(saved_files).into_iter().map(warning).collect()
 }
 
 /// Returns whether this server was the only voter in the saved metadata with this header.
-fn was_only_voter(state: &State, header: &Header) -> bool {
+fn was_only_voter(identity: &ServerIdentity, header: &Header) -> bool {
     let mut voters = header.members().into_iter().filter(|(.., votes)| *votes);
-    let is_own = |address: &str| server_of(address) == Some(&state.name);
+    let is_own = |address: &str| server_of(address) == Some(&identity.name);
     matches!((voters.next(), voters.next()), (Some((_, address, _)), None) if is_own(&address))
 }
 
 /// Returns whether this server's coordinator has left the group, because it has lost changes.
-pub fn has_diverged(state: &State) -> bool {
-    state
-        .leader
+pub fn has_diverged(leader: &ToLeader) -> bool {
+    leader
         .local_coordinator()
         .is_some_and(|own| own.group().has_saved_lost_changes())
 }
 
 /// Returns whether this server's coordinator has lost changes, and the operator has accepted their
 /// loss, so that their file is gone.
-pub fn has_given_up(state: &State) -> bool {
-    has_diverged(state)
-        && !state
+pub fn has_given_up(identity: &ServerIdentity, leader: &ToLeader) -> bool {
+    has_diverged(leader)
+        && !identity
             .data_dir
-            .exists(&state.data_dir.meta().join(LOST_CHANGES_FILE))
+            .exists(&identity.data_dir.meta().join(LOST_CHANGES_FILE))
 }
 
 /// Returns whether the metadata of this server shows that a recovery has dealt with the saved
 /// changes that end at `end`. Tables that cannot be read show nothing.
-pub fn is_settled(state: &State, end: LogEnd) -> bool {
-    let Some(Ok(tables)) = state
-        .leader
+pub fn is_settled(leader: &ToLeader, end: LogEnd) -> bool {
+    let Some(Ok(tables)) = leader
         .local_coordinator()
         .map(|own| own.group().stale_read())
     else {
@@ -147,10 +173,13 @@ pub fn is_settled(state: &State, end: LogEnd) -> bool {
 }
 
 /// Renames the files whose last entry `is_done` accepts, which ends their warnings.
-pub fn rename_settled(state: &State, is_done: impl Fn(LogEnd) -> bool) -> Result<()> {
-    let disk = &state.data_dir.disk;
-    for path in paths(state) {
-        if !end_of(state, &path).is_some_and(&is_done) {
+pub fn rename_settled(
+    saved_files: &SavedChangeFiles,
+    is_done: impl Fn(LogEnd) -> bool,
+) -> Result<()> {
+    let disk = &saved_files.identity.data_dir.disk;
+    for path in paths(saved_files) {
+        if !end_of(&saved_files.identity, &path).is_some_and(&is_done) {
             continue;
         }
         let settled = path.with_file_name(SETTLED_CHANGES);
@@ -167,26 +196,26 @@ pub fn rename_settled(state: &State, is_done: impl Fn(LogEnd) -> bool) -> Result
 }
 
 /// Returns a part of the file that ends at `end`, in hexadecimal.
-pub fn read_part(state: &State, end: LogEnd, offset: u64) -> Result<String> {
-    let path = paths(state)
+pub fn read_part(saved_files: &SavedChangeFiles, end: LogEnd, offset: u64) -> Result<String> {
+    let path = paths(saved_files)
         .into_iter()
-        .find(|path| end_of(state, path) == Some(end))
+        .find(|path| end_of(&saved_files.identity, path) == Some(end))
         .context("the file with the saved changes is gone")?;
-    let bytes = read_at(state, &path, offset, PART_BYTES)
+    let bytes = read_at(&saved_files.identity, &path, offset, PART_BYTES)
         .with_context(|| format!("reading {}", path.display()))?;
     Ok(domain::id::hex(&bytes))
 }
 
 /// Tells the servers to give up these saved changes, and waits until their reports show that.
 /// Otherwise the leader would put deletes on hold again after the recovery has allowed them.
-pub async fn give_up(state: &State, files: &[SavedChanges]) -> Result<()> {
+pub async fn give_up(network: &Network, files: &[SavedChanges]) -> Result<()> {
     for file in files {
         let request = Request::GiveUpSavedChanges(file.end);
-        calls::send::<()>(state, &file.server, request).await?;
+        calls::send::<()>(network, &file.server, request).await?;
     }
     let is_done = |report: &Report| report.saved_changes.is_empty() && !report.has_diverged;
     for _ in 0..MAX_ROUNDS {
-        if files.is_empty() || state.reports().values().all(is_done) {
+        if files.is_empty() || network.reports().values().all(is_done) {
             break;
         }
         tokio::time::sleep(gossip::EVERY).await;
@@ -195,7 +224,7 @@ pub async fn give_up(state: &State, files: &[SavedChanges]) -> Result<()> {
 }
 
 #[async_trait]
-impl SavedChangesReader for State {
+impl SavedChangesReader for Network {
     async fn read_saved_changes(
         &self,
         file: &SavedChanges,
@@ -213,36 +242,42 @@ impl SavedChangesReader for State {
     }
 }
 
-fn paths(state: &State) -> Vec<PathBuf> {
+fn paths(saved_files: &SavedChangeFiles) -> Vec<PathBuf> {
     // A coordinator that was not replaced yet still has its file in `meta`.
-    let own = has_diverged(state).then(|| state.data_dir.meta().join(LOST_CHANGES_FILE));
-    let former = state.at_start.lost_changes.iter().cloned();
+    let own = has_diverged(&saved_files.leader)
+        .then(|| saved_files.identity.data_dir.meta().join(LOST_CHANGES_FILE));
+    let former = saved_files.of_former_coordinators.iter().cloned();
     former
         .chain(own)
-        .filter(|path| state.data_dir.exists(path))
+        .filter(|path| saved_files.identity.data_dir.exists(path))
         .collect()
 }
 
 /// Returns the last log entry of a file, or `None` if its header cannot be read.
-fn end_of(state: &State, path: &Path) -> Option<LogEnd> {
-    header_of(state, path).map(|header| LogEnd {
+fn end_of(identity: &ServerIdentity, path: &Path) -> Option<LogEnd> {
+    header_of(identity, path).map(|header| LogEnd {
         generation: header.generation,
         term: header.term(),
         index: header.index(),
     })
 }
 
-fn header_of(state: &State, path: &Path) -> Option<Header> {
-    let bytes = read_at(state, path, 0, HEADER_BYTES).ok()?;
+fn header_of(identity: &ServerIdentity, path: &Path) -> Option<Header> {
+    let bytes = read_at(identity, path, 0, HEADER_BYTES).ok()?;
     let mut reader = Reader::new();
     // Damage after the header does not matter here. A recovery verifies the whole file.
     reader.push(&bytes, &mut |_| Ok(())).ok();
     reader.header().cloned()
 }
 
-fn read_at(state: &State, path: &Path, offset: u64, max_bytes: u64) -> io::Result<Vec<u8>> {
+fn read_at(
+    identity: &ServerIdentity,
+    path: &Path,
+    offset: u64,
+    max_bytes: u64,
+) -> io::Result<Vec<u8>> {
     blocking(|| {
-        let file = state.data_dir.disk.open_read_only(path)?;
+        let file = identity.data_dir.disk.open_read_only(path)?;
         let length = file.len()?.saturating_sub(offset).min(max_bytes);
         let mut bytes = vec![0; length as usize];
         if length > 0 {

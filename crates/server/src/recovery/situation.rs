@@ -7,9 +7,12 @@ use consensus::Snapshot;
 use membership::generations::Lineage;
 use membership::restore_rules::{self, StoreFacts};
 
-use crate::recovery::generation;
+use crate::identity::ServerIdentity;
+use crate::peers::leader::ToLeader;
+use crate::peers::network::Network;
+use crate::process::Process;
 use crate::recovery::rebuild::{confirmed_tables, gossip_messages};
-use crate::start::state::State;
+use crate::recovery::{RecoveryHost, generation};
 
 pub struct CurrentMetadata {
     pub tables: Snapshot,
@@ -19,44 +22,45 @@ pub struct CurrentMetadata {
 
 /// Returns what a command has to do with its options.
 pub async fn describe(
-    state: &State,
+    host: &RecoveryHost,
     options: &RestoreOptions,
 ) -> Result<RestoreSituation, AdminError> {
-    let current = current(state).await;
-    let store = store_facts(state, current.as_ref())
+    let current = current(&host.process, &host.leader).await;
+    let store = store_facts(&host.identity, &host.network, current.as_ref())
         .map_err(|error| AdminError::Unavailable(error.to_string()))?;
     Ok(restore_rules::situation(store, options))
 }
 
 /// Returns the newest tables that this server can read.
-pub async fn current(state: &State) -> Option<CurrentMetadata> {
-    let confirmed = confirmed_tables(state).await;
+pub async fn current(process: &Process, leader: &ToLeader) -> Option<CurrentMetadata> {
+    let confirmed = confirmed_tables(leader).await;
     Some(CurrentMetadata {
         is_confirmed: confirmed.is_some(),
-        tables: confirmed.or_else(|| own_tables(state))?,
+        tables: confirmed.or_else(|| own_tables(process))?,
     })
 }
 
 /// Returns this server's tables without asking the others. `None` until they are open and filled.
-pub fn own_tables(state: &State) -> Option<Snapshot> {
-    let tables = state.process.group()?.stale_read().ok()?;
+pub fn own_tables(process: &Process) -> Option<Snapshot> {
+    let tables = process.group()?.stale_read().ok()?;
     let cluster = meta::query::cluster(&tables).ok()??;
     (cluster.cluster_id != 0).then_some(tables)
 }
 
 /// Returns the id of the cluster to which this server or any of its peers belongs.
-pub fn cluster_id(state: &State) -> Option<String> {
-    let mut servers = gossip_messages(state).into_iter();
+pub fn cluster_id(network: &Network) -> Option<String> {
+    let mut servers = gossip_messages(network).into_iter();
     servers.find_map(|server| server.profile.cluster)
 }
 
 fn store_facts(
-    state: &State,
+    identity: &ServerIdentity,
+    network: &Network,
     current: Option<&CurrentMetadata>,
 ) -> Result<StoreFacts, meta::StorageError> {
-    let own_lineage = state.network.gossiper.lineage();
-    let reports = state.reports();
-    let own_log = reports.get(&state.name).and_then(|report| report.log);
+    let own_lineage = network.gossiper.lineage();
+    let reports = network.reports();
+    let own_log = reports.get(&identity.name).and_then(|report| report.log);
     let newer_server = reports.iter().find(|(_, report)| match current {
         Some(current) => !current.is_confirmed && report.log > own_log,
         None => report
@@ -68,14 +72,14 @@ fn store_facts(
         .iter()
         .find(|(_, report)| report.switching.is_some());
 
-    let promise = state.server_file.lock().generations.promise.clone();
+    let promise = identity.server_file.lock().generations.promise.clone();
     let awaited_promise = promise
         .clone()
         .filter(|promise| promise.blocks_serving(own_lineage.generation));
     let joined_promise = promise.filter(|promise| {
         promise.generation == own_lineage.generation && !own_lineage.has_metadata
     });
-    let has_later_non_peer = generation::non_peer_servers(state)
+    let has_later_non_peer = generation::non_peer_servers(network)
         .iter()
         .any(|(_, other)| {
             let other = Lineage::of(other);
@@ -83,7 +87,7 @@ fn store_facts(
         });
 
     let mut store = StoreFacts {
-        cluster_id: cluster_id(state),
+        cluster_id: cluster_id(network),
         awaits_restore: own_lineage.awaits_restore,
         switching_server: switching.map(|(name, _)| name.clone()),
         awaited_restoring_server: awaited_promise.map(|promise| promise.server),

@@ -26,10 +26,10 @@ use meta::{Tables, TablesMut};
 use tokio::time::{Instant, timeout};
 
 use crate::peers::calls::{self, Request};
+use crate::peers::network::Network;
 use crate::recovery::carry_over::carry_over;
 use crate::recovery::phases::PhaseProgress;
-use crate::recovery::{next_metadata, promise, situation, start_time};
-use crate::start::state::State;
+use crate::recovery::{RecoveryHost, next_metadata, promise, situation, start_time};
 
 /// Time in which all other servers must stop. It allows for their running requests to end, and for
 /// the checks of a start.
@@ -54,36 +54,36 @@ pub struct GenerationSwitch {
 
 /// Tells the other servers through gossip which job may still commit. Call this with the job before
 /// [`GenerationSwitch::run`], and with `None` only after that has failed.
-pub fn announce_switching_job(state: &State, job: Option<&str>) {
-    state.network.gossiper.report.lock().switching = job.map(String::from);
+pub fn announce_switching_job(network: &Network, job: Option<&str>) {
+    network.gossiper.report.lock().switching = job.map(String::from);
 }
 
 impl GenerationSwitch {
     /// Switches all servers to the restored metadata, and restarts this one. After an error, the
     /// restore has not committed.
-    pub async fn run(&self, state: &Arc<State>, phases: &Arc<PhaseProgress>) -> Result<()> {
+    pub async fn run(&self, host: &Arc<RecoveryHost>, phases: &Arc<PhaseProgress>) -> Result<()> {
         let promise = Promise {
-            server: state.name.clone(),
+            server: host.identity.name.clone(),
             job: self.job.clone(),
-            replaced: state.network.gossiper.lineage().generation,
-            generation: self.stage(state, phases).await?,
+            replaced: host.network.gossiper.lineage().generation,
+            generation: self.stage(host, phases).await?,
         };
         platform::invariant!(
             promise.blocks_serving(promise.replaced),
             "a restore must begin a later generation than the one that it replaces"
         )?;
-        promise::save_cluster_addresses(state)?;
+        promise::save_cluster_addresses(&host.identity, &host.network)?;
         phases.set_progress("stopping the other servers", 0, 0);
-        self.stop_others(state, &promise, phases).await?;
+        self.stop_others(&host.network, &promise, phases).await?;
         ensure!(
-            !state.restart.is_cancelled(),
+            !host.process.restart.is_cancelled(),
             Unavailable("this server is restarting".into())
         );
 
         // The other servers have recorded no form yet, so they follow the one that this server
         // proves after its restart.
         if let Some(form) = &self.secret_fingerprint {
-            state.change_server_file(|server_file| {
+            host.identity.change_server_file(|server_file| {
                 server_file.secret_fingerprint = Some(form.clone())
             })?;
         }
@@ -93,20 +93,21 @@ impl GenerationSwitch {
         phases.set_progress("restarting", 0, 0);
         // A failure can leave the directory renamed, so it does not prove that nothing has changed.
         // Restart in either case, and let the next start find out.
-        if let Err(error) = next_metadata::prepare(&state.data_dir, Some(&self.meta_dir())) {
+        if let Err(error) = next_metadata::prepare(&host.identity.data_dir, Some(&self.meta_dir()))
+        {
             tracing::error!("the restored metadata may not have been installed: {error:#}");
         }
-        state.restart.cancel();
+        host.process.restart.cancel();
         Ok(())
     }
 
     /// Writes the new metadata into the scratch directory, and returns its generation.
-    async fn stage(&self, state: &Arc<State>, phases: &Arc<PhaseProgress>) -> Result<u64> {
+    async fn stage(&self, host: &Arc<RecoveryHost>, phases: &Arc<PhaseProgress>) -> Result<u64> {
         let params = consensus::RestoreParams {
             backup_path: self.file.clone(),
             force: false,
-            now_ms: start_time::of_new_generation(state, 0),
-            own_address: Some(server_address(&state.name)),
+            now_ms: start_time::of_new_generation(&host.platform, &host.network, 0),
+            own_address: Some(server_address(&host.identity.name)),
         };
         let settings = consensus::Settings {
             dir: self.meta_dir(),
@@ -115,18 +116,18 @@ impl GenerationSwitch {
         };
 
         phases.set_progress("writing the metadata", 0, 0);
-        let disk = state.data_dir.disk.clone();
+        let disk = host.identity.data_dir.disk.clone();
         let switch = self.clone();
-        let state = state.clone();
+        let host = host.clone();
         let phases = phases.clone();
         let restore = move || {
             let prepare_tables = |summary: &Summary, tables: &mut dyn TablesMut| {
-                let changed = switch.prepare_tables(&state, summary, tables, &phases);
+                let changed = switch.prepare_tables(&host, summary, tables, &phases);
                 changed.map_err(|error| io::Error::other(format!("{error:#}")))
             };
             let restored = consensus::restore_and_edit(
                 &settings,
-                &state.platform.disk,
+                &host.platform.disk,
                 &params,
                 prepare_tables,
             );
@@ -139,12 +140,12 @@ impl GenerationSwitch {
     /// Prepares the tables of the restore point, and returns the reason for their hold on deletes.
     fn prepare_tables(
         &self,
-        state: &State,
+        host: &RecoveryHost,
         summary: &Summary,
         tables: &mut dyn TablesMut,
         phases: &PhaseProgress,
     ) -> Result<Hold> {
-        let now_ms = state.platform.clock.wall_ms();
+        let now_ms = host.platform.clock.wall_ms();
         let point = &self.record.point;
         let facts = meta::offsite::RestoreFacts {
             point_ms: point.time_ms,
@@ -156,16 +157,20 @@ impl GenerationSwitch {
         let progress =
             |done| phases.set_detail(&format!("giving up the old disks in {done} records"));
         meta::offsite::prepare_data_restore(tables, index_and_time, facts, &progress)?;
-        lost_keys::retire(tables, &state.keys.sealer(), &*state.platform.entropy)?;
+        lost_keys::retire(
+            tables,
+            &host.identity.keys.sealer(),
+            &*host.platform.entropy,
+        )?;
 
         if self.record.is_rollback {
-            let current = situation::own_tables(state);
+            let current = situation::own_tables(&host.process);
             ensure!(
-                current.is_some() || !state.network.gossiper.lineage().has_metadata,
+                current.is_some() || !host.network.gossiper.lineage().has_metadata,
                 "the current metadata cannot be read at the moment; run the command again"
             );
             let current = current.as_ref().map(|tables| tables as &dyn Tables);
-            carry_over(state, current, tables)?;
+            carry_over(host, current, tables)?;
         }
         if !self.reuses_original_disks {
             // The servers of the restore point may still exist. This record tells them to ignore
@@ -181,14 +186,14 @@ impl GenerationSwitch {
     /// Waits until all other servers of the plan report that they have stopped for `promise`.
     async fn stop_others(
         &self,
-        state: &State,
+        network: &Network,
         promise: &Promise,
         phases: &PhaseProgress,
     ) -> Result<()> {
         let deadline = Instant::now() + STOP_TIMEOUT;
         let mut last_error_suffix = String::new();
         loop {
-            let reports = state.reports();
+            let reports = network.reports();
             let planned_servers = &self.record.servers;
             if let Some(name) = reports.keys().find(|name| !planned_servers.contains(name)) {
                 bail!(Unavailable(format!(
@@ -200,7 +205,7 @@ impl GenerationSwitch {
                 report.is_some_and(|report| report.stopped_for.as_ref() == Some(promise))
             };
             let mut still_serving = Vec::from_iter(planned_servers.iter().map(String::as_str));
-            still_serving.retain(|name| *name != state.name && !has_stopped(name));
+            still_serving.retain(|name| *name != network.name && !has_stopped(name));
             if still_serving.is_empty() {
                 return Ok(());
             }
@@ -216,7 +221,7 @@ impl GenerationSwitch {
             // A call fails while its server restarts, so only the gossip counts.
             let mut requests = Vec::new();
             for name in still_serving {
-                let call = calls::send::<()>(state, name, Request::Promise(promise.clone()));
+                let call = calls::send::<()>(network, name, Request::Promise(promise.clone()));
                 requests.push(timeout(calls::SHORT_TIMEOUT, call));
             }
             for response in join_all(requests).await {
@@ -224,7 +229,7 @@ impl GenerationSwitch {
                     last_error_suffix = format!(" ({error:#})");
                 }
             }
-            state.network.membership_changed.notify_one();
+            network.membership_changed.notify_one();
             tokio::time::sleep(gossip::EVERY / 4).await;
         }
     }

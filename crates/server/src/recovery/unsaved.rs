@@ -11,23 +11,35 @@ use anyhow::Result;
 use domain::member::DiskId;
 use futures_util::future::join_all;
 
-use crate::disks::mounts;
-use crate::identity::disk_labels;
+use crate::config::ClusterConfig;
+use crate::disks::{LocalDisks, mounts};
+use crate::identity::{ServerIdentity, disk_labels};
 use crate::peers::calls;
-use crate::process::STEP_TIMEOUT;
-use crate::start::state::State;
+use crate::peers::leader::ToLeader;
+use crate::peers::network::Network;
+use crate::process::{Process, STEP_TIMEOUT};
 
 /// Interval between checks. A change without a backup is marked after one to two intervals. Its
 /// backup usually follows within ten seconds.
 const CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
+/// Compares the log of this server with the metadata backup on the data disks.
+pub struct UnsavedChanges {
+    pub process: Arc<Process>,
+    pub settings: Arc<ClusterConfig>,
+    pub identity: Arc<ServerIdentity>,
+    pub network: Arc<Network>,
+    pub leader: ToLeader,
+    pub local_disks: Arc<LocalDisks>,
+}
+
 /// Marks the disks whenever a change stays without a backup, until the future is dropped.
-pub async fn watch(state: Arc<State>) {
+pub async fn watch(unsaved: Arc<UnsavedChanges>) {
     let mut first = 0;
     loop {
-        let last = applied(&state);
+        let last = applied(&unsaved.process);
         tokio::time::sleep(CHECK_INTERVAL).await;
-        match mark(&state, first, last).await {
+        match mark(&unsaved, first, last).await {
             Ok(()) => first = last + 1,
             Err(error) => tracing::debug!(%error, "the log was not searched, will retry"),
         }
@@ -35,26 +47,29 @@ pub async fn watch(state: Arc<State>) {
 }
 
 /// Backs up the last changes before a stop, and marks the disks if that fails.
-pub async fn flush_backups(state: &State) -> Result<()> {
-    let last = applied(state);
-    let flushed = calls::flush_backups(state).await;
+pub async fn flush_backups(unsaved: &UnsavedChanges) -> Result<()> {
+    let last = applied(&unsaved.process);
+    let flushed = calls::flush_backups(
+        &unsaved.process,
+        &unsaved.settings,
+        &unsaved.network,
+        &unsaved.leader,
+    )
+    .await;
     if !matches!(flushed, Ok(true)) {
-        tokio::time::timeout(STEP_TIMEOUT, mark(state, 0, last)).await??;
+        tokio::time::timeout(STEP_TIMEOUT, mark(unsaved, 0, last)).await??;
     }
     flushed.map(drop)
 }
 
-fn applied(state: &State) -> u64 {
-    state
-        .process
-        .group()
-        .map_or(0, |group| group.status().applied)
+fn applied(process: &Process) -> u64 {
+    process.group().map_or(0, |group| group.status().applied)
 }
 
 /// Finds the last change in the log entries `first..=last` that the backup lacks, and marks the
 /// disks with its index.
-async fn mark(state: &State, first: u64, last: u64) -> Result<()> {
-    let is_off = state
+async fn mark(unsaved: &UnsavedChanges, first: u64, last: u64) -> Result<()> {
+    let is_off = unsaved
         .process
         .coordinator_config()?
         .loops
@@ -62,7 +77,7 @@ async fn mark(state: &State, first: u64, last: u64) -> Result<()> {
         .is_zero();
     // Mark nothing if this metadata is older than the disks. Outdated metadata refuses all changes,
     // so the entries in its log were never acknowledged, and losing them does no harm.
-    let Some(own) = state
+    let Some(own) = unsaved
         .leader
         .local_coordinator()
         .filter(|own| !is_off && own.outdated().is_none())
@@ -75,13 +90,19 @@ async fn mark(state: &State, first: u64, last: u64) -> Result<()> {
         return Ok(());
     };
 
-    let mut disks: Vec<_> = state.server_file.lock().used().cloned().collect();
+    let mut disks: Vec<_> = unsaved
+        .identity
+        .server_file
+        .lock()
+        .used()
+        .cloned()
+        .collect();
     disks.retain(|disk| {
-        let address = DiskId::new(&state.name, disk.slot).address();
-        state.local_node(&address).works()
+        let address = DiskId::new(&unsaved.identity.name, disk.slot).address();
+        unsaved.local_disks.local_node(&address).works()
     });
     join_all(disks.into_iter().map(|disk| async move {
-        let written = mounts::in_node_directory(state, disk.slot, move |node| {
+        let written = mounts::in_node_directory(&unsaved.local_disks, disk.slot, move |node| {
             disk_labels::write_unsaved(node, change.index)
         });
         if let Err(error) = written.await {

@@ -1,6 +1,9 @@
 //! Compares the master keys of this server with those of the other servers, and with the metadata.
 //! A master key encrypts the KMS keys of server-side encryption.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use admin_api::status::warning::{Step, Warning, WarningCode};
 use anyhow::Result;
 use domain::config::{Config, Value};
@@ -9,26 +12,53 @@ use membership::secret::fingerprint;
 use membership::trust::derive;
 use meta::Tables;
 use objects::encryption::{Keyring, MasterKeys, PeerKeys, Version};
+use platform::sync::Mutex;
 
+use crate::identity::ServerIdentity;
 use crate::peers::calls;
-use crate::start::state::State;
+use crate::peers::network::Network;
+use crate::process::Process;
+
+/// The master keys of this server, and what it knows about those of the others.
+pub struct KnownMasterKeys {
+    process: Arc<Process>,
+    identity: Arc<ServerIdentity>,
+    network: Arc<Network>,
+    /// The fingerprints of the master keys that each other server has last reported.
+    of_peers: Mutex<BTreeMap<String, Vec<String>>>,
+}
+
+impl KnownMasterKeys {
+    pub fn new(
+        process: Arc<Process>,
+        identity: Arc<ServerIdentity>,
+        network: Arc<Network>,
+    ) -> Self {
+        Self {
+            process,
+            identity,
+            network,
+            of_peers: Mutex::default(),
+        }
+    }
+}
 
 /// Returns the fingerprints of this server's master keys, or `None` until the keys are loaded. Each
 /// fingerprint is a keyed hash that uses the cluster secret.
-pub fn fingerprints(state: &State) -> Option<Vec<String>> {
+pub fn fingerprints(process: &Process, identity: &ServerIdentity) -> Option<Vec<String>> {
     let of_key = |key| {
         let purpose = format!("master key {}", domain::id::hex(key));
-        fingerprint(&derive(&state.keys.cluster, &purpose))
+        fingerprint(&derive(&identity.keys.cluster, &purpose))
     };
-    Some(current(state)?.all().map(of_key).collect())
+    Some(current(process)?.all().map(of_key).collect())
 }
 
 /// Tells the object service which servers have different master keys. For a server that is down,
 /// the keys that it last reported are used.
-pub fn compare(state: &State) {
-    let roster = state.roster();
-    let expected = state.network.gossiper.report.lock().expects.clone();
-    let mut known = state.network.known_master_keys.lock();
+pub fn compare(known_keys: &KnownMasterKeys) {
+    let roster = known_keys.network.roster();
+    let expected = known_keys.network.gossiper.report.lock().expects.clone();
+    let mut known = known_keys.of_peers.lock();
     known.retain(|name, _| expected.contains(name) && !roster.up.contains_key(name));
     for (name, peer) in roster
         .up
@@ -38,16 +68,16 @@ pub fn compare(state: &State) {
         known.extend(peer.report.master_keys.map(|keys| (name, keys)));
     }
     drop(known);
-    if let Some(objects) = state.process.objects.get() {
-        objects.set_peer_keys(differences(state));
+    if let Some(objects) = known_keys.process.objects.get() {
+        objects.set_peer_keys(differences(known_keys));
     }
 }
 
 /// Returns the next step for the operator if this server cannot decrypt a KMS key.
-pub fn remedy(state: &State) -> Option<Step> {
-    versions(state, Version::lacks_master_key).first()?;
-    let name = &state.name;
-    Some(match differences(state).has_more {
+pub fn remedy(known_keys: &KnownMasterKeys) -> Option<Step> {
+    versions(&known_keys.process, Version::lacks_master_key).first()?;
+    let name = &known_keys.identity.name;
+    Some(match differences(known_keys).has_more {
         Some(other) => Step::by_hand(format!("restart {name} with the master keys of {other}")),
         None => Step::give_up(
             format!(
@@ -61,9 +91,9 @@ pub fn remedy(state: &State) -> Option<Step> {
 
 /// Returns warnings about master keys that differ between servers, and about master keys that an
 /// operator has declared lost.
-pub fn warnings(state: &State) -> Vec<Warning> {
-    let name = &state.name;
-    let differs = differences(state).lacks_first.map(|other| {
+pub fn warnings(known_keys: &KnownMasterKeys) -> Vec<Warning> {
+    let name = &known_keys.identity.name;
+    let differs = differences(known_keys).lacks_first.map(|other| {
         let problem = format!(
             "{other} lacks the master key of {name}, so it could not read objects that are \
              encrypted with that key"
@@ -73,7 +103,7 @@ pub fn warnings(state: &State) -> Vec<Warning> {
         );
         Warning::new(WarningCode::MasterKeyDiffers, other, problem).then(step)
     });
-    let lost = versions(state, Version::is_given_up);
+    let lost = versions(&known_keys.process, Version::is_given_up);
     let lost = lost.first().map(|first| {
         let text = format!(
             "{name} cannot read the objects of {} key versions, such as {first}: their master key \
@@ -88,8 +118,8 @@ pub fn warnings(state: &State) -> Vec<Warning> {
 /// Returns the versions of KMS keys in `tables` whose master key this server lacks. Returns none
 /// while the key service (such as Vault) fails, because an outage does not prove that a key is
 /// lost.
-pub async fn missing_in(state: &State, tables: &(dyn Tables + Sync)) -> Result<Vec<String>> {
-    let masters = match (current(state), &state.process.config.secrets.key_service) {
+pub async fn missing_in(process: &Process, tables: &(dyn Tables + Sync)) -> Result<Vec<String>> {
+    let masters = match (current(process), &process.config.secrets.key_service) {
         (None, Some(service)) => {
             match tokio::time::timeout(calls::SHORT_TIMEOUT, service.master_keys()).await {
                 Ok(Ok(keys)) => keys,
@@ -114,9 +144,9 @@ pub async fn missing_in(state: &State, tables: &(dyn Tables + Sync)) -> Result<V
     Ok(Keyring::open(config, &masters).versions_where(Version::lacks_master_key))
 }
 
-fn current(state: &State) -> Option<&MasterKeys> {
-    let config = &state.process.config;
-    let settings = match state.process.objects.get() {
+fn current(process: &Process) -> Option<&MasterKeys> {
+    let config = &process.config;
+    let settings = match process.objects.get() {
         Some(objects) => objects.settings(),
         None if config.secrets.key_service.is_some() => return None,
         None => config.objects.as_ref()?,
@@ -124,18 +154,17 @@ fn current(state: &State) -> Option<&MasterKeys> {
     Some(&settings.keys.as_ref()?.master_keys)
 }
 
-fn versions(state: &State, holds: fn(&Version) -> bool) -> Vec<String> {
-    let keyring = state
-        .process
+fn versions(process: &Process, holds: fn(&Version) -> bool) -> Vec<String> {
+    let keyring = process
         .objects
         .get()
         .and_then(|objects| objects.known_keyring());
     keyring.map_or(Vec::new(), |keyring| keyring.versions_where(holds))
 }
 
-fn differences(state: &State) -> PeerKeys {
-    let own = fingerprints(state).unwrap_or_default();
-    let known = state.network.known_master_keys.lock();
+fn differences(known_keys: &KnownMasterKeys) -> PeerKeys {
+    let own = fingerprints(&known_keys.process, &known_keys.identity).unwrap_or_default();
+    let known = known_keys.of_peers.lock();
     PeerKeys {
         lacks_first: lacks_first(&own, &known).cloned(),
         has_more: has_more(&own, &known).cloned(),

@@ -18,9 +18,13 @@ use membership::rows::RootKeyHistory;
 use membership::support::Support;
 use objects::Objects;
 
+use crate::identity::ServerIdentity;
+use crate::peers::leader::ToLeader;
+use crate::peers::network::Network;
 use crate::peers::rows::Row;
+use crate::process::warnings::Warnings;
+use crate::secrets::Secrets;
 use crate::secrets::seed::credentials;
-use crate::start::state::State;
 
 const OUTDATED: &str = "its root key is ignored, because that was changed, disabled or removed \
     since: give it the current KVFS_ROOT_USER and KVFS_ROOT_PASSWORD, or a new password";
@@ -34,66 +38,73 @@ const PLACEHOLDER: &str = "its root key is ignored, because the new password is 
     such as ${NAME}: put the password itself into KVFS_ROOT_PASSWORD or MINIO_ROOT_PASSWORD";
 
 /// Returns the root key of the store, unless it was disabled or removed.
-pub async fn current(state: &State) -> Result<Option<Credential>> {
-    let history = Row::read(state, RootKeyHistory::path()).await?.value;
+pub async fn current(leader: &ToLeader) -> Result<Option<Credential>> {
+    let history = Row::read(leader, RootKeyHistory::path()).await?.value;
     let is_root = |key: &Credential| {
         key.user == ADMIN && history.is_newest(&root_key_hash(&key.id, &key.secret))
     };
-    Ok(credentials(state).await?.into_iter().find(is_root))
+    Ok(credentials(leader).await?.into_iter().find(is_root))
 }
 
 /// Registers the root key of this server if it is new, or warns that it is not in effect.
-pub async fn register(state: &State) -> Result<()> {
-    let Some(key) = &state.settings.root else {
+pub async fn register(secrets: &Secrets) -> Result<()> {
+    let Some(key) = &secrets.settings.root else {
         return Ok(());
     };
-    let last_setting = state.server_file.lock().root_key_hash.clone();
-    let is_alone = state.network.address_book.others().is_empty();
+    let last_setting = secrets.identity.server_file.lock().root_key_hash.clone();
+    let is_alone = secrets.network.address_book.others().is_empty();
     let configured = Configured {
         hash: root_key::hash(key),
         has_changed: root_key::has_changed(
             key,
             last_setting.as_deref(),
-            state.keys.all(),
+            secrets.identity.keys.all(),
             is_alone,
         ),
-        is_listed: state.settings.list.is_some(),
+        is_listed: secrets.settings.list.is_some(),
     };
-    let history = Row::read(state, RootKeyHistory::path()).await?.value;
+    let history = Row::read(&secrets.leader, RootKeyHistory::path())
+        .await?
+        .value;
 
     // A password that the store has had, or that comes with MinIO's data, is not a new one.
-    let is_taken_over = state.at_start.takes_over_store && history.is_empty();
+    let is_taken_over = secrets.takes_over_store && history.is_empty();
     if refuse_placeholder(&key.secret).is_err()
         && !is_taken_over
         && !history.contains(&configured.hash)
-        && !root_key::is_in_effect(key, &credentials(state).await?)
+        && !root_key::is_in_effect(key, &credentials(&secrets.leader).await?)
     {
-        set_warning(state, Some(PLACEHOLDER));
+        set_warning(&secrets.identity, &secrets.warnings, Some(PLACEHOLDER));
         return Ok(());
     }
 
     match root_key::decide(&configured, &history) {
         RootKeyAction::Keep => {}
-        RootKeyAction::Replace => replace(state, key).await?,
+        RootKeyAction::Replace => replace(secrets, key).await?,
         RootKeyAction::ReplaceWithSupport => {
-            if !root_key::has_support(&support(state).await?, &history) {
+            if !root_key::has_support(&support(&secrets.network, &secrets.leader).await?, &history)
+            {
                 // Return without saving the key's hash. The key then still counts as changed, so a
                 // later call registers it once a majority of the servers has it.
-                set_warning(state, Some(OUTVOTED));
+                set_warning(&secrets.identity, &secrets.warnings, Some(OUTVOTED));
                 return Ok(());
             }
-            replace(state, key).await?;
+            replace(secrets, key).await?;
         }
     }
 
-    let is_in_effect = root_key::is_in_effect(key, &credentials(state).await?);
-    set_warning(state, (!is_in_effect).then_some(OUTDATED));
+    let is_in_effect = root_key::is_in_effect(key, &credentials(&secrets.leader).await?);
+    set_warning(
+        &secrets.identity,
+        &secrets.warnings,
+        (!is_in_effect).then_some(OUTDATED),
+    );
 
-    let setting = Some(root_key::keyed_hash(&state.keys.cluster, key));
+    let setting = Some(root_key::keyed_hash(&secrets.identity.keys.cluster, key));
     if setting == last_setting {
         return Ok(());
     }
-    state.change_server_file(|server_file| {
+    secrets.identity.change_server_file(|server_file| {
         server_file.root_key = Some(key.id.clone());
         server_file.root_key_hash = setting;
     })
@@ -101,16 +112,20 @@ pub async fn register(state: &State) -> Result<()> {
 
 /// Repeats [`register`] whenever a stored key, the number of disks, or the root key that a server
 /// reports changes. Runs until the future is dropped.
-pub async fn follow(state: Arc<State>, objects: Objects) {
+pub async fn follow(secrets: Arc<Secrets>, objects: Objects) {
     let mut handled = None;
     loop {
         tokio::time::sleep(gossip::EVERY).await;
         let view = objects.view();
-        let inputs = Some((view.keys_revision, view.nodes.len(), reported(&state)));
+        let inputs = Some((
+            view.keys_revision,
+            view.nodes.len(),
+            reported(&secrets.network),
+        ));
         if inputs == handled {
             continue;
         }
-        match register(&state).await {
+        match register(&secrets).await {
             Ok(()) => handled = inputs,
             Err(error) => tracing::debug!("failed to compare the root keys, will retry: {error:#}"),
         }
@@ -118,33 +133,33 @@ pub async fn follow(state: Arc<State>, objects: Objects) {
 }
 
 /// Returns the keyed hashes of the root keys of all servers that respond, including this one.
-fn reported(state: &State) -> Vec<String> {
-    let reports = state.reports().into_values();
+fn reported(network: &Network) -> Vec<String> {
+    let reports = network.reports().into_values();
     reports.filter_map(|report| report.root_key).collect()
 }
 
 /// Counts the servers that have the root key of this server.
-async fn support(state: &State) -> Result<Support> {
-    let nodes = state.leader.admin().fetch(&STATUS).await?.nodes;
-    let own = state.network.gossiper.report.lock().root_key.clone();
+async fn support(network: &Network, leader: &ToLeader) -> Result<Support> {
+    let nodes = leader.admin().fetch(&STATUS).await?.nodes;
+    let own = network.gossiper.report.lock().root_key.clone();
     Ok(Support::count(
         own.as_deref(),
-        &state.reports(),
+        &network.reports(),
         |report| report.root_key.clone(),
         nodes.iter().map(|node| node.addr.as_str()),
     ))
 }
 
 /// Makes `key` the root key, and removes the earlier one if that has another id.
-async fn replace(state: &State, key: &NewAccessKey) -> Result<()> {
-    let mut earlier = Vec::from_iter(state.server_file.lock().root_key.clone());
-    if state.settings.list.is_some() {
+async fn replace(secrets: &Secrets, key: &NewAccessKey) -> Result<()> {
+    let mut earlier = Vec::from_iter(secrets.identity.server_file.lock().root_key.clone());
+    if secrets.settings.list.is_some() {
         // Also remove the store's current root key. The server that completes the majority may be
         // new, and then has no earlier key in `server.toml`.
-        earlier.extend(current(state).await?.map(|current| current.id));
+        earlier.extend(current(&secrets.leader).await?.map(|current| current.id));
     }
 
-    let admin = state.leader.admin();
+    let admin = secrets.leader.admin();
     // `register` has checked the password, and knows whether it is new.
     admin
         .call(&PUT_ACCESS_KEY, &SecretOrigin::IMPORT, key)
@@ -160,15 +175,15 @@ async fn replace(state: &State, key: &NewAccessKey) -> Result<()> {
     }
 
     // Record the hash last, so that an interrupted start registers the key again.
-    let mut row = Row::read(state, RootKeyHistory::path()).await?;
+    let mut row = Row::read(&secrets.leader, RootKeyHistory::path()).await?;
     row.value.push(&root_key::hash(key));
-    row.write(state).await
+    row.write(&secrets.leader).await
 }
 
 /// Sets or clears the root key warning of `kvfs status`, and logs the warning if it is new.
-fn set_warning(state: &State, problem: Option<&'static str>) {
-    let before = std::mem::replace(&mut *state.warnings.root_key.lock(), problem);
+fn set_warning(identity: &ServerIdentity, warnings: &Warnings, problem: Option<&'static str>) {
+    let before = std::mem::replace(&mut *warnings.root_key.lock(), problem);
     if let Some(problem) = problem.filter(|_| before != problem) {
-        tracing::warn!("server {}: {problem}", state.name);
+        tracing::warn!("server {}: {problem}", identity.name);
     }
 }

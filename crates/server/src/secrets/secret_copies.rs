@@ -16,27 +16,31 @@ use domain::view::ClusterView;
 use membership::disks::secret_copies::{self, Facts};
 use objects::Objects;
 
-use crate::disks::mounts;
+use crate::disks::{LocalDisks, mounts};
 use crate::identity::keys::Origin;
-use crate::identity::{disk_labels, inspection};
-use crate::secrets::seed;
-use crate::start::state::State;
+use crate::identity::{ServerIdentity, disk_labels, inspection};
+use crate::process::Process;
+use crate::process::environment::Platform;
+use crate::secrets::{Secrets, seed};
 
 /// Interval between attempts after a disk has failed to write or remove its copy.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// Makes the object service refuse the first KMS key while the data disks would survive the only
 /// copy of the secret that encrypts it.
-pub fn guard_first_key(state: &Arc<State>, objects: &Objects) {
-    // The reference is weak, because the state owns the object service.
-    let state = Arc::downgrade(state);
+pub fn guard_first_key(secrets: &Arc<Secrets>, objects: &Objects) {
+    // The reference is weak, because the process owns the object service.
+    let secrets = Arc::downgrade(secrets);
     objects.guard_first_key(Box::new(move || {
-        let state = state.upgrade();
+        let secrets = secrets.upgrade();
         Box::pin(async move {
-            let Some(state) = state.filter(|state| has_only_copy(state)) else {
+            let Some(secrets) =
+                secrets.filter(|secrets| has_only_copy(&secrets.process, &secrets.identity))
+            else {
                 return Ok(false);
             };
-            let is_unconfirmed = seed::is_secret_unconfirmed(&state).await;
+            let is_unconfirmed =
+                seed::is_secret_unconfirmed(&secrets.identity, &secrets.leader).await;
             is_unconfirmed.map_err(|error| format!("{error:#}"))
         })
     }));
@@ -44,21 +48,23 @@ pub fn guard_first_key(state: &Arc<State>, objects: &Objects) {
 
 /// Returns whether the store has separate data disks, and neither they, nor the settings, nor
 /// another server have the secret.
-fn has_only_copy(state: &State) -> bool {
-    let disks = Vec::from_iter(state.server_file.lock().used().cloned());
-    let is_alone = state.process.objects.get().is_some_and(|objects| {
-        let is_own = |address: &str| server_of(address).is_none_or(|name| name == state.name);
+fn has_only_copy(process: &Process, identity: &ServerIdentity) -> bool {
+    let disks = Vec::from_iter(identity.server_file.lock().used().cloned());
+    let is_alone = process.objects.get().is_some_and(|objects| {
+        let is_own = |address: &str| server_of(address).is_none_or(|name| name == identity.name);
         objects.view().nodes.iter().all(|node| is_own(&node.addr))
     });
     is_alone
-        && state.keys.given.origin != Origin::Settings
+        && identity.keys.given.origin != Origin::Settings
         && disks.iter().any(|disk| disk.path.is_some())
-        && !secret_copies::is_on_a_disk(&state.data_dir.path, &disks)
+        && !secret_copies::is_on_a_disk(&identity.data_dir.path, &disks)
 }
 
 /// Tracks which disks have a copy of the secret.
-#[derive(Default)]
 pub struct SecretCopies {
+    machine: Platform,
+    identity: Arc<ServerIdentity>,
+    local_disks: Arc<LocalDisks>,
     /// For each disk, by its slot number: the id of its device, and whether it has a copy.
     known: BTreeMap<u32, (u64, bool)>,
     /// The disks that are being drained or were removed. They must not keep a copy, because such a
@@ -67,32 +73,46 @@ pub struct SecretCopies {
 }
 
 impl SecretCopies {
+    pub fn new(
+        machine: Platform,
+        identity: Arc<ServerIdentity>,
+        local_disks: Arc<LocalDisks>,
+    ) -> Self {
+        Self {
+            machine,
+            identity,
+            local_disks,
+            known: BTreeMap::new(),
+            leaving: Vec::new(),
+        }
+    }
+
     /// Writes a new copy whenever a disk with a copy fails, until the future is dropped.
-    pub async fn follow(mut self, state: Arc<State>, objects: Objects) {
+    pub async fn follow(mut self, objects: Objects) {
         let mut views = objects.views();
         loop {
-            self.update(&state, &views.get_and_update()).await;
+            self.update(&views.get_and_update()).await;
             tokio::time::timeout(LOOK_EVERY, views.changed()).await.ok();
         }
     }
 
     /// Stores the secret on as many further devices as the store's redundancy allows to fail, and
     /// removes all other copies.
-    pub async fn update(&mut self, state: &State, view: &ClusterView) {
+    pub async fn update(&mut self, view: &ClusterView) {
         if view.outdated.is_some() || view.cluster_id == 0 {
             return;
         }
-        let data_dir = &state.data_dir.path;
-        let disks = Vec::from_iter(state.server_file.lock().used().cloned());
+        let data_dir = &self.identity.data_dir.path;
+        let disks = Vec::from_iter(self.identity.server_file.lock().used().cloned());
         let is_needed = secret_copies::is_on_a_disk(data_dir, &disks)
-            && state.keys.given.origin != Origin::Settings;
+            && self.identity.keys.given.origin != Origin::Settings;
         let parity = view.store_scheme().map_or(0, |scheme| scheme.parity());
         let facts = Vec::from_iter(disks.iter().map(|disk| {
-            let address = DiskId::new(&state.name, disk.slot).address();
-            let labels = state.slots.facts(disk.slot).labels;
+            let address = DiskId::new(&self.identity.name, disk.slot).address();
+            let labels = self.local_disks.slots.facts(disk.slot).labels;
             Facts {
                 disk,
-                local: state.local_node(&address),
+                local: self.local_disks.local_node(&address),
                 registered: view.nodes.iter().find(|node| node.addr == address),
                 had_copy: labels.is_some_and(|labels| labels.secret.is_some()),
             }
@@ -105,15 +125,15 @@ impl SecretCopies {
 
         self.known.clear();
         self.leaving.clone_from(&plan.leaving);
-        let space = inspection::on_disk(&state.machine, data_dir, |at| at.disk.space(&at.path));
+        let space = inspection::on_disk(&self.machine, data_dir, |at| at.disk.space(&at.path));
         let Ok(own) = space.await else { return };
         for disk in &plan.disks {
             let holders = self.known.values().filter(|(_, has_copy)| *has_copy);
             let mut taken = Vec::from_iter(holders.map(|(device, _)| *device));
             let is_offered = plan.offers_copy(disk.slot, taken.len());
             taken.push(device_of(own.device));
-            let secret = state.keys.given.text.clone();
-            let written = mounts::in_node_directory(state, disk.slot, move |node| {
+            let secret = self.identity.keys.given.text.clone();
+            let written = mounts::in_node_directory(&self.local_disks, disk.slot, move |node| {
                 let device = device_of(node.disk.space(&node.path)?.device);
                 let gets_copy = is_offered && !taken.contains(&device);
                 disk_labels::write_secret(node, gets_copy.then_some(&secret))?;

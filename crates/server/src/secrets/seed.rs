@@ -32,57 +32,61 @@ use membership::rows::{
 use membership::secret::fingerprint;
 use platform::sync::watch;
 
+use crate::config::GatewayConfig;
 use crate::data_dir::{ACCESS_KEY, add_first_key};
+use crate::identity::ServerIdentity;
 use crate::identity::keys::{self, Origin};
+use crate::peers::leader::ToLeader;
 use crate::peers::rows::Row;
-use crate::secrets::credentials;
-use crate::start::state::State;
+use crate::secrets::{Secrets, credentials};
 
 /// Registers all keys except the root key, and completes the client file, which `kvfs` commands
 /// read. Can be repeated.
-pub async fn register(state: &State) -> Result<()> {
+pub async fn register(secrets: &Secrets) -> Result<()> {
     // Decrypt the URL key, which signs URLs, before anything else. That fails if the cluster secret
     // is wrong, so nothing is ever encrypted with a wrong secret.
-    primary_url_key(state).await?;
-    state.change_server_file(|server_file| {
-        server_file.secret_fingerprint = Some(fingerprint(&state.keys.cluster))
+    primary_url_key(&secrets.leader).await?;
+    secrets.identity.change_server_file(|server_file| {
+        server_file.secret_fingerprint = Some(fingerprint(&secrets.identity.keys.cluster))
     })?;
-    state.keys.retire(&state.data_dir)?;
-    state.network.gossiper.report.lock().has_proven_secret = true;
+    secrets.identity.keys.retire(&secrets.identity.data_dir)?;
+    secrets.network.gossiper.report.lock().has_proven_secret = true;
 
-    first_redundancy(state).await?;
-    compression(state).await?;
-    mark_generated_secret(state).await?;
-    default_history(state).await?;
+    first_redundancy(secrets).await?;
+    compression(secrets).await?;
+    mark_generated_secret(&secrets.identity, &secrets.leader).await?;
+    default_history(secrets).await?;
 
-    let replaced = replaced_secrets(state);
-    replace_derived_url_keys(state, &replaced).await?;
-    let command_key = command_key(state, &replaced).await?;
-    if state.server_file.lock().is_changing_secret {
-        state.change_server_file(|server_file| server_file.is_changing_secret = false)?;
+    let replaced = replaced_secrets(&secrets.identity);
+    replace_derived_url_keys(&secrets.identity, &secrets.leader, &replaced).await?;
+    let command_key = command_key(secrets, &replaced).await?;
+    if secrets.identity.server_file.lock().is_changing_secret {
+        secrets
+            .identity
+            .change_server_file(|server_file| server_file.is_changing_secret = false)?;
     }
-    let url_key = primary_url_key(state).await?;
-    state.write_client_file(|file| {
+    let url_key = primary_url_key(&secrets.leader).await?;
+    secrets.identity.write_client_file(|file| {
         file.secret = secret_text(&url_key.secret);
         file.kid = url_key.kid;
         file.access_secret = command_key;
     })?;
-    let rotation = state.keys.given.rotation.as_ref();
-    state.network.gossiper.report.lock().rotation_ms = rotation.map(|rotation| rotation.time_ms);
+    let rotation = secrets.identity.keys.given.rotation.as_ref();
+    secrets.network.gossiper.report.lock().rotation_ms = rotation.map(|rotation| rotation.time_ms);
     Ok(())
 }
 
 /// Keeps the client file valid when its credentials are rotated through another server, and warns
 /// if its access key no longer works.
-pub async fn follow_keys(state: Arc<State>, mut views: watch::Receiver<Arc<ClusterView>>) {
+pub async fn follow_keys(secrets: Arc<Secrets>, mut views: watch::Receiver<Arc<ClusterView>>) {
     let mut known = None;
     let revision = |view: &ClusterView| Some((view.generation, view.keys_revision));
     while views.wait_for(|view| revision(view) != known).await.is_ok() {
         let current = revision(&views.get());
         let update = async {
-            credentials::enforce(&state).await?;
-            follow_command_key(&state).await?;
-            replace_removed_url_key(&state).await
+            credentials::enforce(&secrets).await?;
+            follow_command_key(&secrets).await?;
+            replace_removed_url_key(&secrets.identity, &secrets.leader).await
         };
         match update.await {
             Ok(()) => known = current,
@@ -94,25 +98,29 @@ pub async fn follow_keys(state: Arc<State>, mut views: watch::Receiver<Arc<Clust
     }
 }
 
-async fn primary_url_key(state: &State) -> Result<UrlKey> {
-    let mut keys = state.meta().url_keys().await?.into_iter();
+async fn primary_url_key(leader: &ToLeader) -> Result<UrlKey> {
+    let mut keys = leader.meta().url_keys().await?.into_iter();
     keys.find(|key| key.primary).context(keys::OTHER_SECRET)
 }
 
 /// Returns the forms of the old cluster secret if this start changes the secret. An old secret that
 /// has merely stayed in the settings does not count, so that clients keep their keys.
-fn replaced_secrets(state: &State) -> Vec<Secret> {
-    let is_changing = state.server_file.lock().is_changing_secret;
-    let old = state.keys.given.old.iter();
-    old.filter(|old| is_changing && **old != state.keys.cluster)
+fn replaced_secrets(identity: &ServerIdentity) -> Vec<Secret> {
+    let is_changing = identity.server_file.lock().is_changing_secret;
+    let old = identity.keys.given.old.iter();
+    old.filter(|old| is_changing && **old != identity.keys.cluster)
         .cloned()
         .collect()
 }
 
 /// Gives each URL key that was derived from a `replaced` secret a value from the current secret.
 /// All servers compute the same value, so they can run this at the same time.
-async fn replace_derived_url_keys(state: &State, replaced: &[Secret]) -> Result<()> {
-    let rotation = state.keys.given.rotation.as_ref();
+async fn replace_derived_url_keys(
+    identity: &ServerIdentity,
+    leader: &ToLeader,
+    replaced: &[Secret],
+) -> Result<()> {
+    let rotation = identity.keys.given.rotation.as_ref();
     let derivable = replaced
         .iter()
         .flat_map(|old| [url_key(old, None), url_key(old, rotation)]);
@@ -120,14 +128,14 @@ async fn replace_derived_url_keys(state: &State, replaced: &[Secret]) -> Result<
     if derivable.is_empty() {
         return Ok(());
     }
-    for key in state.meta().url_keys().await? {
+    for key in leader.meta().url_keys().await? {
         if derivable.iter().any(|old| old.expose() == key.secret) {
             let new = admin_api::keys::Rotation {
                 kid: key.kid,
-                secret_hex: domain::id::hex(url_key(&state.keys.cluster, rotation).expose()),
+                secret_hex: domain::id::hex(url_key(&identity.keys.cluster, rotation).expose()),
                 is_primary: Some(key.primary),
             };
-            state.leader.admin().send(&ROTATE_URL_KEY, &new).await?;
+            leader.admin().send(&ROTATE_URL_KEY, &new).await?;
             tracing::warn!(
                 kid = new.kid,
                 "replaced the URL key that was derived from the old secret; give its clients the \
@@ -140,26 +148,31 @@ async fn replace_derived_url_keys(state: &State, replaced: &[Secret]) -> Result<
 
 /// Warns if the built-in key does not work, and puts it into the client file if another server has
 /// replaced it.
-async fn follow_command_key(state: &State) -> Result<()> {
-    let key = Row::read(state, CommandKey::path()).await?.value.secret;
-    let registered = state.leader.admin().fetch(&ACCESS_KEYS).await?;
+async fn follow_command_key(secrets: &Secrets) -> Result<()> {
+    let key = Row::read(&secrets.leader, CommandKey::path())
+        .await?
+        .value
+        .secret;
+    let registered = secrets.leader.admin().fetch(&ACCESS_KEYS).await?;
     let id = key.as_ref().map(command_key::id);
     let warning = id.and_then(|id| command_key::warning(&id, &registered));
     let working = key.filter(|_| warning.is_none());
-    *state.warnings.built_in_key.lock() = warning;
+    *secrets.warnings.built_in_key.lock() = warning;
 
     if let Some(key) = working
-        && keys::read(&state.data_dir, ACCESS_KEY)?.as_ref() != Some(&key)
+        && keys::read(&secrets.identity.data_dir, ACCESS_KEY)?.as_ref() != Some(&key)
     {
-        state.write_client_file(|file| file.access_secret = Some(key.expose_text()))?;
-        keys::write(&state.data_dir, ACCESS_KEY, &key)?;
+        secrets
+            .identity
+            .write_client_file(|file| file.access_secret = Some(key.expose_text()))?;
+        keys::write(&secrets.identity.data_dir, ACCESS_KEY, &key)?;
     }
     Ok(())
 }
 
-async fn replace_removed_url_key(state: &State) -> Result<()> {
-    let file = ClientFile::parse(&state.data_dir.read(&state.data_dir.client_file())?)?;
-    let keys = state.meta().url_keys().await?;
+async fn replace_removed_url_key(identity: &ServerIdentity, leader: &ToLeader) -> Result<()> {
+    let file = ClientFile::parse(&identity.data_dir.read(&identity.data_dir.client_file())?)?;
+    let keys = leader.meta().url_keys().await?;
     let secret = file.secret_bytes()?;
     if keys
         .iter()
@@ -171,19 +184,19 @@ async fn replace_removed_url_key(state: &State) -> Result<()> {
         .into_iter()
         .find(|key| key.primary)
         .context("there is no primary URL key")?;
-    state.write_client_file(|file| {
+    identity.write_client_file(|file| {
         file.secret = secret_text(&key.secret);
         file.kid = key.kid;
     })
 }
 
 /// Returns an enabled key of the account `admin`.
-pub async fn admin_key(state: &State) -> Result<Option<AccessKey>> {
-    let found = credentials(state)
+pub async fn admin_key(gateway: &GatewayConfig, leader: &ToLeader) -> Result<Option<AccessKey>> {
+    let found = credentials(leader)
         .await?
         .into_iter()
         .find(|key| key.user == ADMIN);
-    let region = state.gateway.s3_service.own_region().into();
+    let region = gateway.s3_service.own_region().into();
     Ok(found.map(|key| AccessKey {
         id: key.id,
         secret: key.secret,
@@ -193,70 +206,70 @@ pub async fn admin_key(state: &State) -> Result<Option<AccessKey>> {
 
 /// Returns whether the operator has yet to confirm having saved the cluster secret; see
 /// [`confirm_secret`].
-pub async fn is_secret_unconfirmed(state: &State) -> Result<bool> {
-    let row = Row::read(state, SecretConfirmation::path()).await?;
-    Ok(row.value == pending_confirmation(state))
+pub async fn is_secret_unconfirmed(identity: &ServerIdentity, leader: &ToLeader) -> Result<bool> {
+    let row = Row::read(leader, SecretConfirmation::path()).await?;
+    Ok(row.value == pending_confirmation(identity))
 }
 
 /// Records that the operator has a copy of the secret. Returns whether that is new.
-pub async fn confirm_secret(state: &State) -> Result<bool> {
-    let mut row = Row::read(state, SecretConfirmation::path()).await?;
-    let is_new = row.value == pending_confirmation(state);
+pub async fn confirm_secret(identity: &ServerIdentity, leader: &ToLeader) -> Result<bool> {
+    let mut row = Row::read(leader, SecretConfirmation::path()).await?;
+    let is_new = row.value == pending_confirmation(identity);
     if is_new {
         row.value = SecretConfirmation::Confirmed;
-        row.write(state).await?;
+        row.write(leader).await?;
         tracing::info!("a copy of the cluster secret was confirmed");
     }
     Ok(is_new)
 }
 
 /// Returns the text that any server has given to [`set_mark`] for this name.
-pub async fn mark(state: &State, name: &str) -> Result<Option<String>> {
-    Ok(Row::read(state, Mark::path(name)).await?.value.text)
+pub async fn mark(leader: &ToLeader, name: &str) -> Result<Option<String>> {
+    Ok(Row::read(leader, Mark::path(name)).await?.value.text)
 }
 
 /// Records that a one-time step is done. Does nothing if the step is already recorded. For example,
 /// the name `public/BUCKET` says that the setting `BUCKET:public` was applied.
-pub async fn set_mark(state: &State, name: &str, text: &str) -> Result<()> {
-    let mut row = Row::read(state, Mark::path(name)).await?;
+pub async fn set_mark(leader: &ToLeader, name: &str, text: &str) -> Result<()> {
+    let mut row = Row::read(leader, Mark::path(name)).await?;
     if row.exists() {
         return Ok(());
     }
     row.value.text = Some(text.into());
-    row.write(state).await
+    row.write(leader).await
 }
 
 /// Records the initial redundancy of a new store, unless this server's settings override the
 /// store's redundancy.
-async fn first_redundancy(state: &State) -> Result<()> {
-    let objects = state.process.config.objects.as_ref();
+async fn first_redundancy(secrets: &Secrets) -> Result<()> {
+    let objects = secrets.process.config.objects.as_ref();
     if objects.is_some_and(|objects| objects.keep != policy::Redundancy::AsConfigured) {
         return Ok(());
     }
-    let mut row = Row::read(state, Redundancy::path()).await?;
-    if !row.exists() && is_new_store(state).await? {
-        row.value = Redundancy::new(state.settings.first_redundancy);
-        row.write(state).await?;
+    let mut row = Row::read(&secrets.leader, Redundancy::path()).await?;
+    if !row.exists() && is_new_store(&secrets.leader).await? {
+        row.value = Redundancy::new(secrets.settings.first_redundancy);
+        row.write(&secrets.leader).await?;
     }
     Ok(())
 }
 
 /// Switches compression on in a new store, and applies the setting of this server if it has one.
-async fn compression(state: &State) -> Result<()> {
+async fn compression(secrets: &Secrets) -> Result<()> {
     // A simulation can create a store of a low level, which this row would raise.
-    if state.process.coordinator_config()?.group.level < COMPRESSION_LEVEL {
+    if secrets.process.coordinator_config()?.group.level < COMPRESSION_LEVEL {
         return Ok(());
     }
-    let mut row = Row::read(state, Compression::path()).await?;
+    let mut row = Row::read(&secrets.leader, Compression::path()).await?;
     let store = if row.exists() {
         StoreCompression::Stored(row.value.mode.as_deref())
-    } else if is_new_store(state).await? {
+    } else if is_new_store(&secrets.leader).await? {
         StoreCompression::New
     } else {
         StoreCompression::Upgraded
     };
 
-    match defaults::compression(store, state.gateway.compression) {
+    match defaults::compression(store, secrets.gateway.compression) {
         CompressionAction::Keep => {}
         CompressionAction::Advise(mode) => tracing::warn!(
             "the settings ask for compression, but this store was created without it. To \
@@ -264,7 +277,7 @@ async fn compression(state: &State) -> Result<()> {
         ),
         CompressionAction::Set(mode) => {
             let before = row.value.mode.replace(mode.to_string());
-            row.write(state).await?;
+            row.write(&secrets.leader).await?;
             if let Some(before) = before {
                 tracing::warn!(
                     "the settings of this server have changed the compression of the store from \
@@ -279,22 +292,22 @@ async fn compression(state: &State) -> Result<()> {
 /// Returns whether the store is new, which means that it has no access key yet. So the defaults of
 /// a new store must be recorded before its first key. Otherwise a start that is interrupted between
 /// the two steps would never record them.
-async fn is_new_store(state: &State) -> Result<bool> {
+async fn is_new_store(leader: &ToLeader) -> Result<bool> {
     // Stores of the first release have buckets and no keys.
-    Ok(!Row::read(state, CommandKey::path()).await?.exists()
-        && credentials(state).await?.is_empty()
-        && state.meta().buckets(None, 1).await?.is_empty())
+    Ok(!Row::read(leader, CommandKey::path()).await?.exists()
+        && credentials(leader).await?.is_empty()
+        && leader.meta().buckets(None, 1).await?.is_empty())
 }
 
 /// Stores how long new buckets keep replaced and deleted objects, if this server has that setting.
 /// A server without the setting changes nothing, so it cannot switch the protection off by
 /// accident.
-async fn default_history(state: &State) -> Result<()> {
-    let Some(keep) = &state.gateway.default_history else {
+async fn default_history(secrets: &Secrets) -> Result<()> {
+    let Some(keep) = &secrets.gateway.default_history else {
         return Ok(());
     };
     let setting = DefaultHistory::new(keep.duration);
-    let mut row = Row::read(state, DefaultHistory::path()).await?;
+    let mut row = Row::read(&secrets.leader, DefaultHistory::path()).await?;
     if row.value == setting {
         return Ok(());
     }
@@ -302,49 +315,49 @@ async fn default_history(state: &State) -> Result<()> {
     if let Err(why) = keep.check(None) {
         let warning = format!("the store keeps its earlier KVFS_DEFAULT_HISTORY, because {why}");
         tracing::warn!("{warning}");
-        state.warnings.settings.lock().push(warning);
+        secrets.warnings.settings.lock().push(warning);
         return Ok(());
     }
     row.value = setting;
-    row.write(state).await
+    row.write(&secrets.leader).await
 }
 
 /// Marks a generated cluster secret as unconfirmed, so that the operator is told to save a copy.
 /// Does nothing if the operator has ever confirmed having a copy.
-async fn mark_generated_secret(state: &State) -> Result<()> {
-    let mut row = Row::read(state, SecretConfirmation::path()).await?;
-    let pending = pending_confirmation(state);
+async fn mark_generated_secret(identity: &ServerIdentity, leader: &ToLeader) -> Result<()> {
+    let mut row = Row::read(leader, SecretConfirmation::path()).await?;
+    let pending = pending_confirmation(identity);
     let is_recorded = row.value == SecretConfirmation::Confirmed || row.value == pending;
-    if state.keys.given.origin == Origin::Settings || is_recorded {
+    if identity.keys.given.origin == Origin::Settings || is_recorded {
         return Ok(());
     }
     row.value = pending;
-    row.write(state).await
+    row.write(leader).await
 }
 
 /// Returns the row which says that this server's cluster secret is not confirmed.
-fn pending_confirmation(state: &State) -> SecretConfirmation {
-    SecretConfirmation::Pending(BackupKey::derive(&state.keys.cluster).id())
+fn pending_confirmation(identity: &ServerIdentity) -> SecretConfirmation {
+    SecretConfirmation::Pending(BackupKey::derive(&identity.keys.cluster).id())
 }
 
 /// Returns the access key that local `kvfs` commands use, unless an operator has removed it.
-async fn command_key(state: &State, replaced: &[Secret]) -> Result<Option<String>> {
-    let admin = state.leader.admin();
+async fn command_key(secrets: &Secrets, replaced: &[Secret]) -> Result<Option<String>> {
+    let admin = secrets.leader.admin();
     // Read the keys before the row. The row is written before its key is registered, so in this
     // order every listed key already has its row.
     let registered = admin.fetch(&ACCESS_KEYS).await?;
-    let mut row = Row::read(state, CommandKey::path()).await?;
-    let has_root = state.settings.root.is_some();
-    let random = has_root.then(|| Secret::generate(&*state.platform.entropy));
-    let stored = keys::read(&state.data_dir, ACCESS_KEY)?;
-    let secrets = Vec::from_iter(state.keys.all().cloned());
+    let mut row = Row::read(&secrets.leader, CommandKey::path()).await?;
+    let has_root = secrets.settings.root.is_some();
+    let random = has_root.then(|| Secret::generate(&*secrets.platform.entropy));
+    let stored = keys::read(&secrets.identity.data_dir, ACCESS_KEY)?;
+    let cluster_secrets = Vec::from_iter(secrets.identity.keys.all().cloned());
     let chosen = command_key::choose(&command_key::Facts {
         row: &row.value,
         registered: &registered,
         stored: stored.as_ref(),
-        secrets: &secrets,
+        secrets: &cluster_secrets,
         replaced,
-        rotation: state.keys.given.rotation.as_ref(),
+        rotation: secrets.identity.keys.given.rotation.as_ref(),
         random: random.as_ref(),
     });
     let Some(key) = chosen.secret.clone() else {
@@ -352,7 +365,7 @@ async fn command_key(state: &State, replaced: &[Secret]) -> Result<Option<String
     };
     if chosen.secret != row.value.secret {
         row.value = chosen.clone();
-        row.write(state).await?;
+        row.write(&secrets.leader).await?;
     }
 
     if let Some(replaced) = chosen.replaces
@@ -381,12 +394,12 @@ async fn command_key(state: &State, replaced: &[Secret]) -> Result<Option<String
         );
     }
     if stored.as_ref() != Some(&key) {
-        keys::write(&state.data_dir, ACCESS_KEY, &key)?;
+        keys::write(&secrets.identity.data_dir, ACCESS_KEY, &key)?;
     }
-    add_first_key(&admin, &state.data_dir, &key).await
+    add_first_key(&admin, &secrets.identity.data_dir, &key).await
 }
 
 /// Returns the enabled access keys of all accounts.
-pub async fn credentials(state: &State) -> Result<Vec<Credential>> {
-    Ok(Query::credentials().send(&*state.meta()).await?)
+pub async fn credentials(leader: &ToLeader) -> Result<Vec<Credential>> {
+    Ok(Query::credentials().send(&*leader.meta()).await?)
 }

@@ -6,13 +6,13 @@ use client::{NativeError, S3};
 use http::{HeaderMap, Method, StatusCode};
 use serde_json::json;
 
+use crate::peers::leader::ToLeader;
 use crate::secrets::seed;
-use crate::start::state::State;
 
 /// Creates the missing buckets. A public bucket gets its policy only once, so that a restart does
 /// not bring back a policy that was deleted.
 pub async fn create(
-    state: &State,
+    leader: &ToLeader,
     s3: &S3,
     buckets: &[(String, Option<&'static str>)],
 ) -> Result<()> {
@@ -37,7 +37,7 @@ pub async fn create(
             }
             let mark = format!("public/{bucket}");
             if let Some(action) = *public_action
-                && (is_new || seed::mark(state, &mark).await?.is_none())
+                && (is_new || seed::mark(leader, &mark).await?.is_none())
             {
                 if is_missing(ask(Method::GET, &[("policy", "")], String::new()).await)? {
                     ask(
@@ -49,7 +49,7 @@ pub async fn create(
                 }
                 // Set the mark last, so that the next start still sets the policy if this one is
                 // interrupted.
-                seed::set_mark(state, &mark, "").await?;
+                seed::set_mark(leader, &mark, "").await?;
             }
             anyhow::Ok(())
         };

@@ -15,37 +15,29 @@ use bootstrap::{audit, peer_layer};
 use consensus::{ClusterKey, Identity};
 use domain::member::server_address;
 use domain::secret::refuse_placeholder;
-use membership::secret_proof::Verifier;
 use membership::start::{self, Start};
 use membership::{gossip, root_key};
-use platform::sync::Mutex;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
-use crate::admin::{check, refill};
+use crate::admin::{check, peer_calls, refill};
 use crate::config::{ClusterConfig, Config, Member};
 use crate::data_dir::DataDir;
-use crate::disks::slot_states::SlotStates;
 use crate::identity::keys::{self, MissingSecret, Origin};
 use crate::peers::calls;
-use crate::peers::leader::ToLeader;
 use crate::peers::links::Links;
 use crate::process::coordinator_mode::{self, CoordinatorMode};
 use crate::process::environment::Platform;
-use crate::process::ports::{self, Routers, UnreadyReason};
+use crate::process::ports::{self, Routers};
 use crate::process::routing::deferred::DeferredRouter;
 use crate::process::routing::paths::PathRouter;
 use crate::process::{CoordinatorKeys, Exit, Port, Process, coordinator_routes, with_group_routes};
-use crate::recovery::rebuild::Recovery;
-use crate::recovery::{
-    generation, next_metadata, promise, proof, regression, routes, saved_changes, unsaved,
-};
+use crate::recovery::{generation, next_metadata, promise, proof, regression, routes, unsaved};
 use crate::start::admission::{newcomer, presence};
 use crate::start::extension::{Added, Extended, Extension};
 use crate::start::landing::Landing;
 use crate::start::preflight;
 use crate::start::serving::Serving;
-use crate::start::state::{Network, StartFacts, State, Warnings};
+use crate::start::state::{Connections, State};
 use crate::status::report;
 use crate::{admin, status};
 
@@ -65,20 +57,24 @@ pub async fn run(
     if settings.refills_drives {
         process
             .loops
-            .spawn("mounts", refill::await_mounts(state.clone()));
+            .spawn("mounts", refill::await_mounts(state.refiller()));
     }
     if settings.list.is_some() {
-        let newcomers = presence::watch_newcomers(state.clone());
+        let newcomers = presence::watch_newcomers(
+            state.settings.clone(),
+            state.machine.clone(),
+            state.network.clone(),
+        );
         process.loops.spawn("newcomers", newcomers);
     }
 
-    let gossip = platform::workers::watched("gossip", report::run_gossip(state.clone()));
+    let gossip = platform::workers::watched("gossip", report::run_gossip(state.reporter.clone()));
     tokio::select! {
         // Poll the start first, so that it subscribes to the gossip before the first round ends.
         biased;
         failed = server.start() => failed,
         ended = gossip => ended.map(|()| Exit::Restart),
-        () = state.restart.cancelled() => Ok(Exit::Restart),
+        () = state.process.restart.cancelled() => Ok(Exit::Restart),
     }
 }
 
@@ -108,7 +104,7 @@ impl Listening {
         // Run the checks before binding the ports. They call the addresses of --join, which may
         // include this server, and would wait for a port that is bound but not yet served.
         let mut checked = check_and_get_secret(machine, config, &data_dir, settings).await?;
-        let server_file = checked.server_file;
+        let server_file = &checked.server_file;
         let is_alone = server_file.servers.is_empty();
         let mut sockets = Sockets::bind(machine, config, settings, is_alone).await?;
 
@@ -128,7 +124,7 @@ impl Listening {
         let links = Links::new(
             machine,
             settings,
-            &server_file,
+            server_file,
             &checked.profile,
             secret,
             &ports::local(cluster_address),
@@ -142,94 +138,66 @@ impl Listening {
         links.gossiper.report.lock().root_key = root.map(|key| root_key::keyed_hash(secret, key));
         sockets.cluster = sockets.cluster.with_tls(links.listener_tls);
 
-        let network = Network::new(links.gossiper);
         let plain = sockets.plain.as_ref().unwrap_or(&sockets.public);
-        let notes = config.notices.iter().cloned();
-        let state = Arc::new(State {
-            name,
-            disks: process.add_disks(
-                &links.platform,
-                server_file.locations(&data_dir),
-                Some(secret),
-            ),
-            leader: ToLeader::new(
-                network.address_book.clone(),
-                links.platform.clone(),
-                &checked.keys,
-            ),
-            network,
-            slots: SlotStates::new(server_file.used(), &checked.disk_labels, checked.found),
-            at_start: StartFacts {
-                time: Instant::now(),
-                join_address: join_address(settings, &machine.host_name, cluster_address),
-                command_address: ports::local(plain.address()),
-                disk_labels: checked.disk_labels,
-                mounts: checked.mounts,
-                dedicated_disks: checked.dedicated_disks,
-                takes_over_store: added.as_deref().is_some_and(Added::takes_over_store),
-                notes: notes.chain(next_metadata::notes(&data_dir)).collect(),
-                lost_changes: saved_changes::of_former_coordinators(&data_dir),
-            },
-            warnings: Warnings {
-                settings: Mutex::new([config.warnings.clone(), checked.warnings].concat()),
-                ..Warnings::default()
-            },
-            local: OnceLock::new(),
-            waiting: UnreadyReason::default(),
-            server_file: Mutex::new(server_file),
-            changing_server_file: Mutex::default(),
-            restart: CancellationToken::new(),
-            settings: settings.clone(),
-            gateway: config.gateway.clone().context("a server needs a gateway")?,
-            process: process.clone(),
-            machine: machine.clone(),
+        let connections = Connections {
             platform: links.platform,
-            secret_proofs: Verifier::new(checked.keys.given.forms[0].clone()),
-            keys: checked.keys,
+            gossiper: links.gossiper,
+            join_address: join_address(settings, &machine.host_name, cluster_address),
+            command_address: ports::local(plain.address()),
+        };
+        let creates_from = checked.creates_from;
+        let takes_over_store = added.as_deref().is_some_and(Added::takes_over_store);
+        let state = Arc::new(State::new(
+            process,
+            machine,
+            settings,
             data_dir,
-        });
+            checked,
+            connections,
+            takes_over_store,
+        )?);
         // Fill in this server's gossip report now, so that even the first response to another
         // server contains it.
-        report::refresh(&state);
-        let stopped_for = promise::binding_promise(&state);
+        report::refresh(&state.reporter);
+        let stopped_for = promise::binding_promise(&state.identity, &state.network);
         state.network.gossiper.report.lock().stopped_for = stopped_for;
 
-        let routers = Routers::new(&state.waiting);
-        let recovery = Arc::new(Recovery::new(state.clone()));
-        sockets.listen(&recovery, &routers, added.clone())?;
+        let routers = Routers::new(&state.process.waiting);
+        sockets.listen(&state, &routers, added.clone())?;
+        let early = admin::early_router(&state.admin_api());
         Ok(Self {
             state: state.clone(),
             serving: Serving {
                 state,
                 routers,
-                early: admin::early_router(&recovery),
+                early,
                 added,
             },
-            creates_from: checked.creates_from,
+            creates_from,
         })
     }
 
     /// Starts all other parts, and runs until the metadata storage fails.
     async fn start(&self) -> Result<Exit> {
         let state = &self.state;
-        if let Some(promise) = promise::promise_at_start(state) {
+        if let Some(promise) = promise::promise_at_start(&state.network) {
             let reason = format!(
                 "it has stopped, because {} restores a backup",
                 promise.server
             );
-            return generation::stay_stopped(state, &reason).await;
+            return stay_stopped(state, &reason).await;
         }
         if state.network.gossiper.lineage().awaits_restore {
             // The command that restores the backup reads the address and the token from this file.
-            state.data_dir.create()?;
-            state.write_client_file(|_| {})?;
-            state.waiting.note_restore();
+            state.identity.data_dir.create()?;
+            state.identity.write_client_file(|_| {})?;
+            state.process.waiting.note_restore();
         }
         let (start, initial_members) = self.find_cluster().await?;
         if state.network.gossiper.lineage().rival_generation.is_some() {
             let reason =
                 "the store was recovered on another server, and may lack changes of this one";
-            return generation::stay_stopped(state, reason).await;
+            return stay_stopped(state, reason).await;
         }
         if start == Start::Create {
             refuse_placeholders(state)?;
@@ -239,9 +207,9 @@ impl Listening {
                     .context("KVFS_DEFAULT_HISTORY")?;
             }
         }
-        state.waiting.clear();
+        state.process.waiting.clear();
         // The cluster secret must be durable before any key in the metadata is encrypted with it.
-        state.persist_identity()?;
+        state.identity.persist(&state.network.address_book)?;
         state.network.gossiper.report.lock().has_started = true;
 
         // In a cluster, a new disk stays closed for now, so that it receives no chunk before it has
@@ -250,17 +218,21 @@ impl Listening {
             .open_disks(|disk| disk.is_registered || start == Start::Create)
             .await;
 
-        let own = server_address(&state.name);
+        let own = server_address(&state.identity.name);
         let peers = Vec::from_iter((start == Start::Create).then(|| own.clone()));
         let member = Member { own, peers };
         let mode = state
             .process
-            .open_metadata(&state.platform, Some(&member), Some(&state.keys.cluster))
+            .open_metadata(
+                &state.platform,
+                Some(&member),
+                Some(&state.identity.keys.cluster),
+            )
             .await?;
         // Write the file from which local `kvfs` commands get the address and credentials. Do this
         // only now that this process holds the lock on the metadata, so that a second process on
         // the same directory cannot overwrite the file.
-        state.write_client_file(|_| {})?;
+        state.identity.write_client_file(|_| {})?;
 
         let cluster = match start {
             Start::Join(cluster) => cluster,
@@ -270,7 +242,9 @@ impl Listening {
             .network
             .address_book
             .change_own(|profile| profile.cluster = Some(cluster.clone()));
-        state.change_server_file(|server_file| server_file.cluster = Some(cluster))?;
+        state
+            .identity
+            .change_server_file(|server_file| server_file.cluster = Some(cluster))?;
 
         // Run both at once. `become_ready` registers the server, which the leader requires before
         // it adds the coordinator.
@@ -302,36 +276,50 @@ impl Listening {
                 state.network.membership_changed.notify_one();
             }
             let is_clone = state.network.gossiper.report.lock().is_clone;
-            let has_wrong_secret = presence::has_wrong_secret(state).await?;
+            let has_wrong_secret = presence::has_wrong_secret(
+                &state.settings,
+                &state.machine,
+                &state.identity,
+                &state.network,
+            )
+            .await?;
             let lineage = state.network.gossiper.lineage();
             match start::decide(&own, join, &responses) {
                 // Keep refusing until an operator acts, even if the other server with this name
                 // disappears. It may only be restarting.
-                _ if is_clone => state.waiting.refuse(format!(
+                _ if is_clone => state.process.waiting.refuse(format!(
                     "another server has the name {}, and had it first. Set KVFS_NAME on an \
                     empty machine, or start this one again when the other is gone for good",
                     own.name
                 )),
                 _ if lineage.is_waiting() => state
+                    .process
                     .waiting
                     .set("it waits for a restore, because KVFS_AWAIT_RESTORE is set"),
                 Start::Create if lineage.awaits_restore => state
+                    .process
                     .waiting
                     .set("waiting for a server that has the restored metadata"),
-                Start::Wait(reason) if has_wrong_secret => state.waiting.refuse(reason),
-                Start::Wait(reason) => state.waiting.set(reason),
+                Start::Wait(reason) if has_wrong_secret => state.process.waiting.refuse(reason),
+                Start::Wait(reason) => state.process.waiting.set(reason),
                 Start::Recover(reason) => {
                     if !std::mem::replace(&mut offers_disks, true) {
-                        state.data_dir.create()?;
-                        state.write_client_file(|_| {})?;
+                        state.identity.data_dir.create()?;
+                        state.identity.write_client_file(|_| {})?;
                         self.serving
-                            .open_disks(|disk| state.at_start.disk_labels.contains_key(&disk.slot))
+                            .open_disks(|disk| {
+                                state
+                                    .local_disks
+                                    .at_start
+                                    .disk_labels
+                                    .contains_key(&disk.slot)
+                            })
                             .await;
                     }
                     if has_wrong_secret {
-                        state.waiting.refuse(reason);
+                        state.process.waiting.refuse(reason);
                     } else {
-                        state.waiting.set(reason);
+                        state.process.waiting.set(reason);
                     }
                 }
                 Start::Create if Instant::now() < self.creates_from => {}
@@ -344,15 +332,12 @@ impl Listening {
     /// Runs the coordinator, once it is a member of the Raft group.
     async fn coordinate(&self, mode: &CoordinatorMode) -> Result<Exit> {
         let state = &self.state;
-        let State {
-            process,
-            platform,
-            keys,
-            ..
-        } = &**state;
+        let process = &state.process;
+        let platform = &state.platform;
+        let keys = &state.identity.keys;
 
         // The leader adds this coordinator through these routes.
-        let name = state.name.clone();
+        let name = state.identity.name.clone();
         let of_member =
             DeferredRouter::new(move || format!("{name} is new, or has lost its metadata"));
         let client_router = with_group_routes(
@@ -375,7 +360,7 @@ impl Listening {
             first_url_key: Some(&keys.url),
         };
         let coordinator = process
-            .start_coordinator(platform, group, state.disks.clone(), keys)
+            .start_coordinator(platform, group, state.local_disks.nodes.clone(), keys)
             .await?;
         let auth = AdminAuth::Token(token.expose_text().into());
         of_member.set(coordinator_routes(
@@ -384,38 +369,66 @@ impl Listening {
             auth,
             Some(&token),
         ));
-        status::attach(state, coordinator);
+        status::attach(&state.collector, coordinator);
         state.leader.set_own(coordinator.clone());
-        report::refresh(state);
+        report::refresh(&state.reporter);
 
         process.loops.spawn(
             "votes",
             state
-                .clone()
+                .voting()
                 .move_votes(state.network.responses.subscribe()),
         );
         process.loops.spawn(
             "leadership",
             state
-                .clone()
+                .voting()
                 .move_leadership(state.network.responses.subscribe()),
         );
-        let copy = proof::copy_from_leader(state.clone(), coordinator.group().key().generation);
+        let copy = proof::copy_from_leader(
+            state.identity.clone(),
+            state.network.clone(),
+            coordinator.group().key().generation,
+        );
         process.loops.spawn("proof of the recovery", copy);
-        let rejoin = regression::rejoin(state.clone(), coordinator.group().clone());
+        let rejoin = regression::rejoin(
+            state.process.clone(),
+            state.identity.clone(),
+            state.network.clone(),
+            state.leader.clone(),
+            coordinator.group().clone(),
+        );
         process.loops.spawn("rollback", rejoin);
         process
             .loops
-            .spawn("unsaved changes", unsaved::watch(state.clone()));
+            .spawn("unsaved changes", unsaved::watch(state.unsaved()));
         Ok(process.until_failed().await)
     }
+}
+
+/// Keeps a server stopped because of a later generation. Opens only the metadata, so that
+/// [`generation::react_to_later_generations`] can search the log. Returns only if the metadata
+/// fails.
+async fn stay_stopped(state: &State, reason: &str) -> Result<Exit> {
+    state.process.waiting.set(reason);
+    let member = Member {
+        own: server_address(&state.identity.name),
+        peers: Vec::new(),
+    };
+    let secret = Some(&state.identity.keys.cluster);
+    state
+        .process
+        .open_metadata(&state.platform, Some(&member), secret)
+        .await?;
+    state.identity.write_client_file(|_| {})?;
+    Ok(state.process.until_failed().await)
 }
 
 /// Fails if the settings would give a new store a placeholder as a secret, a password or a token.
 fn refuse_placeholders(state: &State) -> Result<()> {
     let config = &state.process.config;
     let root = state.settings.root.as_ref();
-    if let Some(key) = root.filter(|_| !state.at_start.takes_over_store) {
+    if let Some(key) = root.filter(|_| !state.secrets.takes_over_store) {
         refuse_placeholder(&key.secret).context("KVFS_ROOT_PASSWORD or MINIO_ROOT_PASSWORD")?;
     }
     for (name, token) in [
@@ -542,33 +555,24 @@ impl Sockets {
         })
     }
 
-    fn listen(
-        self,
-        recovery: &Arc<Recovery>,
-        routers: &Routers,
-        added: Option<Arc<Added>>,
-    ) -> Result<()> {
-        let state = &recovery.state;
-        let State {
-            process,
-            platform,
-            keys,
-            ..
-        } = &**state;
+    fn listen(self, state: &State, routers: &Routers, added: Option<Arc<Added>>) -> Result<()> {
+        let process = &state.process;
+        let platform = &state.platform;
+        let keys = &state.identity.keys;
         process.address.set(ports::local(self.public.address()))?;
 
         let audited = with_audit_log(state);
         let next = routers.public(
-            audited(admin::early_router(recovery)),
-            |checks| check::with_maintenance(state.clone(), checks),
+            audited(admin::early_router(&state.admin_api())),
+            |checks| check::with_maintenance(state.network.clone(), state.leader.clone(), checks),
             state.gateway.s3_service.domain.as_deref(),
         );
-        let next = routes::add(next, state, &audited);
+        let next = routes::add(next, &state.host, &audited);
         let router = match added {
             Some(added) => Extended {
                 added,
                 next,
-                waiting: state.waiting.clone(),
+                waiting: state.process.waiting.clone(),
             }
             .into_service(),
             None => next.into_service(),
@@ -592,9 +596,9 @@ impl Sockets {
             |router| peer_layer::guard(router, Some(keys.cluster.clone()), platform.clock.clone());
         let rest = PathRouter::new(routers.coordinator.clone())
             .with(gossip::PATH, guard(state.network.gossiper.router()))
-            .with(calls::PATH, guard(admin::calls_router(recovery)));
+            .with(calls::PATH, guard(peer_calls::router(state.handler())));
         let router = ports::cluster(
-            state.disks.clone(),
+            state.local_disks.nodes.clone(),
             state.network.gossiper.report.clone(),
             rest.router(),
         );

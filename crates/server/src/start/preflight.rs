@@ -20,7 +20,7 @@ use membership::disks::{DiskLabels, Inspections};
 use membership::gossip::{Gossiper, Responses};
 use membership::secret::fingerprint;
 use membership::secret_form::{self, Evidence, FormChoice, Unproven};
-use membership::{Profile, conflicts, old_servers};
+use membership::{Profile, old_servers};
 
 use tokio::time::Instant;
 
@@ -44,7 +44,7 @@ pub struct Checked {
     pub mounts: Vec<Mount>,
     /// What was found at the path of each disk, and at the data directory if that is a disk too.
     pub found: Inspections,
-    /// The disks that are whole file systems of their own; see `State::dedicated_disks`.
+    /// The disks that are whole file systems of their own. Empty unless they are MinIO's drives.
     pub dedicated_disks: Vec<PathBuf>,
     pub profile: Profile,
     pub keys: Keys,
@@ -208,24 +208,6 @@ fn labels_by_slot(
         disk_labels.extend(of_disk.map(|of_disk| (disk.slot, of_disk)));
     }
     disk_labels
-}
-
-/// Detects that this server has created a second store beside an existing cluster, and must stop.
-/// Returns the address of that cluster, and the reason.
-pub fn second_store(
-    gossiper: &Gossiper,
-    settings: &ClusterConfig,
-    responses: &Responses,
-) -> Option<(String, String)> {
-    let own = gossiper.message();
-    gossiper
-        .strangers()
-        .into_iter()
-        .find_map(|(address, other)| {
-            let problem =
-                conflicts::second_store(&own, &other, settings.join.contains(&address), responses)?;
-            Some((address, problem))
-        })
 }
 
 /// Describes the server. Fails if its data directory and its disks belong to different clusters.

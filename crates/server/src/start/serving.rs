@@ -40,7 +40,7 @@ use crate::start::extension::Added;
 use crate::start::state::State;
 use crate::start::store::Store;
 use crate::status::readiness::Readiness;
-use crate::status::{next_start, report};
+use crate::status::{growth, next_start, report};
 
 /// Pause before a step of the start is repeated.
 const RETRY: Duration = Duration::from_millis(50);
@@ -62,6 +62,7 @@ impl Serving {
         let state = &self.state;
         let mut opening = Vec::new();
         for disk in state
+            .identity
             .server_file
             .lock()
             .used()
@@ -70,11 +71,11 @@ impl Serving {
             let (unfinished, finished) = oneshot::channel::<()>();
             let loops = &state.process.loops;
             if let Some(path) = disk.path.clone() {
-                let watch = watcher::run(state.clone(), disk.slot, path, unfinished);
+                let watch = watcher::run(state.local_disks.clone(), disk.slot, path, unfinished);
                 loops.spawn("watching a disk", watch);
             } else {
-                let address = DiskId::new(&state.name, disk.slot).address();
-                let disks = state.disks.clone();
+                let address = DiskId::new(&state.identity.name, disk.slot).address();
+                let disks = state.local_disks.nodes.clone();
                 loops.spawn("opening a disk", async move {
                     disks.open_with_retries(&address).await;
                     drop(unfinished);
@@ -92,26 +93,40 @@ impl Serving {
     pub async fn become_ready(&self, initial_members: BTreeSet<String>) -> Result<()> {
         let state = &self.state;
         let loops = &state.process.loops;
-        credentials::report_setting(state);
+        credentials::report_setting(&state.secrets);
         let is_registered = |disk: &Disk| disk.is_registered;
-        let is_new = !state.server_file.lock().disks.iter().any(is_registered);
+        let is_new = !state
+            .identity
+            .server_file
+            .lock()
+            .disks
+            .iter()
+            .any(is_registered);
+        let registration = state.registration();
         let joining = "waiting for a leader (if most servers have lost their data directories, run \
             `kvfs cluster recover`)";
-        self.repeat(joining, || state.register()).await;
+        self.repeat(joining, || registration.register()).await;
         // Open the disks only after they are registered with their failure domains, because an open
         // disk receives chunks.
         self.open_disks(|_| true).await;
 
         let objects = state.process.start_objects(
-            state.meta(),
-            state.disks.clone(),
+            state.leader.meta(),
+            state.local_disks.nodes.clone(),
             self.unwrapped_keys().await,
         )?;
-        master_keys::compare(state);
-        loops.spawn("next start", next_start::watch(state.clone()));
+        master_keys::compare(&state.known_keys);
+        loops.spawn(
+            "next start",
+            next_start::watch(
+                state.process.clone(),
+                state.network.clone(),
+                state.warnings.clone(),
+            ),
+        );
         loops.spawn(
             "failure domains",
-            state.clone().label_disks(objects.views()),
+            registration.clone().label_disks(objects.views()),
         );
         // All further steps rely on the minimum level. A restore of an old backup lowers the level
         // again, but it also restarts this server.
@@ -119,23 +134,30 @@ impl Serving {
         self.repeat("waiting for the leader", has_level).await;
         // The gateway must not accept rotated credentials even for a moment, neither after this
         // server was off, nor after a rollback.
-        self.repeat("checking the credentials", || credentials::enforce(state))
-            .await;
+        self.repeat("checking the credentials", || {
+            credentials::enforce(&state.secrets)
+        })
+        .await;
         // Open the admin API before registering the keys, so that `kvfs status` can explain a wait
         // in that step.
         let (gateway, store) = self.open_gateway(objects);
-        self.repeat("registering the keys", || seed::register(state))
+        self.repeat("registering the keys", || seed::register(&state.secrets))
             .await;
-        self.repeat("registering the root key", || root_key::register(state))
-            .await;
+        self.repeat("registering the root key", || {
+            root_key::register(&state.secrets)
+        })
+        .await;
         loops.spawn("root key", gateway.buckets.clone().follow_root());
         loops.spawn(
             "client file",
-            seed::follow_keys(state.clone(), objects.views()),
+            seed::follow_keys(state.secrets.clone(), objects.views()),
         );
         // This loop writes the secret's fingerprint to the disks. Start it only now that the secret
         // has decrypted the stored keys.
-        loops.spawn("registry", state.clone().follow_registry(objects.views()));
+        loops.spawn(
+            "registry",
+            registration.clone().follow_registry(objects.views()),
+        );
         self.heal(objects);
         // Wait for the other initial servers. Otherwise a write could be acknowledged with all its
         // copies on a single server.
@@ -149,11 +171,13 @@ impl Serving {
         }
 
         self.until_disks_are_probed(objects, false).await;
-        let mut copies = SecretCopies::default();
-        copies.update(state, &objects.view()).await;
+        let mut copies = state.secret_copies();
+        copies.update(&objects.view()).await;
 
-        self.repeat("waiting to serve", || offsite::ensure_may_serve(state))
-            .await;
+        self.repeat("waiting to serve", || {
+            offsite::ensure_may_serve(&state.process, &state.leader)
+        })
+        .await;
         if let Some(added) = &self.added {
             added.extension.fill(&store).await?;
             added.store.get_or_init(|| store.clone());
@@ -163,7 +187,7 @@ impl Serving {
         // still need one, so the guard then begins only after they exist.
         let keys = objects.settings().keys.as_ref();
         if !keys.is_some_and(|keys| keys.encrypts_new_buckets) {
-            guard_first_key(state, objects);
+            guard_first_key(&state.secrets, objects);
         }
 
         // Serve clients before waiting for writes to work, because reads work even with too few
@@ -172,11 +196,13 @@ impl Serving {
         self.routers.websites.set(gateway.websites());
         self.until_disks_are_probed(objects, true).await;
         self.protect_metadata(objects, copies).await;
-        self.repeat("waiting to serve", || offsite::ensure_data_restored(state))
-            .await;
-        let readiness = Arc::new(Readiness::new(state.clone()));
+        self.repeat("waiting to serve", || {
+            offsite::ensure_data_restored(&state.process, &state.leader)
+        })
+        .await;
+        let readiness = Arc::new(state.new_readiness());
         loops.spawn("readiness", readiness.clone().follow());
-        loops.spawn("growth", crate::status::growth::follow(state.clone()));
+        loops.spawn("growth", growth::follow(state.growth()));
         let readable = read_checks(objects, readiness);
         self.until_writable(objects, &readable).await;
         self.create_buckets(&store).await?;
@@ -185,22 +211,24 @@ impl Serving {
                 .await;
             super::shared_settings::start(&store, extension).await;
         }
-        guard_first_key(state, objects);
+        guard_first_key(&state.secrets, objects);
 
         let is_unconfirmed = self
-            .repeat("reading the keys", || seed::is_secret_unconfirmed(state))
+            .repeat("reading the keys", || {
+                seed::is_secret_unconfirmed(&state.identity, &state.leader)
+            })
             .await;
         self.routers.readable.set(readable);
         self.routers.writable.set(gateway.native.clone());
         let unconfirmed = is_unconfirmed.then_some(admin_api::status::warning::KEEP_THE_SECRET);
         state.process.admin.get_or_init(|| state.leader.admin());
         state.process.ready.set(Ready {
-            name: state.name.clone(),
-            secret_advice: unconfirmed.or(report::weak_secret(state)),
+            name: state.identity.name.clone(),
+            secret_advice: unconfirmed.or(report::weak_secret(&state.identity)),
         })?;
         // Update this server's gossip report at once, so that a `kvfs cluster check` right after
         // the first "ready" counts this server.
-        report::refresh(state);
+        report::refresh(&state.reporter);
         Ok(())
     }
 
@@ -232,14 +260,14 @@ impl Serving {
     fn heal(&self, objects: &Objects) {
         let state = &self.state;
         let loops = &state.process.loops;
-        loops.spawn("refill", refill::follow(state.clone(), objects.clone()));
-        let release = detach::release_failed(state.clone(), objects.clone());
+        loops.spawn("refill", refill::follow(state.refiller(), objects.clone()));
+        let release = detach::release_failed(state.commands(), objects.clone());
         loops.spawn("failed disks", release);
         if let Some(list) = &state.settings.list {
-            let majority = root_key::follow(state.clone(), objects.clone());
+            let majority = root_key::follow(state.secrets.clone(), objects.clone());
             loops.spawn("root key majority", majority);
             for server in &list.servers {
-                loops.spawn("admission", sponsor::watch(state.clone(), server.clone()));
+                loops.spawn("admission", sponsor::watch(state.sponsor(), server.clone()));
             }
         }
     }
@@ -249,13 +277,17 @@ impl Serving {
         let state = &self.state;
         let settings = &state.settings;
         if !settings.buckets.is_empty() {
-            let key = self.repeat("KVFS_BUCKETS", || seed::admin_key(state)).await;
+            let key = self
+                .repeat("KVFS_BUCKETS", || {
+                    seed::admin_key(&state.gateway, &state.leader)
+                })
+                .await;
             let key = key.context(
                 "KVFS_BUCKETS needs an access key: set KVFS_ROOT_USER and a new KVFS_ROOT_PASSWORD",
             )?;
             let s3 = store.s3(key, None);
             self.repeat("KVFS_BUCKETS", || {
-                buckets::create(state, &s3, &settings.buckets)
+                buckets::create(&state.leader, &s3, &settings.buckets)
             })
             .await;
         }
@@ -272,8 +304,8 @@ impl Serving {
                 .await
                 .ok();
         }
-        copies.update(state, &objects.view()).await;
-        let follow = copies.follow(state.clone(), objects.clone());
+        copies.update(&objects.view()).await;
+        let follow = copies.follow(objects.clone());
         state.process.loops.spawn("copies of the secret", follow);
     }
 
@@ -281,7 +313,7 @@ impl Serving {
     /// of them. Otherwise a ready server would fail gets, or `kvfs status` would report objects as
     /// unreadable although the server serves them.
     async fn until_disks_are_probed(&self, objects: &Objects, all: bool) {
-        let disks = &self.state.disks;
+        let disks = &self.state.local_disks.nodes;
         let is_awaited = |node: &NodeView| {
             let is_coming = match disks.disk_header(&node.addr) {
                 Some(own) => node.health != Health::Up && node.incarnation == Some(own.incarnation),
@@ -307,12 +339,13 @@ impl Serving {
         // Set a reason before the first attempt, because that attempt may only fail after a long
         // timeout.
         self.state
+            .process
             .waiting
             .set_quietly("opening the master key: waiting for Vault");
         let keys = self
             .repeat("opening the master key", || service.master_keys())
             .await;
-        self.state.waiting.clear();
+        self.state.process.waiting.clear();
         self.state.warnings.settings.lock().extend(keys.warning());
         Some(keys)
     }
@@ -325,19 +358,22 @@ impl Serving {
             &state.platform,
             &state.gateway,
             objects,
-            state.meta(),
+            state.leader.meta(),
         );
 
-        let given = &state.keys.given;
+        let given = &state.identity.keys.given;
         let is_secret_with_data =
             given.origin == Origin::New || given.stored.as_ref() == Some(&given.text);
         let administration = Administration {
-            token: state.keys.admin.clone(),
+            token: state.identity.keys.admin.clone(),
             is_secret_with_data,
             metrics: state.metrics_access(),
-            others: Some(state.clone()),
+            others: Some(state.network.clone()),
         };
-        state.local.get_or_init(|| gateway.local.clone());
+        state
+            .reporter
+            .diagnostics
+            .get_or_init(|| gateway.local.clone());
         // The gateway also needs the endpoints that work without metadata, because requests that
         // carry a signature instead of the admin token are routed to it.
         let router = gateway.router(Some(administration), |client_router| {
@@ -347,13 +383,13 @@ impl Serving {
                 .with(SERVER_SETTINGS.route.path, self.early.clone())
                 .with(
                     admin_api::recovery::offsite::PULL_ROUTE.path,
-                    offsite::router(state),
+                    offsite::router(&state.forwarder()),
                 )
                 .with(
                     admin_api::recovery::offsite::ORDER_ROUTE.path,
-                    offsite::router(state),
+                    offsite::router(&state.forwarder()),
                 )
-                .with_admin(admin::router(state))
+                .with_admin(admin::router(&state.admin_api()))
         });
         self.routers.gateway.set(router.clone());
         let store = Store {
@@ -376,7 +412,7 @@ impl Serving {
             if failures.elapsed < STEP_TIMEOUT {
                 return Ok::<_, Infallible>(RETRY);
             }
-            self.state.waiting.set(format!("{name}: {error:#}"));
+            self.state.process.waiting.set(format!("{name}: {error:#}"));
             Ok(10 * RETRY)
         })
         .await;

@@ -40,7 +40,11 @@ pub(super) async fn start(store: &Store, extension: &Arc<dyn Extension>) {
         return;
     };
     let state = &store.state;
-    let hash = derive(&state.keys.cluster, &format!("shared settings {text}")).expose_text();
+    let hash = derive(
+        &state.identity.keys.cluster,
+        &format!("shared settings {text}"),
+    )
+    .expose_text();
     state.network.gossiper.report.lock().shared_settings = Some(hash.clone());
     let mut settings = SharedSettings {
         store: store.clone(),
@@ -67,7 +71,7 @@ impl SharedSettings {
     async fn update(&mut self) {
         let support = Support::count(
             Some(&self.hash),
-            &self.store.state.reports(),
+            &self.store.state.network.reports(),
             |report| report.shared_settings.clone(),
             self.store.view().nodes.iter().map(|node| &*node.addr),
         );

@@ -71,14 +71,14 @@ impl Store {
 
     /// Returns a key of the account `admin`.
     pub async fn own_key(&self) -> Result<AccessKey> {
-        seed::admin_key(&self.state).await?.context(
+        seed::admin_key(&self.state.gateway, &self.state.leader).await?.context(
             "the account admin has no access key: set KVFS_ROOT_USER and a new KVFS_ROOT_PASSWORD",
         )
     }
 
     /// Disables the root key. Returns its id, unless the store has no enabled root key.
     pub async fn disable_root_key(&self) -> Result<Option<String>> {
-        let Some(key) = root_key::current(&self.state).await? else {
+        let Some(key) = root_key::current(&self.state.leader).await? else {
             return Ok(None);
         };
         let switch = AccessKeySwitch {
@@ -118,7 +118,7 @@ impl Store {
     pub fn admin(&self) -> HttpAdmin {
         let connector = Arc::new(InMemory(self.client_router.clone()));
         let http = Http::new(connector, self.state.platform.clock.clone(), None);
-        let token = self.state.keys.admin.expose_text();
+        let token = self.state.identity.keys.admin.expose_text();
         HttpAdmin::new(http, vec![ADDRESS.into()], token)
     }
 
@@ -152,7 +152,7 @@ impl Store {
     /// The backup on the disks has those changes, but only a log replica lets a recovery prove that
     /// no later change is missing. Without that proof, the store would not recover by itself.
     pub async fn until_backed_up(&self) {
-        while let Err(error) = calls::flush_once(&self.state).await {
+        while let Err(error) = calls::flush_once(&self.state.network, &self.state.leader).await {
             self.wait_for(format!("backing up the metadata: {error:#}"));
             tokio::time::sleep(10 * LOOK_EVERY).await;
         }
@@ -177,7 +177,7 @@ impl Store {
 
     /// Logs why the server is not ready, and lets its health checks say so.
     pub fn wait_for(&self, reason: impl Into<String>) {
-        self.state.waiting.set(reason);
+        self.state.process.waiting.set(reason);
     }
 
     /// Logs a warning once, and shows it in `kvfs status` until the server stops.
@@ -191,12 +191,12 @@ impl Store {
 
     /// Returns the text that [`Self::set_mark`] has recorded under this name, if any.
     pub async fn mark(&self, name: &str) -> Result<Option<String>> {
-        seed::mark(&self.state, name).await
+        seed::mark(&self.state.leader, name).await
     }
 
     /// Records in the metadata that the one-time step `name` is done. A later call with the same
     /// name does not change the text.
     pub async fn set_mark(&self, name: &str, text: &str) -> Result<()> {
-        seed::set_mark(&self.state, name, text).await
+        seed::set_mark(&self.state.leader, name, text).await
     }
 }

@@ -18,77 +18,99 @@ use membership::disks::readiness::{self, DiskState};
 use membership::votes::Votes;
 use platform::sync::Mutex;
 
-use crate::config::Flaw;
+use crate::config::{ClusterConfig, Flaw};
+use crate::disks::LocalDisks;
+use crate::identity::ServerIdentity;
 use crate::peers::calls::{self, Request};
-use crate::start::state::State;
+use crate::peers::leader::ToLeader;
+use crate::peers::network::Network;
+use crate::peers::voting;
+use crate::process::Process;
 
 /// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 /// The readiness of this server.
 pub struct Readiness {
-    state: Arc<State>,
+    process: Arc<Process>,
+    settings: Arc<ClusterConfig>,
+    identity: Arc<ServerIdentity>,
+    network: Arc<Network>,
+    leader: ToLeader,
+    local_disks: Arc<LocalDisks>,
     /// The disks that the cluster accepted when the server caught up, or else what the server is
     /// still waiting for.
     caught_up: Mutex<Result<Vec<NodeView>, String>>,
 }
 
 impl Readiness {
-    pub fn new(state: Arc<State>) -> Self {
+    pub fn new(
+        process: Arc<Process>,
+        settings: Arc<ClusterConfig>,
+        identity: Arc<ServerIdentity>,
+        network: Arc<Network>,
+        leader: ToLeader,
+        local_disks: Arc<LocalDisks>,
+    ) -> Self {
         Self {
-            state,
+            process,
+            settings,
+            identity,
+            network,
+            leader,
+            local_disks,
             caught_up: Mutex::new(Err("the server is starting".into())),
         }
     }
 
     /// Returns why the server is not ready, or `None` if it is ready.
     pub fn problem(&self) -> Option<String> {
-        if self.state.settings.flaw == Some(Flaw::ReadyWithoutCopies) {
+        if self.settings.flaw == Some(Flaw::ReadyWithoutCopies) {
             return None;
         }
 
         let view = self
-            .state
             .process
             .objects
             .get()
             .map(|objects| objects.view())
             .unwrap_or_default();
-        let is_alone = self.state.network.gossiper.report.lock().expects.is_empty();
+        let is_alone = self.network.gossiper.report.lock().expects.is_empty();
         let mut disks = match &*self.caught_up.lock() {
             Ok(disks) => disks.clone(),
             Err(reason) => return Some(reason.clone()),
         };
-        disks.retain(|disk| !is_detached(&self.state, disk, &view));
+        disks.retain(|disk| !is_detached(&self.identity, disk, &view));
         if readiness::has_lost_disk(&disks, &view, is_alone) {
             return Some("it has lost a disk".into());
         }
-        self.state.leader.local_coordinator()?.group().problem()
+        self.leader.local_coordinator()?.group().problem()
     }
 
     /// Keeps the readiness up to date, until the future is dropped.
     pub async fn follow(self: Arc<Self>) {
         loop {
             if self.problem().is_some() {
-                let caught_up = catch_up(&self.state).await;
+                let caught_up = catch_up(&self).await;
                 *self.caught_up.lock() = caught_up.map_err(|error| format!("{error:#}"));
             }
             let problem = self.problem();
-            self.state.network.gossiper.report.lock().lacks = problem;
+            self.network.gossiper.report.lock().lacks = problem;
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
 }
 
 /// Returns this server's accepted disks if it has caught up. Otherwise fails with the reason.
-async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
-    let view = state
+async fn catch_up(readiness: &Readiness) -> Result<Vec<NodeView>> {
+    let view = readiness
         .process
         .objects
         .get()
         .context("the server is starting")?
         .view();
-    let registered = state.registered(
+    let registered = voting::registered(
+        &readiness.settings,
         view.nodes
             .iter()
             .map(|node| (&*node.addr, node.incarnation.map(|_| &*node.domain))),
@@ -96,21 +118,22 @@ async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
     // A single server need not catch up: no other server will be stopped next, and no other server
     // could take its clients.
     let is_alone = registered.len() == 1;
-    let disks = accepted_disks(state, &view, is_alone)?;
+    let disks = accepted_disks(readiness, &view, is_alone)?;
     if is_alone {
         return Ok(disks);
     }
 
-    let (leader, members) = &calls::find_leader(state).await?;
+    let (leader, members) = &calls::find_leader(&readiness.leader).await?;
     // Use the leader's setting for the number of voters. The servers disagree while that setting is
     // being changed.
-    let voters = state
+    let voters = readiness
+        .network
         .reports()
         .get(leader)
-        .map_or(state.settings.voters, |report| report.voters);
+        .map_or(readiness.settings.voters, |report| report.voters);
     let votes = Votes {
         members,
-        servers: &state.network.address_book.all(),
+        servers: &readiness.network.address_book.all(),
         registered,
         wanted: voters,
     };
@@ -118,33 +141,41 @@ async fn catch_up(state: &State) -> Result<Vec<NodeView>> {
         bail!(reason);
     }
 
-    let own = own_nodes(state, &view).map(|node| node.id).collect();
-    let backlog: Option<String> = calls::send(state, leader, Request::Backlog(own)).await?;
+    let own = own_nodes(&readiness.identity, &view)
+        .map(|node| node.id)
+        .collect();
+    let backlog: Option<String> =
+        calls::send(&readiness.network, leader, Request::Backlog(own)).await?;
     backlog.map_or(Ok(disks), |reason| Err(anyhow::anyhow!(reason)))
 }
 
 /// Returns the disks of this server that the cluster accepts. Fails if there are none, or if the
 /// cluster relies on a disk that does not work.
-fn accepted_disks(state: &State, view: &ClusterView, is_alone: bool) -> Result<Vec<NodeView>> {
+fn accepted_disks(
+    readiness: &Readiness,
+    view: &ClusterView,
+    is_alone: bool,
+) -> Result<Vec<NodeView>> {
     // Leaders recognize this advice by its second command. See `status::waits_for_new_disks`.
     let advice = |disk: &str| {
         format!(
             "mount it, accept a new disk with `kvfs disk replace {disk}`, or accept a whole new \
              machine with `kvfs cluster replace {}`",
-            state.name
+            readiness.identity.name
         )
     };
     let mut accepted = Vec::new();
-    for node in own_nodes(state, view).filter(|node| node.incarnation.is_some()) {
+    for node in own_nodes(&readiness.identity, view).filter(|node| node.incarnation.is_some()) {
         let name = || {
-            state
+            readiness
+                .network
                 .roster()
                 .disk_name(&node.addr)
                 .unwrap_or(node.addr.clone())
         };
-        match readiness::state_of(node, state.local_node(&node.addr)) {
+        match readiness::state_of(node, readiness.local_disks.local_node(&node.addr)) {
             DiskState::Works => accepted.push(node.clone()),
-            _ if is_detached(state, node, view) => accepted.push(node.clone()),
+            _ if is_detached(&readiness.identity, node, view) => accepted.push(node.clone()),
             _ if is_alone => {}
             DiskState::NotUp => bail!("the disk {} is not up; `kvfs status` shows why", name()),
             DiskState::Missing => {
@@ -156,20 +187,23 @@ fn accepted_disks(state: &State, view: &ClusterView, is_alone: bool) -> Result<V
     ensure!(
         !accepted.is_empty(),
         "the cluster uses no disk of this server: {}",
-        advice(&format!("{}:PATH", state.name))
+        advice(&format!("{}:PATH", readiness.identity.name))
     );
     Ok(accepted)
 }
 
-fn is_detached(state: &State, node: &NodeView, view: &ClusterView) -> bool {
+fn is_detached(identity: &ServerIdentity, node: &NodeView, view: &ClusterView) -> bool {
     let detached = node
         .disk_id()
-        .and_then(|disk| state.disk(disk.slot)?.detached);
+        .and_then(|disk| identity.disk(disk.slot)?.detached);
     readiness::is_detached(node, view, detached.as_deref())
 }
 
-fn own_nodes<'a>(state: &'a State, view: &'a ClusterView) -> impl Iterator<Item = &'a NodeView> {
+fn own_nodes<'a>(
+    identity: &'a ServerIdentity,
+    view: &'a ClusterView,
+) -> impl Iterator<Item = &'a NodeView> {
     view.nodes
         .iter()
-        .filter(|node| node.server() == Some(&state.name))
+        .filter(|node| node.server() == Some(&identity.name))
 }

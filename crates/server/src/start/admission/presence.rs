@@ -14,10 +14,11 @@ use membership::admission::rules::Presence;
 use membership::{Profile, gossip};
 
 use crate::config::{ClusterConfig, ServerList};
+use crate::identity::ServerIdentity;
 use crate::identity::server_file::ServerFile;
 use crate::peers::links::Links;
+use crate::peers::network::Network;
 use crate::process::environment::Platform;
-use crate::start::state::State;
 
 /// Time within which a running cluster should admit a new server. It is longer than an election,
 /// and longer than the pause between the leader's attempts to admit a server.
@@ -60,28 +61,37 @@ pub async fn survey(
 }
 
 /// Returns whether this server has a cluster secret that no other running server of its list has.
-pub async fn has_wrong_secret(state: &State) -> Result<bool> {
-    let Some(list) = &state.settings.list else {
+pub async fn has_wrong_secret(
+    settings: &ClusterConfig,
+    machine: &Platform,
+    identity: &ServerIdentity,
+    network: &Network,
+) -> Result<bool> {
+    let Some(list) = &settings.list else {
         return Ok(false);
     };
-    if state.at_start.time.elapsed() < ADMITTED_WITHIN || state.reports().len() > 1 {
+    if network.started_at.elapsed() < ADMITTED_WITHIN || network.reports().len() > 1 {
         return Ok(false);
     }
-    let found = survey(&state.machine, &state.settings, list, &state.keys.cluster).await?;
+    let found = survey(machine, settings, list, &identity.keys.cluster).await?;
     Ok(found.iter().any(Presence::has_other_secret))
 }
 
 /// Looks for listed servers that wait for the cluster secret while no leader can send it. They do
 /// not gossip, so the status would otherwise advise to start them. Dropping the future stops the
 /// loop.
-pub async fn watch_newcomers(state: Arc<State>) {
-    let Some(list) = &state.settings.list else {
+pub async fn watch_newcomers(
+    settings: Arc<ClusterConfig>,
+    machine: Platform,
+    network: Arc<Network>,
+) {
+    let Some(list) = &settings.list else {
         return;
     };
-    let http = state.machine.http_to_coords(None);
+    let http = machine.http_to_coords(None);
     loop {
         tokio::time::sleep(gossip::EVERY).await;
-        let reports = state.reports();
+        let reports = network.reports();
         let has_leader = reports.values().any(|report| report.leads);
         let mut probes = Vec::new();
         for server in &list.servers {
@@ -91,12 +101,12 @@ pub async fn watch_newcomers(state: Arc<State>) {
             let newcomer = Newcomer {
                 http: &http,
                 address: &server.address,
-                entropy: &*state.machine.entropy,
+                entropy: &*machine.entropy,
             };
             probes.push(async move { Some((server.name.clone(), newcomer.describe().await?)) });
         }
         let found = join_all(probes).await;
-        *state.network.newcomers.lock() = found.into_iter().flatten().collect();
+        *network.newcomers.lock() = found.into_iter().flatten().collect();
     }
 }
 

@@ -20,28 +20,41 @@ use membership::gossip;
 
 use crate::config::ListedServer;
 use crate::disks::drives;
+use crate::identity::ServerIdentity;
+use crate::peers::leader::ToLeader;
+use crate::peers::network::Network;
+use crate::process::Process;
+use crate::process::environment::Platform;
 use crate::secrets::root_key;
 use crate::start::admission::MANUAL_STEPS;
-use crate::start::state::State;
 
 /// Pause after each attempt. Whoever controls a listed address can test one password in this time.
 const ATTEMPT_EVERY: Duration = Duration::from_secs(10);
 
+/// Admits newcomers while this server is the leader.
+pub struct Sponsor {
+    pub process: Arc<Process>,
+    pub machine: Platform,
+    pub identity: Arc<ServerIdentity>,
+    pub network: Arc<Network>,
+    pub leader: ToLeader,
+}
+
 /// Runs the admission of one listed server whenever this server is the leader. Dropping the future
 /// stops the loop.
-pub async fn watch(state: Arc<State>, server: ListedServer) {
-    let http = state.machine.http_to_coords(None);
+pub async fn watch(sponsor: Arc<Sponsor>, server: ListedServer) {
+    let http = sponsor.machine.http_to_coords(None);
     let newcomer = Newcomer {
         http: &http,
         address: &server.address,
-        entropy: &*state.machine.entropy,
+        entropy: &*sponsor.machine.entropy,
     };
     // Record each cause of a refusal only once while the server is absent, so that a newcomer
     // cannot flood the cluster's event log.
     let mut recorded = BTreeSet::new();
     loop {
         tokio::time::sleep(gossip::EVERY).await;
-        if state.leader.own_leader().is_none() || is_running(&state, &server) {
+        if sponsor.leader.own_leader().is_none() || is_running(&sponsor.network, &server) {
             recorded.clear();
             continue;
         }
@@ -50,7 +63,7 @@ pub async fn watch(state: Arc<State>, server: ListedServer) {
         };
 
         let name = &server.name;
-        match attempt(&state, name, &newcomer, &description).await {
+        match attempt(&sponsor, name, &newcomer, &description).await {
             Ok(None) => {}
             Ok(Some(refusal)) => {
                 newcomer.refuse(refusal).await;
@@ -58,7 +71,10 @@ pub async fn watch(state: Arc<State>, server: ListedServer) {
                     let cause = refusal.cause();
                     tracing::warn!("refused the server {name}, because {cause}. {MANUAL_STEPS}");
                     // If the event cannot be recorded now, the next attempt tries again.
-                    if record(&state, "RefuseServer", name, cause).await.is_ok() {
+                    if record(&sponsor.leader, "RefuseServer", name, cause)
+                        .await
+                        .is_ok()
+                    {
                         recorded.insert(refusal);
                     }
                 }
@@ -72,38 +88,38 @@ pub async fn watch(state: Arc<State>, server: ListedServer) {
 }
 
 /// Returns whether this server, or any server that it reaches, is in contact with `server`.
-fn is_running(state: &State, server: &ListedServer) -> bool {
-    let responses = state.network.responses.get();
-    let seen = state.network.address_book.all();
+fn is_running(network: &Network, server: &ListedServer) -> bool {
+    let responses = network.responses.get();
+    let seen = network.address_book.all();
     rules::is_running(&server.name, &server.address, &seen, &responses)
 }
 
 /// Hands the cluster secret to a newcomer, or returns why the newcomer is refused.
 async fn attempt(
-    state: &State,
+    sponsor: &Sponsor,
     name: &str,
     newcomer: &Newcomer<'_>,
     description: &Description,
 ) -> Result<Option<Refusal>> {
-    let reports = state.reports();
+    let reports = sponsor.network.reports();
     if reports.values().any(|report| report.is_secret_set) {
         return Ok(Some(Refusal::SecretIsSet));
     }
     // The key comes from the metadata, because the leader's own setting may be mistyped or revoked.
-    let Some(root) = root_key::current(state).await? else {
+    let Some(root) = root_key::current(&sponsor.leader).await? else {
         return Ok(Some(Refusal::NoRootKey));
     };
     if root.secret == DEFAULT_PASSWORD.as_bytes() {
         return Ok(Some(Refusal::DefaultPassword));
     }
-    if has_strict_history(state).await? {
+    if has_strict_history(&sponsor.leader).await? {
         return Ok(Some(Refusal::StrictHistory));
     }
     // A newcomer whose drives may be unmounted would store the secret and the metadata on its
     // system disk, and would replace the member whose real drives are about to return.
     if !description.has_data
         && !description.has_dedicated_drives
-        && drives::are_all_dedicated(&state.machine, &state.process.config).await
+        && drives::are_all_dedicated(&sponsor.machine, &sponsor.process.config).await
     {
         return Ok(Some(Refusal::DrivesNotMounted));
     }
@@ -117,14 +133,16 @@ async fn attempt(
 
     // Commit the event first, so that the secret is never sent without a record in the event log.
     let cause = format!("it has proved the root key at {}", newcomer.address);
-    record(state, "AdmitServer", name, &cause).await?;
+    record(&sponsor.leader, "AdmitServer", name, &cause).await?;
     tracing::warn!("admitting the server {name}, because {cause}");
-    newcomer.admit(&key, &state.keys.given.text).await;
+    newcomer
+        .admit(&key, &sponsor.identity.keys.given.text)
+        .await;
     Ok(None)
 }
 
-async fn has_strict_history(state: &State) -> Result<bool> {
-    let admin = state.leader.admin();
+async fn has_strict_history(leader: &ToLeader) -> Result<bool> {
+    let admin = leader.admin();
     for bucket in admin.fetch(&HISTORIES).await? {
         let history = admin.query(&HISTORY, &WhichBucket { bucket }).await?;
         if history.is_strict {
@@ -134,13 +152,13 @@ async fn has_strict_history(state: &State) -> Result<bool> {
     Ok(false)
 }
 
-async fn record(state: &State, action: &str, name: &str, cause: &str) -> Result<()> {
+async fn record(leader: &ToLeader, action: &str, name: &str, cause: &str) -> Result<()> {
     let events = vec![Authorship {
         who: format!("the cluster, because {cause}"),
         action: action.into(),
         subject: name.into(),
         is_administration: true,
     }];
-    state.leader.admin().send(&RECORD_AUTHORS, &events).await?;
+    leader.admin().send(&RECORD_AUTHORS, &events).await?;
     Ok(())
 }

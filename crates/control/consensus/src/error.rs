@@ -28,15 +28,7 @@ pub enum ConsensusError {
         marker: PathBuf,
     },
     /// The tables are damaged, or differ from those of the other members.
-    #[error(
-        "the metadata in {} is damaged: {reason}. Keep this directory until the store works \
-         again. For `kvfs server`, move the directory aside and start again; if no other server \
-         has the metadata, then run `kvfs cluster recover`. For the separate roles: if other \
-         coordinators work, start this one on a new directory, and run `kvfs coord members \
-         replace ADDR ADDR` with its address. Otherwise run `kvfs meta restore --force` with \
-         --from-nodes or with a backup file",
-        dir.display()
-    )]
+    #[error("the metadata in {} is damaged: {reason}", dir.display())]
     Damaged {
         /// The description of the damage.
         reason: String,
@@ -64,6 +56,31 @@ impl ConsensusError {
             doing,
             why: why.to_string(),
         }
+    }
+}
+
+/// A state of the files that only an operator can correct. It is the payload of an [`io::Error`],
+/// in which the caller finds it to add the command that helps.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs)]
+pub enum FileError {
+    /// A restore into the directory was interrupted.
+    #[error("a restore into this directory was not finished")]
+    UnfinishedRestore,
+    /// The conversion of the directory from format 1 was interrupted.
+    #[error("its conversion was not finished")]
+    UnfinishedMigration { dir: PathBuf },
+    /// The log in the directory is damaged.
+    #[error("{reason}")]
+    DamagedLog { dir: PathBuf, reason: String },
+    /// A line of a change log has commands that this format does not have.
+    #[error("line {line}: {reason}")]
+    UnknownCommands { line: u64, reason: String },
+}
+
+impl From<FileError> for io::Error {
+    fn from(error: FileError) -> Self {
+        Self::new(io::ErrorKind::InvalidData, error)
     }
 }
 

@@ -65,6 +65,19 @@ pub struct FormationConfig {
     pub clock: Arc<dyn Clock>,
     /// Randomness for the cluster id.
     pub entropy: Arc<dyn Entropy>,
+    /// Returns how an operator makes the coordinator with this address a member.
+    pub advise: fn(NonMember, &str) -> String,
+}
+
+/// A situation in which a coordinator stays outside its group until an operator acts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NonMember {
+    /// It is not in the list of the initial members.
+    Unlisted,
+    /// It is in that list and has no metadata, but the others already have a group.
+    GroupExists,
+    /// It has no metadata, and gets the messages for a member.
+    Addressed,
 }
 
 /// Prepares the directory `dir` so that its coordinator initializes a group with itself as the only
@@ -266,14 +279,19 @@ impl Formation {
                     )),
                     FormationState::Waiting(_) | FormationState::Failed(_) => {
                         PeerResponse::Refused(format!(
-                            "{} is not a member: it is new, or it lost its disk; use `kvfs coord \
-                            members add` or `replace`",
-                            self.inner.config.own
+                            "{} is not a member: it is new, or it lost its disk; {}",
+                            self.inner.config.own,
+                            self.advice(NonMember::Addressed)
                         ))
                     }
                 }
             }
         }
+    }
+
+    fn advice(&self, situation: NonMember) -> String {
+        let config = &self.inner.config;
+        (config.advise)(situation, &config.own)
     }
 
     fn state(&self) -> MemberState {
@@ -374,7 +392,10 @@ impl Formation {
             // operator's help.
             Err("it has not been added to the group yet".into())
         } else {
-            Err("it is not an initial member; add it with `kvfs coord members add`".into())
+            Err(format!(
+                "it is not an initial member; {}",
+                self.advice(NonMember::Unlisted)
+            ))
         };
 
         match verdict {
@@ -443,11 +464,9 @@ impl Formation {
                 Ok(PeerResponse::State(MemberState::Member(key, node))) => {
                     return Err(format!(
                         "{peer} is coordinator {node} of cluster {:032x}, so this one is new or \
-                        has lost its disk; no second group is initialized. Add it with `kvfs \
-                        coord members add {own}`, or use `members replace` if it replaces a dead \
-                        member",
+                        has lost its disk; no second group is initialized. {}",
                         key.cluster,
-                        own = config.own
+                        self.advice(NonMember::GroupExists)
                     ));
                 }
                 Ok(other) => {

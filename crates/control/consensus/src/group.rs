@@ -501,6 +501,12 @@ impl Group {
         Box::pin(async move { self.inner.failure.wait().await })
     }
 
+    /// Returns whether the group has stopped because its tables are damaged.
+    pub fn is_damaged(&self) -> bool {
+        let failure = self.inner.failure.check_poisoned();
+        matches!(failure, Err(ConsensusError::Damaged { .. }))
+    }
+
     /// Returns `true` if an operator must check the disk before the group can start again.
     pub fn is_poisoned(&self) -> bool {
         self.inner.failure.is_poisoned()

@@ -82,14 +82,15 @@ mod tables;
 mod types;
 mod wire;
 
-pub use error::{ConsensusError, ProposeError, ReadError};
-pub use formation::{Formation, FormationConfig, init};
+pub use domain::sentences::regression::LOST_CHANGES_FILE;
+pub use error::{ConsensusError, FileError, ProposeError, ReadError};
+pub use formation::{Formation, FormationConfig, NonMember, init};
 pub use group::{FileSizes, Group, MemberStatus, MembersError, Proposed, ReportedLog, Status};
 pub use growth::grow;
 pub use identity::Identity;
 pub use log::Commits;
 pub use log::holds::LogHold;
-pub use raft::{Alone, LOST_CHANGES_FILE, Leadership, RegressionCause, Transport, Unreachable};
+pub use raft::{Alone, Leadership, RegressionCause, Transport, Unreachable};
 pub use recovery::{
     BackupMerge, ReplayReport, RestoreError, RestoreParams, RestoreReport, recover, replay,
     restore, restore_and_edit, restore_rows, restored_at_ms, temporary_backup_path,

@@ -18,5 +18,5 @@ pub(crate) mod transfer;
 pub(crate) mod transport;
 
 pub use leadership::Leadership;
-pub use regression::{LOST_CHANGES_FILE, RegressionCause};
+pub use regression::RegressionCause;
 pub use transport::{Alone, Transport, Unreachable};

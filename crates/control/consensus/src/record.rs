@@ -289,7 +289,7 @@ impl Applied {
 
 /// Decodes a record, and reports invalid bytes as an I/O error of the kind `InvalidData`.
 pub(crate) fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
-    codec::decode(bytes).map_err(|error| damaged(error.to_string()))
+    codec::decode(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
 /// Returns the error for invalid contents.

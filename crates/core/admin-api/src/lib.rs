@@ -3,6 +3,7 @@
 //! Servers, commands and the console share these types. [`endpoints`] declares each endpoint once.
 //! The crates that store data and run Raft do not use this crate.
 
+pub mod advice;
 pub mod buckets;
 pub mod caller;
 pub mod diagnostics;

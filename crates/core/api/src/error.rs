@@ -65,6 +65,18 @@ pub enum ErrorCode {
     Internal,
 }
 
+/// Something that an operator must provide before a request can succeed. A gateway adds the command
+/// for it to the message of the error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Prerequisite {
+    /// A higher limit on the buckets of an account.
+    HigherBucketLimit,
+    /// The KMS key that the request names.
+    KmsKey,
+    /// The confirmation that the cluster secret has a copy on another machine.
+    SavedClusterSecret,
+}
+
 impl ErrorCode {
     /// All codes, in the order of the table.
     pub const ALL: [ErrorCode; 28] = [

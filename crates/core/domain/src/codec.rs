@@ -12,8 +12,8 @@ use serde::de::DeserializeOwned;
 pub enum CodecError {
     /// The record has [`FIRST_FORMAT`].
     #[error(
-        "it was written by an earlier version of kvfs (format {FIRST_FORMAT}): stop that version, \
-        and convert its directories and backups with `kvfs migrate PATH`"
+        "it was written by an earlier version of kvfs (format {FIRST_FORMAT}), and must be \
+         converted"
     )]
     NeedsMigration,
     /// The record has a format that no earlier release has written.

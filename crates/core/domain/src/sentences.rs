@@ -12,6 +12,7 @@ mod addresses;
 mod advice;
 mod hold;
 pub mod refusals;
+pub mod regression;
 mod silent_nodes;
 
 pub use addresses::name_disks;

@@ -173,7 +173,10 @@ impl AccessCheck {
         };
         // The newer metadata may have revoked this key. Let it only see the problem, and recover.
         if !is_urgent && self.named_keys.objects.is_metadata_outdated() {
-            return refusal(StatusCode::SERVICE_UNAVAILABLE, objects::OUTDATED_METADATA);
+            return refusal(
+                StatusCode::SERVICE_UNAVAILABLE,
+                admin_api::advice::OUTDATED_METADATA,
+            );
         }
         mark_caller_known(&parts.extensions);
         let key = who.key.clone();

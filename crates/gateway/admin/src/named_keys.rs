@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use admin_api::advice::with_advice;
 use admin_api::keys::kms::{NamedKeyInfo, NamedKeys};
 use api::key_change::{KeyChange, Root};
 use axum::http::StatusCode;
@@ -59,7 +60,7 @@ fn failed(error: ObjectError) -> ErrorResponse {
         ObjectError::Key(_) => StatusCode::CONFLICT,
         _ => error.code().response().0,
     };
-    ErrorResponse::new(status, error.to_string())
+    ErrorResponse::new(status, with_advice(&error, error.prerequisite()))
 }
 
 fn info((name, key): (&String, &NamedKey)) -> Option<NamedKeyInfo> {

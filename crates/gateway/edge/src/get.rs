@@ -1,5 +1,6 @@
 //! Handler for GET and HEAD of an object.
 
+use admin_api::advice::OUTDATED_METADATA;
 use api::conditions::{self, ConditionResult, ReadPart};
 use api::{ErrorCode, routes};
 use axum::body::Body;
@@ -8,7 +9,7 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use domain::quorum;
 use domain::record::ObjectName;
-use objects::{GetRequest, OUTDATED_METADATA, ObjectError};
+use objects::{GetRequest, ObjectError};
 
 use crate::reply::{Failure, describe};
 use crate::request::{bad_argument, text};

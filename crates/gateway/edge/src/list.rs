@@ -1,5 +1,6 @@
 //! Handler for lists of objects, in pages.
 
+use admin_api::advice::OUTDATED_METADATA;
 use api::ErrorCode;
 use api::headers::ACCEPT_OUTDATED;
 use api::metadata::{ListQuery, MAX_LIST};
@@ -11,7 +12,6 @@ use domain::BucketName;
 use domain::id::hex;
 use domain::record::{ObjectName, ObjectRow};
 use domain::timestamp::rfc3339;
-use objects::OUTDATED_METADATA;
 use serde::Serialize;
 
 use crate::reply::Failure;

@@ -1,5 +1,6 @@
 //! Creates responses: errors, and the headers of an object.
 
+use admin_api::advice::with_advice;
 use api::{ErrorCode, routes};
 use axum::Json;
 use axum::http::{HeaderName, HeaderValue, header};
@@ -60,7 +61,7 @@ impl From<PathError> for Failure {
 impl From<ObjectError> for Failure {
     fn from(error: ObjectError) -> Self {
         error.log();
-        Failure::new(error.code(), error.to_string())
+        Failure::new(error.code(), with_advice(&error, error.prerequisite()))
     }
 }
 

@@ -34,6 +34,7 @@ use std::sync::{Arc, Weak};
 
 use ::objects::encryption::KeyError;
 use ::objects::{FollowedKeys, ObjectError, Objects};
+use admin_api::advice::with_advice;
 use api::reads::Credential;
 use api::{ErrorCode, Metadata, Query};
 use domain::change::guarded::BucketChange;
@@ -222,7 +223,7 @@ fn refused(error: ObjectError) -> S3Error {
         | Code::PreconditionFailed
         | Code::BucketNotEmpty
         | Code::AccessDenied => code.into(),
-        _ => S3Error::new(code, error.to_string()),
+        _ => S3Error::new(code, with_advice(&error, error.prerequisite())),
     }
 }
 

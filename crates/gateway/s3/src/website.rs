@@ -9,7 +9,7 @@ mod redirects;
 
 use std::sync::Arc;
 
-use ::objects::OUTDATED_METADATA;
+use admin_api::advice::OUTDATED_METADATA;
 use admin_api::buckets::summary::Reach;
 use api::routes::OperationName;
 use axum::Router;

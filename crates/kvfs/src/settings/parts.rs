@@ -114,7 +114,7 @@ fn keys(reader: &mut RoleReader) -> objects::encryption::KeySettings {
         }
     }
     // `kvfs server` has not started logging yet, and reports this later with its other warnings.
-    if let Some(warning) = master_keys.warning()
+    if let Some(warning) = master_keys.flaw().map(admin_api::advice::weak_master_key)
         && reader.role.prefix != declared::SERVER.prefix
     {
         tracing::warn!("{warning}");

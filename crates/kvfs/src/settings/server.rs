@@ -149,7 +149,8 @@ fn read_all(reader: &mut RoleReader, root_names: [&str; 2], places: Places) -> S
             objects
                 .keys
                 .as_ref()
-                .and_then(|keys| keys.master_keys.warning()),
+                .and_then(|keys| keys.master_keys.flaw())
+                .map(admin_api::advice::weak_master_key),
         ),
         coordinator: Some(coordinator),
         objects: Some(objects),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use axum::Router;
 use bootstrap::Secret;
-use consensus::{Formation, FormationConfig, Group};
+use consensus::{Formation, FormationConfig, Group, NonMember};
 
 use coord::http::{Health, HealthCheck, raft_router};
 
@@ -53,6 +53,7 @@ impl CoordinatorMode {
             disk: platform.disk.clone(),
             clock: platform.clock.clone(),
             entropy: platform.entropy.clone(),
+            advise: how_to_join,
         };
 
         let formation = Formation::start(config)
@@ -121,7 +122,14 @@ impl CoordinatorMode {
     /// Waits until storage fails and returns the reason.
     pub async fn failed(&self) -> String {
         match self.group().await {
-            Ok(group) => group.failed().await,
+            Ok(group) => {
+                let reason = group.failed().await;
+                if group.is_damaged() {
+                    format!("{reason}; {}", admin_api::advice::DAMAGED_METADATA)
+                } else {
+                    reason
+                }
+            }
             Err(error) => error.to_string(),
         }
     }
@@ -153,6 +161,18 @@ pub async fn grow(platform: &Platform, settings: &consensus::Settings, own: &str
         own,
     );
     grown.await.with_context(|| opening(settings))
+}
+
+/// Returns the commands that make the coordinator at `own` a member.
+fn how_to_join(situation: NonMember, own: &str) -> String {
+    match situation {
+        NonMember::Unlisted => "add it with `kvfs coord members add`".into(),
+        NonMember::GroupExists => format!(
+            "Add it with `kvfs coord members add {own}`, or use `members replace` if it replaces a \
+             dead member"
+        ),
+        NonMember::Addressed => "use `kvfs coord members add` or `replace`".into(),
+    }
 }
 
 fn opening(settings: &consensus::Settings) -> String {

@@ -346,7 +346,8 @@ impl Serving {
             .repeat("opening the master key", || service.master_keys())
             .await;
         self.state.process.waiting.clear();
-        self.state.warnings.settings.lock().extend(keys.warning());
+        let warning = keys.flaw().map(admin_api::advice::weak_master_key);
+        self.state.warnings.settings.lock().extend(warning);
         Some(keys)
     }
 

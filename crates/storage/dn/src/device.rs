@@ -97,7 +97,7 @@ impl Device {
             (None, Some(error)) => {
                 tracing::error!(%error,
                     "the disk of this node has failed; look for I/O errors in the kernel log, and \
-                     see `kvfs status` for the next step")
+                     see the status of the store for the next step")
             }
             (Some(_), None) => tracing::warn!("the disk of this node works again"),
             _ => {}

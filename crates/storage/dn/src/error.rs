@@ -20,19 +20,13 @@ pub enum OpenError {
     },
     /// The directory has the on-disk format of an earlier version (format 1), and must be
     /// converted.
-    #[error(
-        "{path} was written by an earlier version of kvfs (format 1): convert it with `kvfs \
-        migrate {path}`"
-    )]
+    #[error("{path} was written by an earlier version of kvfs (format 1), and must be converted")]
     NeedsMigration {
         /// The directory.
         path: PathBuf,
     },
     /// The disk header, the file that identifies the node, is invalid.
-    #[error(
-        "{path}: {source}; if the disk is damaged, keep this directory until `kvfs status` says \
-        safe, and add a node with another address and a new directory with `kvfs node add`"
-    )]
+    #[error("{path}: {source}")]
     DiskHeader {
         /// The file of the disk header.
         path: PathBuf,

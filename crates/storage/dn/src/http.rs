@@ -436,7 +436,7 @@ async fn format(
     let (cluster_id, generation, id): (u128, u64, NodeId) =
         codec::decode(&body).map_err(|error| {
             Failure::bad(format!(
-                "format takes a record, which `kvfs node add` sends: {error}"
+                "format takes a record, which the leader sends: {error}"
             ))
         })?;
     let identity = node.format(cluster_id, generation, id).await?;
@@ -476,7 +476,7 @@ async fn update_disk_header(
     let (body, _share) = wire::body(&node, request, MAX_REQUEST_BYTES).await?;
     let disk_header: DiskHeaderUpdate = codec::decode(&body).map_err(|error| {
         Failure::bad(format!(
-            "restamp takes a record, which `kvfs node replace` sends: {error}"
+            "restamp takes a record, which the leader sends: {error}"
         ))
     })?;
     let identity = node.update_disk_header(disk_header).await?;

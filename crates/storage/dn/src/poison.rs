@@ -51,7 +51,7 @@ impl Poison {
         if first {
             tracing::error!(reason, marker = %self.marker.path().display(),
                 "a sync failed, so this disk accepts no more writes; look for I/O errors in the \
-                 kernel log, and see `kvfs status` for the next step");
+                 kernel log, and see the status of the store for the next step");
             if let Err(error) = self.marker.leave(disk, &reason) {
                 tracing::error!(%error,
                     "failed to record the disk failure, so the next start would trust data that \
@@ -70,7 +70,7 @@ impl Poison {
         tracing::error!(
             reason,
             "this disk accepts no writes until it is opened again; correct the reported cause, and \
-             see `kvfs status` for the next step"
+             see the status of the store for the next step"
         );
         self.reason.send_replace(Some(reason));
     }

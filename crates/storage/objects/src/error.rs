@@ -1,5 +1,6 @@
 //! Errors of the object service, separated by what the caller should do.
 
+use api::error::Prerequisite;
 use api::{ErrorCode, MetaError};
 use datapath::{ReadError, WriteError};
 use domain::change::Refusal;
@@ -8,11 +9,6 @@ use domain::quorum::QuorumError;
 use platform::pace::TooSlow;
 
 use crate::encryption::KeyError;
-
-/// The message that a client gets in place of a listing, an object or "not found" while the
-/// metadata is [outdated](crate::Objects::is_metadata_outdated).
-pub const OUTDATED_METADATA: &str = "the store runs on an outdated copy of the metadata, so it \
-    cannot tell which objects exist or which keys are valid; `kvfs status` shows the next step";
 
 /// The reason why the content of an upload ended early.
 #[derive(Clone, Debug, PartialEq)]
@@ -72,10 +68,7 @@ pub enum ObjectError {
     #[error("{0}")]
     Refused(Refusal),
     /// The owner of a new bucket has reached the limit.
-    #[error(
-        "the account has reached the limit on its buckets, which is {limit}: remove one, or have \
-        the limit raised with `kvfs bucket limit`"
-    )]
+    #[error("the account has reached the limit on its buckets, which is {limit}")]
     TooManyBuckets {
         /// Maximum number of buckets of an account.
         limit: u64,
@@ -185,6 +178,16 @@ impl ObjectError {
     pub fn log(&self) {
         if self.code().response().0.is_server_error() {
             tracing::warn!(error = ?self.to_string(), "request failed");
+        }
+    }
+
+    /// Returns what an operator must provide before the request can succeed.
+    pub fn prerequisite(&self) -> Option<Prerequisite> {
+        match self {
+            Self::TooManyBuckets { .. } => Some(Prerequisite::HigherBucketLimit),
+            Self::Key(KeyError::Unknown(_)) => Some(Prerequisite::KmsKey),
+            Self::Key(KeyError::SecretUnconfirmed) => Some(Prerequisite::SavedClusterSecret),
+            _ => None,
         }
     }
 

@@ -46,7 +46,7 @@ mod unfinished;
 mod window;
 
 pub use datapath::{Connect, ReadError, WriteError};
-pub use error::{BodyError, FrameError, OUTDATED_METADATA, ObjectError};
+pub use error::{BodyError, FrameError, ObjectError};
 pub use get::{
     ContentState, GetRequest, Healing, ObjectBody, ObjectHead, ObjectReader, Opened, OpenedVersion,
 };

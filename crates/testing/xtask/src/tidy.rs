@@ -5,6 +5,7 @@
 //! problem and the solution.
 
 mod arrows;
+mod commands;
 mod cycles;
 mod docs;
 mod leftovers;
@@ -51,6 +52,7 @@ type Rule = fn(&Tree) -> Vec<Finding>;
 
 const RULES: &[Rule] = &[
     arrows::check,
+    commands::check,
     cycles::check,
     purity::check,
     walls::check,

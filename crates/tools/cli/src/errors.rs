@@ -1,5 +1,7 @@
 //! Errors of commands: advice, and exit codes.
 
+mod stored_files;
+
 use admin_api::caller::AdminPermission;
 use admin_api::repair::DataState;
 use admin_api::{AdminCode, AdminError, AdminErrorKind};
@@ -212,6 +214,9 @@ pub fn hint(error: &anyhow::Error) -> Option<String> {
              sts assume-role-with-web-identity`, and pass the credentials to `kvfs login`"
                 .into()
         });
+    }
+    if let Some(advice) = stored_files::hint(error) {
+        return Some(advice);
     }
     // A TLS problem in a response concerns a connection of the server, and not of this command.
     if let Some(problem) = TlsProblem::parse_reported(&format!("{error:#}"))

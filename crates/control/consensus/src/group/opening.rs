@@ -11,7 +11,7 @@ use openraft::errors::{InitializeError, RaftError};
 use openraft::{Config, ReadPolicy, SnapshotPolicy};
 use platform::disk::{self, Disk};
 
-use crate::error::ConsensusError;
+use crate::error::{ConsensusError, FileError};
 use crate::failure::Failure;
 use crate::group::Group;
 use crate::log::{self, Log};
@@ -60,19 +60,14 @@ pub(crate) fn ensure_no_unfinished_restore(dir: &Path, disk: &dyn Disk) -> io::R
     if !is_unfinished(dir, disk)? {
         Ok(())
     } else {
-        Err(damaged(
-            "a restore into this directory was not finished: run `kvfs meta restore` again".into(),
-        ))
+        Err(FileError::UnfinishedRestore.into())
     }
 }
 
 /// Fails if the files in `dir` are partly converted.
 pub(crate) fn refuse_unfinished_migration(dir: &Path, disk: &dyn Disk) -> io::Result<()> {
     if is_unfinished(dir, disk)? && disk::read(disk, &dir.join(RESTORING))? == MIGRATING {
-        return Err(damaged(format!(
-            "its conversion was not finished: run `kvfs migrate {}` again",
-            dir.display()
-        )));
+        return Err(FileError::UnfinishedMigration { dir: dir.into() }.into());
     }
     Ok(())
 }
@@ -120,7 +115,7 @@ pub(crate) fn open(
     let lock = files.lock(&settings.dir)?;
     ensure_no_unfinished_restore(&settings.dir, files.as_ref())?;
     refuse_first_format(&settings.dir, files.as_ref(), failure)?;
-    let log = log::open(settings, files).map_err(|error| with_way_back(error, &settings.dir))?;
+    let log = log::open(settings, files).map_err(|error| as_damaged_log(error, &settings.dir))?;
     let (change_log, cache) = (settings.change_log.as_deref(), settings.table_cache_bytes);
     let store = Store::open(
         &settings.dir,
@@ -137,20 +132,16 @@ pub(crate) fn open(
     Ok((lock, log, Arc::new(store)))
 }
 
-/// Adds recovery advice for the operator to the error about a damaged log.
-fn with_way_back(error: io::Error, dir: &Path) -> io::Error {
+/// Marks invalid contents as damage to the log, from which an operator can recover.
+fn as_damaged_log(error: io::Error, dir: &Path) -> io::Error {
     if error.kind() != io::ErrorKind::InvalidData {
         return error;
     }
-    damaged(format!(
-        "{error}. For `kvfs server`, move the folder `meta` of the data directory aside and start \
-         again; if no other server has the metadata, then run `kvfs cluster recover`. For the \
-         separate roles: if other coordinators work, replace this one with `kvfs coord members \
-         replace`. Otherwise `kvfs coord members recover --data-dir {} --accept-loss` continues \
-         with its tables and the log up to the damage. Later changes are lost, unless the tables \
-         have them",
-        dir.display()
-    ))
+    FileError::DamagedLog {
+        dir: dir.into(),
+        reason: error.to_string(),
+    }
+    .into()
 }
 
 /// Fails if the directory belongs to a group with other voters. Started alone, this member could

@@ -22,6 +22,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use domain::sentences::regression::{
+    DIVERGED_REASON, LOST_CHANGES_FILE, lost_changes_reason, old_copy_reason, saves_lost_changes,
+};
 use platform::clock::Clock;
 use platform::disk::{self, Disk};
 use platform::poison::Marker;
@@ -34,15 +37,8 @@ use crate::snapshot::Writer;
 use crate::tables::Store;
 use crate::wire::{Append, Appended, PeerResponse};
 
-/// Name of the backup that a member writes into its directory if the group has lost changes.
-pub const LOST_CHANGES_FILE: &str = "lost-changes.kvfs";
-
 /// Name of the marker file.
 const MARKER_FILE: &str = "rolled-back";
-
-/// The stored form of [`RegressionCause::OldCopy`] for a member whose log differs.
-const DIVERGED_REASON: &str = "the log of this coordinator differs from that of the others: it \
-    was set back to an old copy. Replace it with `kvfs coord members replace`";
 
 /// Why a member no longer takes part after a regression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,11 +51,8 @@ pub enum RegressionCause {
 
 impl RegressionCause {
     /// Derives the cause from the sentence in a marker file, or in the response of another member.
-    ///
-    /// Marker files and responses contain only that sentence, in all releases. So the cause is
-    /// recognized by whether the sentence names the backup file.
     pub(crate) fn parse_stored(reason: &str) -> Self {
-        if reason.contains(LOST_CHANGES_FILE) {
+        if saves_lost_changes(reason) {
             Self::LostChanges
         } else {
             Self::OldCopy
@@ -154,7 +147,7 @@ impl Followers {
                 node,
                 why,
                 "a coordinator no longer takes part, because it or another one was set back to an \
-                 old copy; `kvfs status` shows the next step"
+                 old copy; the status of the store shows the next step"
             );
         }
     }
@@ -340,7 +333,7 @@ impl RegressionMarker {
         is_only_voter: bool,
     ) -> PeerResponse {
         let path = self.dir.join(LOST_CHANGES_FILE);
-        let why = lost_changes_reason(store.applied().index(), &path, is_only_voter);
+        let why = lost_changes_reason(store.applied().index(), path.display(), is_only_voter);
         let store = store.clone();
         let now_ms = self.clock.wall_ms();
         self.withdraw(why, move |disk| {
@@ -372,7 +365,7 @@ impl RegressionMarker {
             tracing::error!(
                 why,
                 "this coordinator no longer participates in the replication of the metadata; \
-                 `kvfs status` shows the next step"
+                 the status of the store shows the next step"
             );
             let marker = Marker::named(&self.dir, MARKER_FILE);
             let job_disk = self.disk.clone();
@@ -392,57 +385,5 @@ impl RegressionMarker {
     /// Returns whether the marker is durable.
     pub(crate) fn is_recorded(&self) -> bool {
         self.is_recorded.load(Ordering::Acquire)
-    }
-}
-
-/// Returns the stored form of [`RegressionCause::OldCopy`].
-fn old_copy_reason(acknowledged: u64, last: u64) -> String {
-    format!(
-        "this coordinator once had log entry {acknowledged}, and its log ends at {last}: its \
-         directory is an old copy. Replace it with `kvfs coord members replace`"
-    )
-}
-
-/// Returns the stored form of [`RegressionCause::LostChanges`].
-fn lost_changes_reason(applied: u64, backup: &Path, is_only_voter: bool) -> String {
-    let loss = if is_only_voter {
-        format!(
-            "the group may lack changes up to log entry {applied}, because this coordinator was \
-            rolled back to a copy in which it was the only voter. It"
-        )
-    } else {
-        format!(
-            "the group has lost changes up to log entry {applied}, because another coordinator \
-            was rolled back to an old copy. This one"
-        )
-    };
-    format!(
-        "{loss} saves them in the backup {}. Keep its directory, and restore that file, or accept \
-        the loss with `kvfs coord members replace`",
-        backup.display()
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stored_reasons_keep_their_cause() {
-        let backup = Path::new("meta").join(LOST_CHANGES_FILE);
-        for (reason, cause) in [
-            (old_copy_reason(9, 7), RegressionCause::OldCopy),
-            (DIVERGED_REASON.into(), RegressionCause::OldCopy),
-            (
-                lost_changes_reason(9, &backup, false),
-                RegressionCause::LostChanges,
-            ),
-            (
-                lost_changes_reason(9, &backup, true),
-                RegressionCause::LostChanges,
-            ),
-        ] {
-            assert_eq!(RegressionCause::parse_stored(&reason), cause, "{reason}");
-        }
     }
 }

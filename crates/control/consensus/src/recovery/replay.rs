@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use platform::disk::Disk;
 
+use crate::error::FileError;
 use crate::failure::Failure;
 use crate::record::damaged;
 use crate::snapshot::{Installer, state_hash};
@@ -84,12 +85,11 @@ pub fn replay(
             )));
         }
         next_index = Some(line.seq + 1);
-        let line: Line = serde_json::from_slice(text).map_err(|error| {
-            damaged(format!(
-                "line {number}: {error}; if it was written before `kvfs migrate`, begin with a \
-                later backup (--from)"
-            ))
-        })?;
+        let line: Line =
+            serde_json::from_slice(text).map_err(|error| FileError::UnknownCommands {
+                line: number,
+                reason: error.to_string(),
+            })?;
         batch.push(line.into_stored());
         if batch.len() >= REPLAY_ENTRIES {
             entries += batch.len() as u64;

@@ -9,7 +9,7 @@ use meta::Table;
 use serde::{Deserialize, Serialize};
 
 use crate::MAX_ENTRY_BYTES;
-use crate::record::{Applied, damaged};
+use crate::record::Applied;
 
 /// The first bytes of every stream.
 pub(crate) const MAGIC: &[u8; 8] = b"kvfsmeta";
@@ -126,7 +126,7 @@ pub enum SnapshotError {
     #[error("this is not a metadata snapshot of kvfs: it does not begin with `kvfsmeta`")]
     Foreign,
     /// The stream is an encrypted backup, and must be decrypted first.
-    #[error("this backup is encrypted: run `kvfs meta decrypt FILE --key-file KEY --out PLAIN`")]
+    #[error("this backup is encrypted")]
     Encrypted,
     /// It was written by another version of kvfs.
     #[error(
@@ -138,7 +138,7 @@ pub enum SnapshotError {
         found: u32,
     },
     /// The backup has records in the old format 1, so it must be converted with `kvfs migrate`.
-    #[error("it is a backup of an earlier version of kvfs: convert it with `kvfs migrate FILE`")]
+    #[error("it is a backup of an earlier version of kvfs, and must be converted")]
     NeedsMigration,
     /// The contents are invalid.
     #[error(
@@ -172,7 +172,7 @@ impl From<SnapshotError> for io::Error {
     fn from(error: SnapshotError) -> Self {
         match error {
             SnapshotError::Sink(error) => error,
-            other => damaged(other.to_string()),
+            other => Self::new(io::ErrorKind::InvalidData, other),
         }
     }
 }

@@ -109,7 +109,10 @@ fn a_flipped_bit_is_harmless_or_reported() {
         if found.is_none() {
             reported += 1;
             let error = failure.check_damage_marker().expect_err("a marker is left");
-            assert!(error.to_string().contains("kvfs meta restore"), "{error}");
+            assert!(
+                matches!(error, crate::ConsensusError::Damaged { .. }),
+                "{error}"
+            );
         }
     }
     println!("{reported} of 1000 flips were reported, the others were harmless");

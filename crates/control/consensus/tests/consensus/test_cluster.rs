@@ -182,6 +182,7 @@ impl TestCluster {
                 ..settings
             },
             own: address(nth),
+            advise: |situation, _| format!("{situation:?}"),
             peers: peers.iter().map(|nth| address(*nth)).collect(),
             transport: Arc::new(Links {
                 cluster: self.clone(),

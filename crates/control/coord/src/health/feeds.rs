@@ -59,7 +59,10 @@ pub(crate) fn info(
             .first()
             .map(|first| format!("{}: {}", first.key, first.reason));
         failed = Some(state.progress.failed_key_count + state.progress.unrecorded_failures);
-        problem = state.blocker().map(String::from).or(example);
+        problem = state
+            .blocker()
+            .map(admin_api::advice::rule_blocker)
+            .or(example);
     }
     Ok(CursorInfo {
         bucket: bucket.to_string(),

@@ -261,6 +261,17 @@ pub enum ReplicationStatus {
     Failed,
 }
 
+/// The reason why a rule copies nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RuleBlocker<'a> {
+    /// The owner of the bucket has disabled the rule.
+    Disabled,
+    /// The store was restored, and its operator has not resumed it yet.
+    PausedAfterRestore,
+    /// The last attempt has failed with this error.
+    Failed(&'a str),
+}
+
 impl RuleState {
     /// Returns the status of a version that was last changed at `changed_at`. If the rule has
     /// failed keys, the state must have been read with [`FailureQuery::OfKey`] this key.
@@ -279,13 +290,13 @@ impl RuleState {
     }
 
     /// Returns why nothing is copied at the moment, if there is such a reason.
-    pub fn blocker(&self) -> Option<&str> {
+    pub fn blocker(&self) -> Option<RuleBlocker<'_>> {
         if self.progress.scope.is_disabled {
-            Some("the rule is disabled")
+            Some(RuleBlocker::Disabled)
         } else if self.is_paused {
-            Some("replication is paused since the restore, until you run `kvfs cluster resume`")
+            Some(RuleBlocker::PausedAfterRestore)
         } else {
-            self.problem.as_deref()
+            self.problem.as_deref().map(RuleBlocker::Failed)
         }
     }
 }

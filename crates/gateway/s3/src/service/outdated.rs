@@ -7,7 +7,7 @@
 //! The operator must still be able to save the objects that only this metadata has. So the built-in
 //! key can read. Applications use that key too, so it can list only with [`ACCEPT_OUTDATED`].
 
-use ::objects::OUTDATED_METADATA;
+use admin_api::advice::OUTDATED_METADATA;
 use api::headers::ACCEPT_OUTDATED;
 
 use super::context::{RequestContext, Resource};

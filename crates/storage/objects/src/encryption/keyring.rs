@@ -109,14 +109,10 @@ impl MasterKeys {
         }
     }
 
-    /// Returns a sentence for the operator if one of the keys is not random.
-    pub fn warning(&self) -> Option<String> {
-        let what = self.all().find_map(flaw)?;
-        Some(format!(
-            "a line of the master key file is {what}, so others may be able to decrypt the keys \
-             that it encrypts; begin the file with a line from `openssl rand -hex 32`, restart, \
-             run `kvfs kms rewrap --root file`, and then remove the old lines"
-        ))
+    /// Returns what the first key that is not random is instead, as in `a repetition of a few
+    /// characters`.
+    pub fn flaw(&self) -> Option<&'static str> {
+        self.all().find_map(flaw)
     }
 
     /// Returns all keys, beginning with the key that encrypts.
@@ -142,7 +138,7 @@ pub type SecretRisk = Box<dyn Fn() -> BoxFuture<'static, Result<bool, String>> +
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// No key has this name.
-    #[error("there is no key {0:?}; `kvfs kms create` adds one")]
+    #[error("there is no key {0:?}")]
     Unknown(String),
     /// An operator has disabled it.
     #[error("the key {0:?} is disabled")]
@@ -159,8 +155,7 @@ pub enum KeyError {
     /// The key would be the first that depends on a cluster secret without a second copy.
     #[error(
         "the only copy of the cluster secret is in the server's data directory, and encrypted \
-        objects would be lost with it. On the server, save the output of `kvfs cluster secret` to \
-        another machine, and then run `kvfs cluster secret --confirm`"
+        objects would be lost with it"
     )]
     SecretUnconfirmed,
     /// The requested change to a key is not allowed. The text says why.
@@ -466,7 +461,7 @@ mod tests {
         ] {
             let master_keys = MasterKeys::parse(file.as_bytes()).unwrap();
             assert_eq!(unwrap(&old, &master_keys) == Ok([7; 32]), has_header);
-            assert_eq!(master_keys.warning().is_some(), has_header);
+            assert_eq!(master_keys.flaw().is_some(), has_header);
             let settings = KeySettings {
                 entropy: Arc::new(Zeros),
                 master_keys,

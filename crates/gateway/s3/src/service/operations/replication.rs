@@ -306,7 +306,7 @@ async fn describe(
         position: state.cursor.after,
         waiting: state.pending_changes,
         lag_seconds: lag_ms / 1000,
-        problem: state.blocker().map(String::from),
+        problem: state.blocker().map(admin_api::advice::rule_blocker),
         failed: progress.failed_key_count + progress.unrecorded_failures,
         failures: failures.collect(),
         differences: (&details).into(),

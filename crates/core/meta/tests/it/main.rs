@@ -11,6 +11,7 @@ mod events;
 mod forks;
 mod fuzz;
 mod history;
+mod holds;
 mod levels;
 mod lost_secrets;
 mod model;

@@ -19,7 +19,6 @@ use bootstrap::{RealDisk, SystemClock};
 use bytes::Bytes;
 use client::s3::S3Path;
 use client::{ErrorCode, S3};
-use domain::hold::HoldCause;
 use domain::level::MINIMUM_LEVEL;
 use futures_util::future::try_join_all;
 use harness::{Machine, ROOT_PASSWORD, ROOT_USER, free_port};
@@ -44,6 +43,9 @@ const OF_RELEASE_0_6: &str = "779b86b8";
 /// The store of two servers with one disk each. Its last change of the membership has added a
 /// learner, so the tables of its voter have the row that says when the voters last changed.
 const WITH_LEARNER: &str = "learner";
+
+/// The first store whose hold on deletes is stored with its cause.
+const WITH_TYPED_HOLD: &str = "level-21";
 
 /// The stores that were not rolled back. Most come from releases that cannot restore a backup into
 /// running servers.
@@ -150,7 +152,9 @@ async fn disks_and_secret_are_enough_to_recover() -> Result<()> {
 
 fn stores() -> Result<Vec<PathBuf>> {
     let dir = Path::new(STORES).join(DIRECTORY);
-    ensure!(dir.join(FIRST).exists(), "the store {FIRST} is missing");
+    for name in [FIRST, WITH_TYPED_HOLD] {
+        ensure!(dir.join(name).exists(), "the store {name} is missing");
+    }
     fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect()
 }
 
@@ -378,7 +382,7 @@ impl Store {
     async fn check(&self, golden: &Path) -> Result<()> {
         self.check_contents(golden).await?;
         if has_rollback(golden) {
-            check_rollback(&self.machines[0]).await?;
+            check_rollback(&self.machines[0], golden).await?;
         }
         Ok(())
     }
@@ -424,7 +428,7 @@ impl Store {
 }
 
 /// Checks that the store still waits for the operator's choice after its rollback, and makes it.
-async fn check_rollback(machine: &Machine) -> Result<()> {
+async fn check_rollback(machine: &Machine, golden: &Path) -> Result<()> {
     let s3 = machine.s3();
     let found = s3.send_request(Method::GET, target(ROLLED_BACK), HeaderMap::new(), "");
     let error = found.await.err().context("the rollback was undone")?;
@@ -435,10 +439,12 @@ async fn check_rollback(machine: &Machine) -> Result<()> {
         codes.any(|code| code == WarningCode::RulesPaused)
     };
     let status = machine.until("the rules are paused", is_paused).await?;
-    let cause = status.hold().map(|hold| hold.cause);
+    let hold = status.hold().context("deletes are not on hold")?;
+    ensure!(hold.cause.is_cluster_restore(), "{hold:?}");
+    // The sentence of this hold does not say when it began.
     ensure!(
-        matches!(cause, Some(HoldCause::ClusterRestore { .. })),
-        "{cause:?}"
+        hold.since_ms.is_some() || !golden.ends_with(WITH_TYPED_HOLD),
+        "{hold:?}"
     );
 
     // Only a store that has the record of a rollback can keep that rollback.

@@ -89,7 +89,8 @@ fn upgraded_voter_replaces_a_leader_that_waits_for_a_silent_voter() {
             let writers = (0..WRITERS).map(|writer| write_until(&site, leader, writer, &is_over));
             join(upgrade, join_all(writers)).await;
 
-            assert_eq!(recorded_level(&site, leader), LEVEL, "seed {seed}");
+            // A higher level still waits for the silent voter.
+            assert_eq!(recorded_level(&site, leader), MINIMUM_LEVEL, "seed {seed}");
             site.clients[follower].until_serving().await.unwrap();
             read(&site, follower, 0..5).await;
         })

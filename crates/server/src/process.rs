@@ -1,4 +1,5 @@
-//! The parts of a process: how each of them starts, and the order in which they stop.
+//! The parts that a process of any role can have: how each of them starts, and the order in which
+//! they stop.
 
 pub mod coordinator_mode;
 pub mod data_nodes;

@@ -4,6 +4,7 @@
 //! from an upload. Both begin a new [`generation`], which the other servers then follow.
 
 mod carry_over;
+mod discovery;
 pub mod generation;
 pub mod next_metadata;
 mod phases;

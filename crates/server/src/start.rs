@@ -7,20 +7,15 @@
 //!    nothing if they disagree ([`preflight`]). An empty server that was started with MinIO's
 //!    command line then waits until another server sends it the cluster secret ([`admission`]).
 //! 2. It listens, and gossips with the other servers until it knows whether to create or join a
-//!    cluster. If the metadata is lost, it waits for a [`recovery`]. So does a server that waits
-//!    for a restore, or that has stopped for one ([`promise`]).
+//!    cluster ([`joining`]). If the metadata is lost, it waits for a [`crate::recovery`]. So does a
+//!    server that waits for a restore, or that has stopped for one ([`crate::recovery::promise`]).
 //! 3. It registers its new disks. Its coordinator starts when the leader has added it.
 //! 4. It creates the root key and the buckets that its settings name, and serves objects
 //!    ([`serving`]).
 //! 5. It catches up on the metadata and on the chunks that its disks should hold, and then reports
-//!    that it is ready ([`readiness`]).
+//!    that it is ready ([`crate::status::readiness`]).
 //!
-//! While the server runs, each disk has a [`watcher`], which lets go of the disk and opens the next
-//! one at its path. [`detach`] and [`refill`] make the decisions that need the leader.
-//!
-//! The crate `membership` explains how servers find each other. It also has the rules about disks,
-//! keys and joins, as pure functions with their tests. This module gathers their inputs, and
-//! executes their decisions.
+//! Between the first two steps, [`state`] creates the parts of the server and connects them.
 
 mod admission;
 mod buckets;

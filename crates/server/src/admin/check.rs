@@ -149,15 +149,13 @@ impl Maintenance {
             without: vec![self.network.name.clone()],
             max_units: MAX_PUBLIC_UNITS,
         };
-        let may_stop =
-            match tokio::time::timeout(PUBLIC_WITHIN, ask(&self.network, &self.leader, stop_query))
-                .await
-            {
-                Ok(Ok(Ok(check))) => check.may_stop,
-                // This server has neither a disk nor a vote in the cluster, so its stop is harmless.
-                Ok(Ok(Err(UnknownName(_)))) => true,
-                _ => false,
-            };
+        let checked = ask(&self.network, &self.leader, stop_query);
+        let may_stop = match tokio::time::timeout(PUBLIC_WITHIN, checked).await {
+            Ok(Ok(Ok(check))) => check.may_stop,
+            // This server has neither a disk nor a vote in the cluster, so its stop is harmless.
+            Ok(Ok(Err(UnknownName(_)))) => true,
+            _ => false,
+        };
         *self.last.lock() = Some((begun, Some(may_stop)));
         may_stop
     }

@@ -10,7 +10,7 @@
 //!    only voter of a new generation. It has told the other servers the new generation, so they
 //!    move their metadata aside and join.
 //!
-//! With `--from`, the command sends the metadata of a backup instead: see [`restore`].
+//! With `--from`, the command sends the metadata of a backup instead: see [`super::restore`].
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,8 +20,7 @@ use ::recovery::histories::{Histories, HistoryChoice};
 use ::recovery::plan::{self, Planner, UnusedMetadata};
 use ::recovery::revocations::{Access, Relation, Revocations};
 use ::recovery::{
-    CandidateTables, MetadataSource, Progress, Survey, SurvivingCoordinator, WantedMetadata,
-    Workspace, lost_keys,
+    CandidateTables, MetadataSource, Progress, Survey, WantedMetadata, Workspace, lost_keys,
 };
 use ::recovery::{restore_record, settled_changes};
 use admin_api::recovery::{
@@ -29,13 +28,12 @@ use admin_api::recovery::{
     RecoveryState, Side,
 };
 use anyhow::{Context, Result, ensure};
-use bootstrap::BackupKey;
 use consensus::snapshot::Summary;
 use domain::backup::Succession;
 use domain::hold::{Hold, HoldCause};
 use domain::member::server_address;
+use membership::LogEnd;
 use membership::generation_rules::recovering_server;
-use membership::{LogEnd, gossip};
 use meta::TablesMut;
 use platform::sync::Mutex;
 use platform::workers::blocking;
@@ -44,9 +42,10 @@ use tokio::time::Instant;
 use crate::config::ClusterConfig;
 use crate::identity::ServerIdentity;
 use crate::peers::calls::{self, Request};
-use crate::peers::leader::ToLeader;
-use crate::peers::network::Network;
 use crate::process::Process;
+use crate::recovery::discovery::{
+    FIRST_PHASE, confirmed_tables, survey, survivor, wait_for_server_discovery,
+};
 use crate::recovery::phases::PhaseProgress;
 use crate::recovery::{RecoveryHost, generation, next_metadata, promise, saved_changes};
 use crate::secrets::master_keys;
@@ -58,11 +57,6 @@ const PLAN_LIFETIME: Duration = Duration::from_secs(60);
 /// Maximum time that a change takes to reach the metadata backup. A recovery accepts the loss of
 /// changes that were made up to this long after the newest metadata that it finds.
 const MAX_BACKUP_LAG_MS: u64 = 30_000;
-
-/// Maximum number of gossip rounds that a recovery spends on discovering servers.
-const MAX_GOSSIP_ROUNDS: usize = 10;
-
-pub(super) const FIRST_PHASE: &str = "asking the disks";
 
 /// Runs recoveries on this server, one at a time.
 pub struct Recovery {
@@ -605,17 +599,6 @@ fn revocations(
     )?)
 }
 
-fn survivor(leader: &ToLeader) -> Option<SurvivingCoordinator<'_>> {
-    leader.local_coordinator().map(|own| SurvivingCoordinator {
-        group: own.group(),
-        has_regressed: own.outdated().is_some(),
-    })
-}
-
-pub(super) async fn confirmed_tables(leader: &ToLeader) -> Option<consensus::Snapshot> {
-    survivor(leader)?.confirmed_tables().await
-}
-
 /// Returns the size of the write buffer for replaying the log. Half of `KVFS_MEMORY` is meant for
 /// requests, and a server that serves no clients can use that half for the buffer. It equals twice
 /// the size of the table cache.
@@ -649,51 +632,4 @@ async fn planner<'a>(
         backup_every: loops.node_backups_every,
         regression_counter_every: loops.regression_counter_every,
     })
-}
-
-pub(super) async fn survey(host: &RecoveryHost, show_progress: impl Fn(&str)) -> Survey {
-    wait_for_server_discovery(&host.network).await;
-    let keys = host.identity.keys.all().map(BackupKey::derive).collect();
-    let mut survey = Survey::take(
-        || gossip_messages(&host.network),
-        |address| host.local_disks.nodes.client_for_address(address),
-        keys,
-        show_progress,
-    )
-    .await;
-    if !host.settings.allows_shared_disk {
-        survey.mark_unmounted_disks();
-    }
-    survey
-}
-
-/// Waits until a round of gossip finds no further server. One round is not enough, because the
-/// round in progress began before the operator's request.
-async fn wait_for_server_discovery(network: &Network) {
-    let mut rounds = network.responses.subscribe();
-    let mut previous_names = None;
-    for _ in 0..MAX_GOSSIP_ROUNDS {
-        // This cannot fail, because `network` owns the sender.
-        rounds.changed().await.ok();
-        let names: Vec<_> = network.reports().into_keys().collect();
-        if previous_names.replace(names.clone()) == Some(names) {
-            return;
-        }
-        // Wait a full interval, because a server that is still unknown here may gossip more slowly
-        // than this server.
-        tokio::time::sleep(gossip::EVERY - gossip::FAST_EVERY).await;
-        rounds.mark_unchanged();
-    }
-}
-
-pub(super) fn gossip_messages(network: &Network) -> Vec<gossip::Gossip> {
-    let mut messages: Vec<_> = network
-        .responses
-        .get()
-        .values()
-        .flatten()
-        .cloned()
-        .collect();
-    messages.push(network.gossiper.message());
-    messages
 }

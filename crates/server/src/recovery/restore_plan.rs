@@ -23,8 +23,8 @@ use crate::peers::calls::{self, Request};
 use crate::peers::network::Network;
 use crate::process::Process;
 use crate::process::environment::Platform;
+use crate::recovery::discovery::{FIRST_PHASE, survey};
 use crate::recovery::phases::PhaseProgress;
-use crate::recovery::rebuild::{FIRST_PHASE, survey};
 use crate::recovery::{RecoveryHost, generation, situation};
 use crate::secrets::master_keys;
 

@@ -1,5 +1,6 @@
-//! Serves the routes of [`admin_api::recovery::restore`]. They work from the beginning of a start, and never pass
-//! through the gateway, which would accept an access key in place of the admin token.
+//! Serves the routes of [`admin_api::recovery::restore`]. They work from the beginning of a start,
+//! and never pass through the gateway, which would accept an access key in place of the admin
+//! token.
 
 use std::sync::Arc;
 

@@ -11,7 +11,7 @@ use crate::identity::ServerIdentity;
 use crate::peers::leader::ToLeader;
 use crate::peers::network::Network;
 use crate::process::Process;
-use crate::recovery::rebuild::{confirmed_tables, gossip_messages};
+use crate::recovery::discovery::{confirmed_tables, gossip_messages};
 use crate::recovery::{RecoveryHost, generation};
 
 pub struct CurrentMetadata {

@@ -596,7 +596,7 @@ impl Sockets {
             |router| peer_layer::guard(router, Some(keys.cluster.clone()), platform.clock.clone());
         let rest = PathRouter::new(routers.coordinator.clone())
             .with(gossip::PATH, guard(state.network.gossiper.router()))
-            .with(calls::PATH, guard(peer_calls::router(state.handler())));
+            .with(calls::PATH, guard(peer_calls::router(state.call_handler())));
         let router = ports::cluster(
             state.local_disks.nodes.clone(),
             state.network.gossiper.report.clone(),

@@ -141,17 +141,7 @@ impl Serving {
         // Open the admin API before registering the keys, so that `kvfs status` can explain a wait
         // in that step.
         let (gateway, store) = self.open_gateway(objects);
-        self.repeat("registering the keys", || seed::register(&state.secrets))
-            .await;
-        self.repeat("registering the root key", || {
-            root_key::register(&state.secrets)
-        })
-        .await;
-        loops.spawn("root key", gateway.buckets.clone().follow_root());
-        loops.spawn(
-            "client file",
-            seed::follow_keys(state.secrets.clone(), objects.views()),
-        );
+        self.register_keys(&gateway, objects).await;
         // This loop writes the secret's fingerprint to the disks. Start it only now that the secret
         // has decrypted the stored keys.
         loops.spawn(
@@ -200,7 +190,7 @@ impl Serving {
             offsite::ensure_data_restored(&state.process, &state.leader)
         })
         .await;
-        let readiness = Arc::new(state.new_readiness());
+        let readiness = Arc::new(state.readiness());
         loops.spawn("readiness", readiness.clone().follow());
         loops.spawn("growth", growth::follow(state.growth()));
         let readable = read_checks(objects, readiness);
@@ -220,6 +210,28 @@ impl Serving {
             .await;
         self.routers.readable.set(readable);
         self.routers.writable.set(gateway.native.clone());
+        self.announce_readiness(is_unconfirmed)
+    }
+
+    /// Registers the keys of this server, and starts the loops that follow their changes.
+    async fn register_keys(&self, gateway: &Gateway<'_>, objects: &Objects) {
+        let secrets = &self.state.secrets;
+        let loops = &self.state.process.loops;
+        self.repeat("registering the keys", || seed::register(secrets))
+            .await;
+        self.repeat("registering the root key", || root_key::register(secrets))
+            .await;
+        loops.spawn("root key", gateway.buckets.clone().follow_root());
+        loops.spawn(
+            "client file",
+            seed::follow_keys(secrets.clone(), objects.views()),
+        );
+    }
+
+    /// Tells the caller of the start and the other servers that this server is ready.
+    /// `is_unconfirmed` says that the operator has yet to confirm a copy of the cluster secret.
+    fn announce_readiness(&self, is_unconfirmed: bool) -> Result<()> {
+        let state = &self.state;
         let unconfirmed = is_unconfirmed.then_some(admin_api::status::warning::KEEP_THE_SECRET);
         state.process.admin.get_or_init(|| state.leader.admin());
         state.process.ready.set(Ready {
@@ -261,7 +273,7 @@ impl Serving {
         let state = &self.state;
         let loops = &state.process.loops;
         loops.spawn("refill", refill::follow(state.refiller(), objects.clone()));
-        let release = detach::release_failed(state.commands(), objects.clone());
+        let release = detach::release_failed(state.disk_commands(), objects.clone());
         loops.spawn("failed disks", release);
         if let Some(list) = &state.settings.list {
             let majority = root_key::follow(state.secrets.clone(), objects.clone());

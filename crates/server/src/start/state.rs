@@ -54,6 +54,7 @@ pub struct State {
     pub(super) machine: Platform,
     /// The same as `machine`, but it connects to servers by their names, with the cluster's TLS.
     pub(super) platform: Platform,
+
     pub(super) warnings: Arc<Warnings>,
     pub(super) identity: Arc<ServerIdentity>,
     pub(super) network: Arc<Network>,
@@ -216,7 +217,7 @@ impl State {
 
 /// The parts that only some loops or routes need. Each call creates a new one.
 impl State {
-    pub(super) fn commands(&self) -> Arc<DiskCommands> {
+    pub(super) fn disk_commands(&self) -> Arc<DiskCommands> {
         Arc::new(DiskCommands {
             identity: self.identity.clone(),
             network: self.network.clone(),
@@ -299,7 +300,7 @@ impl State {
         })
     }
 
-    pub(super) fn handler(&self) -> Arc<CallHandler> {
+    pub(super) fn call_handler(&self) -> Arc<CallHandler> {
         Arc::new(CallHandler {
             process: self.process.clone(),
             machine: self.machine.clone(),
@@ -312,7 +313,7 @@ impl State {
             generations: self.generations.clone(),
             recovery: self.recovery.clone(),
             reporter: self.reporter.clone(),
-            commands: self.commands(),
+            commands: self.disk_commands(),
         })
     }
 
@@ -334,7 +335,7 @@ impl State {
         )
     }
 
-    pub(super) fn new_readiness(&self) -> Readiness {
+    pub(super) fn readiness(&self) -> Readiness {
         Readiness::new(
             self.process.clone(),
             self.settings.clone(),

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use admin::Local;
 use admin_api::status::warning::{Notices, Step, Warning, WarningCode};
 use anyhow::{Result, bail};
+use consensus::Group;
 use coord::Coordinator;
 use domain::member::server_of;
 use membership::gossip::{self, Gossiper, Responses};
@@ -135,52 +136,50 @@ pub async fn run_gossip(reporter: Arc<Reporter>) -> Result<()> {
 
 /// Updates the report of this server.
 pub fn refresh(reporter: &Reporter) {
-    let slots: Vec<_> = reporter
-        .identity
+    let Reporter {
+        process,
+        identity,
+        network,
+        local_disks,
+        ..
+    } = reporter;
+    let slots: Vec<_> = identity
         .server_file
         .lock()
         .used()
         .map(|disk| disk.slot)
         .collect();
     let disk_header = |slot: &u32| {
-        let is_removed = reporter
-            .local_disks
-            .slots
-            .facts(*slot)
-            .is_labelled_as_removed();
-        mounts::disk_header(&reporter.local_disks, *slot).filter(|_| !is_removed)
+        let is_removed = local_disks.slots.facts(*slot).is_labelled_as_removed();
+        mounts::disk_header(local_disks, *slot).filter(|_| !is_removed)
     };
     let coordinator = reporter.leader.local_coordinator();
     let group = coordinator.map(Coordinator::group);
 
-    let unready = match reporter.process.objects.get() {
-        Some(objects) if reporter.process.ready.initialized() => objects.not_readable(),
-        _ => Some(reporter.process.waiting.get()),
+    let unready = match process.objects.get() {
+        Some(objects) if process.ready.initialized() => objects.not_readable(),
+        _ => Some(process.waiting.get()),
     };
-    let nodes = node_addresses(&reporter.process, &reporter.leader);
-    let timed_out = reporter.network.address_book.timed_out();
+    let nodes = node_addresses(process, &reporter.leader);
+    let timed_out = network.address_book.timed_out();
     generation::refresh_lineage(&reporter.generations);
-    let remedy = generation::choice(&reporter.network, &reporter.network.gossiper.lineage())
-        .or_else(|| promise::next_step(&reporter.network))
+    let remedy = generation::choice(network, &network.gossiper.lineage())
+        .or_else(|| promise::next_step(network))
         .or_else(|| master_keys::remedy(&reporter.known_keys));
 
     // Collect these warnings before taking the lock, because they may wait for the disk.
     let of_disks = saved_changes::warnings(&reporter.saved_files)
         .into_iter()
-        .chain(mounts::warnings(&reporter.identity))
-        .chain(mounts::refusals(&reporter.local_disks))
+        .chain(mounts::warnings(identity))
+        .chain(mounts::refusals(local_disks))
         .collect();
-    let has_given_up_changes = saved_changes::has_given_up(&reporter.identity, &reporter.leader);
+    let has_given_up_changes = saved_changes::has_given_up(identity, &reporter.leader);
     let has_diverged = saved_changes::has_diverged(&reporter.leader);
     let saved_ends = saved_changes::last_entries(&reporter.saved_files);
     let restore_test = coordinator.and_then(Coordinator::restore_test);
-    let mounts = mounts::current(&reporter.local_disks);
+    let mounts = mounts::current(local_disks);
     // A disk that has left its path still proves what it has seen.
-    let facts = Vec::from_iter(
-        slots
-            .iter()
-            .map(|slot| reporter.local_disks.slots.facts(*slot)),
-    );
+    let facts = Vec::from_iter(slots.iter().map(|slot| local_disks.slots.facts(*slot)));
     let of_former_disks = facts
         .iter()
         .filter(|facts| !facts.is_labelled_as_removed())
@@ -190,20 +189,13 @@ pub fn refresh(reporter: &Reporter) {
     let tables = group.and_then(|group| group.stale_read().ok());
     let recorded_level = tables.and_then(|tables| meta::query::level(&tables).ok());
 
-    let mut report = reporter.network.gossiper.report.lock();
+    let mut report = network.gossiper.report.lock();
     report.recorded_level = recorded_level;
     report.has_given_up_changes = has_given_up_changes;
     report.has_diverged = has_diverged;
     report.saved_changes = saved_ends;
     report.restore_test = restore_test;
-    report.log = group.map(|group| {
-        let (term, index) = group.end_of_log();
-        LogEnd {
-            generation: group.key().generation,
-            term,
-            index,
-        }
-    });
+    report.log = group.map(log_end);
     report
         .version
         .get_or_insert_with(|| domain::level::holder(env!("CARGO_PKG_VERSION")));
@@ -224,16 +216,15 @@ pub fn refresh(reporter: &Reporter) {
     report.slots = slots;
     report.mounts = mounts;
     report.unsaved = facts.iter().filter_map(|facts| facts.unsaved).max();
-    report.master_keys = master_keys::fingerprints(&reporter.process, &reporter.identity);
+    report.master_keys = master_keys::fingerprints(process, identity);
     report.remedy = remedy;
     report.timed_out = timed_out;
     report.members = coordinator.map(Coordinator::members).unwrap_or_default();
     report.wall_ms = Some(reporter.machine.clock.wall_ms());
-    report.uptime_seconds = reporter.network.started_at.elapsed().as_secs();
+    report.uptime_seconds = network.started_at.elapsed().as_secs();
     // Shorten the reason if the metadata is outdated. The long text has advice for deployments with
     // separate `dn` and `coord` processes, and `kvfs status` shows the next step anyway.
-    let is_outdated = reporter
-        .process
+    let is_outdated = process
         .objects
         .get()
         .is_some_and(|objects| objects.view().outdated.is_some());
@@ -250,11 +241,20 @@ pub fn refresh(reporter: &Reporter) {
     if let Some(nodes) = nodes {
         let servers = nodes.iter().filter_map(|address| server_of(address));
         report.expects = servers
-            .filter(|name| *name != reporter.identity.name)
+            .filter(|name| *name != identity.name)
             .map(String::from)
             .collect();
     }
     report.notices = own_notices(reporter, !report.expects.is_empty(), of_disks);
+}
+
+fn log_end(group: &Group) -> LogEnd {
+    let (term, index) = group.end_of_log();
+    LogEnd {
+        generation: group.key().generation,
+        term,
+        index,
+    }
 }
 
 /// Returns the addresses of the registered disks. They come from the leader's view of the cluster,

@@ -146,12 +146,6 @@ impl Coordinator {
         self.core.refusal.lock().clone()
     }
 
-    /// Returns the names by which operators know the disks.
-    pub(crate) fn disk_names(&self) -> DiskNames {
-        let servers = self.servers.get();
-        servers.map_or_else(DiskNames::default, |servers| servers.disk_names())
-    }
-
     /// Returns why the metadata accepts no changes, if the data nodes have seen newer metadata.
     /// Followers know this from their tables.
     pub fn outdated(&self) -> Option<String> {

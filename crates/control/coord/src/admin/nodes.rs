@@ -18,7 +18,6 @@ use admin_api::{AdminError, endpoints};
 use api::NodeStatus;
 use api::chunk_store::NodeIdentity;
 use domain::NodeId;
-use domain::member::DiskNames;
 use domain::record::ClusterRow;
 use domain::registry::{NodeLabels, NodeRow, Recognition};
 use domain::view::{Health, NodeView};
@@ -183,22 +182,19 @@ impl Coordinator {
     pub async fn add_node(&self, addr: &str) -> Result<NodeInfo, AdminError> {
         check_address(addr)?;
         let addr = addr.to_string();
-        self.core
-            .change_node(Command::AddNode { addr }, &self.disk_names())
-            .await
+        self.core.change_node(Command::AddNode { addr }).await
     }
 
     /// Removes a node that no record refers to. Fails if too few nodes would remain.
     pub async fn remove_node(&self, addr: &str) -> Result<(), AdminError> {
         let (_, nodes) = self.core.registered().await?;
         find(&nodes, addr)?;
-        let names = self.disk_names();
-        let _turn = self.core.must_keep_write_quorum(addr, &names).await?;
+        let _turn = self.core.must_keep_write_quorum(addr).await?;
         let command = Command::RemoveNode {
             addr: addr.to_string(),
             copies: self.core.settings.fewest_nodes(),
         };
-        self.core.decide_with_names(command, &names).await?;
+        self.core.decide(command).await?;
         Ok(self.core.refresh_view().await?)
     }
 
@@ -228,14 +224,13 @@ impl Coordinator {
             addr: addr.to_string(),
             labels: labels.clone(),
         };
-        self.core.change_node(command, &self.disk_names()).await
+        self.core.change_node(command).await
     }
 
     /// Begins or cancels a drain, which moves all data away from a node.
     pub async fn drain_node(&self, addr: &str, drain: bool) -> Result<NodeInfo, AdminError> {
-        let names = self.disk_names();
         let _turn = if drain {
-            Some(self.core.must_keep_write_quorum(addr, &names).await?)
+            Some(self.core.must_keep_write_quorum(addr).await?)
         } else {
             None
         };
@@ -244,7 +239,7 @@ impl Coordinator {
             drain,
             copies: self.core.settings.fewest_nodes(),
         };
-        self.core.change_node(command, &names).await
+        self.core.change_node(command).await
     }
 
     /// Changes the address of a node. Its name stays, and so do its chunks.
@@ -254,7 +249,7 @@ impl Coordinator {
             addr: addr.to_string(),
             to: to.to_string(),
         };
-        self.core.change_node(command, &self.disk_names()).await
+        self.core.change_node(command).await
     }
 
     /// Accepts the new directory of a node. All chunks that the node held before count as missing.
@@ -365,10 +360,10 @@ impl Core {
     async fn must_keep_write_quorum(
         &self,
         addr: &str,
-        names: &DiskNames,
     ) -> Result<tokio::sync::MutexGuard<'_, ()>, AdminError> {
         let turn = self.node_leaves.lock().await;
         self.refresh_view().await?;
+        let names = self.disk_names();
         let view = self.view.get();
         let probes = self.probes.lock();
         let counted = view.nodes.iter().filter(|node| node.counts_for_quorum());
@@ -391,13 +386,12 @@ impl Core {
     }
 
     /// Proposes a command about one node, and returns the node after a probe.
-    fn change_node<'a>(
-        self: &'a Arc<Self>,
+    fn change_node(
+        self: &Arc<Self>,
         command: Command,
-        names: &'a DiskNames,
-    ) -> BoxFuture<'a, Result<NodeInfo, AdminError>> {
+    ) -> BoxFuture<'_, Result<NodeInfo, AdminError>> {
         Box::pin(async move {
-            match self.decide_with_names(command, names).await? {
+            match self.decide(command).await? {
                 Reply::Node(node) => self.look_again(node).await,
                 other => Err(AdminError::Unavailable(format!(
                     "the registry returned {other:?}"

@@ -129,7 +129,7 @@ impl Coordinator {
             .get(id)
             .and_then(|probe| probe.health);
         let address = Address::decode(addr);
-        let names = self.disk_names();
+        let names = self.core.disk_names();
         let name = names.name(&address);
         let drain = refusals::drain_command(&address, &names);
         let cause = match health {

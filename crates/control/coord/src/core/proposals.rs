@@ -10,7 +10,6 @@ use std::time::Duration;
 use admin_api::AdminError;
 use api::MetaError;
 use consensus::ProposeError;
-use domain::member::DiskNames;
 use meta::{Command, Reply};
 use tokio::sync::Semaphore;
 
@@ -69,15 +68,6 @@ impl Core {
 
     /// Proposes an administrative command. A refusal becomes an error for the operator.
     pub async fn decide(&self, command: Command) -> Result<Reply, AdminError> {
-        self.decide_with_names(command, &DiskNames::default()).await
-    }
-
-    /// Like [`Self::decide`], for a command whose refusal can name a disk.
-    pub async fn decide_with_names(
-        &self,
-        command: Command,
-        names: &DiskNames,
-    ) -> Result<Reply, AdminError> {
         let is_promise = self.has_begun_term();
         let (index, reply) = self.propose(command).await?;
         if is_promise && !reply.is_refusal() {
@@ -85,7 +75,7 @@ impl Core {
         }
         match reply {
             Reply::Refused(reason) => Err(AdminError::Conflict(reason)),
-            Reply::Blocked(blocker) => Err(refusals::to_admin_error(&blocker, names)),
+            Reply::Blocked(blocker) => Err(refusals::to_admin_error(&blocker, &self.disk_names())),
             Reply::NoSuch(reason) => Err(AdminError::NotFound(reason)),
             reply => Ok(reply),
         }

@@ -10,6 +10,7 @@ use admin_api::status::CoordInfo;
 use admin_api::status::warning::{Notices, Step};
 use api::log_replica::ReplicaSetId;
 use domain::passes::RestoreTestNews;
+use domain::sentences::waits_for_new_disks;
 use serde::{Deserialize, Serialize};
 
 use crate::generations::{Lineage, Promise};
@@ -131,10 +132,22 @@ pub struct Report {
     /// What the server still lacks to pass the readiness check, such as its copies or its vote.
     /// Unlike with `unready`, it may already serve clients.
     pub lacks: Option<String>,
+    /// Whether that is an operator's acceptance of its new disks. A server of release 0.9 says so
+    /// only in the words of `lacks`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lacks_acceptance: Option<bool>,
     /// Whether the server was told to stop.
     pub is_stopping: bool,
     /// The server's own lines for `kvfs status`.
     pub notices: Notices,
+}
+
+impl Report {
+    /// Returns whether the server becomes ready only if an operator accepts its new disks.
+    pub fn awaits_acceptance(&self) -> bool {
+        let from_words = || self.lacks.as_deref().is_some_and(waits_for_new_disks);
+        self.unready.is_none() && self.lacks_acceptance.unwrap_or_else(from_words)
+    }
 }
 
 /// The last entry of a log. Of two logs, the one with the greater end has all committed entries of

@@ -125,6 +125,13 @@ impl Roster {
         self.up.get(name)?.report.version.clone()
     }
 
+    /// Returns whether a server has said that an operator must accept its new disks.
+    pub fn awaits_acceptance(&self, name: &str) -> bool {
+        self.up
+            .get(name)
+            .is_some_and(|peer| peer.report.awaits_acceptance())
+    }
+
     /// Describes a server for the status.
     pub fn state_of(&self, name: &str, members: &[CoordInfo]) -> ServerState {
         let report = self.up.get(name).map(|peer| &peer.report);

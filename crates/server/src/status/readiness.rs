@@ -9,10 +9,11 @@
 //! No internal work waits for readiness: joining, repair and administration also work on a server
 //! that is not ready.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use domain::view::{ClusterView, NodeView};
 use membership::disks::readiness::{self, DiskState};
 use membership::votes::Votes;
@@ -42,6 +43,18 @@ pub struct Readiness {
     /// still waiting for.
     caught_up: Mutex<Result<Vec<NodeView>, String>>,
 }
+
+/// The server has disks that an operator must accept before it can catch up.
+#[derive(Debug)]
+struct NotAccepted(String);
+
+impl fmt::Display for NotAccepted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for NotAccepted {}
 
 impl Readiness {
     pub fn new(
@@ -90,12 +103,18 @@ impl Readiness {
     /// Keeps the readiness up to date, until the future is dropped.
     pub async fn follow(self: Arc<Self>) {
         loop {
+            let mut lacks_acceptance = false;
             if self.problem().is_some() {
                 let caught_up = catch_up(&self).await;
+                lacks_acceptance = matches!(&caught_up, Err(error) if error.is::<NotAccepted>());
                 *self.caught_up.lock() = caught_up.map_err(|error| format!("{error:#}"));
             }
             let problem = self.problem();
-            self.network.gossiper.report.lock().lacks = problem;
+            {
+                let mut report = self.network.gossiper.report.lock();
+                report.lacks = problem;
+                report.lacks_acceptance = Some(lacks_acceptance);
+            }
             tokio::time::sleep(LOOK_EVERY).await;
         }
     }
@@ -156,13 +175,13 @@ fn accepted_disks(
     view: &ClusterView,
     is_alone: bool,
 ) -> Result<Vec<NodeView>> {
-    // Leaders recognize this advice by its second command. See `status::waits_for_new_disks`.
-    let advice = |disk: &str| {
-        format!(
-            "mount it, accept a new disk with `kvfs disk replace {disk}`, or accept a whole new \
-             machine with `kvfs cluster replace {}`",
+    // A leader of release 0.9 recognizes this advice by its second command.
+    let not_accepted = |problem: &str, disk: &str| {
+        NotAccepted(format!(
+            "{problem}: mount it, accept a new disk with `kvfs disk replace {disk}`, or accept a \
+             whole new machine with `kvfs cluster replace {}`",
             readiness.identity.name
-        )
+        ))
     };
     let mut accepted = Vec::new();
     for node in own_nodes(&readiness.identity, view).filter(|node| node.incarnation.is_some()) {
@@ -180,15 +199,20 @@ fn accepted_disks(
             DiskState::NotUp => bail!("the disk {} is not up; `kvfs status` shows why", name()),
             DiskState::Missing => {
                 let disk = name();
-                bail!("the disk {disk} is empty or missing: {}", advice(&disk))
+                bail!(not_accepted(
+                    &format!("the disk {disk} is empty or missing"),
+                    &disk
+                ))
             }
         }
     }
-    ensure!(
-        !accepted.is_empty(),
-        "the cluster uses no disk of this server: {}",
-        advice(&format!("{}:PATH", readiness.identity.name))
-    );
+    if accepted.is_empty() {
+        let disk = format!("{}:PATH", readiness.identity.name);
+        bail!(not_accepted(
+            "the cluster uses no disk of this server",
+            &disk
+        ));
+    }
     Ok(accepted)
 }
 

@@ -14,9 +14,11 @@ mod hold;
 pub mod refusals;
 pub mod regression;
 mod silent_nodes;
+mod tls;
 
 pub use addresses::name_disks;
 pub use advice::{node_error_for_servers, regression_without_advice, waits_for_new_disks};
 pub(crate) use hold::optional_hold;
 pub use hold::{StoredHold, hold_sentence, hold_sentence_after_data_restore, parse_hold};
 pub use silent_nodes::{is_about_node, silent_node_sentence};
+pub use tls::TlsProblem;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bootstrap::tls::MarkedAsCa;
+use domain::sentences::TlsProblem;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, ClientConfig, Error, InvalidMessage};
 use tokio::io::BufReader;
@@ -90,36 +91,6 @@ fn server_name(address: &str) -> io::Result<ServerName<'static>> {
             format!("invalid host name {host:?}"),
         )
     })
-}
-
-/// A failed handshake that the user of a command can correct.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TlsProblem {
-    /// No trusted certificate authority has signed the server's certificate.
-    UnknownCa,
-    /// The same for a service outside of the store. The message already names the remedy.
-    UnknownOutsideCa,
-    /// The server responds without TLS.
-    NoTls,
-}
-
-impl TlsProblem {
-    /// Returns the problem that the message of an error reports.
-    ///
-    /// A failed connection becomes an [`admin_api::AdminError`]. Servers of all releases exchange those
-    /// errors, so they can carry this cause only as text.
-    pub fn parse_reported(message: &str) -> Option<Self> {
-        let mut all = [Self::UnknownCa, Self::UnknownOutsideCa, Self::NoTls].into_iter();
-        all.find(|problem| message.contains(problem.phrase()))
-    }
-
-    fn phrase(self) -> &'static str {
-        match self {
-            Self::UnknownCa => "it is self-signed, or another CA has signed it",
-            Self::UnknownOutsideCa => "no trusted CA has signed it",
-            Self::NoTls => "it does not speak TLS",
-        }
-    }
 }
 
 /// Replaces the message of a TLS error by one that says what was expected.

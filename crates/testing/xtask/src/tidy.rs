@@ -8,6 +8,7 @@ mod arrows;
 mod commands;
 mod cycles;
 mod docs;
+mod folders;
 mod leftovers;
 mod lengths;
 mod links;
@@ -20,6 +21,7 @@ mod printed;
 mod profiles;
 mod purity;
 mod quotes;
+mod server_state;
 pub mod tree;
 mod vocabulary;
 mod waits;
@@ -60,6 +62,8 @@ const RULES: &[Rule] = &[
     leftovers::check,
     waits::check,
     lengths::check,
+    folders::check,
+    server_state::check,
     links::check,
     links::check_released,
     machine::check,

@@ -5,6 +5,7 @@
 //! with time, level, target, message and fields.
 
 mod journal;
+mod moved;
 mod plain;
 
 use std::io::IsTerminal;
@@ -25,51 +26,6 @@ pub const LOG_VARIABLE: &str = "KVFS_LOG";
 
 /// Default levels of verbose libraries. The user's filter can override them.
 const QUIET: &str = "openraft=error,raft_log=warn,chunked_wal=warn";
-
-/// Former and current paths of modules. Existing log filters of operators still use the former
-/// paths.
-const MOVED: [(&str, &str); 11] = [
-    ("kvfs::processes", "kvfs::roles::processes"),
-    ("kvfs::commands::processes", "kvfs::roles::processes"),
-    ("kvfs::commands::up", "kvfs::roles::up"),
-    ("kvfs::settings::go_settings", "kvfs::roles::go_settings"),
-    ("server::fixed", "server::roles"),
-    ("consensus::log::old", "consensus::migration::old_log"),
-    ("kvfs::gateway_admin", "admin"),
-    ("server::gateway", "admin"),
-    ("kvfs::tls", "kvfs::settings::tls"),
-    ("servers", "membership"),
-    ("membership::book", "membership::address_book"),
-];
-
-/// Former and current paths of modules that have a new name, but the same parent and submodules.
-const RENAMED: [(&str, &str); 13] = [
-    ("consensus::legacy", "consensus::migration"),
-    ("consensus::raft::rollback", "consensus::raft::regression"),
-    (
-        "consensus::tables::audit_log",
-        "consensus::tables::change_log",
-    ),
-    ("coord::backups::rehearsal", "coord::backups::restore_test"),
-    ("coord::tails", "coord::log_replicas"),
-    ("coord::repair::audit", "coord::repair::inventory_check"),
-    ("dn::stamp", "dn::disk_header"),
-    ("dn::tail", "dn::log_replica"),
-    ("kvfs::legacy", "kvfs::roles"),
-    ("objects::put::room", "objects::put::reservation"),
-    ("s3::front", "s3::service"),
-    ("server::cluster::rollback", "server::cluster::regression"),
-    ("server::legacy", "server::roles"),
-];
-
-/// Each role once had a module of its own, such as `kvfs::dn_role`, and these shared modules have
-/// replaced them. A log filter that names the old module also applies to these.
-const OF_ALL_ROLES: [&str; 4] = [
-    "server::",
-    "kvfs::roles",
-    "kvfs::commands",
-    "kvfs::settings",
-];
 
 /// Whether requests need spans: for traces, for a log filter, or to show request ids in the formats
 /// of `tracing-subscriber`.
@@ -159,34 +115,11 @@ impl Logging {
 
 /// Adds the defaults to a filter, and repeats its directives for the modules that have moved.
 fn directives(filter: &str, role: &str) -> String {
-    let own = match role {
-        "server" | "up" => format!("kvfs::{role}"),
-        _ => format!("kvfs::{role}_role"),
-    };
-    let of_role = OF_ALL_ROLES.map(|current| (&*own, current));
-
-    let mut all = QUIET.to_string();
-    for directive in filter
-        .split(',')
-        .map(str::trim)
-        .filter(|directive| !directive.is_empty())
-    {
-        let (target, level) = directive.split_once('=').unwrap_or((directive, "trace"));
-        for (former, current) in of_role.into_iter().chain(MOVED) {
-            if former.starts_with(target) || target.starts_with(former) {
-                all += &format!(",{current}={level}");
-            }
-        }
-        // A directive for the parent still covers a renamed module, so it needs no repetition.
-        for (former, current) in RENAMED {
-            if let Some(submodule) = target.strip_prefix(former) {
-                all += &format!(",{current}{submodule}={level}");
-            }
-        }
-    }
-
+    let mut all = vec![QUIET.to_string()];
+    all.extend(moved::directives(filter, role));
     // Put the user's filter last, because the later of two directives for one target wins.
-    format!("{all},{filter}")
+    all.push(filter.into());
+    all.join(",")
 }
 
 #[cfg(test)]
@@ -209,7 +142,7 @@ mod tests {
             let logger =
                 tracing_subscriber::registry().with(EnvFilter::new(directives(filter, "server")));
             let _guard = subscriber::set_default(logger);
-            let is_logged = enabled!(target: "server::cluster::seed", Level::DEBUG);
+            let is_logged = enabled!(target: "server::secrets::seed", Level::DEBUG);
             assert_eq!(is_logged, expected, "{filter}");
         }
     }
@@ -228,6 +161,117 @@ mod tests {
             let _guard = subscriber::set_default(logger);
             let is_logged = enabled!(target: "coord::log_replicas::writer", Level::DEBUG);
             assert_eq!(is_logged, expected, "{filter}");
+        }
+    }
+
+    /// Asserts for each filter whether it shows the debug lines of a module. A macro is needed,
+    /// because the target of a line must be a constant.
+    macro_rules! assert_selects {
+        ($module:literal, $cases:expr) => {
+            for (filter, expected) in $cases {
+                let parsed = EnvFilter::try_new(directives(filter, "server")).unwrap();
+                let _guard = subscriber::set_default(tracing_subscriber::registry().with(parsed));
+                let is_logged = enabled!(target: $module, Level::DEBUG);
+                assert_eq!(is_logged, expected, "{filter} for {}", $module);
+            }
+        };
+    }
+
+    #[test]
+    fn former_parents_cover_a_moved_module() {
+        assert_selects!(
+            "server::recovery::regression",
+            [
+                ("server::cluster::regression=debug", true),
+                ("server::cluster=debug", true),
+                ("server::cluster", true),
+                ("server=debug", true),
+                ("server::cluster::rollback=debug,server::cluster=warn", true),
+                (
+                    "server::cluster::regression=warn,server::cluster=debug",
+                    false
+                ),
+                ("debug,server::cluster=warn", false),
+                ("server::cluster::recovery=debug", false),
+            ]
+        );
+        assert_selects!(
+            "server::recovery::switch",
+            [("server::cluster::recovery=debug", true)]
+        );
+        assert_selects!(
+            "iam::oidc::sign_on",
+            [
+                ("info,s3=debug", true),
+                ("s3::iam=debug,s3=off", true),
+                ("debug,s3=warn", false),
+                ("s3::iam::oidc=debug", false),
+            ]
+        );
+        assert_selects!(
+            "s3::store::expiry",
+            [
+                ("s3::cluster=debug", true),
+                ("s3::cluster::expiry=debug,s3=warn", true),
+                ("s3::cluster::notify=debug", false),
+            ]
+        );
+        assert_selects!(
+            "replication::versions::rollback",
+            [
+                ("transfer=debug", true),
+                ("transfer::replication::versions=debug,transfer=off", true),
+                ("transfer=debug,transfer::replication=info", false),
+            ]
+        );
+        assert_selects!(
+            "platform::invariant",
+            [("api=debug", true), ("debug,api=off", false)]
+        );
+    }
+
+    #[test]
+    fn current_names_select_a_moved_module() {
+        assert_selects!(
+            "iam::oidc::sign_on",
+            [
+                ("iam=debug", true),
+                ("iam::oidc=debug", true),
+                ("s3=debug,iam=warn", false),
+            ]
+        );
+        assert_selects!(
+            "server::disks::watcher",
+            [
+                ("server::disks::watcher=debug", true),
+                ("server::disks::=debug", true),
+            ]
+        );
+    }
+
+    #[test]
+    fn reused_path_selects_the_same_lines_as_before() {
+        assert_selects!(
+            "server::process::data_nodes",
+            [
+                ("server::disks=debug", true),
+                ("server::process=debug", false),
+                ("server::cluster=debug", false),
+            ]
+        );
+        assert_selects!(
+            "server::disks::watcher",
+            [
+                ("server::disks=debug", false),
+                ("debug,server::disks=off", true),
+            ]
+        );
+    }
+
+    #[test]
+    fn usual_filters_get_no_further_directives() {
+        for filter in ["info", "debug", "info,access=warn"] {
+            assert_eq!(directives(filter, "server"), format!("{QUIET},{filter}"));
         }
     }
 }

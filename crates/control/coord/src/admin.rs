@@ -21,6 +21,7 @@ mod repair;
 mod routing;
 
 use ::health::Deployment;
+use ::health::facts::{Facts, FeedFacts};
 use admin_api::AdminError;
 use admin_api::recovery::offsite::{MAX_ORDER_BYTES, ORDER_ROUTE};
 use admin_api::repair::CheckReport;
@@ -37,7 +38,7 @@ use self::routing::Routes;
 use crate::backups::restore_test;
 use crate::health;
 use crate::health::survey::{self, Depth, Survey};
-use crate::health::warnings;
+use crate::health::{feeds, leader, offsite};
 use crate::nodes::heartbeat;
 use crate::service::Coordinator;
 
@@ -77,15 +78,22 @@ impl Coordinator {
         Box::pin(async move {
             let check = self.core.check.lock().clone();
             let tables = self.core.read().await?;
-            let status = self.status_of(&tables, check)?;
-            let Some(servers) = self.servers.get().filter(|_| self.core.term().is_ok()) else {
-                return Ok(status);
-            };
-            let depth = Depth {
-                domains: 1,
-                max_units: self.core.settings.status_units,
-            };
-            Ok(servers.complete(survey::take(&self.core, &tables, status, depth).await?))
+            let deployment = self.deployment();
+            let feeds = feeds::facts(&tables, self.core.clock.wall_ms())?;
+            let mut figures = self.figures(&tables, check, &deployment)?;
+            figures.readers = feeds::slowest_readers(&feeds);
+            let mut facts = self.facts(&tables, feeds, deployment)?;
+
+            if let Some(servers) = self.servers.get().filter(|_| facts.leader.is_some()) {
+                let depth = Depth {
+                    domains: 1,
+                    max_units: self.core.settings.status_units,
+                };
+                let mut survey = survey::take(&self.core, &tables, figures, depth).await?;
+                facts.servers = servers.facts(&mut survey);
+                figures = survey.status;
+            }
+            Ok(::health::status(figures, &facts))
         })
     }
 
@@ -96,8 +104,8 @@ impl Coordinator {
             self.core.term()?;
             heartbeat::round(&self.core).await?;
             let tables = self.core.read().await?;
-            let status = self.status_of(&tables, CheckReport::default())?;
-            Ok(survey::take(&self.core, &tables, status, depth).await?)
+            let figures = self.figures(&tables, CheckReport::default(), &self.deployment())?;
+            Ok(survey::take(&self.core, &tables, figures, depth).await?)
         })
     }
 
@@ -107,10 +115,37 @@ impl Coordinator {
         })
     }
 
-    fn status_of(
+    /// Returns the facts of this coordinator, from which the warnings and the verdict follow.
+    fn facts(
+        &self,
+        tables: &dyn Tables,
+        feeds: Vec<FeedFacts>,
+        deployment: Deployment,
+    ) -> Result<Facts, AdminError> {
+        let core = &self.core;
+        let nodes = query::nodes(tables)?;
+        let takes = |node: &&NodeView| node.site().is_some() && node.health != Health::Down;
+        let takers = core.view.get().nodes.iter().filter(takes).count();
+        let of_leader = core
+            .term()
+            .is_ok()
+            .then(|| leader::facts(core, tables, &nodes, feeds));
+        Ok(Facts {
+            deployment,
+            copies: takers.min(core.settings.copies.into()) as u8,
+            size: leader::size(tables, nodes.len())?,
+            lacks_disks_for_backups: leader::lacks_disks_for_backups(core, &nodes, takers),
+            leader: of_leader.transpose()?,
+            servers: None,
+        })
+    }
+
+    /// Returns a status with the counts, the nodes and the state of the data, and no conclusions.
+    fn figures(
         &self,
         tables: &dyn Tables,
         check: CheckReport,
+        deployment: &Deployment,
     ) -> Result<ClusterStatus, AdminError> {
         let cluster = query::cluster(tables)?;
         let cluster = cluster
@@ -118,38 +153,20 @@ impl Coordinator {
         let count = |table| tables.count(table);
         let nodes = query::nodes(tables)?;
         let log = self.core.group.status();
-        let deployment = self.deployment();
-        let data = health::report(&self.core, tables, &cluster, &nodes, check, &deployment)?;
+        let data = health::report(&self.core, tables, &cluster, &nodes, check, deployment)?;
         let incomplete =
             data.unreadable + data.critical + data.reduced + data.arriving + data.waiting;
-        let (readers, mut of_feeds) = health::feeds::report(tables, self.core.clock.wall_ms())?;
-        let (offsite, mut of_sites) = health::offsite::report(tables, self.core.clock.wall_ms())?;
-        // These warnings contain errors that other processes have reported. `quote` rewrites the
-        // internal addresses in them into the names that operators know.
-        for warning in of_sites.iter_mut().chain(&mut of_feeds) {
-            warning.text = deployment.quote(&warning.text);
-        }
-        let own = warnings::all(&self.core, tables, (&cluster, &nodes), &data, &deployment)?;
-        let warnings = if self.core.term().is_ok() {
-            [of_sites, own, of_feeds].concat()
-        } else {
-            Vec::new()
-        };
-        let backup_age = warnings::backup_age(&self.core, tables)?;
+        let offsite = offsite::backups(tables, self.core.clock.wall_ms())?;
+        let backup_age = leader::backup_age(&self.core, tables)?;
         let unreachable = health::unreachable(&self.core, tables, &nodes)?;
-
-        let takes = |node: &&NodeView| node.site().is_some() && node.health != Health::Down;
-        let takers = self.core.view.get().nodes.iter().filter(takes).count();
-        let copies = takers.min(self.core.settings.copies.into()) as u8;
-        let findings = Vec::from_iter(warnings::backup_finding(&self.core, &nodes, takers));
 
         // Read the tables before the next statement. That statement holds several locks until it
         // ends, and a read could wait for the disk meanwhile.
         let replication = health::sites::report(tables, self.core.clock.wall_ms())?;
-        let mut status = ClusterStatus {
+        Ok(ClusterStatus {
             verdict: None,
             health: None,
-            findings,
+            findings: Vec::new(),
             failure_forecast: None,
             uploads_survive_a_disk: None,
             servers: Vec::new(),
@@ -160,7 +177,7 @@ impl Coordinator {
             epoch: cluster.epoch,
             nodes: nodes
                 .iter()
-                .map(|(id, row)| self.core.info(tables, &cluster, *id, row, &deployment))
+                .map(|(id, row)| self.core.info(tables, &cluster, *id, row, deployment))
                 .collect::<Result<_, _>>()?,
             degraded: incomplete + data.unplanned + unreachable,
             unreachable,
@@ -168,16 +185,19 @@ impl Coordinator {
             data,
             garbage: count(Table::Garbage)?,
             trash: count(Table::Trash)?,
-            outdated: cluster.outdated.as_ref().map(ToString::to_string),
+            outdated: cluster
+                .outdated
+                .as_ref()
+                .map(|stored| deployment.outdated(stored)),
             hold_deletes: cluster.hold_deletes.as_ref().map(ToString::to_string),
             delete_hold: cluster.hold(),
             gc: self.core.gc.lock().clone(),
             repair: self.core.repair.lock().report.clone(),
-            warnings,
-            notes: Vec::from_iter(warnings::size(tables, nodes.len())?.note()),
-            readers,
+            warnings: Vec::new(),
+            notes: Vec::new(),
+            readers: Vec::new(),
             replication,
-            offsite,
+            offsite: offsite.into_iter().map(|backup| backup.info).collect(),
             log_replicas: self.core.log_replicas.current_report(),
             backup_age_seconds: backup_age.map(|age| age.as_secs()),
             restore_test_age_seconds: restore_test::age(&self.core).map(|age| age.as_secs()),
@@ -188,10 +208,7 @@ impl Coordinator {
                 checkpointed: log.checkpointed,
                 purged: log.purged,
             },
-        };
-        deployment.name_disks_in(&mut status);
-        ::health::conclude(&mut status, Some(copies));
-        Ok(status)
+        })
     }
 
     /// Returns the row counts of the metadata.

@@ -31,13 +31,13 @@ pub(crate) mod backlog;
 pub(crate) mod feeds;
 mod history_space;
 mod incomplete;
+pub(crate) mod leader;
 pub(crate) mod margin;
 pub(crate) mod offsite;
 mod passes;
 pub(crate) mod sites;
 pub(crate) mod survey;
 mod unqueued;
-pub(crate) mod warnings;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,10 +47,12 @@ use api::MetaError;
 use domain::NodeId;
 use domain::capacity::device_of;
 use domain::margins::Margins;
+use domain::member::Address;
 use domain::record::{ClusterRow, HoldingRow, Paused, RepairCause, ScanRow, TotalsRow, UnitCount};
 use domain::registry::NodeRow;
 use domain::repair::Rank;
-use health::{DataFinding, Deployment};
+use health::Deployment;
+use health::facts::DataFacts;
 use meta::{Tables, query, totals};
 
 use self::unqueued::Unqueued;
@@ -81,11 +83,11 @@ struct Facts {
     too_many_unreachable: bool,
     /// Nodes that have had no inventory check since their last start, each with the percentage of
     /// its files that it has listed so far.
-    unchecked: Vec<(String, Option<u8>)>,
+    unchecked: Vec<(Address, Option<u8>)>,
     /// The errors of the nodes whose last inventory check has failed.
-    inventory_check_problems: Vec<(String, String)>,
+    inventory_check_problems: Vec<(Address, String)>,
     /// Nodes whose disk belongs to another cluster.
-    foreign: Vec<String>,
+    foreign: Vec<Address>,
     inventory_check_age: Option<Duration>,
     /// Time until the replicas of the next silent node are created again.
     created_again_in: Option<Duration>,
@@ -165,7 +167,7 @@ pub(crate) fn report(
     if core.settings.begins_small && nodes.len() == 2 && are_in_use {
         report.waiting = 0;
     }
-    report.coordinators_may_fail = Some(warnings::coordinators_may_fail(core));
+    report.coordinators_may_fail = Some(leader::coordinators_may_fail(core));
     {
         let now = core.clock.monotonic();
         let mut repair = core.repair.lock();
@@ -192,8 +194,7 @@ pub(crate) fn report(
     report.created_again_seconds = again.map(|left| left.as_secs());
 
     let is_planned = facts.placement.is_complete(cluster.epoch);
-    let findings = findings(&report, &facts, cluster);
-    health::record(&mut report, &findings, deployment);
+    health::record_data(&mut report, &data_facts(&facts, cluster), deployment);
     report.disks_may_fail = is_planned
         .then(|| disks_may_fail(core, &facts, nodes))
         .flatten();
@@ -277,7 +278,7 @@ fn facts(
             .get(id)
             .is_some_and(|probe| probe.other_cluster.is_some())
         {
-            facts.foreign.push(row.addr.clone());
+            facts.foreign.push(Address::decode(&row.addr));
         }
         // Count the files of a lost node as unreachable only until the placement scan has ended.
         // From then on, its chunks are in the repair queue, and would be counted twice.
@@ -314,7 +315,7 @@ fn facts(
             .get(id)
             .filter(|_| listing.is_none());
         if let Some(problem) = attempt.and_then(|attempt| attempt.problem.as_ref()) {
-            let failure = (row.addr.clone(), problem.clone());
+            let failure = (Address::decode(&row.addr), problem.clone());
             facts.inventory_check_problems.push(failure);
         }
         match inventory_checks
@@ -328,7 +329,7 @@ fn facts(
             }
             None => {
                 let listed = listing.map(|progress| progress.percent());
-                facts.unchecked.push((row.addr.clone(), listed));
+                facts.unchecked.push((Address::decode(&row.addr), listed));
                 facts.inventory_check_age = None;
             }
         }
@@ -372,47 +373,22 @@ pub(crate) fn unreachable(
     Ok(unqueued.silent + unqueued.lost)
 }
 
-/// Returns the reasons why the data is not `safe`, the worst first.
-fn findings(report: &DataReport, facts: &Facts, cluster: &ClusterRow) -> Vec<DataFinding> {
+/// Returns the facts that decide, with the counts of chunks, whether the data is `safe`.
+fn data_facts(facts: &Facts, cluster: &ClusterRow) -> DataFacts {
     let mut health_of_chunks = facts.totals.units.keys();
-    let critical = DataFinding::Critical {
-        chunks: report.critical,
-        by_one_disk: health_of_chunks.any(|chunk_health| chunk_health.disk_margin() == 1),
-    };
-    // Leave out the hold on deletes if the metadata is outdated. That also causes a hold, and has
-    // its own finding.
-    let hold = cluster
-        .hold_deletes
-        .as_ref()
-        .filter(|_| cluster.outdated.is_none());
-    let hold = hold.map(|stored| {
-        if facts.needs_data_restore {
-            stored.to_string()
-        } else {
-            domain::sentences::hold_sentence_after_data_restore(&stored.hold())
-        }
-    });
-    let has_unreachable = facts.unreachable > 0;
-    let failed_checks = &facts.inventory_check_problems;
-
-    let findings = [
-        (report.unreadable > 0).then_some(DataFinding::Unreadable(report.unreadable)),
-        (facts.margins.without(&[]) == Some(0)).then_some(DataFinding::MayBeUnreadable),
-        (report.critical > 0).then_some(critical),
-        (report.reduced > 0).then_some(DataFinding::Reduced(report.reduced)),
-        (report.waiting > 0).then_some(DataFinding::TooFewDisks(report.waiting)),
-        has_unreachable.then_some(DataFinding::Unreachable(facts.unreachable)),
-        (has_unreachable && facts.too_many_unreachable).then_some(DataFinding::HalfUnreachable),
-        cluster.outdated.is_some().then_some(DataFinding::Outdated),
-        (!facts.placement.is_complete(cluster.epoch)).then_some(DataFinding::Unplanned),
-        (!facts.unchecked.is_empty())
-            .then(|| DataFinding::InventoryUnchecked(facts.unchecked.clone())),
-        (!failed_checks.is_empty())
-            .then(|| DataFinding::InventoryCheckFailed(failed_checks.clone())),
-        hold.map(DataFinding::OnHold),
-        (!facts.foreign.is_empty()).then(|| DataFinding::OtherCluster(facts.foreign.clone())),
-    ];
-    findings.into_iter().flatten().collect()
+    DataFacts {
+        may_be_unreadable: facts.margins.without(&[]) == Some(0),
+        depends_on_one_disk: health_of_chunks.any(|chunk_health| chunk_health.disk_margin() == 1),
+        unreachable_files: facts.unreachable,
+        is_half_unreachable: facts.too_many_unreachable,
+        is_outdated: cluster.outdated.is_some(),
+        is_planned: facts.placement.is_complete(cluster.epoch),
+        unchecked: facts.unchecked.clone(),
+        failed_checks: facts.inventory_check_problems.clone(),
+        hold: cluster.hold(),
+        needs_data_restore: facts.needs_data_restore,
+        foreign: facts.foreign.clone(),
+    }
 }
 
 /// Returns how many disks may fail at the same time without loss. `None` if there is no data.

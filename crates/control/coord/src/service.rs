@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use admin_api::repair::GcReport;
-use admin_api::status::ClusterStatus;
 use api::MetaError;
 use api::log_replica::{LogReplicaReport, LogReplicaState};
 use consensus::Group;
@@ -14,6 +13,7 @@ use domain::passes::RestoreTestNews;
 use domain::registry::NodeRow;
 use domain::view::ClusterView;
 use futures_util::future::BoxFuture;
+use health::facts::ServerFacts;
 use meta::query;
 use platform::background::essential;
 use platform::sync::{Mutex, watch};
@@ -42,8 +42,9 @@ pub trait Servers: Send + Sync {
     /// Returns the names by which operators know the disks.
     fn disk_names(&self) -> DiskNames;
 
-    /// Builds the cluster's status from `survey`, the facts that the leader has collected.
-    fn complete(&self, survey: Survey) -> ClusterStatus;
+    /// Returns the facts about the servers, which partly follow from the leader's `survey` of the
+    /// disks. Returns `None` if this server is stopping.
+    fn facts(&self, survey: &mut Survey) -> Option<ServerFacts>;
 }
 
 impl Coordinator {

@@ -1,4 +1,4 @@
-//! The warnings about servers and their disks, each with the next step.
+//! The problems of servers and their disks, each with the next step.
 //!
 //! The store cannot know whether a machine is gone for good, or whether a disk is new. So a step
 //! first names the harmless remedy, and then says under which condition to run its command. It
@@ -9,17 +9,22 @@
 pub mod removal;
 pub mod replacement;
 mod stripes;
+pub mod unready;
 
 use std::collections::BTreeSet;
 
-use admin_api::status::warning::{Step, Warning, WarningCode as Code};
+use admin_api::status::warning::Step;
 use admin_api::status::{ClusterStatus, NodeInfo};
+use domain::NodeId;
 use domain::registry::NodeState;
 use domain::view::Health;
-use domain::{NodeId, Scheme};
 
 use membership::losses::Losses;
 use membership::{Report, Roster};
+
+use crate::facts::RedundancyFacts;
+use crate::problem::Problem;
+use crate::remedy::Remedy;
 
 /// Time in which a server opens its disks and begins to serve.
 const STARTS_WITHIN_SECONDS: u64 = 10;
@@ -30,9 +35,8 @@ const MAX_SKEW_MS: u64 = 60_000;
 /// The end of each sentence about a disk on which objects may depend.
 pub const LAST_COPIES: &str = "may have the last copies of some objects";
 
-/// The facts for the warnings.
-#[expect(missing_docs)]
-pub struct Advice<'a> {
+/// The facts from which the steps are chosen.
+pub(crate) struct Advice<'a> {
     pub roster: &'a Roster,
     pub losses: &'a Losses,
     /// The leader's report on the data and the disks, including their free space.
@@ -40,27 +44,14 @@ pub struct Advice<'a> {
     pub nodes: &'a [NodeInfo],
     /// The disks that are down, and for which the repair delay has run out.
     pub overdue: &'a BTreeSet<NodeId>,
-    /// The number of disks that the widest stripe needs.
-    pub fewest_disks: usize,
-    /// The bytes of objects in those stripes.
-    pub widest_bytes: u64,
-    /// The number of complete chunks and stripes that would not survive the loss of one failure
-    /// domain, and have yet to be moved.
-    pub poorly_spread: u64,
-    /// The erasure code of buckets that have no storage policy of their own.
-    pub scheme: Option<Scheme>,
-    /// Maximum number of copies that a bucket wants.
-    pub copies: usize,
-    /// The erasure codes that the settings and the buckets ask for.
-    pub schemes: &'a [Scheme],
-    /// The erasure code of the widest stored stripes, if the store may have chosen that code by
-    /// itself.
-    pub stored: Option<Scheme>,
+    pub redundancy: &'a RedundancyFacts,
+    /// Whether missing copies can only be written to disks that cannot take them.
+    pub do_repairs_wait: bool,
 }
 
 impl Advice<'_> {
-    /// Returns the warnings, the most urgent first.
-    pub fn warnings(&self) -> Vec<Warning> {
+    /// Returns the problems, the most urgent first.
+    pub fn problems(&self) -> Vec<Problem> {
         let up = || {
             let known = self
                 .roster
@@ -76,14 +67,8 @@ impl Advice<'_> {
             .iter()
             .map(|name| self.server_down(name))
             .collect();
-        all.extend(self.roster.broken_links().into_iter().map(|[one, other]| {
-            let problem = format!(
-                "the servers {one} and {other} do not respond to each other in time, so \
-                     requests can be slow or fail"
-            );
-            let step = Step::by_hand("check the network between them, and its MTU");
-            Warning::new(Code::ServerDown, format!("{one},{other}"), problem).then(step)
-        }));
+        let links = self.roster.broken_links().into_iter();
+        all.extend(links.map(Problem::LinkBroken));
         let has_all_data = self.losses.now().has_all_data;
         all.extend(up().flat_map(|(name, report)| unmounted_disks(name, report, has_all_data)));
         all.extend(self.nodes.iter().filter_map(|node| self.changed_disk(node)));
@@ -99,7 +84,7 @@ impl Advice<'_> {
         all
     }
 
-    fn server_down(&self, name: &str) -> Warning {
+    fn server_down(&self, name: &str) -> Problem {
         let leaves = |node: &NodeInfo| node.server() == Some(name);
         let start = format!(
             "start {name}. If its machine is broken, start a new machine with the same server \
@@ -114,18 +99,16 @@ impl Advice<'_> {
         } else if !disks.all(|node| self.overdue.contains(&node.id)) {
             Step::by_hand(start)
         } else if self.may_remove(leaves) {
-            Step::give_up(
-                format!("{start}. {}", self.offer_removal(name, leaves)),
-                format!("kvfs cluster remove {name}"),
-            )
+            Remedy::RemoveServer(name.into())
+                .after(format!("{start}. {}", self.offer_removal(name, leaves)))
         } else {
             Step::by_hand(start + &self.way_to_shrink(leaves))
         };
-        let mut problem = format!("server {name} does not respond");
-        if self.roster.timed_out.contains(name) {
-            problem += " in time (if it is running, check the network and its MTU)";
+        Problem::ServerDown {
+            server: name.into(),
+            has_timed_out: self.roster.timed_out.contains(name),
+            step,
         }
-        Warning::new(Code::ServerDown, name, problem).then(step)
     }
 
     /// Returns whether objects may depend on this disk, which is not in use. No step may then offer
@@ -160,11 +143,10 @@ impl Advice<'_> {
         let needed = staying
             .clone()
             .count()
-            .min(self.copies)
-            .max(self.fewest_disks);
-        let mut warnings = self.status.warnings.iter();
-        let lacks_space = warnings.any(|warning| warning.code == Code::RepairWaits)
-            && staying.clone().any(|node| node.writable_bytes == Some(0));
+            .min(self.redundancy.copies)
+            .max(self.redundancy.fewest_disks);
+        let lacks_space =
+            self.do_repairs_wait && staying.clone().any(|node| node.writable_bytes == Some(0));
         staying.filter(is_up).count() >= needed && !lacks_space && self.losses.now().has_all_data
     }
 }
@@ -175,7 +157,7 @@ fn unmounted_disks(
     name: &str,
     report: &Report,
     has_all_data: bool,
-) -> impl Iterator<Item = Warning> {
+) -> impl Iterator<Item = Problem> {
     let left_out = report.mounts.iter().filter(|mount| mount.slot == 0);
     left_out.filter_map(move |mount| {
         let step = Step::by_hand(if has_all_data {
@@ -183,8 +165,11 @@ fn unmounted_disks(
         } else {
             format!("mount its disk, which {LAST_COPIES}, and restart {name}")
         });
-        let problem = format!("{name}:{}", mount.warning.as_ref()?);
-        Some(Warning::new(Code::DiskUnused, name, problem).then(step))
+        Some(Problem::DiskNotMounted {
+            server: name.into(),
+            evidence: mount.warning.clone()?,
+            step,
+        })
     })
 }
 
@@ -194,29 +179,32 @@ fn unreadable_disks(
     name: &str,
     report: &Report,
     has_all_data: bool,
-) -> impl Iterator<Item = Warning> {
+) -> impl Iterator<Item = Problem> {
     let left_out = report
         .mounts
         .iter()
         .filter(|mount| mount.slot == 0 && mount.condition.is_faulty());
     left_out.map(move |mount| {
-        let fault = replacement::fault(mount.condition, mount);
-        let problem = format!("disk {name}:{} {fault}", mount.path);
         let step = Step::by_hand(if has_all_data {
             format!("restart {name} with a working disk at its path, or without it")
         } else {
             format!("repair the disk, because it {LAST_COPIES}, and restart {name}")
         });
-        Warning::new(Code::DiskFailed, name, problem).then(step)
+        Problem::DiskUnreadable {
+            server: name.into(),
+            path: mount.path.clone(),
+            condition: mount.condition,
+            error: mount.error.clone(),
+            step,
+        }
     })
 }
 
-fn unready(name: &str, report: &Report) -> Option<Warning> {
+fn unready(name: &str, report: &Report) -> Option<Problem> {
     let why = report
         .unready
         .as_ref()
         .filter(|_| report.uptime_seconds >= STARTS_WITHIN_SECONDS)?;
-    let problem = format!("server {name} is not ready for clients ({why})");
     let step = report
         .remedy
         .clone()
@@ -225,11 +213,15 @@ fn unready(name: &str, report: &Report) -> Option<Warning> {
         } else {
             format!("check that {name} reaches the other servers, and read its log")
         }));
-    Some(Warning::new(Code::ServerUnready, name, problem).then(step))
+    Some(Problem::ServerUnready {
+        server: name.into(),
+        reason: why.clone(),
+        step,
+    })
 }
 
 /// Compares each clock with the median.
-fn clocks(mut clocks: Vec<(u64, &String)>) -> Vec<Warning> {
+fn clocks(mut clocks: Vec<(u64, &String)>) -> Vec<Problem> {
     clocks.sort();
     let Some((median_ms, reference)) = clocks.get(clocks.len() / 2) else {
         return Vec::new();
@@ -237,20 +229,11 @@ fn clocks(mut clocks: Vec<(u64, &String)>) -> Vec<Warning> {
     let wrong = clocks
         .iter()
         .filter(|(wall_ms, _)| wall_ms.abs_diff(*median_ms) > MAX_SKEW_MS);
-    let warnings = wrong.map(|(wall_ms, name)| {
-        let minutes = (wall_ms.abs_diff(*median_ms) + 30_000) / 60_000;
-        let side = if wall_ms > median_ms {
-            "ahead of"
-        } else {
-            "behind"
-        };
-        let problem = format!(
-            "the clock of {name} is {minutes} min {side} that of {reference}, and S3 refuses \
-             clients whose clocks differ by 15 min"
-        );
-        Warning::new(Code::ClockSkew, name, problem).then(Step::by_hand(
-            "synchronize the clocks of all servers with NTP",
-        ))
+    let problems = wrong.map(|(wall_ms, name)| Problem::ClockSkew {
+        server: (*name).clone(),
+        reference: (*reference).clone(),
+        skew_ms: wall_ms.abs_diff(*median_ms),
+        is_ahead: wall_ms > median_ms,
     });
-    warnings.collect()
+    problems.collect()
 }

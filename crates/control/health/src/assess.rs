@@ -19,12 +19,14 @@ use domain::hold::HoldCause;
 use self::hardware::Weakness;
 use self::next_step::{Advice, Next};
 use self::warnings::has_warning;
+use crate::problem::Problem;
 
 /// The conclusions from a status, as values.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Assessment {
+pub(crate) struct Assessment {
     pub(crate) code: HealthCode,
-    pub(crate) caveat: Option<Caveat>,
+    /// The reason why a store in which nothing is missing does not count as safe yet.
+    pub(crate) caveat: Option<Problem>,
     pub(crate) hidden_loss: Option<HiddenLoss>,
     pub(crate) weakness: Option<Weakness>,
     /// Whether the newest metadata changes exist only in one server's data directory, although the
@@ -33,13 +35,6 @@ pub struct Assessment {
     pub(crate) access: Access,
     pub(crate) next: Option<Next>,
     pub(crate) advice: Option<Advice>,
-}
-
-/// The reason why a store in which nothing is missing does not count as safe yet.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Caveat {
-    TooFewVoters { voters: usize, wanted: usize },
-    ServerSilent(String),
 }
 
 /// A loss that the counts of chunks do not show.
@@ -79,7 +74,7 @@ pub(crate) enum Outage {
 ///
 /// If the status already has the leader's verdict, that verdict's health code and next step are
 /// kept, because the leader may run a release that knows of other problems.
-pub fn assess(status: &ClusterStatus) -> Assessment {
+pub(crate) fn assess(status: &ClusterStatus) -> Assessment {
     let caveat = status.findings.iter().find_map(caveat);
     let code = match &status.verdict {
         Some(verdict) => verdict.code,
@@ -141,12 +136,12 @@ pub(crate) fn has_one_disk(status: &ClusterStatus) -> bool {
     !status.servers.is_empty() && status.nodes.len() == 1
 }
 
-fn caveat(finding: &StatusFinding) -> Option<Caveat> {
+fn caveat(finding: &StatusFinding) -> Option<Problem> {
     match finding {
         &StatusFinding::TooFewVoters { voters, wanted } => {
-            Some(Caveat::TooFewVoters { voters, wanted })
+            Some(Problem::TooFewVoters { voters, wanted })
         }
-        StatusFinding::ServerSilent { server } => Some(Caveat::ServerSilent(server.clone())),
+        StatusFinding::ServerSilent { server } => Some(Problem::ServerSilent(server.clone())),
         _ => None,
     }
 }

@@ -9,8 +9,9 @@ use admin_api::status::servers::LocalStatus;
 use admin_api::status::warning::Step;
 use domain::failure_forecast::{Store, Voter};
 use domain::member::server_of;
-
 use membership::{Report, Roster, lost_disks};
+
+use crate::remedy::Remedy;
 
 /// Builds the status that a server reports without a leader. `has_cluster` says whether any server
 /// that responds has ever belonged to a cluster.
@@ -156,22 +157,18 @@ fn recovery_step(roster: &Roster, servers: &BTreeSet<&str>, advice: &str, pronou
     let verb = match lost.as_slice() {
         [] => {
             let condition = format!("If {pronoun} are lost");
-            return Step::run(
-                format!("{advice}. {condition}, rebuild the metadata from the disks with"),
-                "kvfs cluster recover",
-            );
+            return Remedy::Recover.after(format!(
+                "{advice}. {condition}, rebuild the metadata from the disks with"
+            ));
         }
         [disk] if disk.contains(':') => "is",
         _ => "are",
     };
-    Step::give_up(
-        format!(
-            "{advice}. Only if {} {verb} gone for good, give up whatever no other disk has, and \
+    Remedy::RecoverWithout(lost.clone()).after(format!(
+        "{advice}. Only if {} {verb} gone for good, give up whatever no other disk has, and \
              recover the store with",
-            lost_disks::describe(&lost)
-        ),
-        format!("kvfs cluster recover --lost {}", lost.join(",")),
-    )
+        lost_disks::describe(&lost)
+    ))
 }
 
 /// Returns a step that must come before a recovery, because the recovery could not read disks that
@@ -180,27 +177,21 @@ fn preparation(roster: &Roster, servers: &BTreeSet<&str>, advice: &str) -> Optio
     for &name in servers {
         let newcomer = roster.newcomers.get(name);
         if !roster.up.contains_key(name) && newcomer.is_some_and(|server| server.has_data) {
-            return Some(Step::run(
-                format!(
-                    "{advice}. A recovery needs the disks of {name}, which lacks the cluster \
+            return Some(Remedy::ShowSecret.after(format!(
+                "{advice}. A recovery needs the disks of {name}, which lacks the cluster \
                      secret. So before a recovery, restart {name} with KVFS_CLUSTER_SECRET set to \
                      the output of"
-                ),
-                "kvfs cluster secret",
-            ));
+            )));
         }
         let peer = roster.up.get(name).into_iter();
         let mut mounts = peer.flat_map(|peer| &peer.report.mounts);
         if let Some(mount) = mounts.find(|mount| mount.condition == DiskCondition::NotMounted) {
-            return Some(Step::run(
-                format!(
-                    "{advice}. {name}:{} is not mounted, so mount its disk, or a new one if that \
+            return Some(Remedy::PlanRecovery.after(format!(
+                "{advice}. {name}:{} is not mounted, so mount its disk, or a new one if that \
                      disk is lost, and restart {name}. To see what a recovery without that disk \
                      would lose, run",
-                    mount.path
-                ),
-                "kvfs cluster recover --dry-run",
-            ));
+                mount.path
+            )));
         }
     }
     None

@@ -11,16 +11,18 @@ use admin_api::status::warning::{Step, Warning, WarningCode as Code};
 use admin_api::status::{ClusterStatus, ConsensusInfo, OffsiteInfo};
 use domain::failure_forecast::{FailureForecast, UploadProblem};
 use domain::hold::{Hold, HoldCause};
+use domain::member::{Address, DiskId, DiskNames};
 use domain::record::Paused;
 use domain::registry::{LossCause, NodeState};
-use domain::sentences::hold_sentence;
+use domain::sentences::{hold_sentence, parse_hold};
 use domain::view::Health;
-use membership::disk_names::DiskNames;
 use serde_json::json;
 
 use crate::assess::next_step::{Advice, Next};
-use crate::assess::{Access, Outage};
-use crate::{DataFinding, Deployment, DiskProblem, assess, complete, conclude, is_echo, record};
+use crate::assess::{Access, Outage, assess};
+use crate::facts::GatewayFacts;
+use crate::json::list_reasons;
+use crate::{Deployment, DiskProblem, Problem, conclude, is_echo};
 
 type Change = fn(&mut ClusterStatus);
 
@@ -66,12 +68,13 @@ fn assessment_has_the_state_and_the_most_urgent_step() {
             "{case}"
         );
 
-        // A gateway and then a command assess the leader's result again, and must agree with it.
+        // A gateway writes the summary for a leader that sends none, and must agree with it.
         conclude(&mut status, Some(3));
-        let verdict = status.verdict.clone();
+        let (verdict, summary) = (status.verdict.clone(), status.health.clone());
         for _ in 0..2 {
             complete(&mut status, None);
             assert_eq!(status.verdict, verdict, "{case}");
+            assert_eq!(status.health, summary, "{case}");
             assert_eq!(assess(&status).advice, advice, "{case}");
         }
     }
@@ -142,7 +145,7 @@ fn caveat_is_the_first_line_even_if_its_finding_is_unknown() {
 
 #[test]
 fn hold_after_a_restore_does_not_look_like_missing_copies() {
-    use DataFinding::{OnHold, TooFewDisks, Unplanned};
+    use Problem::{TooFewDisks, Unplanned};
 
     let restore = hold_sentence(&Hold::new(HoldCause::ClusterRestore { point_ms: 0 }, 0));
     let recovery = hold_sentence(&Hold::new(HoldCause::ClusterRecovery, 0));
@@ -162,12 +165,12 @@ fn hold_after_a_restore_does_not_look_like_missing_copies() {
         ("a running check", &[],                   &restore,  vec![Unplanned],        Checking,    checks),
         ("too few disks",   &[],                   &restore,  vec![few()],            Reduced,     two_missing),
     ];
-    let summary = |changes: &[Change], hold: &str, mut findings: Vec<DataFinding>| {
+    let summary = |changes: &[Change], hold: &str, mut findings: Vec<Problem>| {
         let mut status = status(changes);
         status.data.waiting = if findings.contains(&few()) { 2 } else { 0 };
         status.hold_deletes = Some(hold.into());
-        findings.push(OnHold(hold.into()));
-        record(&mut status.data, &findings, &Deployment::Roles);
+        findings.push(on_hold(hold));
+        list_reasons(&mut status.data, &findings, &Deployment::Roles);
         conclude(&mut status, None);
         complete(&mut status, None);
         status.health.unwrap()
@@ -183,7 +186,7 @@ fn hold_after_a_restore_does_not_look_like_missing_copies() {
         assert!(last.starts_with("deletes are on hold"), "{case}: {last}");
     }
 
-    let loss = vec![DataFinding::Unreadable(1), few()];
+    let loss = vec![Problem::Unreadable(1), few()];
     assert_eq!(summary(&[one_disk, lost], &restore, loss).code, Unreadable);
 }
 
@@ -215,7 +218,7 @@ fn restored_store_with_other_sites_gets_the_choice_and_no_plain_resume() {
         let mut status = status(&[]);
         let reason = hold_sentence(&Hold::new(HoldCause::ClusterRestore { point_ms: 0 }, 0));
         status.hold_deletes = Some(reason.clone());
-        find_in_data(&mut status, DataFinding::OnHold(reason));
+        find_in_data(&mut status, on_hold(&reason));
         let warning = Warning::new(Code::RulesPaused, "", "paused").then(of_warning);
         status.warnings.push(warning);
         let Some(Next::Given(step)) = assess(&status).next else {
@@ -274,13 +277,13 @@ fn warning_is_an_echo_only_beside_its_cause() {
 #[test]
 fn each_deployment_gets_its_own_names_and_commands() {
     let findings = [
-        DataFinding::TooFewDisks(1),
-        DataFinding::InventoryCheckFailed(vec![(DISK.into(), "a timeout".into())]),
+        Problem::TooFewDisks(1),
+        Problem::InventoryCheckFailed(vec![(Address::decode(DISK), "a timeout".into())]),
     ];
     let problem = DiskProblem::Lost(LossCause::Replaced);
     let sentences = |deployment| {
         let mut report = status(&[]).data;
-        record(&mut report, &findings, &deployment);
+        list_reasons(&mut report, &findings, &deployment);
         assert_eq!(report.state, DataState::Reduced);
         assert_eq!(
             report.reason_codes,
@@ -305,7 +308,7 @@ fn each_deployment_gets_its_own_names_and_commands() {
              until `kvfs node replace 1.a.kvfs:9002`",
         ]
     );
-    let names = DiskNames([(DISK.to_string(), "a:/mnt/d1".to_string())].into());
+    let names = DiskNames::from_iter([(DiskId::new("a", 1), "a:/mnt/d1".to_string())]);
     assert_eq!(
         sentences(Deployment::Servers(names)),
         [
@@ -316,8 +319,25 @@ fn each_deployment_gets_its_own_names_and_commands() {
     );
 }
 
+/// Completes the status of a leader that sends no summary, as in 0.9.0.
+fn complete(status: &mut ClusterStatus, keys: Option<&NamedKeys>) {
+    let facts = GatewayFacts {
+        keys: keys.cloned(),
+        merges: Vec::new(),
+    };
+    status.health = None;
+    assert!(crate::complete(status, &facts));
+}
+
+fn on_hold(sentence: &str) -> Problem {
+    Problem::OnHold {
+        hold: parse_hold(sentence),
+        needs_data_restore: true,
+    }
+}
+
 /// Returns the leader's status before its assessment.
-fn status(changes: &[Change]) -> ClusterStatus {
+pub(crate) fn status(changes: &[Change]) -> ClusterStatus {
     let names = ["a", "b", "c"];
     let nodes = names.map(|name| {
         json!({
@@ -367,8 +387,8 @@ fn find(status: &mut ClusterStatus, finding: StatusFinding) {
     status.findings.push(finding);
 }
 
-fn find_in_data(status: &mut ClusterStatus, finding: DataFinding) {
-    record(&mut status.data, &[finding], &Deployment::Roles);
+fn find_in_data(status: &mut ClusterStatus, finding: Problem) {
+    list_reasons(&mut status.data, &[finding], &Deployment::Roles);
 }
 
 fn forecast(status: &mut ClusterStatus) -> &mut FailureForecast {
@@ -383,21 +403,21 @@ fn roles(status: &mut ClusterStatus) {
 fn one_disk(status: &mut ClusterStatus) {
     status.servers.truncate(1);
     status.nodes.truncate(1);
-    find_in_data(status, DataFinding::TooFewDisks(10));
+    find_in_data(status, Problem::TooFewDisks(10));
 }
 
 fn rebuilding(status: &mut ClusterStatus) {
     status.data.copy_bytes = 100;
-    find_in_data(status, DataFinding::Reduced(1));
+    find_in_data(status, Problem::Reduced(1));
 }
 
 fn lost(status: &mut ClusterStatus) {
     status.data.unreadable = 1;
-    find_in_data(status, DataFinding::Unreadable(1));
+    find_in_data(status, Problem::Unreadable(1));
 }
 
 fn maybe_lost(status: &mut ClusterStatus) {
-    find_in_data(status, DataFinding::MayBeUnreadable);
+    find_in_data(status, Problem::MayBeUnreadable);
 }
 
 fn replicated(status: &mut ClusterStatus) {
@@ -406,13 +426,13 @@ fn replicated(status: &mut ClusterStatus) {
 
 fn outdated(status: &mut ClusterStatus) {
     status.outdated = Some("a disk has seen newer metadata".into());
-    find_in_data(status, DataFinding::Outdated);
+    find_in_data(status, Problem::Outdated);
 }
 
 fn recovered(status: &mut ClusterStatus) {
     let reason = hold_sentence(&Hold::new(HoldCause::ClusterRecovery, 0));
     status.hold_deletes = Some(reason.clone());
-    find_in_data(status, DataFinding::OnHold(reason));
+    find_in_data(status, on_hold(&reason));
 }
 
 fn paused(status: &mut ClusterStatus) {

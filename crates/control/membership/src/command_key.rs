@@ -15,7 +15,6 @@
 //! anybody who has that secret can compute the key.
 
 use admin_api::keys::{AccessKeyInfo, access_key_id};
-use admin_api::status::warning::{Step, Warning, WarningCode};
 use bootstrap::Secret;
 
 use crate::credentials::{Rotation, access_key};
@@ -87,42 +86,6 @@ pub fn id(key: &Secret) -> String {
 /// Returns whether the key with this id is among the `registered` keys, and is enabled.
 pub fn is_enabled(id: &str, registered: &[AccessKeyInfo]) -> bool {
     registered.iter().any(|key| key.id == id && key.is_enabled)
-}
-
-/// Returns the warning about the built-in key with this id, unless that key is registered and
-/// enabled.
-pub fn warning(id: &str, registered: &[AccessKeyInfo]) -> Option<Warning> {
-    match registered.iter().find(|key| key.id == id) {
-        Some(key) if key.is_enabled => None,
-        Some(_) => Some(disabled_warning(id)),
-        None => Some(removed_warning()),
-    }
-}
-
-/// Returns the warning for a store without a built-in key.
-pub fn removed_warning() -> Warning {
-    let step = Step::run(
-        "to get a new key, which briefly restarts all servers and also replaces the admin token \
-         and the URL keys, run on a server",
-        ROTATE,
-    );
-    Warning::new(WarningCode::BuiltInKey, "", problem("was removed")).then(step)
-}
-
-/// Returns the warning for a built-in key that is disabled.
-pub fn disabled_warning(id: &str) -> Warning {
-    let step = Step::run(
-        format!("if the key has leaked, replace it with `{ROTATE}` on a server. Otherwise run"),
-        format!("kvfs keys enable {id}"),
-    );
-    Warning::new(WarningCode::BuiltInKey, "", problem("is disabled")).then(step)
-}
-
-fn problem(state: &str) -> String {
-    format!(
-        "the built-in access key {state}, so commands such as `kvfs user` and `kvfs share` fail on \
-         the servers"
-    )
 }
 
 #[cfg(test)]

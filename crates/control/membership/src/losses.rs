@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use admin_api::repair::Reason;
-use admin_api::status::finding::StatusFinding;
 use admin_api::status::servers::{Check, Loss};
 use admin_api::status::{ClusterStatus, CoordInfo};
 use domain::failure_forecast::{FailureForecast, Store, UploadProblem};
@@ -109,26 +108,16 @@ impl Losses {
         self.without(&BTreeSet::new())
     }
 
-    /// Returns the reasons why requests of clients fail right now, apart from a lack of votes or of
-    /// data.
-    pub fn findings(&self) -> Vec<StatusFinding> {
+    /// Returns why uploads fail right now, apart from a lack of votes or of data.
+    pub fn upload_problem(&self) -> Option<UploadProblem> {
         let is_down = |name: &str| self.down.contains(name);
-        let of_uploads = self
-            .store
-            .upload_problem(&is_down)
-            .map(|problem| match problem {
-                UploadProblem::MetadataFull => StatusFinding::MetadataFull,
-                UploadProblem::TooFewDisks { needed, available } => {
-                    StatusFinding::TooFewDisksForUploads { needed, available }
-                }
-                UploadProblem::DisksFull => StatusFinding::DisksFull,
-            });
-        let mut findings = Vec::from_iter(of_uploads);
+        self.store.upload_problem(&is_down)
+    }
+
+    /// Returns whether the data could be read, but no server is ready for clients.
+    pub fn lacks_ready_server(&self) -> bool {
         let has_gateway = self.servers.iter().any(|name| self.is_ready(name));
-        if !has_gateway && self.store.without(is_down).can_read {
-            findings.push(StatusFinding::NoServerReady);
-        }
-        findings
+        !has_gateway && self.store.without(|name| self.down.contains(name)).can_read
     }
 
     /// Returns whether uploads continue if any one further disk fails.

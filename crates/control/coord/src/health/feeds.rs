@@ -1,29 +1,19 @@
-//! Reports the lag of the readers of feeds, and the histories that are at their limit.
+//! Collects the state of the feeds, and the lag of their readers.
 //!
 //! A *feed* is the ordered list of a bucket's changes. Its readers are webhooks, brokers, mirrors
 //! and replication rules, and a *cursor* is the position of one reader. A *history* is a feed that
 //! also keeps the replaced objects.
 
 use admin_api::buckets::history::CursorInfo;
-use admin_api::status::warning::{Warning, WarningCode};
 use domain::feed::replication::FailureQuery;
 use domain::feed::{FeedRow, Now, Reader};
 use domain::record::StorageError;
 use domain::timestamp::rfc3339;
+use health::facts::{FeedFacts, ReaderFacts};
 use meta::feed::{self, NamedCursor};
 use meta::{Tables, query};
 
-/// Lag from which a reader causes a warning. It is longer than the failover of a gateway, so that a
-/// failover causes none.
-const BEHIND_SECONDS: u64 = 300;
-
-/// Time for which the status warns after a reader has missed changes, in milliseconds.
-const MISSED_FOR_MS: u64 = 86_400_000;
-
-/// A warning begins at this share of the limit of a history, in percent.
-const WARN_PERCENT: u64 = 90;
-
-/// Maximum number of readers in the status, and of warnings of each kind.
+/// Maximum number of readers in the status.
 const MAX_LISTED: usize = 100;
 
 /// Describes a cursor of `feed`. `wall_ms` is the current time.
@@ -79,64 +69,52 @@ pub(crate) fn info(
     })
 }
 
-/// Returns the readers that are furthest behind, and the warnings about all feeds.
-pub(crate) fn report(
-    tables: &dyn Tables,
-    wall_ms: u64,
-) -> Result<(Vec<CursorInfo>, Vec<Warning>), StorageError> {
-    let (mut readers, mut full, mut behind) = (Vec::new(), Vec::new(), Vec::new());
-    let is_paused = meta::offsite::row(tables)?.is_paused;
-    for (bucket, feed) in feed::all(tables)?.iter().filter(|entry| !entry.1.is_closed) {
-        let warning = |code, text: String| Warning::new(code, bucket, text);
-        let about_limit =
-            of_history(feed).map(|problem| format!("the history of bucket {bucket} {problem}"));
-        full.extend(about_limit.map(|text| warning(WarningCode::HistoryFull, text)));
-
-        for cursor in feed::cursors(tables, Some(bucket))? {
-            let info = info(tables, feed, &cursor, wall_ms)?;
-            let text =
-                |what: &str| format!("the {} {} of bucket {bucket} {what}", info.kind, info.name);
-            if cursor.reader == Reader::Snapshot {
-                let lost = text(
-                    "is lost, because the history was full: remove it with `kvfs snapshot remove`",
-                );
-                full.extend(
-                    info.is_lost
-                        .then(|| warning(WarningCode::HistoryFull, lost)),
-                );
-                continue;
-            }
-            let has_missed = wall_ms.saturating_sub(cursor.row.missed_ms) < MISSED_FOR_MS;
-            // Do not warn about a paused replication rule. Each restore invalidates its cursor, and
-            // the rule compares all keys once it resumes.
-            let is_lost = info.is_lost && !(is_paused && cursor.reader == Reader::Replication);
-            let mut problem = of_reader(&info, is_lost, has_missed && info.missed > 0);
-            if problem.is_none() && cursor.reader == Reader::Replication {
-                problem = lasting_problem(tables, &cursor, wall_ms)?;
-            }
-            behind
-                .extend(problem.map(|problem| warning(WarningCode::ReaderBehind, text(&problem))));
-            readers.push(info);
+/// Returns all open feeds with their readers.
+pub(crate) fn facts(tables: &dyn Tables, wall_ms: u64) -> Result<Vec<FeedFacts>, StorageError> {
+    let mut feeds = Vec::new();
+    for (bucket, row) in feed::all(tables)? {
+        if row.is_closed {
+            continue;
         }
+        let mut readers = Vec::new();
+        for cursor in feed::cursors(tables, Some(&bucket))? {
+            readers.push(ReaderFacts {
+                kind: cursor.reader,
+                info: info(tables, &row, &cursor, wall_ms)?,
+                missed_age_ms: wall_ms.saturating_sub(cursor.row.missed_ms),
+                failure: failure_of_rule(tables, &cursor, wall_ms)?,
+            });
+        }
+        feeds.push(FeedFacts {
+            bucket: bucket.to_string(),
+            row,
+            readers,
+        });
     }
+    Ok(feeds)
+}
 
+/// Returns the readers that are furthest behind.
+pub(crate) fn slowest_readers(feeds: &[FeedFacts]) -> Vec<CursorInfo> {
+    let mut readers: Vec<_> = feeds
+        .iter()
+        .flat_map(|feed| &feed.readers)
+        .filter(|reader| reader.kind != Reader::Snapshot)
+        .map(|reader| &reader.info)
+        .collect();
     readers.sort_by_key(|reader| {
         std::cmp::Reverse((reader.failed > Some(0), reader.lag_seconds, reader.waiting))
     });
-    readers.truncate(MAX_LISTED);
-    full.truncate(MAX_LISTED);
-    behind.truncate(MAX_LISTED);
-    Ok((readers, [full, behind].concat()))
+    readers.into_iter().take(MAX_LISTED).cloned().collect()
 }
 
-/// Describes a problem that a replication rule has had for a while. A rule without changes to send
-/// has no lag, so nothing else would show that its target is gone.
-fn lasting_problem(
+/// Returns the error of a replication rule, and the number of seconds for which it has had one.
+fn failure_of_rule(
     tables: &dyn Tables,
     cursor: &NamedCursor,
     wall_ms: u64,
-) -> Result<Option<String>, StorageError> {
-    let Some(problem) = &cursor.row.problem else {
+) -> Result<Option<(String, u64)>, StorageError> {
+    let (Reader::Replication, Some(error)) = (cursor.reader, &cursor.row.problem) else {
         return Ok(None);
     };
     let details = feed::rule_details(tables, &cursor.bucket)?;
@@ -145,45 +123,5 @@ fn lasting_problem(
         .find(|(target, _)| *target == cursor.name)
         .and_then(|(_, details)| details.problem_since_ms);
     let seconds = since_ms.map_or(0, |since_ms| wall_ms.abs_diff(since_ms) / 1000);
-    Ok((seconds >= BEHIND_SECONDS)
-        .then(|| format!("has failed for {} min: {problem}", seconds / 60)))
-}
-
-fn of_history(feed: &FeedRow) -> Option<String> {
-    let changes = feed
-        .counted()
-        .saturating_sub(feed.earliest?.after.saturating_sub(feed.removed));
-    let most = feed.rule.max_changes;
-    let then = if feed.rule.is_strict {
-        "refuses changes"
-    } else {
-        "loses its oldest ones"
-    };
-    let is_near = changes.saturating_mul(100) >= most.saturating_mul(WARN_PERCENT);
-    is_near.then(|| format!(
-        "has {changes} changes, and {then} at {most}: raise its --max-changes with `kvfs bucket \
-         history`"))
-}
-
-fn of_reader(info: &CursorInfo, is_lost: bool, has_missed: bool) -> Option<String> {
-    let cause = info
-        .problem
-        .as_ref()
-        .map_or(String::new(), |problem| format!(": {problem}"));
-    if is_lost {
-        Some(format!("has lost its place in the feed{cause}"))
-    } else if info.lag_seconds >= BEHIND_SECONDS {
-        let state = if info.is_comparing {
-            "has compared for"
-        } else {
-            "is behind by"
-        };
-        Some(format!("{state} {} min{cause}", info.lag_seconds / 60))
-    } else if let Some(failed @ 1..) = info.failed {
-        Some(format!("could not copy {failed} of its objects{cause}"))
-    } else if info.kind == Reader::Mirror.name() && info.missed > 0 && info.problem.is_some() {
-        Some(format!("is incomplete{cause}"))
-    } else {
-        has_missed.then(|| format!("has left out {} changes", info.missed))
-    }
+    Ok(Some((error.clone(), seconds)))
 }

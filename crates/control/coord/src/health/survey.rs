@@ -14,7 +14,7 @@ use domain::view::{ClusterView, Health, NodeView};
 use domain::{NodeId, capacity};
 use meta::{Table, Tables, query};
 
-use super::{facts, incomplete, warnings};
+use super::{facts, incomplete, leader};
 use crate::core::Core;
 use crate::repair::{inventory_check, sample};
 
@@ -35,7 +35,7 @@ const MAX_LAG: u64 = 2000;
 
 /// The leader's facts about the store.
 pub struct Survey {
-    /// The state of the data, the nodes and the log, as `kvfs status` shows it.
+    /// The state of the data, the nodes and the log, without warnings and without a verdict.
     pub status: ClusterStatus,
     /// The disks and the voters. Servers are still identified by their addresses, and the write
     /// quorum is not filled in yet.
@@ -127,7 +127,7 @@ pub(crate) async fn take(
             let is_close = member
                 .matched
                 .is_some_and(|matched| matched + MAX_LAG >= last);
-            let works = is_close && warnings::absence(core, &member).is_none();
+            let works = is_close && leader::absence(core, &member).is_none();
             Voter {
                 has_space: core.has_space(&member),
                 server: member.address,

@@ -33,6 +33,7 @@ use domain::repair::Rank;
 use domain::repair::step::{Step, next_step};
 use domain::stripe::ClassUnit;
 use domain::view::{Health, NodeView};
+use health::facts::DiskBlocker;
 use meta::query::{self, QueuedRepair};
 use meta::totals;
 use platform::rate_limit::RateLimiter;
@@ -546,22 +547,22 @@ impl Core {
     /// Returns why a node cannot take files now, or `None` if it can. Repairs and drains set
     /// `is_necessary`, and may use a node that is short of space. Rebalancing leaves that space to
     /// clients.
-    pub fn blocker(&self, node: NodeId, is_necessary: bool) -> Option<&'static str> {
+    pub fn blocker(&self, node: NodeId, is_necessary: bool) -> Option<DiskBlocker> {
         let probes = self.probes.lock();
         let up = probes
             .get(&node)
             .filter(|probe| probe.health == Some(Health::Up));
         let Some(status) = up.and_then(|probe| probe.status.as_ref()) else {
-            return Some("is not up");
+            return Some(DiskBlocker::Down);
         };
         if status.is_full() || !is_necessary && status.is_short_of_space() {
-            return Some("is full");
+            return Some(DiskBlocker::Full);
         }
         drop(probes);
 
         let now = self.clock.monotonic();
         let refused = &mut self.repair.lock().refused;
         refused.retain(|_, since| now.saturating_sub(*since) < AVOID_FOR);
-        refused.contains_key(&node).then_some("has refused a file")
+        refused.contains_key(&node).then_some(DiskBlocker::Refused)
     }
 }

@@ -1,4 +1,4 @@
-//! The warnings about disks that have failed, are not mounted or are new. Their steps lead through
+//! The problems of disks that have failed, are not mounted or are new. Their steps lead through
 //! a whole replacement, so that nobody needs the manual for it.
 //!
 //! A disk on which objects may depend gets none of these steps, but one from [`rescue`].
@@ -8,15 +8,17 @@ mod rescue;
 use std::collections::BTreeSet;
 
 use admin_api::endpoints::responses::{DiskCondition, DiskHold, DiskSwap, Mount, NeedsReplace};
-use admin_api::status::warning::{Step, Warning, WarningCode as Code};
+use admin_api::status::warning::Step;
 use admin_api::status::{NodeInfo, WrongDirectory};
 use domain::hold::HoldCause;
 use domain::member::DiskId;
 use domain::view::Health;
-
-use super::{Advice, STARTS_WITHIN_SECONDS};
 use membership::disks::refill::{self, Slot};
 use membership::{Report, disk_names};
+
+use super::{Advice, STARTS_WITHIN_SECONDS};
+use crate::problem::{DiskContent, Problem};
+use crate::remedy::Remedy;
 
 /// Returns the instruction to put a new disk in the place of this one.
 pub fn new_disk(server: &str, mount: &Mount) -> String {
@@ -83,72 +85,61 @@ pub fn left_out(server: &str, mount: &Mount) -> String {
     }
 }
 
-/// Returns the end of a sentence about a disk in this condition, with its error.
-pub(super) fn fault(condition: DiskCondition, mount: &Mount) -> String {
-    let phrase = condition.phrase();
-    match (condition, &mount.error) {
-        (DiskCondition::Dead | DiskCondition::ReadOnly, Some(error)) => {
-            format!("{phrase}, with the error {error:?}")
-        }
-        _ => phrase.into(),
-    }
-}
-
 impl Advice<'_> {
     /// Warns if a slot has another disk than the registered one, such as an empty disk or an old
     /// copy.
-    pub(super) fn changed_disk(&self, node: &NodeInfo) -> Option<Warning> {
+    pub(super) fn changed_disk(&self, node: &NodeInfo) -> Option<Problem> {
         let name = node
             .server()
             .filter(|server| self.roster.up.contains_key(*server))?;
-        let disk = self.roster.disk_name(&node.addr)?;
         let mount = self.mount_of(&node.addr);
-        let is_empty = node.directory? != WrongDirectory::Other;
-        let problem = if !is_empty {
-            "was rolled back or given up"
+        let content = if node.directory? == WrongDirectory::Other {
+            DiskContent::Stale
         } else if mount.condition == DiskCondition::NotMounted {
-            "is empty or not mounted"
+            DiskContent::NotMounted
         } else {
-            "is empty or new"
+            DiskContent::Empty
         };
-        let warning = Warning::new(
-            Code::DiskUnused,
-            &node.addr,
-            format!("{disk} {problem}, and is not used"),
-        );
+        let disk = node.disk_id()?;
+        let step = self
+            .mount_step(name, node)
+            .or_else(|| self.unmounted(name))
+            .unwrap_or_else(|| self.acceptance(name, node, content != DiskContent::Stale));
+        Some(Problem::DiskChanged {
+            disk,
+            content,
+            step,
+        })
+    }
 
-        if let Some(step) = self.mount_step(name, node).or_else(|| self.unmounted(name)) {
-            return Some(warning.then(step));
-        }
+    /// Returns the step that takes a mounted disk into use in the place of the registered one.
+    fn acceptance(&self, name: &str, node: &NodeInfo, is_empty: bool) -> Step {
+        let mount = self.mount_of(&node.addr);
         let command = self.replace_command(name, node);
         let old = self.mount_old_disk(name, &mount);
-        Some(warning.then(if self.is_recovering() {
+        if self.is_recovering() {
             let complete = "complete the recovery, which takes this disk into use, run";
             let text = if is_empty {
                 format!("{old}. Otherwise, to {complete}")
             } else {
                 format!("to {complete}")
             };
-            Step::run(text, "kvfs cluster recover")
+            Remedy::Recover.after(text)
         } else if !is_empty {
-            Step::run("to verify its files and use it again, run", command)
+            command.after("to verify its files and use it again, run")
         } else if let Some(chown) = change_owner(name, &mount) {
             Step::by_hand(chown)
         } else if self.is_accepted_by_itself(node, &mount) {
-            Step::run(
-                format!(
-                    "wait a minute, because {name} accepts a new disk by itself. If the disk is \
-                     still unused then, let kvfs rebuild the data on it with"
-                ),
-                command,
-            )
+            command.after(format!(
+                "wait a minute, because {name} accepts a new disk by itself. If the disk is still \
+                 unused then, let kvfs rebuild the data on it with"
+            ))
         } else {
             let why = why_not_accepted(&mount);
-            Step::run(
-                format!("{old}. {why}If the disk is new, let kvfs rebuild the data on it with"),
-                command,
-            )
-        }))
+            command.after(format!(
+                "{old}. {why}If the disk is new, let kvfs rebuild the data on it with"
+            ))
+        }
     }
 
     fn mount_old_disk(&self, server: &str, mount: &Mount) -> String {
@@ -179,9 +170,9 @@ impl Advice<'_> {
     }
 
     /// Warns of a disk that does not work, although its server is up.
-    pub(super) fn failed_disk(&self, node: &NodeInfo) -> Option<Warning> {
+    pub(super) fn failed_disk(&self, node: &NodeInfo) -> Option<Problem> {
         let name = node.server()?;
-        let slot = node.disk_id()?.slot;
+        let id = node.disk_id()?;
         let report = &self.roster.up.get(name)?.report;
         let is_failed = node.health == Health::Down && node.directory.is_none();
         if !is_failed || report.uptime_seconds < STARTS_WITHIN_SECONDS {
@@ -191,29 +182,27 @@ impl Advice<'_> {
         let disk = self.roster.disk_name(&node.addr)?;
         let argument = disk_names::argument(node);
         let mount = self.mount_of(&node.addr);
-        let (problem, remedy) = if report.slots.contains(&slot) {
+        let (condition, remedy) = if report.slots.contains(&id.slot) {
             let condition = match mount.condition {
                 DiskCondition::Good | DiskCondition::Empty => DiskCondition::Dead,
                 other => other,
             };
-            (
-                fault(condition, &mount),
-                remedy(name, &disk, &argument, &mount),
-            )
+            (Some(condition), remedy(name, &disk, &argument, &mount))
         } else {
             let start = format!(
                 "start {name} with the disk {disk}, or with a new one. Once {name} has the new \
                  disk, give up the old one with `kvfs cluster replace {name}`"
             );
-            ("is missing".into(), start)
+            (None, start)
         };
-        let warning = Warning::new(
-            Code::DiskFailed,
-            &node.addr,
-            format!("disk {disk} {problem}"),
-        );
+        let problem = |step: Step| Problem::DiskFailed {
+            disk: id,
+            condition,
+            error: mount.error.clone(),
+            step,
+        };
         if let Some(step) = self.rescue(name, node) {
-            return Some(warning.then(step));
+            return Some(problem(step));
         }
 
         let is_this = |other: &NodeInfo| other.id == node.id;
@@ -221,7 +210,7 @@ impl Advice<'_> {
             .nodes
             .iter()
             .any(|other| !is_this(other) && other.server() == Some(name));
-        let remove = format!("kvfs disk remove {argument}");
+        let remove = Remedy::RemoveDisk(argument.clone());
         let offer = (has_another && self.may_remove(is_this))
             .then(|| self.offer_removal("this disk", is_this));
         let without_disk = match &offer {
@@ -231,32 +220,33 @@ impl Advice<'_> {
         let step = if let Some(step) = attach(name, &argument, &mount, &without_disk) {
             step
         } else if let Some(offer) = offer {
-            Step::give_up(format!("{remedy}. {offer}"), remove)
+            remove.after(format!("{remedy}. {offer}"))
         } else {
             Step::by_hand(remedy + &without_disk)
         };
-        Some(warning.then(step))
+        Some(problem(step))
     }
 
     /// Warns of new disks at the paths of removed ones.
-    pub(super) fn unregistered_disks(&self, name: &str, report: &Report) -> Vec<Warning> {
+    pub(super) fn unregistered_disks(&self, name: &str, report: &Report) -> Vec<Problem> {
         let new = report.mounts.iter().filter(|mount| {
             mount.is_replaced && mount.warning.is_none() && !mount.condition.is_faulty()
         });
-        let warnings = new.filter_map(|mount| {
-            let address = DiskId::new(name, mount.slot).address();
-            let problem = format!(
-                "{name}:{} is empty, in the place of a removed disk",
-                mount.path
-            );
-            let step = self.unmounted(name).unwrap_or(Step::run(
-                format!("start {name} without this path. If you want to use the disk instead, run"),
-                format!("kvfs disk replace {}", disk_names::of_mount(name, mount)),
-            ));
+        let problems = new.filter_map(|mount| {
+            let disk = DiskId::new(name, mount.slot);
+            let accept = Remedy::ReplaceDisk(disk_names::of_mount(name, mount));
+            let step = self.unmounted(name).unwrap_or(accept.after(format!(
+                "start {name} without this path. If you want to use the disk instead, run"
+            )));
+            let address = disk.address();
             let is_unused = self.nodes.iter().all(|node| node.addr != address);
-            is_unused.then(|| Warning::new(Code::DiskUnused, address, problem).then(step))
+            is_unused.then(|| Problem::DiskUnregistered {
+                disk,
+                path: mount.path.clone(),
+                step,
+            })
         });
-        warnings.collect()
+        problems.collect()
     }
 
     /// Returns the step for a server with a registered disk that does not seem to be mounted.
@@ -274,7 +264,7 @@ impl Advice<'_> {
 
     /// Returns the command that accepts the disk of `node`. If further disks of its server are new
     /// or missing, as on a new machine, one command handles them all.
-    fn replace_command(&self, name: &str, node: &NodeInfo) -> String {
+    fn replace_command(&self, name: &str, node: &NodeInfo) -> Remedy {
         let slots = self.roster.up.get(name).map(|peer| &peer.report.slots);
         let is_missing = |other: &NodeInfo| {
             let slot = slots.zip(other.disk_id());
@@ -286,9 +276,9 @@ impl Advice<'_> {
                 && (other.directory.is_some() || is_missing(other))
         });
         if has_further {
-            format!("kvfs cluster replace {name}")
+            Remedy::ReplaceServer(name.into())
         } else {
-            format!("kvfs disk replace {}", disk_names::argument(node))
+            Remedy::ReplaceDisk(disk_names::argument(node))
         }
     }
 
@@ -330,7 +320,7 @@ fn attach(server: &str, argument: &str, mount: &Mount, without_disk: &str) -> Op
     };
     let replace = new_disk(server, mount);
     let text = format!("to replace the disk, {replace}{without_disk}. {condition}, run");
-    Some(Step::run(text, format!("kvfs disk attach {argument}")))
+    Some(Remedy::AttachDisk(argument.into()).after(text))
 }
 
 /// Returns how to drop the cached pages that a failed sync has made untrustworthy.

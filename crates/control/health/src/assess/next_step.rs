@@ -12,6 +12,7 @@ use membership::disk_names;
 
 use super::hardware::Weakness;
 use super::warnings::{Urgency, has_warning, urgency};
+use crate::remedy::Remedy;
 
 /// The most urgent step.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -180,10 +181,9 @@ fn end_of_restore(status: &ClusterStatus) -> Step {
         .filter(|warning| warning.code == WarningCode::RulesPaused)
         .find_map(|warning| warning.next.clone().filter(|step| step.command.is_none()));
     choice.unwrap_or_else(|| {
-        Step::give_up(
+        Remedy::ResumeStore { is_rollback: true }.after(
             "deletes are on hold since the restore, so that you can still choose another restore \
              point. To keep this one, and to delete all later data permanently, run",
-            "kvfs cluster resume",
         )
     })
 }

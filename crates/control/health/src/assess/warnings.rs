@@ -17,7 +17,7 @@ pub(super) enum Urgency {
 }
 
 /// Puts the most urgent warning first, and drops whatever another warning makes misleading.
-pub fn order_warnings(status: &mut ClusterStatus) {
+pub(crate) fn order_warnings(status: &mut ClusterStatus) {
     status.warnings.sort_by_key(|warning| urgency(warning.code));
     let mut misleading = Vec::new();
     if status.outdated.is_some() {

@@ -6,10 +6,11 @@
 use admin_api::endpoints::responses::{DiskCondition, DiskHold, Mount};
 use admin_api::status::warning::Step;
 use admin_api::status::{NodeInfo, WrongDirectory};
+use membership::disk_names;
 
 use super::{and_restart, clear_cache, misplaced, pace_of_returns, place, unmount};
 use crate::advice::{Advice, LAST_COPIES};
-use membership::disk_names;
+use crate::remedy::Remedy;
 
 const ACCEPT_LOSS: &str = "Only if you accept the loss of those objects";
 
@@ -35,10 +36,9 @@ impl Advice<'_> {
         } else if let Some(directory) = node.directory {
             self.rescue_from_other_directory(server, node, directory, &back)
         } else if mount.hold.is_some_and(|hold| hold != DiskHold::FailedSync) {
-            Step::run(
-                format!("{back}: check its power, cable and mount, and use it again with"),
-                format!("kvfs disk attach {argument}"),
-            )
+            Remedy::AttachDisk(argument).after(format!(
+                "{back}: check its power, cable and mount, and use it again with"
+            ))
         } else {
             Step::by_hand(format!("{back}: {}", revive(server, &argument, &mount)))
         })
@@ -58,24 +58,18 @@ impl Advice<'_> {
             other.server() == Some(server) && self.mount_of(&other.addr).warning.is_some()
         });
         match (directory, self.is_recovering()) {
-            (WrongDirectory::Other, false) => Step::run(
-                format!("{back}: verify its files, and use it again with"),
-                format!("kvfs disk replace {}", disk_names::argument(node)),
-            ),
-            (WrongDirectory::Other, true) => Step::run(
-                format!("{back}: complete the recovery, which takes this disk into use, with"),
-                "kvfs cluster recover",
-            ),
+            (WrongDirectory::Other, false) => Remedy::ReplaceDisk(disk_names::argument(node))
+                .after(format!("{back}: verify its files, and use it again with")),
+            (WrongDirectory::Other, true) => Remedy::Recover.after(format!(
+                "{back}: complete the recovery, which takes this disk into use, with"
+            )),
             // The commands below would fail, or would also accept a bare mount point.
             _ if has_unmounted => Step::by_hand(format!("{back}: {old}")),
-            (_, true) => Step::run(
-                format!("{back}: {old}. {ACCEPT_LOSS}, complete the recovery without it, with"),
-                "kvfs cluster recover",
-            ),
-            (_, false) => Step::give_up(
-                format!("{back}: {old}. {ACCEPT_LOSS}, run"),
-                self.replace_command(server, node) + " --force",
-            ),
+            (_, true) => Remedy::Recover.after(format!(
+                "{back}: {old}. {ACCEPT_LOSS}, complete the recovery without it, with"
+            )),
+            (_, false) => Remedy::ForceReplacement(Box::new(self.replace_command(server, node)))
+                .after(format!("{back}: {old}. {ACCEPT_LOSS}, run")),
         }
     }
 }

@@ -1,11 +1,15 @@
-//! Writes the sentences for an assessment.
+//! Writes all sentences of the status: those of the problems and their steps, and the summary.
 //!
 //! The health summary covers four questions: whether data is lost or at risk, whether clients can
 //! read and write, which further failure the store would survive, and what to do now. No later
 //! layer takes these sentences apart, so their wording can change freely.
 
+pub(crate) mod deployment;
+pub(crate) mod disk_problem;
 mod failures;
 pub(crate) mod figures;
+pub(crate) mod problems;
+pub(crate) mod remedies;
 mod sites;
 mod steps;
 pub(crate) mod verdict;
@@ -18,9 +22,10 @@ use admin_api::status::servers::LocalStatus;
 use domain::plural::counted;
 
 use crate::assess::{Access, Assessment, HiddenLoss, Outage, has_one_disk};
+use crate::problem::Problem;
 
 /// The two forms in which a status shows an assessment.
-pub struct Description {
+pub(crate) struct Description {
     /// The state in one line, and the next step.
     pub verdict: DataHealth,
     /// The lines that `kvfs status`, `kvfs doctor` and the console show.
@@ -29,7 +34,7 @@ pub struct Description {
 
 /// Writes the sentences for the assessment of `status`, which provides the names and numbers. A
 /// headline that the leader has written is kept.
-pub fn describe(assessment: &Assessment, status: &ClusterStatus) -> Description {
+pub(crate) fn describe(assessment: &Assessment, status: &ClusterStatus) -> Description {
     let code = assessment.code;
     let report = &status.data;
     let next = assessment
@@ -144,8 +149,9 @@ fn data(
             hidden_loss.unwrap_or("no data is known to be lost")
         ),
         HealthCode::Checking | HealthCode::Unavailable => match &assessment.caveat {
-            Some(caveat) => verdict::caveat(caveat),
-            None => verdict::without_uploads(&verdict.headline).into(),
+            Some(caveat) => caveat.to_string(),
+            // Only a leader of a later release knows the reason.
+            None => verdict.headline.clone(),
         },
     };
     if assessment.code == HealthCode::Reduced && report.disks_may_fail == Some(0) {
@@ -232,7 +238,7 @@ fn clients(assessment: &Assessment, status: &ClusterStatus) -> String {
 fn outage(outage: &Outage) -> String {
     match outage {
         Outage::DataNotRestored => "the data has not been copied back from the backup yet".into(),
-        Outage::NoServerReady => "no remaining server is ready for clients".into(),
+        Outage::NoServerReady => Problem::NoServerReady.to_string(),
         Outage::Uploads(problem) => problem.to_string(),
         Outage::Reported(reason) => reason.clone(),
     }

@@ -7,10 +7,10 @@ use admin_api::status::data_health::{DataHealth, HealthCode};
 use super::steps;
 use crate::assess::hardware::Weakness;
 use crate::assess::next_step::resume_repairs;
-use crate::assess::{Assessment, Caveat, code_of};
+use crate::assess::{Assessment, code_of};
 
 /// Separates the state of the data from the reason why uploads fail, in the headline. Commands and
-/// gateways split the leader's headline at these words, so they must not change.
+/// gateways of 0.9.0 split the leader's headline at these words, so they must not change.
 const PUTS_FAIL: &str = ". Puts fail: ";
 
 /// Returns the health that follows from the state of the data alone.
@@ -25,7 +25,7 @@ pub fn of_data(report: &DataReport) -> DataHealth {
 
 pub(super) fn headline(assessment: &Assessment, status: &ClusterStatus) -> String {
     if let Some(reason) = &assessment.caveat {
-        return caveat(reason);
+        return reason.to_string();
     }
     let report = &status.data;
     let mut headline = match assessment.code {
@@ -49,22 +49,6 @@ pub(super) fn headline(assessment: &Assessment, status: &ClusterStatus) -> Strin
         headline += &format!("{PUTS_FAIL}{reason}");
     }
     headline
-}
-
-/// Returns a headline without its part about uploads.
-pub(super) fn without_uploads(headline: &str) -> &str {
-    headline.split(PUTS_FAIL).next().unwrap_or_default()
-}
-
-pub(super) fn caveat(caveat: &Caveat) -> String {
-    match caveat {
-        Caveat::TooFewVoters { voters, wanted } => format!(
-            "all objects are complete, but the metadata has only {voters} of {wanted} voters so far"
-        ),
-        Caveat::ServerSilent(name) => {
-            format!("no data is known to be lost, but server {name} has not been heard from")
-        }
-    }
 }
 
 fn state_of_data(report: &DataReport) -> String {

@@ -1,8 +1,9 @@
 //! The reasons why the leader does not use a disk, with the advice for each kind of deployment.
 
 use domain::registry::LossCause;
+use domain::sentences;
 
-use crate::deployment::Deployment;
+use super::deployment::Deployment;
 
 /// The reason why a disk does not count as up.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,7 +33,14 @@ impl DiskProblem {
     /// commands, because the warning about the disk already has the next step.
     pub fn describe(&self, addr: &str, deployment: &Deployment) -> String {
         let (problem, commands) = match self {
-            Self::Other(error) => return deployment.quote_node_error(error),
+            Self::Other(error) => {
+                return match deployment {
+                    Deployment::Roles => error.clone(),
+                    Deployment::Servers(_) => {
+                        deployment.stored_error(&sentences::node_error_for_servers(error))
+                    }
+                };
+            }
             Self::Lost(cause @ LossCause::Silent) => (
                 format!(
                     "{cause}; its replicas are created again on other disks. It is accepted when \

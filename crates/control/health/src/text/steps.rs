@@ -5,6 +5,7 @@ use admin_api::status::warning::Step;
 use bootstrap::durations::span;
 
 use crate::assess::next_step::{Advice, Next};
+use crate::remedy::Remedy;
 
 /// The next step for unreadable objects, if no disk or server can be brought back.
 const RESTORE_OBJECTS: &str = "reconnect any disk that was taken out, because it may have the \
@@ -14,28 +15,22 @@ const RESTORE_OBJECTS: &str = "reconnect any disk that was taken out, because it
 pub(super) fn step(next: &Next, report: &DataReport) -> Step {
     match next {
         Next::Given(step) => step.clone(),
-        Next::MountNewestMetadata => Step::run(
+        Next::MountNewestMetadata => Remedy::Recover.after(
             "mount the newest data directory, and restart its server. If there is no newer one, \
              run",
-            "kvfs cluster recover",
         ),
-        Next::ResumeRepairs => Step::run("to let the repairs continue, run", "kvfs repair resume"),
-        Next::CompleteRecovery => {
-            Step::run("to complete the recovery, run", "kvfs cluster recover")
-        }
-        Next::GiveUpLostChanges => Step::give_up(
+        Next::ResumeRepairs => Remedy::ResumeRepairs.after("to let the repairs continue, run"),
+        Next::CompleteRecovery => Remedy::Recover.after("to complete the recovery, run"),
+        Next::GiveUpLostChanges => Remedy::ForceRecovery.after(
             "deletes are on hold, and `kvfs cluster recover --dry-run` shows what this metadata \
              lacks. To give that up, run",
-            "kvfs cluster recover --force",
         ),
-        Next::CompleteServerRemoval(server) => Step::give_up(
-            "to complete the removal, run",
-            format!("kvfs cluster remove {server}"),
-        ),
-        Next::CompleteDiskRemoval(disk) => Step::give_up(
-            "to complete the removal, run",
-            format!("kvfs disk remove {disk}"),
-        ),
+        Next::CompleteServerRemoval(server) => {
+            Remedy::RemoveServer(server.clone()).after("to complete the removal, run")
+        }
+        Next::CompleteDiskRemoval(disk) => {
+            Remedy::RemoveDisk(disk.clone()).after("to complete the removal, run")
+        }
         Next::ResyncFromOtherSite => resync(report),
         Next::RestoreObjects => Step::by_hand(RESTORE_OBJECTS),
         Next::BringDisksBack => {

@@ -14,19 +14,9 @@
 //! The order in which the parts start depends on how peers are found. The module `process` has the
 //! individual steps, all listeners and the shutdown.
 //!
-//! The other folders are the parts of `kvfs server`. Each one owns its state, and uses only the
-//! folders before it in this table:
-//!
-//! | Folder | Subject | State |
-//! |---|---|---|
-//! | `identity` | the name, the secret, `server.toml` and the disk labels | `ServerIdentity` |
-//! | `peers` | gossip, calls to other servers, the leader and the voters | `Network`, `ToLeader` |
-//! | `disks` | the paths of the disks, and their registration | `LocalDisks` |
-//! | `secrets` | access keys, URL keys, master keys and their rotation | `Secrets`, `KnownMasterKeys` |
-//! | `recovery` | recoveries, restores and regressions | `Generations`, `SavedChangeFiles`, `Recovery` |
-//! | `status` | this server's report, its readiness, and the facts for the status | `Reporter` |
-//! | `admin` | the requests of operators and other servers, and the exchange of disks | |
-//! | `start` | creates these parts, and starts them in order | `State`, which has them all |
+//! The other folders are the parts of `kvfs server`. From the bottom up, they are `identity`,
+//! `peers`, `disks`, `secrets`, `recovery`, `status`, `admin` and `start`. Each one owns its state,
+//! and uses only lower ones. `start` creates all parts, and gives each job those that it needs.
 //!
 //! The crate `membership` explains how servers find each other. It also has the rules about disks,
 //! keys and joins, as pure functions with their tests. This crate gathers their inputs, and

@@ -25,7 +25,7 @@
 //! | [`refill`] | whether another drive is accepted in a slot | while a disk is out of service |
 //! | [`secret_copies`] | which disks store the cluster secret | for each view of the cluster |
 //!
-//! All rules are pure functions. `server::start` reads the disks, and executes the decisions.
+//! All rules are pure functions. The crate `server` reads the disks, and executes the decisions.
 //!
 //! The main hazard is that an empty directory can be a new disk, or the mount point of a disk that
 //! is not mounted. Mistaking the latter for a new disk fills the system disk, and makes the store

@@ -13,7 +13,7 @@
 //! A [`Roster`] is the result of one round of gossip. [`losses`] predicts from it which servers may
 //! stop, and the crate `health` derives the warnings about servers and their disks.
 //!
-//! The decisions of a server are pure functions in this crate, which `server::start` executes:
+//! The decisions of a server are pure functions in this crate, which `server` executes:
 //!
 //! | Subject | Modules |
 //! |---|---|

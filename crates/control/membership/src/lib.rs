@@ -5,8 +5,8 @@
 //! [`AddressBook`]. To connect, a server looks the name up there, and checks it against the
 //! certificate of the other side ([`trust`]).
 //!
-//! So addresses can change, even all at once, without a change of the metadata,
-//! and a request never reaches the wrong server.
+//! So addresses can change, even all at once, without a change of the metadata, and a request
+//! never reaches the wrong server.
 //!
 //! Every server has a coordinator, which waits until the leader adds it to the group ([`votes`]).
 //!

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use domain::member::{DiskId, server_of};
+use domain::member::server_of;
 
 use crate::Report;
 
@@ -64,6 +64,8 @@ impl Support {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use domain::DiskId;
+
     use super::*;
 
     /// Counts the support for `x`. Each letter is the root key of a registered server. `-` stands

@@ -259,15 +259,16 @@ impl Coordinator {
         let (node, row) = find(&nodes, addr)?;
         let known = Known::new(&cluster, *node, row);
         let view = NodeView::of(*node, row.clone(), Health::Suspect, cluster.generation);
+        let name = core.disk_names().name_of(addr);
         let store = core.connect.connect(&view);
         let status = tokio::time::timeout(PROBE_TIMEOUT, store.status()).await;
         let status = status.map_err(|_| {
-            AdminError::Unavailable(format!("{addr} does not respond; start it first"))
+            AdminError::Unavailable(format!("{name} does not respond; start it first"))
         })?;
-        let status = status.map_err(|error| AdminError::Unavailable(format!("{addr}: {error}")))?;
+        let status = status.map_err(|error| AdminError::Unavailable(format!("{name}: {error}")))?;
         if known.compare(&status) == Recognition::Itself {
             return Err(AdminError::Conflict(format!(
-                "{addr} still has the directory that is registered for node {node}, so there is \
+                "{name} still has the directory that is registered for node {node}, so there is \
                  nothing to replace"
             )));
         }
@@ -286,7 +287,7 @@ impl Coordinator {
         };
         let incarnation = identity::take_in(&known, &*store, &status, others)
             .await
-            .map_err(|why| AdminError::Conflict(format!("{addr}: {why}")))?;
+            .map_err(|why| AdminError::Conflict(format!("{name}: {why}")))?;
         let (node, command) = (
             *node,
             Command::ReplaceNode {

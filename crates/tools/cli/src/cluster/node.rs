@@ -354,7 +354,8 @@ async fn drain(admin: &HttpAdmin, addr: &str, wait: bool, drain: bool) -> Result
         }
         node = found.with_context(|| format!("{addr} was removed meanwhile"))?;
         if node.state != NodeState::Draining {
-            bail!("{addr} is used again, the drain was stopped");
+            let name = super::servers::disk_name(&node);
+            bail!("{name} is used again, the drain was stopped");
         }
         progress.show(drain_state(&status, &node, all));
         tokio::time::sleep(DRAIN_LOOK_EVERY).await;

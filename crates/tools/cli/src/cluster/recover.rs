@@ -327,8 +327,10 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<Vec<
     }
     let works = |address: &&String| !faulty.contains(address);
     let working_disks: Vec<_> = plan.disks.iter().filter(works).cloned().collect();
+    let names = membership::disk_names::of_nodes(&status.nodes);
     for address in &working_disks {
-        let node = find(address).with_context(|| format!("{address} is not registered"))?;
+        let name = names.name_of(address);
+        let node = find(address).with_context(|| format!("{name} is not registered"))?;
         if node.lost && node.directory.is_some() {
             // The disk was set back to an older state. Accept it, so that its files are verified
             // and used again.
@@ -336,7 +338,7 @@ async fn accept_disks(session: &Session<'_>, plan: &RecoveryPlan) -> Result<Vec<
         }
         ensure!(
             node.health == Health::Up,
-            "{address}: {}",
+            "{name}: {}",
             node.problem.as_deref().unwrap_or("it is not up")
         );
     }

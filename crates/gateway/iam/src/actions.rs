@@ -19,7 +19,6 @@ use super::request::{Request, Rows};
 use super::rows::Kind::{Group, Role, User};
 use super::rows::{Row, host_of};
 use super::{providers, sts};
-use crate::actions::{absent, attachments, entities, keys, managed, profiles, simulation, tagging};
 use s3_wire::error::Result;
 use s3_wire::xml::XmlWriter;
 

@@ -28,12 +28,12 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
+use self::discovery::{document_of, is_same_url, is_unprotected};
 use super::parameters::shown;
 use super::providers::check_url;
 use super::rows::host_of;
 use super::{ADMIN, Directory, claims};
 use crate::access::caller::WebIdentity;
-use crate::oidc::discovery::{self, document_of, is_same_url, is_unprotected};
 use crate::oidc::jwt::{Jwt, PublicKey};
 use s3_wire::error::{Code, Result, S3Error};
 

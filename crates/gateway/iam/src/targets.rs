@@ -216,7 +216,7 @@ impl Directory {
     }
 
     /// Returns the CAs that a target has once `new` is stored.
-    pub(crate) fn ca_after(&self, new: &NewTarget) -> Option<String> {
+    pub fn ca_after(&self, new: &NewTarget) -> Option<String> {
         let given = new.ca.as_deref().map(only_certificates);
         let ca = given.or_else(|| self.ca_of(&new.target.name).cloned());
         ca.filter(|ca| !ca.is_empty() && has_tls(&new.target))
@@ -339,7 +339,7 @@ pub async fn put(store: &dyn Identities, new: &NewTarget) -> Result<Vec<Target>>
 }
 
 /// Adds or changes the rule for all buckets of a target, or removes it with `None`.
-pub(crate) async fn set_site_rule(
+pub async fn set_site_rule(
     store: &dyn Identities,
     name: &str,
     deletes_versions: Option<bool>,
@@ -365,7 +365,7 @@ pub(crate) async fn set_site_rule(
 }
 
 /// Fails unless a target exists, and is a whole site.
-pub(crate) fn check_whole_site(directory: &Directory, name: &str) -> Result<()> {
+pub fn check_whole_site(directory: &Directory, name: &str) -> Result<()> {
     if !directory.targets.contains_key(name) {
         return Err(missing("target", name));
     }

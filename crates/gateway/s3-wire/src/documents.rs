@@ -220,7 +220,7 @@ pub fn tags_in_header(value: &str, most: usize) -> Result<Vec<(String, String)>>
 }
 
 /// Refuses more than `most` tags, and tags that are too long or have the same key.
-pub(crate) fn check_tags(tags: &[(String, String)], most: usize) -> Result<()> {
+pub fn check_tags(tags: &[(String, String)], most: usize) -> Result<()> {
     let invalid = |message: String| Err(S3Error::new(Code::InvalidTag, message));
     if tags.len() > most {
         let message = format!("There are {} tags; at most {most} are allowed.", tags.len());

@@ -468,7 +468,12 @@ impl Job {
         request.header("if-match", &format!("\"{}\"", version.etag))
     }
 
-    pub async fn head(&self, store: &Remote, key: &str, version: &Version) -> Result<HeaderMap> {
+    pub(crate) async fn head(
+        &self,
+        store: &Remote,
+        key: &str,
+        version: &Version,
+    ) -> Result<HeaderMap> {
         let request = self.unchanged(Method::HEAD, key, version)?;
         store
             .call(&request.header("accept-encoding", "gzip")?, b"")
@@ -496,7 +501,7 @@ impl Job {
 
     /// Returns whether a version in the source and one in the target have the same headers and
     /// bytes. With `trusts_tags`, equal ETags count as equal bytes, and encryption is ignored.
-    pub async fn is_same_content(
+    pub(crate) async fn is_same_content(
         &self,
         key: &str,
         theirs: &Version,
@@ -516,7 +521,7 @@ impl Job {
     }
 
     /// Reads a version in the source and one in the target, and compares their hashes.
-    pub async fn has_same_bytes(
+    pub(crate) async fn has_same_bytes(
         &self,
         key: &str,
         theirs: &Version,

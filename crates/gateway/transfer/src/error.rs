@@ -188,7 +188,7 @@ impl TransferError {
         self.is_failed_precondition() || self.is_one_of(&[ErrorCode::NoSuchKey])
     }
 
-    pub(crate) fn is_one_of(&self, codes: &[ErrorCode]) -> bool {
+    pub fn is_one_of(&self, codes: &[ErrorCode]) -> bool {
         matches!(self, Self::Refused { code, .. } if codes.contains(code))
     }
 
@@ -197,7 +197,7 @@ impl TransferError {
     }
 
     /// Returns whether the store lacks the operation.
-    pub(crate) fn is_unsupported(&self) -> bool {
+    pub fn is_unsupported(&self) -> bool {
         self.status() == Some(StatusCode::NOT_IMPLEMENTED)
             || self.is_one_of(&[ErrorCode::NotImplemented])
     }

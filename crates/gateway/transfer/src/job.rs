@@ -177,25 +177,25 @@ pub struct Job {
     /// Whether the bucket in the source is known to have object lock.
     pub has_lock: bool,
     /// The name of the source store in source marks.
-    pub origin: String,
+    pub(crate) origin: String,
     /// The versioning in the target before the transfer: `Enabled`, `Suspended`, or empty.
-    pub earlier_versioning: String,
+    pub(crate) earlier_versioning: String,
     /// Set once versioning is enabled in the target.
-    pub versioning: OnceCell<()>,
+    pub(crate) versioning: OnceCell<()>,
     /// For tags, retentions and legal holds, whether the source lets the transfer read them.
-    pub access: [OnceCell<Access>; 3],
+    pub(crate) access: [OnceCell<Access>; 3],
     /// The default encryption of the target's bucket, for an import.
-    pub encryption: Encryption,
+    pub(crate) encryption: Encryption,
     /// Whether the source may have a public access block that the target lacks.
-    pub lacks_block: bool,
-    pub scope: Scope,
+    pub(crate) lacks_block: bool,
+    pub(crate) scope: Scope,
     /// Whether objects are only compared and not copied, because the target's bucket would make
     /// them public.
-    pub would_expose: bool,
+    pub(crate) would_expose: bool,
     /// The free part of [`BUFFER_BYTES`].
-    pub buffer: Semaphore,
+    pub(crate) buffer: Semaphore,
     /// The multipart uploads that a later attempt can continue.
-    pub interrupted: Interrupted,
+    pub(crate) interrupted: Interrupted,
 }
 
 impl Job {
@@ -218,17 +218,17 @@ impl Job {
         }
     }
 
-    pub fn skips(&self, what: Skipped) -> bool {
+    pub(crate) fn skips(&self, what: Skipped) -> bool {
         self.transfer.options.skipped.contains(&what)
     }
 
     /// Returns the argument that tells the transfer to skip `word`, one of the names of `Skipped`.
-    pub fn skip_argument(&self, word: &str) -> String {
+    pub(crate) fn skip_argument(&self, word: &str) -> String {
         self.transfer.options.skip_syntax.word(word)
     }
 
     /// Returns the mark for a copy of the version with this identity.
-    pub fn mark(&self, identity: &str) -> String {
+    pub(crate) fn mark(&self, identity: &str) -> String {
         format!("{identity}@{}", self.origin)
     }
 
@@ -238,7 +238,7 @@ impl Job {
     }
 
     /// Returns a request about a version, in either store. `subresource` may be empty.
-    pub fn about<'a>(
+    pub(crate) fn about<'a>(
         &'a self,
         method: Method,
         key: &'a str,
@@ -256,13 +256,18 @@ impl Job {
     }
 
     /// Writes one of the objects in which a mirror keeps its own records in the target.
-    pub async fn put_own(&self, key: &str, body: &[u8], encryption: &Encryption) -> Result<()> {
+    pub(crate) async fn put_own(
+        &self,
+        key: &str,
+        body: &[u8],
+        encryption: &Encryption,
+    ) -> Result<()> {
         let request = encryption.add_to(self.request(Method::PUT, key).with_digest(body)?)?;
         self.transfer.target.call(&request, body).await.map(drop)
     }
 
     /// Deletes the current object of a key in the target, if it has one.
-    pub async fn delete_copy(&self, key: &str) -> Result<()> {
+    pub(crate) async fn delete_copy(&self, key: &str) -> Result<()> {
         let request = self.request(Method::DELETE, key);
         match self.transfer.target.call(&request, b"").await {
             Err(error) if !error.is_one_of(&[ErrorCode::NoSuchKey]) => Err(error),
@@ -271,7 +276,7 @@ impl Job {
     }
 
     /// Sets the versioning in the target to `Enabled` or `Suspended`.
-    pub async fn set_versioning(&self, status: &str) -> Result<()> {
+    pub(crate) async fn set_versioning(&self, status: &str) -> Result<()> {
         let request = self.request(Method::PUT, "").with("versioning", "");
         let text =
             format!("<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>");
@@ -285,7 +290,7 @@ impl Job {
     /// Returns whether the `null` versions are copied before versioning is enabled in the target,
     /// so that they keep that id. This is impossible with object lock, which has already enabled
     /// versioning.
-    pub fn keeps_null(&self) -> bool {
+    pub(crate) fn keeps_null(&self) -> bool {
         let options = &self.transfer.options;
         options.is_from_files
             && !options.only_compares
@@ -295,13 +300,13 @@ impl Job {
     }
 
     /// Returns whether the oldest version of a key is copied early, so that it keeps the id `null`.
-    pub fn stays_null(&self, oldest: &Version) -> bool {
+    pub(crate) fn stays_null(&self, oldest: &Version) -> bool {
         self.keeps_null() && oldest.id == NULL && !oldest.is_marker
     }
 
     /// Enables versioning in the target if versions are copied. Otherwise, each copy would replace
     /// the previous one.
-    pub async fn before_a_write(&self) -> Result<()> {
+    pub(crate) async fn before_a_write(&self) -> Result<()> {
         if self.has_versions {
             self.versioning
                 .get_or_try_init(|| self.set_versioning("Enabled"))

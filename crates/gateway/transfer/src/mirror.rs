@@ -85,7 +85,7 @@ pub struct MirrorOptions {
 }
 
 impl MirrorOptions {
-    pub(crate) fn job(&self, transfer: Transfer) -> Job {
+    pub fn job(&self, transfer: Transfer) -> Job {
         let mut job = Job::new(transfer, &self.bucket);
         if self.keeps_uploads {
             job.interrupted.enable();

@@ -30,27 +30,27 @@ const COMMIT_MS: i64 = 250;
 /// A version of a key, as a list shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Version {
-    pub id: String,
+    pub(crate) id: String,
     /// The ETag, without quotes. Empty for a delete marker.
     pub etag: String,
     pub bytes: u64,
     /// The modification time by the store's own clock, in Unix milliseconds. It is never compared
     /// with another clock.
-    pub modified_ms: i64,
+    pub(crate) modified_ms: i64,
     pub is_marker: bool,
-    pub is_latest: bool,
+    pub(crate) is_latest: bool,
     /// The version's source mark, without the name of the source store.
-    pub mark: Option<SourceMark>,
+    pub(crate) mark: Option<SourceMark>,
     /// The store that its mark names.
-    pub origin: String,
+    pub(crate) origin: String,
     /// Its tags and locks, if the list has them.
-    pub listed: Option<Properties>,
+    pub(crate) listed: Option<Properties>,
     /// Its media type, if the list has it.
-    pub content_type: Option<String>,
+    pub(crate) content_type: Option<String>,
     /// Its tags and user metadata, if the list was read for a search.
-    pub labels: Option<Box<Labels>>,
+    pub(crate) labels: Option<Box<Labels>>,
     /// Until this time, a later write could get the same [identity](Self::identity).
-    pub ambiguous_until: Option<Instant>,
+    pub(crate) ambiguous_until: Option<Instant>,
 }
 
 impl Version {
@@ -65,7 +65,7 @@ impl Version {
     }
 
     /// Returns a property as the list shows it.
-    pub fn shown(&self, kind: Kind) -> &str {
+    pub(crate) fn shown(&self, kind: Kind) -> &str {
         self.listed
             .as_ref()
             .map_or("", |listed| &listed.0[kind as usize])
@@ -74,7 +74,7 @@ impl Version {
     /// Returns the text by which marks name this version. For a version without an id, it includes
     /// the modification time, because nothing else tells it from a later write with the same
     /// content but other metadata.
-    pub fn identity(&self) -> String {
+    pub(crate) fn identity(&self) -> String {
         let (etag, id) = (encode(self.etag.as_bytes()), encode(self.id.as_bytes()));
         if self.id == NULL {
             format!("{etag}/{id}/{}", self.modified_ms)
@@ -85,7 +85,7 @@ impl Version {
 
     /// Returns the time for which a later write could get the same identity, because the store's
     /// times are whole seconds. `date` is the store's time of the list, in Unix seconds.
-    pub fn ambiguous_for(&self, date: i64) -> Option<Duration> {
+    pub(crate) fn ambiguous_for(&self, date: i64) -> Option<Duration> {
         let age_ms = date.saturating_mul(1000).saturating_sub(self.modified_ms);
         let is_ambiguous = self.id == NULL && matches!(age_ms, 0 | 1000);
         is_ambiguous.then(|| Duration::from_millis((1000 + COMMIT_MS - age_ms).unsigned_abs()))

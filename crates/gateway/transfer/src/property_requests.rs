@@ -11,7 +11,7 @@ use crate::properties::{Access, BYPASS, Kind};
 
 impl Job {
     /// Returns the kinds of properties that this transfer copies.
-    pub fn kinds(&self) -> impl Iterator<Item = Kind> + use<> {
+    pub(crate) fn kinds(&self) -> impl Iterator<Item = Kind> + use<> {
         let (has_tags, has_lock) = (!self.skips(Skipped::Tags), self.has_lock);
         Kind::ALL.into_iter().filter(move |kind| {
             if *kind == Kind::Tags {
@@ -25,7 +25,7 @@ impl Job {
     /// Returns a property of a version in the source. With `trusts_list`, the value from the list
     /// is used once a request has shown that the access key may read this kind of property in the
     /// bucket.
-    pub async fn property(
+    pub(crate) async fn property(
         &self,
         kind: Kind,
         key: &str,
@@ -71,7 +71,7 @@ impl Job {
     }
 
     /// Changes a property of a copy, unless a client has changed or replaced the copy.
-    pub async fn set_property(
+    pub(crate) async fn set_property(
         &self,
         kind: Kind,
         key: &str,

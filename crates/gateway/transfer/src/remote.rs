@@ -143,7 +143,7 @@ impl Remote {
     /// Creates a client for the replication rules that run in a gateway. It stops after a few
     /// attempts, because the gateway shows the error in the rule's status and then repeats the
     /// whole batch of work.
-    pub(crate) fn in_gateway(
+    pub fn in_gateway(
         settings: Settings,
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
@@ -220,11 +220,11 @@ impl Remote {
     /// Waits until the bandwidth limit allows a further upload. The upload counts as running until
     /// the result is dropped. Call this before the content is opened, so that no timeout runs
     /// during the wait.
-    pub(crate) async fn upload_slot(&self) -> Option<SemaphorePermit<'_>> {
+    pub async fn upload_slot(&self) -> Option<SemaphorePermit<'_>> {
         self.0.throttle.get()?.slot().await
     }
 
-    pub(crate) fn space(&self) -> &Space {
+    pub fn space(&self) -> &Space {
         &self.0.space
     }
 
@@ -274,11 +274,11 @@ impl Remote {
     }
 
     /// Returns whether the store is known to understand the replication protocol of kvfs.
-    pub(crate) fn is_kvfs(&self) -> bool {
+    pub fn is_kvfs(&self) -> bool {
         self.0.is_kvfs.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_kvfs(&self, is_kvfs: bool) {
+    pub fn set_kvfs(&self, is_kvfs: bool) {
         self.0.is_kvfs.store(is_kvfs, Ordering::Relaxed);
     }
 
@@ -309,7 +309,7 @@ impl Remote {
     }
 
     /// Calls `attempt` until it succeeds, fails for good, or has failed too often.
-    pub(crate) async fn retrying<T, F>(&self, attempt: impl FnMut() -> F) -> Result<T>
+    pub async fn retrying<T, F>(&self, attempt: impl FnMut() -> F) -> Result<T>
     where
         F: Future<Output = Result<T>>,
     {
@@ -358,7 +358,7 @@ impl Remote {
     }
 
     /// Like [`Self::call`]. Returns what `read` finds in the response, whose root is `root`.
-    pub(crate) async fn send_request<T>(
+    pub async fn send_request<T>(
         &self,
         request: &Request<'_>,
         document: &[u8],
@@ -426,7 +426,7 @@ impl Remote {
     }
 
     /// Like [`Self::call`], with one attempt.
-    pub(crate) async fn exchange(
+    pub async fn exchange(
         &self,
         request: &Request<'_>,
         document: &[u8],
@@ -461,7 +461,7 @@ impl Remote {
     }
 
     /// Like [`Self::exchange`], with a body that is read from another store.
-    pub(crate) async fn upload(
+    pub async fn upload(
         &self,
         request: &Request<'_>,
         body: impl Stream<Item = Result<Bytes>> + Send + 'static,
@@ -477,7 +477,7 @@ impl Remote {
     }
 
     /// Sends a request without backoff, and returns the beginning of a successful response.
-    pub(crate) async fn send(&self, request: &Request<'_>, payload: Payload) -> Result<Download> {
+    pub async fn send(&self, request: &Request<'_>, payload: Payload) -> Result<Download> {
         let settings = &self.0.settings;
         let renamed = settings.bucket.as_deref().map(|bucket| Request {
             bucket,
@@ -578,7 +578,7 @@ impl Remote {
         }
     }
 
-    pub(crate) fn broken(&self, reason: String) -> TransferError {
+    pub fn broken(&self, reason: String) -> TransferError {
         let store = self.0.settings.name.clone();
         TransferError::Broken {
             store,

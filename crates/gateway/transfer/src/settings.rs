@@ -195,7 +195,7 @@ impl Job {
 
     /// Returns whether the policy in the target allows something to everyone, or `None` if the
     /// access key may read neither the policy nor its status.
-    pub async fn is_public_here(&self) -> Result<Option<bool>> {
+    pub(crate) async fn is_public_here(&self) -> Result<Option<bool>> {
         let target = &self.transfer.target;
         match self.setting(target, POLICY.subresource).await {
             Ok(policy) => return Ok(Some(policy.as_deref().is_some_and(is_public))),
@@ -331,7 +331,7 @@ impl Job {
 
     /// Copies the settings that are applied after the objects. `status` is the versioning in the
     /// source.
-    pub async fn finish(&self, status: &str, report: &mut Report) -> Result<()> {
+    pub(crate) async fn finish(&self, status: &str, report: &mut Report) -> Result<()> {
         if self.skips(Skipped::Settings) {
             return Ok(());
         }

@@ -63,7 +63,7 @@ impl<'a> Stamp<'a> {
 
 /// Returns the timeline of a cursor in the source's change feed. It includes the bucket's creation
 /// time, because two new stores can have the same cursors.
-pub(crate) fn timeline(cursor: &str, created_ms: Option<i64>) -> String {
+pub fn timeline(cursor: &str, created_ms: Option<i64>) -> String {
     let feed = cursor.rsplit_once('-').unwrap_or_default().0;
     created_ms.map_or_else(|| feed.into(), |ms| format!("{feed}.{ms:x}"))
 }

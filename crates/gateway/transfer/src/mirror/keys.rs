@@ -54,7 +54,7 @@ pub struct Task {
     pub known: Known,
 }
 
-pub(crate) enum Done {
+pub enum Done {
     Copied(u64),
     Updated,
     Deleted,
@@ -107,14 +107,14 @@ pub struct Copier {
 
 impl Copier {
     /// Returns the object that the list of a store has under this key.
-    pub async fn listed(&self, store: &Remote, key: &str) -> Result<Option<Version>> {
+    pub(crate) async fn listed(&self, store: &Remote, key: &str) -> Result<Option<Version>> {
         let mut list = Listing::new(store, &self.job.bucket, key, false);
         list.wants_metadata = false;
         let first = list.next().await?.filter(|entry| entry.0 == key);
         Ok(first.and_then(|mut entry| entry.1.pop()))
     }
 
-    pub async fn is_in_list_of_target(&self, key: &str) -> Result<bool> {
+    pub(crate) async fn is_in_list_of_target(&self, key: &str) -> Result<bool> {
         match self.listed(&self.job.transfer.target, key).await {
             Err(error)
                 if error.status() == Some(StatusCode::BAD_REQUEST) && !error.is_transient() =>
@@ -125,7 +125,7 @@ impl Copier {
         }
     }
 
-    pub async fn mirror(&self, task: &mut Task) -> Result<Done> {
+    pub(crate) async fn mirror(&self, task: &mut Task) -> Result<Done> {
         let done = self.reconcile(task).await;
         if !done.as_ref().is_err_and(TransferError::is_interruption) {
             self.job.interrupted.abort(&task.key).await;
@@ -182,7 +182,7 @@ impl Copier {
         }
     }
 
-    pub async fn copy_in_target(&self, key: &str) -> Result<Option<HeaderMap>> {
+    pub(crate) async fn copy_in_target(&self, key: &str) -> Result<Option<HeaderMap>> {
         let request = self
             .job
             .request(Method::HEAD, key)

@@ -94,7 +94,12 @@ impl Copier {
     }
 
     /// Fails if the target hides the copy of a key. Returns the keys that a new copy hides.
-    pub async fn hidden(&self, key: &str, done: &Done, folders: &Folders) -> Result<Vec<String>> {
+    pub(crate) async fn hidden(
+        &self,
+        key: &str,
+        done: &Done,
+        folders: &Folders,
+    ) -> Result<Vec<String>> {
         let mut hidden = Vec::new();
         if !matches!(done, Done::Copied(_) | Done::Updated | Done::Equal) || may_be_renamed(key) {
             return Ok(hidden);

@@ -28,7 +28,7 @@ pub struct Request<'a> {
     pub query: Vec<(&'a str, String)>,
     pub headers: HeaderMap,
     /// The time that the store may work before it responds, besides the usual timeout.
-    pub work_time: Duration,
+    pub(crate) work_time: Duration,
 }
 
 /// Where a store keeps a bucket.
@@ -58,17 +58,17 @@ impl<'a> Request<'a> {
     }
 
     /// Makes a read of an object fail if a proxy changes the bytes.
-    pub fn for_stored_bytes(mut self) -> Self {
+    pub(crate) fn for_stored_bytes(mut self) -> Self {
         Download::ask_for_stored_bytes(&mut self.headers);
         self
     }
 
     /// Sets `Content-MD5` for this body.
-    pub fn with_digest(self, body: &[u8]) -> Result<Self> {
+    pub(crate) fn with_digest(self, body: &[u8]) -> Result<Self> {
         self.with_md5(&Md5::digest(body))
     }
 
-    pub fn with_md5(self, md5: &[u8]) -> Result<Self> {
+    pub(crate) fn with_md5(self, md5: &[u8]) -> Result<Self> {
         self.header("content-md5", &STANDARD.encode(md5))
     }
 

@@ -46,7 +46,7 @@ pub enum Remedy {
     /// Gives up the changes that the metadata lacks.
     ForceRecovery,
     /// Continues the restore of a backup.
-    ContinueRestore(RestoreRecord),
+    ContinueRestore(Box<RestoreRecord>),
     /// Copies the chunks back after a restore into a stopped store.
     FillFromBackup,
     /// Ends the pause after a restore. After a rollback, that deletes all later data.

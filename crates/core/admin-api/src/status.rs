@@ -148,7 +148,7 @@ pub struct ClusterStatus {
     /// The state in one line, and the next step. The leader derives it from the other fields.
     #[serde(default)]
     pub verdict: Option<DataHealth>,
-    /// The health summary. A gateway adds it, so it is `None` straight from a coordinator.
+    /// The health summary. `None` straight from a coordinator of 0.9.0, where a gateway adds it.
     #[serde(default)]
     pub health: Option<crate::status::health::HealthSummary>,
     /// Further problems, which neither `data` nor `warnings` can express.

@@ -20,6 +20,7 @@ use bootstrap::bearer::has_token;
 use bootstrap::respond::Respond;
 use bootstrap::{Secret, short_body};
 use futures_util::future::BoxFuture;
+use health::facts::GatewayFacts;
 use platform::shares::Shares;
 use s3::service::{AdminCaller, S3Service, author, is_for_bucket, name_in_logs};
 use s3_wire::error::Code;
@@ -80,9 +81,11 @@ impl Respond for AccessCheck {
                 self.next.respond(request).await
             };
             if route.name == STATUS.route.name && response.status().is_success() {
-                let keys = self.named_keys.for_status().await;
-                let warnings = crate::merge_warnings(&self.s3_service.store).await;
-                return crate::status::complete_response(response, keys, warnings).await;
+                let facts = GatewayFacts {
+                    keys: self.named_keys.for_status().await,
+                    merges: crate::sites::merges(&self.s3_service.store).await,
+                };
+                return crate::status::complete_response(response, facts).await;
             }
             response
         })

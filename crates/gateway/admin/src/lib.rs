@@ -40,7 +40,6 @@ pub use crate::context::Context;
 pub use crate::local::{Local, OtherServers, Topic};
 pub use crate::named_keys::KeyService;
 pub use crate::requests::record_authors;
-pub use crate::sites::merge_warnings;
 
 /// Returns the paths of the endpoints that every gateway serves itself, and their router.
 pub fn router(context: Context, token: &Secret) -> (Vec<&'static str>, Router) {

@@ -1,12 +1,12 @@
-//! The endpoints for replication rules that cover all buckets. This module also warns in `kvfs
-//! status` about rules that *merge* buckets, by copying several of them into one bucket of another
+//! The endpoints for replication rules that cover all buckets. This module also finds, for `kvfs
+//! status`, the rules that *merge* buckets by copying several of them into one bucket of another
 //! store.
 
 use std::time::Duration;
 
 use admin_api::buckets::history::{SiteRule, WhichTarget};
 use admin_api::endpoints::requests::{ExistingRules, Nothing};
-use admin_api::status::warning::{Warning, WarningCode};
+use health::facts::Merge;
 use iam::Identities;
 use s3::store::{Route, Store};
 
@@ -15,9 +15,6 @@ use crate::context::{Call, Outcome, failed};
 /// Maximum time for which `kvfs status` waits for the replication rules. It is short, because
 /// operators need the status most while the store is slow.
 const RULES_WITHIN: Duration = Duration::from_secs(1);
-
-/// Maximum number of warnings about merged buckets in a status.
-const MAX_WARNINGS: usize = 100;
 
 pub async fn list_rules(call: Call, _: Nothing, _: Nothing) -> Outcome<Vec<SiteRule>> {
     let directory = call
@@ -48,20 +45,16 @@ pub async fn remove_rule(call: Call, which: WhichTarget, _: Nothing) -> Outcome<
     list_rules(call, Nothing {}, Nothing {}).await
 }
 
-/// Returns a warning for each bucket at another site into which rules merge several buckets.
-pub async fn merge_warnings(store: &Store) -> Vec<Warning> {
-    // If the rules cannot be read, add no warning, because the rest of the status says why.
+/// Returns each bucket at another site into which rules merge several buckets.
+pub async fn merges(store: &Store) -> Vec<Merge> {
+    // If the rules cannot be read, report none, because the rest of the status says why.
     let Ok(Ok(merges)) = tokio::time::timeout(RULES_WITHIN, store.unintended_merges()).await else {
         return Vec::new();
     };
-    let warning = |routes: &Vec<Route>| {
-        let Route { source, target, .. } = &routes[0];
-        let text = format!(
-            "the buckets {} are replicated into the same bucket at the target {target}, where \
-             their objects can replace each other: give each bucket a destination of its own",
-            Route::sources(routes)
-        );
-        Warning::new(WarningCode::BucketsMerged, source, text)
+    let merge = |routes: &Vec<Route>| Merge {
+        target: routes[0].target.clone(),
+        first_source: routes[0].source.to_string(),
+        sources: Route::sources(routes),
     };
-    merges.iter().take(MAX_WARNINGS).map(warning).collect()
+    merges.iter().map(merge).collect()
 }

@@ -4,10 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use admin_api::endpoints::responses::{DiskCondition, DiskSwap, Mount, NeedsReplace};
-use admin_api::status::warning::{Step, Warning, WarningCode};
 use api::chunk_store::NodeIdentity;
 use domain::capacity;
 use domain::member::DiskId;
+use health::Problem;
 use membership::disk_names;
 use membership::disks::drives::drive_of;
 use membership::disks::new_drive::{self, Place};
@@ -93,49 +93,40 @@ pub async fn in_node_directory<T: Send + 'static>(
     inspection::in_directory(directory, job).await
 }
 
-/// Warns of the disks that this start has left out, because others have replaced them.
-pub fn warnings(identity: &ServerIdentity) -> Vec<Warning> {
-    let name = &identity.name;
-    let warning = |(path, current): (&PathBuf, &PathBuf)| {
-        let path = path.display();
-        let problem = format!(
-            "{name}:{path} has the disk that {} has replaced, and is not used",
-            current.display()
-        );
-        let step = Step::by_hand(format!(
-            "keep this disk while any object is unreadable, because it may have the missing data. \
-             To use it as a new disk, erase {path}, and \
-             restart {name}"
-        ));
-        Warning::new(WarningCode::DiskUnused, name, problem).then(step)
+/// Finds the disks that this start has left out, because others have replaced them.
+pub fn superseded(identity: &ServerIdentity) -> Vec<Problem> {
+    let problem = |(path, successor): (&PathBuf, &PathBuf)| Problem::DiskSuperseded {
+        server: identity.name.clone(),
+        path: path.display().to_string(),
+        successor: successor.display().to_string(),
     };
     identity
         .server_file
         .lock()
         .replaced
         .iter()
-        .map(warning)
+        .map(problem)
         .collect()
 }
 
-/// Warns of the empty disks whose automatic acceptance fails, for example on a read-only mount.
-pub fn refusals(local_disks: &LocalDisks) -> Vec<Warning> {
+/// Finds the empty disks whose automatic acceptance fails, for example on a read-only mount.
+pub fn refusals(local_disks: &LocalDisks) -> Vec<Problem> {
     let name = &local_disks.identity.name;
     let disks = Vec::from_iter(local_disks.identity.server_file.lock().used().cloned());
     let found = local_disks.slots.found.lock().clone();
-    let warning = |disk: &Disk| {
+    let problem = |disk: &Disk| {
         let path = disk.path.as_ref()?;
         let drive = found.get(path)?.drive.as_ref()?;
         let facts = local_disks.slots.facts(disk.slot);
         let reason = facts.refusal_of(drive, tokio::time::Instant::now())?;
-        let problem = format!(
-            "{name}:{} cannot be accepted, and may be read-only or faulty: {reason}",
-            path.display()
-        );
         let is_empty = disk_header(local_disks, disk.slot).is_none();
-        is_empty.then(|| Warning::new(WarningCode::DiskUnused, name, problem))
+        is_empty.then(|| Problem::DiskRefused {
+            server: name.clone(),
+            path: path.display().to_string(),
+            error: reason.to_string(),
+        })
     };
-    disks.iter().filter_map(warning).collect()
+    disks.iter().filter_map(problem).collect()
 }
 
 /// Returns the identity in a disk's header. The disk need not be open.

@@ -1,6 +1,6 @@
 //! The problems that the parts of a server have found, and that the status shows.
 
-use admin_api::status::warning::Warning;
+use health::Problem;
 use platform::sync::Mutex;
 
 /// The current warnings about this server, by their source. Each round of gossip copies them into
@@ -11,10 +11,10 @@ pub struct Warnings {
     pub settings: Mutex<Vec<String>>,
     /// Why the root key of the settings is not in effect, if so.
     pub root_key: Mutex<Option<&'static str>>,
-    /// The warning about a built-in access key that was removed or disabled.
-    pub built_in_key: Mutex<Option<Warning>>,
-    /// The warnings from the last check of whether this server could restart.
-    pub next_start: Mutex<Vec<Warning>>,
-    /// Warnings about the SSD space or memory that this server will lack as its disks fill.
-    pub growth: Mutex<Vec<Warning>>,
+    /// The problem of a built-in access key that was removed or disabled.
+    pub built_in_key: Mutex<Option<Problem>>,
+    /// The problems from the last check of whether this server could restart.
+    pub next_start: Mutex<Vec<Problem>>,
+    /// The SSD space or memory that this server will lack as its disks fill.
+    pub growth: Mutex<Vec<Problem>>,
 }

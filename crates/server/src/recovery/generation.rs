@@ -12,10 +12,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use admin_api::recovery::Side;
-use admin_api::status::warning::{Step, Warning, WarningCode};
+use admin_api::status::warning::Step;
 use anyhow::Result;
 use domain::member::server_address;
 use futures_util::future::join_all;
+use health::Conflict;
 use membership::generation_rules::{self, AfterStop, Decisions, Reaction};
 use membership::generations::{Lineage, first_on_new_machines};
 use membership::gossip::{Gossip, Responses};
@@ -339,54 +340,22 @@ pub fn choose(generations: &Generations, generation: u64) -> Result<bool> {
     Ok(true)
 }
 
-/// Returns the warning about a server of another generation, or `None` if that server is about to
+/// Returns the conflict with a server of another generation, or `None` if that server is about to
 /// join this generation.
-pub fn warning(network: &Network, own: &Lineage, address: &str, other: &Gossip) -> Option<Warning> {
-    let server = format!("the server {} at {address}", other.profile.name);
+pub fn conflict(network: &Network, own: &Lineage, other: &Gossip) -> Option<Conflict> {
     let other = Lineage::of(other);
     let is_ignored = own.refused.contains(&other.generation);
-    let (problem, step) = if other.is_waiting() {
-        (
-            format!("{server} waits for a restore, and is ignored"),
-            Step::by_hand(
-                "if that server is not meant for a drill, start it without KVFS_AWAIT_RESTORE, so \
-                 that it joins this store",
-            ),
-        )
+    Some(if other.is_waiting() {
+        Conflict::AwaitsRestore
     } else if is_ignored && other.was_restored_on_new_machines_after(own) {
-        (
-            format!("{server} was restored from a backup of this store, and is ignored"),
-            Step::by_hand(format!(
-                "after a drill, stop the server at {address}. If the restored store has replaced \
-                 this one, copy out the objects that it lacks, and then run \
-                 `kvfs cluster choose {}` here, which gives up all changes after the restore point",
-                other.generation
-            )),
-        )
+        Conflict::Restored(other.generation)
     } else if is_ignored {
-        (
-            format!("{server} has recovered a copy of this store, and is ignored"),
-            Step::by_hand(format!(
-                "stop the server at {address}. To use that machine in this store, first erase its \
-                 data directory and its disks"
-            )),
-        )
+        Conflict::Recovered
     } else if other.refused.contains(&own.generation) {
-        (
-            format!("{server} continues the store from before the recovery, and ignores this one"),
-            Step::by_hand(format!(
-                "after a drill, stop this store. Otherwise run `kvfs cluster choose {}` on that \
-                 server, which gives up its changes",
-                own.generation
-            )),
-        )
+        Conflict::IgnoresRecovery(own.generation)
     } else {
-        (
-            format!("{server} has stopped, and may have changes that the recovery lacks"),
-            choice(network, &other)?,
-        )
-    };
-    Some(Warning::new(WarningCode::ServerConflict, address, problem).then(step))
+        Conflict::Stopped(choice(network, &other)?)
+    })
 }
 
 /// Returns the next step to show to the operator, if the server with the lineage `stopped` is

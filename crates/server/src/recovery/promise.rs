@@ -7,6 +7,7 @@
 
 use admin_api::status::warning::Step;
 use anyhow::{Result, ensure};
+use health::advice::unready;
 use membership::generations::Promise;
 use membership::gossip::Responses;
 use membership::restore_rules::PromiseOutcome;
@@ -109,23 +110,12 @@ pub fn apply_outcome(generations: &Generations, responses: &Responses) -> Result
 pub fn next_step(network: &Network) -> Option<Step> {
     let lineage = network.gossiper.lineage();
     let Some(Promise { server, .. }) = promise_at_start(network) else {
-        return lineage.is_waiting().then(|| {
-            Step::by_hand(
-                "start all new servers, and run `kvfs cluster recover --from TARGET` on one of \
-                 them. To create a new store or to join a running one instead, start this server \
-                 without KVFS_AWAIT_RESTORE",
-            )
-        });
+        return lineage.is_waiting().then(unready::awaited_restore);
     };
     if network.reports().contains_key(&server) {
         return None;
     }
-    Some(Step::by_hand(format!(
-        "start {server}, because only that server knows whether the restore has taken effect. If \
-         it is gone for good, repeat `kvfs cluster recover --from TARGET` with `--lost {server}`, \
-         or give the restore up with `kvfs cluster choose {}`",
-        lineage.generation
-    )))
+    Some(unready::interrupted_restore(&server, lineage.generation))
 }
 
 /// Fails if a restore excludes a recovery from the disks.

@@ -9,12 +9,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use admin_api::status::warning::{Step, Warning, WarningCode};
 use anyhow::{Context, Result};
 use async_trait::async_trait;
 use consensus::LOST_CHANGES_FILE;
 use consensus::snapshot::{Header, Reader};
 use domain::member::server_of;
+use health::Problem;
 use membership::{LogEnd, Report, gossip};
 use platform::workers::blocking;
 use recovery::histories::{SavedChanges, SavedChangesReader};
@@ -81,60 +81,21 @@ pub fn last_entries(saved_files: &SavedChangeFiles) -> Vec<LogEnd> {
     ends.collect()
 }
 
-/// Returns a warning for each file.
-pub fn warnings(saved_files: &SavedChangeFiles) -> Vec<Warning> {
-    let warning = |path: PathBuf| {
+/// Returns a problem for each file.
+pub fn problems(saved_files: &SavedChangeFiles) -> Vec<Problem> {
+    let problem = |path: PathBuf| {
         let header = header_of(&saved_files.identity, &path);
         let was_only_voter = header
             .as_ref()
             .is_some_and(|header| was_only_voter(&saved_files.identity, header));
-        let problem = if was_only_voter {
-            format!(
-                "{} was rolled back to a copy in which it was the only voter, and may have \
-                 accepted changes alone, which the cluster lacks",
-                saved_files.identity.name
-            )
-        } else {
-            "the cluster has lost acknowledged changes, because a server was rolled back to an \
-             old copy"
-                .into()
-        };
-        let saved = format!(
-            "{} has saved these changes in {}",
-            saved_files.identity.name,
-            path.display()
-        );
-        let step = if header.is_none() {
-            Step::by_hand(format!(
-                "{saved}, but cannot read that file. Check its disk and its permissions. To give \
-                 the changes up for good, move the file away"
-            ))
-        } else if was_only_voter {
-            Step::run(
-                format!(
-                    "{saved}. Do not choose that history, because it sets the whole store back. \
-                     Upload the objects that you still need, and then end this warning with `kvfs \
-                     cluster recover --history current`. To list the objects, run"
-                ),
-                "kvfs cluster recover --dry-run",
-            )
-        } else {
-            Step::run(
-                format!(
-                    "{saved}. To bring them back, or to see both histories if you have to choose \
-                     one, run"
-                ),
-                "kvfs cluster recover",
-            )
-        };
-        Warning::new(
-            WarningCode::ChangesLost,
-            &saved_files.identity.name,
-            problem,
-        )
-        .then(step)
+        Problem::ChangesLost {
+            server: saved_files.identity.name.clone(),
+            file: path.display().to_string(),
+            is_readable: header.is_some(),
+            was_only_voter,
+        }
     };
-    paths(saved_files).into_iter().map(warning).collect()
+    paths(saved_files).into_iter().map(problem).collect()
 }
 
 /// Returns whether this server was the only voter in the saved metadata with this header.

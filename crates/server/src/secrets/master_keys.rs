@@ -4,9 +4,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use admin_api::status::warning::{Step, Warning, WarningCode};
+use admin_api::status::warning::Step;
 use anyhow::Result;
 use domain::config::{Config, Value};
+use health::Problem;
+use health::advice::unready;
 use membership::master_keys::{has_more, lacks_first};
 use membership::secret::fingerprint;
 use membership::trust::derive;
@@ -77,40 +79,24 @@ pub fn compare(known_keys: &KnownMasterKeys) {
 pub fn remedy(known_keys: &KnownMasterKeys) -> Option<Step> {
     versions(&known_keys.process, Version::lacks_master_key).first()?;
     let name = &known_keys.identity.name;
-    Some(match differences(known_keys).has_more {
-        Some(other) => Step::by_hand(format!("restart {name} with the master keys of {other}")),
-        None => Step::give_up(
-            format!(
-                "restart {name} with the master key. If that is lost for good, and so are the \
-                 encrypted objects, run"
-            ),
-            "kvfs kms give-up",
-        ),
-    })
+    let holder = differences(known_keys).has_more;
+    Some(unready::missing_master_key(name, holder.as_deref()))
 }
 
-/// Returns warnings about master keys that differ between servers, and about master keys that an
-/// operator has declared lost.
-pub fn warnings(known_keys: &KnownMasterKeys) -> Vec<Warning> {
+/// Finds master keys that differ between servers, and master keys that an operator has declared
+/// lost.
+pub fn problems(known_keys: &KnownMasterKeys) -> Vec<Problem> {
     let name = &known_keys.identity.name;
-    let differs = differences(known_keys).lacks_first.map(|other| {
-        let problem = format!(
-            "{other} lacks the master key of {name}, so it could not read objects that are \
-             encrypted with that key"
-        );
-        let step = Step::by_hand(
-            "give all servers one file with the keys of both, and restart them one at a time",
-        );
-        Warning::new(WarningCode::MasterKeyDiffers, other, problem).then(step)
+    let lacking = differences(known_keys).lacks_first;
+    let differs = lacking.map(|server| Problem::MasterKeyDiffers {
+        server,
+        owner: name.clone(),
     });
     let lost = versions(&known_keys.process, Version::is_given_up);
-    let lost = lost.first().map(|first| {
-        let text = format!(
-            "{name} cannot read the objects of {} key versions, such as {first}: their master key \
-             was given up. If you find it, add it to the master key file",
-            lost.len()
-        );
-        Warning::new(WarningCode::KeyLost, name, text)
+    let lost = lost.first().map(|first| Problem::MasterKeyGivenUp {
+        server: name.clone(),
+        versions: lost.len(),
+        example: first.clone(),
     });
     differs.into_iter().chain(lost).collect()
 }

@@ -155,9 +155,9 @@ async fn follow_command_key(secrets: &Secrets) -> Result<()> {
         .secret;
     let registered = secrets.leader.admin().fetch(&ACCESS_KEYS).await?;
     let id = key.as_ref().map(command_key::id);
-    let warning = id.and_then(|id| command_key::warning(&id, &registered));
-    let working = key.filter(|_| warning.is_none());
-    *secrets.warnings.built_in_key.lock() = warning;
+    let problem = id.and_then(|id| health::built_in_key_problem(&id, &registered));
+    let working = key.filter(|_| problem.is_none());
+    *secrets.warnings.built_in_key.lock() = problem;
 
     if let Some(key) = working
         && keys::read(&secrets.identity.data_dir, ACCESS_KEY)?.as_ref() != Some(&key)

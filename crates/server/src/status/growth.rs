@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::status::warning::{Step, Warning, WarningCode};
 use anyhow::{Context, Result};
 use domain::sizing::{Resources, Rows, Shortfall};
+use health::{Problem, Resource};
 use meta::{Table, Tables, query};
 use platform::disk::Space;
 
@@ -37,7 +37,7 @@ pub struct GrowthForecast {
 pub async fn follow(growth: Arc<GrowthForecast>) {
     loop {
         match shortfall(&growth).await {
-            Ok(found) => *growth.warnings.growth.lock() = warnings(&growth.identity.name, found),
+            Ok(found) => *growth.warnings.growth.lock() = problems(&growth.identity.name, found),
             Err(error) => tracing::debug!("the growth was not estimated, will retry: {error:#}"),
         }
         tokio::time::sleep(LOOK_EVERY).await;
@@ -93,28 +93,16 @@ async fn space(machine: &Platform, path: &Path) -> std::io::Result<Space> {
     inspection::on_disk(machine, path, |mount| mount.disk.space(&mount.path)).await
 }
 
-fn warnings(name: &str, found: Shortfall) -> Vec<Warning> {
+fn problems(name: &str, found: Shortfall) -> Vec<Problem> {
     let all = [
-        (
-            found.ssd_bytes,
-            "the metadata will outgrow the data directory",
-            "space",
-        ),
-        (
-            found.memory_bytes,
-            "the indexes of the disks will outgrow the memory",
-            "memory",
-        ),
+        (Resource::DataDirectory, found.ssd_bytes),
+        (Resource::Memory, found.memory_bytes),
     ];
-    let short = all.into_iter().filter(|(bytes, ..)| *bytes > 0);
-    short
-        .map(|(bytes, problem, what)| {
-            let text = format!("as the disks fill, {problem} of server {name}");
-            let step = format!(
-                "before that happens, give the server at least {} GiB more {what}",
-                bytes.div_ceil(1 << 30)
-            );
-            Warning::new(WarningCode::NearLimit, name, text).then(Step::by_hand(step))
-        })
-        .collect()
+    let short = all.into_iter().filter(|(_, bytes)| *bytes > 0);
+    let problems = short.map(|(resource, bytes)| Problem::WillOutgrow {
+        server: name.into(),
+        resource,
+        bytes,
+    });
+    problems.collect()
 }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::status::warning::{Step, Warning, WarningCode};
+use admin_api::status::warning::Warning;
+use health::Problem;
 
 use crate::peers::network::Network;
 use crate::process::Process;
@@ -27,29 +28,18 @@ pub async fn check_now(process: &Process, network: &Network, warnings: &Warnings
         return Vec::new();
     };
     let problems = check.problems().await;
-    let name = &network.name;
-    let found = problems.iter().map(|problem| {
-        let (verdict, remedy) = if problem.is_fatal {
-            (
-                "could not start again",
-                format!("correct this before {name} stops"),
-            )
-        } else {
-            (
-                "needs attention",
-                "correct this soon, or a later start of the server will fail".into(),
-            )
-        };
-        let text = format!("server {name} {verdict} ({})", problem.text);
-        Warning::new(WarningCode::StartWouldFail, name, text).then(Step::by_hand(remedy))
+    let found = problems.iter().map(|problem| Problem::StartWouldFail {
+        server: network.name.clone(),
+        error: problem.text.clone(),
+        is_fatal: problem.is_fatal,
     });
     let found: Vec<_> = found.collect();
 
     let before = std::mem::replace(&mut *warnings.next_start.lock(), found.clone());
-    for warning in found.iter().filter(|warning| !before.contains(warning)) {
-        tracing::warn!("{}", warning.text);
+    for problem in found.iter().filter(|problem| !before.contains(problem)) {
+        tracing::warn!("{problem}");
     }
     let fatal = problems.into_iter().find(|problem| problem.is_fatal);
     network.gossiper.report.lock().cannot_start = fatal.map(|problem| problem.text);
-    found
+    health::warnings(found)
 }

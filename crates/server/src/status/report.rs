@@ -4,11 +4,12 @@
 use std::sync::{Arc, OnceLock};
 
 use admin::Local;
-use admin_api::status::warning::{Notices, Step, Warning, WarningCode};
+use admin_api::status::warning::{Notices, WarningCode};
 use anyhow::{Result, bail};
 use consensus::Group;
 use coord::Coordinator;
 use domain::member::server_of;
+use health::{Conflict, Problem};
 use membership::gossip::{self, Gossiper, Responses};
 use membership::{LogEnd, conflicts, secret, secret_form};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -167,10 +168,10 @@ pub fn refresh(reporter: &Reporter) {
         .or_else(|| promise::next_step(network))
         .or_else(|| master_keys::remedy(&reporter.known_keys));
 
-    // Collect these warnings before taking the lock, because they may wait for the disk.
-    let of_disks = saved_changes::warnings(&reporter.saved_files)
+    // Collect these problems before taking the lock, because they may wait for the disk.
+    let of_disks = saved_changes::problems(&reporter.saved_files)
         .into_iter()
-        .chain(mounts::warnings(identity))
+        .chain(mounts::superseded(identity))
         .chain(mounts::refusals(local_disks))
         .collect();
     let has_given_up_changes = saved_changes::has_given_up(identity, &reporter.leader);
@@ -284,10 +285,7 @@ fn remember_mounts(network: &Network) {
 
 /// Returns a warning if the cluster secret may be a weak one that a person has chosen.
 pub fn weak_secret(identity: &ServerIdentity) -> Option<&'static str> {
-    secret::is_guessable(&identity.keys.given.text).then_some(
-        "the cluster secret is easy to guess, and gives all permissions: change it to the output \
-        of `openssl rand -hex 32`, with the current one in KVFS_OLD_CLUSTER_SECRET",
-    )
+    secret::is_guessable(&identity.keys.given.text).then_some(health::WEAK_SECRET)
 }
 
 /// Returns whether a restart would choose the other form of the cluster secret: with or without key
@@ -338,46 +336,34 @@ fn save_peers(identity: &ServerIdentity, network: &Network) -> Result<()> {
     })
 }
 
-fn own_notices(reporter: &Reporter, has_peers: bool, of_disks: Vec<Warning>) -> Notices {
+fn own_notices(reporter: &Reporter, has_peers: bool, of_disks: Vec<Problem>) -> Notices {
     let name = &reporter.identity.name;
-    let mut problems = reporter.warnings.settings.lock().clone();
-    problems.extend(reporter.warnings.root_key.lock().map(String::from));
+    let mut settings = reporter.warnings.settings.lock().clone();
+    settings.extend(reporter.warnings.root_key.lock().map(String::from));
     if let Some(local) = reporter.diagnostics.get() {
         let now_ms = reporter.machine.clock.wall_ms();
-        problems.extend(local.requests.proxies.current(now_ms));
+        settings.extend(local.requests.proxies.current(now_ms));
     }
+    let of_settings = settings.into_iter().map(|text| Problem::ServerSetting {
+        server: name.clone(),
+        text,
+    });
+    let mut problems = Vec::from_iter(of_settings);
     if has_peers && reporter.settings.join.is_empty() {
-        problems.push(
-            "it has no --join, so it would create a second store if it lost its \
-            directories: give all servers the same list of servers in --join"
-                .into(),
-        );
+        problems.push(Problem::NoJoinList(name.clone()));
     }
-    let warning = |problem| {
-        Warning::new(
-            WarningCode::ServerSettings,
-            name,
-            format!("server {name}: {problem}"),
-        )
-    };
-    Notices {
-        warnings: problems
-            .into_iter()
-            .map(warning)
-            .chain(of_disks)
-            .chain(master_keys::warnings(&reporter.known_keys))
-            .chain(reporter.warnings.growth.lock().clone())
-            .chain(reporter.warnings.next_start.lock().clone())
-            .collect(),
-        notes: reporter
-            .notes
-            .iter()
-            .map(|note| format!("server {name}: {note}"))
-            .collect(),
-    }
+    problems.extend(of_disks);
+    problems.extend(master_keys::problems(&reporter.known_keys));
+    problems.extend(reporter.warnings.growth.lock().clone());
+    problems.extend(reporter.warnings.next_start.lock().clone());
+    problems.extend(reporter.notes.iter().map(|note| Problem::StartNote {
+        server: name.clone(),
+        text: note.clone(),
+    }));
+    health::notices(problems)
 }
 
-/// Returns the warnings and notes of all servers, and the warnings about the cluster as a whole.
+/// Returns the warnings and notes that the servers have sent about themselves.
 pub fn all_notices(reporter: &Reporter) -> Notices {
     let mut all = Notices::default();
     for mut report in reporter.network.reports().into_values() {
@@ -395,38 +381,30 @@ pub fn all_notices(reporter: &Reporter) -> Notices {
         all.warnings.extend(report.notices.warnings);
         all.notes.extend(report.notices.notes);
     }
-    all.warnings.extend(
-        weak_secret(&reporter.identity)
-            .map(|text| Warning::new(WarningCode::ServerSettings, "", text)),
-    );
-    all.warnings
-        .extend(reporter.warnings.built_in_key.lock().clone());
-    let lineage = reporter.network.gossiper.lineage();
-    for (address, other) in reporter.network.gossiper.strangers() {
-        let name = &other.profile.name;
-        let text = if other
-            .profile
-            .is_foreign_to(&reporter.network.address_book.own())
-        {
-            format!(
-                "the server {name} at {address} has this secret, but belongs to another cluster"
-            )
-        } else if other.report.as_ref().is_some_and(|report| report.is_clone) {
-            format!("the machine at {address} is a clone of the server {name}, or has its name")
-        } else {
-            all.warnings.extend(generation::warning(
-                &reporter.network,
-                &lineage,
-                &address,
-                &other,
-            ));
-            continue;
-        };
-        let step = Step::by_hand(format!("stop the server at {address}"));
-        all.warnings
-            .push(Warning::new(WarningCode::ServerConflict, address, text).then(step));
-    }
     all
+}
+
+/// Returns the problems that concern the cluster as a whole.
+pub fn problems_of_cluster(reporter: &Reporter) -> Vec<Problem> {
+    let network = &reporter.network;
+    let mut problems = Vec::from_iter(weak_secret(&reporter.identity).map(|_| Problem::WeakSecret));
+    problems.extend(reporter.warnings.built_in_key.lock().clone());
+    let lineage = network.gossiper.lineage();
+    for (address, other) in network.gossiper.strangers() {
+        let conflict = if other.profile.is_foreign_to(&network.address_book.own()) {
+            Some(Conflict::OtherCluster)
+        } else if other.report.as_ref().is_some_and(|report| report.is_clone) {
+            Some(Conflict::Clone)
+        } else {
+            generation::conflict(network, &lineage, &other)
+        };
+        problems.extend(conflict.map(|conflict| Problem::ServerConflict {
+            server: other.profile.name.clone(),
+            address,
+            conflict,
+        }));
+    }
+    problems
 }
 
 /// Detects that this server has created a second store beside an existing cluster, and must stop.

@@ -21,7 +21,7 @@ const CHECK_OVERDUE: u64 = 72 * HOUR;
 /// Returns what an unfinished restore waits for.
 pub(super) fn of_restore(status: &ClusterStatus, facts: &RestoreFacts) -> Option<Problem> {
     if facts.needs_data_restore {
-        let record = facts.record.clone();
+        let record = facts.record.clone().map(Box::new);
         let remedy = record.map_or(Remedy::FillFromBackup, Remedy::ContinueRestore);
         return Some(Problem::DataRestoreNeeded(remedy));
     }

@@ -1,7 +1,7 @@
 //! The health summary: the sentences that `kvfs status`, `kvfs doctor` and the console all show.
 //!
 //! The sentences are for people and can change in any release. Programs should use the other
-//! fields of the status, from which the crate `assessment` derives the summary.
+//! fields of the status, from which the crate `health` derives the summary.
 
 use serde::{Deserialize, Serialize};
 

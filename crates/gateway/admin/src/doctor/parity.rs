@@ -3,14 +3,13 @@
 //! Such a store was usually created by an earlier release, and keeps its erasure code. More parity
 //! needs more space, so the finding is only a note, and the owner decides.
 
-use admin_api::status::doctor::Finding;
-use admin_api::status::warning::Step;
 use domain::redundancy::count_disks;
 use domain::tolerance::Tolerance;
+use health::Problem;
 
 use crate::context::Call;
 
-pub(super) fn finding(call: &Call) -> Option<Finding> {
+pub(super) fn problem(call: &Call) -> Option<Problem> {
     let of_minio = call.tolerance_of_minio?;
     let objects = &call.named_keys.objects;
     // Ignore an invalid policy here. It makes every upload fail with its own message.
@@ -20,35 +19,23 @@ pub(super) fn finding(call: &Call) -> Option<Finding> {
     compare(current, of_minio, &domains)
 }
 
-fn compare(current: Tolerance, of_minio: Tolerance, domains: &[usize]) -> Option<Finding> {
+fn compare(current: Tolerance, of_minio: Tolerance, domains: &[usize]) -> Option<Problem> {
     if domains.is_empty() || current.disks >= of_minio.disks {
         return None;
     }
     let setting = of_minio.setting(domains);
-    let fix = if Tolerance::of_setting(setting, domains).disks > current.disks {
-        Step::run(
-            "more parity needs more space, and reaches the existing objects only with a rewrite of \
-             their buckets. To give it to new objects, run",
-            format!("kvfs cluster redundancy {setting}"),
-        )
-    } else {
-        Step::by_hand("add drives, so that all servers have equally many")
-    };
-    Some(Finding {
-        code: "less-parity-than-minio".into(),
-        is_warning: false,
-        subject: String::new(),
-        text: format!(
-            "this store survives fewer lost drives than MinIO would with the same settings: {} \
-             instead of {}",
-            current.disks, of_minio.disks
-        ),
-        fix: Some(fix),
+    let would_help = Tolerance::of_setting(setting, domains).disks > current.disks;
+    Some(Problem::LessParityThanMinio {
+        disks: current.disks,
+        disks_of_minio: of_minio.disks,
+        setting: would_help.then(|| setting.to_string()),
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use admin_api::status::doctor::Finding;
+
     use super::*;
 
     #[test]
@@ -68,7 +55,7 @@ mod tests {
         ];
         for (setting, domains, expected) in cases {
             let current = Tolerance::of_setting(setting.parse().unwrap(), domains);
-            let found = compare(current, of_minio, domains);
+            let found = compare(current, of_minio, domains).map(|problem| Finding::from(&problem));
             assert!(found.iter().all(|note| !note.is_warning));
             let command = found.map(|note| note.fix.unwrap().command);
             let command = command.as_ref().map(Option::as_deref);

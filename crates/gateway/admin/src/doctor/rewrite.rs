@@ -1,13 +1,11 @@
 //! Advises a *rewrite* of all buckets, which stores their existing objects again with the current
 //! redundancy setting. The advice is given only if that frees space and fits on the disks.
 
-use admin_api::status::doctor::Finding;
 use admin_api::status::space::WhichRewrite;
-use admin_api::status::warning::Step;
-use bootstrap::sizes::human;
 use domain::chunking::ChunkMode;
 use domain::policy::Redundancy;
 use domain::redundancy;
+use health::Problem;
 
 use crate::context::{Call, Outcome};
 use crate::rewrites::Contents;
@@ -15,7 +13,7 @@ use crate::rewrites::Contents;
 /// A rewrite is not advised if it frees less than this, or less than a tenth of the space.
 const MIN_FREED_BYTES: u64 = 8 << 20;
 
-pub(super) async fn finding(call: &Call) -> Outcome<Option<Finding>> {
+pub(super) async fn problem(call: &Call) -> Outcome<Option<Problem>> {
     let contents = Contents::read(call).await?;
     let footprint = &contents.footprint;
     let objects = &call.named_keys.objects;
@@ -36,36 +34,10 @@ pub(super) async fn finding(call: &Call) -> Outcome<Option<Finding>> {
         return Ok(None);
     }
 
-    let mut text = format!(
-        "a rewrite would free about {} of the {} that objects take on the disks",
-        human(gained),
-        human(footprint.stored_bytes)
-    );
-    let growth = estimate.unshared_bytes(footprint.shared_bytes);
-    if growth > gained / 100 {
-        text += &format!(
-            ". Objects that share only some of their chunks can grow by up to {}",
-            human(growth)
-        );
-    }
-    let fix = if contents.estimate(objects, &all, None).gained_bytes() < gained {
-        Step::run(
-            "before the rewrite, choose erasure coding with",
-            "kvfs cluster redundancy auto",
-        )
-    } else {
-        Step::run(
-            "a rewrite stores the objects again with the current redundancy, so earlier backup \
-             files of the metadata can no longer restore them. If you need none of those files, \
-             run",
-            "kvfs bucket rewrite --all --wait",
-        )
-    };
-    Ok(Some(Finding {
-        code: "rewrite-frees-space".into(),
-        is_warning: false,
-        subject: String::new(),
-        text,
-        fix: Some(fix),
+    Ok(Some(Problem::RewriteFreesSpace {
+        freed_bytes: gained,
+        stored_bytes: footprint.stored_bytes,
+        growth_bytes: estimate.unshared_bytes(footprint.shared_bytes),
+        needs_auto: contents.estimate(objects, &all, None).gained_bytes() < gained,
     }))
 }

@@ -6,8 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use admin_api::status::doctor::Finding;
-use admin_api::status::warning::Step;
+use health::Problem;
 use iam::access::policy::Policy;
 use iam::{Identities, actions};
 use s3::model::Bucket;
@@ -22,7 +21,7 @@ const DEFAULT_PASSWORD: &str = "minioadmin";
 
 /// Returns the notes about the keys of accounts, and about the policies of users, groups, roles and
 /// keys.
-pub(super) async fn of_identities(call: &Call) -> Vec<Finding> {
+pub(super) async fn of_identities(call: &Call) -> Vec<Problem> {
     let store = &call.s3_service.store;
     let keys = store.access_keys().get();
     let mut found = Vec::new();
@@ -48,24 +47,15 @@ pub(super) async fn of_identities(call: &Call) -> Vec<Finding> {
 }
 
 /// Returns a note if an enabled key has the default password.
-fn of_key(id: &str, secret: &[u8], is_root: bool) -> Option<Finding> {
-    if secret != DEFAULT_PASSWORD.as_bytes() {
-        return None;
-    }
-    // The settings replace only the root key.
-    let fix = if is_root {
-        "set KVFS_ROOT_USER and KVFS_ROOT_PASSWORD, or their MINIO_ forms, to values of your own, \
-         and restart the servers"
-    } else {
-        "give its clients a new key with `kvfs keys create`, and then remove this key with `kvfs \
-         keys remove`"
-    };
-    let text = format!("the access key {id} has the password that everybody knows");
-    Some(note("default-password", id, text, fix))
+fn of_key(id: &str, secret: &[u8], is_root: bool) -> Option<Problem> {
+    (secret == DEFAULT_PASSWORD.as_bytes()).then(|| Problem::DefaultPassword {
+        id: id.into(),
+        is_root,
+    })
 }
 
 /// Returns the notes about the settings of a bucket.
-pub(super) fn of_bucket(name: &str, bucket: &Bucket) -> Vec<Finding> {
+pub(super) fn of_bucket(name: &str, bucket: &Bucket) -> Vec<Problem> {
     let mut found = Vec::new();
     if let Some(policy) = &bucket.policy {
         // Accept all principals, because a `Deny` for a user who has been removed does no harm.
@@ -82,45 +72,34 @@ pub(super) fn of_bucket(name: &str, bucket: &Bucket) -> Vec<Finding> {
     let website = bucket.website.as_ref();
     let error_page = website.and_then(|website| website.error.as_deref());
     if let Some(key) = error_page.filter(|key| key.starts_with('/')) {
-        found.push(note(
-            "error-page-slash",
-            name,
-            format!("the error page {key} of the website {name} begins with a slash"),
-            "unless the object's key has that slash too, repeat `kvfs bucket website --error` \
-             without it",
-        ));
+        found.push(Problem::ErrorPageSlash {
+            bucket: name.into(),
+            key: key.into(),
+        });
     }
     found
 }
 
 /// Returns the notes about a policy. `problems` are those of its `Deny` statements.
-fn of_policy(subject: &str, policy: &Policy, problems: &[String]) -> Vec<Finding> {
+fn of_policy(subject: &str, policy: &Policy, problems: &[String]) -> Vec<Problem> {
     let mut found = Vec::new();
     if let Some(problem) = problems.first() {
-        found.push(note(
-            "deny-ineffective",
-            subject,
-            format!("{subject} has a Deny that protects less than it seems to: {problem}"),
-            "correct the policy, and test it with `kvfs user check`",
-        ));
+        found.push(Problem::DenyIneffective {
+            policy: subject.into(),
+            reason: problem.clone(),
+        });
     }
     if let Some(statement) = policy.compares_address_as_text() {
-        found.push(note(
-            "address-as-text",
-            subject,
-            format!(
-                "{statement} of {subject} compares aws:SourceIp as text, and the address of an \
-                 IPv4 client never begins with ::ffff:"
-            ),
-            "check that the statement matches the intended clients, and write it with IpAddress \
-             or NotIpAddress",
-        ));
+        found.push(Problem::AddressAsText {
+            policy: subject.into(),
+            statement,
+        });
     }
     found
 }
 
 /// Returns a note if objects expire in a bucket, but stay at a target of its replication.
-fn of_expiries(name: &str, bucket: &Bucket) -> Option<Finding> {
+fn of_expiries(name: &str, bucket: &Bucket) -> Option<Problem> {
     let expires_below = |prefix: &str| {
         bucket.lifecycle.iter().any(|rule| {
             let own = rule.filter.prefix.as_str();
@@ -135,22 +114,14 @@ fn of_expiries(name: &str, bucket: &Bucket) -> Option<Finding> {
         .filter(|rule| !rule.is_disabled && !rule.deletes_versions && expires_below(&rule.prefix))
         .map(|rule| rule.target.as_str())
         .collect();
-    if targets.is_empty() {
-        return None;
-    }
-    Some(note(
-        "expiry-not-replicated",
-        name,
-        format!(
-            "the objects that expire in bucket {name} stay at the target {}",
-            Vec::from_iter(targets).join(" and at the target ")
-        ),
-        "unless they should stay, make sure that the target has its own lifecycle rule",
-    ))
+    (!targets.is_empty()).then(|| Problem::ExpiryNotReplicated {
+        bucket: name.into(),
+        targets: targets.iter().copied().map(String::from).collect(),
+    })
 }
 
 /// Returns a note if a target hears of small uploads, but not of large ones.
-fn of_notifications(name: &str, bucket: &Bucket) -> Option<Finding> {
+fn of_notifications(name: &str, bucket: &Bucket) -> Option<Problem> {
     let sends = |rule: &notification::Rule, event: &str| {
         rule.events.iter().any(|pattern| matches(pattern, event))
     };
@@ -165,30 +136,15 @@ fn of_notifications(name: &str, bucket: &Bucket) -> Option<Finding> {
     };
     let mut rules = bucket.notifications.iter();
     let rule = rules.find(|rule| sends(rule, "s3:ObjectCreated:Put") && !is_covered(rule))?;
-    Some(note(
-        "multipart-not-notified",
-        name,
-        format!(
-            "bucket {name} notifies {} of puts, but not of multipart uploads, which clients use \
-             for large files",
-            rule.target
-        ),
-        "unless that is intended, give the rule the event s3:ObjectCreated:*",
-    ))
-}
-
-fn note(code: &str, subject: &str, text: String, fix: &str) -> Finding {
-    Finding {
-        code: code.into(),
-        is_warning: false,
-        subject: subject.into(),
-        text,
-        fix: Some(Step::by_hand(fix)),
-    }
+    Some(Problem::MultipartNotNotified {
+        bucket: name.into(),
+        target: rule.target.clone(),
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use admin_api::status::doctor::Finding;
     use iam::access::policy::Kind;
     use s3_wire::settings::website::Website;
     use s3_wire::settings::{lifecycle, replication};
@@ -196,7 +152,8 @@ mod tests {
 
     use super::*;
 
-    fn codes(found: Vec<Finding>) -> String {
+    fn codes(found: Vec<Problem>) -> String {
+        let found = Vec::from_iter(found.iter().map(Finding::from));
         assert!(found.iter().all(|finding| !finding.is_warning));
         Vec::from_iter(found.into_iter().map(|finding| finding.code)).join(" ")
     }
@@ -208,7 +165,7 @@ mod tests {
             ("admin", true, "KVFS_ROOT_PASSWORD"),
             ("minioadmin", false, "`kvfs keys remove`"),
         ] {
-            let found = of_key(id, b"minioadmin", is_root).unwrap();
+            let found = Finding::from(&of_key(id, b"minioadmin", is_root).unwrap());
             assert_eq!(found.code, "default-password");
             assert_eq!(found.subject, id);
             assert!(found.fix.unwrap().text.contains(advice), "{id} {is_root}");
@@ -344,7 +301,7 @@ mod tests {
             ..Bucket::default()
         };
         assert_eq!(
-            of_expiries("b", &bucket).unwrap().text,
+            Finding::from(&of_expiries("b", &bucket).unwrap()).text,
             "the objects that expire in bucket b stay at the target east and at the target west"
         );
     }

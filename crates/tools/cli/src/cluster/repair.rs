@@ -10,6 +10,7 @@ use anyhow::{Result, bail};
 use bootstrap::sizes;
 use clap::{Args, Subcommand};
 use domain::record::Paused;
+use health::facts::GatewayFacts;
 
 use crate::cluster::{disk_name, status};
 use crate::output::progress::Progress;
@@ -244,7 +245,7 @@ async fn check(session: &mut Session<'_>) -> Result<()> {
     progress.end();
     session.show(&report, |out, report| status::data(out, report))?;
     let mut current = admin.fetch(&STATUS).await?;
-    health::complete(&mut current, None);
+    health::complete(&mut current, &GatewayFacts::default());
     status::require_safe(report.state, current.health.unwrap_or_default().code)
 }
 

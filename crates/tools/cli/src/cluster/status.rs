@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::io::{self, Write};
 
+use ::health::Problem;
+use ::health::facts::GatewayFacts;
 use admin_api::endpoints::{META_INFO, STATUS};
 use admin_api::keys::kms::NamedKeys;
 use admin_api::repair::{DataReport, DataState};
@@ -77,12 +79,18 @@ impl Status {
         // temporary volume. The note about mirrors needs `--verbose`.
         let mut shown_notes = status.notes.len();
         let unmirrored = without_mirror(session, &status).await;
-        status.notes.extend(unmirrored);
+        status
+            .notes
+            .extend(unmirrored.as_ref().map(Problem::to_string));
         if self.verbose {
             shown_notes = status.notes.len();
         }
-        // Compute the health summary here, because a status straight from a coordinator has none.
-        ::health::complete(&mut status, keys.as_ref());
+        // This changes only a status that has not passed through a gateway.
+        let facts = GatewayFacts {
+            keys,
+            ..GatewayFacts::default()
+        };
+        ::health::complete(&mut status, &facts);
         let summary = status.health.clone().unwrap_or_default();
 
         session.show(&status, |out, status| {
@@ -94,7 +102,7 @@ impl Status {
             }
             if self.verbose {
                 writeln!(out)?;
-                details(out, status, &summary, keys.as_ref())?;
+                details(out, status, &summary, facts.keys.as_ref())?;
             }
             Ok(())
         })?;
@@ -136,7 +144,7 @@ pub(crate) fn data(out: &mut dyn Write, report: &DataReport) -> io::Result<()> {
 }
 
 /// Returns a note about the buckets that no `kvfs mirror` copies, if any bucket has a mirror.
-async fn without_mirror(session: &Session<'_>, status: &ClusterStatus) -> Option<String> {
+async fn without_mirror(session: &Session<'_>, status: &ClusterStatus) -> Option<Problem> {
     let mirrors = status
         .readers
         .iter()
@@ -154,13 +162,12 @@ async fn without_mirror(session: &Session<'_>, status: &ClusterStatus) -> Option
         .ok()?
         .info
         .buckets;
-    let others = all.saturating_sub(mirrored);
-    let bound = if status.readers.len() < LISTED_READERS {
-        ""
-    } else {
-        "up to "
-    };
-    (others > 0).then(|| format!("no mirror copies {bound}{others} of the {all} buckets"))
+    let without = all.saturating_sub(mirrored);
+    (without > 0).then_some(Problem::BucketsWithoutMirror {
+        without,
+        all,
+        is_exact: status.readers.len() < LISTED_READERS,
+    })
 }
 
 /// Writes each warning with its next step, unless an earlier line has already shown that step. A

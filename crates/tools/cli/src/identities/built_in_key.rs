@@ -6,12 +6,11 @@ use std::time::Duration;
 use admin_api::AdminError;
 use admin_api::endpoints::{ACCESS_KEYS, SERVERS};
 use admin_api::keys::access_key_id;
-use admin_api::status::warning::Warning;
 use anyhow::{Error, Result};
 use bootstrap::client_file::ClientFile;
 use client::NativeError;
+use health::Problem;
 use http::StatusCode;
-use membership::command_key;
 use transfer::TransferError;
 
 use crate::errors::NoAccessKey;
@@ -28,7 +27,7 @@ pub(crate) async fn explain(session: &Session<'_>, error: Error) -> Error {
         && session.signs_with_client_file()
         && let Some(warning) = problem(session).await
     {
-        return error.context(warning.text);
+        return error.context(warning.to_string());
     }
     error
 }
@@ -36,7 +35,7 @@ pub(crate) async fn explain(session: &Session<'_>, error: Error) -> Error {
 /// Fails if the store is known to refuse the access key of the client file.
 pub(crate) async fn check(session: &Session<'_>) -> Result<()> {
     match problem(session).await {
-        Some(warning) => Err(AdminError::Refused(warning.text).into()),
+        Some(warning) => Err(AdminError::Refused(warning.to_string()).into()),
         None => Ok(()),
     }
 }
@@ -51,7 +50,7 @@ fn is_forbidden(error: &Error) -> bool {
 
 /// Asks the store about the key. Returns `None` after any error, because the caller then has its
 /// own result to report.
-async fn problem(session: &Session<'_>) -> Option<Warning> {
+async fn problem(session: &Session<'_>) -> Option<Problem> {
     let file = ClientFile::read(&session.store.client_path()?).ok()?;
     // The key of the file means nothing to a store at another address.
     if session.store.endpoint.is_some() || session.store.coord.is_some() {
@@ -62,10 +61,10 @@ async fn problem(session: &Session<'_>) -> Option<Warning> {
         let warning = match &file.access_secret {
             Some(secret) => {
                 let registered = admin.fetch(&ACCESS_KEYS).await.ok()?;
-                command_key::warning(&access_key_id(secret), &registered)?
+                health::built_in_key_problem(&access_key_id(secret), &registered)?
             }
             // A server that starts leaves a removed key out of the file.
-            None => command_key::removed_warning(),
+            None => Problem::BuiltInKeyRemoved,
         };
         // Only `kvfs server` can rotate its credentials, and only it has this endpoint.
         admin.fetch(&SERVERS).await.ok()?;

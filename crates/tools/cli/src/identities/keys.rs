@@ -12,7 +12,7 @@ use bootstrap::client_file::ClientFile;
 use bootstrap::{Secret, SystemEntropy};
 use clap::Subcommand;
 use domain::sigv4::AccessKey;
-use membership::command_key;
+use health::Problem;
 use serde_json::json;
 
 use super::iam::Iam;
@@ -201,7 +201,7 @@ async fn remove(session: &mut Session<'_>, id: &str) -> Result<()> {
         );
     }
     if details.is_built_in() {
-        eprintln!("warning: {}", command_key::removed_warning().text);
+        eprintln!("warning: {}", Problem::BuiltInKeyRemoved);
     }
     if is_own(session, id)? {
         warn_about_lockout("kvfs user add NAME --policy admin --policy operator");
@@ -226,7 +226,7 @@ async fn set_enabled(session: &mut Session<'_>, id: &str, is_enabled: bool) -> R
         session.admin()?.query(&SWITCH_ACCESS_KEY, &switch).await?;
     }
     if !is_enabled && details.is_built_in() {
-        eprintln!("warning: {}", command_key::disabled_warning(id).text);
+        eprintln!("warning: {}", Problem::BuiltInKeyDisabled(id.into()));
     }
     // If this command has disabled its own key, it can no longer list the keys.
     if !is_enabled && is_own(session, id)? {

@@ -57,8 +57,8 @@ pub(super) struct CurrentObjectSender {
 }
 
 impl CurrentObjectSender {
-    /// Returns a sender that writes this [timeline](transfer::stamp) into its copies. A timeline is an
-    /// id of the source that changes when the source is restored or replaced.
+    /// Returns a sender that writes this [timeline](transfer::stamp) into its copies. A timeline is
+    /// an id of the source that changes when the source is restored or replaced.
     pub fn new(link: &RuleLink, timeline: &str) -> Self {
         let options = |prefix: &String| MirrorOptions {
             bucket: link.bucket.to_string(),

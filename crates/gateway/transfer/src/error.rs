@@ -89,6 +89,7 @@ pub enum TransferError {
     Invalid(String),
 }
 
+/// The result of a step of a transfer.
 pub type Result<T> = std::result::Result<T, TransferError>;
 
 impl From<NativeError> for TransferError {

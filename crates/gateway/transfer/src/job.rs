@@ -170,7 +170,9 @@ pub(crate) enum Scope {
 
 /// The transfer of one bucket.
 pub struct Job {
+    /// The two stores, and the options.
     pub transfer: Transfer,
+    /// The name of the bucket.
     pub bucket: String,
     /// Whether all versions are compared, and not only the current ones.
     pub has_versions: bool,
@@ -199,6 +201,7 @@ pub struct Job {
 }
 
 impl Job {
+    /// Creates a job that knows nothing about the bucket yet.
     pub fn new(transfer: Transfer, bucket: &str) -> Self {
         Self {
             origin: transfer.source.origin(),

@@ -33,10 +33,12 @@ pub struct Version {
     pub(crate) id: String,
     /// The ETag, without quotes. Empty for a delete marker.
     pub etag: String,
+    /// The length of the content.
     pub bytes: u64,
     /// The modification time by the store's own clock, in Unix milliseconds. It is never compared
     /// with another clock.
     pub(crate) modified_ms: i64,
+    /// Whether this is a delete marker.
     pub is_marker: bool,
     pub(crate) is_latest: bool,
     /// The version's source mark, without the name of the source store.

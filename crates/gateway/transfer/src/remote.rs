@@ -224,6 +224,7 @@ impl Remote {
         self.0.throttle.get()?.slot().await
     }
 
+    /// Returns what is known about the free space of the store.
     pub fn space(&self) -> &Space {
         &self.0.space
     }
@@ -278,6 +279,7 @@ impl Remote {
         self.0.is_kvfs.load(Ordering::Relaxed)
     }
 
+    /// Records whether the store is a kvfs.
     pub fn set_kvfs(&self, is_kvfs: bool) {
         self.0.is_kvfs.store(is_kvfs, Ordering::Relaxed);
     }
@@ -578,6 +580,7 @@ impl Remote {
         }
     }
 
+    /// Returns the error for a response that breaks the S3 protocol.
     pub fn broken(&self, reason: String) -> TransferError {
         let store = self.0.settings.name.clone();
         TransferError::Broken {

@@ -28,7 +28,9 @@ pub struct Batch<'a> {
 
 /// A task that has ended.
 pub struct Outcome {
+    /// The key, and what is known about it afterwards.
     pub task: Task,
+    /// What was done to the key at the target.
     pub done: Result<Done>,
     /// The other keys that the target no longer lists, because the new copy hides them.
     pub hidden: Vec<String>,

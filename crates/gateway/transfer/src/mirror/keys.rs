@@ -30,9 +30,13 @@ pub(crate) const RENAMED: &str = "the target stores this name as another key";
 
 /// The messages whose advice differs between `kvfs mirror` and a replication rule.
 pub struct Advice {
+    /// For a copy that may be newer than the object in a restored source.
     pub newer: &'static str,
+    /// For an object that only the target has, after a restore of the source.
     pub only_copy: &'static str,
+    /// For an encrypted object, if the target does not encrypt.
     pub plaintext: &'static str,
+    /// For a target that refuses tags.
     pub no_tags: &'static str,
 }
 
@@ -48,16 +52,23 @@ pub(crate) const FOR_COMMAND: Advice = Advice {
 
 /// The work on a key.
 pub struct Task {
+    /// The key, which is the same in both stores.
     pub key: String,
     /// The key's current object in the source, or `None` if it has none.
     pub original: Option<Version>,
+    /// What earlier changes and attempts have shown about the key.
     pub known: Known,
 }
 
+/// The result of the work on a key.
 pub enum Done {
+    /// An object of this many bytes was copied.
     Copied(u64),
+    /// The attributes of the copy were changed.
     Updated,
+    /// The copy was deleted.
     Deleted,
+    /// The copy was already right.
     Equal,
     /// Only the target has the key, and it stays.
     Surplus,
@@ -94,8 +105,11 @@ impl Sent {
 
 /// The part of a mirror that the work on all keys shares.
 pub struct Copier {
+    /// The two stores, and the bucket.
     pub job: Job,
+    /// The keys to copy, and what may happen to their copies.
     pub options: MirrorOptions,
+    /// The advice in error messages.
     pub advice: Advice,
     /// The current timeline of the source.
     pub timeline: String,

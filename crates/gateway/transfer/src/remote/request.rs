@@ -20,12 +20,15 @@ use crate::error::{Result, TransferError};
 /// A request without its body.
 #[derive(Clone)]
 pub struct Request<'a> {
+    /// The HTTP method.
     pub method: Method,
     /// Empty for the list of buckets.
     pub bucket: &'a str,
     /// Empty for a request about the bucket.
     pub key: &'a str,
+    /// The parameters of the query, not yet encoded.
     pub query: Vec<(&'a str, String)>,
+    /// The headers, without those of the signature.
     pub headers: HeaderMap,
     /// The time that the store may work before it responds, besides the usual timeout.
     pub(crate) work_time: Duration,
@@ -40,6 +43,7 @@ pub(super) struct Place {
 }
 
 impl<'a> Request<'a> {
+    /// Creates a request without a query and without headers.
     pub fn new(method: Method, bucket: &'a str, key: &'a str) -> Self {
         Self {
             method,

@@ -47,6 +47,7 @@ enum Admission {
 }
 
 impl Space {
+    /// Creates the state of a store that has refused nothing. `store` is its name in errors.
     pub fn of(store: String) -> Self {
         Self {
             store,

@@ -8,6 +8,7 @@ mod disks;
 mod feeds;
 mod history_space;
 pub(crate) mod keys;
+mod latency;
 mod servers;
 mod sites;
 #[cfg(test)]

@@ -36,6 +36,7 @@ pub use crate::assess::warnings::is_echo;
 pub use crate::detect::keys::built_in_key as built_in_key_problem;
 use crate::facts::{DataFacts, Facts, GatewayFacts};
 pub use crate::json::{notices, warnings};
+pub use crate::problem::latency::{Delay, SlowDisk, SlowLink};
 pub use crate::problem::{
     Absence, BackupFault, Conflict, DiskContent, Misfit, MoveBlocker, OffsiteFault, Problem,
     ReaderFault, Resource,

@@ -3,6 +3,7 @@
 //! A new problem needs a variant here, its [`severity`], a rule in `detect` or `advice`, and a
 //! sentence in `text`. A *unit* is a chunk or a stripe.
 
+pub(crate) mod latency;
 pub(crate) mod severity;
 
 use std::time::Duration;
@@ -15,6 +16,7 @@ use domain::failure_forecast::UploadProblem;
 use domain::hold::{Hold, HoldCause};
 use domain::member::{Address, DiskId};
 
+use self::latency::{SlowDisk, SlowLink};
 use crate::facts::{DiskBlocker, Merge};
 use crate::remedy::Remedy;
 
@@ -185,6 +187,10 @@ pub enum Problem {
     NoJoinList(String),
     /// A remark that a server has made at its start.
     StartNote { server: String, text: String },
+    /// A disk has delayed requests for a minute.
+    SlowDisk(SlowDisk),
+    /// The network between servers has delayed requests for a minute.
+    SlowLink(SlowLink),
     /// A warning that a server has sent in gossip.
     ReportedWarning(Warning),
     /// A note that a server has sent in gossip.

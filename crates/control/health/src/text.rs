@@ -8,6 +8,7 @@ pub(crate) mod deployment;
 pub(crate) mod disk_problem;
 mod failures;
 pub(crate) mod figures;
+mod latency;
 pub(crate) mod problems;
 pub(crate) mod remedies;
 mod sites;

@@ -5,6 +5,7 @@ use domain::view::Health;
 use membership::losses::Losses;
 use membership::votes;
 
+use super::latency;
 use crate::advice::Advice;
 use crate::facts::ServerFacts;
 use crate::problem::Problem;
@@ -32,6 +33,7 @@ pub(super) fn all(
     problems.extend(warnings.cloned().map(Problem::ReportedWarning));
     problems.extend(notes.cloned().map(Problem::ReportedNote));
     problems.extend(facts.observed.iter().cloned());
+    problems.extend(latency::all(&facts.roster));
 
     problems.extend(losses.upload_problem().map(Problem::UploadsFail));
     if losses.lacks_ready_server() {

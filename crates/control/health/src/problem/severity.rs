@@ -121,6 +121,8 @@ impl Problem {
 
             Self::BeyondSupportedSize(_)
             | Self::BucketsWithoutMirror { .. }
+            | Self::SlowDisk(_)
+            | Self::SlowLink(_)
             | Self::StartNote { .. }
             | Self::ReportedNote(_) => Note,
 

@@ -9,6 +9,7 @@ use domain::plural::{counted, counted_as};
 use domain::timestamp::rfc3339;
 
 use super::deployment::Deployment;
+use super::latency;
 use super::remedies::step;
 use crate::facts::{DiskBlocker, Merge};
 use crate::problem::{
@@ -184,6 +185,10 @@ pub(crate) fn sentence(problem: &Problem, deployment: &Deployment) -> String {
         Problem::NearLimit(text)
         | Problem::BeyondSupportedSize(text)
         | Problem::ReportedNote(text) => text.clone(),
+
+        // Slow parts.
+        Problem::SlowDisk(slow) => latency::slow_disk(&disk_name(&slow.disk), &slow.delay),
+        Problem::SlowLink(link) => latency::slow_link(link),
 
         // Other sites.
         Problem::DataRestoreNeeded(_) => {

@@ -15,7 +15,6 @@ use api::{ChunkError, ChunkStore, MetaError};
 use domain::Incarnation;
 use domain::capacity::device_of;
 use domain::hold::{Evidence, HoldCause};
-use domain::member::Address;
 use domain::member::{Address, DiskNames, server_of};
 use domain::registry::NodeState;
 use domain::view::{Health, NodeView};

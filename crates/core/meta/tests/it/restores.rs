@@ -45,7 +45,7 @@ fn restore_begins_a_new_generation() {
     assert_eq!(restored.cluster.cluster_id, before.cluster_id);
     assert_eq!(
         query::cluster(&cluster.tables).unwrap(),
-        Some(restored.cluster)
+        Some(restored.cluster.clone())
     );
     for table in [Table::Leases, Table::Sessions, Table::Uploads] {
         assert_eq!(cluster.tables.count(table), Ok(0), "{table:?}");

@@ -215,6 +215,8 @@ pub struct ReaderFacts {
 pub struct HistorySpace {
     /// The bytes of all current objects.
     pub logical_bytes: u64,
+    /// The bytes of all chunks before compression, each counted once.
+    pub unique_bytes: u128,
     /// The bytes of all copies and shards on the disks.
     pub stored_bytes: u64,
     /// The free space on all file systems. `None` before any disk has responded.

@@ -10,8 +10,10 @@ use crate::core::Core;
 
 pub(super) fn facts(core: &Core, tables: &dyn Tables) -> Result<HistorySpace, StorageError> {
     let totals = totals::totals(tables)?;
+    let saved_bytes = meta::compression::totals(tables)?.saved_bytes();
     Ok(HistorySpace {
         logical_bytes: totals.logical_bytes,
+        unique_bytes: u128::from(totals.unique_bytes) + u128::from(saved_bytes),
         stored_bytes: totals.stored_bytes,
         free_bytes: free_bytes(core),
     })

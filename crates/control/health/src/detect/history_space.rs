@@ -37,10 +37,15 @@ pub(super) fn all(feeds: &[FeedFacts], space: &HistorySpace) -> Vec<Problem> {
 
 /// Returns whether histories that keep these bytes take more space on the disks than is still free.
 fn fills_disks(kept: u128, space: &HistorySpace) -> bool {
-    let all = kept + u128::from(space.logical_bytes);
-    space.free_bytes.is_some_and(|free| {
-        kept.saturating_mul(space.stored_bytes.into()) > free.saturating_mul(all)
-    })
+    let current = u128::from(space.logical_bytes);
+    let (unique, stored) = (space.unique_bytes, u128::from(space.stored_bytes));
+    // Both estimates are too high in some stores, so the lower one counts. The first assumes that
+    // histories and current objects share equally many chunks, which is wrong after a restore: the
+    // restored objects use the chunks that the history keeps. The second counts all content beyond
+    // the size of the current objects, which includes garbage and unfinished uploads.
+    let by_size = kept.saturating_mul(stored) / (kept + current).max(1);
+    let by_content = unique.saturating_sub(current).saturating_mul(stored) / unique.max(1);
+    (space.free_bytes).is_some_and(|free| by_size.min(by_content) > free)
 }
 
 #[cfg(test)]
@@ -51,16 +56,22 @@ mod tests {
     fn warns_when_histories_take_more_than_is_free() {
         #[rustfmt::skip]
         let cases = [
-            // case                     kept objects stored free  warns
-            ("much room",               100, 100,    600,   301,  false),
-            ("three copies count",      100, 100,    600,   299,  true),
-            ("a small quota",           500, 1,      501,   400,  true),
-            ("objects fill the disks",  1,   999,    3000,  100,  false),
-            ("equal content is shared", 900, 100,    300,   1000, false),
+            // case                     kept objects unique stored free  warns
+            ("much room",               100, 100,    200,   600,   301,  false),
+            ("three copies count",      100, 100,    200,   600,   299,  true),
+            ("a small quota",           500, 1,      501,   501,   400,  true),
+            ("objects fill the disks",  1,   999,    1000,  3000,  100,  false),
+            ("equal content is shared", 900, 100,    100,   300,   1000, false),
+            ("all was restored",        100, 100,    101,   303,   10,   false),
+            ("half was restored",       200, 100,    200,   600,   301,  false),
+            ("the other half counts",   200, 100,    200,   600,   299,  true),
+            ("compressed to a third",   300, 300,    600,   600,   299,  true),
+            ("garbage does not count",  1,   99,     1000,  3000,  100,  false),
         ];
-        for (case, kept, logical_bytes, stored_bytes, free, warns) in cases {
+        for (case, kept, logical_bytes, unique_bytes, stored_bytes, free, warns) in cases {
             let space = HistorySpace {
                 logical_bytes,
+                unique_bytes,
                 stored_bytes,
                 free_bytes: Some(free),
             };

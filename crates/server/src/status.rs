@@ -144,6 +144,7 @@ fn facts(collector: &Collector, survey: &mut Survey) -> ServerFacts {
     let policies = policies(&collector.process);
     let copies = policies.iter().map(|policy| usize::from(policy.copies));
     let redundancy = RedundancyFacts {
+        write_quorum: policy.as_ref().map_or(1, |policy| policy.quorum),
         scheme: policy.and_then(|policy| policy.scheme),
         copies: copies.max().unwrap_or(1),
         schemes: schemes(&policies),

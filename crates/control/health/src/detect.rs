@@ -2,6 +2,7 @@
 //! and `advice` has those for servers and their disks.
 
 mod backups;
+mod capacity;
 mod coordinators;
 pub(crate) mod data;
 mod disks;

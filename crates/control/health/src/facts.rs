@@ -253,6 +253,8 @@ pub struct RedundancyFacts {
     pub scheme: Option<Scheme>,
     /// Maximum number of copies that a bucket wants.
     pub copies: usize,
+    /// The fewest copies with which an upload to a bucket without a storage policy succeeds.
+    pub write_quorum: u8,
     /// The erasure codes that the settings and the buckets ask for.
     pub schemes: Vec<Scheme>,
     /// The erasure code of the widest stored stripes, if the store may have chosen that code by

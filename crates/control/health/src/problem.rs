@@ -191,6 +191,8 @@ pub enum Problem {
     SlowDisk(SlowDisk),
     /// The network between servers has delayed requests for a minute.
     SlowLink(SlowLink),
+    /// The other servers are full before any of the space of this disk is needed.
+    DiskAddsNoSpace { disk: DiskId, next_server: String },
     /// A warning that a server has sent in gossip.
     ReportedWarning(Warning),
     /// A note that a server has sent in gossip.

@@ -5,7 +5,7 @@ use domain::view::Health;
 use membership::losses::Losses;
 use membership::votes;
 
-use super::latency;
+use super::{capacity, latency};
 use crate::advice::Advice;
 use crate::facts::ServerFacts;
 use crate::problem::Problem;
@@ -33,6 +33,7 @@ pub(super) fn all(
     problems.extend(warnings.cloned().map(Problem::ReportedWarning));
     problems.extend(notes.cloned().map(Problem::ReportedNote));
     problems.extend(facts.observed.iter().cloned());
+    problems.extend(capacity::unusable_disk(&status.nodes, &facts.redundancy));
     problems.extend(latency::all(&facts.roster));
 
     problems.extend(losses.upload_problem().map(Problem::UploadsFail));

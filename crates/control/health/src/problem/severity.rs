@@ -121,6 +121,7 @@ impl Problem {
 
             Self::BeyondSupportedSize(_)
             | Self::BucketsWithoutMirror { .. }
+            | Self::DiskAddsNoSpace { .. }
             | Self::SlowDisk(_)
             | Self::SlowLink(_)
             | Self::StartNote { .. }

@@ -186,6 +186,13 @@ pub(crate) fn sentence(problem: &Problem, deployment: &Deployment) -> String {
         | Problem::BeyondSupportedSize(text)
         | Problem::ReportedNote(text) => text.clone(),
 
+        // Capacity.
+        Problem::DiskAddsNoSpace { disk, next_server } => format!(
+            "disk {} adds no usable space, because each object is spread over several servers, and \
+             the others fill up first. Server {next_server} needs the next disk",
+            disk_name(disk)
+        ),
+
         // Slow parts.
         Problem::SlowDisk(slow) => latency::slow_disk(&disk_name(&slow.disk), &slow.delay),
         Problem::SlowLink(link) => latency::slow_link(link),

@@ -28,7 +28,7 @@ pub(super) fn slow_link(link: &SlowLink) -> String {
     };
     format!(
         "the network between server {} and {noun} {} is {how_slow}: in the last minute, {}. The \
-         disks account for at most {}. That is normal between distant sites",
+         disks account for at most {}. Such a delay is normal between distant sites",
         link.server,
         some_of(&peers, "and"),
         measurement(&link.delay, "link"),
@@ -89,8 +89,8 @@ mod tests {
         assert_eq!(
             slow_link(&link),
             "the network between server b and server a is slow: in the last minute, writes of 256 \
-             KiB took 81 ms on average. The disks account for at most 12 ms. That is normal \
-             between distant sites"
+             KiB took 81 ms on average. The disks account for at most 12 ms. Such a delay is \
+             normal between distant sites"
         );
     }
 }

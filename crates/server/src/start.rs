@@ -25,6 +25,7 @@ mod landing;
 mod preflight;
 mod serving;
 mod shared_settings;
+mod sockets;
 mod state;
 mod store;
 

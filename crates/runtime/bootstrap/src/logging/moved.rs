@@ -61,7 +61,7 @@ const MOVED: &[(&str, &str)] = &[
     ("server::cluster::saved_changes",       "server::recovery::saved_changes"),
     ("server::cluster::secret_copies",       "server::secrets::secret_copies"),
     ("server::cluster::seed",                "server::secrets::seed"),
-    ("server::cluster::start",               "server::start::joining"),
+    ("server::cluster::start",               "server::start::sockets"),
     ("server::cluster::store",               "server::start::store"),
     ("server::cluster::unsaved",             "server::recovery::unsaved"),
     ("server::cluster::voting",              "server::peers::voting"),

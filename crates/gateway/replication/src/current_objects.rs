@@ -75,14 +75,8 @@ impl CurrentObjectSender {
             allows_plaintext: false,
             keeps_uploads: true,
         };
-        let copier = |options: MirrorOptions| Copier {
-            job: options.job(link.job.transfer.clone()),
-            options,
-            advice: RULE_ADVICE,
-            timeline: timeline.into(),
-            has_earlier_copies: false.into(),
-            encryption: Default::default(),
-        };
+        let copier =
+            |options| Copier::new(link.job.transfer.clone(), options, RULE_ADVICE, timeline);
         Self {
             copiers: link
                 .rule
@@ -98,7 +92,7 @@ impl CurrentObjectSender {
     /// Forgets whether the target encrypts, because its operator may have changed that.
     pub fn reset_encryption_check(&mut self) {
         for copier in &mut self.copiers {
-            copier.encryption.take();
+            copier.reset_encryption_check();
         }
     }
 

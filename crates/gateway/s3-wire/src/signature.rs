@@ -1,6 +1,6 @@
 //! The signatures with which clients prove that they own a secret key.
 
 pub mod form_policy;
-pub(crate) mod signed_method;
+pub mod signed_method;
 pub mod sigv2;
 pub mod sigv4;

@@ -38,7 +38,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
-use bootstrap::audit::{Audit, Unwritable, reserve, to_its_end};
+use bootstrap::audit::{Audit, to_its_end};
 use bootstrap::header_case::spell_like_aws;
 use bootstrap::respond::{Respond, Service};
 use futures_util::future::BoxFuture;
@@ -49,6 +49,7 @@ use tokio::sync::Semaphore;
 
 use crate::model::Bucket;
 use crate::store::Store;
+use crate::store::reserve_audit_line;
 pub use admin_caller::AdminCaller;
 use audit::AuditContext;
 use budget::DocumentBudget;
@@ -116,12 +117,6 @@ pub struct S3Service {
     pub providers: Option<Arc<Providers>>,
     /// The recent requests, for `kvfs trace` and `kvfs why`.
     pub requests: Arc<requests::Requests>,
-}
-
-impl From<Unwritable> for S3Error {
-    fn from(error: Unwritable) -> Self {
-        Self::new(Code::ServiceUnavailable, error.to_string())
-    }
 }
 
 /// Maximum attempts of a request while other requests change the same bucket. An attempt fails only
@@ -197,7 +192,7 @@ async fn handle(listener: &Listener, request: Request) -> Response {
 
     // Reserve the audit line first: if a required log is unwritable, nothing may be executed. Then
     // authenticate and dispatch the request, to IAM and STS or to S3.
-    let (line, mut result) = match reserve(service.audit.as_ref(), &service.clock) {
+    let (line, mut result) = match reserve_audit_line(service.audit.as_ref(), &service.clock) {
         Ok(line) if is_for_identities => {
             // Boxed, so that the future of each S3 request stays small.
             (

@@ -9,7 +9,7 @@
 //! changed since (see [`domain::change::guarded`]). The S3 service then repeats the request,
 //! beginning with the permission check.
 //!
-//! Buckets that were created through the native API belong to the user [`ADMIN`].
+//! Buckets that were created through the native API belong to the user [`iam::ADMIN`].
 
 mod attributes;
 mod buckets;
@@ -37,6 +37,7 @@ use ::objects::{FollowedKeys, ObjectError, Objects};
 use admin_api::advice::with_advice;
 use api::reads::Credential;
 use api::{ErrorCode, Metadata, Query};
+use bootstrap::audit::{self, Audit, LogSlot};
 use domain::change::guarded::BucketChange;
 use domain::change::{Outcome, Precondition, Refusal};
 use domain::encryption::{Encryption, Envelope};
@@ -57,8 +58,6 @@ pub use self::replicas::LocalVersion;
 pub use self::restores::{BucketRestore, KeyToRestore};
 use crate::model::DecidedAt;
 use s3_wire::error::{Code, Result, S3Error};
-
-use iam::ADMIN;
 
 /// The buckets and objects of a cluster.
 pub struct Store {
@@ -236,4 +235,13 @@ fn refused_condition(error: ObjectError, when: &Precondition) -> S3Error {
         }
         error => refused(error),
     }
+}
+
+/// Reserves a line in the audit log. Fails if that log is required and cannot be written.
+pub(crate) fn reserve_audit_line(
+    audit: Option<&Audit>,
+    clock: &Arc<dyn Clock>,
+) -> Result<Option<LogSlot>> {
+    audit::reserve(audit, clock)
+        .map_err(|error| S3Error::new(Code::ServiceUnavailable, error.to_string()))
 }

@@ -75,7 +75,7 @@ impl NewCopy<'_> {
 
 impl Job {
     /// Copies a version, which becomes the newest one in the target.
-    pub async fn copy(&self, new: &NewCopy<'_>) -> Result<Written> {
+    pub(crate) async fn copy(&self, new: &NewCopy<'_>) -> Result<Written> {
         let (source, version) = (&self.transfer.source, new.version);
         if new.newest.is_some() || !self.stays_null(version) {
             self.before_a_write().await?;

@@ -189,6 +189,7 @@ impl TransferError {
         self.is_failed_precondition() || self.is_one_of(&[ErrorCode::NoSuchKey])
     }
 
+    /// Returns whether a store has refused the request with one of these codes.
     pub fn is_one_of(&self, codes: &[ErrorCode]) -> bool {
         matches!(self, Self::Refused { code, .. } if codes.contains(code))
     }

@@ -86,7 +86,7 @@ pub struct MirrorOptions {
 
 impl MirrorOptions {
     /// Returns the job that copies the bucket of this mirror.
-    pub fn job(&self, transfer: Transfer) -> Job {
+    pub(crate) fn job(&self, transfer: Transfer) -> Job {
         let mut job = Job::new(transfer, &self.bucket);
         if self.keeps_uploads {
             job.interrupted.enable();

@@ -20,7 +20,7 @@ use crate::settings::replication::rule_warnings::RuleWarning;
 use crate::xml::{Element, NAMESPACE, XmlWriter, malformed};
 
 /// Maximum number of rules of a bucket.
-pub(crate) const MAX_RULES: usize = 16;
+pub const MAX_RULES: usize = 16;
 
 /// Maximum length of an id, a prefix, an ARN or a role, in bytes.
 const MAX_TEXT_BYTES: usize = 1024;
@@ -183,7 +183,17 @@ pub fn document(rules: &[Rule]) -> String {
     })
 }
 
+/// Returns the id of the rule that the servers add to each bucket if a target has a site rule.
+pub fn site_rule_id(target: &str) -> String {
+    format!("all-buckets-{target}")
+}
+
 impl Rule {
+    /// Returns whether the servers have added the rule, because its target has a site rule.
+    pub fn is_from_site_rule(&self) -> bool {
+        self.id == site_rule_id(&self.target)
+    }
+
     /// Returns a copy without the id and the priority, which no two rules should share.
     #[must_use]
     pub fn without_id_and_priority(&self) -> Self {

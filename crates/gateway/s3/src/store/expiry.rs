@@ -33,7 +33,7 @@ use api::Query;
 use api::pass::Share;
 use api::reads::FoundBucket;
 use axum::http::StatusCode;
-use bootstrap::audit::{Action, Audit, LogSlot, NamedKey, reserve};
+use bootstrap::audit::{Action, Audit, LogSlot, NamedKey};
 use domain::change::site::{SiteChange, SiteStep};
 use domain::change::{Change, Outcome};
 use domain::clock_history::ClockHistory;
@@ -462,7 +462,7 @@ impl Store {
                 error: None,
             });
             let mut keys: Vec<NamedKey> = keys.collect();
-            let line = reserve(pass.audit.as_ref(), &self.clock)?;
+            let line = super::reserve_audit_line(pass.audit.as_ref(), &self.clock)?;
             let outcome = self.commit_expiry(name, bucket, first.clone()).await;
             if let Ok(results) = &outcome {
                 // A deletion is refused if the version is locked, or if the key has got a newer
@@ -516,7 +516,7 @@ impl Store {
                 key: Some(name.key.to_string()),
                 ..Action::default()
             };
-            let line = reserve(pass.audit.as_ref(), &self.clock)?;
+            let line = super::reserve_audit_line(pass.audit.as_ref(), &self.clock)?;
             let outcome = self.abort(&name, &upload.id, bucket.changed_at).await;
             match record(line, action, outcome) {
                 Ok(()) => pass.uploads += 1,

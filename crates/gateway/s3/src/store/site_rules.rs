@@ -19,7 +19,7 @@ use crate::model::{Bucket, Setting, Versioning};
 use crate::replicas::pairing::{SiteLink, SiteLinks};
 use iam::{Directory, Identities, targets};
 use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::settings::replication::{MAX_RULES, Rule};
+use s3_wire::settings::replication::{MAX_RULES, Rule, site_rule_id};
 
 /// The interval between two passes over all buckets.
 const PASS_EVERY: Duration = Duration::from_secs(60);
@@ -29,13 +29,6 @@ const ATTEMPTS: usize = 5;
 
 /// Maximum number of buckets that one request can exempt from a site rule.
 const MAX_EXCEPTIONS: usize = 1000;
-
-impl Rule {
-    /// Returns whether the servers have added the rule, because its target has a site rule.
-    pub fn is_from_site_rule(&self) -> bool {
-        self.id == rule_id(&self.target)
-    }
-}
 
 impl Store {
     /// Adds or changes the site rule of a target, and applies it to the existing buckets. With
@@ -162,7 +155,7 @@ impl Store {
         }
         for site_rule in directory.site_rules(Some(&bucket.acl.owner)) {
             let target = site_rule.target;
-            let id = rule_id(&target);
+            let id = site_rule_id(&target);
             let link = bucket.sites.targets.get(&target);
             let is_taken = |rule: &Rule| rule.target == target || rule.id == id;
             if link.is_some_and(|link| link.is_off)
@@ -228,10 +221,6 @@ impl Store {
         }
         Err(Code::OperationAborted.into())
     }
-}
-
-fn rule_id(target: &str) -> String {
-    format!("all-buckets-{target}")
 }
 
 fn has_added(bucket: &Bucket, target: &str) -> bool {

@@ -18,7 +18,7 @@ use crate::content::NewCopy;
 use crate::encryption::Encryption;
 use crate::error::{Result, TransferError};
 use crate::headers::other_header;
-use crate::job::Job;
+use crate::job::{Job, Transfer};
 use crate::listing::Listing;
 use crate::parts::{Written, is_hashed};
 use crate::plan::Version;
@@ -116,10 +116,27 @@ pub struct Copier {
     /// Whether a copy from another timeline was seen.
     pub has_earlier_copies: AtomicBool,
     /// How the target encrypts. It is tested when the first encrypted object is copied.
-    pub encryption: OnceCell<Option<Encryption>>,
+    pub(crate) encryption: OnceCell<Option<Encryption>>,
 }
 
 impl Copier {
+    /// Creates a copier that knows nothing about the target yet.
+    pub fn new(transfer: Transfer, options: MirrorOptions, advice: Advice, timeline: &str) -> Self {
+        Self {
+            job: options.job(transfer),
+            options,
+            advice,
+            timeline: timeline.into(),
+            has_earlier_copies: false.into(),
+            encryption: OnceCell::new(),
+        }
+    }
+
+    /// Forgets whether the target encrypts, so that the next copy tests it again.
+    pub fn reset_encryption_check(&mut self) {
+        self.encryption.take();
+    }
+
     /// Returns the object that the list of a store has under this key.
     pub(crate) async fn listed(&self, store: &Remote, key: &str) -> Result<Option<Version>> {
         let mut list = Listing::new(store, &self.job.bucket, key, false);

@@ -14,6 +14,7 @@ use super::keys::{Copier, Done, RENAMED, Task, invalid};
 use crate::error::{Result, TransferError};
 use crate::listing::{Listing, UNNAMED};
 
+/// The reason why a copy counts as failed although the target has accepted it.
 pub const HIDDEN: &str =
     "the target does not list it, because an object and a folder have the same name";
 

@@ -19,7 +19,7 @@ use futures_util::{StreamExt, stream};
 
 use crate::model::{Bucket, Entry, Object, Page};
 use crate::service::context::{RequestContext, Resource};
-use crate::service::{headers, source_marks};
+use crate::service::source_marks;
 use crate::store::ObjectLookup;
 use iam::access::acl::Permission;
 use s3_wire::attributes::header_bytes;

@@ -1,6 +1,7 @@
 //! Reads the advice in the texts that other processes send.
 
-/// Returns the error of a data node without the words and commands for the separate roles.
+/// Returns the error of a data node without the words for the separate roles, and without the
+/// commands that a node of release 0.9.0 adds.
 pub fn node_error_for_servers(error: &str) -> String {
     let parts = error.split("; ");
     let kept = parts.filter(|part| !part.contains("`kvfs node "));

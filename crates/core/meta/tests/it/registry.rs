@@ -617,3 +617,31 @@ fn a_found_node_exchanges_its_address_or_replaces_an_empty_entry() {
     assert_eq!(row(&cluster, new.0).addr, addr(1));
     assert_ne!(row(&cluster, new.0).name, row(&cluster, 1).name);
 }
+
+#[test]
+fn a_node_that_copies_name_cannot_be_removed() {
+    let mut cluster = Cluster::new();
+    cluster.put("k", b"a").unwrap();
+    let remove = |n| Command::RemoveNode {
+        addr: format!("dn{n}:8080"),
+        copies: 1,
+    };
+
+    assert!(matches!(
+        cluster.run(remove(1)),
+        Reply::Blocked(Blocker::NodeNotEmpty { files: 1, .. })
+    ));
+    assert_eq!(cluster.run(remove(4)), Reply::Done);
+    let again = Command::RecordIncarnation {
+        node: NodeId(1),
+        incarnation: Incarnation(5),
+    };
+
+    assert!(
+        matches!(
+            cluster.run(again),
+            Reply::Blocked(Blocker::AlreadyFormatted { .. })
+        ),
+        "a stamped node keeps its stamp"
+    );
+}

@@ -12,7 +12,6 @@ use domain::located::LocatedExtent;
 use domain::record::{BodyKind, ChunkRef, ObjectName, RepairCause, ReplicaState, ScanRow};
 use domain::stripe::{ClassUnit, Unit};
 use domain::{BucketName, ChunkId, ClassId, Crc32c, Incarnation, LogPosition, NodeId, ObjectKey};
-use meta::Blocker;
 use meta::query::TrashedBody;
 use meta::{Batch, Command, MAX_UNITS, Reply, Table, Tables, consistency, query};
 use testkit::mem_tables::MemTables;
@@ -667,34 +666,6 @@ fn queues_contain_misplaced_chunks() {
         readers[0].nodes.last(),
         Some(&node),
         "the doubtful copy is asked last"
-    );
-}
-
-#[test]
-fn a_node_that_copies_name_cannot_be_removed() {
-    let mut cluster = Cluster::new();
-    cluster.put("k", b"a").unwrap();
-    let remove = |n| Command::RemoveNode {
-        addr: format!("dn{n}:8080"),
-        copies: 1,
-    };
-
-    assert!(matches!(
-        cluster.run(remove(1)),
-        Reply::Blocked(Blocker::NodeNotEmpty { files: 1, .. })
-    ));
-    assert_eq!(cluster.run(remove(4)), Reply::Done);
-    let again = Command::RecordIncarnation {
-        node: NodeId(1),
-        incarnation: Incarnation(5),
-    };
-
-    assert!(
-        matches!(
-            cluster.run(again),
-            Reply::Blocked(Blocker::AlreadyFormatted { .. })
-        ),
-        "a stamped node keeps its stamp"
     );
 }
 

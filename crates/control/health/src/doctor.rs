@@ -22,8 +22,10 @@ pub fn report(mut problems: Vec<Problem>, status: Option<ClusterStatus>) -> Find
         .clone()
         .filter(|summary| !matches!(summary.code, HealthCode::Safe | HealthCode::Checking));
     problems.extend(at_risk.map(|summary| Problem::DataAtRisk(Box::new(summary))));
-    let warnings = status.into_iter().flat_map(|status| status.warnings);
-    problems.extend(warnings.map(Problem::ReportedWarning));
+    if let Some(status) = status {
+        problems.extend(status.warnings.into_iter().map(Problem::ReportedWarning));
+        problems.extend(status.notes.into_iter().map(Problem::ReportedNote));
+    }
 
     let mut found = Vec::from_iter(problems.iter().map(Finding::from));
     found.sort_by(|a, b| (!a.is_warning, &a.code).cmp(&(!b.is_warning, &b.code)));
@@ -49,7 +51,7 @@ impl From<&Problem> for Finding {
             Severity::Doctor { code, is_warning } => (code, is_warning),
             Severity::Warning(code) => (code.name(), true),
             Severity::Data(..) | Severity::Condition(_) => ("data", true),
-            Severity::Note => ("note", false),
+            Severity::Note => ("status-note", false),
         };
         // The doctor's own checks name no disk, and the leader has worded its warnings already.
         let deployment = Deployment::Roles;

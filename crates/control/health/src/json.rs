@@ -115,7 +115,7 @@ pub(crate) fn add_servers(status: &mut ClusterStatus, facts: &ServerFacts) {
     status.servers = losses
         .servers
         .iter()
-        .map(|name| with_current_reason(roster.state_of(name, &facts.members), &status.nodes))
+        .map(|name| server_state(name, facts, &status.nodes))
         .collect();
 
     let now = losses.now();
@@ -128,17 +128,18 @@ pub(crate) fn add_servers(status: &mut ClusterStatus, facts: &ServerFacts) {
     status.uploads_survive_a_disk = Some(losses.uploads_survive_a_disk());
 }
 
-/// Updates the reason why a server is not ready with the leader's probes of the `nodes`, which are
-/// newer than the last round of gossip.
-fn with_current_reason(mut server: ServerState, nodes: &[NodeInfo]) -> ServerState {
-    let is_own = |node: &&NodeInfo| node.server() == Some(server.name.as_str());
+/// Describes a server. The reason why it is not ready is updated with the leader's probes of the
+/// `nodes`, which are newer than the last round of gossip.
+fn server_state(name: &str, facts: &ServerFacts, nodes: &[NodeInfo]) -> ServerState {
+    let mut server = facts.roster.state_of(name, &facts.members);
+    let is_own = |node: &&NodeInfo| node.server() == Some(name);
     let own: Vec<_> = nodes.iter().filter(is_own).collect();
     let are_accepted = !own.is_empty()
         && own
             .iter()
             .all(|node| node.health == Health::Up && !node.lost);
     if let Some(reason) = &mut server.waits_for {
-        *reason = if are_accepted && sentences::waits_for_new_disks(reason) {
+        *reason = if are_accepted && facts.roster.awaits_acceptance(name) {
             "its new disks were accepted a moment ago".into()
         } else {
             sentences::name_disks(reason, &disk_names::of_nodes(nodes))

@@ -35,8 +35,8 @@ export async function open({ draw }) {
   /** @type {Admin.HealthSummary | null | undefined} The summary of a server that reaches no leader. */
   let local;
   let askedAt = 0;
-  /** The findings must not lag behind the warnings of the status. */
-  const troubles = () => String(clusterStatus()?.warnings?.map(it => it.code));
+  /** The findings must not lag behind the warnings and notes of the status. */
+  const troubles = () => `${clusterStatus()?.warnings?.map(it => it.code)} ${clusterStatus()?.notes?.length}`;
   let askedFor = '';
 
   // A part that fails is shown as unknown. It must not hide the verdict.
@@ -187,7 +187,8 @@ function findings(doctor) {
     it => !['coordinator-down', 'not-checked'].includes(it.code) || !down.includes(it.subject.split('.')[0]),
   );
   /** @param {Admin.Finding} note */
-  const alike = note => (note.is_warning ? [note] : all.filter(it => !it.is_warning && it.code === note.code));
+  const alike = note =>
+    note.is_warning || note.code === 'status-note' ? [note] : all.filter(it => !it.is_warning && it.code === note.code);
   const shown = all.filter(it => alike(it).indexOf(it) < MOST_ALIKE).slice(0, MOST_FINDINGS);
   return html`<section aria-labelledby="findings">
     <header><h2 id="findings">Findings</h2><code class="soft">kvfs doctor</code></header>

@@ -10,7 +10,7 @@ use domain::member::{Address, DiskNames};
 use domain::sizing::limits::Size;
 
 use crate::facts::{Facts, GatewayFacts, LeaderFacts, MemberFacts, Merge, OffsiteFacts};
-use crate::{Absence, Deployment, complete};
+use crate::{Absence, Deployment, complete, doctor};
 
 const HOUR: u64 = 3600;
 
@@ -103,6 +103,15 @@ fn note_changes_neither_the_verdict_nor_the_summary() {
     assert_eq!((before.notes.len(), after.notes.len()), (0, 1));
     assert_eq!(after.verdict, before.verdict);
     assert_eq!(after.health, before.health);
+
+    let found = doctor::report(Vec::new(), Some(after.clone())).findings;
+    let [finding] = found.as_slice() else {
+        panic!("the doctor has not found exactly one thing: {found:?}")
+    };
+    assert_eq!(
+        (&finding.text, finding.is_warning),
+        (&after.notes[0], false)
+    );
 }
 
 #[test]

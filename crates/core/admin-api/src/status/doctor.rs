@@ -8,7 +8,7 @@ use crate::status::warning::Step;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Findings {
-    /// The findings, which include the warnings that `kvfs status` shows.
+    /// The findings, which include the warnings and notes that `kvfs status` shows.
     pub findings: Vec<Finding>,
     /// The health summary, as `kvfs status` shows it. `None` without a leader.
     #[serde(default)]
@@ -22,7 +22,7 @@ pub struct Finding {
     /// The code of a warning, or `certificate-expires`, `key-expires`, `bucket-public`,
     /// `bucket-not-restorable`, `rewrite-frees-space`, `less-parity-than-minio`, `oidc-plain-http`,
     /// `default-password`, `deny-ineffective`, `address-as-text`, `expiry-not-replicated`,
-    /// `multipart-not-notified`, `error-page-slash`, `data` or `not-checked`.
+    /// `multipart-not-notified`, `error-page-slash`, `data`, `status-note` or `not-checked`.
     pub code: String,
     /// `false` for a state that may be intended, such as a public bucket.
     pub is_warning: bool,

@@ -399,9 +399,8 @@ impl Listening {
     }
 }
 
-/// Keeps a server stopped because of a later generation. Opens only the metadata, so that
-/// [`generation::react_to_later_generations`] can search the log. Returns only if the metadata
-/// fails.
+/// Keeps a server stopped because of a later generation. Opens only the metadata, so that the
+/// gossip loop can search the log for later changes. Returns only if the metadata fails.
 async fn stay_stopped(state: &State, reason: &str) -> Result<Exit> {
     state.process.waiting.set(reason);
     let member = Member {

@@ -36,6 +36,7 @@ mod tests {
             "multipart-not-notified",
             "error-page-slash",
             "data",
+            "status-note",
             "not-checked",
         ];
         for code in WarningCode::ALL

@@ -204,7 +204,7 @@ async fn handle(listener: &Listener, request: Request) -> Response {
             line,
             respond_to(listener, &parts, &body, &audit, sites.is_some()).await,
         ),
-        Err(error) => (None, Err(error.into())),
+        Err(error) => (None, Err(error)),
     };
     if result.is_err() && bootstrap::anonymous::was_refused(&parts.extensions) {
         let message = "Too many clients without credentials are sending requests. Try again.";

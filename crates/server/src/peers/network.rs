@@ -6,10 +6,12 @@ use std::sync::Arc;
 use admin_api::endpoints::responses::Mount;
 use membership::admission::Description;
 use membership::gossip::{Gossiper, Responses};
-use membership::{AddressBook, Report, Roster};
+use membership::{AddressBook, Report, Roster, conflicts};
 use platform::sync::{Mutex, watch};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+
+use crate::config::ClusterConfig;
 
 /// The gossip with the other servers, and what this server has learned from it.
 pub struct Network {
@@ -85,4 +87,22 @@ impl Network {
             .chain([(self.name.clone(), self.gossiper.report.lock().clone())])
             .collect()
     }
+}
+
+/// Detects that this server has created a second store beside an existing cluster, and must stop.
+/// Returns the address of that cluster, and the reason.
+pub fn second_store(
+    gossiper: &Gossiper,
+    settings: &ClusterConfig,
+    responses: &Responses,
+) -> Option<(String, String)> {
+    let own = gossiper.message();
+    gossiper
+        .strangers()
+        .into_iter()
+        .find_map(|(address, other)| {
+            let problem =
+                conflicts::second_store(&own, &other, settings.join.contains(&address), responses)?;
+            Some((address, problem))
+        })
 }

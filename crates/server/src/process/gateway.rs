@@ -6,6 +6,7 @@ pub(crate) mod replication;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ::replication::Replicator;
 use admin::traffic::{Api, ByteCounters, Traffic};
 use admin::{AccessCheck, Audited, KeyService, Local, OtherServers};
 use api::broker::Publisher;
@@ -25,7 +26,6 @@ use iam::oidc::sign_on::ConsoleSignOn;
 use iam::oidc::{OwnToken, Providers};
 use objects::Objects;
 use platform::workers::blocking;
-use replication::Replicator;
 use s3::service::S3Service;
 use s3::store::{Notifier, Store};
 use web::Console;

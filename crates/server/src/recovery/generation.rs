@@ -35,10 +35,10 @@ const MIN_LEADER_UPTIME_SECONDS: u64 = 20;
 
 /// Tracks the lineage of this server, and executes its decisions about other generations.
 pub struct Generations {
-    process: Arc<Process>,
+    pub(super) process: Arc<Process>,
     settings: Arc<ClusterConfig>,
-    identity: Arc<ServerIdentity>,
-    network: Arc<Network>,
+    pub(super) identity: Arc<ServerIdentity>,
+    pub(super) network: Arc<Network>,
     local_disks: Arc<LocalDisks>,
 }
 

@@ -47,7 +47,9 @@ use crate::recovery::discovery::{
     FIRST_PHASE, confirmed_tables, survey, survivor, wait_for_server_discovery,
 };
 use crate::recovery::phases::PhaseProgress;
-use crate::recovery::{RecoveryHost, generation, next_metadata, promise, saved_changes};
+use crate::recovery::{
+    RecoveryHost, generation, next_metadata, promise, saved_changes, start_time,
+};
 use crate::secrets::master_keys;
 
 /// Time for which a plan can be applied. An older plan may be wrong, because servers and disks may
@@ -450,7 +452,7 @@ impl Recovery {
         let settings = consensus::Settings {
             dir: self.scratch().join("meta"),
             change_log: None,
-            ..state.process.coordinator_config()?.group.clone()
+            ..host.process.coordinator_config()?.group.clone()
         };
 
         // Copy the rows instead of moving the candidate's database file, because the file lacks the

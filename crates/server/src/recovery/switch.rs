@@ -112,7 +112,7 @@ impl GenerationSwitch {
         let settings = consensus::Settings {
             dir: self.meta_dir(),
             change_log: None,
-            ..state.process.coordinator_config()?.group.clone()
+            ..host.process.coordinator_config()?.group.clone()
         };
 
         phases.set_progress("writing the metadata", 0, 0);

@@ -31,6 +31,7 @@ use crate::identity::keys::{Given, Keys, MissingSecret, Origin};
 use crate::identity::server_file::{ServerFile, node_directory};
 use crate::identity::{disk_labels, inspection};
 use crate::peers::links::{self, Links};
+use crate::peers::network::second_store;
 use crate::process::environment::Platform;
 
 /// Time within which an existing cluster contacts a machine that has replaced one of its servers.

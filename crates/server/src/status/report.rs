@@ -10,7 +10,7 @@ use consensus::Group;
 use coord::Coordinator;
 use domain::member::server_of;
 use health::{Conflict, Problem};
-use membership::gossip::{self, Gossiper, Responses};
+use membership::gossip::{self, Responses};
 use membership::{LogEnd, conflicts, secret, secret_form};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -19,7 +19,7 @@ use crate::disks::{LocalDisks, mounts};
 use crate::identity::ServerIdentity;
 use crate::peers::leader::ToLeader;
 use crate::peers::links::Links;
-use crate::peers::network::Network;
+use crate::peers::network::{Network, second_store};
 use crate::process::Process;
 use crate::process::environment::Platform;
 use crate::process::warnings::Warnings;
@@ -405,22 +405,4 @@ pub fn problems_of_cluster(reporter: &Reporter) -> Vec<Problem> {
         }));
     }
     problems
-}
-
-/// Detects that this server has created a second store beside an existing cluster, and must stop.
-/// Returns the address of that cluster, and the reason.
-fn second_store(
-    gossiper: &Gossiper,
-    settings: &ClusterConfig,
-    responses: &Responses,
-) -> Option<(String, String)> {
-    let own = gossiper.message();
-    gossiper
-        .strangers()
-        .into_iter()
-        .find_map(|(address, other)| {
-            let problem =
-                conflicts::second_store(&own, &other, settings.join.contains(&address), responses)?;
-            Some((address, problem))
-        })
 }

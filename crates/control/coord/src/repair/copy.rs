@@ -20,6 +20,7 @@ use domain::change::{BadCopy, Change, LateReplica, ShardAt};
 use domain::layout::Layout;
 use domain::record::{ShardRow, UnitRow};
 use domain::repair::Rank;
+use domain::sentences::name_disks;
 use domain::stripe::ClassUnit;
 use domain::view::{ClusterView, Health, NodeView};
 use futures_util::future::join_all;
@@ -381,7 +382,9 @@ impl Batch<'_> {
                     created.problem = Some(format!("{name}: {error}"));
                 }
                 Err(error) => {
-                    created.problem = Some(error.to_string());
+                    // A data node of release 0.9.0 sends this text with addresses.
+                    let names = self.core.disk_names();
+                    created.problem = Some(name_disks(&error.to_string(), &names));
                     break;
                 }
             }

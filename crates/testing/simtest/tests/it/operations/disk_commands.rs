@@ -67,6 +67,29 @@ fn each_form_of_a_name_finds_the_disk() {
 }
 
 #[test]
+fn events_have_the_name_in_their_text_and_the_address_as_their_subject() {
+    on_one_thread(async {
+        let site = start(Shape::of(&[2])).await;
+        json_of(&site, "kvfs disk relabel server1:2 --weight 9").await;
+
+        let page = json_of(&site, "kvfs events --limit 100").await;
+        let events = page["events"].as_array().unwrap();
+        let labelled = events
+            .iter()
+            .rfind(|event| event["kind"] == "node-labelled");
+        let labelled = labelled.unwrap();
+        assert_eq!(labelled["subject"], "2.server1.kvfs:9002");
+        assert_eq!(
+            labelled["text"],
+            "The weight, class or failure domain of disk server1:/mnt/d2 was set"
+        );
+        for event in events {
+            assert!(!event["text"].to_string().contains(".kvfs:"), "{event}");
+        }
+    })
+}
+
+#[test]
 fn only_a_disk_that_is_down_is_lost_without_force() {
     on_one_thread(async {
         let site = start(Shape::of(&[4])).await;

@@ -12,9 +12,10 @@ use std::io;
 use std::ops::{Deref, DerefMut, Range};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::sync::Mutex;
 use bytes::{Bytes, BytesMut};
 use memmap2::MmapMut;
+
+use crate::sync::Mutex;
 
 /// Minimum length of a buffer that is taken from the pool. Shorter ones come from the heap.
 pub const POOLED_FROM: usize = 256 << 10;

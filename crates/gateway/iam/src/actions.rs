@@ -12,6 +12,9 @@ mod profiles;
 mod simulation;
 mod tagging;
 
+use s3_wire::error::Result;
+use s3_wire::xml::XmlWriter;
+
 use super::request::On::{
     self, Account, Entity, Policy, Profile, Provider, Session, Source, UserOrSelf,
 };
@@ -19,8 +22,6 @@ use super::request::{Request, Rows};
 use super::rows::Kind::{Group, Role, User};
 use super::rows::{Row, host_of};
 use super::{providers, sts};
-use s3_wire::error::Result;
-use s3_wire::xml::XmlWriter;
 
 /// An action.
 pub struct Action {

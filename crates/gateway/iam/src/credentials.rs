@@ -27,6 +27,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use domain::id::hex;
 use domain::sigv4::hmac;
+use s3_wire::error::{Code, Result, S3Error};
 use serde::{Deserialize, Serialize};
 use subtle::ConstantTimeEq;
 
@@ -37,7 +38,6 @@ use crate::access::Caller;
 use crate::access::caller::{Identity, Session};
 use crate::access::policy::{Kind, Policy};
 use crate::directory::sessions::Verified;
-use s3_wire::error::{Code, Result, S3Error};
 
 /// The beginning of the ids of temporary keys, as in AWS.
 pub const TEMPORARY: &str = "ASIA";

@@ -24,6 +24,7 @@ use api::http_client::HttpClient;
 use bytes::Bytes;
 use platform::Clock;
 use platform::sync::Mutex;
+use s3_wire::error::{Code, Result, S3Error};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -35,7 +36,6 @@ use super::rows::host_of;
 use super::{ADMIN, Directory, claims};
 use crate::access::caller::WebIdentity;
 use crate::oidc::jwt::{Jwt, PublicKey};
-use s3_wire::error::{Code, Result, S3Error};
 
 /// The timeout of a request to a provider. It is short, because a client may be waiting.
 pub const PROVIDER_WITHIN: Duration = Duration::from_secs(5);

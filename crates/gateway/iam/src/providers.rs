@@ -3,12 +3,13 @@
 //! Registering a provider does not make any gateway contact it. Only the operator can allow that:
 //! see [`crate::oidc::issuers`].
 
+use s3_wire::error::Result;
+use s3_wire::xml::XmlWriter;
+
 use super::parameters::{invalid, is_text, shown};
 use super::request::{Request, Rows, at_most, exists, members, write_created};
 use super::rows::{self, Provider, host_of};
 use super::tags;
-use s3_wire::error::Result;
-use s3_wire::xml::XmlWriter;
 
 /// Maximum number of client ids of a provider, and of its thumbprints.
 const MAX_IN_LIST: usize = 100;

@@ -2,6 +2,8 @@
 
 use domain::id::hex;
 use domain::timestamp::rfc3339;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::xml::XmlWriter;
 
 use super::directory::{Account, Parsed};
 use super::parameters::{Parameters, shown};
@@ -12,8 +14,6 @@ use crate::access::caller::Member;
 use crate::access::{
     AccessRequest, Budget, Caller, Case, MemberKind, Scope, Values, Verdict, authorize,
 };
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::xml::XmlWriter;
 
 /// The configuration rows that an action writes. Each identity is stored as such a row.
 pub(super) type Rows = Result<Vec<Row>>;

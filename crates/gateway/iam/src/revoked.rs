@@ -7,12 +7,12 @@
 
 use domain::config::{MAX_CHANGED_ROWS, REVOKED_TOKENS};
 use domain::id::hex;
+use s3_wire::error::{Code, Result, S3Error};
 use sha2::{Digest, Sha256};
 
 use super::rows::{self, RevokedToken};
 use super::{Directory, Identities, change};
 use crate::access::Caller;
-use s3_wire::error::{Code, Result, S3Error};
 
 /// Maximum number of rows for one user, one role, or the account's own keys, so that none of them
 /// uses up the account's size limit. The value is a guess at how many people who share a role sign

@@ -5,6 +5,7 @@
 //! token's holder cannot read that text, a new default version applies at once, and a new policy
 //! that reuses an old name does not apply.
 
+use s3_wire::error::Result;
 use serde_json::{Value, json};
 
 use super::directory::Account;
@@ -12,7 +13,6 @@ use super::parameters::{invalid, shown};
 use super::request::{Request, at_most};
 use crate::access::arn::{Arn, is_account};
 use crate::access::policy::{Kind, Policy};
-use s3_wire::error::Result;
 
 /// The longest `Policy`, in bytes. Each request carries it in a header.
 const MAX_INLINE_BYTES: usize = 4 << 10;

@@ -4,6 +4,8 @@
 //! when.
 
 use domain::timestamp::rfc3339;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::xml::XmlWriter;
 
 use super::claims::{View, Views};
 use super::credentials::{self, Grant, TEMPORARY};
@@ -17,8 +19,6 @@ use crate::access::caller::WebIdentity;
 use crate::access::policy::{FURTHER_CLAIMS, SESSION_CLAIMS};
 use crate::access::{AccessRequest, Budget, Caller, Case, Scope, Values, authorize};
 use crate::claims::{named_policies, refusal};
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::xml::XmlWriter;
 
 /// The minimum validity of temporary credentials, in seconds. The next two constants are the
 /// default and the maximum.

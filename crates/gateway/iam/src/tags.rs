@@ -1,11 +1,12 @@
 //! The tags of users, roles, policies, instance profiles and providers. They are labels, and no
 //! condition reads them.
 
+use s3_wire::error::Result;
+use s3_wire::xml::XmlWriter;
+
 use super::parameters::{Parameters, invalid, is_text, shown};
 use super::request::{at_most, members};
 use super::rows::Tags;
-use s3_wire::error::Result;
-use s3_wire::xml::XmlWriter;
 
 /// Maximum number of tags of one resource, as in AWS.
 const MAX_TAGS: usize = 50;

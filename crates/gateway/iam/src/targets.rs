@@ -7,13 +7,13 @@ use api::broker::{Broker, BrokerAddress};
 use bootstrap::tls::{Authorities, only_certificates};
 use domain::BucketName;
 use domain::secret::{is_key_name, refuse_placeholder};
+use s3_wire::address::is_region;
+use s3_wire::error::Result;
 
 use super::parameters::{invalid, shown};
 use super::request::{at_most, missing};
 use super::rows::{self, StoredSiteRule, StoredTarget};
 use super::{Directory, Identities, change};
-use s3_wire::address::is_region;
-use s3_wire::error::Result;
 
 /// Maximum number of targets, and of the accounts that may use each target.
 const MAX_TARGETS: usize = 1000;

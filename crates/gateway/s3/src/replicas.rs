@@ -35,12 +35,12 @@ use domain::sha256::Sha256;
 use domain::version::VersionId;
 use domain::version::number::VersionNumber;
 use domain::{ObjectKey, codec};
+use iam::access::lock::ObjectLock;
+use s3_wire::error::{Code, Result, S3Error};
 use serde::{Deserialize, Serialize};
 
 use self::comparison::{EntryPage, KeyState, Offer, Removal};
 use crate::model::{ObjectPart, StoredChecksum, Tags};
-use iam::access::lock::ObjectLock;
-use s3_wire::error::{Code, Result, S3Error};
 
 /// The lowest [level](domain::level) of a site with which this one replicates. That is the level of
 /// release 0.9, whose sites know all actions of this protocol.

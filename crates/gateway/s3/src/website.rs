@@ -20,19 +20,19 @@ use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
 use bootstrap::proxies::ForwardedTls;
 use domain::{BucketName, ObjectKey};
+use iam::access::survey::Survey;
+use iam::access::{Budget, Caller};
 use percent_encoding::{percent_decode_str, percent_encode};
+use s3_wire::address::bucket_in;
+use s3_wire::error::Code;
+use s3_wire::query::ENCODED_PATH;
+use s3_wire::settings::website::{REDIRECT_LOCATION, Website};
 use tower::ServiceExt;
 
 use self::redirects::Url;
 use crate::model::Bucket;
 use crate::service::{S3Service, add_cors, cors_of_bucket};
 use crate::store::Store;
-use iam::access::survey::Survey;
-use iam::access::{Budget, Caller};
-use s3_wire::address::bucket_in;
-use s3_wire::error::Code;
-use s3_wire::query::ENCODED_PATH;
-use s3_wire::settings::website::{REDIRECT_LOCATION, Website};
 
 /// The header that reports the S3 error code, which would otherwise be lost when a site shows its
 /// own error page.

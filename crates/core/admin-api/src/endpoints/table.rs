@@ -15,6 +15,8 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
+use api::key_change::KeyChange;
+use domain::registry::NodeLabels;
 use http::Method;
 
 use super::declaration::ServedBy::{AnyCoordinator, Gateway, Leader};
@@ -47,8 +49,6 @@ use crate::status::space::{Footprint, RewritePlan, WhichRewrite};
 use crate::status::{ClusterStatus, CoordChange, CoordInfo, NodeInfo};
 use crate::trace::{Explanation, Trace, TraceQuery, WhichRequest};
 use crate::traffic::{Scrape, TrafficReport};
-use api::key_change::KeyChange;
-use domain::registry::NodeLabels;
 
 /// Returns the default timeout of an HTTP method. It is generous, because the coordinator contacts
 /// nodes, perhaps on busy machines. A change may also have to wait for disks that spin up.

@@ -16,13 +16,13 @@ use domain::record::UnitRow;
 use domain::stripe::ClassUnit;
 use domain::{ChunkId, codec};
 use http::Method;
+use platform::pages::Gathered;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::AdminError;
 use crate::caller::AdminPermission;
 use crate::endpoints::{Route, ServedBy};
-use platform::pages::Gathered;
 
 /// The endpoint that takes a [`BackupRequest`], authenticated by the token of a key file.
 pub static PULL_ROUTE: Route = route("/v1/backup");

@@ -1,9 +1,9 @@
 //! The URL of a broker. Targets store it, so every URL that is valid today must stay valid.
 
-use core::net::Ipv6Addr;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use core::net::Ipv6Addr;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 const MAX_KAFKA_BROKERS: usize = 32;

@@ -1,10 +1,11 @@
 //! The request that tells a node to get a file from other nodes, for repairs and moves.
 
+use std::time::Duration;
+
 use domain::record::RepairCause;
 use domain::view::NodeView;
 use domain::{ChunkId, Crc32c, NodeId, Scheme};
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
 
 use crate::ChunkError;
 use crate::chunk_store::Stored;

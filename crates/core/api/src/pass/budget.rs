@@ -15,11 +15,11 @@
 
 use std::time::Duration;
 
+use platform::sync::Mutex;
 use tokio::time::Instant;
 
 use super::Share;
 use crate::metadata::SEEN_FOR;
-use platform::sync::Mutex;
 
 /// The share of the time in which passes work while clients are busy. Clients keep about a quarter
 /// of their rate during a step, and so about two thirds overall.

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use api::headers::Named;
 use http::HeaderMap;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::xml::{Element, XmlWriter};
 use serde::{Deserialize, Serialize};
 
 use super::Caller;
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::xml::{Element, XmlWriter};
 
 /// Maximum number of grants in an ACL.
 const MAX_GRANTS: usize = 100;

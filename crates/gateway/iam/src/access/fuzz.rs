@@ -1,10 +1,10 @@
 //! A fuzz test for the documents of ACLs.
 
+use s3_wire::xml::XmlWriter;
 use testkit::fuzz::{XML_TEXTS, edit};
 use testkit::fuzz_target;
 
 use crate::access::acl::{Acl, Grantee};
-use s3_wire::xml::XmlWriter;
 
 const ACL: &str = "<AccessControlPolicy>|<Owner><ID>|ann|</ID></Owner>|<AccessControlList>\
     |<Grant><Grantee| xsi:type=\"|CanonicalUser|\"|>|<ID>|bob|</ID>|</Grantee>\

@@ -4,8 +4,9 @@
 //! OpenTofu and Ansible list all of these before they delete a user, so the lists exist and are
 //! empty. The actions that would create such credentials do not exist.
 
-use crate::request::{Request, Rows, missing};
 use s3_wire::xml::XmlWriter;
+
+use crate::request::{Request, Rows, missing};
 
 /// Responds with an empty list in the XML element `name`, if the user exists.
 pub(crate) fn list(request: &Request<'_>, name: &str, xml: &mut XmlWriter) -> Rows {

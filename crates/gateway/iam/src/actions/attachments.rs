@@ -1,12 +1,13 @@
 //! The policies of users, groups and roles: their own (inline), and attached ones.
 
+use s3_wire::error::{Code, Result};
+use s3_wire::query::encode;
+use s3_wire::xml::XmlWriter;
+
 use crate::DISABLED;
 use crate::access::policy::{self, Policy};
 use crate::request::{Request, Rows, at_most, members, missing};
 use crate::rows::Kind;
-use s3_wire::error::{Code, Result};
-use s3_wire::query::encode;
-use s3_wire::xml::XmlWriter;
 
 /// Maximum number of attached policies of a user, group or role. It is high, because identities
 /// that come from MinIO often have one policy for each bucket.

@@ -1,5 +1,9 @@
 //! Actions on users, groups and roles, and on memberships.
 
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::query::encode;
+use s3_wire::xml::XmlWriter;
+
 use super::{attachments, keys};
 use crate::access::policy::{self, Policy};
 use crate::claims::named_policies;
@@ -9,9 +13,6 @@ use crate::request::{Request, Rows, at_most, exists, members, missing, write_cre
 use crate::rows::{self, Entity, Kind, PolicySource, RoleSettings};
 use crate::sts::{DEFAULT_SECONDS, MAX_SECONDS};
 use crate::{claims, tags};
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::query::encode;
-use s3_wire::xml::XmlWriter;
 
 /// Maximum number of users of an account. The same limit applies separately to groups and to roles.
 const MAX_ENTITIES: usize = 20_000;

@@ -11,6 +11,9 @@ use admin_api::keys::NewAccessKey;
 use domain::id::hex;
 use domain::secret::refuse_placeholder;
 use domain::timestamp::{parse_rfc3339, rfc3339};
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::query::encode;
+use s3_wire::xml::XmlWriter;
 use subtle::ConstantTimeEq;
 
 use crate::access::policy::{Kind, Policy};
@@ -19,9 +22,6 @@ use crate::directory::WithSecret;
 use crate::parameters::invalid;
 use crate::request::{Request, Rows, at_most, exists, members, missing, write_created};
 use crate::rows::{self, Entity, UserKey};
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::query::encode;
-use s3_wire::xml::XmlWriter;
 
 /// Maximum number of keys of a user.
 pub(crate) const MAX_KEYS: usize = 1000;

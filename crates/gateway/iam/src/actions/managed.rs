@@ -1,15 +1,15 @@
 //! Managed policies and their versions.
 
 use domain::timestamp::rfc3339;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::query::encode;
+use s3_wire::xml::XmlWriter;
 
 use super::attachments::{MAX_NAME, document};
 use crate::directory::BUILT_INS;
 use crate::request::{Request, Rows, at_most, exists, members, missing, write_created};
 use crate::rows::{self, Kind, Managed};
 use crate::tags;
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::query::encode;
-use s3_wire::xml::XmlWriter;
 
 /// Maximum number of versions of a policy, as in AWS.
 const MAX_VERSIONS: usize = 5;

@@ -3,12 +3,13 @@
 //! They give no permissions here. They are stored because Ansible creates one with each role by
 //! default, and reads it back.
 
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::xml::XmlWriter;
+
 use super::entities;
 use crate::request::{Request, Rows, at_most, exists, members, missing, write_created};
 use crate::rows::{self, Kind, Profile};
 use crate::tags;
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::xml::XmlWriter;
 
 /// Maximum number of instance profiles of an account: one for each role.
 const MAX_PROFILES: usize = 20_000;

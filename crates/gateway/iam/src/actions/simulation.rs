@@ -6,13 +6,14 @@
 
 use std::net::IpAddr;
 
+use s3_wire::error::Result;
+use s3_wire::xml::XmlWriter;
+
 use crate::access::arn::with_account_number;
 use crate::access::policy::{has_value, is_key, s3_action, without_version};
 use crate::access::{AccessRequest, Budget, Case, Values};
 use crate::parameters::{Parameters, invalid, shown};
 use crate::request::{Request, Rows, at_most, members};
-use s3_wire::error::Result;
-use s3_wire::xml::XmlWriter;
 
 /// Maximum number of pairs of an action and a resource.
 const MAX_RESULTS: usize = 100;

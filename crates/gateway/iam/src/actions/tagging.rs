@@ -1,12 +1,13 @@
 //! The actions that change and list tags.
 
+use s3_wire::error::Result;
+use s3_wire::xml::XmlWriter;
+
 use super::{managed, profiles};
 use crate::providers;
 use crate::request::{On, Request, Rows, members};
 use crate::rows::Tags;
 use crate::tags::{merge, write_one};
-use s3_wire::error::Result;
-use s3_wire::xml::XmlWriter;
 
 pub(crate) fn add(request: &Request<'_>, on: On) -> Rows {
     edit(request, on, |tags| merge(tags, request.parameters))

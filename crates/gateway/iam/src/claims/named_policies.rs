@@ -12,6 +12,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use s3_wire::error::{Code, Result, S3Error};
+
 use super::refusal::list_values;
 use crate::access::Caller;
 use crate::access::caller::{NamedPolicy, WebIdentity};
@@ -20,7 +22,6 @@ use crate::minio_names::{self, CANNED, MAX_POLICY};
 use crate::parameters::{invalid, is_text};
 use crate::request::{Request, at_most};
 use crate::rows::{Entity, PolicySource};
-use s3_wire::error::{Code, Result, S3Error};
 
 /// Maximum length of all policy names of a session. Each request carries the names in a header.
 const MAX_NAME_BYTES: usize = 2 << 10;

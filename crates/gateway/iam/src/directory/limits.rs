@@ -7,10 +7,10 @@
 
 use domain::config::{MAX_ALL_ROWS, MAX_IDENTITY_BYTES, Value};
 use domain::tombstones::NameTombstone;
+use s3_wire::error::{Code, Result, S3Error};
 
 use super::{ADMIN, Directory, read};
 use crate::rows::{self, Row, UserKey};
-use s3_wire::error::{Code, Result, S3Error};
 
 /// Maximum number of bytes of all rows.
 const MAX_BYTES: usize = 16 << 20;

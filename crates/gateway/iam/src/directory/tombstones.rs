@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use domain::tombstones::{Holder, NameTombstone};
+use s3_wire::error::{Code, Result, S3Error};
 
 use super::{Directory, read};
 use crate::access::caller::NameHistory;
 use crate::access::policy::{Name, Names, Policy};
 use crate::rows::{self, Entity, Kind, Row};
-use s3_wire::error::{Code, Result, S3Error};
 
 /// The minimum time for which a tombstone is kept. It must outlast sessions, which last at most 12
 /// hours.

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 use admin_api::keys::sign_on::Issuer;
 use domain::id::hex;
+use s3_wire::error::Result;
 use serde_json::json;
 
 use super::discovery::{self, is_at_own_address, is_same_address};
@@ -23,7 +24,6 @@ use crate::oidc::Providers;
 use crate::request::exists;
 use crate::rows::{self, Entity, Kind, PolicySource, Provider, RoleSettings, Row, Tags, host_of};
 use crate::{ADMIN, Directory, Identities, change, sts};
-use s3_wire::error::Result;
 
 /// The key of the tag on the providers and roles that come from settings.
 const TAG: &str = "kvfs-declared";

@@ -12,10 +12,10 @@
 use std::net::IpAddr;
 
 use admin_api::keys::sign_on::Issuer;
+use s3_wire::error::Result;
 
 use crate::parameters::{invalid, shown};
 use crate::providers::check_url;
-use s3_wire::error::Result;
 
 /// The path of the discovery document below the URL of its issuer.
 const STANDARD_PATH: &str = "/.well-known/openid-configuration";

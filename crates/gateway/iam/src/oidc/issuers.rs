@@ -2,6 +2,7 @@
 
 use admin_api::keys::sign_on::{Issuer, IssuerInfo, NewIssuer};
 use domain::secret::refuse_placeholder;
+use s3_wire::error::{Code, Result, S3Error};
 
 use super::discovery::{self, address_of, document_of, is_at_own_address, is_same_address};
 use crate::oidc::Providers;
@@ -9,7 +10,6 @@ use crate::parameters::{invalid, is_text};
 use crate::request::{at_most, missing};
 use crate::rows::{self, host_of};
 use crate::{Directory, Identities, change};
-use s3_wire::error::{Code, Result, S3Error};
 
 /// Maximum number of issuers.
 const MAX_ISSUERS: usize = 64;

@@ -17,6 +17,7 @@ use admin_api::keys::sign_on::{Attempt, Issuer, RoleSession, SignOn};
 use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use s3_wire::query::encode;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
@@ -27,7 +28,6 @@ use crate::directory::{ADMIN, WithSecret};
 use crate::oidc::{Providers, Published};
 use crate::rows::{Kind, host_of};
 use crate::{Identities, change, credentials, revoked, sts};
-use s3_wire::query::encode;
 
 /// Maximum number of roles that a person is offered.
 const MAX_ROLES: usize = 50;

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use admin_api::keys::AccountInfo;
 use domain::config::MAX_CHANGED_ROWS;
 use domain::tombstones::Holder;
+use s3_wire::error::{Code, Result, S3Error};
 
 use crate::parameters::{invalid, shown};
 use crate::rows::{self, Kind};
 use crate::{ADMIN, Directory, Identities, change};
-use s3_wire::error::{Code, Result, S3Error};
 
 /// Maximum number of identities that one change removes. Each needs a second row, a tombstone that
 /// records the removal of its name.

@@ -2,11 +2,11 @@
 
 use admin_api::keys::KeyDetails;
 use domain::timestamp::rfc3339;
+use s3_wire::error::{Code, Result, S3Error};
 
 use crate::request::missing;
 use crate::rows::{self, UserKey};
 use crate::{Directory, Identities, change};
-use s3_wire::error::{Code, Result, S3Error};
 
 /// Returns all keys, by account and user.
 pub fn list(directory: &Directory, now_ms: u64) -> Vec<KeyDetails> {

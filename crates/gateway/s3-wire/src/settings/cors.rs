@@ -4,10 +4,11 @@
 //! only if the server allows that origin. This protects the users, and not the server: without it,
 //! any page could use the credentials that a user's browser has.
 
+use serde::{Deserialize, Serialize};
+
 use crate::error::{Code, Result, S3Error};
 use crate::pattern::matches;
 use crate::xml::{Element, XmlWriter, malformed};
-use serde::{Deserialize, Serialize};
 
 /// Maximum number of rules of a bucket.
 const MAX_RULES: usize = 100;

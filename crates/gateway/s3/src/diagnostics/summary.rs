@@ -9,16 +9,16 @@ use admin_api::caller::AdminPermission;
 use admin_api::status::warning::Step;
 use domain::encryption::Encryption;
 use domain::timestamp::rfc3339;
-use serde_json::Value;
-
-use super::is_word;
-use crate::model::{Bucket, Versioning};
-use crate::service::AdminCaller;
 use iam::Identities;
 use iam::access::policy::{Kind, Policy, is_managed_public};
 use iam::access::survey::{Survey, exceeds};
 use iam::access::{Budget, Caller, Ownership, PublicAccess, Scope};
 use s3_wire::error::{Code, Result};
+use serde_json::Value;
+
+use super::is_word;
+use crate::model::{Bucket, Versioning};
+use crate::service::AdminCaller;
 
 /// An account name that no policy and no ACL can name. It stands for any signed-in stranger.
 const ANY_ACCOUNT: &str = "*";

@@ -4,17 +4,17 @@ use admin_api::caller::AdminPermission;
 use admin_api::status::warning::Step;
 use admin_api::trace::{Denial, Explanation, TracedRequest};
 use domain::BucketName;
-
-use super::is_word;
-use super::summary::Subject;
-use crate::service::AdminCaller;
-use crate::store::Store;
 use iam::Identities;
 use iam::access::Caller;
 use iam::access::policy::{READER_ACTIONS, WRITER_ACTIONS};
 use iam::operators::user_keys;
 use s3_wire::error::{Code, S3Error};
 use s3_wire::signature::signed_method;
+
+use super::is_word;
+use super::summary::Subject;
+use crate::service::AdminCaller;
+use crate::store::Store;
 
 /// Explains a request that `who` may see.
 pub async fn explain(store: &Store, who: &AdminCaller, mut request: TracedRequest) -> Explanation {

@@ -21,8 +21,9 @@
 //!
 //! Source: Shapiro et al., "Conflict-free Replicated Data Types", 2011.
 
-use super::Version;
 use iam::access::lock::{Mode, Retention};
+
+use super::Version;
 
 /// Returns `ours` with each attribute of `theirs` that is greater.
 pub fn merged(ours: &Version, theirs: &Version) -> Version {

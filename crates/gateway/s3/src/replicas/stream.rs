@@ -7,9 +7,9 @@
 use bytes::Bytes;
 use futures_util::stream::try_unfold;
 use futures_util::{StreamExt, TryStreamExt};
+use s3_wire::checksum::{Algorithm, Hasher};
 
 use crate::model::Body;
-use s3_wire::checksum::{Algorithm, Hasher};
 
 /// The length of the checksum behind the content.
 pub const CHECKSUM_BYTES: usize = 8;

@@ -6,16 +6,16 @@ use admin_api::caller::{AdminPermission, SignedIn};
 use axum::body::Bytes;
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
+use iam::access::survey::permission_in_acl;
+use iam::access::{AccessRequest, Budget, Caller, Case, Scope, Verdict, authorize};
+use iam::{ADMIN, Identities, operators};
+use s3_wire::error::{Code, Result, S3Error};
 
 use super::S3Service;
 use super::audit::AuditContext;
 use super::operations::identities::{authenticate, signing};
 use super::origin::Origin;
 use super::signer::Signer;
-use iam::access::survey::permission_in_acl;
-use iam::access::{AccessRequest, Budget, Caller, Case, Scope, Verdict, authorize};
-use iam::{ADMIN, Identities, operators};
-use s3_wire::error::{Code, Result, S3Error};
 
 /// Maximum wait for the newest access keys, in a request that must also work while the metadata has
 /// no leader.

@@ -1,14 +1,15 @@
 //! The attributes of a new object, and the permissions that they need.
 
-use super::context::RequestContext;
-use super::headers::{sorted, stored};
-use super::{encryption, source_marks};
-use crate::model::{Attributes, Bucket};
 use iam::Identities;
 use iam::access::Ownership;
 use iam::access::acl::{Acl, Permission};
 use iam::access::lock::{ObjectLock, Retention};
 use s3_wire::error::{Code, Result, S3Error};
+
+use super::context::RequestContext;
+use super::headers::{sorted, stored};
+use super::{encryption, source_marks};
+use crate::model::{Attributes, Bucket};
 
 /// Maximum length of an `amz-sdk-invocation-id` that is stored with an object, in bytes. The id,
 /// normally a UUID, lets the gateway recognize a retry of the same put.

@@ -7,15 +7,15 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use bootstrap::audit::{Action, NamedKey};
 use domain::record::ObjectName;
-use platform::sync::Mutex;
-
-use super::S3Service;
-use super::signer::{Signer, SignerSlot};
 use iam::access::Caller;
+use platform::sync::Mutex;
 use s3_wire::address::{Address, parse_source};
 use s3_wire::error::{Code, S3Error};
 use s3_wire::operation::Operation;
 use s3_wire::query;
+
+use super::S3Service;
+use super::signer::{Signer, SignerSlot};
 
 /// The first permission that a request has lacked.
 pub(super) struct Lack {

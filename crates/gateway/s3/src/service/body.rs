@@ -1,5 +1,9 @@
 //! Request bodies that are verified against their checksums.
 
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+
 use api::headers::Named;
 use axum::body::{Body, BodyDataStream, HttpBody};
 use axum::http::HeaderMap;
@@ -9,12 +13,6 @@ use futures_util::StreamExt;
 use futures_util::stream::try_unfold;
 use platform::pace::TooSlow;
 use platform::sync::Mutex;
-use std::future::poll_fn;
-use std::pin::Pin;
-use std::sync::Arc;
-
-use super::signer::Signer;
-use crate::model::{Incoming, StoredChecksum, Summary};
 use s3_wire::chunked::Decoder;
 use s3_wire::digests::{Digested, Digests};
 use s3_wire::error::{Code, Result, S3Error};
@@ -22,6 +20,9 @@ use s3_wire::form::FormDecoder;
 use s3_wire::hashing::Hashing;
 use s3_wire::signature::form_policy::Lengths;
 use s3_wire::signature::sigv4::{Payload, Seed};
+
+use super::signer::Signer;
+use crate::model::{Incoming, StoredChecksum, Summary};
 
 /// A request body that is verified against the length and all digests that the client has sent.
 pub(super) struct CheckedBody {

@@ -4,14 +4,14 @@ use std::ops::Range;
 
 use axum::body::Body;
 use axum::http::HeaderMap;
-
-use super::body::CheckedBody;
-use super::context::RequestContext;
-use crate::store::{Content, Opened};
 use s3_wire::checksum::Algorithm;
 use s3_wire::digests::Digests;
 use s3_wire::error::{Code, Result, S3Error};
 use s3_wire::signature::sigv4::Payload;
+
+use super::body::CheckedBody;
+use super::context::RequestContext;
+use crate::store::{Content, Opened};
 
 /// Returns the algorithm that a request names for the checksum of its object.
 pub(super) fn wanted(call: &RequestContext<'_>) -> Result<Option<Algorithm>> {

@@ -3,14 +3,14 @@
 use axum::http::StatusCode;
 use axum::response::Response;
 use domain::encryption::{ClientKey, Encryption, Envelope, Parent};
+use s3_wire::encryption::{self as wire, Blocked, Configuration, TARGET};
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::operation::Operation;
 
 use super::context::RequestContext;
 use super::{document, empty, set};
 use crate::model::{Bucket, Setting, Upload};
 use crate::store::Opened;
-use s3_wire::encryption::{self as wire, Blocked, Configuration, TARGET};
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::operation::Operation;
 
 /// Maximum size of a document with a default encryption, in bytes.
 const MAX_DOCUMENT: usize = 8 << 10;

@@ -7,9 +7,6 @@ use api::headers::Named;
 use axum::http::header::{ACCEPT_RANGES, CONTENT_TYPE, COOKIE, ETAG, LAST_MODIFIED};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
-
-use super::set;
-use crate::model::{Bucket, Object, StoredChecksum, VersionId, Versioning};
 use s3_wire::attributes::{STORAGE_CLASS, STORAGE_CLASSES};
 use s3_wire::checksum::Algorithm;
 use s3_wire::error::{Code, Result, S3Error};
@@ -17,6 +14,9 @@ use s3_wire::operation::Operation;
 use s3_wire::query;
 use s3_wire::settings::lifecycle::{self, DAY_MS, Seen};
 use s3_wire::settings::website::REDIRECT_LOCATION;
+
+use super::set;
+use crate::model::{Bucket, Object, StoredChecksum, VersionId, Versioning};
 
 /// Maximum number of bytes of the headers and the query of a request. AWS allows 8 KiB of headers.
 /// Twice that fits the longest metadata, 10 tags and the longest source of a copy together.

@@ -8,9 +8,9 @@ use axum::http::request::Parts;
 use bootstrap::proxies::{ForwardedTls, UnverifiedClients};
 use bootstrap::server::TlsVersion;
 use domain::timestamp::parse_rfc3339;
+use iam::access::{OTHER_SOURCE_IPS, SOURCE_IP, time_value};
 
 use super::S3Service;
-use iam::access::{OTHER_SOURCE_IPS, SOURCE_IP, time_value};
 
 /// A request extension that lets a replication rule read its own bucket without an access key. Only
 /// code in this process can attach an extension, so no client can send one.

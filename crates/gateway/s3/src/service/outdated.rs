@@ -9,15 +9,15 @@
 
 use admin_api::advice::OUTDATED_METADATA;
 use api::headers::ACCEPT_OUTDATED;
+use iam::access::Caller;
+use iam::access::acl::Permission;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::operation::Operation;
 
 use super::context::{RequestContext, Resource};
 use super::signer::Signer;
 use crate::model::Bucket;
 use crate::store::Store;
-use iam::access::Caller;
-use iam::access::acl::Permission;
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::operation::Operation;
 
 /// Fails unless the request may be served from outdated metadata.
 pub(super) async fn admit(call: &RequestContext<'_>) -> Result<()> {

@@ -11,12 +11,12 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, header};
 use axum::response::Response;
 use futures_util::StreamExt;
-
-use super::S3Service;
 use s3_wire::address::Address;
 use s3_wire::error::{Code, S3Error};
 use s3_wire::query;
 use s3_wire::xml::XmlWriter;
+
+use super::S3Service;
 
 /// Maximum number of bytes that are drained from the body of a refused request.
 const DRAINED: usize = 1 << 20;

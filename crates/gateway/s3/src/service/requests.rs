@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use admin_api::diagnostics::Authorship;
 use admin_api::trace::{MAX_REQUESTS, Trace, TraceQuery, TracedRequest};
+use iam::credentials::TEMPORARY;
 use platform::sync::Mutex;
 use tokio::sync::Notify;
 
 use super::proxy_warnings::ProxyWarnings;
-use iam::credentials::TEMPORARY;
 
 /// The capacity of each ring. A typical entry has 500 bytes, and an entry that explains a denial
 /// has up to 6 KiB.

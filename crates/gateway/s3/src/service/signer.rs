@@ -5,14 +5,14 @@ use std::sync::Arc;
 use api::MetaError;
 use domain::keys_version::KeysVersion;
 use futures_util::future::BoxFuture;
-use platform::sync::Mutex;
-
-use super::S3Service;
-use crate::store::Store;
 use iam::Identities;
 use iam::access::Caller;
 use iam::credentials::{identify, revocation_mark};
+use platform::sync::Mutex;
 use s3_wire::error::{Code, Result, S3Error};
+
+use super::S3Service;
+use crate::store::Store;
 
 /// The access key id of a request, and its caller.
 #[derive(Clone)]

@@ -6,11 +6,12 @@
 //! mark is flagged as changed. This lets an import tell its own copies from the work of clients
 //! without comparing times. Lists show the marks with `?metadata=true`.
 
-use super::context::RequestContext;
-use crate::model::{Attribute, Bucket, Object, Versioning};
 use s3_wire::attributes::SourceMark;
 use s3_wire::error::{Code, Result, S3Error};
 use s3_wire::xml::XmlWriter;
+
+use super::context::RequestContext;
+use crate::model::{Attribute, Bucket, Object, Versioning};
 
 pub(super) const HEADER: &str = "x-amz-kvfs-source";
 

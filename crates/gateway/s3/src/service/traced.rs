@@ -10,10 +10,6 @@ use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::Response;
 use bootstrap::proxies::UnlistedProxy;
-
-use super::S3Service;
-use super::audit::{AuditContext, Lack};
-use super::origin::Origin;
 use iam::access::{AccessRequest, Caller, RefusedAddress, Verdict};
 use iam::operators::user_keys;
 use iam::{ADMIN, Identities};
@@ -21,6 +17,10 @@ use s3_wire::address::Address;
 use s3_wire::error::{Code, Result, S3Error};
 use s3_wire::operation::Operation;
 use s3_wire::signature::signed_method::SIGNED_METHOD;
+
+use super::S3Service;
+use super::audit::{AuditContext, Lack};
+use super::origin::Origin;
 
 /// Maximum size of the policy statement that is kept with a denial, in bytes. `MAX_REASON` limits
 /// the explanation of a refusal, in characters.

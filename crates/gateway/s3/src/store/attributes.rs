@@ -13,6 +13,12 @@ use domain::codec;
 use domain::record::ObjectRow;
 use domain::version::{Entry as FoundEntry, Listing, Lock, PartRef, PartRow, VersionRow};
 use domain::{BucketName, LogPosition};
+use iam::ADMIN;
+use iam::access::acl::Acl;
+use iam::access::lock::{Mode, ObjectLock, Retention};
+use s3_wire::attributes::SourceMark;
+use s3_wire::checksum::Algorithm;
+use s3_wire::error::{Code, Result, S3Error};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
@@ -20,12 +26,6 @@ use crate::model::{
     Attributes, Bucket, Entry, NewMarker, Object, ObjectPart, Page, Part, StoredChecksum, Tags,
     Upload, place_text,
 };
-use iam::ADMIN;
-use iam::access::acl::Acl;
-use iam::access::lock::{Mode, ObjectLock, Retention};
-use s3_wire::attributes::SourceMark;
-use s3_wire::checksum::Algorithm;
-use s3_wire::error::{Code, Result, S3Error};
 
 /// The media type of objects whose client has named none.
 const UNKNOWN_TYPE: &str = "binary/octet-stream";

@@ -12,11 +12,11 @@ use domain::BucketName;
 use domain::change::{Change, Outcome, Refusal};
 use domain::encryption::{BucketEncryption, Encryption};
 use platform::sync::Mutex;
+use s3_wire::error::{Code, Result, S3Error};
 
 use super::attributes::{self, Outline};
 use super::{Store, refused};
 use crate::model::{Bucket, DecidedAt, ListedBucket, Setting};
-use s3_wire::error::{Code, Result, S3Error};
 
 /// Maximum number of buckets that a gateway remembers. Most have less than 1 KiB of settings.
 const MAX_RECENT: usize = 4096;

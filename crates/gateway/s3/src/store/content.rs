@@ -9,13 +9,13 @@ use domain::{BucketName, LogPosition};
 use futures_util::stream::try_unfold;
 use futures_util::{StreamExt, TryStreamExt};
 use http::HeaderMap;
-
-use super::{attributes, refused};
-use crate::model::{Body, Incoming, Object, ObjectPart, Summary, VersionId};
 use s3_wire::digests::{Digested, Digests};
 use s3_wire::error::Result;
 use s3_wire::hashing::Hashing;
 use s3_wire::signature::sigv4::Payload;
+
+use super::{attributes, refused};
+use crate::model::{Body, Incoming, Object, ObjectPart, Summary, VersionId};
 
 /// The result of a search for an object.
 pub enum ObjectLookup {

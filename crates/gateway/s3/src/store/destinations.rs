@@ -13,13 +13,13 @@ use api::broker::{Broker, Publisher};
 use domain::BucketName;
 use domain::feed::replication::{FailureQuery, RuleState, RuleStep};
 use futures_util::future::BoxFuture;
-
-use super::Store;
-use crate::model::{Bucket, ListRequest, Listed};
 use iam::Identities;
 use iam::targets::{Site, SiteAddress};
 use s3_wire::error::{Code, Result, S3Error};
 use s3_wire::settings::replication::Rule;
+
+use super::Store;
+use crate::model::{Bucket, ListRequest, Listed};
 
 /// Timeout for contacting a target. It is short, because a client is waiting, and an unreachable
 /// target only causes a warning.

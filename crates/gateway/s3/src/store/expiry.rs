@@ -40,13 +40,13 @@ use domain::clock_history::ClockHistory;
 use domain::record::ObjectName;
 use domain::version::{Deletion, ListRequest, Listed, MAX_DELETIONS, Origin, VersionId};
 use domain::{BucketName, LogPosition, ObjectKey};
+use s3_wire::error::{Code, Result};
+use s3_wire::settings::lifecycle::{self, Due, Now, Rule, Seen};
 use tokio::time::Instant;
 
 use super::attributes::{self, Outline};
 use super::{Store, refused, unexpected};
 use crate::model::{Bucket, Deleted, Entry, NewMarker, Tags};
-use s3_wire::error::{Code, Result};
-use s3_wire::settings::lifecycle::{self, Due, Now, Rule, Seen};
 
 /// The number of passes in a day. An object can thus outlive its expiry by up to an hour.
 const PASSES: u32 = 24;

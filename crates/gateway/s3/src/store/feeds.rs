@@ -5,11 +5,11 @@ use api::Query;
 use domain::BucketName;
 use domain::change::{Change, FeedChange, Outcome};
 use domain::feed::{Cursor, MirrorStep, Page, PageQuery, Step};
+use s3_wire::error::Result;
 
 use super::attributes::shown_etag;
 use super::{Store, refused, unexpected};
 use crate::model::DecidedAt;
-use s3_wire::error::Result;
 
 impl Store {
     /// Switches the feed of a bucket on, unless it has one.

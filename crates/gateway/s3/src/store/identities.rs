@@ -14,13 +14,13 @@ use async_trait::async_trait;
 use domain::config::MAX_CHANGED_ROWS;
 use domain::keys_version::KeysVersion;
 use domain::view::ClusterView;
-use platform::sync::RwLock;
-use platform::sync::watch;
-
-use super::{Store, attributes, refused};
 use iam::rows::{self, Row};
 use iam::{AccessKey, Directory, Identities};
+use platform::sync::RwLock;
+use platform::sync::watch;
 use s3_wire::error::{Code, Result, S3Error};
+
+use super::{Store, attributes, refused};
 
 /// Maximum time that a gateway needs to learn of a new access key.
 const NEWS_WITHIN: Duration = Duration::from_millis(300);

@@ -20,13 +20,13 @@ use api::broker::Publisher;
 use api::http_client::HttpClient;
 use domain::feed::{Cursor, MAX_CHANGES, PageQuery, Reader, Start, Step, Waiting};
 use futures_util::future::BoxFuture;
+use iam::Identities;
+use s3_wire::error::Result;
+use s3_wire::settings::notification::Source;
 
 use self::delivery::{Delivery, Event, Pauses};
 use super::Store;
 use super::rounds::{self, Follower, Pair, Pending};
-use iam::Identities;
-use s3_wire::error::Result;
-use s3_wire::settings::notification::Source;
 
 /// The sender of events in a gateway.
 pub struct Notifier {

@@ -16,6 +16,7 @@ use domain::feed::ChangeKind;
 use domain::record::ObjectName;
 use domain::usage::Destination;
 use domain::{BucketName, LogPosition, ObjectKey};
+use s3_wire::error::{Code, Result, S3Error};
 
 use super::attributes::{self, StoredAttributes, body_request, divide, lock, stored_etag};
 use super::{Content, ObjectLookup, Opened, Reader, Store, refused, refused_condition, unexpected};
@@ -23,7 +24,6 @@ use crate::model::{
     Attribute, Attributes, Bucket, DecidedAt, Deleted, Deletion, ListRequest, NewMarker, Object,
     Page, Stored, Summary, VersionId,
 };
-use s3_wire::error::{Code, Result, S3Error};
 
 impl Store {
     /// Writes a new version of an object. Without a retention of its own, it gets the default of

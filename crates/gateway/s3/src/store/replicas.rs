@@ -15,13 +15,13 @@ use domain::record::ObjectName;
 use domain::version::number::VersionNumber;
 use domain::version::{EXPIRY_MARK, Entry, Origin, VersionRow};
 use domain::{BucketName, LogPosition, ObjectKey};
+use iam::access::lock::{ObjectLock, Retention};
+use s3_wire::error::{Code, Result};
 
 use super::attributes::{self, StoredAttributes};
 use super::{Reader, Store, refused};
 use crate::model::{Bucket, DecidedAt, ListRequest, Listed, Tags, VersionId};
 use crate::replicas::Version;
-use iam::access::lock::{ObjectLock, Retention};
-use s3_wire::error::{Code, Result};
 
 /// The prefix of a replica's sender mark. A replica has no client request id, so the field for that
 /// id stores this prefix and the first characters of the sending site's id. Those characters are

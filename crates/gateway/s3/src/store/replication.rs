@@ -10,14 +10,14 @@ use domain::feed::Step;
 use domain::feed::replication::{FailureQuery, ReplicationStatus, RuleState, RuleStep};
 use domain::record::ObjectName;
 use domain::{BucketName, LogPosition, ObjectKey};
+use iam::Identities;
 use platform::sync::Mutex;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::settings::replication::Rule;
 use tokio::time::Instant;
 
 use super::{ObjectLookup, Store};
 use crate::model::{Bucket, DecidedAt, Object};
-use iam::Identities;
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::settings::replication::Rule;
 
 /// The time for which a gateway reuses the progress of a bucket's rules.
 const CACHE_TTL: Duration = Duration::from_millis(200);

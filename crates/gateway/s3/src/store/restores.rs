@@ -19,10 +19,10 @@ use domain::record::ObjectName;
 use domain::{BucketName, LogPosition};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use s3_wire::changes::Cost;
+use s3_wire::error::{Code, Result, S3Error};
 
 use super::{Store, attributes, refused, unexpected};
 use crate::model::{DecidedAt, NewMarker, Replaced};
-use s3_wire::error::{Code, Result, S3Error};
 
 /// Lookups that are sent at the same time, so that they share their round trips.
 const LOOKUPS_AT_A_TIME: usize = 64;

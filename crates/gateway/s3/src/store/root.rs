@@ -7,12 +7,12 @@ use std::time::Duration;
 use api::Query;
 use domain::config::{COMMAND_KEY, ROOT_KEYS, root_key_hash};
 use domain::keys_version::KeysVersion;
-use subtle::ConstantTimeEq;
-
-use super::Store;
 use iam::ADMIN;
 use iam::Identities;
 use s3_wire::error::Result;
+use subtle::ConstantTimeEq;
+
+use super::Store;
 
 /// The interval at which the gateway checks whether any access key has changed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);

@@ -13,13 +13,13 @@ use std::time::Duration;
 use admin_api::buckets::history::SiteRule;
 use domain::BucketName;
 use domain::id::hex;
+use iam::{Directory, Identities, targets};
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::settings::replication::{MAX_RULES, Rule, site_rule_id};
 
 use super::Store;
 use crate::model::{Bucket, Setting, Versioning};
 use crate::replicas::pairing::{SiteLink, SiteLinks};
-use iam::{Directory, Identities, targets};
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::settings::replication::{MAX_RULES, Rule, site_rule_id};
 
 /// The interval between two passes over all buckets.
 const PASS_EVERY: Duration = Duration::from_secs(60);

@@ -16,10 +16,10 @@ use domain::record::ObjectName;
 use domain::version::number::VersionNumber;
 use domain::version::tombstone::{RemovedKeys, Tombstone};
 use domain::{BucketName, ObjectKey};
+use s3_wire::error::Result;
 
 use super::{Store, attributes, refused};
 use crate::model::{Bucket, DecidedAt, NewMarker, VersionId};
-use s3_wire::error::Result;
 
 /// The interval at which a gateway records that a site still sends changes to a bucket.
 const NOTE_SENDER_EVERY_MS: u64 = 3_600_000;

@@ -13,6 +13,8 @@ use domain::encryption::{Encryption, Envelope};
 use domain::record::ObjectName;
 use domain::usage::Destination;
 use domain::{LogPosition, codec};
+use s3_wire::checksum::Algorithm;
+use s3_wire::error::{Code, Result};
 use subtle::ConstantTimeEq;
 
 use super::attributes::{self, SECRET, StoredAttributes, StoredUpload, encode_checksum, id_of};
@@ -21,8 +23,6 @@ use super::{Content, Opened, Reader, Store, refused, refused_condition, unexpect
 use crate::model::{
     Attributes, Completion, DecidedAt, Part, Stored, Summary, Upload, upload_place,
 };
-use s3_wire::checksum::Algorithm;
-use s3_wire::error::{Code, Result};
 
 /// Returns the log position in an upload id.
 pub(super) fn position(id: &str) -> Result<LogPosition> {

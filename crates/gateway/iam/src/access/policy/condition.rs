@@ -6,6 +6,7 @@ use std::cmp::Ordering;
 use domain::encryption::key_name;
 use domain::network::Network;
 use domain::timestamp::parse_rfc3339;
+use s3_wire::error::Result;
 use serde_json::Value;
 
 use super::document::{Effect, strings};
@@ -14,7 +15,6 @@ use super::malformed;
 use super::template::Template;
 use crate::access::arn::{as_number, with_account_number};
 use crate::access::{Budget, Values};
-use s3_wire::error::Result;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Condition {

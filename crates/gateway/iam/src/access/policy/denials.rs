@@ -8,12 +8,12 @@
 //! lacks.
 
 use domain::BucketName;
+use s3_wire::error::Result;
+use s3_wire::pattern::matches;
 
 use super::actions::{self, On, actions_of, is_named};
 use super::caller::MemberKind;
 use super::{Effect, Policy, Principal, Statement, Template, malformed};
-use s3_wire::error::Result;
-use s3_wire::pattern::matches;
 
 /// Returns whether there is an account with this name or number and, if one is given, this user or
 /// role in it.

@@ -3,12 +3,12 @@
 use std::fmt;
 use std::marker::PhantomData;
 
+use s3_wire::error::Result;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use super::malformed;
-use s3_wire::error::Result;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "PascalCase")]

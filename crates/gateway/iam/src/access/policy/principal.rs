@@ -3,13 +3,13 @@
 use std::cell::LazyCell;
 
 use domain::tombstones::Holder;
+use s3_wire::error::{Result, S3Error};
 
 use super::caller::{Caller, MemberKind};
 use super::document::{Effect, Pairs, RawPrincipal, strings};
 use super::{Kind, malformed};
 use crate::access::AccessRequest;
 use crate::access::arn::{Arn, account_number, is_number};
-use s3_wire::error::{Result, S3Error};
 
 /// A principal. Its account is given by name or by number.
 #[derive(Clone, Debug, PartialEq, Eq)]

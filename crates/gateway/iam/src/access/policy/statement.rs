@@ -1,5 +1,7 @@
 //! Statements: what each kind of policy requires of them, and when they apply.
 
+use s3_wire::error::Result;
+
 use super::actions::{self, On, actions_of, is_named};
 use super::condition::Condition;
 use super::document::{Effect, RawStatement, either};
@@ -8,7 +10,6 @@ use super::template::Template;
 use super::{Kind, keys, malformed};
 use crate::access::arn::{Arn, with_account_number};
 use crate::access::{AccessRequest, Case, Values};
-use s3_wire::error::Result;
 
 /// The actions that a trust policy can name. `sts:TagSession` has no effect, but is accepted
 /// because templates for Kubernetes often contain it.

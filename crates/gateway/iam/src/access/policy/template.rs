@@ -5,11 +5,11 @@
 //! characters themselves. The value of a variable is literal text, even if it contains `*`.
 
 use admin_api::buckets::summary::Reach;
+use s3_wire::error::Result;
+use s3_wire::pattern;
 
 use super::malformed;
 use crate::access::{Budget, Values};
-use s3_wire::error::Result;
-use s3_wire::pattern;
 
 /// A resource, an action, or an expected value of a condition.
 #[derive(Clone, Debug, PartialEq, Eq)]

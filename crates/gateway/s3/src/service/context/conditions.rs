@@ -5,9 +5,6 @@
 
 use domain::encryption::Parent;
 use domain::timestamp::rfc3339;
-
-use super::{RequestContext, Resource};
-use crate::replicas::pairing::PAIRED_CONDITION_KEY;
 use iam::access::lock::{ObjectLock, Retention};
 use iam::access::policy::{CLIENT_ALGORITHM, ENCRYPTION, KMS_KEY, has_value};
 use s3_wire::address::parse_source;
@@ -18,6 +15,9 @@ use s3_wire::operation::Operation::{
 };
 use s3_wire::settings::lifecycle::DAY_MS;
 use s3_wire::settings::notification::literal_prefix;
+
+use super::{RequestContext, Resource};
+use crate::replicas::pairing::PAIRED_CONDITION_KEY;
 
 impl RequestContext<'_> {
     /// Returns the value of a condition key for one action on a bucket or object.

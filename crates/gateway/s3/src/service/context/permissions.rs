@@ -3,16 +3,16 @@
 use axum::http::{HeaderMap, HeaderName};
 use domain::ObjectKey;
 use domain::encryption::{Encryption, Envelope};
-
-use super::conditions::is_list;
-use super::{RequestContext, Resource};
-use crate::model::{Attributes, Bucket, Upload};
-use crate::store::Opened;
 use iam::access::acl::{Acl, Permission};
 use iam::access::policy::with_version;
 use iam::access::{AccessRequest, Case, Scope, Verdict, authorize_with_address};
 use s3_wire::attributes::STORAGE_CLASS;
 use s3_wire::error::{Code, Result, S3Error};
+
+use super::conditions::is_list;
+use super::{RequestContext, Resource};
+use crate::model::{Attributes, Bucket, Upload};
+use crate::store::Opened;
 
 /// The ACL that can give a permission, and the name of the permission there.
 type Grant<'a> = Option<(&'a Acl, Permission)>;

@@ -2,11 +2,6 @@
 
 use axum::http::StatusCode;
 use axum::response::Response;
-
-use super::buckets::change;
-use crate::model::Setting;
-use crate::service::context::RequestContext;
-use crate::service::{document, empty, set};
 use iam::Identities;
 use iam::access::MemberKind;
 use iam::access::arn::{Arn, is_number};
@@ -14,6 +9,11 @@ use iam::access::policy::{self, Policy};
 use s3_wire::error::{Code, Result, S3Error};
 use s3_wire::operation::Operation;
 use s3_wire::xml::{NAMESPACE, XmlWriter};
+
+use super::buckets::change;
+use crate::model::Setting;
+use crate::service::context::RequestContext;
+use crate::service::{document, empty, set};
 
 pub(in crate::service) async fn policy(call: &RequestContext<'_>) -> Result<Response> {
     match call.operation {

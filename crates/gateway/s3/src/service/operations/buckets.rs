@@ -1,17 +1,10 @@
 //! Operations on buckets and their settings.
 
-use admin_api::buckets::usage::BucketUsage;
 use std::sync::Arc;
 
+use admin_api::buckets::usage::BucketUsage;
 use axum::http::StatusCode;
 use axum::response::Response;
-
-use crate::model::{Bucket, ListedBucket, Setting, Versioning};
-use crate::service::attributes::refuse_public;
-use crate::service::context::{RequestContext, Resource};
-use crate::service::headers::sorted;
-use crate::service::{DEFAULT_REGION, document, empty, set};
-use crate::store::BucketRange;
 use iam::Identities;
 use iam::access::acl::{Acl, Permission, write_user};
 use iam::access::lock::BucketLock;
@@ -23,6 +16,13 @@ use s3_wire::operation::Operation;
 use s3_wire::settings::replication::rule_warnings;
 use s3_wire::settings::{cors, lifecycle};
 use s3_wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
+
+use crate::model::{Bucket, ListedBucket, Setting, Versioning};
+use crate::service::attributes::refuse_public;
+use crate::service::context::{RequestContext, Resource};
+use crate::service::headers::sorted;
+use crate::service::{DEFAULT_REGION, document, empty, set};
+use crate::store::BucketRange;
 
 /// Maximum size of a document with a setting, in bytes.
 pub(super) const MAX_DOCUMENT: usize = 64 << 10;

@@ -12,12 +12,12 @@ use domain::feed::{
 use domain::id::hex;
 use domain::timestamp::{parse_rfc3339_ms, rfc3339};
 use s3_wire::changes::{ChangeJson, ChangesPage, MirrorCursor, ObjectJson};
+use s3_wire::error::{Code, Result, S3Error};
 use tokio::time::Instant;
 
 use crate::model::Bucket;
 use crate::service::context::RequestContext;
 use crate::service::{empty, json};
-use s3_wire::error::{Code, Result, S3Error};
 
 /// The permission to read the feed. The feed reveals the same as a list of versions, so it needs
 /// the same permission.

@@ -7,6 +7,13 @@ use axum::response::Response;
 use domain::change::Precondition;
 use domain::encryption::Parent;
 use domain::record::ObjectName;
+use iam::access::acl::{Acl, Permission};
+use s3_wire::address::parse_source;
+use s3_wire::attributes::STORAGE_CLASS;
+use s3_wire::encryption::SOURCE;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::settings::website::REDIRECT_LOCATION;
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 use super::objects::{describe_new_version, write_checksum};
 use super::uploads::part_number;
@@ -16,13 +23,6 @@ use crate::service::context::{RequestContext, Resource};
 use crate::service::headers::checksum_type;
 use crate::service::{checksums, document, encryption, outdated, set};
 use crate::store::{ObjectLookup, Opened};
-use iam::access::acl::{Acl, Permission};
-use s3_wire::address::parse_source;
-use s3_wire::attributes::STORAGE_CLASS;
-use s3_wire::encryption::SOURCE;
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::settings::website::REDIRECT_LOCATION;
-use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 /// The stored headers that a copy gets only from its request.
 const NOT_INHERITED: [&str; 2] = [STORAGE_CLASS, REDIRECT_LOCATION];

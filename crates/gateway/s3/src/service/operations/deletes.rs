@@ -6,15 +6,15 @@ use bootstrap::audit::NamedKey;
 use domain::change::Precondition;
 use domain::record::ObjectName;
 use domain::{BucketName, LogPosition, ObjectKey};
+use iam::access::acl::Permission;
+use s3_wire::documents;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 use crate::model::{Bucket, Deleted, Deletion, NewMarker};
 use crate::service::context::{RequestContext, Resource};
 use crate::service::{ATTEMPTS, document, empty, outdated, set};
 use crate::store::ObjectLookup;
-use iam::access::acl::Permission;
-use s3_wire::documents;
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 /// Maximum size of a list of keys, in bytes.
 const MAX_DOCUMENT: usize = 2 << 20;

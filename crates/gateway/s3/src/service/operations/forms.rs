@@ -8,15 +8,6 @@ use axum::response::Response;
 use domain::ObjectKey;
 use domain::record::ObjectName;
 use futures_util::StreamExt;
-
-use super::objects::{receive, stored_response};
-use crate::service::attributes::attributes;
-use crate::service::body::CheckedBody;
-use crate::service::context::RequestContext;
-use crate::service::headers::{MAX_TAGS, SESSION_TOKEN, STORED, admit};
-use crate::service::origin::{Place, Signing};
-use crate::service::signer::{Signer, with_new_keys};
-use crate::service::{checksums, document, keywords, set};
 use iam::access::acl::Permission;
 use iam::credentials::stray_token;
 use s3_wire::digests::Digests;
@@ -27,6 +18,15 @@ use s3_wire::query::encode;
 use s3_wire::signature::form_policy::{self, Lengths};
 use s3_wire::signature::sigv4::Payload;
 use s3_wire::xml::XmlWriter;
+
+use super::objects::{receive, stored_response};
+use crate::service::attributes::attributes;
+use crate::service::body::CheckedBody;
+use crate::service::context::RequestContext;
+use crate::service::headers::{MAX_TAGS, SESSION_TOKEN, STORED, admit};
+use crate::service::origin::{Place, Signing};
+use crate::service::signer::{Signer, with_new_keys};
+use crate::service::{checksums, document, keywords, set};
 
 /// Prefixes of fields that have no effect in a form. They must not become headers, because they
 /// could then satisfy the conditions that a bucket's policy has for copies and signed bodies.

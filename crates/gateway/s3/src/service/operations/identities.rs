@@ -12,14 +12,6 @@ use bootstrap::anonymous::mark_caller_known;
 use bootstrap::short_body;
 use domain::BucketName;
 use domain::id::hex;
-use platform::sync::Mutex;
-use sha2::{Digest, Sha256};
-
-use crate::model::Bucket;
-use crate::service::audit::AuditContext;
-use crate::service::origin::{Origin, Place, Signing};
-use crate::service::signer::{Signer, may_be_new, with_new_keys};
-use crate::service::{S3Service, headers};
 use iam::access::arn::Arn;
 use iam::access::survey::permission_in_acl;
 use iam::access::{AccessRequest, Caller, Scope, authorize};
@@ -27,11 +19,19 @@ use iam::actions::Action;
 use iam::parameters::{Parameters, invalid, shown};
 use iam::request::{Explanation, Request};
 use iam::{ADMIN, Identities, operators};
+use platform::sync::Mutex;
 use s3_wire::address::Address;
 use s3_wire::error::{Code, Result, S3Error};
 use s3_wire::query;
 use s3_wire::signature::sigv4::{self, Payload, Signature};
 use s3_wire::xml::XmlWriter;
+use sha2::{Digest, Sha256};
+
+use crate::model::Bucket;
+use crate::service::audit::AuditContext;
+use crate::service::origin::{Origin, Place, Signing};
+use crate::service::signer::{Signer, may_be_new, with_new_keys};
+use crate::service::{S3Service, headers};
 
 /// Maximum size of a body, in bytes. Two of the longest policies fit, with each byte
 /// percent-encoded.

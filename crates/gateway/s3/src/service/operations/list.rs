@@ -10,7 +10,12 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use domain::LogPosition;
 use domain::timestamp::rfc3339;
+use iam::access::acl::{Permission, write_user};
 use percent_encoding::percent_encode;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::operation::Operation;
+use s3_wire::query::ENCODED_PATH;
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 use super::list_metadata::{self, Hidden};
 use crate::model::{
@@ -19,11 +24,6 @@ use crate::model::{
 use crate::service::context::RequestContext;
 use crate::service::headers::checksum_type;
 use crate::service::{document, source_marks};
-use iam::access::acl::{Permission, write_user};
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::operation::Operation;
-use s3_wire::query::ENCODED_PATH;
-use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 /// Maximum number of entries of a page.
 const MAX_PAGE: usize = 1000;

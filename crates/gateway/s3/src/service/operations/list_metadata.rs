@@ -16,17 +16,17 @@ use domain::encryption::Parent;
 use domain::record::ObjectName;
 use domain::timestamp::rfc3339;
 use futures_util::{StreamExt, stream};
-
-use crate::model::{Bucket, Entry, Object, Page};
-use crate::service::context::{RequestContext, Resource};
-use crate::service::source_marks;
-use crate::store::ObjectLookup;
 use iam::access::acl::Permission;
 use s3_wire::attributes::header_bytes;
 use s3_wire::error::Result;
 use s3_wire::operation::Operation;
 use s3_wire::query::encode;
 use s3_wire::xml::XmlWriter;
+
+use crate::model::{Bucket, Entry, Object, Page};
+use crate::service::context::{RequestContext, Resource};
+use crate::service::source_marks;
+use crate::store::ObjectLookup;
 
 /// Maximum number of concurrent lookups for one page. The value is a guess.
 const LOOKUPS: usize = 32;

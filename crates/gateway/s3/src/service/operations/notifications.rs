@@ -10,7 +10,12 @@ use axum::response::Response;
 use domain::BucketName;
 use domain::feed::{Cursor, Listed, MAX_CHANGES, PageQuery, Start};
 use futures_util::stream;
+use iam::Identities;
+use iam::access::{AccessRequest, Budget, Caller, Case, authorize};
 use platform::shares::Permit;
+use s3_wire::error::{Code, Result};
+use s3_wire::operation::Operation;
+use s3_wire::settings::notification::{self, Rule, Source};
 use tokio::time::Instant;
 
 use super::changes::{CONFIGURE, LOOK_EVERY, first_page, invalid};
@@ -19,11 +24,6 @@ use crate::service::context::RequestContext;
 use crate::service::origin::Origin;
 use crate::service::signer::Signer;
 use crate::service::{S3Service, document, empty, set};
-use iam::Identities;
-use iam::access::{AccessRequest, Budget, Caller, Case, authorize};
-use s3_wire::error::{Code, Result};
-use s3_wire::operation::Operation;
-use s3_wire::settings::notification::{self, Rule, Source};
 
 /// The permission to read the stream.
 const LISTEN: &str = "s3:ListenBucketNotification";

@@ -9,6 +9,12 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use domain::record::ObjectName;
 use futures_util::StreamExt;
+use iam::access::acl::Permission;
+use s3_wire::encryption::TARGET;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::operation::Operation;
+use s3_wire::settings::lifecycle::Seen;
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 use crate::model::{Attributes, Bucket, Object, ObjectPart, Stored, StoredChecksum, Versioning};
 use crate::service::attributes::attributes as new_attributes;
@@ -19,12 +25,6 @@ use crate::service::headers::{
 };
 use crate::service::{checksums, document, empty, encryption, outdated, set};
 use crate::store::{Content, ObjectLookup, Opened, Reader};
-use iam::access::acl::Permission;
-use s3_wire::encryption::TARGET;
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::operation::Operation;
-use s3_wire::settings::lifecycle::Seen;
-use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 pub(in crate::service) async fn put(call: &RequestContext<'_>) -> Result<Response> {
     // Use the cached bucket settings only if they allow the put. If they are stale, the commit then

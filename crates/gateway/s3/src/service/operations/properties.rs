@@ -5,6 +5,13 @@ use std::sync::Arc;
 use api::conditions::{self, ConditionResult};
 use axum::http::StatusCode;
 use axum::response::Response;
+use iam::access::Ownership;
+use iam::access::acl::Permission;
+use iam::access::lock::{ObjectLock, Retention};
+use s3_wire::documents;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::operation::Operation;
+use s3_wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
 
 use super::buckets::{sent_acl, tags_document};
 use super::objects::find;
@@ -13,13 +20,6 @@ use crate::service::context::RequestContext;
 use crate::service::headers::{MAX_TAGS, describe_version, sorted};
 use crate::service::{document, empty, source_marks};
 use crate::store::Opened;
-use iam::access::Ownership;
-use iam::access::acl::Permission;
-use iam::access::lock::{ObjectLock, Retention};
-use s3_wire::documents;
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::operation::Operation;
-use s3_wire::xml::{Element, NAMESPACE, XmlWriter, malformed};
 
 /// Maximum size of a document with tags, a retention or a legal hold, in bytes.
 const MAX_DOCUMENT: usize = 64 << 10;

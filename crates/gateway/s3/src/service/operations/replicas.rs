@@ -22,6 +22,9 @@ use domain::record::ObjectName;
 use domain::{ObjectKey, codec};
 use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use iam::access::acl::Permission;
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 use self::checks::{REPLICATE_ACTION, Receiver};
 use crate::model::{Body, Bucket, Versioning};
@@ -37,9 +40,6 @@ use crate::replicas::{
 use crate::service::context::{RequestContext, Resource};
 use crate::service::{document, set};
 use crate::store::LocalVersion;
-use iam::access::acl::Permission;
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 /// Tells a sender the identity of the bucket, a text that changes when the bucket is created again
 /// or restored. A bucket that has never had versioning reports no identity, and the sender then

@@ -10,13 +10,6 @@ use axum::response::Response;
 use domain::feed::replication::{FailureQuery, RuleState};
 use domain::feed::{PageQuery, Start};
 use futures_util::future::try_join_all;
-
-use super::buckets::{MAX_DOCUMENT, change};
-use super::changes::READ;
-use super::rule_checks::{Checker, about_deletes};
-use crate::model::{Bucket, ListRequest, Listed, Object, Setting, Versioning};
-use crate::service::context::RequestContext;
-use crate::service::{document, empty, json};
 use iam::Identities;
 use iam::access::acl::Acl;
 use iam::access::{AccessRequest, Budget, Caller, Case, authorize};
@@ -24,6 +17,13 @@ use s3_wire::error::{Code, Result, S3Error};
 use s3_wire::operation::Operation;
 use s3_wire::settings::replication::rule_warnings::{Checked, RuleWarning, add_headers};
 use s3_wire::settings::replication::{self, FailedObject, Report, Rule, RuleReport};
+
+use super::buckets::{MAX_DOCUMENT, change};
+use super::changes::READ;
+use super::rule_checks::{Checker, about_deletes};
+use crate::model::{Bucket, ListRequest, Listed, Object, Setting, Versioning};
+use crate::service::context::RequestContext;
+use crate::service::{document, empty, json};
 
 pub(super) const GET_RULES_ACTION: &str = "s3:GetReplicationConfiguration";
 const PUT_RULES_ACTION: &str = "s3:PutReplicationConfiguration";

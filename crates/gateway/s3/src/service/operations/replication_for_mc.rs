@@ -5,13 +5,13 @@
 
 use axum::response::Response;
 use domain::feed::replication::{FailureQuery, RuleState};
+use s3_wire::error::{Code, Result};
+use s3_wire::settings::replication::target_name_in_arn;
 use serde_json::{Map, Value, json};
 
 use super::replication::GET_RULES_ACTION;
 use crate::service;
 use crate::service::context::RequestContext;
-use s3_wire::error::{Code, Result};
-use s3_wire::settings::replication::target_name_in_arn;
 
 /// Responds to `GET /BUCKET?replication-metrics`.
 pub(in crate::service) async fn metrics(call: &RequestContext<'_>) -> Result<Response> {

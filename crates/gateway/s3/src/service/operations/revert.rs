@@ -14,7 +14,9 @@ use axum::response::Response;
 use bootstrap::audit::NamedKey;
 use domain::encryption::{Encryption, Parent};
 use domain::feed::{MAX_CHANGES, Reversal};
+use iam::access::acl::Permission;
 use s3_wire::changes::{Cost, RevertError, RevertRequest, RevertResponse, Undone};
+use s3_wire::error::{Code, Result, S3Error};
 
 use super::changes::{READ, cursor, invalid};
 use super::deletes::{check_deletion, marker};
@@ -23,8 +25,6 @@ use crate::service::attributes::refuse_public;
 use crate::service::context::{Described, RequestContext, Resource};
 use crate::service::json;
 use crate::store::KeyToRestore;
-use iam::access::acl::Permission;
-use s3_wire::error::{Code, Result, S3Error};
 
 /// Maximum size of a request, in bytes.
 const MAX_DOCUMENT: usize = 256 << 10;

@@ -9,16 +9,16 @@
 
 use domain::BucketName;
 use futures_util::future::join_all;
-
-use super::changes::invalid;
-use crate::model::Bucket;
-use crate::store::{FoundObjects, Sample, Store, TargetInspection};
 use iam::Directory;
 use iam::targets::{Site, SiteAddress};
 use s3_wire::error::Result;
 use s3_wire::settings::lifecycle::{self, Expire};
 use s3_wire::settings::replication::Rule;
 use s3_wire::settings::replication::rule_warnings::{RuleWarning, WarningKind};
+
+use super::changes::invalid;
+use crate::model::Bucket;
+use crate::store::{FoundObjects, Sample, Store, TargetInspection};
 
 /// The bucket whose rules are checked.
 pub(super) struct Checker<'a> {

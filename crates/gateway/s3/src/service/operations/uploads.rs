@@ -7,7 +7,14 @@ use axum::response::Response;
 use domain::id::{hex, unhex};
 use domain::record::ObjectName;
 use domain::version::MAX_OBJECT_BYTES;
+use iam::access::Caller;
+use iam::access::acl::{Permission, write_user};
 use md5::{Digest, Md5};
+use s3_wire::checksum::{Algorithm, Checksum};
+use s3_wire::digests::has_checksum;
+use s3_wire::documents::{self, MAX_PARTS, NamedPart};
+use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 use super::objects::{describe_new_version, receive, write_checksum};
 use crate::model::{Bucket, Completion, Part, Stored, StoredChecksum, Summary, Upload};
@@ -16,13 +23,6 @@ use crate::service::context::RequestContext;
 use crate::service::headers::{checksum_type, describe_abortion, describe_checksum};
 use crate::service::{checksums, document, empty, encryption, set};
 use crate::store::Opened;
-use iam::access::Caller;
-use iam::access::acl::{Permission, write_user};
-use s3_wire::checksum::{Algorithm, Checksum};
-use s3_wire::digests::has_checksum;
-use s3_wire::documents::{self, MAX_PARTS, NamedPart};
-use s3_wire::error::{Code, Result, S3Error};
-use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 /// Maximum size of a list of parts, in bytes.
 const MAX_DOCUMENT: usize = 3 << 20;

@@ -1,14 +1,14 @@
 //! Reads, sets and removes the setting that makes a bucket a website.
 
 use axum::response::Response;
+use s3_wire::error::{Code, Result};
+use s3_wire::operation::Operation;
+use s3_wire::settings::website::Website;
 
 use super::buckets::{MAX_DOCUMENT, change};
 use crate::model::Setting;
 use crate::service::context::RequestContext;
 use crate::service::document;
-use s3_wire::error::{Code, Result};
-use s3_wire::operation::Operation;
-use s3_wire::settings::website::Website;
 
 pub(in crate::service) async fn setting(call: &RequestContext<'_>) -> Result<Response> {
     match call.operation {

@@ -16,15 +16,15 @@ use domain::record::ObjectName;
 use domain::version::VersionId;
 use futures_util::{FutureExt, StreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
+use iam::targets::{Receiver, Webhook};
 use platform::retry::retry_after_s;
 use platform::sync::Mutex;
+use s3_wire::error::S3Error;
+use s3_wire::settings::notification::{Rule, Source};
 use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::store::{ObjectLookup, Store};
-use iam::targets::{Receiver, Webhook};
-use s3_wire::error::S3Error;
-use s3_wire::settings::notification::{Rule, Source};
 
 /// Time after which a round sends no further request. Progress is saved only between rounds, so
 /// short rounds keep a failover from repeating many events.

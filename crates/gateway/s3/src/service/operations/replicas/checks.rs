@@ -19,6 +19,10 @@ use domain::encryption::{Encryption, Envelope};
 use domain::feed::sites::Inbound;
 use domain::record::ObjectName;
 use domain::version::MAX_OBJECT_BYTES;
+use iam::access::acl::Acl;
+use s3_wire::attributes::header_bytes;
+use s3_wire::documents::check_tags;
+use s3_wire::error::{Code, Result, S3Error};
 
 use crate::model::{Attributes, Bucket, StoredChecksum, VersionId};
 use crate::replicas::Version;
@@ -26,10 +30,6 @@ use crate::replicas::merge::ends_hold;
 use crate::service::context::{Described, RequestContext, Resource};
 use crate::service::headers::{self, LAST_DATE, MAX_TAGS};
 use crate::store::LocalVersion;
-use iam::access::acl::Acl;
-use s3_wire::attributes::header_bytes;
-use s3_wire::documents::check_tags;
-use s3_wire::error::{Code, Result, S3Error};
 
 pub(super) const REPLICATE_ACTION: &str = "s3:ReplicateObject";
 

@@ -7,12 +7,12 @@
 use std::ops::Range;
 
 use domain::version::VersionId;
+use s3_wire::error::{Code, Result, S3Error};
 
 use super::checks::Receiver;
 use crate::model::Body;
 use crate::replicas::Reply;
 use crate::store::{ContentState, Healing, Reader};
-use s3_wire::error::{Code, Result, S3Error};
 
 impl Receiver<'_> {
     /// Replies [`Reply::Done`] if clients can read the content of a version.

@@ -8,6 +8,14 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::response::Response;
+use iam::access::acl::Acl;
+use iam::access::arn::account_number;
+use iam::access::lock::BucketLock;
+use iam::access::{AccessRequest, Budget, Caller, Case, Scope, authorize};
+use iam::pairings::Pairing;
+use iam::{Directory, Identities, change};
+use s3_wire::address::problem_with_name;
+use s3_wire::error::{Code, Result, S3Error};
 
 use super::checks::REPLICATE_ACTION;
 use super::{check_accepts_replicas, representative_key};
@@ -18,14 +26,6 @@ use crate::replicas::pairing::{
 };
 use crate::service::context::{RequestContext, Resource};
 use crate::service::{empty, json, set};
-use iam::access::acl::Acl;
-use iam::access::arn::account_number;
-use iam::access::lock::BucketLock;
-use iam::access::{AccessRequest, Budget, Caller, Case, Scope, authorize};
-use iam::pairings::Pairing;
-use iam::{Directory, Identities, change};
-use s3_wire::address::problem_with_name;
-use s3_wire::error::{Code, Result, S3Error};
 
 /// Maximum size of a [`PairingRequest`], in bytes. A well-formed request has less than 300.
 const MAX_REQUEST_BYTES: usize = 1024;

@@ -8,6 +8,8 @@ use domain::ObjectKey;
 use domain::record::ObjectName;
 use domain::version::number::VersionNumber;
 use domain::version::tombstone::Tombstone;
+use s3_wire::error::Result;
+use s3_wire::settings::lifecycle::{self, Seen};
 
 use super::checks::{REPLICATE_ACTION, Receiver};
 use crate::model::{ListRequest, Listed};
@@ -17,8 +19,6 @@ use crate::replicas::comparison::{
 };
 use crate::replicas::{Reply, Version};
 use crate::store::LocalVersion;
-use s3_wire::error::Result;
-use s3_wire::settings::lifecycle::{self, Seen};
 
 /// Maximum number of versions that one request scans when it lists keys. The limit ensures that
 /// their keys fit into one response.

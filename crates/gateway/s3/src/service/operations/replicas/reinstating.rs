@@ -9,12 +9,12 @@
 //! public.
 
 use domain::version::number::VersionNumber;
+use s3_wire::error::{Code, Result, S3Error};
 
 use super::checks::Receiver;
 use crate::model::VersionId;
 use crate::replicas::Reply;
 use crate::replicas::comparison::{EntryOrigin, MAX_SEARCHED_ENTRIES};
-use s3_wire::error::{Code, Result, S3Error};
 
 impl Receiver<'_> {
     /// Writes the version or the delete marker with this id again.

@@ -9,6 +9,8 @@ use domain::change::replica::Replica;
 use domain::change::site::SiteStep;
 use domain::encryption::Encryption;
 use domain::version::number::VersionNumber;
+use iam::access::lock::ObjectLock;
+use s3_wire::error::{Code, Result, S3Error};
 
 use super::checks::{REPLICATE_ACTION, Receiver, check_content, check_date};
 use crate::model::{
@@ -19,8 +21,6 @@ use crate::replicas::comparison::{ComparisonPurpose, Offer, OfferedEntry};
 use crate::replicas::merge::{longer, merged};
 use crate::replicas::{Action, Reply, Version};
 use crate::store::{Content, LocalVersion};
-use iam::access::lock::ObjectLock;
-use s3_wire::error::{Code, Result, S3Error};
 
 /// The ETag of each part of a replica, and the prefix of the initiator that is recorded for its
 /// multipart upload. No client's part or upload can have this text, so the two kinds of uploads

@@ -422,7 +422,10 @@ impl<'a> Upload<'a> {
             Some(Reply::Changed(Err(refusal))) => Err(MetaError::Unavailable {
                 reason: refusal.to_string(),
             }),
-            Some(Reply::Refused(reason)) => Err(MetaError::Unavailable { reason }),
+            // This can be the stored reason why the metadata is outdated, which has an address.
+            Some(Reply::Refused(reason)) => Err(MetaError::Unavailable {
+                reason: domain::sentences::name_disks(&reason, &self.core.disk_names()),
+            }),
             other => Err(to_meta_failure(format!(
                 "unexpected response to a change: {other:?}"
             ))),

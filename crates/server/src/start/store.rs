@@ -16,7 +16,6 @@ use domain::sigv4::AccessKey;
 use http::Extensions;
 use iam::Identities;
 use objects::Objects;
-use s3::store::Store as Cluster;
 
 use crate::config::GatewayConfig;
 use crate::peers::calls;
@@ -41,7 +40,7 @@ const LOG_REPLICA_WITHIN: Duration = Duration::from_secs(30);
 pub struct Store {
     pub(super) state: Arc<State>,
     pub(super) objects: Objects,
-    pub(super) buckets: Arc<Cluster>,
+    pub(super) buckets: Arc<s3::store::Store>,
     pub(super) s3: Router,
     /// The router with the admin API.
     pub(super) client_router: Router,
@@ -49,7 +48,7 @@ pub struct Store {
 
 impl Store {
     /// Returns the buckets and the identities, without a check of any permission.
-    pub fn buckets(&self) -> &Cluster {
+    pub fn buckets(&self) -> &s3::store::Store {
         &self.buckets
     }
 

@@ -20,7 +20,7 @@ use domain::{NodeId, Scheme};
 use membership::Roster;
 use membership::losses::Losses;
 
-use crate::problem::{Absence, Problem};
+use crate::problem::{Absence, DiskBlocker, Merge, Problem};
 use crate::text::deployment::Deployment;
 
 /// The facts for one status.
@@ -177,17 +177,6 @@ pub struct SharedHost {
     pub domain: String,
 }
 
-/// The reason why a repair cannot write to a disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DiskBlocker {
-    /// The disk is not up.
-    Down,
-    /// The disk has too little free space.
-    Full,
-    /// The disk has refused a file a short time ago.
-    Refused,
-}
-
 /// The ordered list of a bucket's changes, and its readers.
 pub struct FeedFacts {
     /// The name of the bucket.
@@ -276,15 +265,4 @@ pub struct GatewayFacts {
     pub keys: Option<NamedKeys>,
     /// The buckets at other sites into which several buckets are replicated.
     pub merges: Vec<Merge>,
-}
-
-/// A bucket at another site into which several buckets are replicated.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Merge {
-    /// The replication target.
-    pub target: String,
-    /// The first of the buckets.
-    pub first_source: String,
-    /// The names of the buckets, as a shortened list.
-    pub sources: String,
 }

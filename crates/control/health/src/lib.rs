@@ -38,8 +38,8 @@ use crate::facts::{DataFacts, Facts, GatewayFacts};
 pub use crate::json::{notices, warnings};
 pub use crate::problem::latency::{Delay, SlowDisk, SlowLink};
 pub use crate::problem::{
-    Absence, BackupFault, Conflict, DiskContent, Misfit, MoveBlocker, OffsiteFault, Problem,
-    ReaderFault, Resource,
+    Absence, BackupFault, Conflict, DiskBlocker, DiskContent, Merge, Misfit, MoveBlocker,
+    OffsiteFault, Problem, ReaderFault, Resource,
 };
 pub use crate::remedy::Remedy;
 pub use crate::text::deployment::Deployment;

@@ -17,7 +17,6 @@ use domain::hold::{Hold, HoldCause};
 use domain::member::{Address, DiskId};
 
 use self::latency::{SlowDisk, SlowLink};
-use crate::facts::{DiskBlocker, Merge};
 use crate::remedy::Remedy;
 
 /// Something that an operator should know about a store.
@@ -364,4 +363,26 @@ pub enum Resource {
     DataDirectory,
     /// The memory for the indexes of the disks.
     Memory,
+}
+
+/// The reason why a repair cannot write to a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskBlocker {
+    /// The disk is not up.
+    Down,
+    /// The disk has too little free space.
+    Full,
+    /// The disk has refused a file a short time ago.
+    Refused,
+}
+
+/// A bucket at another site into which several buckets are replicated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Merge {
+    /// The replication target.
+    pub target: String,
+    /// The first of the buckets.
+    pub first_source: String,
+    /// The names of the buckets, as a shortened list.
+    pub sources: String,
 }

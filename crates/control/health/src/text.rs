@@ -9,6 +9,7 @@ pub(crate) mod disk_problem;
 mod failures;
 pub(crate) mod figures;
 mod latency;
+mod phrases;
 pub(crate) mod problems;
 pub(crate) mod remedies;
 mod sites;

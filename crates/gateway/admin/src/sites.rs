@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use admin_api::buckets::history::{SiteRule, WhichTarget};
 use admin_api::endpoints::requests::{ExistingRules, Nothing};
-use health::facts::Merge;
+use health::Merge;
 use iam::Identities;
 use s3::store::{Route, Store};
 

@@ -33,7 +33,7 @@ use domain::repair::Rank;
 use domain::repair::step::{Step, next_step};
 use domain::stripe::ClassUnit;
 use domain::view::{Health, NodeView};
-use health::facts::DiskBlocker;
+use health::DiskBlocker;
 use meta::query::{self, QueuedRepair};
 use meta::totals;
 use platform::rate_limit::RateLimiter;

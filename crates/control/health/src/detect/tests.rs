@@ -9,8 +9,8 @@ use domain::NodeId;
 use domain::member::{Address, DiskNames};
 use domain::sizing::limits::Size;
 
-use crate::facts::{Facts, GatewayFacts, LeaderFacts, MemberFacts, Merge, OffsiteFacts};
-use crate::{Absence, Deployment, complete, doctor};
+use crate::facts::{Facts, GatewayFacts, LeaderFacts, MemberFacts, OffsiteFacts};
+use crate::{Absence, Deployment, Merge, complete, doctor};
 
 const HOUR: u64 = 3600;
 

@@ -2,19 +2,19 @@
 
 use std::fmt;
 
-use admin_api::endpoints::responses::DiskCondition;
-use bootstrap::sizes::human;
 use domain::member::{Address, DiskId, DiskNames};
 use domain::plural::{counted, counted_as};
 use domain::timestamp::rfc3339;
 
 use super::deployment::Deployment;
 use super::latency;
+use super::phrases::{
+    awaited_disks, built_in_key, coordinator, disk_fault, move_blocker, process, reader_fault,
+    rewrite_gain, server_conflict,
+};
 use super::remedies::step;
-use crate::facts::{DiskBlocker, Merge};
 use crate::problem::{
-    Absence, BackupFault, Conflict, DiskContent, Misfit, MoveBlocker, OffsiteFault, Problem,
-    ReaderFault, Resource,
+    Absence, BackupFault, DiskContent, Merge, Misfit, OffsiteFault, Problem, Resource,
 };
 
 /// The sentence of [`Problem::WeakSecret`], which a starting server prints too.
@@ -204,9 +204,9 @@ pub(crate) fn sentence(problem: &Problem, deployment: &Deployment) -> String {
                 .into()
         }
         Problem::SitesDiverge { was_rolled_back } => format!(
-            "the store was {}, so it accepts no changes from other sites, and its notifications, \
-             replication and lifecycle rules are paused",
-            if *was_rolled_back { "rolled back" } else { "restored" }
+            "{}, so it accepts no changes from other sites, and its notifications, replication and \
+             lifecycle rules are paused",
+            if *was_rolled_back { "the store was rolled back" } else { "the store was restored" }
         ),
         // Another site may have begun to replicate to this store only after the restore point.
         Problem::RulesPaused { suspends_replicas, .. } => format!(
@@ -439,120 +439,4 @@ pub(crate) fn sentence(problem: &Problem, deployment: &Deployment) -> String {
             format!("the error page {key} of the website {bucket} begins with a slash")
         }
     }
-}
-
-fn coordinator(address: &Address) -> String {
-    match address {
-        Address::Role(address) if address.is_empty() => "the coordinator".into(),
-        Address::Role(address) => format!("coordinator {address}"),
-        Address::Server(_) | Address::Disk(_) => format!("server {address}"),
-    }
-}
-
-/// Names a server, or a separate gateway if the name is empty.
-fn process(server: &str) -> String {
-    if server.is_empty() {
-        "this gateway".into()
-    } else {
-        format!("server {server}")
-    }
-}
-
-fn reader_fault(fault: ReaderFault) -> String {
-    match fault {
-        ReaderFault::SnapshotLost => {
-            "is lost, because the history was full: remove it with `kvfs snapshot remove`".into()
-        }
-        ReaderFault::PositionLost => "has lost its place in the feed".into(),
-        ReaderFault::Comparing(minutes) => format!("has compared for {minutes} min"),
-        ReaderFault::Behind(minutes) => format!("is behind by {minutes} min"),
-        ReaderFault::NotCopied(objects) => format!("could not copy {objects} of its objects"),
-        ReaderFault::Incomplete => "is incomplete".into(),
-        ReaderFault::Missed(changes) => format!("has left out {changes} changes"),
-        ReaderFault::Failing(minutes) => format!("has failed for {minutes} min"),
-    }
-}
-
-fn move_blocker(blocker: &MoveBlocker, deployment: &Deployment) -> String {
-    match blocker {
-        MoveBlocker::Hold => "deletes are on hold".into(),
-        MoveBlocker::Paused => "repairs are paused".into(),
-        MoveBlocker::SwitchedOff => "repairs are switched off by the settings".into(),
-        MoveBlocker::TooFewDisks => "there are fewer disks than copies".into(),
-        MoveBlocker::Disks(disks) => awaited_disks(disks, deployment),
-    }
-}
-
-fn awaited_disks(disks: &[(Address, DiskBlocker)], deployment: &Deployment) -> String {
-    let states = disks
-        .iter()
-        .map(|(disk, blocker)| format!("{} {blocker}", deployment.name(&disk.encode())));
-    format!(
-        "{}, and no other disk can take the copies with the same protection. The work continues \
-         when these disks can take data again, or when you add a disk",
-        Vec::from_iter(states).join(", ")
-    )
-}
-
-/// Writes the end of a sentence about the disk.
-impl fmt::Display for DiskBlocker {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Down => "is not up",
-            Self::Full => "is full",
-            Self::Refused => "has refused a file",
-        })
-    }
-}
-
-/// Returns the end of a sentence about a disk in this condition.
-fn disk_fault(condition: DiskCondition, error: Option<&str>) -> String {
-    let phrase = condition.phrase();
-    match (condition, error) {
-        (DiskCondition::Dead | DiskCondition::ReadOnly, Some(error)) => {
-            format!("{phrase}, with the error {error:?}")
-        }
-        _ => phrase.into(),
-    }
-}
-
-fn server_conflict(server: &str, address: &str, conflict: &Conflict) -> String {
-    let state = match conflict {
-        Conflict::Clone => {
-            return format!(
-                "the machine at {address} is a clone of the server {server}, or has its name"
-            );
-        }
-        Conflict::OtherCluster => "has this secret, but belongs to another cluster",
-        Conflict::AwaitsRestore => "waits for a restore, and is ignored",
-        Conflict::Restored(_) => "was restored from a backup of this store, and is ignored",
-        Conflict::Recovered => "has recovered a copy of this store, and is ignored",
-        Conflict::IgnoresRecovery(_) => {
-            "continues the store from before the recovery, and ignores this one"
-        }
-        Conflict::Stopped(_) => "has stopped, and may have changes that the recovery lacks",
-    };
-    format!("the server {server} at {address} {state}")
-}
-
-fn built_in_key(state: &str) -> String {
-    format!(
-        "the built-in access key {state}, so commands such as `kvfs user` and `kvfs share` fail on \
-         the servers"
-    )
-}
-
-fn rewrite_gain(freed_bytes: u64, stored_bytes: u64, growth_bytes: u64) -> String {
-    let mut text = format!(
-        "a rewrite would free about {} of the {} that objects take on the disks",
-        human(freed_bytes),
-        human(stored_bytes)
-    );
-    if growth_bytes > freed_bytes / 100 {
-        text += &format!(
-            ". Objects that share only some of their chunks can grow by up to {}",
-            human(growth_bytes)
-        );
-    }
-    text
 }

@@ -39,7 +39,7 @@ impl Doctor {
         if found.health.is_none()
             && let Ok(local) = gateway.fetch(&LOCAL_STATUS).await
         {
-            found.health = health::describe_local(&local);
+            found.health = ::health::describe_local(&local);
         }
         session.show(&found, |out, found| {
             let mut findings = found.findings.clone();

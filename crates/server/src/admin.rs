@@ -93,7 +93,7 @@ pub fn router(admin_api: &Arc<AdminApi>) -> Router {
             redundancy::set(&admin_api.process, &admin_api.leader, new).await
         })
         .bind(move |_| for_handlers.clone())
-        .map(|own| own.fallback(move |request: Request| pass_on(for_others, request)))
+        .map(|own| own.fallback(move |request: Request| forward_to_leader(for_others, request)))
         .guard((&admin_api.identity.keys.admin).into())
 }
 
@@ -117,7 +117,7 @@ pub fn early_router(admin_api: &Arc<AdminApi>) -> Router {
         .guard((&admin_api.identity.keys.admin).into())
 }
 
-async fn pass_on(admin_api: Arc<AdminApi>, request: Request) -> Response {
+async fn forward_to_leader(admin_api: Arc<AdminApi>, request: Request) -> Response {
     let is_status = request.uri().path() == STATUS.route.path;
     let router = admin_api.leader.admin_router();
     let response = forward(&router, request);

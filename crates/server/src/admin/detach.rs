@@ -35,7 +35,7 @@ use crate::status::report::{self, Reporter};
 const RELEASE_AFTER: Duration = Duration::from_secs(10);
 
 /// Interval between checks for such disks, and between checks whether a detached disk is closed.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time for which an attach waits for the disk to open. A large disk continues in the background.
 const OPENS_WITHIN: Duration = Duration::from_secs(30);
@@ -155,8 +155,8 @@ pub async fn detach_own(commands: &DiskCommands, disk: WhichDisk) -> Result<Outc
     }
     let is_released = own.shared.facts.lock().is_released;
     if !is_released {
-        tokio::time::sleep(LOOK_EVERY).await;
-        commands.local_disks.slots.look_again().await;
+        tokio::time::sleep(POLL_INTERVAL).await;
+        commands.local_disks.slots.reinspect().await;
     }
     // Otherwise a script could find the store safe, and go on to the next disk. After the timeout,
     // the disk is detached all the same.
@@ -228,7 +228,7 @@ pub async fn attach_own(commands: &DiskCommands, disk: WhichDisk) -> Result<Outc
 /// Lets go of the failed disks on which no object depends, until the future is dropped.
 pub async fn release_failed(commands: Arc<DiskCommands>, objects: Objects) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let failed = failed_slots(&commands.identity, &commands.local_disks, &objects);
         if failed.is_empty() {
             continue;
@@ -287,7 +287,7 @@ async fn until_down(leader: &ToLeader, address: &str) {
         .await
         .is_some_and(|node| node.health != Health::Down)
     {
-        tokio::time::sleep(LOOK_EVERY / 2).await;
+        tokio::time::sleep(POLL_INTERVAL / 2).await;
     }
 }
 
@@ -357,7 +357,7 @@ impl<'a> OwnDisk<'a> {
             .all
             .get(&slot)
             .context("it has no such disk")?;
-        commands.local_disks.slots.look_again().await;
+        commands.local_disks.slots.reinspect().await;
         let mut own = Self {
             commands,
             shared,
@@ -378,7 +378,7 @@ impl<'a> OwnDisk<'a> {
     async fn request(&self, request: SlotRequest, limit: Duration) {
         self.shared.facts.lock().request = Some(request);
         // After a timeout, the description of the disk shows how far the watcher has got.
-        timeout(limit, self.shared.look_again()).await.ok();
+        timeout(limit, self.shared.reinspect()).await.ok();
     }
 
     /// Takes back a detach, even if the disk cannot be opened at the moment.

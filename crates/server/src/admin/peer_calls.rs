@@ -114,7 +114,7 @@ async fn respond_to(handler: &CallHandler, call: Call) -> Result<Value> {
         calls::Request::TryStart => {
             let (warnings, ()) = join(
                 next_start::check_now(&handler.process, &handler.network, &handler.warnings),
-                handler.local_disks.slots.look_again(),
+                handler.local_disks.slots.reinspect(),
             )
             .await;
             report::refresh(&handler.reporter);

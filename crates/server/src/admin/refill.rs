@@ -28,7 +28,7 @@ use crate::process::Process;
 use crate::process::environment::Platform;
 
 /// Interval between checks of the disks that are out of service.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Maximum number of attempts to record an accepted drive. They outlast a change of the leader.
 const MAX_ATTEMPTS: u32 = 5;
@@ -50,7 +50,7 @@ pub struct Refiller {
 pub async fn follow(refiller: Arc<Refiller>, objects: Objects) {
     let mut logged = String::new();
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let view = objects.view();
         let has_candidate = |mount: &Mount| {
             let address = DiskId::new(&refiller.identity.name, mount.slot).address();
@@ -104,7 +104,7 @@ pub async fn await_mounts(refiller: Arc<Refiller>) {
             tracing::warn!("{} is mounted now, so the server starts again", mount.path);
             return refiller.process.restart.cancel();
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -127,7 +127,7 @@ async fn accept_drives(refiller: &Refiller) -> Result<Option<String>> {
             is_store_recovering,
         };
         match refill::classify(slot) {
-            Some(Candidate::Formatted) => take_back(refiller, node, &mount).await?,
+            Some(Candidate::Formatted) => reinstate_former_drive(refiller, node, &mount).await?,
             Some(Candidate::Empty) => match why_not_accepted(&mount) {
                 Some(why) => {
                     let path = &mount.path;
@@ -158,7 +158,7 @@ async fn accept_drives(refiller: &Refiller) -> Result<Option<String>> {
     }
     // The check can take long, so make sure that the same kind of drive is still there.
     for (node, mount) in new_drives {
-        refiller.local_disks.slots.look_again().await;
+        refiller.local_disks.slots.reinspect().await;
         if mounts::current(&refiller.local_disks).contains(&mount) {
             let path = &mount.path;
             match accept(&refiller.leader, &refiller.local_disks, node, &mount).await {
@@ -196,7 +196,7 @@ fn why_not_accepted(mount: &Mount) -> Option<&'static str> {
 
 /// Puts an old drive back into service if it returns after this loop has accepted a new drive in
 /// its place.
-async fn take_back(refiller: &Refiller, node: &NodeInfo, mount: &Mount) -> Result<()> {
+async fn reinstate_former_drive(refiller: &Refiller, node: &NodeInfo, mount: &Mount) -> Result<()> {
     let row = Row::read(&refiller.leader, Refill::path(node.id)).await?;
     // The server's own record only counts if the leader is too old to report a lost incarnation,
     // because an old drive can bring an outdated data directory back with it.
@@ -218,8 +218,8 @@ async fn take_back(refiller: &Refiller, node: &NodeInfo, mount: &Mount) -> Resul
 }
 
 /// Asks the leader to accept the drive that is now mounted in the place of `node`. Records the
-/// drive's incarnation (the id generated at formatting), so that `take_back` knows that the
-/// replacement was automatic.
+/// drive's incarnation (the id generated at formatting), so that [`reinstate_former_drive`] knows
+/// that the replacement was automatic.
 async fn accept(
     leader: &ToLeader,
     local_disks: &LocalDisks,
@@ -234,7 +234,7 @@ async fn accept(
     loop {
         attempts += 1;
         match record(leader, node, accepted.incarnation.clone()).await {
-            Err(_) if attempts < MAX_ATTEMPTS => tokio::time::sleep(LOOK_EVERY).await,
+            Err(_) if attempts < MAX_ATTEMPTS => tokio::time::sleep(POLL_INTERVAL).await,
             recorded => return recorded,
         }
     }

@@ -69,7 +69,7 @@ impl Registration {
                 && disk.is_registered
                 && nodes.iter().any(|node| node.addr == former)
             {
-                label(&admin, &former, &labels).await?;
+                set_node_labels(&admin, &former, &labels).await?;
                 admin
                     .send(&MOVE_NODE, &NodeMove::new(&former, &address))
                     .await?;
@@ -78,7 +78,7 @@ impl Registration {
                 let is_taken = added.node.incarnation.is_some() || added.node.lost;
                 let local = self.local_disks.local_node(&address);
                 if registry::sets_labels(local, is_taken) {
-                    label(&admin, &address, &labels).await?;
+                    set_node_labels(&admin, &address, &labels).await?;
                 } else {
                     self.local_disks.slots.all[&disk.slot]
                         .facts
@@ -165,7 +165,8 @@ impl Registration {
                     domain,
                     ..NodeLabels::default()
                 };
-                if let Err(error) = label(&self.leader.admin(), &node.addr, &labels).await {
+                if let Err(error) = set_node_labels(&self.leader.admin(), &node.addr, &labels).await
+                {
                     tracing::debug!(%error, "a failure domain was not set, will retry");
                 }
             }
@@ -176,7 +177,7 @@ impl Registration {
     /// Keeps the registry and the label files on the disks consistent with the disks that this
     /// server was started with.
     pub async fn follow_registry(self: Arc<Self>, mut views: watch::Receiver<Arc<ClusterView>>) {
-        let mut marked = BTreeMap::new();
+        let mut labelled_slots = BTreeMap::new();
         let mut disks = self.identity.server_file.lock().used().count();
         loop {
             let view = views.get_and_update();
@@ -188,7 +189,7 @@ impl Registration {
             {
                 self.network.membership_changed.notify_one();
             }
-            if let Err(error) = self.compare_registry(&view, &mut marked).await {
+            if let Err(error) = self.compare_registry(&view, &mut labelled_slots).await {
                 tracing::debug!(%error, "the registry was not changed, will retry");
             }
             // Also wake up periodically, because a slow disk can finish opening without a change of
@@ -200,12 +201,12 @@ impl Registration {
     }
 
     /// Compares this server's disks with the registry once, and updates the registry and the disk
-    /// labels. `marked` has the slots whose labels are already written: to which disk, and whether
-    /// they say that it was removed.
+    /// labels. `labelled_slots` has the slots whose labels are already written: to which disk, and
+    /// whether they say that it was removed.
     async fn compare_registry(
         self: &Arc<Self>,
         view: &ClusterView,
-        marked: &mut BTreeMap<u32, (Option<Incarnation>, bool)>,
+        labelled_slots: &mut BTreeMap<u32, (Option<Incarnation>, bool)>,
     ) -> Result<(), AdminError> {
         // Do nothing with outdated metadata. An old copy of the data directory can have an old
         // secret, whose fingerprint must not be written to the disks.
@@ -222,7 +223,7 @@ impl Registration {
                     weight: mounts::weight(&self.machine, &self.identity, &server_file, disk).await,
                     ..NodeLabels::default()
                 };
-                label(&admin, &address, &labels).await
+                set_node_labels(&admin, &address, &labels).await
             };
             let local = self.local_disks.local_node(&address);
             let incarnation = local.disk_header.map(|header| header.incarnation);
@@ -233,7 +234,7 @@ impl Registration {
             {
                 self.learn_mount_point(disk);
             }
-            let labelled = marked.get(&disk.slot);
+            let labelled = labelled_slots.get(&disk.slot);
             let labelled = labelled.filter(|(labelled, _)| *labelled == incarnation);
             let action = registry::decide(registry::Facts {
                 local,
@@ -259,14 +260,14 @@ impl Registration {
                 Action::Label { is_removed } => {
                     if let Some(node) = node {
                         // A slot that is registered again begins with the default weight.
-                        let was_removed = matches!(marked.get(&disk.slot), Some((_, true)));
+                        let was_removed = matches!(labelled_slots.get(&disk.slot), Some((_, true)));
                         if was_removed || self.may_be_replacement(disk.slot) {
                             weigh().await?;
                         }
                         self.follow_disk(&server_file, disk, node).await?;
                     }
-                    marked.insert(disk.slot, (incarnation, is_removed));
-                    self.mark(disk, is_removed).await;
+                    labelled_slots.insert(disk.slot, (incarnation, is_removed));
+                    self.write_disk_labels(disk, is_removed).await;
                 }
             }
         }
@@ -332,7 +333,7 @@ impl Registration {
             weight: resize.register,
             ..NodeLabels::default()
         };
-        label(&self.leader.admin(), &node.addr, &labels).await?;
+        set_node_labels(&self.leader.admin(), &node.addr, &labels).await?;
 
         let incarnation = node.incarnation.map(|accepted| accepted.to_string());
         let mount_point = mounts::own_mount_point(&self.local_disks, disk);
@@ -356,7 +357,7 @@ impl Registration {
 
     /// Writes the label files that identify a disk's server and cluster. Data nodes in the data
     /// directory need no such files.
-    async fn mark(&self, disk: &Disk, is_removed: bool) {
+    async fn write_disk_labels(&self, disk: &Disk, is_removed: bool) {
         let label = disk.label(&self.identity.name);
         let secret = fingerprint(&self.identity.keys.cluster);
         let write = move |node: &DataDir| disk_labels::write(node, &label, &secret, is_removed);
@@ -372,7 +373,11 @@ impl Registration {
 
 /// Changes the failure domain, weight or class of a data node in the registry. Sends no request if
 /// `labels` sets none of them.
-async fn label(admin: &HttpAdmin, address: &str, labels: &NodeLabels) -> Result<(), AdminError> {
+async fn set_node_labels(
+    admin: &HttpAdmin,
+    address: &str,
+    labels: &NodeLabels,
+) -> Result<(), AdminError> {
     if *labels != NodeLabels::default() {
         admin
             .call(&LABEL_NODE, &WhichNode::new(address), labels)

@@ -141,8 +141,8 @@ impl SlotStates {
     }
 
     /// Lets all watchers look at their paths now, so that a command sees a mount from a moment ago.
-    pub async fn look_again(&self) {
-        let looks = join_all(self.all.values().map(SlotState::look_again));
+    pub async fn reinspect(&self) {
+        let looks = join_all(self.all.values().map(SlotState::reinspect));
         // The facts about a hanging disk stay as they are.
         tokio::time::timeout(LOOK_WITHIN, looks).await.ok();
     }
@@ -150,7 +150,7 @@ impl SlotStates {
 
 impl SlotState {
     /// Waits until the watcher, if there is one, has finished a round that began after this call.
-    pub async fn look_again(&self) {
+    pub async fn reinspect(&self) {
         if !self.facts.lock().is_watched {
             return;
         }

@@ -32,7 +32,7 @@ use crate::identity::inspection::{self, Inspector, NODE_DIR, RESPONDS_WITHIN};
 use crate::process::environment::Platform;
 
 /// Interval between two rounds.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Shortest pause between two attempts to use a disk that has failed.
 const RETRY: Duration = Duration::from_secs(5);
@@ -67,7 +67,7 @@ pub async fn run(
         drop(first_round.take());
         shared.rounds.send_modify(|rounds| *rounds += 1);
         // The timeout is the usual end of the pause.
-        tokio::time::timeout(LOOK_EVERY, shared.wake.notified())
+        tokio::time::timeout(POLL_INTERVAL, shared.wake.notified())
             .await
             .ok();
     }
@@ -146,13 +146,13 @@ impl Watcher {
                 until_other_mount(self.local_disks.clone(), self.resolved.clone(), self.mount);
             let is_done = tokio::select! {
                 biased;
-                is_done = self.look() => Some(is_done),
+                is_done = self.poll_path() => Some(is_done),
                 () = unmounted => None,
             };
             match is_done {
                 Some(true) => break,
                 Some(false) => {}
-                None => self.let_go_of_missing(),
+                None => self.close_missing_disk(),
             }
         }
         self.collect_former();
@@ -166,7 +166,7 @@ impl Watcher {
             return;
         };
         if self.mount.replace(now).is_some_and(|before| before != now) {
-            self.let_go_of_missing();
+            self.close_missing_disk();
             // A file that is still open keeps the page cache of a lazily unmounted disk.
             self.collect_former();
             if self.former.is_none()
@@ -178,7 +178,7 @@ impl Watcher {
     }
 
     /// Takes one step. Returns `false` if it has let go of a disk, and so another step must follow.
-    async fn look(&mut self) -> bool {
+    async fn poll_path(&mut self) -> bool {
         // Ask this before the glance, because the formatting of an empty disk can create the node's
         // directory at any moment.
         let in_use = self.open.as_ref().filter(|open| open.is_in_use());
@@ -197,7 +197,7 @@ impl Watcher {
         });
         let glance = glance.await.map_err(|error| error.kind());
         if was_in_use {
-            self.tend(glance).await;
+            self.check_open_disk(glance).await;
             return self.is_in_use();
         }
 
@@ -215,17 +215,17 @@ impl Watcher {
                 _ if self.is_starting => Occasion::Start,
                 _ => Occasion::Watch,
             };
-            self.examine(occasion).await;
+            self.inspect_and_open(occasion).await;
             self.is_starting = false;
         }
         true
     }
 
     /// Lets go of the disk in use if it has left its path, or if another task asks for that.
-    async fn tend(&mut self, glance: Glance) {
+    async fn check_open_disk(&mut self, glance: Glance) {
         // Any other error is a fault of the disk, which its data node detects.
         if glance == Err(ErrorKind::NotFound) {
-            return self.let_go_of_missing();
+            return self.close_missing_disk();
         }
         let Some(open) = &self.open else { return };
         let files = open.files.clone();
@@ -267,12 +267,12 @@ impl Watcher {
         tracing::warn!(path = %self.path.display(), reason,
             "the server has let go of a disk, so that it can be unmounted; `kvfs status` shows the \
              next step");
-        self.let_go(condition, &reason);
+        self.close_disk(condition, &reason);
         self.retry_after(Duration::ZERO);
     }
 
     /// Inspects the path, and opens a data node on it if the rules allow that.
-    async fn examine(&mut self, occasion: Occasion) {
+    async fn inspect_and_open(&mut self, occasion: Occasion) {
         let begun = Instant::now();
         let found = self.inspect().await;
         if self.is_in_use() {
@@ -307,7 +307,7 @@ impl Watcher {
                 tracing::error!(path = %self.path.display(), reason,
                     "a disk cannot be opened, will retry");
             }
-            self.let_go(condition, &reason);
+            self.close_disk(condition, &reason);
             self.retry_after(begun.elapsed());
         }
     }
@@ -342,12 +342,12 @@ impl Watcher {
             Verdict::Unreadable(_) => anyhow::bail!(found.error.clone().unwrap_or_default()),
             Verdict::Foreign => {
                 let reason = "its path has the disk of another cluster, server or path";
-                self.let_go(DiskCondition::Foreign, reason);
+                self.close_disk(DiskCondition::Foreign, reason);
                 self.retry_after(Duration::ZERO);
             }
             Verdict::Absent => {
                 let reason = format!("{} does not exist", self.path.display());
-                self.let_go(DiskCondition::Dead, &reason);
+                self.close_disk(DiskCondition::Dead, &reason);
                 self.retry_at = Some(Instant::now());
             }
             Verdict::Held(reason) => {
@@ -357,11 +357,11 @@ impl Watcher {
                 } else {
                     self.condition_of(found)
                 };
-                self.let_go(condition, "it waits for `kvfs disk attach`");
+                self.close_disk(condition, "it waits for `kvfs disk attach`");
             }
             Verdict::Vacant if has_left_data_dir => {
                 let reason = "its former disk has the data directory, so restart the server";
-                self.let_go(DiskCondition::NotMounted, reason);
+                self.close_disk(DiskCondition::NotMounted, reason);
             }
             Verdict::Vacant => self.offer(drive()?).await?,
             Verdict::Use => {
@@ -383,7 +383,7 @@ impl Watcher {
         let is_kept_out = self.facts().is_accepting_other_than(&drive, Instant::now());
         if is_kept_out {
             let reason = "another disk was being accepted at its path a moment ago";
-            self.let_go(DiskCondition::Empty, reason);
+            self.close_disk(DiskCondition::Empty, reason);
             self.retry_at = Some(Instant::now());
             return Ok(());
         }
@@ -391,7 +391,7 @@ impl Watcher {
         if offered.is_some_and(|open| open.drive.is_same(&drive)) {
             return Ok(());
         }
-        self.let_go(DiskCondition::Empty, "its disk is being opened");
+        self.close_disk(DiskCondition::Empty, "its disk is being opened");
         self.local_disks.nodes.forget_problem(&self.address);
         let open = Attachment::of_empty(
             self.inspector(),
@@ -410,7 +410,7 @@ impl Watcher {
         let failed = self.failed.as_ref();
         let has_failed = failed.is_some_and(|(disk, _)| disk == incarnation);
         if self.open.is_some() {
-            self.let_go(DiskCondition::Empty, "its disk is being opened");
+            self.close_disk(DiskCondition::Empty, "its disk is being opened");
         }
         if is_attached {
             self.local_disks
@@ -453,18 +453,18 @@ impl Watcher {
         Ok(())
     }
 
-    fn let_go_of_missing(&mut self) {
+    fn close_missing_disk(&mut self) {
         if self.is_in_use() {
             tracing::warn!(path = %self.path.display(),
                 "a disk is no longer at its path, so the server has let go of it; `kvfs status` \
                  shows the next step");
         }
-        self.let_go(DiskCondition::NotMounted, "it is no longer at its path");
+        self.close_disk(DiskCondition::NotMounted, "it is no longer at its path");
         self.glance = None;
     }
 
     /// Ends the current data node, if there is one, and reports the disk in this condition.
-    fn let_go(&mut self, condition: DiskCondition, reason: &str) {
+    fn close_disk(&mut self, condition: DiskCondition, reason: &str) {
         let node = self.local_disks.local_node(&self.address);
         // Revoke the files first. Dropping the node would close them on this thread, and may hang.
         if let Some(open) = &self.open {
@@ -610,7 +610,7 @@ async fn mount_id(machine: &Platform, resolved: &Path) -> Option<u64> {
 /// Waits until a path has another mount than `known`. Never returns if that is `None`.
 async fn until_other_mount(local_disks: Arc<LocalDisks>, resolved: PathBuf, known: Option<u64>) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let now = mount_id(&local_disks.machine, &resolved).await;
         if now.zip(known).is_some_and(|(now, known)| now != known) {
             return;

@@ -45,7 +45,7 @@ const RETRY: Duration = Duration::from_secs(5);
 const HUNG_OPENING: Duration = Duration::from_secs(30);
 
 /// Interval between checks of the progress of a disk that is being opened.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The disks of this process, and connections to all others.
 pub struct Disks {
@@ -114,10 +114,10 @@ impl Slot {
         let mut last_done = 0;
         let mut stuck_for = Duration::ZERO;
         loop {
-            if let Ok(outcome) = tokio::time::timeout(LOOK_EVERY, &mut attempt).await {
+            if let Ok(outcome) = tokio::time::timeout(POLL_INTERVAL, &mut attempt).await {
                 return outcome;
             }
-            stuck_for += LOOK_EVERY;
+            stuck_for += POLL_INTERVAL;
             let done = self.opening.lock().done;
             if done != last_done {
                 last_done = done;

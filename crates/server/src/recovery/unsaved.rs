@@ -39,7 +39,7 @@ pub async fn watch(unsaved: Arc<UnsavedChanges>) {
     loop {
         let last = applied(&unsaved.process);
         tokio::time::sleep(CHECK_INTERVAL).await;
-        match mark(&unsaved, first, last).await {
+        match mark_disks(&unsaved, first, last).await {
             Ok(()) => first = last + 1,
             Err(error) => tracing::debug!(%error, "the log was not searched, will retry"),
         }
@@ -57,7 +57,7 @@ pub async fn flush_backups(unsaved: &UnsavedChanges) -> Result<()> {
     )
     .await;
     if !matches!(flushed, Ok(true)) {
-        tokio::time::timeout(STEP_TIMEOUT, mark(unsaved, 0, last)).await??;
+        tokio::time::timeout(STEP_TIMEOUT, mark_disks(unsaved, 0, last)).await??;
     }
     flushed.map(drop)
 }
@@ -68,7 +68,7 @@ fn applied(process: &Process) -> u64 {
 
 /// Finds the last change in the log entries `first..=last` that the backup lacks, and marks the
 /// disks with its index.
-async fn mark(unsaved: &UnsavedChanges, first: u64, last: u64) -> Result<()> {
+async fn mark_disks(unsaved: &UnsavedChanges, first: u64, last: u64) -> Result<()> {
     let is_off = unsaved
         .process
         .coordinator_config()?

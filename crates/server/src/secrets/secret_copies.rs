@@ -24,7 +24,7 @@ use crate::process::environment::Platform;
 use crate::secrets::{Secrets, seed};
 
 /// Interval between attempts after a disk has failed to write or remove its copy.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Makes the object service refuse the first KMS key while the data disks would survive the only
 /// copy of the secret that encrypts it.
@@ -92,7 +92,9 @@ impl SecretCopies {
         let mut views = objects.views();
         loop {
             self.update(&views.get_and_update()).await;
-            tokio::time::timeout(LOOK_EVERY, views.changed()).await.ok();
+            tokio::time::timeout(POLL_INTERVAL, views.changed())
+                .await
+                .ok();
         }
     }
 

@@ -51,26 +51,26 @@ pub trait Extension: Send + Sync {
 }
 
 /// The extension of a running server, and the store that is passed to it.
-pub(super) struct Added {
+pub(super) struct InstalledExtension {
     pub extension: Arc<dyn Extension>,
     /// The store is set as soon as S3 is served.
     pub store: OnceLock<Store>,
 }
 
-impl Added {
+impl InstalledExtension {
     pub fn takes_over_store(&self) -> bool {
         self.extension.takes_over_store()
     }
 }
 
 /// The router of the S3 port, which offers each request to the extension first.
-pub(super) struct Extended {
-    pub added: Arc<Added>,
+pub(super) struct ExtensionRouter {
+    pub added: Arc<InstalledExtension>,
     pub next: PathRouter,
     pub waiting: UnreadyReason,
 }
 
-impl Respond for Extended {
+impl Respond for ExtensionRouter {
     fn respond(&self, request: Request) -> BoxFuture<'_, Response> {
         // An extension may report readiness before the start has finished. Bypass the extension if
         // the cluster has refused this server, so that the readiness check fails.
@@ -82,7 +82,7 @@ impl Respond for Extended {
         if self.waiting.waits_for_restore() && request.uri().path() == IS_LIVE {
             return self.next.respond(request);
         }
-        let Added { extension, store } = &*self.added;
+        let InstalledExtension { extension, store } = &*self.added;
         extension.respond(store.get(), request, &self.next)
     }
 }

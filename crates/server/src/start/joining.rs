@@ -26,7 +26,7 @@ use crate::process::routing::paths::PathRouter;
 use crate::process::{CoordinatorKeys, Exit, Process, coordinator_routes, with_group_routes};
 use crate::recovery::{next_metadata, promise, proof, regression, unsaved};
 use crate::start::admission::{newcomer, presence};
-use crate::start::extension::{Added, Extension};
+use crate::start::extension::{Extension, InstalledExtension};
 use crate::start::preflight;
 use crate::start::serving::Serving;
 use crate::start::sockets::Sockets;
@@ -44,7 +44,7 @@ pub async fn run(
     state: &OnceLock<Arc<State>>,
 ) -> Result<Exit> {
     let store = OnceLock::new();
-    let added = extension.map(|extension| Arc::new(Added { extension, store }));
+    let added = extension.map(|extension| Arc::new(InstalledExtension { extension, store }));
     let server = Listening::open(process, machine, settings, added).await?;
     let state = state.get_or_init(|| server.state.clone());
     if settings.refills_drives {
@@ -84,7 +84,7 @@ impl Listening {
         process: &Arc<Process>,
         machine: &Platform,
         settings: &ClusterConfig,
-        added: Option<Arc<Added>>,
+        added: Option<Arc<InstalledExtension>>,
     ) -> Result<Self> {
         let config = &process.config;
         let data_dir = DataDir {
@@ -139,7 +139,9 @@ impl Listening {
             command_address: ports::local(plain.address()),
         };
         let creates_from = checked.creates_from;
-        let takes_over_store = added.as_deref().is_some_and(Added::takes_over_store);
+        let takes_over_store = added
+            .as_deref()
+            .is_some_and(InstalledExtension::takes_over_store);
         let state = Arc::new(State::new(
             process,
             machine,

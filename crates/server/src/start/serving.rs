@@ -36,7 +36,7 @@ use crate::secrets::secret_copies::{SecretCopies, guard_first_key};
 use crate::secrets::{credentials, master_keys, root_key, seed};
 use crate::start::admission::sponsor;
 use crate::start::buckets;
-use crate::start::extension::Added;
+use crate::start::extension::InstalledExtension;
 use crate::start::state::State;
 use crate::start::store::Store;
 use crate::status::readiness::Readiness;
@@ -52,7 +52,7 @@ pub struct Serving {
     pub routers: Routers,
     /// The endpoints that need no metadata.
     pub early: Router,
-    pub added: Option<Arc<Added>>,
+    pub added: Option<Arc<InstalledExtension>>,
 }
 
 impl Serving {
@@ -105,7 +105,7 @@ impl Serving {
         let registration = state.registration();
         let joining = "waiting for a leader (if most servers have lost their data directories, run \
             `kvfs cluster recover`)";
-        self.repeat(joining, || registration.register()).await;
+        self.retry_step(joining, || registration.register()).await;
         // Open the disks only after they are registered with their failure domains, because an open
         // disk receives chunks.
         self.open_disks(|_| true).await;
@@ -131,10 +131,10 @@ impl Serving {
         // All further steps rely on the minimum level. A restore of an old backup lowers the level
         // again, but it also restarts this server.
         let has_level = || async { Ok(objects.check_minimum_level().await?) };
-        self.repeat("waiting for the leader", has_level).await;
+        self.retry_step("waiting for the leader", has_level).await;
         // The gateway must not accept rotated credentials even for a moment, neither after this
         // server was off, nor after a rollback.
-        self.repeat("checking the credentials", || {
+        self.retry_step("checking the credentials", || {
             credentials::enforce(&state.secrets)
         })
         .await;
@@ -148,10 +148,10 @@ impl Serving {
             "registry",
             registration.clone().follow_registry(objects.views()),
         );
-        self.heal(objects);
+        self.spawn_healing_loops(objects);
         // Wait for the other initial servers. Otherwise a write could be acknowledged with all its
         // copies on a single server.
-        self.repeat("waiting for the other servers of --join", || {
+        self.retry_step("waiting for the other servers of --join", || {
             self.has_formed(objects, &initial_members)
         })
         .await;
@@ -164,7 +164,7 @@ impl Serving {
         let mut copies = state.secret_copies();
         copies.update(&objects.view()).await;
 
-        self.repeat("waiting to serve", || {
+        self.retry_step("waiting to serve", || {
             offsite::ensure_may_serve(&state.process, &state.leader)
         })
         .await;
@@ -186,7 +186,7 @@ impl Serving {
         self.routers.websites.set(gateway.websites());
         self.until_disks_are_probed(objects, true).await;
         self.protect_metadata(objects, copies).await;
-        self.repeat("waiting to serve", || {
+        self.retry_step("waiting to serve", || {
             offsite::ensure_data_restored(&state.process, &state.leader)
         })
         .await;
@@ -196,15 +196,15 @@ impl Serving {
         let readable = read_checks(objects, readiness);
         self.until_writable(objects, &readable).await;
         self.create_buckets(&store).await?;
-        if let Some(Added { extension, .. }) = self.added.as_deref() {
-            self.repeat("applying the settings", || extension.configure(&store))
+        if let Some(InstalledExtension { extension, .. }) = self.added.as_deref() {
+            self.retry_step("applying the settings", || extension.configure(&store))
                 .await;
             super::shared_settings::start(&store, extension).await;
         }
         guard_first_key(&state.secrets, objects);
 
         let is_unconfirmed = self
-            .repeat("reading the keys", || {
+            .retry_step("reading the keys", || {
                 seed::is_secret_unconfirmed(&state.identity, &state.leader)
             })
             .await;
@@ -217,9 +217,9 @@ impl Serving {
     async fn register_keys(&self, gateway: &Gateway<'_>, objects: &Objects) {
         let secrets = &self.state.secrets;
         let loops = &self.state.process.loops;
-        self.repeat("registering the keys", || seed::register(secrets))
+        self.retry_step("registering the keys", || seed::register(secrets))
             .await;
-        self.repeat("registering the root key", || root_key::register(secrets))
+        self.retry_step("registering the root key", || root_key::register(secrets))
             .await;
         loops.spawn("root key", gateway.buckets.clone().follow_root());
         loops.spawn(
@@ -264,12 +264,12 @@ impl Serving {
             }
             Err(anyhow::anyhow!(reason))
         };
-        self.repeat("waiting to serve", is_writable).await;
+        self.retry_step("waiting to serve", is_writable).await;
     }
 
     /// Starts the loops that exchange disks, and those for the servers of a MinIO command line.
     /// They must not wait for writes to work, because writes may need what they bring back.
-    fn heal(&self, objects: &Objects) {
+    fn spawn_healing_loops(&self, objects: &Objects) {
         let state = &self.state;
         let loops = &state.process.loops;
         loops.spawn("refill", refill::follow(state.refiller(), objects.clone()));
@@ -290,7 +290,7 @@ impl Serving {
         let settings = &state.settings;
         if !settings.buckets.is_empty() {
             let key = self
-                .repeat("KVFS_BUCKETS", || {
+                .retry_step("KVFS_BUCKETS", || {
                     seed::admin_key(&state.gateway, &state.leader)
                 })
                 .await;
@@ -298,7 +298,7 @@ impl Serving {
                 "KVFS_BUCKETS needs an access key: set KVFS_ROOT_USER and a new KVFS_ROOT_PASSWORD",
             )?;
             let s3 = store.s3(key, None);
-            self.repeat("KVFS_BUCKETS", || {
+            self.retry_step("KVFS_BUCKETS", || {
                 buckets::create(&state.leader, &s3, &settings.buckets)
             })
             .await;
@@ -355,7 +355,7 @@ impl Serving {
             .waiting
             .set_quietly("opening the master key: waiting for Vault");
         let keys = self
-            .repeat("opening the master key", || service.master_keys())
+            .retry_step("opening the master key", || service.master_keys())
             .await;
         self.state.process.waiting.clear();
         let warning = keys.flaw().map(admin_api::advice::weak_master_key);
@@ -416,7 +416,7 @@ impl Serving {
     }
 
     /// Repeats a step of the start until it succeeds.
-    async fn repeat<T, F: Future<Output = Result<T>>>(
+    async fn retry_step<T, F: Future<Output = Result<T>>>(
         &self,
         name: &str,
         step: impl Fn() -> F,

@@ -20,7 +20,7 @@ use crate::process::environment::Platform;
 use crate::process::ports::{self, Routers};
 use crate::process::routing::paths::PathRouter;
 use crate::recovery::routes;
-use crate::start::extension::{Added, Extended};
+use crate::start::extension::{ExtensionRouter, InstalledExtension};
 use crate::start::landing::Landing;
 use crate::start::state::State;
 
@@ -106,7 +106,12 @@ impl Sockets {
         })
     }
 
-    pub fn listen(self, state: &State, routers: &Routers, added: Option<Arc<Added>>) -> Result<()> {
+    pub fn listen(
+        self,
+        state: &State,
+        routers: &Routers,
+        added: Option<Arc<InstalledExtension>>,
+    ) -> Result<()> {
         let process = &state.process;
         let platform = &state.platform;
         let keys = &state.identity.keys;
@@ -120,7 +125,7 @@ impl Sockets {
         );
         let next = routes::add(next, &state.host, &audited);
         let router = match added {
-            Some(added) => Extended {
+            Some(added) => ExtensionRouter {
                 added,
                 next,
                 waiting: state.process.waiting.clone(),

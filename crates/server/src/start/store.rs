@@ -28,7 +28,7 @@ use crate::start::state::State;
 const ADDRESS: &str = "127.0.0.1:9000";
 
 /// Polling interval while the store cannot write.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Limits the wait for a log replica, which is a copy of the recent Raft log on a data disk. If no
 /// disk can take one, the store must still start, and `kvfs status` then shows a warning.
@@ -142,7 +142,7 @@ impl Store {
     pub async fn until_writable(&self) {
         while let Some(reason) = self.objects.not_ready() {
             self.wait_for(reason);
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -153,7 +153,7 @@ impl Store {
     pub async fn until_backed_up(&self) {
         while let Err(error) = calls::flush_once(&self.state.network, &self.state.leader).await {
             self.wait_for(format!("backing up the metadata: {error:#}"));
-            tokio::time::sleep(10 * LOOK_EVERY).await;
+            tokio::time::sleep(10 * POLL_INTERVAL).await;
         }
         if let Some(own) = self.state.leader.local_coordinator() {
             let waited =

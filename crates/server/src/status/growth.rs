@@ -21,7 +21,7 @@ use crate::process::warnings::Warnings;
 
 /// Interval between forecasts. Disks take weeks to fill, but an operator who has freed space wants
 /// to see the result soon.
-const LOOK_EVERY: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Estimates what this server will need when its disks are full.
 pub struct GrowthForecast {
@@ -40,7 +40,7 @@ pub async fn follow(growth: Arc<GrowthForecast>) {
             Ok(found) => *growth.warnings.growth.lock() = problems(&growth.identity.name, found),
             Err(error) => tracing::debug!("the growth was not estimated, will retry: {error:#}"),
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -29,7 +29,7 @@ use crate::peers::voting;
 use crate::process::Process;
 
 /// Polling interval.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The readiness of this server.
 pub struct Readiness {
@@ -115,7 +115,7 @@ impl Readiness {
                 report.lacks = problem;
                 report.lacks_acceptance = Some(lacks_acceptance);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }

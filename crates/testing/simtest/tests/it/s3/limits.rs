@@ -9,7 +9,7 @@ use testkit::clock::SimClock;
 use super::*;
 
 /// Returns a gateway of a new cluster that applies lifecycle rules with its `own` clock.
-async fn gateway(own: Option<Arc<SimClock>>, audit: Option<Audit>) -> (Run, Arc<Cluster>) {
+async fn gateway(own: Option<Arc<SimClock>>, audit: Option<Audit>) -> (Run, Arc<Store>) {
     let options = Options {
         message_time: Duration::from_millis(1),
         ..Options::new(7)
@@ -22,7 +22,7 @@ async fn gateway(own: Option<Arc<SimClock>>, audit: Option<Audit>) -> (Run, Arc<
         own
     });
     let store = store_of(&cluster, 0, own).await;
-    let rules = Cluster::apply_rules(Arc::downgrade(&store), SHORT_DAY, audit.clone());
+    let rules = Store::apply_rules(Arc::downgrade(&store), SHORT_DAY, audit.clone());
     tokio::spawn(rules);
 
     (Run::new(store.clone(), clock, audit, Some(cluster)), store)

@@ -78,7 +78,7 @@ fn signed(id: u8, seed: u8, changes: Value) -> String {
 }
 
 /// Returns a store with a provider and a role for its group `staff`.
-async fn store() -> (Run, Arc<Cluster>) {
+async fn store() -> (Run, Arc<Store>) {
     let mut run = Run::dated(None).await;
     let store = run.store.clone();
     let issuer = Issuer {

@@ -43,6 +43,9 @@ fn fills_disks(kept: u128, space: &HistorySpace) -> bool {
     // histories and current objects share equally many chunks, which is wrong after a restore: the
     // restored objects use the chunks that the history keeps. The second counts all content beyond
     // the size of the current objects, which includes garbage and unfinished uploads.
+    //
+    // The totals do not say who shares a chunk. So content that current objects share with each
+    // other, as forks do, hides as much of the histories, and delays the warning.
     let by_size = kept.saturating_mul(stored) / (kept + current).max(1);
     let by_content = unique.saturating_sub(current).saturating_mul(stored) / unique.max(1);
     (space.free_bytes).is_some_and(|free| by_size.min(by_content) > free)

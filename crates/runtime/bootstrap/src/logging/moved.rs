@@ -42,6 +42,7 @@ const MOVED: &[(&str, &str)] = &[
     ("server::cluster::generation",          "server::recovery::generation"),
     ("server::cluster::growth",              "server::status::growth"),
     ("server::cluster::inspection",          "server::identity::inspection"),
+    ("server::cluster::minio_drives",        "server::disks::minio_drives"),
     ("server::cluster::next_metadata",       "server::recovery::next_metadata"),
     ("server::cluster::next_start",          "server::status::next_start"),
     ("server::cluster::ports",               "server::process::ports"),

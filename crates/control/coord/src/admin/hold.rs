@@ -51,6 +51,7 @@ pub(crate) async fn begin(core: &Arc<Core>) -> Result<InventoryReport, AdminErro
             *report = InventoryReport {
                 state: InventoryCheckState::Running,
                 checked_hold: hold.as_ref().map(StoredHold::to_string),
+                checked_hold_since_ms: hold.and_then(|stored| stored.hold().since_ms),
                 index,
                 ..InventoryReport::default()
             };
@@ -68,7 +69,7 @@ pub(crate) async fn release(core: &Core, force: bool) -> Result<InventoryReport,
     let Some(hold) = &report.hold else {
         return Err(AdminError::Conflict("deletes are not on hold".into()));
     };
-    if let Some(why) = objection(&report, hold, force) {
+    if let Some(why) = objection(&report, force) {
         return Err(AdminError::Conflict(why));
     }
     core.inventory_checks.lock().hold_ended = core.clock.monotonic();
@@ -88,14 +89,14 @@ pub(crate) async fn release(core: &Core, force: bool) -> Result<InventoryReport,
 }
 
 /// Returns the reason why the hold must stay, if there is one.
-fn objection(report: &InventoryReport, hold: &str, force: bool) -> Option<String> {
+fn objection(report: &InventoryReport, force: bool) -> Option<String> {
     match report.state {
         InventoryCheckState::Running => return Some(
             "the comparison of the disks with the metadata has not finished; try again when it \
              has"
             .into(),
         ),
-        InventoryCheckState::Done if report.checked_hold.as_deref() == Some(hold) => {}
+        InventoryCheckState::Done if report.is_current() => {}
         InventoryCheckState::Failed => {
             return Some(format!(
                 "the comparison of the disks with the metadata was interrupted: {}",

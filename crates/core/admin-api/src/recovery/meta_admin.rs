@@ -164,6 +164,10 @@ pub struct InventoryReport {
     /// The reason for the hold when the check started.
     #[serde(rename = "audited_hold")]
     pub checked_hold: Option<String>,
+    /// When that hold began, in Unix milliseconds, if that is known. Two holds can have the same
+    /// reason.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checked_hold_since_ms: Option<u64>,
     /// Log index when the check started.
     pub index: u64,
     /// Number of chunk records.
@@ -209,6 +213,8 @@ impl InventoryReport {
         self.state == InventoryCheckState::Done
             && self.hold.is_some()
             && self.checked_hold == self.hold
+            && self.checked_hold_since_ms
+                == self.delete_hold.as_ref().and_then(|hold| hold.since_ms)
     }
 
     /// Returns the most serious objection that the inventory check has found.
@@ -268,6 +274,20 @@ mod tests {
         let text = "other words".to_string();
         let later = cause(&text, Some("a-later-cause".into()));
         assert_eq!(later, HoldCause::Unrecognized { text });
+    }
+
+    #[test]
+    fn a_check_does_not_count_for_a_later_hold_with_the_same_reason() {
+        let under_hold_since = |since_ms| InventoryReport {
+            hold: Some("lost changes".into()),
+            delete_hold: Some(Hold::new(HoldCause::LostChanges, since_ms)),
+            checked_hold: Some("lost changes".into()),
+            checked_hold_since_ms: Some(1),
+            state: InventoryCheckState::Done,
+            ..InventoryReport::default()
+        };
+        assert!(under_hold_since(1).is_current());
+        assert!(!under_hold_since(2).is_current());
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub mod regression;
 mod silent_nodes;
 mod tls;
 
-pub use addresses::name_disks;
+pub use addresses::{name_disks, source_failure_sentence};
 pub use advice::{node_error_for_servers, regression_without_advice, waits_for_new_disks};
 pub(crate) use hold::optional_hold;
 pub use hold::{StoredHold, hold_sentence, hold_sentence_after_data_restore, parse_hold};

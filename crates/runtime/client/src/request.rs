@@ -182,12 +182,9 @@ pub enum HttpError {
 }
 
 /// Returns what an error calls the other side of a request. A client does not know the path of a
-/// disk, so it leaves the name of a disk to the caller that shows the error.
+/// disk, so it writes `a:disk2`. A caller that knows the path puts that name before the error.
 pub(crate) fn peer_name(address: &str) -> String {
-    match Address::decode(address) {
-        Address::Disk(_) => "the disk".into(),
-        Address::Server(name) | Address::Role(name) => name,
-    }
+    Address::decode(address).to_string()
 }
 
 /// Describes a successful status that does not come from a store.
@@ -223,7 +220,7 @@ mod tests {
             (server_address("a"), "cannot connect to a: refused"),
             (
                 DiskId::new("a", 2).address(),
-                "cannot connect to the disk: refused",
+                "cannot connect to a:disk2: refused",
             ),
             ("dn1:8080".into(), "cannot connect to dn1:8080: refused"),
         ];

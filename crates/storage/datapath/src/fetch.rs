@@ -14,6 +14,7 @@ use api::chunk_store::fetch::{FETCH_WITHIN, Fetch, FetchError, Fetched};
 use api::{ChunkError, ChunkStore};
 use bytes::Bytes;
 use domain::record::RepairCause;
+use domain::sentences::source_failure_sentence;
 use domain::{NodeId, Scheme};
 use erasure::{Codec, ShardSet};
 use futures_util::future::BoxFuture;
@@ -186,7 +187,7 @@ impl<'a> Sources<'a> {
                 Ok(_) => ChunkError::Damaged { id: file.id },
                 Err(error) => error,
             };
-            problem = format!("node {}: {error}", node.id);
+            problem = source_failure_sentence(node, &error);
             let mut found = self.found.lock();
             match cause_of(&error) {
                 Some(cause) if is_counted => found.bad.push((index, node.id, cause)),

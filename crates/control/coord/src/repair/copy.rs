@@ -382,7 +382,7 @@ impl Batch<'_> {
                     created.problem = Some(format!("{name}: {error}"));
                 }
                 Err(error) => {
-                    // A data node of release 0.9.0 sends this text with addresses.
+                    // The response of a data node has only text, with the address of the source.
                     let names = self.core.disk_names();
                     created.problem = Some(name_disks(&error.to_string(), &names));
                     break;

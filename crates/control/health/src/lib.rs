@@ -81,8 +81,11 @@ pub fn record_data(report: &mut DataReport, facts: &DataFacts, deployment: &Depl
 /// problems that this release does not. Only a key that cannot be decrypted overrules it.
 pub fn complete(status: &mut ClusterStatus, facts: &GatewayFacts) -> bool {
     let mut problems = detect::keys::of_gateway(facts);
-    // A command repeats this call on the status from a gateway.
-    problems.retain(|problem| !status.data.reasons.contains(&problem.to_string()));
+    // A command repeats this call on the status from a gateway. Only the reasons that a gateway has
+    // added have no code.
+    if status.data.reasons.len() > status.data.reason_codes.len() {
+        problems.retain(|problem| !matches!(problem, Problem::KeyLocked { .. }));
+    }
     if problems.is_empty() && status.health.is_some() {
         return false;
     }

@@ -51,6 +51,12 @@ pub enum Remedy {
     FillFromBackup,
     /// Ends the pause after a restore. After a rollback, that deletes all later data.
     ResumeStore { is_rollback: bool },
+    /// Ends the pause after a restore, and returns the other sites to the restore point too.
+    KeepRollback,
+    /// Ends the pause after a restore, and takes the later changes of the other sites.
+    CatchUp,
+    /// Keeps this generation of the metadata, and gives up the other one.
+    ChooseGeneration(u64),
     /// Explains how to set up a backup.
     ShowBackupHelp,
     /// Prints the cluster secret.
@@ -90,6 +96,9 @@ impl Remedy {
                 | Self::RecoverWithout(_)
                 | Self::ForceRecovery
                 | Self::ResumeStore { is_rollback: true }
+                | Self::KeepRollback
+                | Self::CatchUp
+                | Self::ChooseGeneration(_)
                 | Self::GiveUpMasterKey
         )
     }
@@ -123,6 +132,9 @@ impl Display for Remedy {
             Self::ContinueRestore(record) => f.write_str(&record.command()),
             Self::FillFromBackup => f.write_str("kvfs backup fill TARGET"),
             Self::ResumeStore { .. } => f.write_str("kvfs cluster resume"),
+            Self::KeepRollback => f.write_str("kvfs cluster resume --keep-rollback"),
+            Self::CatchUp => f.write_str("kvfs cluster resume --catch-up"),
+            Self::ChooseGeneration(generation) => write!(f, "kvfs cluster choose {generation}"),
             Self::ShowBackupHelp => f.write_str("kvfs backup --help"),
             Self::ShowSecret => f.write_str("kvfs cluster secret"),
             Self::ShowStatus => f.write_str("kvfs status"),

@@ -31,6 +31,7 @@ pub fn interrupted_restore(server: &str, generation: u64) -> Step {
     Step::by_hand(format!(
         "start {server}, because only that server knows whether the restore has taken effect. If \
          it is gone for good, repeat `kvfs cluster recover --from TARGET` with `--lost {server}`, \
-         or give the restore up with `kvfs cluster choose {generation}`"
+         or give the restore up with `{}`",
+        Remedy::ChooseGeneration(generation)
     ))
 }

@@ -61,12 +61,14 @@ pub(crate) fn step(problem: &Problem, deployment: &Deployment) -> Option<Step> {
         Problem::DataRestoreNeeded(remedy) => Step::by_hand(format!(
             "start all servers, and run `{remedy}` on one of them to copy the data back"
         )),
-        Problem::SitesDiverge { .. } => Step::by_hand(
+        Problem::SitesDiverge { .. } => Step::by_hand(format!(
             "if you are only testing the restore, leave the store paused. To return the other \
-             sites to the restore point too, run `kvfs cluster resume --keep-rollback`. To take \
-             their later changes and deletes instead, run `kvfs cluster resume --catch-up`. After \
-             either, this store gives up its own data from after the restore point",
-        ),
+             sites to the restore point too, run `{}`. To take their later changes and deletes \
+             instead, run `{}`. After either, this store gives up its own data from after the \
+             restore point",
+            Remedy::KeepRollback,
+            Remedy::CatchUp
+        )),
         &Problem::RulesPaused { is_rollback, .. } => {
             let action = if is_rollback {
                 "delete all data from after the restore point permanently with"
@@ -301,16 +303,18 @@ fn server_conflict(address: &str, conflict: &Conflict) -> Step {
         }
         Conflict::Restored(generation) => format!(
             "after a drill, stop the server at {address}. If the restored store has replaced this \
-             one, copy out the objects that it lacks, and then run `kvfs cluster choose \
-             {generation}` here, which gives up all changes after the restore point"
+             one, copy out the objects that it lacks, and then run `{}` here, which gives up all \
+             changes after the restore point",
+            Remedy::ChooseGeneration(*generation)
         ),
         Conflict::Recovered => format!(
             "stop the server at {address}. To use that machine in this store, first erase its data \
              directory and its disks"
         ),
         Conflict::IgnoresRecovery(generation) => format!(
-            "after a drill, stop this store. Otherwise run `kvfs cluster choose {generation}` on \
-             that server, which gives up its changes"
+            "after a drill, stop this store. Otherwise run `{}` on that server, which gives up its \
+             changes",
+            Remedy::ChooseGeneration(*generation)
         ),
     })
 }

@@ -18,5 +18,7 @@ pub mod requests;
 pub mod responses;
 mod table;
 
-pub use declaration::{Endpoint, Route, ServedBy};
+pub use declaration::Endpoint;
 pub use table::*;
+
+pub use crate::route::{Route, ServedBy};

@@ -13,6 +13,7 @@ mod hold;
 pub mod keys;
 pub mod recovery;
 pub mod repair;
+mod route;
 pub mod status;
 pub mod trace;
 pub mod traffic;

@@ -1,11 +1,8 @@
-//! What is declared about an endpoint.
+//! An endpoint with the types of its messages.
 
 use std::marker::PhantomData;
-use std::time::Duration;
 
-use http::Method;
-
-use crate::caller::AdminPermission;
+use crate::route::Route;
 
 /// An endpoint with the types of its query, its JSON body and its response.
 #[derive(Debug)]
@@ -13,36 +10,4 @@ pub struct Endpoint<Query, Body, Response> {
     /// Everything but the types.
     pub route: Route,
     pub(super) types: PhantomData<fn(Query, Body) -> Response>,
-}
-
-/// An endpoint without its types.
-#[derive(Debug)]
-pub struct Route {
-    /// The name of its declaration.
-    pub name: &'static str,
-    /// What it does.
-    pub summary: &'static str,
-    /// The request method.
-    pub method: Method,
-    /// The path, without a query.
-    pub path: &'static str,
-    /// The process that responds.
-    pub by: ServedBy,
-    /// The permission that a caller with an access key needs.
-    pub needs: AdminPermission,
-    /// An example of its body, for errors and the documentation. Empty if it has no body.
-    pub example: &'static str,
-    /// How long a client waits for the response.
-    pub timeout: Duration,
-}
-
-/// The process that responds to a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ServedBy {
-    /// The leader. Other coordinators respond with 503, and name it in `X-COORD-LEADER`.
-    Leader,
-    /// The coordinator that gets the request.
-    AnyCoordinator,
-    /// The gateway.
-    Gateway,
 }

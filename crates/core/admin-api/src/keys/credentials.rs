@@ -10,7 +10,7 @@ use http::Method;
 use serde::{Deserialize, Serialize};
 
 use crate::caller::AdminPermission;
-use crate::endpoints::{Route, ServedBy};
+use crate::route::{Route, ServedBy};
 
 /// Begins a rotation, and returns a [`Rotated`]. The request needs a
 /// [proof](crate::recovery::restore::Proof) of the cluster secret, because the admin token may have leaked.

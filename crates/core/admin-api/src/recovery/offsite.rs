@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::AdminError;
 use crate::caller::AdminPermission;
-use crate::endpoints::{Route, ServedBy};
+use crate::route::{Route, ServedBy};
 
 /// The endpoint that takes a [`BackupRequest`], authenticated by the token of a key file.
 pub static PULL_ROUTE: Route = route("/v1/backup");

@@ -16,8 +16,8 @@ use http::Method;
 use serde::{Deserialize, Serialize};
 
 use crate::caller::AdminPermission;
-use crate::endpoints::{Route, ServedBy};
 use crate::recovery::offsite::SpaceNeeded;
+use crate::route::{Route, ServedBy};
 
 /// Returns a challenge for one [`Proof`], as a JSON string.
 pub static CHALLENGE: Route = route("/v1/admin/servers/challenge");

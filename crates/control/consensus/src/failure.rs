@@ -1,11 +1,11 @@
 //! The record of the first storage failure. It stops the group.
 //!
-//! After a failed write or `fsync` the state of the disk is unknown ([`platform::poison`]). So nothing
-//! is retried. The failure is recorded here, the log and the tables refuse all further writes, and
-//! the process exits. Only the first reason is kept, because later ones follow from it. A failed
-//! write also leaves a *poison marker*, a file that tells the next process not to trust the disk.
-//! There is no marker if the disk was full or if too many files were open: these errors say nothing
-//! about the disk's contents.
+//! After a failed write or `fsync` the state of the disk is unknown ([`platform::poison`]). So
+//! nothing is retried. The failure is recorded here, the log and the tables refuse all further
+//! writes, and the process exits. Only the first reason is kept, because later ones follow from it.
+//! A failed write also leaves a *poison marker*, a file that tells the next process not to trust
+//! the disk. There is no marker if the disk was full or if too many files were open: these errors
+//! say nothing about the disk's contents.
 //!
 //! Damaged tables stop the group as well. They leave a marker file of their own. Otherwise a
 //! restarted process would serve the tables until it happened to read the damaged part again.

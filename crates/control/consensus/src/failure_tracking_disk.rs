@@ -2,8 +2,8 @@
 //!
 //! Opening, checkpoints, the log and redb's file all use it, so their code need not handle this.
 //! The ballast, a file that only reserves space, uses the disk directly, because a full disk is not
-//! a failure there. A failed *sync* always leaves the marker file of [`platform::poison`], which keeps
-//! the group from starting again. A failed *write* leaves it unless the disk was full.
+//! a failure there. A failed *sync* always leaves the marker file of [`platform::poison`], which
+//! keeps the group from starting again. A failed *write* leaves it unless the disk was full.
 
 use std::io;
 use std::path::{Path, PathBuf};

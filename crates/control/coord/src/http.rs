@@ -1,8 +1,8 @@
 //! The HTTP interface of the coordinator: the `Metadata` interface for gateways, and the admin API
 //! for operators.
 //!
-//! [`ROUTES`] and `admin_api::endpoints` list the paths. Authentication comes before the path is looked
-//! up, so an unknown path and a forbidden one look the same to a stranger.
+//! [`ROUTES`] and `admin_api::endpoints` list the paths. Authentication comes before the path is
+//! looked up, so an unknown path and a forbidden one look the same to a stranger.
 //!
 //! The admin API is served under `/v1/admin/`. It is also served under `/v1/coord/admin/`, in the
 //! format of the older Go implementation of kvfs.

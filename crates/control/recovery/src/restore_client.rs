@@ -1,4 +1,5 @@
-//! The command's side of a restore into running servers. [`admin_api::recovery::restore`] has the messages.
+//! The command's side of a restore into running servers. [`admin_api::recovery::restore`] has the
+//! messages.
 
 use std::sync::Arc;
 use std::time::Duration;

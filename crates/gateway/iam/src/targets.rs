@@ -23,7 +23,8 @@ const MAX_ACCOUNTS: usize = 100;
 const MAX_TEXT: usize = 2048;
 
 /// The lowest bandwidth limit, in bytes per second. Several rules can share the limit, and each
-/// request must stay above [`platform::pace::SLOWEST`], or a kvfs target would close the connection.
+/// request must stay above [`platform::pace::SLOWEST`], or a kvfs target would close the
+/// connection.
 const MIN_BANDWIDTH: u64 = 16 << 10;
 
 /// Maximum size of the CAs of one target, in bytes of PEM. That is enough for about ten CAs.

@@ -40,9 +40,10 @@ use crate::files;
 use crate::session::Subject;
 
 /// Signs a person in: POST with `{"token": "…"}`, or with the `id` and `secret` of an access key.
-/// `time_s` and a [`signature`](admin_api::keys::sign_on::sign_in_signature) can replace the secret. With
-/// `"wants_link": true`, it returns a short-lived sign-in link instead of a session. POST with
-/// `{"link": "…"}` exchanges that link for a session. DELETE with a session revokes that session.
+/// `time_s` and a [`signature`](admin_api::keys::sign_on::sign_in_signature) can replace the
+/// secret. With `"wants_link": true`, it returns a short-lived sign-in link instead of a session.
+/// POST with `{"link": "…"}` exchanges that link for a session. DELETE with a session revokes that
+/// session.
 pub const SESSION: &str = "/v1/session";
 
 /// Creates a link to an object: POST with its `path`, a `query`, and the `seconds` of its validity.
@@ -54,9 +55,9 @@ pub const LINK: &str = "/v1/session/link";
 pub const ZIP: &str = "/v1/session/zip";
 
 /// Single sign-on. GET lists the issuers, and says whether `plain_http` is allowed. POST with an
-/// [`Attempt`](admin_api::keys::sign_on::Attempt) returns the `url` of the provider's sign-in page. A second
-/// POST, which also has the provider's authorization `code`, returns a session for each role that
-/// the person may assume.
+/// [`Attempt`](admin_api::keys::sign_on::Attempt) returns the `url` of the provider's sign-in page.
+/// A second POST, which also has the provider's authorization `code`, returns a session for each
+/// role that the person may assume.
 pub const PROVIDER: &str = "/v1/session/provider";
 
 /// The path prefix of the console's page and its files.

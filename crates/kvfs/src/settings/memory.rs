@@ -2,9 +2,9 @@
 //!
 //! *Bodies*, the object data of running requests, get up to half, and the cache of the metadata a
 //! quarter, or an eighth on a small server. The write buffers of the metadata get half as much as
-//! that cache, and background work gets an eighth. The pool of free buffers (`platform::pages`) has no
-//! share of its own, because it only holds what bodies and background work have released. The read
-//! cache uses the part of the first half that bodies do not need at the moment.
+//! that cache, and background work gets an eighth. The pool of free buffers (`platform::pages`) has
+//! no share of its own, because it only holds what bodies and background work have released. The
+//! read cache uses the part of the first half that bodies do not need at the moment.
 
 use bootstrap::{sizes, system};
 use dn::BackgroundMemory;

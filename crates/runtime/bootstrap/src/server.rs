@@ -54,8 +54,8 @@ pub struct ServerOptions {
     pub header_timeout: Duration,
     /// Time for which a connection can be idle between two requests.
     pub idle_timeout: Duration,
-    /// The speed of a connection is measured in windows ([`platform::pace`]). A window ends when the
-    /// server has waited this long for the client in total.
+    /// The speed of a connection is measured in windows ([`platform::pace`]). A window ends when
+    /// the server has waited this long for the client in total.
     pub pace_window: Duration,
     /// Minimum speed at which a client must read a response.
     pub slowest: Slowest,

@@ -226,8 +226,8 @@ impl Node {
     }
 
     /// Waits until the store is poisoned, which means that a failed sync has stopped all writes,
-    /// and returns the reason. The process should then end with [`platform::poison::EXIT_POISONED`] as
-    /// soon as its reads are no longer needed.
+    /// and returns the reason. The process should then end with [`platform::poison::EXIT_POISONED`]
+    /// as soon as its reads are no longer needed.
     pub fn poisoned(&self) -> impl Future<Output = String> + Send + use<> {
         self.shared.store.poison().poisoned()
     }

@@ -28,8 +28,8 @@
 //! - If a full-size buffer is late while most such buffers wait for their clients, the disks are
 //!   not the limit. All uploads then stop waiting for that memory, and write shorter chunks.
 //! - A buffer that has not filled a step in a second ends early if first steps are scarce.
-//! - The last sixteenth of the steps is [divided among clients](platform::shares), so that no client
-//!   can take all first steps.
+//! - The last sixteenth of the steps is [divided among clients](platform::shares), so that no
+//!   client can take all first steps.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,8 +6,8 @@ use platform::sync::RwLock;
 
 use crate::types::TypeConfig;
 
-/// Represents openraft's locks in the lock order check of [`platform::sync`], which cannot see the real
-/// locks.
+/// Represents openraft's locks in the lock order check of [`platform::sync`], which cannot see the
+/// real locks.
 static CHECKED: RwLock<()> = RwLock::new(());
 
 /// Calls `look` under the read lock. A clone of all metrics would be too slow for each request.

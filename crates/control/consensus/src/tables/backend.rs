@@ -1,5 +1,5 @@
-//! Lets redb use [`platform::disk::DiskFile`], so that the same tables run on the simulated disk. Each
-//! block is compared with its checksum before redb sees it.
+//! Lets redb use [`platform::disk::DiskFile`], so that the same tables run on the simulated disk.
+//! Each block is compared with its checksum before redb sees it.
 
 use std::fmt;
 use std::io;

@@ -1,8 +1,8 @@
 //! The messages with which `kvfs cluster rotate-credentials` replaces the credentials in the client
 //! files of all servers.
 //!
-//! Like those of [`crate::recovery::restore`], these routes need the admin token itself, and so are not in
-//! the table of endpoints.
+//! Like those of [`crate::recovery::restore`], these routes need the admin token itself, and so are
+//! not in the table of endpoints.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::caller::AdminPermission;
 use crate::route::{Route, ServedBy};
 
 /// Begins a rotation, and returns a [`Rotated`]. The request needs a
-/// [proof](crate::recovery::restore::Proof) of the cluster secret, because the admin token may have leaked.
+/// [proof](crate::recovery::restore::Proof) of the cluster secret, because the admin token may have
+/// leaked.
 pub static ROTATE: Route = route("/v1/admin/servers/rotate-credentials");
 
 /// Returns a JSON object with the time of the rotation whose credentials each ready server uses, in

@@ -28,8 +28,8 @@ pub static DESCRIBE: Route = route("/v1/admin/servers/restore-situation");
 /// Takes a [`RestoreRequest`], and returns a [`RestoreState`].
 pub static RESTORE: Route = route("/v1/admin/servers/restore");
 
-/// Takes a message of [`crate::recovery::offsite::encode`]: the id of a job and an offset, followed by the
-/// bytes of the metadata at that offset. A repeated message does no harm.
+/// Takes a message of [`crate::recovery::offsite::encode`]: the id of a job and an offset, followed
+/// by the bytes of the metadata at that offset. A repeated message does no harm.
 pub static UPLOAD: Route = route("/v1/admin/servers/restore-metadata");
 
 /// Takes a [`Resume`], and returns a [`Resumed`].

@@ -109,8 +109,8 @@ const SEAMS: &[(&str, &str)] = &[
     ("getrandom", "`platform::Entropy`"),
 ];
 
-/// Lock types whose locking order the tests cannot check, unlike those of `platform::sync`. Each comes
-/// with the files that may use it anyway, mostly because they need a `Condvar`.
+/// Lock types whose locking order the tests cannot check, unlike those of `platform::sync`. Each
+/// comes with the files that may use it anyway, mostly because they need a `Condvar`.
 const UNCHECKED_LOCKS: &[(&[&str], &[&str])] = &[
     (&["tokio::sync", "watch"], &["platform/src/sync/watch.rs"]),
     (&["borrow_watched"], &["consensus/src/raft/metrics.rs"]),

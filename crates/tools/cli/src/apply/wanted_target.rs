@@ -29,7 +29,8 @@ pub(super) struct WantedTarget {
     pub all_buckets: Limit<AllBuckets>,
     #[serde(default, deserialize_with = "values::removable")]
     ca: Limit<PathBuf>,
-    /// The certificates in the file `ca`, in the form of [`admin_api::buckets::history::NewTarget::ca`].
+    /// The certificates in the file `ca`, in the form of
+    /// [`admin_api::buckets::history::NewTarget::ca`].
     #[serde(skip)]
     pub certificates: Option<String>,
     /// The token of a webhook or a broker, or the access key as `ID:SECRET`.

@@ -21,19 +21,18 @@
 //! |---|---|
 //! | acknowledged proposals survive a power failure | the log is synced before a commit (`log`) |
 //! | a log id is never used twice | opening syncs the log; a restarted leader needs an election |
-//! | no member follows another history | members compare the contents of entries
-//! (`raft::divergence`) | | the tables match the log | every transaction contains its log index
-//! (`tables`) | | reads see all acknowledged proposals | they await a majority's read index
-//! ([`Group::read`]) | | a restore repeats no log index | it skips far ahead and starts a new
-//! generation (`recovery`) | | a failed disk acknowledges nothing | the first failure stops all
-//! writes (`failure`) |
+//! | no member follows another history | members compare the contents of entries (`raft::divergence`) |
+//! | the tables match the log | every transaction contains its log index (`tables`) |
+//! | reads see all acknowledged proposals | they await a majority's read index ([`Group::read`]) |
+//! | a restore repeats no log index | it skips far ahead and starts a new generation (`recovery`) |
+//! | a failed disk acknowledges nothing | the first failure stops all writes (`failure`) |
 //!
 //! # Real and simulated processes
 //!
-//! The log and redb use [`platform::disk::Disk`] for their files, and also to run blocking jobs. A
-//! real disk runs these jobs on a thread pool, and the simulated disk runs them on the simulation's
-//! only thread. This crate never reads the system clock or starts a thread. It uses tokio's timers
-//! and [`platform::clock::Clock`].
+//! The log and redb use [`platform::Disk`] for their files, and also to run blocking jobs. A real
+//! disk runs these jobs on a thread pool, and the simulated disk runs them on the simulation's only
+//! thread. This crate never reads the system clock or starts a thread. It uses tokio's timers and
+//! [`platform::Clock`].
 //!
 //! # Several members
 //!

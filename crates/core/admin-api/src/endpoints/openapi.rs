@@ -6,8 +6,8 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
 
-use super::declaration::{Endpoint, ServedBy};
 use super::responses::{Failure, Stream};
+use super::{Endpoint, ServedBy};
 
 /// A description that endpoints are added to.
 pub(super) struct Document {

@@ -19,10 +19,10 @@ use api::key_change::KeyChange;
 use domain::registry::NodeLabels;
 use http::Method;
 
-use super::declaration::ServedBy::{AnyCoordinator, Gateway, Leader};
-use super::declaration::{Endpoint, Route};
+use super::ServedBy::{AnyCoordinator, Gateway, Leader};
 use super::requests::*;
 use super::responses::*;
+use super::{Endpoint, Route};
 use crate::buckets::compression::{CompressionReport, NewCompression, WhichCompression};
 use crate::buckets::forks::{ForkList, ForkReport, NewFork};
 use crate::buckets::history::{

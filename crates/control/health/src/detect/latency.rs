@@ -18,19 +18,22 @@ use platform::latency::Access;
 use crate::problem::Problem;
 use crate::problem::latency::{Delay, SlowDisk, SlowLink};
 
-/// How many times slower than the others a slow part is. Equal disks differ by less, and a disk
-/// that is ten times slower stays above this factor despite the fixed costs of a request.
-const SLOWER: u64 = 4;
+/// A disk that is ten times slower stays above this factor, although the fixed costs of a request
+/// can halve the ratio on a busy machine. Few clients would notice a shorter delay.
+const DISK: Threshold = Threshold {
+    factor: 3,
+    min_delay_us: 5_000,
+};
+
+/// A link has a higher threshold, because its time includes waits for the processors of two
+/// servers.
+const LINK: Threshold = Threshold {
+    factor: 4,
+    min_delay_us: 20_000,
+};
 
 /// Loads, and times per byte, count as similar if they differ by less than this factor.
 const SIMILAR: u64 = 2;
-
-/// Minimum delay that a slow disk adds to a request. Few clients would notice less.
-const MIN_DISK_DELAY_US: u64 = 5_000;
-
-/// The same for a link. It is higher, because the time includes waits for the processors of two
-/// servers.
-const MIN_LINK_DELAY_US: u64 = 20_000;
 
 /// If no other link is in use, the links of a server are slow below this rate. It is 20 Mbit/s, a
 /// fifth of the slowest Ethernet that is still in use.
@@ -47,6 +50,13 @@ const ACCESSES: [Access; 2] = [Access::Write, Access::Read];
 
 /// The reports of the servers that are up and have one, by name.
 type Reports<'a> = BTreeMap<&'a str, &'a LatencyReport>;
+
+/// How much slower than the others a part must be to be named.
+#[derive(Clone, Copy)]
+struct Threshold {
+    factor: u64,
+    min_delay_us: u64,
+}
 
 /// The requests of one kind that one server has sent to another.
 #[derive(Clone, Copy)]
@@ -117,14 +127,14 @@ fn slow_disks(reports: &Reports<'_>) -> Vec<SlowDisk> {
 
     let delay_of = |disk: &DiskId, own: &Summaries, access: Access| {
         let summary = own.of(access)?;
-        if summary.sustained_us < MIN_DISK_DELAY_US {
+        if summary.sustained_us < DISK.min_delay_us {
             return None;
         }
         let others = disks.iter().filter(|(other, _)| other != disk);
         let (usual, other) = median(others.filter_map(|(_, all)| Some((all.of(access)?, *all))))?;
         let is_only_busy = Load::of(own).is_much_higher_than(Load::of(other))
-            && !is_slower_without_queue(summary, usual);
-        (is_slower(summary, usual, MIN_DISK_DELAY_US) && !is_only_busy)
+            && !is_slower_without_queue(summary, usual, DISK);
+        (is_slower(summary, usual, DISK) && !is_only_busy)
             .then(|| figures(access, summary, Some(usual)))
     };
     let slow = disks.iter().filter_map(|(disk, own)| {
@@ -167,7 +177,7 @@ fn slow_links(reports: &Reports<'_>) -> Vec<SlowLink> {
                     delay,
                     disk_us,
                 };
-                (link.summary.sustained_us / SLOWER >= disk_us).then_some(suspect)
+                (link.summary.sustained_us / LINK.factor >= disk_us).then_some(suspect)
             }));
         }
     }
@@ -197,7 +207,7 @@ fn slower_than_siblings<'a>(
     loads: &BTreeMap<&str, NetworkLoad>,
 ) -> Vec<(Link<'a>, Option<Summary>)> {
     let slow = own.iter().filter_map(|link| {
-        if link.summary.sustained_us < MIN_LINK_DELAY_US {
+        if link.summary.sustained_us < LINK.min_delay_us {
             return None;
         }
         let others = own.iter().filter(|other| other.to != link.to);
@@ -207,8 +217,7 @@ fn slower_than_siblings<'a>(
         let NetworkLoad { sent, received } = &loads[link.to];
         let is_only_busy = sent.is_much_higher_than(loads[link.from].sent)
             || received.is_much_higher_than(loads[other].received);
-        (is_slower(link.summary, usual, MIN_LINK_DELAY_US) && !is_only_busy)
-            .then_some((*link, Some(usual)))
+        (is_slower(link.summary, usual, LINK) && !is_only_busy).then_some((*link, Some(usual)))
     });
     slow.collect()
 }
@@ -216,7 +225,7 @@ fn slower_than_siblings<'a>(
 /// Returns all links of one sender if they are slow together, which points to that server's own
 /// connection. The sender may have many more clients than other servers, so its queue is left out.
 fn slow_sender<'a>(own: &[Link<'a>], all: &[Link<'a>]) -> Vec<(Link<'a>, Option<Summary>)> {
-    let is_delayed = |link: &Link<'_>| link.summary.sustained_us >= MIN_LINK_DELAY_US;
+    let is_delayed = |link: &Link<'_>| link.summary.sustained_us >= LINK.min_delay_us;
     let Some(first) = own.first().filter(|_| own.iter().all(is_delayed)) else {
         return Vec::new();
     };
@@ -233,8 +242,8 @@ fn slow_sender<'a>(own: &[Link<'a>], all: &[Link<'a>]) -> Vec<(Link<'a>, Option<
     let usual = median(others.map(|link| (link.summary, ()))).map(|(usual, ())| usual);
     let is_slow = match usual {
         Some(usual) => {
-            let is_behind = |link: &Link<'_>| is_slower(link.summary, usual, MIN_LINK_DELAY_US);
-            own.iter().all(is_behind) && is_slower_without_queue(together, usual)
+            let is_behind = |link: &Link<'_>| is_slower(link.summary, usual, LINK);
+            own.iter().all(is_behind) && is_slower_without_queue(together, usual, LINK)
         }
         None => has_low_bandwidth(together),
     };
@@ -295,17 +304,17 @@ fn median<T>(entries: impl Iterator<Item = (Summary, T)>) -> Option<(Summary, T)
 
 /// Returns whether `one` was much slower than `usual` in every interval, and not merely because its
 /// requests were larger.
-fn is_slower(one: Summary, usual: Summary, min_delay_us: u64) -> bool {
+fn is_slower(one: Summary, usual: Summary, threshold: Threshold) -> bool {
     let time_us = one.mean_us as f64 * one.requests as f64;
-    one.sustained_us / SLOWER >= usual.mean_us
-        && one.sustained_us.saturating_sub(usual.mean_us) >= min_delay_us
+    one.sustained_us / threshold.factor >= usual.mean_us
+        && one.sustained_us.saturating_sub(usual.mean_us) >= threshold.min_delay_us
         && is_slower_per_byte(time_us, one.bytes, usual)
 }
 
 /// Returns whether `one` would be much slower than `usual` even if none of its requests had to wait
 /// for another. A high load makes the queue longer, but not the busy time per request.
-fn is_slower_without_queue(one: Summary, usual: Summary) -> bool {
-    one.busy_us / one.requests.max(1) / SLOWER >= usual.mean_us
+fn is_slower_without_queue(one: Summary, usual: Summary, threshold: Threshold) -> bool {
+    one.busy_us / one.requests.max(1) / threshold.factor >= usual.mean_us
         && is_slower_per_byte(one.busy_us as f64, one.bytes, usual)
 }
 

@@ -105,7 +105,8 @@ fn disk_is_named_if_it_is_slower_than_the_others() {
     let table = [
         ("an even store", Store::even(), ""),
         ("ten times slower", Store::even().disks("c1", light(50)), "c1"),
-        ("three times slower", Store::even().disks("c1", light(15)), ""),
+        ("three times slower", Store::even().disks("c1", light(15)), "c1"),
+        ("a little less", Store::even().disks("c1", light(14)), ""),
         ("a short stall", Store::even().disks("c1", stall), ""),
         ("all are slow", Store::even().disks("a1 b1 c1", light(500)), ""),
         ("most are slow", Store::even().disks("b1 c1", light(500)), ""),

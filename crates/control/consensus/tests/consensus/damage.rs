@@ -113,8 +113,15 @@ fn recovery_uses_what_is_left_of_a_damaged_log() {
         assert!(disk.corrupt(&log, at.unwrap()));
 
         life(async {
-            let refused = open_sim(&disk).await.unwrap_err().to_string();
-            assert!(refused.contains("--accept-loss"), "{refused}");
+            let refused = open_sim(&disk).await.unwrap_err();
+            let consensus::ConsensusError::Storage { source, .. } = &refused else {
+                panic!("{refused}");
+            };
+            let cause = source.get_ref().and_then(|payload| payload.downcast_ref());
+            assert!(
+                matches!(cause, Some(consensus::FileError::DamagedLog { .. })),
+                "{refused}"
+            );
             let shared: Arc<dyn Disk> = Arc::new(disk.clone());
             let now_ms = 1_700_000_000_000;
             consensus::recover(&sim_settings(), &shared, None, now_ms, |_| {

@@ -300,7 +300,7 @@ fn two_wiped_members_initialize_no_second_group() {
         for formation in &wiped {
             let told = || {
                 formation.waiting().is_some_and(|why| {
-                    why.contains("coord3:9000 is coordinator 3") && why.contains("members")
+                    why.contains("coord3:9000 is coordinator 3") && why.contains("GroupExists")
                 })
             };
             until("it says where the group is", told).await;

@@ -186,7 +186,7 @@ fn dead_node_can_be_removed_from_a_small_cluster() {
     cluster.review();
     assert!(matches!(
         cluster.run(remove()),
-        Reply::Blocked(Blocker::NodeNotEmpty { .. })
+        Reply::Blocked(Blocker::RepairsPending { files: 1, .. })
     ));
 
     cluster.run(Command::DrainNode {

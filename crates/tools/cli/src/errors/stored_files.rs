@@ -97,8 +97,13 @@ mod tests {
         };
         let unfinished = FileError::UnfinishedMigration { dir: "meta".into() };
         let old_node = dn::OpenError::NeedsMigration { path: "d1".into() };
+        let log = FileError::DamagedLog {
+            dir: "meta".into(),
+            reason: "a frame differs".into(),
+        };
         #[rustfmt::skip]
-        let cases: [(anyhow::Error, _); 5] = [
+        let cases: [(anyhow::Error, _); 6] = [
+            (opening(log.into()).into(),                         "--data-dir meta --accept-loss`"),
             (opening(unfinished.into()).into(),                  "`kvfs migrate meta`"),
             (opening(FileError::UnfinishedRestore.into()).into(), "`kvfs meta restore`"),
             (RestoreError::Directory(damaged).into(),            "`kvfs cluster recover`"),

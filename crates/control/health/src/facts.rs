@@ -204,6 +204,8 @@ pub struct ReaderFacts {
 pub struct HistorySpace {
     /// The bytes of all current objects.
     pub logical_bytes: u64,
+    /// The sum of the bytes by which each history is larger than its bucket.
+    pub excess_bytes: u128,
     /// The bytes of all chunks before compression, each counted once.
     pub unique_bytes: u128,
     /// The bytes of all copies and shards on the disks.

@@ -4,14 +4,22 @@ use std::collections::BTreeMap;
 
 use domain::record::StorageError;
 use health::facts::HistorySpace;
-use meta::{Tables, totals};
+use meta::{Tables, feed, totals, usage};
 
 use crate::core::Core;
 
 pub(super) fn facts(core: &Core, tables: &dyn Tables) -> Result<HistorySpace, StorageError> {
     let totals = totals::totals(tables)?;
     let saved_bytes = meta::compression::totals(tables)?.saved_bytes();
+    let mut excess_bytes = 0;
+    for (bucket, feed) in feed::all(tables)? {
+        if !feed.is_closed && feed.rule.keeps_data {
+            let current = usage::of_bucket(tables, &bucket)?.usage.bytes();
+            excess_bytes += u128::from(feed.kept_bytes).saturating_sub(current);
+        }
+    }
     Ok(HistorySpace {
+        excess_bytes,
         logical_bytes: totals.logical_bytes,
         unique_bytes: u128::from(totals.unique_bytes) + u128::from(saved_bytes),
         stored_bytes: totals.stored_bytes,

@@ -14,8 +14,8 @@ use domain::registry::NodeState;
 use crate::facts::RedundancyFacts;
 use crate::problem::Problem;
 
-/// A disk adds no space if the store gains less than one part in this many of the disk's size. The
-/// prediction of the capacity is not exact.
+/// A disk adds no space if the store gains less than one part in this many of both the disk's size
+/// and its former capacity. The prediction of the capacity is not exact.
 const NEGLIGIBLE_PART: u64 = 50;
 
 /// Returns a note if the newest disk of the largest failure domain adds no usable space.
@@ -74,9 +74,11 @@ fn judge(all: &[(DiskId, Disk)], redundancy: &RedundancyFacts) -> Option<Problem
     let (with, without) = (with.fill(), without.fill());
     let gain = (with.usable_bytes.saturating_sub(without.usable_bytes))
         .max(with.protected_bytes.saturating_sub(without.protected_bytes));
-    (gain < size(&added) / NEGLIGIBLE_PART).then(|| Problem::DiskAddsNoSpace {
-        disk: all[newest].0.clone(),
-        next_server: next_server.to_string(),
+    (gain < size(&added).min(without.usable_bytes) / NEGLIGIBLE_PART).then(|| {
+        Problem::DiskAddsNoSpace {
+            disk: all[newest].0.clone(),
+            next_server: next_server.to_string(),
+        }
     })
 }
 
@@ -125,6 +127,7 @@ mod tests {
             ("the small one grows",     "a4 b4 c2 c2",          "copies", None),
             ("a large first disk",      "a16 b4 c4",            "copies", None),
             ("enough other servers",    "a4 b4 c4 d4 e4 a4",    "copies", None),
+            ("a huge new server",       "a1 b1 c1 d999",        "copies", None),
             ("a third copy",            "a4 b4 a4",             "copies", None),
             ("two of three copies",     "a4 b4 a4 b4 a4",       "copies", None),
             ("two servers",             "a4 b4 a4 a4",          "copies", Some("a:disk4 b")),

@@ -39,15 +39,17 @@ pub(super) fn all(feeds: &[FeedFacts], space: &HistorySpace) -> Vec<Problem> {
 fn fills_disks(kept: u128, space: &HistorySpace) -> bool {
     let current = u128::from(space.logical_bytes);
     let (unique, stored) = (space.unique_bytes, u128::from(space.stored_bytes));
-    // Both estimates are too high in some stores, so the lower one counts. The first assumes that
-    // histories and current objects share equally many chunks, which is wrong after a restore: the
-    // restored objects use the chunks that the history keeps. The second counts all content beyond
-    // the size of the current objects, which includes garbage and unfinished uploads.
-    //
-    // The totals do not say who shares a chunk. So content that current objects share with each
-    // other, as forks do, hides as much of the histories, and delays the warning.
+    // The totals do not say who shares a chunk, so the content that only histories keep is an
+    // estimate. Usually it is all content beyond the size of the current objects. If these share
+    // content with each other, as forks do, their size says nothing. A restore then still cannot
+    // have brought back more than its bucket holds.
+    let only_kept = unique
+        .checked_sub(current)
+        .unwrap_or(space.excess_bytes.min(unique));
+    let by_content = only_kept.saturating_mul(stored) / unique.max(1);
+    // That estimate includes garbage and unfinished uploads. So it is limited to the share that the
+    // histories would have if they shared nothing with current objects.
     let by_size = kept.saturating_mul(stored) / (kept + current).max(1);
-    let by_content = unique.saturating_sub(current).saturating_mul(stored) / unique.max(1);
     (space.free_bytes).is_some_and(|free| by_size.min(by_content) > free)
 }
 
@@ -59,20 +61,25 @@ mod tests {
     fn warns_when_histories_take_more_than_is_free() {
         #[rustfmt::skip]
         let cases = [
-            // case                     kept objects unique stored free  warns
-            ("much room",               100, 100,    200,   600,   301,  false),
-            ("three copies count",      100, 100,    200,   600,   299,  true),
-            ("a small quota",           500, 1,      501,   501,   400,  true),
-            ("objects fill the disks",  1,   999,    1000,  3000,  100,  false),
-            ("equal content is shared", 900, 100,    100,   300,   1000, false),
-            ("all was restored",        100, 100,    101,   303,   10,   false),
-            ("half was restored",       200, 100,    200,   600,   301,  false),
-            ("the other half counts",   200, 100,    200,   600,   299,  true),
-            ("compressed to a third",   300, 300,    600,   600,   299,  true),
-            ("garbage does not count",  1,   99,     1000,  3000,  100,  false),
+            // case                     kept excess objects unique stored free  warns
+            ("much room",               100, 0,     100,    200,   600,   301,  false),
+            ("three copies count",      100, 0,     100,    200,   600,   299,  true),
+            ("a small quota",           500, 499,   1,      501,   501,   400,  true),
+            ("objects fill the disks",  1,   0,     999,    1000,  3000,  100,  false),
+            ("equal content is shared", 900, 800,   100,    100,   300,   10,   false),
+            ("all was restored",        100, 0,     100,    101,   303,   10,   false),
+            ("half was restored",       200, 100,   100,    200,   600,   301,  false),
+            ("the other half counts",   200, 100,   100,    200,   600,   299,  true),
+            ("compressed to a third",   300, 0,     300,    600,   600,   299,  true),
+            ("garbage does not count",  1,   0,     99,     1000,  3000,  100,  false),
+            ("copies in other buckets", 100, 100,   120,    105,   210,   58,   true),
+            ("restored, and forked",    100, 0,     200,    101,   303,   10,   false),
         ];
-        for (case, kept, logical_bytes, unique_bytes, stored_bytes, free, warns) in cases {
+        for (case, kept, excess_bytes, logical_bytes, unique_bytes, stored_bytes, free, warns) in
+            cases
+        {
             let space = HistorySpace {
+                excess_bytes,
                 logical_bytes,
                 unique_bytes,
                 stored_bytes,

@@ -50,7 +50,7 @@ pub const VERBS: &[&str] = &[
 /// The names of the servers. Commands run on the first one, unless a line has `on=`.
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// The cluster secret. A constant is safe enough on loopback. It looks random, because `kvfs
+/// The secret of a cluster. A constant is safe enough on loopback. It looks random, because `kvfs
 /// status` would warn about a passphrase.
 const SECRET: &str = "3f9c1e7a5b2d48c6a0e4f8b17d3c9a52e6b0d4f8a1c5e9372b6d0f4a8c2e7b19";
 
@@ -234,10 +234,9 @@ impl Servers {
                 }
             }
         }
+        let count = objects.len();
         Ok(format!(
-            "{} objects read back equal through {} servers",
-            objects.len(),
-            self.running.len()
+            "{count} objects read back equal through each running server"
         ))
     }
 
@@ -252,10 +251,7 @@ impl Servers {
                 return Err(DemoError::deviation(format!("{name} logged: {line}")));
             }
         }
-        Ok(format!(
-            "{} servers logged no error, and none ended on its own",
-            self.running.len()
-        ))
+        Ok("no server logged an error, and none ended on its own".into())
     }
 
     fn shell_to_start(&self, names: &str) -> String {
@@ -263,9 +259,8 @@ impl Servers {
         let settings = variables.map(|(name, value)| name + "=" + &value + " ");
         let settings: String = settings.collect();
         let command = match self.layout {
-            Layout::Single => "KVFS_CLUSTER_SECRET=… kvfs server disk",
             Layout::Cluster => "KVFS_CLUSTER_SECRET=… kvfs server --join a,b,c disk",
-            Layout::Sites => "kvfs server disk",
+            Layout::Single | Layout::Sites => "kvfs server disk",
         };
         format!("{settings}{command} &   # on {names}")
     }
@@ -273,8 +268,14 @@ impl Servers {
     /// Starts a server without waiting, because it may need an operator to become ready.
     fn start(&mut self, name: &str, settings: &[(&str, &str)]) -> Result<(), DemoError> {
         // Demos write little data and delete it afterwards, so they may run on a nearly full disk.
-        let common = [("KVFS_CLUSTER_SECRET", SECRET), ("KVFS_RESERVE_BYTES", "0")];
-        let variables = common.iter().chain(settings);
+        let mut variables = vec![("KVFS_RESERVE_BYTES", "0")];
+        // A server that is alone generates its secret. If it were given one, it would first wait
+        // some seconds for other servers.
+        if self.layout == Layout::Cluster {
+            variables.push(("KVFS_CLUSTER_SECRET", SECRET));
+        }
+        variables.extend_from_slice(settings);
+
         let dir = self.stopped_machine(name)?;
         std::fs::create_dir_all(dir.join("disk")).map_err(DemoError::io("making a disk"))?;
         let launch = Launch {
@@ -283,6 +284,7 @@ impl Servers {
             wrapper: Vec::new(),
             arguments: self.lines[name].split(' ').map(String::from).collect(),
             variables: variables
+                .iter()
                 .map(|&(name, value)| (name.into(), value.into()))
                 .chain(environment::of_server(&self.settings))
                 .collect(),

@@ -267,7 +267,11 @@ fn group_by_server(mut suspects: Vec<Suspect<'_>>) -> Vec<SlowLink> {
             peers.entry(link.from).or_default().insert(link.to);
             peers.entry(link.to).or_default().insert(link.from);
         }
-        let Some((server, peers)) = peers.into_iter().max_by_key(|(_, peers)| peers.len()) else {
+        // Of the two ends of one slow link, the sender's other links have served as the comparison.
+        let received = |server: &str| suspects.iter().filter(|one| one.link.to == server).count();
+        let worst =
+            (peers.into_iter()).max_by_key(|(server, peers)| (peers.len(), received(server)));
+        let Some((server, peers)) = worst else {
             break;
         };
 

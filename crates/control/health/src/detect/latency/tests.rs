@@ -137,6 +137,7 @@ fn link_is_named_if_it_is_slower_than_the_others() {
         ("only from a server", even().links("ba bc", light(500)), "b-ac"),
         ("one pair", even().links("ab ba", light(500)), "b-a"),
         ("one gateway", idle().links("ab", light(10)).links("ac", light(500)), "c-a"),
+        ("the last gateway", idle().links("cb", light(10)).links("ca", light(500)), "a-c"),
         ("all are slow", even().links("ab ac ba bc ca cb", light(500)), ""),
         ("too short to matter", idle().links("ab", light(5)).links("ac", light(24)), ""),
         ("a busy gateway", even().links("ab ac", steady(15_000, 256, 400)), ""),

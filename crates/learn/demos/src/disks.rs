@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::cluster::{DemoError, ProcessId};
 use crate::hrw;
+use crate::sizes::describe_sizes;
 use crate::stage::{ExpectedPlacement, Stage, hex, parse_id};
 use crate::words::Words;
 
@@ -314,16 +315,6 @@ fn interval(trials: f64, p: f64) -> (f64, f64) {
         (mean - 5.0 * deviation).max(0.0),
         (mean + 5.0 * deviation).min(trials),
     )
-}
-
-/// Describes the sizes of chunks in their order, such as `4 x 65536, 1 x 1`.
-pub fn describe_sizes(chunks: &[PutChunk]) -> String {
-    if chunks.is_empty() {
-        return "none".into();
-    }
-    let runs = chunks.chunk_by(|chunk, next| chunk.size == next.size);
-    let runs = runs.map(|run| format!("{} x {}", run.len(), run[0].size));
-    runs.collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -51,6 +51,7 @@ pub mod script;
 mod servers;
 mod shards;
 mod shell;
+mod sizes;
 mod stage;
 mod urls;
 mod verbs;

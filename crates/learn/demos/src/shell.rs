@@ -14,7 +14,6 @@ impl Processes {
     }
 }
 
-#[expect(clippy::too_many_lines, reason = "one arm for each verb")]
 fn line(cluster: &Processes, words: &Words) -> Option<String> {
     let first = words.word(1).unwrap_or_default();
     let who: Option<ProcessId> = first.parse().ok();

@@ -71,8 +71,9 @@ fn silent_member(leader: &mut LeaderFacts) {
 
 #[test]
 fn each_fact_gets_its_code_and_its_subject() {
+    type Expected = &'static [(Code, &'static str)];
     #[rustfmt::skip]
-    let cases: [(&str, Change, &[(Code, &str)]); 10] = [
+    let cases: [(&str, Change, Expected); 10] = [
         ("healthy",             |_| (),                                &[]),
         ("the worst of a member", silent_member,                       &[(Code::CoordinatorDown, "b.kvfs:9002")]),
         ("a late backup",       |leader| leader.backups.age = Duration::from_secs(3 * HOUR),     &[]),

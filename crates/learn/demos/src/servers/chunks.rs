@@ -11,8 +11,8 @@ use client::native::PutChunk;
 
 use super::{Servers, printed};
 use crate::cluster::DemoError;
-use crate::disks::describe_sizes;
 use crate::requests::BUCKET;
+use crate::sizes::describe_sizes;
 
 /// The directory of a server's data, relative to its machine.
 const DISK: &str = "disk/kvfs";

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use client::native::PutChunk;
 use tokio::time::Instant;
 
 use crate::cluster::{DemoError, ProcessId};

@@ -1,5 +1,7 @@
 //! Describes the sizes of chunks in the output of a demo.
 
+use client::native::PutChunk;
+
 /// Describes the sizes of chunks in their order, such as `4 x 65536, 1 x 1`.
 pub fn describe_sizes(chunks: &[PutChunk]) -> String {
     if chunks.is_empty() {

@@ -39,7 +39,7 @@ use crate::{Error, ShardSet};
 ///     rebuild.run(&sources, &mut [&mut lost[0][part]])?;
 /// }
 /// assert_eq!(&lost[0], data[3]);
-/// # Ok::<_, crate::Error>(())
+/// # Ok::<_, erasure::Error>(())
 /// ```
 #[derive(Debug)]
 pub struct Codec {

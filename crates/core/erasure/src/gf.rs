@@ -18,7 +18,7 @@
 //! + x² + 1 = `0x1D`, which is the same number:
 //!
 //! ```
-//! use crate::gf;
+//! use erasure::gf;
 //!
 //! assert_eq!(gf::add(0x53, 0xCA), 0x99);
 //! assert_eq!(gf::double(0x40), 0x80); // x · x⁶ = x⁷

@@ -25,7 +25,7 @@
 //! K and M.)
 //!
 //! ```
-//! use crate::matrix::Matrix;
+//! use erasure::matrix::Matrix;
 //!
 //! let e = Matrix::encoding(4, 2);
 //! assert_eq!(e.row(0), [1, 0, 0, 0]);

@@ -7,7 +7,7 @@ use std::fmt;
 /// from 0.
 ///
 /// ```
-/// use crate::ShardSet;
+/// use erasure::ShardSet;
 ///
 /// let lost = ShardSet::from_iter([5, 1]);
 /// assert_eq!(lost.iter().collect::<Vec<_>>(), [1, 5]);

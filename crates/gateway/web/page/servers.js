@@ -33,9 +33,7 @@ export const list = async nodes => (areServers(nodes) ? (await get('servers')).s
  * @param {Server[]} servers
  */
 export const mountOf = (node, servers) =>
-  servers
-    .find(server => server.name === serverOf(node))
-    ?.mounts.find(mount => mount.slot === diskId(node.addr)?.slot);
+  servers.find(server => server.name === serverOf(node))?.mounts.find(mount => mount.slot === diskId(node.addr)?.slot);
 
 /**
  * Returns how many servers and disks are up, as a headline.

@@ -32,6 +32,7 @@ use domain::view::Health;
 use membership::listing;
 use membership::losses::UnknownName;
 use membership::secret::fingerprint;
+use recovery::running::Jobs;
 
 use crate::config::ClusterConfig;
 use crate::disks::redundancy;
@@ -41,7 +42,6 @@ use crate::peers::leader::ToLeader;
 use crate::peers::network::Network;
 use crate::process::Process;
 use crate::process::environment::Platform;
-use crate::recovery::rebuild::Recovery;
 use crate::secrets::{Secrets, credentials, seed};
 use crate::status;
 
@@ -58,7 +58,7 @@ pub struct AdminApi {
     pub network: Arc<Network>,
     pub leader: ToLeader,
     pub secrets: Arc<Secrets>,
-    pub recovery: Arc<Recovery>,
+    pub recovery: Arc<Jobs>,
 }
 
 /// Returns the admin API of the S3 port. Requests that this server does not handle itself are

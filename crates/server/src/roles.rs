@@ -285,7 +285,7 @@ impl<'a> Start<'a> {
     /// file `cluster.key` if there is no cluster secret. A file from an earlier start is still used
     /// for decryption.
     fn sealer(&self, group: &consensus::Group) -> Result<Sealer> {
-        let path = group.dir().join("cluster.key");
+        let path = group.dir().join(consensus::KEY_FILE);
         let has_file = self.secret.is_none() || self.platform.disk.exists(&path);
         let file = has_file.then(|| secrets::read_or_generate(&path, &*self.platform.entropy));
         let file = file

@@ -92,8 +92,8 @@ pub use log::Commits;
 pub use log::holds::LogHold;
 pub use raft::{Alone, Leadership, RegressionCause, Transport, Unreachable};
 pub use recovery::{
-    BackupMerge, ReplayReport, RestoreError, RestoreParams, RestoreReport, recover, replay,
-    restore, restore_and_edit, restore_rows, restored_at_ms, temporary_backup_path,
+    BackupMerge, KEY_FILE, ReplayReport, RestoreError, RestoreParams, RestoreReport, StagedRestore,
+    replay, restored_at_ms, save_survivor, stage_restore,
 };
 pub use runtime::seed_elections;
 pub use settings::{Settings, Timers};

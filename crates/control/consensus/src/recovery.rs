@@ -7,9 +7,9 @@ mod replay;
 mod restore;
 
 pub use merge::BackupMerge;
-pub use recover::recover;
+pub use recover::save_survivor;
 pub use replay::{ReplayReport, replay};
 pub use restore::{
-    RestoreError, RestoreParams, RestoreReport, restore, restore_and_edit, restore_rows,
-    restored_at_ms, temporary_backup_path,
+    KEY_FILE, RestoreError, RestoreParams, RestoreReport, StagedRestore, restored_at_ms,
+    stage_restore,
 };

@@ -46,11 +46,12 @@ use crate::record::{Applied, EntryId, Kind, LogEntry, Members, Voters, damaged, 
 use buffer::{Buffer, Change};
 use change_log::ChangeLog;
 use copy::CompactCopy;
+pub use file::RESTORING;
 pub(crate) use file::Written;
 use file::create;
 pub(crate) use file::{
-    FILE, NEW_FILE, check_level, empty, inspect, make_durable, open, read_applied, read_rows,
-    rename, seal,
+    FILE, NEW_FILE, OLD_FILES_PREFIX, check_level, empty, inspect, make_durable, open,
+    read_applied, read_rows, rename, seal,
 };
 use layers::Layers;
 pub use layers::Snapshot;

@@ -23,14 +23,13 @@
 //! | settings of the store | [`defaults`], [`support`], [`rows`] |
 //! | joins | [`start`], [`conflicts`], [`admission::rules`], [`generations`], [`settings`] |
 //! | upgrades | [`old_servers`] |
-//! | recoveries | [`automatic_recovery`], [`lost_disks`], [`restore_rules`] |
+//! | recoveries | [`lost_disks`] |
 //!
 //! Cost: each server sends each other one a small request per second, and one of 10 kB every five
 //! seconds. An address book has room for [`MAX_SERVERS`].
 
 mod address_book;
 pub mod admission;
-pub mod automatic_recovery;
 pub mod command_key;
 pub mod conflicts;
 mod connector;
@@ -48,7 +47,6 @@ pub mod lost_disks;
 pub mod master_keys;
 pub mod old_servers;
 mod report;
-pub mod restore_rules;
 pub mod root_key;
 mod roster;
 pub mod rows;

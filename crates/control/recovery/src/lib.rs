@@ -1,39 +1,90 @@
-//! Gets the metadata back from the disks of the data nodes.
+//! Replaces the metadata of a store, after it was lost or when an operator wants an earlier state.
 //!
-//! [`Backups`] finds the backups there, and reads one into temporary [`CandidateTables`].
-//! `kvfs cluster recover`, `kvfs meta restore`, `kvfs fsck` and the leader's daily restore test all
-//! use this code, so a restore test that passes shows that a restore would work. [`losses`]
-//! compares a candidate with the disks before anything is changed.
+//! The new metadata comes from a [`Source`], and becomes a new *generation* of the store: a higher
+//! number, by which servers and disks tell it from the metadata that it replaces.
 //!
-//! A recovery of servers takes a [`Survey`] of what is left, chooses a [`MetadataSource`], and
-//! makes a [`plan`].
+//! - A *recovery* takes the newest metadata that the store itself has left, from its disks or from
+//!   a surviving member of its Raft group. It normally loses nothing.
+//! - A *restore* takes older metadata, from a restore point of a backup or from a backup file. A
+//!   restore that replaces an existing store is a *rollback*.
+//!
+//! # The phases
+//!
+//! ```text
+//! recovery  Planned ─► Staged ──────────────► Committed ────────────► Held ─► Done
+//! restore   Planned ─► Staged ─► Promised ─► Committed ─► Filling ─► Held ─► Done
+//!              └──────────┴─────────┴─► Abandoned
+//! ```
+//!
+//! | Phase | What is true | After a crash |
+//! |---|---|---|
+//! | `Planned` | The [`Plan`] names all losses, and nothing is written. | The store is unchanged. |
+//! | `Staged` | The new generation is written beside the current one. | The store is unchanged. |
+//! | `Promised` | All other servers have stopped serving. | They serve the old metadata again. |
+//! | `Committed` | The new generation has replaced the old one. | The other servers join it. |
+//! | `Filling` | The missing data is copied, and no client is served. | The command continues. |
+//! | `Held` | Clients are served, but the disks delete nothing. | The hold stays. |
+//! | `Done` | The disks delete what the new metadata does not know. | |
+//!
+//! The commit is one rename on one server, so a crash leaves either generation, and never a mix.
+//! The operator runs the same command again after any interruption. Before the commit, that command
+//! begins anew. After the commit, it continues, because the new metadata records how far it is.
+//!
+//! A restore needs the *promises* of the other servers, because they have working metadata, and
+//! could go on serving the state that the operator gives up. A recovery needs none, because the
+//! store has stopped or has lost changes, and its servers follow as soon as they meet the new
+//! generation.
+//!
+//! Every new generation begins with a *hold* on deletes, because the disks may have data that its
+//! metadata does not know. A recovery ends that hold itself, once it has compared the disks with
+//! the metadata. The hold of a restore lasts until `kvfs cluster resume`, so that the operator can
+//! still choose another restore point. Until then, a restore also pauses replication, notifications
+//! and lifecycle rules.
+//!
+//! # Who does what
+//!
+//! A *job* runs the phases up to the commit, on the machine that gets the new metadata. That
+//! machine is its *host*: a running server, or the directory of a stopped one. A stopped host has
+//! no peers, so the operator stops the other servers, in place of their promises. The operator's
+//! command runs the phases after the commit, through the admin API of the restarted store.
+//!
+//! Each module uses only those before it:
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `source` | finds the metadata, and reads it into temporary tables |
+//! | `phase` | the one function that checks each change of phase |
+//! | [`generation`] | the one function that decides what a new generation records |
+//! | [`server`], [`restore_rules`] | what a running server provides, and how servers agree |
+//! | [`plan`] | finds what would be lost, and the reasons to refuse |
+//! | `job` | stages and commits a new generation on any host |
+//! | [`running`], [`stopped`] | the two hosts |
+//! | [`command`] | the operator's side: has a plan made and applied, and runs the later phases |
+//!
+//! `kvfs fsck` and the leader's daily restore test read the backups on the disks with the same
+//! [`Backups`], so a restore test that passes shows that a recovery would work.
 
-mod backups;
-mod candidate;
-pub mod changes;
-mod divergence;
-pub mod histories;
-mod locator;
-mod log_replicas;
-pub mod losses;
-pub mod lost_keys;
+pub mod command;
+pub mod generation;
+mod job;
+mod phase;
 pub mod plan;
-mod proof;
-mod restore_client;
-pub mod restore_record;
-mod resume;
-pub mod revocations;
-pub mod settled_changes;
+pub mod restore_rules;
+pub mod running;
+pub mod server;
 mod source;
-mod survey;
+pub mod stopped;
 
-pub use backups::{Archive, BackupSource, Backups, LoadedBackup, describe_backup};
-pub use candidate::{CandidateTables, Progress, Workspace};
-pub use proof::PossibleLoss;
-pub use restore_client::RestoreClient;
-pub use resume::resume;
-pub use source::{DivergedHistory, MetadataSource, SurvivingCoordinator, WantedMetadata};
-pub use survey::Survey;
+pub use phase::Phase;
+pub use plan::Plan;
+pub use source::backups::{Archive, BackupSource, Backups, LoadedBackup, describe_backup};
+pub use source::candidate::{Candidate, CandidateTables, Environment, Progress, Workspace};
+pub use source::choice::SurvivingCoordinator;
+pub use source::file::BackupFile;
+pub use source::proof::PossibleLoss;
+pub use source::restore_point::{DataRestoreReport, DataSource, LoadedPoint, RestoreSource};
+pub use source::survey::Survey;
+pub use source::{Source, changes};
 
 /// Why the metadata cannot be read.
 #[derive(Debug, thiserror::Error)]

@@ -220,6 +220,14 @@ pub struct RecoveryPlan {
     pub blockers: Vec<String>,
 }
 
+impl RecoveryPlan {
+    /// Returns whether both histories remain after this plan. The hold on deletes then protects the
+    /// chunks of the earlier one, and must not end even for a moment.
+    pub fn awaits_choice(&self) -> bool {
+        !self.histories.is_empty() && !self.histories.iter().any(|history| history.is_kept)
+    }
+}
+
 /// The origin of recovered metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

@@ -13,7 +13,7 @@
 //! ```
 //!
 //! `coord::log_replicas` writes the log replicas, `dn::log_replica` stores them, and
-//! `recovery::log_replicas` reads them. Their records and the replica set records are stored on
+//! `recovery::source` reads them. Their records and the replica set records are stored on
 //! disk, so every later release must be able to decode them (ADR 121).
 
 use bytes::Bytes;

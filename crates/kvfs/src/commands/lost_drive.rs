@@ -13,7 +13,7 @@ use crate::settings::Settings;
 use crate::settings::places::has_label;
 
 /// Runs `kvfs cluster recover` automatically for a server that replaces MinIO, provided that the
-/// recovery loses nothing. `membership::automatic_recovery` has the rules that need the running
+/// recovery loses nothing. `recovery::command::automatic` has the rules that need the running
 /// server.
 pub fn recover(settings: &Settings) {
     let config = &settings.config;

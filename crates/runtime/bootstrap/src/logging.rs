@@ -196,7 +196,7 @@ mod tests {
             ]
         );
         assert_selects!(
-            "server::recovery::switch",
+            "recovery::running::host",
             [("server::cluster::recovery=debug", true)]
         );
         assert_selects!(

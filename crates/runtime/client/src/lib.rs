@@ -10,6 +10,7 @@
 //! - [`ExternalClient`] calls webhooks, OIDC providers and collectors of traces.
 
 pub mod admin;
+pub mod backups;
 mod bulk;
 pub mod calls;
 mod chunk_store;

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, ensure};
 use axum::routing::post;
 use axum::{Json, Router, extract};
 use futures_util::future::join;
+use recovery::running::Jobs;
 use serde_json::{Value, json};
 
 use crate::admin::check;
@@ -19,9 +20,8 @@ use crate::process::Process;
 use crate::process::environment::Platform;
 use crate::process::warnings::Warnings;
 use crate::recovery::generation::{self, Generations};
-use crate::recovery::rebuild::Recovery;
 use crate::recovery::saved_changes::{self, SavedChangeFiles};
-use crate::recovery::{promise, restore_plan};
+use crate::recovery::{host, promise};
 use crate::status::next_start;
 use crate::status::report::{self, Reporter};
 
@@ -36,7 +36,7 @@ pub struct CallHandler {
     pub local_disks: Arc<LocalDisks>,
     pub saved_files: Arc<SavedChangeFiles>,
     pub generations: Arc<Generations>,
-    pub recovery: Arc<Recovery>,
+    pub recovery: Arc<Jobs>,
     pub reporter: Arc<Reporter>,
     pub commands: Arc<DiskCommands>,
 }
@@ -131,8 +131,8 @@ async fn respond_to(handler: &CallHandler, call: Call) -> Result<Value> {
             json!(promise::store_and_restart(&handler.generations, made)?)
         }
         calls::Request::FreeSpace => {
-            json!(restore_plan::free_space(&handler.machine, &handler.identity).await)
+            json!(host::free_space(&handler.machine, &handler.identity).await)
         }
-        calls::Request::Recover(request) => json!(handler.recovery.step(request).await?),
+        calls::Request::Recover(request) => json!(handler.recovery.recover(request).await?),
     })
 }

@@ -11,10 +11,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use admin_api::recovery::Side;
 use admin_api::status::warning::Step;
 use anyhow::Result;
-use domain::member::server_address;
 use futures_util::future::join_all;
 use health::Conflict;
 use membership::generation_rules::{self, AfterStop, Decisions, Reaction};
@@ -225,47 +223,6 @@ pub async fn react_to_later_generations(
         return Ok(true);
     }
     join_or_ask(generations, &later, &peers).await
-}
-
-/// Returns the generation of one side of the choice for which a server waits, or why there is none.
-///
-/// A store that only ignores a drill waits for nothing. To join that drill, the operator must give
-/// its number, so that a command from an earlier incident cannot roll the store back.
-pub fn generation_of_side(network: &Network, side: Side) -> Result<u64, &'static str> {
-    let pair = |lineage: Lineage| Some((lineage.generation, lineage.rival_generation?));
-    let pairs: BTreeSet<_> = match pair(network.gossiper.lineage()) {
-        Some(own) => BTreeSet::from([own]),
-        None => non_peer_servers(network)
-            .iter()
-            .filter_map(|(_, other)| pair(Lineage::of(other)))
-            .collect(),
-    };
-    match (Vec::from_iter(pairs).as_slice(), side) {
-        ([(original, _)], Side::Original) => Ok(*original),
-        ([(_, recovered)], Side::Recovered) => Ok(*recovered),
-        ([], _) => Err("no responding server is waiting for a choice; see `kvfs status`"),
-        _ => Err("several choices are open, so run this on a server that is waiting for one"),
-    }
-}
-
-/// Sends the generation that an operator has chosen to this server, its peers, and all servers that
-/// wait for a choice. Returns the names of the servers that have acted on it, or `None` if the
-/// generation is unknown.
-pub async fn choose_everywhere(network: &Network, generation: u64) -> Option<BTreeSet<String>> {
-    let mut servers = non_peer_servers(network);
-    let is_known = servers
-        .iter()
-        .any(|(_, other)| Lineage::of(other).generation == generation);
-    // Among the servers of other generations, tell only those that have stopped to wait for a
-    // choice. A command that is run on a recovered copy must not affect the real store, which is
-    // still serving.
-    servers.retain(|(_, other)| Lineage::of(other).rival_generation.is_some());
-    let own = network.gossiper.lineage();
-    if !is_known && own.generation != generation && own.rival_generation != Some(generation) {
-        return None;
-    }
-    servers.push((server_address(&network.name), network.gossiper.message()));
-    Some(send_choice(network, servers, generation).await)
 }
 
 /// Tells the peers and the additional `servers` to join `generation` or to stay in it. Returns the

@@ -1,6 +1,6 @@
 //! A server's part in a restore that another server runs. It *promises* to serve nothing until it
 //! knows the outcome, and then joins the restored store or continues as before.
-//! [`membership::restore_rules`] has the protocol.
+//! [`::recovery::restore_rules`] has the protocol.
 //!
 //! Each change of a promise takes effect by a restart. So a process either may serve clients, or is
 //! stopped for one promise from its beginning to its end.
@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use health::advice::unready;
 use membership::generations::Promise;
 use membership::gossip::Responses;
-use membership::restore_rules::PromiseOutcome;
+use recovery::restore_rules::{PromiseOutcome, outcome};
 
 use crate::identity::ServerIdentity;
 use crate::peers::network::Network;
@@ -86,10 +86,10 @@ pub fn apply_outcome(generations: &Generations, responses: &Responses) -> Result
     let non_peers = generation::non_peer_servers(&generations.network).into_iter();
     let mut messages = Vec::from_iter(non_peers.map(|(_, message)| message));
     messages.retain(|message| {
-        promise.outcome(std::slice::from_ref(message)) == PromiseOutcome::Committed
+        outcome(&promise, std::slice::from_ref(message)) == PromiseOutcome::Committed
     });
     messages.extend(responses.values().flatten().cloned());
-    match promise.outcome(&messages) {
+    match outcome(&promise, &messages) {
         PromiseOutcome::Unknown => return Ok(false),
         PromiseOutcome::Committed => {
             generation::join(generations, promise.generation)?;
@@ -116,18 +116,4 @@ pub fn next_step(network: &Network) -> Option<Step> {
         return None;
     }
     Some(unready::interrupted_restore(&server, lineage.generation))
-}
-
-/// Fails if a restore excludes a recovery from the disks.
-pub fn ensure_no_restore(identity: &ServerIdentity, network: &Network) -> Result<()> {
-    ensure!(
-        !network.gossiper.lineage().is_waiting(),
-        "this server is empty, and waits for a restore: name the backup with --from"
-    );
-    let is_switching = network.gossiper.report.lock().switching.is_some();
-    ensure!(
-        !is_switching && binding_promise(identity, network).is_none(),
-        "the servers are switching to a restored backup; `kvfs status` has the next step"
-    );
-    Ok(())
 }

@@ -15,20 +15,31 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::response::Response;
 use bootstrap::admin_router::{Routes, render};
+use client::backups::StoreClient;
 use domain::feed::sites::RollbackChoice;
+use platform::workers::blocking;
+use recovery::command::resume::end_pause;
+use recovery::running::Jobs;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::process::routing::paths::PathRouter;
-use crate::recovery::restore::RestoreService;
-use crate::recovery::{RecoveryHost, situation};
+use crate::recovery::host::RecoveryHost;
+use crate::recovery::next_metadata;
 
-type SharedService = Arc<RestoreService>;
+/// What the handlers of these routes work with.
+#[derive(Clone)]
+struct SharedService {
+    host: Arc<RecoveryHost>,
+    jobs: Arc<Jobs>,
+}
 
 /// Adds the routes to the router of the S3 port. `with_audit_log` adds the audit log to a router.
+/// The ports must already be bound, because this also removes the files of an interrupted job.
 pub fn add(
     router: PathRouter,
     host: &Arc<RecoveryHost>,
+    jobs: &Arc<Jobs>,
     with_audit_log: &dyn Fn(Router) -> Router,
 ) -> PathRouter {
     let routes = Routes::<SharedService>::default()
@@ -37,35 +48,44 @@ pub fn add(
             let challenge = host
                 .identity
                 .secret_proofs
-                .challenge(&*host.platform.entropy);
+                .challenge(&*host.setup.environment.entropy);
             respond(Ok(challenge), None)
         })
         .raw(
             &RESUME,
             |restore: SharedService, _, body: Bytes| async move {
-                let leader = restore.host.leader.admin();
+                let leader = StoreClient(restore.host.leader.admin());
                 let subject = parse::<Resume>(&body).ok().map(subject_of_resume);
-                let resumed = async { ::recovery::resume(&leader, parse(&body)?).await }.await;
+                let resumed = async { end_pause(&leader, parse(&body)?).await }.await;
                 respond(resumed, subject)
             },
         );
     let routes = add_route_with_secret_proof(routes, &DESCRIBE, |restore, body| async move {
         let options: RestoreOptions = parse(&body)?;
-        let situation = situation::describe(&restore.host, &options).await;
+        let situation = restore.jobs.describe(&options).await;
         Ok(respond(situation, None))
     });
     let routes = add_route_with_secret_proof(routes, &RESTORE, |restore, body| async move {
         let request: RestoreRequest = parse(&body)?;
-        let subject = restore.audit_subject(&request);
-        Ok(respond(restore.step(request).await, subject))
+        let subject = restore.jobs.audit_subject(&request);
+        Ok(respond(restore.jobs.restore(request).await, subject))
     });
     let routes = add_route_with_secret_proof(routes, &UPLOAD, |restore, body| async move {
         let ((job, offset), bytes) = admin_api::recovery::offsite::decode::<(String, u64)>(&body)?;
-        Ok(respond(restore.upload(&job, offset, bytes).await, None))
+        Ok(respond(
+            restore.jobs.upload(&job, offset, bytes).await,
+            None,
+        ))
     });
 
+    jobs.remove_leftovers();
+    blocking(|| next_metadata::remove_staged(&host.identity.data_dir));
+
     let paths = routes.paths();
-    let restore = Arc::new(RestoreService::new(host.clone()));
+    let restore = SharedService {
+        host: host.clone(),
+        jobs: jobs.clone(),
+    };
     let restore_router = routes
         .bind(move |_| restore.clone())
         .guard((&host.identity.keys.admin).into());

@@ -9,16 +9,15 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, Result};
-use async_trait::async_trait;
+use anyhow::{Context, Result, ensure};
 use consensus::LOST_CHANGES_FILE;
 use consensus::snapshot::{Header, Reader};
 use domain::member::server_of;
 use health::Problem;
 use membership::{LogEnd, Report, gossip};
 use platform::workers::blocking;
-use recovery::histories::{SavedChanges, SavedChangesReader};
-use recovery::settled_changes;
+use recovery::generation::settled_changes;
+use recovery::server::SavedChanges;
 
 use crate::data_dir::DataDir;
 use crate::identity::ServerIdentity;
@@ -184,23 +183,14 @@ pub async fn give_up(network: &Network, files: &[SavedChanges]) -> Result<()> {
     Ok(())
 }
 
-#[async_trait]
-impl SavedChangesReader for Network {
-    async fn read_saved_changes(
-        &self,
-        file: &SavedChanges,
-        offset: u64,
-    ) -> Result<Vec<u8>, String> {
-        let request = Request::ReadSavedChanges(file.end, offset);
-        let text = calls::send::<String>(self, &file.server, request).await;
-        let text = text.map_err(|error| format!("{error:#}"))?;
-        let mut bytes = vec![0; text.len() / 2];
-        if domain::id::unhex(&text, &mut bytes) {
-            Ok(bytes)
-        } else {
-            Err("its response is not hexadecimal".into())
-        }
-    }
+/// Returns a part of the saved changes of any server.
+pub async fn fetch_part(network: &Network, file: &SavedChanges, offset: u64) -> Result<Vec<u8>> {
+    let request = Request::ReadSavedChanges(file.end, offset);
+    let text = calls::send::<String>(network, &file.server, request).await?;
+    let mut bytes = vec![0; text.len() / 2];
+    let is_hex = domain::id::unhex(&text, &mut bytes);
+    ensure!(is_hex, "its response is not hexadecimal");
+    Ok(bytes)
 }
 
 fn paths(saved_files: &SavedChangeFiles) -> Vec<PathBuf> {

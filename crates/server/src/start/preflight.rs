@@ -401,7 +401,10 @@ impl Start<'_> {
     /// is missing or unreadable.
     fn recorded_level(&self) -> Option<u32> {
         let data_dir = self.data_dir;
-        consensus::peek_newest(&data_dir.meta(), &data_dir.disk, meta::query::level).ok()
+        consensus::peek_newest(&data_dir.meta(), &data_dir.disk, |tables| {
+            meta::query::level(tables)
+        })
+        .ok()
     }
 
     fn other_secret(&self) -> String {

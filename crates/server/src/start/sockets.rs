@@ -123,7 +123,7 @@ impl Sockets {
             |checks| check::with_maintenance(state.network.clone(), state.leader.clone(), checks),
             state.gateway.s3_service.domain.as_deref(),
         );
-        let next = routes::add(next, &state.host, &audited);
+        let next = routes::add(next, &state.host, &state.recovery, &audited);
         let router = match added {
             Some(added) => ExtensionRouter {
                 added,

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use anyhow::{Context, Result};
 use membership::gossip::Gossiper;
 use platform::sync::Mutex;
+use recovery::running::Jobs;
 
 use crate::admin::AdminApi;
 use crate::admin::detach::DiskCommands;
@@ -28,10 +29,10 @@ use crate::process::Process;
 use crate::process::environment::Platform;
 use crate::process::warnings::Warnings;
 use crate::recovery::generation::Generations;
-use crate::recovery::rebuild::Recovery;
+use crate::recovery::host::{self, RecoveryHost};
+use crate::recovery::next_metadata;
 use crate::recovery::saved_changes::SavedChangeFiles;
 use crate::recovery::unsaved::{self, UnsavedChanges};
-use crate::recovery::{RecoveryHost, next_metadata};
 use crate::secrets::Secrets;
 use crate::secrets::master_keys::KnownMasterKeys;
 use crate::secrets::secret_copies::SecretCopies;
@@ -65,7 +66,7 @@ pub struct State {
     pub(super) saved_files: Arc<SavedChangeFiles>,
     pub(super) generations: Arc<Generations>,
     pub(super) host: Arc<RecoveryHost>,
-    pub(super) recovery: Arc<Recovery>,
+    pub(super) recovery: Arc<Jobs>,
     pub(super) reporter: Arc<Reporter>,
     pub(super) collector: Arc<Collector>,
 }
@@ -129,9 +130,9 @@ impl State {
             local_disks.clone(),
         ));
         let host = Arc::new(RecoveryHost {
+            setup: host::setup(process, &settings, &platform, &identity),
             process: process.clone(),
             settings: settings.clone(),
-            platform: platform.clone(),
             identity: identity.clone(),
             network: network.clone(),
             leader: leader.clone(),
@@ -171,7 +172,7 @@ impl State {
                 leader: leader.clone(),
                 reporter: reporter.clone(),
             }),
-            recovery: Arc::new(Recovery::new(host.clone())),
+            recovery: Arc::new(Jobs::new(host.clone())),
             process: process.clone(),
             machine: machine.clone(),
             settings,

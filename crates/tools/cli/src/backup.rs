@@ -14,7 +14,7 @@ mod run;
 use admin_api::recovery::offsite::{KeyFile, OperatorRequest};
 use anyhow::Result;
 use clap::Subcommand;
-use offsite::StoreClient;
+use client::backups::StoreClient;
 use serde_json::json;
 
 use crate::session::Session;

@@ -41,7 +41,7 @@ use anyhow::Result;
 use clap::Subcommand;
 use futures_util::future::LocalBoxFuture;
 
-pub use cluster::recover::automatic::recover_if_complete;
+pub use cluster::recover::recover_if_complete;
 pub use errors::{exit_code, hint};
 pub use identities::vault::{Vault, VaultOptions};
 pub use objects::target::RemotePath;

@@ -7,6 +7,7 @@ pub(crate) mod node_backups;
 pub(crate) mod offline;
 pub(crate) mod recovery_keys;
 pub(crate) mod restore;
+pub(crate) mod stopped;
 
 use std::io::{self, Write};
 

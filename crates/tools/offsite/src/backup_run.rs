@@ -28,6 +28,7 @@ use admin_api::recovery::offsite::{
 };
 use anyhow::{Result, bail, ensure};
 use bytes::Bytes;
+use client::backups::StoreClient;
 use domain::ChunkId;
 use domain::backup::{BackupRef, encode_list};
 use domain::chunking::MAX_CHUNK_BYTES;
@@ -41,7 +42,6 @@ use crate::format::{CheckRecord, FileName, MAX_PACKS_PER_LIST, Point};
 use crate::packs::{BATCH_LIMITS, PACK_LIMITS, Packs, keep_verified, split_into_groups};
 use crate::repository::Repository;
 use crate::schedule;
-use crate::store_client::StoreClient;
 use crate::target::TargetFull;
 
 /// Number of packs in progress at once. One is written while the chunks of the other are fetched.

@@ -16,8 +16,7 @@
 //! | `expiry`, `prune` | delete points and packs |
 //! | `maintenance`, `write_turns` | the check and the pruning beside the backup runs of a service |
 //! | `runner`, `manual_prune` | combine these steps for `run`, and for `prune` and `forget` |
-//! | `restore`, `data_restore` | bring back the metadata, and then the chunks |
-//! | `online_restore`, `resume` | do both for running servers, and end the pause afterwards |
+//! | `restore`, `data_restore` | supply the metadata and the chunks to the crate `recovery` |
 //! | `catalog` | lists and reads the objects of a point, without a store |
 
 mod backup_run;
@@ -37,7 +36,6 @@ mod keys;
 mod maintenance;
 mod manual_prune;
 mod numbers;
-mod online_restore;
 mod packs;
 mod prune;
 mod read_retries;
@@ -45,12 +43,10 @@ mod repository;
 mod reserve;
 mod restore;
 mod restore_test;
-mod resume;
 mod retention;
 mod runner;
 mod schedule;
 mod selection;
-mod store_client;
 mod target;
 mod write_turns;
 
@@ -59,19 +55,15 @@ pub use calendar::Calendar;
 pub use catalog::{Catalog, Change, Difference, Item, ListMode, UnreadableObject, Version};
 pub use check::{CheckDepth, CheckReport, check, check_point, newest_complete};
 pub use context::Context;
-pub use data_restore::{DataRestoreReport, restore_data};
 pub use expiry::RetentionPolicy;
 pub use format::{FileName, KEYS_FOLDER, Point};
 pub use manual_prune::{PointToForget, PrunePlan, RetainedPoint, RetentionDecision};
-pub use online_restore::{OnlineRestore, OnlineRestoreReport, RestoreOutcome};
 pub use prune::PruneReport;
 pub use repository::Repository;
-pub use restore::{MetadataRestoreReport, StoppedCoordinator, restore_metadata};
-pub use resume::{cancels_kept_rollback, resume};
+pub use restore::ChosenPoint;
 pub use retention::Reason;
 pub use runner::{Runner, RunnerOptions, StepReport};
 pub use selection::{PointId, PointSelector, PointState};
-pub use store_client::StoreClient;
 pub use target::{
     BackupTarget, DeleteOutcome, DirectoryTarget, TargetFull, TargetLock, UnreadableFile,
 };

@@ -1,31 +1,28 @@
-//! Reads the metadata of a restore point, and writes it for a stopped coordinator.
+//! Reads the metadata of a restore point, and supplies it as the source of a restore.
 //!
 //! The point is in a backup target, whose chunks are in files called *packs*.
 
 use std::collections::BTreeSet;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use admin_api::AdminError;
 use admin_api::recovery::offsite::SpaceNeeded;
+use admin_api::recovery::restore::RestorePoint;
 use anyhow::{Context as _, Result, bail, ensure};
 use async_trait::async_trait;
-use bootstrap::seal::Sealer;
 use bootstrap::sizes::human;
-use consensus::snapshot::Summary;
-use domain::backup::Succession;
-use domain::hold::{Hold, HoldCause};
 use domain::plural::counted_as;
 use domain::timestamp::rfc3339;
-use meta::{Table, Tables as _, TablesMut, query};
-use platform::disk;
-use recovery::revocations::{Access, Relation, Revocations};
-use recovery::{BackupSource, Backups, CandidateTables, Workspace, losses};
-use serde::Serialize;
+use meta::query;
+use recovery::plan::losses;
+use recovery::{
+    BackupSource, Backups, Candidate, CandidateTables, DataSource, RestoreSource, Workspace,
+};
 
 use crate::context::Context;
 use crate::format::{FileName, PACKS_FOLDER};
+use crate::identity::target_id;
 use crate::packs::{self, Packs, ReadFailure};
 use crate::repository::{ChunkListState, DamagedFile, Repository};
 
@@ -33,7 +30,7 @@ use crate::repository::{ChunkListState, DamagedFile, Repository};
 const MAX_LOST_UNITS: usize = 1 << 20;
 
 /// The metadata of a point, compared with the packs.
-pub(crate) struct LoadedPoint {
+pub(crate) struct ComparedPoint {
     pub candidate: CandidateTables,
     /// Number of objects and versions that lack a chunk.
     pub lost_objects: u64,
@@ -48,121 +45,48 @@ pub(crate) struct LoadedPoint {
     space: SpaceNeeded,
 }
 
-/// The coordinator whose metadata [`restore_metadata`] writes. It must not be running.
-pub struct StoppedCoordinator {
-    /// The directory of its metadata.
-    pub dir: PathBuf,
-    /// Its address, if other coordinators are to join it.
-    pub own_address: Option<String>,
-    /// Has the cluster secrets.
-    pub sealer: Sealer,
+/// A restore point of a target, as the source of a restore.
+pub struct ChosenPoint<'a> {
+    /// The target. Its context needs a scratch directory.
+    pub repository: &'a Repository,
+    /// Returns the restore point that the operator has named.
+    pub select: &'a dyn Fn() -> Result<FileName>,
 }
 
-/// The result of [`restore_metadata`].
-#[derive(Clone, Debug, Serialize)]
-pub struct MetadataRestoreReport {
-    /// Number of objects.
-    pub objects: u64,
-    /// Bytes of their chunks, without copies and parity.
-    pub bytes: u64,
-    /// The space that they take on the disks.
-    pub space: SpaceNeeded,
-    /// Number of objects and versions of which the target lacks a chunk.
-    pub lost_objects: u64,
-    /// The first of their names.
-    pub lost_names: Vec<String>,
-    /// The directory to which the replaced metadata was moved, if there was any.
-    #[serde(rename = "kept")]
-    pub old_metadata_dir: Option<PathBuf>,
-    /// The access keys that were revoked after the restore point, and are disabled. `None` if there
-    /// was no readable metadata that could tell.
-    pub disabled_keys: Option<Vec<String>>,
-}
+#[async_trait(?Send)]
+impl RestoreSource for ChosenPoint<'_> {
+    fn id(&self) -> String {
+        let target = target_id(self.repository, None);
+        format!("{}-{target:016x}", self.cluster_id())
+    }
 
-/// Writes the metadata of a point for a coordinator of the separate roles. That metadata has no
-/// data nodes, so the store takes empty ones, and then needs a data restore. With `force`, this
-/// replaces existing metadata, and accepts lost objects.
-pub async fn restore_metadata(
-    repository: &Repository,
-    point: FileName,
-    coordinator: StoppedCoordinator,
-    force: bool,
-) -> Result<MetadataRestoreReport> {
-    let context = repository.context.clone();
-    let StoppedCoordinator {
-        dir,
-        own_address,
-        sealer,
-    } = coordinator;
-    check_dir(repository, &dir)?;
-    let settings = consensus::Settings::new(dir);
-    let LoadedPoint {
-        mut candidate,
-        lost_objects,
-        lost_names,
-        data_bytes,
-        space,
-        ..
-    } = load_restorable(repository, point, force).await?;
+    fn cluster_id(&self) -> String {
+        self.repository.key.cluster_id.clone()
+    }
 
-    let now_ms = context.clock.wall_ms();
-    let time_ms = repository.points[&point].time_ms;
-    let facts = meta::offsite::RestoreFacts {
-        point_ms: time_ms,
-        is_newest: is_newest(repository, point),
-        is_in_place: false,
-        reuses_original_disks: false,
-    };
-    let params = consensus::RestoreParams {
-        backup_path: context.scratch.clone(),
-        force,
-        now_ms,
-        own_address,
-    };
-    let write = move || {
-        let tables = candidate.tables()?;
-        let rows = meta::passes::row_count(&tables)?;
-        // Damaged metadata must not prevent the restore that replaces it.
-        let replaced = consensus::peek_newest(&settings.dir, &context.disk, Access::read).ok();
-        let find = |replaced| Revocations::find(&tables, &replaced, Relation::Successor, &sealer);
-        let revocations = replaced.map(find).transpose()?;
-        let change = |summary: &Summary, tables: &mut dyn TablesMut| {
-            if let Some(revocations) = &revocations {
-                revocations.apply(tables).map_err(io::Error::other)?;
-            }
-            let at = (summary.header.index(), now_ms);
-            let progress =
-                |done| context.show_progress(format!("giving up the old disks: {done} records"));
-            meta::offsite::prepare_data_restore(tables, at, facts, &progress)
-                .map_err(io::Error::other)?;
-            // The old servers may still exist. This record tells them to ignore the new store.
-            let replaced = summary.header.generation;
-            meta::add_succession(tables, replaced, Succession::ON_NEW_MACHINES)
-                .map_err(io::Error::other)?;
-            let cause = HoldCause::BackupRestore { point_ms: time_ms };
-            Ok(Hold::new(cause, params.now_ms))
+    async fn load(&self, accepts_loss: bool) -> Result<recovery::LoadedPoint> {
+        let points = &self.repository.points;
+        let name = (self.select)()?;
+        let point = RestorePoint {
+            name: name.to_string(),
+            time_ms: points[&name].time_ms,
+            is_newest: points.keys().all(|other| *other <= name),
         };
-        let progress =
-            |done| context.show_progress(format!("writing the metadata: {done} of {rows} rows"));
-        let backup = candidate.backup(time_ms)?;
-        let restore_result =
-            consensus::restore_rows(&settings, &context.disk, &params, backup, progress, change)?;
-        Ok(MetadataRestoreReport {
-            objects: tables.count(Table::Objects)?,
-            bytes: data_bytes,
-            space,
-            lost_objects,
-            lost_names,
-            old_metadata_dir: restore_result.old_files_dir,
-            disabled_keys: revocations.map(|found| found.disabled_keys),
+        let loaded = load_restorable(self.repository, name, accepts_loss).await?;
+        Ok(recovery::LoadedPoint {
+            candidate: Candidate::Tables(loaded.candidate, point.time_ms),
+            point,
+            disk: self.repository.context.disk.clone(),
+            lost_objects: loaded.lost_objects,
+            lost_names: loaded.lost_names,
+            data_bytes: loaded.data_bytes,
+            space: loaded.space,
         })
-    };
-    disk::run(&*repository.context.disk, move || Ok({ write }())).await?
-}
+    }
 
-/// Returns whether the target has no later restore point.
-pub(crate) fn is_newest(repository: &Repository, point: FileName) -> bool {
-    repository.points.keys().all(|other| *other <= point)
+    fn data(&self) -> Option<&dyn DataSource> {
+        Some(self.repository)
+    }
 }
 
 /// Reads the metadata of a restore point. Fails if objects are lost, unless `accepts_loss` is set.
@@ -170,7 +94,7 @@ pub(crate) async fn load_restorable(
     repository: &Repository,
     point: FileName,
     accepts_loss: bool,
-) -> Result<LoadedPoint> {
+) -> Result<ComparedPoint> {
     let packs = repository.packs().await?;
     let error = match load(repository, &packs, point).await {
         Ok(loaded) if loaded.lost_objects == 0 => return Ok(loaded),
@@ -186,37 +110,7 @@ pub(crate) async fn load_restorable(
     Err(suggest_other_point(repository, &packs, point, error).await)
 }
 
-/// Fails if the restore may not use the directory. It is called first so that no long work is
-/// wasted.
-fn check_dir(repository: &Repository, dir: &Path) -> Result<()> {
-    let files = &*repository.context.disk;
-    let dir_name = dir.display();
-    let refuse = |why: String| Err(AdminError::Conflict(why).into());
-    if files.exists(&dir.with_file_name("server.toml")) {
-        return refuse(format!(
-            "{dir_name} belongs to a `kvfs server`: start that server, and run `kvfs cluster \
-             recover --from TARGET --rollback`"
-        ));
-    }
-    if files.exists(dir)
-        && let Err(error) = files.lock(dir)
-    {
-        return refuse(format!(
-            "{dir_name} cannot be locked ({error}): stop its coordinator first"
-        ));
-    }
-    let identity = consensus::Identity::read(files, dir).ok().flatten();
-    if identity.is_some_and(|identity| {
-        format!("{:032x}", identity.key.cluster) != repository.key.cluster_id
-    }) {
-        return refuse(format!(
-            "{dir_name} belongs to another store: use an empty directory and empty data nodes"
-        ));
-    }
-    Ok(())
-}
-
-pub(crate) fn describe_loss(point: &LoadedPoint) -> String {
+pub(crate) fn describe_loss(point: &ComparedPoint) -> String {
     let (count, names) = (point.lost_objects, &point.lost_names);
     let first = &names[..names.len().min(3)];
     let lost = counted_as(count, "object or version", "objects or versions");
@@ -361,7 +255,7 @@ pub(crate) async fn load(
     repository: &Repository,
     packs: &Packs,
     name: FileName,
-) -> Result<LoadedPoint> {
+) -> Result<ComparedPoint> {
     let context = &repository.context;
     let mut candidate = read_metadata(repository, packs, name, &context.scratch).await?;
     let tables = candidate.tables()?;
@@ -392,7 +286,7 @@ pub(crate) async fn load(
         tokio::task::yield_now().await;
     }
     let (lost_objects, lost_names) = losses::objects_using_units(&tables, &lost).await?;
-    Ok(LoadedPoint {
+    Ok(ComparedPoint {
         candidate,
         data_bytes,
         space,

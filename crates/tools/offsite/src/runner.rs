@@ -16,6 +16,7 @@ use std::time::Duration;
 use admin_api::AdminError;
 use admin_api::recovery::offsite::{BackupRequest, StoreInfo};
 use anyhow::Result;
+use client::backups::{StoreClient, UPGRADE_THE_STORE};
 use domain::level::MINIMUM_LEVEL;
 use domain::offsite::TargetRecord;
 use domain::plural::counted;
@@ -32,7 +33,6 @@ use crate::maintenance::{Maintenance, MaintenanceReport, RunningMaintenance, run
 use crate::prune::PruneReport;
 use crate::repository::Repository;
 use crate::schedule::{self, DueCheck, StepResult};
-use crate::store_client::{StoreClient, UPGRADE_THE_STORE};
 use crate::target::TargetFull;
 use crate::write_turns::WriteTurns;
 use crate::{identity, reserve};

@@ -19,11 +19,9 @@ use crate::migration::old_log;
 use crate::raft::machine::Raft;
 use crate::record::damaged;
 use crate::settings::Settings;
+pub use crate::tables::RESTORING;
 use crate::tables::{self, FILE, Store};
 use crate::types::Node;
-
-/// The marker file of an unfinished restore or migration. No version opens a directory with it.
-pub const RESTORING: &str = "restoring";
 
 /// The contents of [`RESTORING`] during a migration. A restore leaves the file empty.
 pub const MIGRATING: &[u8] = b"kvfs migrate\n";

@@ -1,4 +1,5 @@
-//! Creates a new group from a single surviving member, after the majority was lost for good.
+//! Reads the metadata of a single surviving member for a new group, after the majority was lost
+//! for good.
 //!
 //! A group that has lost its majority accepts no commands. This is necessary, because the lost
 //! members may have acknowledged entries that the survivors lack. If the lost members will never
@@ -7,7 +8,7 @@
 //! second.
 //!
 //! All entries in the survivor's log are used, even if they were not committed. The resulting
-//! tables are restored like a backup ([`crate::recovery::restore()`]). This starts a new
+//! tables are restored like a backup ([`crate::stage_restore`]). This starts a new
 //! *generation*, a number in every message between members, so that a lost member that returns
 //! cannot take part. Deletes are put on hold, because the data nodes may have chunks whose records
 //! were lost, and those chunks would be deleted as orphans.
@@ -19,10 +20,9 @@
 //! new generation then accepts the data nodes as they are.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use domain::hold::Hold;
 use platform::disk::Disk;
 
 use crate::error::ConsensusError;
@@ -32,34 +32,28 @@ use crate::identity::Identity;
 use crate::log::{self, Log, salvage};
 use crate::migration::old_log;
 use crate::record::damaged;
-use crate::recovery::restore::{
-    RestoreError, RestoreParams, RestoreReport, restore, temporary_backup_path,
-};
+use crate::recovery::restore::{RestoreError, temporary_backup_path};
 use crate::settings::Settings;
-use crate::snapshot::{Summary, Writer};
+use crate::snapshot::Writer;
 use crate::tables::{FILE, Store};
 
 /// Log payload that is applied in one transaction.
 const REPLAY_BYTES: usize = 8 << 20;
 
-/// Makes the member in the directory of `settings` the only member of a new generation.
-/// `own_address` is the member's address, or `None` for a coordinator without a group. The old
-/// files are moved to a subdirectory.
+/// Writes everything that the member in the directory of `settings` has into a backup file, and
+/// returns the path of that file. The caller restores the file, and then removes it.
+/// `own_address` is the member's address, or `None` for a coordinator without a group.
 ///
-/// `hold` returns the hold that is placed on deletes. Blocks, and must be called
-/// inside a tokio runtime. Can be repeated after an error.
-pub fn recover(
+/// Blocks, and must be called inside a tokio runtime. Can be repeated after an error.
+pub fn save_survivor(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     own_address: Option<&str>,
     now_ms: u64,
-    hold: impl FnOnce(&Summary) -> Hold,
-) -> Result<RestoreReport, RestoreError> {
+) -> Result<PathBuf, RestoreError> {
     let dir = &settings.dir;
     let failure = Failure::new(dir, disk.clone());
     failure.check_marker()?;
-    let storage_error =
-        |action: &str| ConsensusError::storage(format!("{action} {}", dir.display()));
     let backup_path = temporary_backup_path(dir);
     // Skip writing the temporary backup if an earlier call was interrupted while restoring it. That
     // backup is then complete, and the survivor's files may already have been moved away.
@@ -67,20 +61,10 @@ pub fn recover(
         let write_result =
             back_up_survivor(settings, disk, &failure, &backup_path, now_ms, own_address);
         failure.check_poisoned()?;
-        write_result.map_err(storage_error("reading the survivor in"))?;
+        let action = format!("reading the survivor in {}", dir.display());
+        write_result.map_err(ConsensusError::storage(action))?;
     }
-
-    let params = RestoreParams {
-        backup_path: backup_path.clone(),
-        force: true,
-        now_ms,
-        own_address: own_address.map(Into::into),
-    };
-
-    let report = restore(settings, disk, &params, hold)?;
-    disk.remove(&backup_path)
-        .map_err(storage_error("clearing up after recovering"))?;
-    Ok(report)
+    Ok(backup_path)
 }
 
 /// Applies all entries of the survivor's log, and writes the tables as a backup to the file

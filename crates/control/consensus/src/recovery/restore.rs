@@ -3,9 +3,9 @@
 //!
 //! ```text
 //! tables.new   filled from the backup, verified, and changed for the new generation.
-//!              Nothing else has changed so far.
+//!              The restore is now staged, and nothing else has changed.
 //! restoring    a marker: the directory cannot be opened until the restore is complete
-//! old files    moved into `backup_index-restore-TIME`, if there are any
+//! old files    moved into `before-restore-TIME`, if there are any
 //! log/         a new log that starts after the restore's own log id and contains its vote
 //! identity     of the only voter, if others are to join
 //! tables.redb  the new tables are renamed; the marker is removed
@@ -41,11 +41,12 @@ use crate::log::{self, durably};
 use crate::record::{Applied, EntryId, Members, StoredVote, damaged};
 use crate::settings::Settings;
 use crate::snapshot::{Installer, SnapshotError, Summary, Writer};
-use crate::tables::{self, FILE, NEW_FILE};
+use crate::tables::{self, FILE, NEW_FILE, OLD_FILES_PREFIX};
 use crate::wire::ClusterKey;
 
-/// Prefix of the directory for old files; the time follows.
-const OLD_FILES_PREFIX: &str = "before-restore-";
+/// The file with the key that encrypts the secrets in the tables of a coordinator without a cluster
+/// secret. A restore leaves it in place, because the restored tables need it too.
+pub const KEY_FILE: &str = "cluster.key";
 
 /// The start of 2020, in milliseconds.
 const YEAR_2020_MS: u64 = 1_577_836_800_000;
@@ -70,7 +71,7 @@ const READ_BYTES: u64 = 1 << 20;
 /// Parameters of a restore.
 #[derive(Clone, Debug)]
 pub struct RestoreParams {
-    /// The backup.
+    /// The backup. If the rows come from elsewhere, this path only appears in errors.
     pub backup_path: PathBuf,
     /// Moves existing files to a subdirectory. Without this, only an empty directory is accepted.
     pub force: bool,
@@ -119,61 +120,73 @@ pub enum RestoreError {
     Directory(#[from] ConsensusError),
 }
 
-/// Restores a backup into the directory of `settings`. Deletes are put on hold, because the data
-/// nodes may have chunks that the backup does not know, which would be deleted as orphans.
-/// `hold` returns that hold. Blocks.
+/// Verified tables of a new generation, beside the files that they will replace. The directory is
+/// locked until this is dropped, and opens as before unless [`Self::install`] is called.
+pub struct StagedRestore {
+    settings: Settings,
+    disk: Arc<dyn Disk>,
+    params: RestoreParams,
+    old_file_names: Vec<String>,
+    applied: Applied,
+    report: RestoreReport,
+    _lock: Box<dyn Send + Sync>,
+}
+
+impl StagedRestore {
+    /// Describes the new generation.
+    pub fn report(&self) -> &RestoreReport {
+        &self.report
+    }
+
+    /// Replaces the files of the directory with the new generation. Blocks, and must be called
+    /// inside a tokio runtime. After an error, the whole restore can be repeated.
+    pub fn install(self) -> Result<RestoreReport, RestoreError> {
+        let cluster = &self.report.new_generation.cluster;
+        let key = ClusterKey {
+            cluster: cluster.cluster_id,
+            generation: cluster.generation,
+        };
+        let action = format!("restoring into {}", self.settings.dir.display());
+        let old_files_dir = replace_files(
+            &self.settings,
+            &self.disk,
+            &self.params,
+            &self.old_file_names,
+            (&self.applied, key),
+        )
+        .map_err(ConsensusError::storage(action))?;
+        Ok(RestoreReport {
+            old_files_dir,
+            ..self.report
+        })
+    }
+}
+
+/// Writes the tables of a new generation into the directory of `settings`, without replacing
+/// anything. Blocks.
 ///
-/// Must be called inside a tokio runtime. Can be repeated after an error.
-pub fn restore(
+/// The rows come from `rows`, and `progress` then gets their number so far. With `None`, they come
+/// from the file in `params`. `edit_tables` can change them, and returns the hold that is placed on
+/// deletes. The hold is needed because the data nodes may have chunks that the backup does not
+/// know, which would be deleted as orphans.
+pub fn stage_restore(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     params: &RestoreParams,
-    hold: impl FnOnce(&Summary) -> Hold,
-) -> Result<RestoreReport, RestoreError> {
-    restore_and_edit(settings, disk, params, |summary, _| Ok(hold(summary)))
-}
-
-/// Does the same as [`restore`], but `edit_tables` can also change the restored tables.
-/// `edit_tables` returns the hold that is placed on deletes.
-pub fn restore_and_edit(
-    settings: &Settings,
-    disk: &Arc<dyn Disk>,
-    params: &RestoreParams,
-    edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<Hold>,
-) -> Result<RestoreReport, RestoreError> {
-    let load_backup =
-        |installer: &mut Installer| push_file(installer, &**disk, &params.backup_path);
-    restore_stream(settings, disk, params, load_backup, edit_tables)
-}
-
-/// Does the same as [`restore_and_edit`], but reads the rows from `backup` instead of a file.
-/// `params.backup_path` is used only in error messages. `progress` is called with the number of
-/// rows so far.
-pub fn restore_rows(
-    settings: &Settings,
-    disk: &Arc<dyn Disk>,
-    params: &RestoreParams,
-    backup: Writer,
+    rows: Option<Writer>,
     progress: impl Fn(u64),
     edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<Hold>,
-) -> Result<RestoreReport, RestoreError> {
-    let load_backup = |installer: &mut Installer| installer.copy(backup, progress);
-    restore_stream(settings, disk, params, load_backup, edit_tables)
-}
-
-fn restore_stream(
-    settings: &Settings,
-    disk: &Arc<dyn Disk>,
-    params: &RestoreParams,
-    load_backup: impl FnOnce(&mut Installer) -> Result<(), SnapshotError>,
-    edit_tables: impl FnOnce(&Summary, &mut dyn TablesMut) -> io::Result<Hold>,
-) -> Result<RestoreReport, RestoreError> {
+) -> Result<StagedRestore, RestoreError> {
+    let load_backup = |installer: &mut Installer| match rows {
+        Some(rows) => installer.copy(rows, progress),
+        None => push_file(installer, &**disk, &params.backup_path),
+    };
     let dir = &settings.dir;
     let failure = Failure::new(dir, disk.clone());
     failure.check_marker()?;
     let storage_error =
         |action: &str| ConsensusError::storage(format!("{action} {}", dir.display()));
-    let _lock = create_and_lock(dir, disk.as_ref()).map_err(storage_error("preparing"))?;
+    let lock = create_and_lock(dir, disk.as_ref()).map_err(storage_error("preparing"))?;
     refuse_unfinished_migration(dir, disk.as_ref()).map_err(storage_error("looking into"))?;
     let old_file_names =
         existing_files(dir, disk.as_ref()).map_err(storage_error("looking into"))?;
@@ -200,25 +213,27 @@ fn restore_stream(
          backup"
     )
     .map_err(|violation| storage_error("restoring into")(io::Error::other(violation)))?;
-    let key = ClusterKey {
-        cluster: tables.cluster.cluster_id,
-        generation: tables.cluster.generation,
-    };
 
-    let old_files_dir = replace_files(settings, disk, params, &old_file_names, (&applied, key))
-        .map_err(storage_error("restoring into"))?;
-    Ok(RestoreReport {
-        summary,
-        new_generation: tables,
-        index: applied.index(),
-        old_files_dir,
+    Ok(StagedRestore {
+        settings: settings.clone(),
+        disk: disk.clone(),
+        params: params.clone(),
+        old_file_names,
+        report: RestoreReport {
+            summary,
+            new_generation: tables,
+            index: applied.index(),
+            old_files_dir: None,
+        },
+        applied,
+        _lock: lock,
     })
 }
 
 /// Returns a path for a backup that is about to be restored into `dir`. The path is inside `dir`,
 /// because the parent directory may be read-only. A restore does not count this file as existing
 /// metadata, and the next start removes it.
-pub fn temporary_backup_path(dir: &Path) -> PathBuf {
+pub(super) fn temporary_backup_path(dir: &Path) -> PathBuf {
     dir.join(format!("{NEW_FILE}.backup"))
 }
 
@@ -237,10 +252,10 @@ fn create_and_lock(dir: &Path, disk: &dyn Disk) -> io::Result<Box<dyn Send + Syn
     disk.lock(dir)
 }
 
-/// Returns the files in the directory that are not from a restore or from the file system.
+/// Returns the files in the directory that a restore replaces.
 fn existing_files(dir: &Path, disk: &dyn Disk) -> io::Result<Vec<String>> {
     let is_ignored = |name: &String| {
-        [RESTORING, "lost+found"].contains(&name.as_str())
+        [RESTORING, KEY_FILE, "lost+found"].contains(&name.as_str())
             || name.starts_with(NEW_FILE)
             || name.starts_with(OLD_FILES_PREFIX)
     };

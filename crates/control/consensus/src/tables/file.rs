@@ -25,6 +25,12 @@ pub(crate) const FILE: &str = "tables.redb";
 /// Name of incomplete tables. The names of other temporary files begin with it.
 pub(crate) const NEW_FILE: &str = "tables.new";
 
+/// The marker file of an unfinished restore or migration. No version opens a directory with it.
+pub const RESTORING: &str = "restoring";
+
+/// Prefix of the directory into which a restore moves the old files. The time follows.
+pub(crate) const OLD_FILES_PREFIX: &str = "before-restore-";
+
 /// Creates the file with all its tables.
 pub(super) fn create(
     dir: &Path,

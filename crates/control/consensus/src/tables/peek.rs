@@ -14,7 +14,7 @@ use platform::disk::{Disk, DiskFile};
 use platform::sync::Mutex;
 use redb::{Builder, StorageBackend};
 
-use super::{FILE, Snapshot, read_rows, step};
+use super::{FILE, NEW_FILE, OLD_FILES_PREFIX, RESTORING, Snapshot, read_rows, step};
 use crate::log::{self, salvage};
 use crate::record::damaged;
 
@@ -25,17 +25,29 @@ pub fn peek<T>(
     disk: &dyn Disk,
     read: impl FnOnce(&dyn Tables) -> Result<T, StorageError>,
 ) -> io::Result<T> {
-    with_rows(dir, disk, |rows| read(&rows).map_err(io::Error::other))
+    with_rows(&dir.join(FILE), disk, |rows| {
+        read(&rows).map_err(io::Error::other)
+    })
 }
 
 /// Like [`peek`], but also applies the rest of the log in memory, as far as it is readable. After a
-/// crash, the newest changes are only there.
+/// crash, the newest changes are only there. If a restore was interrupted while it replaced the
+/// files, this reads the tables of that restore, because the former ones may have been moved away.
 pub fn peek_newest<T>(
     dir: &Path,
     disk: &Arc<dyn Disk>,
-    read: impl FnOnce(&dyn Tables) -> Result<T, StorageError>,
+    read: impl FnOnce(&Snapshot) -> Result<T, StorageError>,
 ) -> io::Result<T> {
-    with_rows(dir, &**disk, |rows| {
+    let names = disk.list(dir)?;
+    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    let has_moved_files = names.iter().any(|name| name.starts_with(OLD_FILES_PREFIX));
+    if has(RESTORING) && has(NEW_FILE) && has_moved_files {
+        return with_rows(&dir.join(NEW_FILE), &**disk, |rows| {
+            read(&rows).map_err(io::Error::other)
+        });
+    }
+
+    with_rows(&dir.join(FILE), &**disk, |rows| {
         let mut rows = Arc::unwrap_or_clone(rows.0);
         let mut applied = rows.applied.clone();
         // Without a log, the tables are the newest state that is left.
@@ -45,16 +57,16 @@ pub fn peek_newest<T>(
             step(&mut rows, entry, &mut applied, &mut Placements::default())?;
             rows.applied.clone_from(&applied);
         }
-        read(&rows).map_err(io::Error::other)
+        read(&Snapshot(Arc::new(rows))).map_err(io::Error::other)
     })
 }
 
 fn with_rows<T>(
-    dir: &Path,
+    path: &Path,
     disk: &dyn Disk,
     read: impl FnOnce(Snapshot) -> io::Result<T>,
 ) -> io::Result<T> {
-    let file = disk.open(&dir.join(FILE))?;
+    let file = disk.open(path)?;
     let overlay = Overlay {
         len: Mutex::new(file.len()?),
         file,

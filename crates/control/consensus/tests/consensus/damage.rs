@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use consensus::{ConsensusError, Group};
-use domain::hold::{Hold, HoldCause};
 use futures_util::FutureExt;
 use meta::Command;
 use platform::disk::Disk;
@@ -124,10 +123,7 @@ fn recovery_uses_what_is_left_of_a_damaged_log() {
             );
             let shared: Arc<dyn Disk> = Arc::new(disk.clone());
             let now_ms = 1_700_000_000_000;
-            consensus::recover(&sim_settings(), &shared, None, now_ms, |_| {
-                Hold::new(HoldCause::SurvivorRecovery, 0)
-            })
-            .unwrap();
+            crate::restores::recover(&shared, None, now_ms);
             let group = open_sim(&disk).await.unwrap();
             let nodes = meta::query::nodes(&group.read().await.unwrap()).unwrap();
             assert_eq!(nodes.len(), kept, "{damaged}");

@@ -17,6 +17,27 @@ use crate::test_cluster::{TestCluster, address, insist, leader};
 
 const FILE: &str = "/backup.kvfs";
 
+fn restore(
+    settings: &Settings,
+    disk: &Arc<dyn Disk>,
+    params: &RestoreParams,
+) -> Result<RestoreReport, RestoreError> {
+    let hold = Hold::new(HoldCause::SurvivorRecovery, 0);
+    consensus::stage_restore(settings, disk, params, None, |_| {}, |_, _| Ok(hold))?.install()
+}
+
+/// Makes the member on a simulated disk the only member of a new generation.
+pub fn recover(disk: &Arc<dyn Disk>, own_address: Option<&str>, now_ms: u64) -> RestoreReport {
+    let settings = sim_settings();
+    let params = RestoreParams {
+        backup_path: consensus::save_survivor(&settings, disk, own_address, now_ms).unwrap(),
+        force: true,
+        now_ms,
+        own_address: own_address.map(String::from),
+    };
+    restore(&settings, disk, &params).unwrap()
+}
+
 async fn initialize(group: &Group) {
     group
         .propose(vec![Command::InitCluster { cluster_id: 77 }])
@@ -47,9 +68,7 @@ fn how(from: &Path, force: bool) -> RestoreParams {
 
 fn restore_sim(disk: &SimDisk, force: bool) -> Result<RestoreReport, RestoreError> {
     let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    consensus::restore(&sim_settings(), &disk, &how(Path::new(FILE), force), |_| {
-        Hold::new(HoldCause::SurvivorRecovery, 0)
-    })
+    restore(&sim_settings(), &disk, &how(Path::new(FILE), force))
 }
 
 /// Creates a group with ten marks, takes a backup, and adds ten more marks that the backup lacks.
@@ -246,10 +265,7 @@ async fn a_real_directory_is_restored_elsewhere() {
     group.shutdown().await.unwrap();
 
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    let restored = consensus::restore(&new, &disk, &how(&file, false), |_| {
-        Hold::new(HoldCause::SurvivorRecovery, 0)
-    })
-    .unwrap();
+    let restored = restore(&new, &disk, &how(&file, false)).unwrap();
     assert_eq!(restored.old_files_dir, None);
     let group = open_real(new.clone()).await;
     assert_eq!(group.read().await.unwrap().count(Table::Nodes), Ok(1));
@@ -262,10 +278,7 @@ async fn a_real_directory_is_restored_elsewhere() {
     group.shutdown().await.unwrap();
     let group = open_real(new.clone()).await;
     assert!(group.status().applied > restored.index);
-    let running = consensus::restore(&new, &disk, &how(&file, true), |_| {
-        Hold::new(HoldCause::SurvivorRecovery, 0)
-    })
-    .unwrap_err();
+    let running = restore(&new, &disk, &how(&file, true)).unwrap_err();
     assert!(
         running.to_string().contains("in use by another process")
             || format!("{running:?}").contains("in use")
@@ -308,10 +321,7 @@ fn restored_member_accepts_new_members() {
             own_address: Some(address(4)),
             ..how(Path::new(FILE), false)
         };
-        consensus::restore(&sim_settings(), &disk, &how, |_| {
-            Hold::new(HoldCause::SurvivorRecovery, 0)
-        })
-        .unwrap();
+        restore(&sim_settings(), &disk, &how).unwrap();
         let new = cluster
             .start(4, &fourth, &[])
             .await
@@ -358,10 +368,7 @@ fn failed_sync_of_received_tables_is_final() {
             own_address: Some(address(1)),
             ..how(Path::new(FILE), false)
         };
-        consensus::restore(&sim_settings(), &disk, &how, |_| {
-            Hold::new(HoldCause::SurvivorRecovery, 0)
-        })
-        .unwrap();
+        restore(&sim_settings(), &disk, &how).unwrap();
 
         // A restored group has no log, so a new member gets a snapshot.
         let cluster = TestCluster::default();

@@ -501,16 +501,8 @@ fn a_survivor_begins_a_new_generation() {
 
     let (disks, kept) = town_life();
     let survivor: Arc<dyn Disk> = Arc::new(disks[2].clone());
-    let recovered = life(async {
-        consensus::recover(
-            &sim_settings(),
-            &survivor,
-            Some(&address(3)),
-            1_700_000_000_000,
-            |_| Hold::new(HoldCause::SurvivorRecovery, 0),
-        )
-        .unwrap()
-    });
+    let recovered =
+        life(async { crate::restores::recover(&survivor, Some(&address(3)), 1_700_000_000_000) });
 
     assert!(recovered.new_generation.cluster.generation > 1);
     assert_eq!(

@@ -33,7 +33,7 @@ use meta::passes::{self, RestoreTestRow};
 use meta::{Command, backups, query};
 use platform::retry::Backoff;
 use platform::sync::Mutex;
-use recovery::losses::undecryptable_secrets;
+use recovery::plan::losses::undecryptable_secrets;
 use recovery::{BackupSource, Backups, Progress, RecoveryError, Workspace};
 
 use super::backup_body::PROGRAM_VERSION;

@@ -35,7 +35,7 @@ pub(super) fn restore(tables: &dyn Tables) -> Result<RestoreFacts, MetaError> {
     Ok(RestoreFacts {
         needs_data_restore: row.needs_data_restore,
         is_paused: row.is_paused,
-        record: recovery::restore_record::read(tables)?,
+        record: recovery::generation::restore_record::read(tables)?,
         suspends_replicas: rollback.is_some(),
         had_sites,
         has_sites: had_sites || (rollback.is_some() && meta::sites::has_other_sites(tables)?),

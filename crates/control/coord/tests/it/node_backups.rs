@@ -169,10 +169,9 @@ async fn restore(cluster: &Cluster, backup: &BackupRef) -> SimDisk {
     };
     let seam: Arc<dyn Disk> = Arc::new(disk.clone());
     let settings = consensus::Settings::simulated("/kvfs/meta");
-    consensus::restore(&settings, &seam, &params, |_| {
-        Hold::new(HoldCause::SurvivorRecovery, 0)
-    })
-    .expect("restores");
+    let hold = Hold::new(HoldCause::SurvivorRecovery, 0);
+    let staged = consensus::stage_restore(&settings, &seam, &params, None, |_| {}, |_, _| Ok(hold));
+    staged.expect("stages").install().expect("installs");
     disk
 }
 

@@ -16,6 +16,7 @@ use super::remedies::step;
 use crate::problem::{
     Absence, BackupFault, DiskContent, Merge, Misfit, OffsiteFault, Problem, Resource,
 };
+use crate::remedy::Remedy;
 
 /// The sentence of [`Problem::WeakSecret`], which a starting server prints too.
 pub const WEAK_SECRET: &str = "the cluster secret is easy to guess, and gives all permissions: \
@@ -198,6 +199,11 @@ pub(crate) fn sentence(problem: &Problem, deployment: &Deployment) -> String {
         Problem::SlowLink(link) => latency::slow_link(link),
 
         // Other sites.
+        Problem::DataRestoreNeeded(Remedy::ContinueRestore(record)) if record.is_file => {
+            "the store was rolled back to a backup file, and its disks have not been compared with \
+             that metadata yet"
+                .into()
+        }
         Problem::DataRestoreNeeded(_) => {
             "the store was restored from another site, and lacks its chunks, which are the \
              contents of the objects"

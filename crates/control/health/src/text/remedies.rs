@@ -59,7 +59,7 @@ pub(crate) fn step(problem: &Problem, deployment: &Deployment) -> Option<Step> {
 
         // Other sites.
         Problem::DataRestoreNeeded(remedy) => Step::by_hand(format!(
-            "start all servers, and run `{remedy}` on one of them to copy the data back"
+            "start all servers, and run `{remedy}` on one of them to finish the restore"
         )),
         Problem::SitesDiverge { .. } => Step::by_hand(format!(
             "if you are only testing the restore, leave the store paused. To return the other \

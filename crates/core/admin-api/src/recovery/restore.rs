@@ -1,9 +1,9 @@
 //! The messages with which `kvfs cluster recover --from` restores a backup into running servers,
 //! and with which `kvfs cluster resume` ends the pause afterwards (ADR 194).
 //!
-//! The command opens the backup target, and uploads the metadata of a *restore point* to one
-//! server. A background *job* on that server makes a *plan*. When the command applies the plan, all
-//! servers stop serving, and switch to the uploaded metadata.
+//! The command uploads the metadata of a *restore point* in a backup target, or a backup file, to
+//! one server. A background *job* on that server makes a *plan*. When the command applies the plan,
+//! all servers stop serving, and switch to the uploaded metadata.
 //!
 //! These routes are not in the table of endpoints, because a gateway adds the admin token to the
 //! routes of that table on behalf of an access key. All of them need the admin token itself.
@@ -71,6 +71,9 @@ pub struct Proof {
 pub struct RestoreOptions {
     /// Identifies the target, however the operator has spelled its location.
     pub target: String,
+    /// Whether the backup is a file with only metadata, and not a target that also has the data.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_file: bool,
     /// The text of `--at`, as the operator has typed it.
     pub at: Option<String>,
     /// Allows the restore to replace an existing store.
@@ -102,6 +105,9 @@ pub struct RestorePoint {
 pub struct RestoreRecord {
     /// The [`RestoreOptions::target`] of the command.
     pub target: String,
+    /// Its [`RestoreOptions::is_file`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_file: bool,
     /// Its [`RestoreOptions::at`].
     pub at: Option<String>,
     /// The point that was restored.
@@ -120,11 +126,12 @@ impl RestoreRecord {
         self.target == options.target && self.at == options.at
     }
 
-    /// Returns the command that continues this restore, with a placeholder for the target.
+    /// Returns the command that continues this restore, with a placeholder for the backup.
     pub fn command(&self) -> String {
+        let backup = if self.is_file { "FILE" } else { "TARGET" };
         match &self.at {
-            Some(at) => format!("kvfs cluster recover --from TARGET --at '{at}'"),
-            None => "kvfs cluster recover --from TARGET".into(),
+            Some(at) => format!("kvfs cluster recover --from {backup} --at '{at}'"),
+            None => format!("kvfs cluster recover --from {backup}"),
         }
     }
 }
@@ -205,6 +212,10 @@ pub struct RestorePlan {
     pub other_servers: Vec<String>,
     /// Number of objects in the restore point.
     pub objects: u64,
+    /// Number of objects and versions in a file whose chunks the disks lack.
+    pub unreadable_objects: u64,
+    /// The names of the first hundred of them.
+    pub unreadable_names: Vec<String>,
     /// The bytes that must be copied from the target, without copies and parity.
     pub missing_bytes: u64,
     /// The space that those bytes take on the disks.

@@ -536,7 +536,9 @@ fn replace_in_toml(machine: &Machine, from: &str, to: &str) -> Result<()> {
 pub fn recorded_level(machine: &Machine) -> Result<u32> {
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
     let dir = machine.data_dir().join("meta");
-    Ok(consensus::peek_newest(&dir, &disk, meta::query::level)?)
+    Ok(consensus::peek_newest(&dir, &disk, |tables| {
+        meta::query::level(tables)
+    })?)
 }
 
 /// Returns the path and the content of each file below a directory.

@@ -29,7 +29,7 @@ const ALLOWED: &[&str] = &[
     // Readers of stored data.
     "crates/control/consensus/src/migration",
     "crates/control/consensus/src/tables/position.rs",
-    "crates/control/recovery/src/restore_record.rs",
+    "crates/control/recovery/src/generation/restore_record.rs",
     "crates/core/domain/src/change/site.rs",
     "crates/core/meta/src/feed/read.rs",
     "crates/core/meta/src/sites.rs",

@@ -6,7 +6,8 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use domain::plural::counted_as;
 use fsck::Verdict;
-use offsite::{DataRestoreReport, Repository};
+use offsite::Repository;
+use recovery::DataRestoreReport;
 
 use super::place::{TargetArgs, add_scratch_dir};
 use super::{ROLLBACK_CHOICE_ADVICE, supported_store};
@@ -32,7 +33,10 @@ impl DataRestore {
         // Without a temporary directory, the index of the chunks stays in memory.
         let _scratch = add_scratch_dir(&mut context).ok();
         let store = supported_store(session).await?;
-        let data_restore = offsite::restore_data(&Repository::open(context).await?, &store).await?;
+        let repository = Repository::open(context).await?;
+        let show_progress = |text: &str| progress.show(text);
+        let data_restore =
+            recovery::command::fill(Some(&repository), &store, &show_progress).await?;
         progress.end();
         session.show(&data_restore, show_data_restore)?;
         ensure!(

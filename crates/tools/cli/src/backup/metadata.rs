@@ -6,11 +6,11 @@ use std::path::Path;
 
 use admin_api::AdminError;
 use anyhow::{Context, Result, ensure};
-use bootstrap::seal::Sealer;
 use bootstrap::{BackupKey, Secret};
 use domain::plural::counted_as;
 use membership::secret::forms;
-use offsite::{MetadataRestoreReport, Point, Repository, StoppedCoordinator};
+use offsite::{ChosenPoint, Point, Repository};
+use recovery::stopped::InstalledPoint;
 
 use super::place::{self, add_scratch_dir, format_time, open_target, select_point};
 use crate::confirmation::amount;
@@ -45,12 +45,12 @@ pub(crate) async fn restore(session: &mut Session<'_>, arguments: &MetaRestore) 
     let point = &repository.points[&name];
     ensure_not_stretched(&secrets, point)?;
 
-    let coordinator = StoppedCoordinator {
-        dir: arguments.data_dir.clone(),
-        own_address: arguments.self_url.as_deref().map(offline::host_port),
-        sealer: Sealer::new(secrets.iter().map(Secret::expose)),
+    let host = arguments.host(session, &progress)?;
+    let chosen = ChosenPoint {
+        repository: &repository,
+        select: &|| Ok(name),
     };
-    let restored = offsite::restore_metadata(&repository, name, coordinator, arguments.force).await;
+    let restored = host.restore_point(&chosen).await;
     progress.end();
     let restored = restored?;
 
@@ -88,7 +88,7 @@ fn show_result(
     out: &mut dyn Write,
     dir: &str,
     point: &Point,
-    restored: &MetadataRestoreReport,
+    restored: &InstalledPoint,
 ) -> io::Result<()> {
     writeln!(
         out,

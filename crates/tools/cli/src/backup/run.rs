@@ -10,8 +10,9 @@ use admin_api::AdminError;
 use anyhow::{Result, bail, ensure};
 use bootstrap::{SystemClock, durations, shutdown, sizes};
 use clap::Args;
+use client::backups::StoreClient;
 use client::{Http, HttpAdmin};
-use offsite::{Calendar, PruneReport, Runner, RunnerOptions, StepReport, StoreClient, TargetFull};
+use offsite::{Calendar, PruneReport, Runner, RunnerOptions, StepReport, TargetFull};
 
 use super::inspect::{ensure_passed, show_check};
 use super::place::{TargetArgs, add_scratch_dir, format_time};

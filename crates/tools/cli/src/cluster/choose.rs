@@ -6,7 +6,6 @@ use anyhow::{Result, bail};
 use clap::Args;
 use serde_json::json;
 
-use super::recover;
 use crate::session::Session;
 
 /// The arguments.
@@ -26,7 +25,7 @@ pub struct Choose {
 impl Choose {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let state = recover::call(session, self.generation.clone()).await?;
+        let state = recovery::command::call(&session.admin()?, &self.generation).await?;
         let generation = match self.generation {
             RecoveryRequest::ChooseGeneration { generation } => Some(generation),
             _ => state.generation,

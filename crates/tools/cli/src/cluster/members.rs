@@ -90,7 +90,7 @@ impl Members {
         } = self
         {
             let own = self_url.as_deref().map(host_port);
-            return offline::recover(session, &data_dir, own, accept_loss);
+            return offline::recover(session, &data_dir, own, accept_loss).await;
         }
 
         let admin = &session.admin()?;

@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use admin_api::recovery::restore::Resumed;
 use anyhow::Result;
 use clap::Args;
+use recovery::command::resume;
 
 use self::choice::{RollbackFlags, choice_name, show_choice};
 use crate::backup::supported_store;
@@ -23,7 +24,10 @@ that was written after that point is then deleted permanently, and lifecycle rul
 everything that has expired in the meantime. Do not run it in a test of a restore.
 
 Until then, the store accepts no changes from other sites. If it was rolled back and has another \
-site, you must pass --catch-up or --keep-rollback. Otherwise, it catches up by default.")]
+site, you must pass --catch-up or --keep-rollback. Otherwise, it catches up by default.
+
+If deletes are on hold for another reason, or if the store has two histories to choose from, the \
+command changes nothing, names the right command, and ends with exit code 4.")]
 pub struct Resume {
     #[command(flatten)]
     choice: RollbackFlags,
@@ -44,11 +48,11 @@ impl Resume {
             choice: self.choice.chosen(),
             force: self.force,
         };
-        let cancels_rollback = offsite::cancels_kept_rollback(&store, request.choice).await?;
+        let cancels_rollback = resume::cancels_kept_rollback(&store, request.choice).await?;
         let is_default_catch_up = self.choice.is_default_catch_up(&store, pending.as_ref());
         let is_default_catch_up = is_default_catch_up.await?;
         let progress = Progress::of_text().delayed();
-        let say = |text: String| progress.show(text);
+        let say = |text: &str| progress.show(text);
         let review = |later_copies: u64| {
             let mut what = String::from("let lifecycle rules delete objects again");
             if is_default_catch_up {
@@ -66,7 +70,7 @@ impl Resume {
             }
             progress.suspend(|| Loss::of(what).confirm(session, ask))
         };
-        let resumed = offsite::resume(&store, request, &say, review).await;
+        let resumed = resume::resume(&store, request, &say, review).await;
         progress.end();
         let resumed = resumed?;
 

@@ -2,17 +2,15 @@
 
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::time::Duration;
 
-use admin_api::endpoints::requests::Force;
-use admin_api::endpoints::{AUDIT_HOLD, BACKUP_HISTORY, HOLD, META_INFO, RELEASE_HOLD, STATE_HASH};
-use admin_api::recovery::meta_admin::{
-    BackupHistory, InventoryCheckState, InventoryReport, NodeBackups,
-};
+use admin_api::endpoints::{BACKUP_HISTORY, HOLD, META_INFO, STATE_HASH};
+use admin_api::recovery::meta_admin::{BackupHistory, InventoryReport, NodeBackups};
 use admin_api::status::MetaInfo;
 use anyhow::Result;
 use clap::Subcommand;
+use client::backups::StoreClient;
 use domain::plural::{counted, counted_as};
+use recovery::command::hold::{self, Releaser};
 
 use crate::objects::stat::bytes;
 use crate::output::human;
@@ -222,34 +220,23 @@ async fn hash(session: &mut Session<'_>) -> Result<()> {
     })
 }
 
-/// Interval between polls while the store compares the files on its disks with the metadata.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
 /// Compares all metadata records with the nodes, shows the result, and allows deletes again if no
 /// chunk is missing or `force` is set.
 async fn release_hold(session: &mut Session<'_>, force: bool) -> Result<()> {
-    let admin = session.admin()?;
-    let mut inventory = admin.fetch(&HOLD).await?;
-    if inventory.hold.is_none() {
-        session.show(&inventory, |out, _| {
+    let store = StoreClient(session.admin()?);
+    let before = store.0.fetch(&HOLD).await?;
+    if before.hold.is_none() {
+        return session.show(&before, |out, _| {
             writeln!(out, "deletes are not on hold; nothing to do")
-        })?;
-        return Ok(());
+        });
     }
 
-    inventory = admin.fetch(&AUDIT_HOLD).await?;
     let progress = Progress::of_text().delayed();
-    while inventory.state == InventoryCheckState::Running {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        inventory = admin.fetch(&HOLD).await?;
-        progress.show(format!(
-            "compared {} of {} chunk records, {} chunks lost",
-            inventory.chunks_done, inventory.chunks, inventory.chunks_lost
-        ));
-    }
+    let compared = hold::compare_disks(&store, &|text| progress.show(text)).await;
     progress.end();
+    let mut inventory = compared?;
 
-    let released = admin.query(&RELEASE_HOLD, &Force::from(force)).await;
+    let released = hold::release(&store.0, Releaser::Operator, &inventory, force).await;
     if let Ok(after) = &released {
         inventory = after.clone();
     }

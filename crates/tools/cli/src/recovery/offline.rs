@@ -10,20 +10,20 @@ use std::sync::Arc;
 use admin_api::AdminError;
 use anyhow::{Context, Result};
 use bootstrap::{RealDisk, SystemClock, SystemEntropy, os};
-use consensus::Settings;
 use consensus::snapshot::{Block, Reader, SnapshotError, StateHash, Summary};
-use domain::hold::{Hold, HoldCause};
 use domain::id::hex;
 use domain::member::server_of;
 use domain::timestamp;
 use objects::encryption::MasterKeys;
 use platform::{Clock, Disk};
+use recovery::stopped::StoppedHost;
 use serde_json::json;
 
 use crate::confirmation::{Ask, Loss};
 use crate::output::human;
 use crate::output::progress::Progress;
 use crate::recovery::encrypted_backup::{DecryptingReader, Writer};
+use crate::recovery::stopped;
 use crate::secrets::read_master_keys;
 use crate::session::Session;
 
@@ -180,7 +180,7 @@ pub fn init(session: &mut Session<'_>, dir: &Path, own_address: &str) -> Result<
 }
 
 /// Turns the directory of one surviving coordinator into a new Raft group with only that member.
-pub fn recover(
+pub async fn recover(
     session: &mut Session<'_>,
     dir: &Path,
     own_address: Option<String>,
@@ -198,15 +198,14 @@ pub fn recover(
     loss.confirm(session, Ask::Never)?;
 
     set_private_umask();
-    let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    let now_ms = SystemClock::new().wall_ms();
-    let recovered = consensus::recover(
-        &Settings::new(dir),
-        &disk,
-        own_address.as_deref(),
-        now_ms,
-        |_| Hold::new(HoldCause::SurvivorRecovery, now_ms),
-    )?;
+    let progress = Progress::of_text().delayed();
+    let host = StoppedHost {
+        force: true,
+        ..stopped::host(dir, own_address.clone(), &progress)
+    };
+    let installed = host.recover_from_survivor().await;
+    progress.end();
+    let recovered = installed?.restored;
     let cluster = &recovered.new_generation.cluster;
     let value = json!({
         "data_dir": dir,

@@ -8,25 +8,21 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use api::NodeDirectory;
-use bootstrap::seal::{Purpose, Sealer};
-use bootstrap::{BackupKey, RealDisk, Secret, SystemClock, durations, secrets};
+use bootstrap::{RealDisk, SystemClock, durations};
 use clap::Args;
-use consensus::{RestoreReport, Settings};
 use domain::backup::BackupRef;
-use domain::hold::{Hold, HoldCause};
-use domain::secret::Sealed;
 use domain::timestamp;
 use futures_util::future::join_all;
-use meta::lost_secrets::{self, SecretKind};
 use platform::{Clock, Disk};
-use recovery::revocations::{Access, Relation, Revocations};
+use recovery::stopped::{Installed, StoppedHost};
 use recovery::{BackupSource, Backups, LoadedBackup};
 use serde_json::{Value, json};
 
 use crate::errors::{ChangesDropped, WrongUsage};
 use crate::output::human;
-use crate::recovery::node_backups;
+use crate::output::progress::Progress;
 use crate::recovery::offline::{host_port, set_private_umask};
+use crate::recovery::{node_backups, stopped};
 use crate::remotes::OtherStore;
 use crate::session::Session;
 
@@ -34,7 +30,8 @@ use crate::session::Session;
 ///
 /// Buckets and objects are as they were when the backup was made. Later changes are lost.
 /// No chunk is deleted until `kvfs meta release-hold` has checked all copies. Data nodes stay
-/// as they are. Stop all old coordinators: the nodes refuse them.
+/// as they are. Stop all old coordinators: the nodes refuse them. For a running `kvfs server`, use
+/// `kvfs cluster recover --from FILE --rollback` instead.
 ///
 /// With --from-nodes, the backup comes from the data nodes, where the coordinator sends its changes
 /// every ten seconds. This needs no other file. Set KVFS_CLUSTER_SECRET as in all processes of the
@@ -93,16 +90,6 @@ pub struct MetaRestore {
 /// Timeout for asking a data node whether it has a newer backup, after a restore from a file.
 const NODE_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
-struct MetaRestoreResult {
-    restored: RestoreReport,
-    /// Names of the URL signing keys and credentials that could no longer be decrypted.
-    lost_keys: Vec<String>,
-    /// Addresses of the nodes in the restored metadata.
-    nodes: Vec<String>,
-    /// The access keys that the replaced metadata has revoked. `None` if it could not be read.
-    disabled_keys: Option<Vec<String>>,
-}
-
 impl MetaRestore {
     /// Returns whether `--from` names a backup target instead of a file.
     pub(crate) fn has_target(&self) -> bool {
@@ -123,6 +110,16 @@ impl MetaRestore {
         Ok(())
     }
 
+    /// Returns the host that writes into `--data-dir`.
+    pub(crate) fn host(&self, session: &Session<'_>, progress: &Progress) -> Result<StoppedHost> {
+        let own_address = self.self_url.as_deref().map(host_port);
+        Ok(StoppedHost {
+            sealer: stopped::all_secrets(session, &self.data_dir)?,
+            force: self.force,
+            ..stopped::host(&self.data_dir, own_address, progress)
+        })
+    }
+
     /// Runs the command, for a file or for the backups on the data nodes.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
         self.ensure_directory_of_metadata()?;
@@ -130,11 +127,14 @@ impl MetaRestore {
         ensure!(self.at.is_none(), WrongUsage(why.into()));
 
         set_private_umask();
-        let now_ms = SystemClock::new().wall_ms();
+        let progress = Progress::of_text().delayed();
+        let host = self.host(session, &progress)?;
         let Some(from) = &self.from else {
-            return self.restore_from_nodes(session, now_ms).await;
+            return self.restore_from_nodes(session, &host, &progress).await;
         };
-        let result = self.restore(session, from, now_ms, None)?;
+        let result = host.restore_file(from.clone()).await;
+        progress.end();
+        let result = result?;
         let other_backups = self.later_backups(session, &result).await;
         let value = json!({ "from": from, "other_backups": last_indexes(&other_backups) });
         session.show(&self.describe(&result, value), |out, _| {
@@ -146,11 +146,7 @@ impl MetaRestore {
     /// Returns the backups on the data nodes that are newer than the restored one. Nodes that do
     /// not respond are left out. A backup that is overlooked this way is not lost, because a
     /// restored store deletes nothing until `kvfs meta release-hold`.
-    async fn later_backups(
-        &self,
-        session: &Session<'_>,
-        result: &MetaRestoreResult,
-    ) -> Vec<BackupRef> {
+    async fn later_backups(&self, session: &Session<'_>, result: &Installed) -> Vec<BackupRef> {
         // In the directory of `kvfs up`, the data nodes are next to the metadata.
         let local_nodes = std::fs::read_dir(self.data_dir.join("../nodes"));
         let open = |path: PathBuf| dn::directory::open(Arc::new(RealDisk), &path).ok();
@@ -183,43 +179,22 @@ impl MetaRestore {
         later
     }
 
-    async fn restore_from_nodes(&self, session: &mut Session<'_>, now_ms: u64) -> Result<()> {
-        let secrets = node_backups::secrets(session)?;
+    async fn restore_from_nodes(
+        &self,
+        session: &mut Session<'_>,
+        host: &StoppedHost,
+        progress: &Progress,
+    ) -> Result<()> {
+        let now_ms = SystemClock::new().wall_ms();
         let dir = &self.data_dir;
         std::fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
-        let temporary = consensus::temporary_backup_path(dir);
         let directories = self.directories()?;
-        let (mut loaded_backup, other_backups) =
-            self.fetch(session, &directories, &secrets).await?;
-        // The restore drops the stored keys that `sealer` cannot decrypt. That is needed if the
-        // backup is not encrypted: the coordinator then had no cluster secret, and encrypted its
-        // URL signing keys with a key file in its directory, which may be lost.
-        let key_file = self.key_file()?;
-        let sealer = Sealer::new(secrets.iter().chain(&key_file).map(Secret::expose));
-        // Drop no keys from the backup of a `kvfs server`. It may be given its cluster secret at
-        // the next start, and can then decrypt them.
-        let is_server_backup = meta::query::plain_config(&loaded_backup.candidate.tables()?)?
-            .iter()
-            .any(|(path, _)| path == domain::config::UNCONFIRMED_SECRET);
-        let sealer = Some(&sealer).filter(|_| !loaded_backup.info.encrypted && !is_server_backup);
-
-        // An interrupted restore may have left the file.
-        std::fs::remove_file(&temporary).ok();
-        let saved = loaded_backup
-            .candidate
-            .save(temporary.clone(), loaded_backup.info.written_ms)
+        let (loaded_backup, other_backups) = self.fetch(session, &directories).await?;
+        let result = host
+            .recover_from_disks(loaded_backup.candidate, &loaded_backup.info, &other_backups)
             .await;
-        let saved = saved.with_context(|| format!("writing {}", temporary.display()));
-        // The new generation derives from the time, and must be later than that of any backup.
-        let indexes = other_backups
-            .iter()
-            .map(|backup| backup.state_after_replay().index);
-        let last_index = indexes.fold(loaded_backup.info.index, u64::max);
-        let start_ms = now_ms.max(consensus::restored_at_ms((last_index >> 16) + 1));
-        let result = saved.and_then(|()| self.restore(session, &temporary, start_ms, sealer));
-        let removed = std::fs::remove_file(&temporary);
+        progress.end();
         let result = result?;
-        removed.with_context(|| format!("removing {}", temporary.display()))?;
 
         let (info, unasked_node_count) = (
             &loaded_backup.info,
@@ -231,7 +206,7 @@ impl MetaRestore {
         let age = Duration::from_millis(now_ms.saturating_sub(info.written_ms));
         let value = json!({
             "from_nodes": loaded_backup.nodes, "age_seconds": age.as_secs(), "entry": info.index,
-            "skipped": loaded_backup.skip_reasons, "lost_keys": result.lost_keys,
+            "skipped": loaded_backup.skip_reasons, "lost_keys": result.removed_keys,
             "other_backups": last_indexes(&other_backups),
             "silent_nodes": loaded_backup.node_errors,
             "nodes_not_asked": unasked_node_count,
@@ -269,7 +244,7 @@ impl MetaRestore {
                 {size}"
             )?;
             self.show(out, &result)?;
-            show_lost_keys(out, &result.lost_keys)?;
+            show_lost_keys(out, &result.removed_keys)?;
             show_other_backups(out, &other_backups, &result)
         })?;
         if loaded_backup.has_unreadable_changes {
@@ -297,7 +272,6 @@ impl MetaRestore {
         &self,
         session: &Session<'_>,
         directories: &[(Box<dyn NodeDirectory>, String)],
-        secrets: &[Secret],
     ) -> Result<(LoadedBackup, Vec<BackupRef>)> {
         let stopped = directories.iter();
         let stopped = stopped.map(|(open, path)| BackupSource::Directory(&**open, path.clone()));
@@ -307,7 +281,7 @@ impl MetaRestore {
                 nodes.push(running_node(session, name)?);
             }
         }
-        let keys: Vec<_> = secrets.iter().map(BackupKey::derive).collect();
+        let keys = node_backups::keys(session)?;
         let mut backups = Backups::find(nodes).await?;
         let mut other_backups: Vec<_> = backups.list().cloned().collect();
         if let Some(entry) = self.entry {
@@ -325,91 +299,8 @@ impl MetaRestore {
         Ok((loaded_backup, other_backups))
     }
 
-    /// Returns the encryption key in the file `cluster.key` of the coordinator's directory, if that
-    /// file exists.
-    fn key_file(&self) -> Result<Option<Secret>> {
-        let path = self.data_dir.join("cluster.key");
-        match secrets::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            key => {
-                let key = key.with_context(|| format!("the key in {}", path.display()))?;
-                Ok(Some(key))
-            }
-        }
-    }
-
-    /// Returns a sealer with each secret that may have encrypted the keys of the store: those from
-    /// the environment, from the coordinator's directory, and from the server's data directory.
-    fn all_secrets(&self, session: &Session<'_>) -> Result<Sealer> {
-        let mut all = node_backups::secrets(session)?;
-        all.extend(self.key_file()?);
-        for name in ["cluster", "cluster.old"] {
-            // These files exist only if the server has generated its secret.
-            let generated = secrets::read(&self.data_dir.join("../secrets").join(name)).ok();
-            all.extend(generated.iter().flat_map(membership::secret::forms));
-        }
-        Ok(Sealer::new(all.iter().map(Secret::expose)))
-    }
-
-    /// Restores the backup in `file`. If there is a `sealer`, removes the URL keys and credentials
-    /// that it cannot decrypt.
-    fn restore(
-        &self,
-        session: &Session<'_>,
-        file: &Path,
-        now_ms: u64,
-        sealer: Option<&Sealer>,
-    ) -> Result<MetaRestoreResult> {
-        let can_open = |kind: SecretKind, name: &str, sealed: &Sealed| {
-            let purpose = match kind {
-                SecretKind::UrlKey => Purpose::UrlKey,
-                SecretKind::Credential => Purpose::Credential,
-            };
-            sealer.is_none_or(|sealer| sealer.open(purpose, name, sealed).is_ok())
-        };
-
-        let dir = &self.data_dir;
-        let key = self.key_file()?;
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-        let params = consensus::RestoreParams {
-            backup_path: file.into(),
-            force: self.force,
-            now_ms,
-            own_address: self.self_url.as_deref().map(host_port),
-        };
-        // Damaged metadata must not prevent the restore that replaces it.
-        let read_replaced = || consensus::peek_newest(dir, &disk, Access::read).ok();
-        let replaced = self.force.then(read_replaced).flatten();
-        let all_secrets = self.all_secrets(session)?;
-        let mut disabled_keys = None;
-        let (mut lost_keys, mut nodes) = (Vec::new(), Vec::new());
-        let restored =
-            consensus::restore_and_edit(&Settings::new(dir), &disk, &params, |summary, rows| {
-                if let Some(replaced) = &replaced {
-                    disabled_keys = Some(keep_revocations(rows, replaced, &all_secrets)?);
-                }
-                lost_keys = lost_secrets::remove(rows, &can_open).map_err(io::Error::other)?;
-                nodes = meta::query::nodes(rows).map_err(io::Error::other)?;
-                let backup_ms = summary.header.written_ms;
-                Ok(Hold::new(HoldCause::MetadataRestore { backup_ms }, now_ms))
-            })?;
-
-        // The restore has moved all old files aside. Put the key file back, because the coordinator
-        // needs it to decrypt the restored URL keys.
-        if let Some(key) = key {
-            platform::disk::replace(&*disk, &dir.join("cluster.key"), key.expose())
-                .with_context(|| format!("writing cluster.key in {}", dir.display()))?;
-        }
-        Ok(MetaRestoreResult {
-            restored,
-            lost_keys,
-            nodes: nodes.into_iter().map(|(_, row)| row.addr).collect(),
-            disabled_keys,
-        })
-    }
-
     /// Returns the result for programs, together with the fields in `extra_fields`.
-    fn describe(&self, result: &MetaRestoreResult, extra_fields: Value) -> Value {
+    fn describe(&self, result: &Installed, extra_fields: Value) -> Value {
         let restored = &result.restored;
         let (header, cluster) = (&restored.summary.header, &restored.new_generation.cluster);
         let mut value = json!({
@@ -430,7 +321,7 @@ impl MetaRestore {
         value
     }
 
-    fn show(&self, out: &mut dyn Write, result: &MetaRestoreResult) -> io::Result<()> {
+    fn show(&self, out: &mut dyn Write, result: &Installed) -> io::Result<()> {
         let restored = &result.restored;
         let written = timestamp::rfc3339(restored.summary.header.written_ms);
         writeln!(
@@ -455,26 +346,6 @@ impl MetaRestore {
             "no chunk is deleted from any disk until that command has finished"
         )
     }
-}
-
-/// Ends the access in the `restored` tables that the `replaced` metadata has revoked, and returns
-/// the ids of the disabled keys.
-fn keep_revocations(
-    restored: &mut dyn meta::TablesMut,
-    replaced: &Access,
-    sealer: &Sealer,
-) -> io::Result<Vec<String>> {
-    let revocations = Revocations::find(&*restored, replaced, Relation::Successor, sealer)
-        .map_err(io::Error::other)?;
-    if revocations.lacks_secret {
-        return Err(io::Error::other(
-            "access keys have changed since this backup, and only the cluster secret shows which \
-             of them must stay disabled, so nothing was changed. Set KVFS_CLUSTER_SECRET, and \
-             KVFS_OLD_CLUSTER_SECRET if the store had another secret at the time of the backup",
-        ));
-    }
-    revocations.apply(restored).map_err(io::Error::other)?;
-    Ok(revocations.disabled_keys)
 }
 
 fn show_lost_keys(out: &mut dyn Write, lost: &[String]) -> io::Result<()> {
@@ -505,7 +376,7 @@ fn last_indexes(backups: &[BackupRef]) -> Vec<u64> {
 fn show_other_backups(
     out: &mut dyn Write,
     other_backups: &[BackupRef],
-    result: &MetaRestoreResult,
+    result: &Installed,
 ) -> io::Result<()> {
     if other_backups.is_empty() {
         return Ok(());

@@ -7,8 +7,8 @@ use admin_api::AdminError;
 use admin_api::recovery::offsite::OperatorRequest;
 use anyhow::{Result, ensure};
 use clap::Args;
+use client::backups::StoreClient;
 use domain::feed::sites::{RollbackChoice, RollbackRow};
-use offsite::StoreClient;
 
 // The flags that choose what the other sites do after a rollback.
 #[derive(Args)]

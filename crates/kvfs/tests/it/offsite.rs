@@ -101,6 +101,39 @@ fn golden_stores_finish_their_restores() {
 }
 
 #[test]
+fn golden_stores_finish_from_each_phase() {
+    scenario::run(&[BOTO3], scripts::python("interrupted_phases.py golden"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn golden_stores_finish_from_each_phase_soak() {
+    let script = scripts::python("interrupted_phases.py golden long");
+    scenario::run(&[BOTO3], script);
+}
+
+#[test]
+fn running_servers_roll_back_to_a_file() {
+    scenario::run(&[BOTO3], scripts::python("restore_sources.py file"));
+}
+
+#[test]
+#[ignore = "soak test"]
+fn running_servers_roll_back_to_a_file_soak() {
+    scenario::run(&[BOTO3], scripts::python("restore_sources.py file long"));
+}
+
+#[test]
+fn plans_of_all_sources_have_the_same_form() {
+    scenario::run(&[BOTO3], scripts::python("restore_sources.py plans"));
+}
+
+#[test]
+fn stopped_coordinator_keeps_its_keys_and_its_hold() {
+    scenario::run(&[BOTO3], scripts::python("restore_sources.py stopped"));
+}
+
+#[test]
 #[ignore = "soak test"]
 fn backup_commands_say_that_an_old_store_must_be_upgraded_soak() {
     let needs = [BOTO3, RELEASE_0_8.need()];

@@ -42,3 +42,4 @@ pub mod server_client;
 mod server_scenario;
 pub mod site;
 pub mod snapshots;
+pub mod stopped_host;

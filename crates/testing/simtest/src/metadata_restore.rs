@@ -1,14 +1,13 @@
 //! Restores the metadata of a cluster with one coordinator, as `kvfs meta restore` does.
 
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use domain::hold::{Hold, HoldCause};
 use futures_util::future::LocalBoxFuture;
-use platform::Disk;
 use sim::cluster::Cluster;
 use sim::process_id::ProcessId;
+
+use crate::stopped_host;
 
 /// Long enough for the gateways' leases to expire, and for the leader to compare the files of a
 /// small store with the metadata.
@@ -35,18 +34,9 @@ async fn restore(cluster: &Cluster) -> Result<(), Box<dyn std::error::Error>> {
     cluster.power_cut();
 
     let new = simio::sim_disk::SimDisk::new(0);
-    let disk: Arc<dyn Disk> = Arc::new(new.clone());
-    platform::disk::replace(&*disk, Path::new("/backup"), &bytes)?;
-    let how = consensus::RestoreParams {
-        backup_path: "/backup".into(),
-        force: false,
-        now_ms: cluster.clock().wall_ms(),
-        own_address: None,
-    };
-    let settings = consensus::Settings::simulated(sim::configs::META);
-    consensus::restore(&settings, &disk, &how, |_| {
-        Hold::new(HoldCause::MetadataRestore { backup_ms: 0 }, 0)
-    })?;
+    platform::disk::replace(&new, Path::new("/backup"), &bytes)?;
+    let host = stopped_host::host(&new, sim::configs::META, cluster.clock().clone());
+    Box::pin(host.restore_file("/backup".into())).await?;
     cluster
         .power()
         .disk(ProcessId::Coordinator(0))

@@ -2,15 +2,13 @@
 //!
 //! The tests of `consensus` cover the group itself, and the replacement of one member.
 
-use std::sync::Arc;
-
 use admin_api::status::CoordChange;
-use domain::hold::{Hold, HoldCause};
-use sim::cluster::{Cluster, META, on_one_thread};
+use sim::cluster::{Cluster, on_one_thread};
 use sim::directory::Directory;
 use sim::options::Options;
 use sim::process_id::ProcessId;
 use simtest::requests::put_bytes;
+use simtest::stopped_host;
 use tokio::time::timeout;
 
 use crate::support::{
@@ -69,14 +67,9 @@ fn store_is_recovered_from_one_coordinator() {
 
 async fn recover_survivor(cluster: &Cluster) {
     let who = ProcessId::Coordinator(SURVIVOR);
-    let disk: Arc<dyn platform::Disk> = Arc::new(cluster.power().disk(who).clone());
-    let settings = consensus::Settings::simulated(META);
-    let own = Directory::name_of_coordinator(SURVIVOR);
-    let now_ms = cluster.clock().wall_ms();
-    consensus::recover(&settings, &disk, Some(&own), now_ms, |_| {
-        Hold::new(HoldCause::SurvivorRecovery, 0)
-    })
-    .unwrap();
+    let own_address = Some(Directory::name_of_coordinator(SURVIVOR));
+    let recovered = stopped_host::recover_survivor(cluster, SURVIVOR, own_address);
+    recovered.await.unwrap();
     cluster.boot(who).await.unwrap();
 }
 

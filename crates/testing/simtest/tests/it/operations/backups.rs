@@ -14,12 +14,12 @@ mod retention;
 mod slow_target;
 
 use admin_api::recovery::offsite::{MissingUnit, ORDER_ROUTE, OperatorRequest, Page, encode};
-use offsite::StoreClient;
+use client::backups::StoreClient;
 use sim::cluster::on_one_thread;
 use sim::mounts::MountFault;
 use simtest::site::RESERVE_BYTES;
 
-use self::other_site::{OtherSite, options, step};
+use self::other_site::{OtherSite, fill, options, step};
 use super::*;
 
 const ONE: Shape = Shape::of(&[1]);

@@ -291,7 +291,7 @@ impl History {
         let packs = self.far.files("packs").await.len() as u64;
         self.target
             .plan(Outage::Unmounted, self.random.below(packs + 4)..UNLIMITED);
-        let interrupted = offsite::restore_data(&repository, &store).await;
+        let interrupted = fill(&repository, &store).await;
         self.target.end_outage();
         self.far.restore_data(&site).await;
         site.clients[0].until_serving().await.unwrap();

@@ -14,7 +14,8 @@ use admin_api::{AdminError, AdminErrorKind};
 use anyhow::Result;
 use bootstrap::Secret;
 use client::{HttpAdmin, NativeError};
-use offsite::{Context, FileName, OnlineRestore, OnlineRestoreReport, Repository, RestoreOutcome};
+use offsite::{ChosenPoint, Context, FileName, Repository};
+use recovery::command::{Connection, Outcome, Report};
 use simio::sim_disk::SimDisk;
 use tokio::sync::Notify;
 
@@ -150,7 +151,7 @@ impl BackedUp {
 }
 
 impl Recover<'_> {
-    async fn run(&self) -> Result<OnlineRestoreReport> {
+    async fn run(&self) -> Result<Report> {
         let copying = self.copying.clone();
         let context = Context {
             disk: Arc::new(SimDisk::new(0)),
@@ -161,25 +162,26 @@ impl Recover<'_> {
             }),
             ..self.far.context.clone()
         };
-        let repository = Repository::open(context).await?;
-        let connect = || anyhow::Ok(self.admin.clone());
-        let select = || anyhow::Ok(self.point);
-        let restore = OnlineRestore {
-            repository: &repository,
-            connect: &connect,
-            secret: &self.secret,
-            options: self.options.clone(),
-            select: &select,
+        let source = ChosenPoint {
+            repository: &Repository::open(context).await?,
+            select: &|| Ok(self.point),
         };
-        let review = |_: &OnlineRestoreReport| {
+        let connection = Connection {
+            connect: &|| Ok(self.admin.clone()),
+            show_progress: &|_| {},
+        };
+        let review = |_: &Report| {
             self.applying.notify_one();
             anyhow::Ok(())
         };
-        Box::pin(restore.run(review)).await
+        let options = self.options.clone();
+        let restore =
+            recovery::command::restore(connection, &source, &self.secret, options, review);
+        Box::pin(restore).await
     }
 
     /// Runs the command, which must have this outcome and lose no object.
-    async fn expect(&self, outcome: RestoreOutcome) -> OnlineRestoreReport {
+    async fn expect(&self, outcome: Outcome) -> Report {
         let restored = Box::pin(self.run()).await.unwrap();
         assert!(
             restored.outcome == outcome && !restored.has_lost_objects,
@@ -189,8 +191,9 @@ impl Recover<'_> {
     }
 
     /// Does the same as [`Self::expect`], and returns the plan.
-    async fn plan(&self, outcome: RestoreOutcome) -> RestorePlan {
-        self.expect(outcome).await.plan.unwrap()
+    async fn plan(&self, outcome: Outcome) -> RestorePlan {
+        let plan = self.expect(outcome).await.plan.unwrap();
+        plan.restore().unwrap().clone()
     }
 
     /// Runs the command, and kills it when `event` is notified.

@@ -11,19 +11,23 @@ use admin_api::recovery::offsite::{KeyFile, OperatorRequest};
 use admin_api::recovery::restore::RestoreOptions;
 use anyhow::Result;
 use bootstrap::BackupKey;
+use client::backups::StoreClient;
 use client::{Http, HttpAdmin};
 use futures_util::FutureExt;
 use offsite::{
-    CheckDepth, CheckReport, Context, DirectoryTarget, FileName, OnlineRestore,
-    OnlineRestoreReport, Repository, RetentionPolicy, Runner, RunnerOptions, StepReport,
-    StoppedCoordinator, StoreClient,
+    CheckDepth, CheckReport, ChosenPoint, Context, DirectoryTarget, FileName, Repository,
+    RetentionPolicy, Runner, RunnerOptions, StepReport,
 };
+use recovery::DataRestoreReport;
+use recovery::command::{self, Connection, Report};
+use recovery::stopped::{InstalledPoint, StoppedHost};
 use sim::configs::SERVER_DIR;
 use sim::process_id::ProcessId::Server;
 use simio::clock::SimClock;
 use simio::entropy::SeededEntropy;
 use simio::sim_disk::SimDisk;
 use simtest::site::{Machine, Shape, Site};
+use simtest::stopped_host;
 
 use crate::support::{MS, SECOND, pass};
 
@@ -137,45 +141,51 @@ impl OtherSite {
         machine: &SimDisk,
         point: FileName,
         force: bool,
-    ) -> Result<offsite::MetadataRestoreReport> {
+    ) -> Result<InstalledPoint> {
+        let dir = Path::new(SERVER_DIR).join("meta");
+        let host = StoppedHost {
+            force,
+            ..stopped_host::host(machine, dir, self.context.clock.clone())
+        };
+        self.restore_on(&host, point).await
+    }
+
+    /// Runs `kvfs meta restore --from TARGET` on the machine of `host`.
+    pub async fn restore_on(&self, host: &StoppedHost, point: FileName) -> Result<InstalledPoint> {
         let context = Context {
-            disk: Arc::new(machine.clone()),
+            disk: host.environment.disk.clone(),
             ..self.context.clone()
         };
-        let repository = Repository::open(context).await?;
-        let coordinator = StoppedCoordinator {
-            dir: Path::new(SERVER_DIR).join("meta"),
-            own_address: None,
-            // No key changes in these tests, so the restore need not decrypt any.
-            sealer: bootstrap::seal::Sealer::default(),
+        let source = ChosenPoint {
+            repository: &Repository::open(context).await?,
+            select: &|| Ok(point),
         };
-        offsite::restore_metadata(&repository, point, coordinator, force).await
+        Box::pin(host.restore_point(&source)).await
     }
 
     /// Runs `kvfs cluster recover --from TARGET --rollback` on the first server.
-    pub async fn roll_back(
-        &self,
-        site: &Site,
-        point: FileName,
-        force: bool,
-    ) -> Result<OnlineRestoreReport> {
+    pub async fn roll_back(&self, site: &Site, point: FileName, force: bool) -> Result<Report> {
         let mut secret = None;
         site.cluster.configure(Server(0), |config| {
             secret.clone_from(&config.secrets.cluster)
         });
-        let restore = OnlineRestore {
-            repository: &self.open().await,
+        let connection = Connection {
             connect: &|| Ok(site.clients[0].admin()),
-            secret: &secret.unwrap(),
-            options: RestoreOptions {
-                at: Some(point.id()),
-                rollback: true,
-                force,
-                ..RestoreOptions::default()
-            },
+            show_progress: &|_| {},
+        };
+        let source = ChosenPoint {
+            repository: &self.open().await,
             select: &|| Ok(point),
         };
-        Box::pin(restore.run(|_| Ok(()))).await
+        let options = RestoreOptions {
+            at: Some(point.id()),
+            rollback: true,
+            force,
+            ..RestoreOptions::default()
+        };
+        let secret = secret.unwrap();
+        let restore = command::restore(connection, &source, &secret, options, |_| Ok(()));
+        Box::pin(restore).await
     }
 
     /// Asserts that the target has all chunks of each point that it lists.
@@ -200,13 +210,16 @@ impl OtherSite {
         site
     }
 
-    pub async fn restore_data(&self, site: &Site) -> offsite::DataRestoreReport {
+    pub async fn restore_data(&self, site: &Site) -> DataRestoreReport {
         let last = site.running().pop().unwrap();
         let store = StoreClient(site.clients[last].admin());
-        offsite::restore_data(&self.open().await, &store)
-            .await
-            .unwrap()
+        fill(&self.open().await, &store).await.unwrap()
     }
+}
+
+/// Runs `kvfs backup fill`.
+pub async fn fill(repository: &Repository, store: &StoreClient) -> Result<DataRestoreReport> {
+    Box::pin(command::fill(Some(repository), store, &|_| {})).await
 }
 
 /// Returns the options of `--once` with this `--keep`.

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use anyhow::Result;
 use bytes::Bytes;
 use domain::BucketName;
-use offsite::{
-    BackupTarget, Catalog, Context, DataRestoreReport, DeleteOutcome, Item, ListMode, Repository,
-};
+use offsite::{BackupTarget, Catalog, Context, DeleteOutcome, Item, ListMode, Repository};
+use recovery::DataRestoreReport;
+use recovery::stopped::InstalledPoint;
 use simio::sim_disk::SimDisk;
 
 use super::*;
@@ -349,11 +349,7 @@ fn object_costs_only_its_own_chunks_and_lists_span_pages() {
     })
 }
 
-async fn restore_first(
-    far: &OtherSite,
-    site: &Site,
-    machine: usize,
-) -> offsite::MetadataRestoreReport {
+async fn restore_first(far: &OtherSite, site: &Site, machine: usize) -> InstalledPoint {
     let first = far.points().await[0];
     far.restore_to(site.files(machine), first, false)
         .await
@@ -362,7 +358,7 @@ async fn restore_first(
 
 async fn restore_data_from(context: Context, site: &Site) -> Result<DataRestoreReport> {
     let repository = Repository::open(context).await?;
-    offsite::restore_data(&repository, &StoreClient(site.clients[0].admin())).await
+    fill(&repository, &StoreClient(site.clients[0].admin())).await
 }
 
 /// Returns a context that calls `event` once, between reading the indexes and reading the chunks.

@@ -6,9 +6,11 @@ use std::sync::Arc;
 
 use admin_api::recovery::offsite::{OperatorRequest, encode};
 use admin_api::status::warning::WarningCode;
+use consensus::snapshot::Summary;
 use domain::BucketName;
 use domain::feed::sites::{RollbackChoice, RollbackRow};
 use domain::hold::{Hold, HoldCause};
+use meta::TablesMut;
 use platform::Disk;
 use s3::replicas::Action;
 use sim::cluster::{META, on_one_thread};
@@ -70,7 +72,8 @@ impl Site {
 }
 
 impl RestorePoint {
-    /// Returns a coordinator's disk with this metadata, as the restore of a backup writes it.
+    /// Returns a coordinator's disk with this metadata, as the restore of a backup writes it. The
+    /// store keeps its data disks, which no command does for the separate roles.
     pub fn restored(&self, now_ms: u64, is_rollback: bool) -> SimDisk {
         let restored = SimDisk::new(0);
         let disk: Arc<dyn Disk> = Arc::new(restored.clone());
@@ -88,12 +91,13 @@ impl RestorePoint {
             is_in_place: false,
             reuses_original_disks: true,
         };
-        consensus::restore_and_edit(&settings, &disk, &how, |summary, tables| {
+        let edit = |summary: &Summary, tables: &mut dyn TablesMut| {
             let at = (summary.header.index(), now_ms);
             meta::offsite::prepare_data_restore(tables, at, facts, &|_| {}).unwrap();
             Ok(Hold::new(HoldCause::MetadataRestore { backup_ms: 0 }, 0))
-        })
-        .unwrap();
+        };
+        let staged = consensus::stage_restore(&settings, &disk, &how, None, |_| {}, edit);
+        staged.unwrap().install().unwrap();
         restored
     }
 }

@@ -1,6 +1,6 @@
 //! A restored store publishes no event until its operator resumes it.
 
-use offsite::RestoreOutcome::Restored;
+use recovery::command::Outcome::Restored;
 
 use super::*;
 use crate::operations::brokers::{Mode, start_with_broker, until_waiting};

@@ -6,7 +6,7 @@ use admin_api::recovery::{RecoveryOptions, RecoveryRequest};
 use bytes::Bytes;
 use http::StatusCode;
 use membership::secret_proof::Prover;
-use offsite::RestoreOutcome::{AlreadyRestored, Planned, Refused, Restored};
+use recovery::command::Outcome::{AlreadyRestored, Planned, Refused, Restored};
 use simtest::key_service::master_key;
 
 use super::*;
@@ -252,7 +252,7 @@ fn repeated_command_never_rolls_back_a_second_time() {
         let mut repeated = store.command(0, "--rollback --force");
         repeated.point = store.later;
         let restored = repeated.expect(Restored).await;
-        assert_eq!(restored.point.name, store.earlier.to_string());
+        assert_eq!(restored.point.unwrap().name, store.earlier.to_string());
         assert!(restored.data.unwrap().bytes >= 70_000);
         store.assert_at(Moment::Earlier, [0]).await;
 

@@ -138,7 +138,7 @@ async fn restore(store: &BackedUp, flags: &str, clients: &Clients, random: &mut 
     })
     .await;
     let repeated = store.command(random.below(servers) as usize, flags);
-    repeated.expect(RestoreOutcome::AlreadyRestored).await;
+    repeated.expect(Outcome::AlreadyRestored).await;
     assert!(store.is_on_hold().await);
     expect(site, 0, "kvfs cluster resume", 0, "no longer on hold").await;
     assert!(!store.is_on_hold().await);
@@ -192,7 +192,7 @@ async fn strike(site: &Site, command: &Recover<'_>, random: &mut Random) {
 
 /// Returns whether a run of the command has completed the restore. Panics if its result would keep
 /// an operator from repeating it.
-fn is_complete(ended: Result<OnlineRestoreReport>) -> bool {
+fn is_complete(ended: Result<Report>) -> bool {
     let restored = match ended {
         Ok(restored) => restored,
         Err(error) => {
@@ -205,7 +205,7 @@ fn is_complete(ended: Result<OnlineRestoreReport>) -> bool {
     };
     assert!(!restored.has_lost_objects, "{restored:?}");
     // A plan is refused while one of its servers is down.
-    if restored.outcome == RestoreOutcome::Refused {
+    if restored.outcome == Outcome::Refused {
         println!("  the plan was refused: {:?}", restored.plan);
         return false;
     }

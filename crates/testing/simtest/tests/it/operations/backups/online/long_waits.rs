@@ -16,8 +16,8 @@ use axum::response::{IntoResponse, Response};
 use bootstrap::server::{ServerOptions, serve_stream};
 use client::{Connector, Http, HttpRequest, Stream};
 use http::StatusCode;
-use offsite::RestoreOutcome::Restored;
 use platform::sync::Mutex;
+use recovery::command::Outcome::Restored;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sim::configs::ROOT_PASSWORD;
@@ -163,7 +163,7 @@ fn fill_ends_the_hold_although_every_other_response_is_lost() {
             has_just_failed.insert(path.to_string());
             None
         });
-        let restored = offsite::restore_data(&far.open().await, &StoreClient(admin)).await;
+        let restored = fill(&far.open().await, &StoreClient(admin)).await;
         assert_eq!(restored.unwrap().hold, None);
         assert_eq!(site.status(0).await.unwrap().hold_deletes, None);
         read(&site, 0, 0..5).await;

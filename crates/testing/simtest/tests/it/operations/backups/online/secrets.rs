@@ -30,7 +30,7 @@ fn new_servers_keep_a_passphrase_unstretched_and_so_the_backup_key() {
             pass(15 * SECOND).await;
             let mut command = store.command(0, "");
             command.point = store.later;
-            command.expect(RestoreOutcome::Restored).await;
+            command.expect(Outcome::Restored).await;
             store.assert_at(Moment::Later, site.running()).await;
             expect(site, 0, "kvfs cluster resume", 0, "").await;
 

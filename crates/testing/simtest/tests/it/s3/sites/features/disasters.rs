@@ -5,11 +5,10 @@ use std::sync::Arc;
 
 use admin_api::buckets::history::HistoryChange;
 use admin_api::recovery::offsite::OperatorRequest;
-use domain::hold::{Hold, HoldCause};
-use platform::Disk;
-use sim::cluster::{Cluster, META};
+use sim::cluster::Cluster;
 use sim::process_id::ProcessId;
 use simio::sim_disk::SimDisk;
+use simtest::stopped_host;
 
 use super::Program;
 use super::oracle::{Cause, SiteModel};
@@ -74,15 +73,9 @@ impl Program {
     /// restored.
     pub(super) async fn recover(&mut self, nth: usize) {
         let cluster = self.switch_off(nth).await;
-        let disk = cluster.power().disk(COORDINATOR).clone();
-        disk.restart();
-        let disk: Arc<dyn Disk> = Arc::new(disk);
-        let settings = consensus::Settings::simulated(META);
-        let now_ms = cluster.clock().wall_ms();
-        consensus::recover(&settings, &disk, None, now_ms, |_| {
-            Hold::new(HoldCause::SurvivorRecovery, 0)
-        })
-        .unwrap();
+        cluster.power().disk(COORDINATOR).restart();
+        let recovered = stopped_host::recover_survivor(&cluster, 0, None);
+        recovered.await.unwrap();
         self.switch_on(nth, cluster).await;
         self.observe(nth, Cause::Maintenance).await;
     }

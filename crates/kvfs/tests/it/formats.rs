@@ -27,7 +27,7 @@ use super::support::{self, Requests, kvfs, noise};
 const STORES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/formats");
 
 /// The directories that Python scripts write and read.
-const OF_SCRIPTS: [&str; 4] = ["restores", "tails", "offsite", "sites"];
+const OF_SCRIPTS: [&str; 5] = ["phases", "restores", "tails", "offsite", "sites"];
 
 /// The store of the first release, which needs `kvfs migrate`.
 const FIRST: &str = "1-d6a45aa";

@@ -100,16 +100,20 @@ fn golden_stores_finish_their_restores() {
     scenario::run(&[BOTO3], scripts::python("stopped_restores.py golden"));
 }
 
+/// The golden servers have stored each other's addresses, so they need a network of their own.
+const OWN_NETWORK: &[Need] = &[BOTO3, Need::Namespaces, Need::Program("ip")];
+
 #[test]
 fn golden_stores_finish_from_each_phase() {
-    scenario::run(&[BOTO3], scripts::python("interrupted_phases.py golden"));
+    let script = scripts::python("interrupted_phases.py golden namespaces");
+    scenario::run(OWN_NETWORK, script);
 }
 
 #[test]
 #[ignore = "soak test"]
 fn golden_stores_finish_from_each_phase_soak() {
-    let script = scripts::python("interrupted_phases.py golden long");
-    scenario::run(&[BOTO3], script);
+    let script = scripts::python("interrupted_phases.py golden namespaces long");
+    scenario::run(OWN_NETWORK, script);
 }
 
 #[test]

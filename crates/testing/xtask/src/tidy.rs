@@ -9,6 +9,7 @@ mod commands;
 mod cycles;
 mod docs;
 mod folders;
+mod generations;
 mod leftovers;
 mod lengths;
 mod links;
@@ -64,6 +65,7 @@ const RULES: &[Rule] = &[
     lengths::check,
     folders::check,
     server_state::check,
+    generations::check,
     links::check,
     links::check_released,
     machine::check,

@@ -23,6 +23,7 @@ mod memory;
 mod metadata_drives;
 mod moved_disks;
 mod outdated_metadata;
+mod phases;
 mod possible_losses;
 mod predictions;
 mod recoveries;
@@ -49,6 +50,8 @@ use sim::process_id::ProcessId::Server;
 use simtest::site::{Shape, Site};
 
 use crate::support::{SECOND, content, pass};
+
+const ONE: Shape = Shape::of(&[1]);
 
 const THREE: Shape = Shape::of(&[1, 1, 1]);
 

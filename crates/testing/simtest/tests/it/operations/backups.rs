@@ -1,13 +1,14 @@
 //! `kvfs backup`: backup runs, damage to the target, and restores. The target is the place that
 //! stores the backup, and each run adds a restore point to it.
 
+pub(super) mod backed_up;
 mod claims;
 mod costs;
 mod drawn;
 mod faulty_target;
 mod mishaps;
 mod online;
-mod other_site;
+pub(super) mod other_site;
 mod pruning;
 mod restores;
 mod retention;
@@ -21,8 +22,6 @@ use simtest::site::RESERVE_BYTES;
 
 use self::other_site::{OtherSite, fill, options, step};
 use super::*;
-
-const ONE: Shape = Shape::of(&[1]);
 
 #[test]
 fn backup_waits_for_its_share_of_memory_while_clients_go_on() {

@@ -432,13 +432,6 @@ fn name(server: usize) -> String {
     Server(server).to_string()
 }
 
-/// Returns the generation of a server's own metadata, if it has any. Each restore begins a new one.
-fn generation(site: &Site, server: usize) -> Option<u64> {
-    let group = site.cluster.handle(Server(server))?.group()?;
-    let cluster = meta::query::cluster(&group.stale_read().unwrap()).unwrap();
-    cluster.map(|cluster| cluster.generation)
-}
-
 /// Asserts that a server is not ready, and responds to S3 with 503.
 async fn assert_unavailable(site: &Site, server: usize) {
     let client = &site.clients[server];

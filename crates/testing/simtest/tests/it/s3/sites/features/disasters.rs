@@ -1,7 +1,6 @@
 //! Sites lose disks, metadata, buckets or everything, and their operators bring them back.
 
 use std::rc::Rc;
-use std::sync::Arc;
 
 use admin_api::buckets::history::HistoryChange;
 use admin_api::recovery::offsite::OperatorRequest;

@@ -6,8 +6,9 @@
 //!
 //! | Record | Running server | Stopped host |
 //! |---|---|---|
-//! | revoked access stays revoked | if it can read what it replaces | the same |
-//! | keys that cannot be decrypted | are retired | stay, unless the store has no secret |
+//! | cause of the hold | that of `kvfs cluster recover` | that of the command in use |
+//! | keys that may have been revoked | are disabled | make the job fail |
+//! | keys that cannot be decrypted | are retired | stay, unless no secret can exist |
 //! | succession | of each store that it replaces | only of a restore on new machines |
 //! | pause and data restore | after each restore | after a restore point |
 //! | record of the restore | after each restore | never |
@@ -56,7 +57,8 @@ pub(crate) struct Facts {
     /// Whether the store continues with any disk that the source lists.
     pub reuses_original_disks: bool,
     /// Whether the source proves that its store has no cluster secret, so that a file in the
-    /// coordinator's directory has encrypted its keys.
+    /// coordinator's directory has encrypted its keys. Only a backup on the disks can prove that,
+    /// because it would otherwise be encrypted.
     pub has_no_cluster_secret: bool,
 }
 

@@ -147,7 +147,7 @@ impl Job {
         committed
     }
 
-    /// Gives the job up. Only after this may its files be deleted, and its promises be released.
+    /// Gives the job up. This fails after its commit, when the promises must not be released.
     pub fn abandon(mut self) -> Result<()> {
         Ok(self.tracker.advance(Change::Abandon)?)
     }
@@ -175,7 +175,7 @@ fn write_tables(
     let now_ms = environment.clock.wall_ms();
     let (backup_path, rows, row_count): (PathBuf, _, _) = match &mut proposal.candidate {
         Candidate::File(path) => (path.clone(), None, 0),
-        Candidate::Tables(tables, written_ms) => {
+        Candidate::Tables { tables, written_ms } => {
             let row_count = meta::passes::row_count(&tables.tables()?)?;
             let rows = tables.backup(*written_ms)?;
             (settings.dir.clone(), Some(rows), row_count)

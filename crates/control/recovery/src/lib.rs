@@ -22,7 +22,7 @@
 //! | `Staged` | The new generation is written beside the current one. | The store is unchanged. |
 //! | `Promised` | All other servers have stopped serving. | They serve the old metadata again. |
 //! | `Committed` | The new generation has replaced the old one. | The other servers join it. |
-//! | `Filling` | The missing data is copied, and no client is served. | The command continues. |
+//! | `Filling` | The missing data is copied, and no server is ready. | The command continues. |
 //! | `Held` | Clients are served, but the disks delete nothing. | The hold stays. |
 //! | `Done` | The disks delete what the new metadata does not know. | |
 //!
@@ -31,7 +31,8 @@
 //! begins anew. After the commit, it continues, because the new metadata records how far it is.
 //!
 //! A restore needs the *promises* of the other servers, because they have working metadata, and
-//! could go on serving the state that the operator gives up. A recovery needs none, because the
+//! could go on serving the state that the operator gives up. A promise lasts until its server hears
+//! from the restoring one whether that has committed. A recovery needs no promises, because the
 //! store has stopped or has lost changes, and its servers follow as soon as they meet the new
 //! generation.
 //!
@@ -43,10 +44,13 @@
 //!
 //! # Who does what
 //!
-//! A *job* runs the phases up to the commit, on the machine that gets the new metadata. That
-//! machine is its *host*: a running server, or the directory of a stopped one. A stopped host has
-//! no peers, so the operator stops the other servers, in place of their promises. The operator's
-//! command runs the phases after the commit, through the admin API of the restarted store.
+//! A *job* runs the phases up to the commit, on the machine that gets the new metadata, its *host*.
+//! The operator's command, `kvfs cluster recover`, runs the phases after the commit, through the
+//! admin API of the restarted store.
+//!
+//! The host is normally a running server, as described above. It can also be the directory of a
+//! [`stopped`] one, for the separate roles and for emergencies. The operator then stops the other
+//! servers in place of their promises, and runs the later phases with commands of their own.
 //!
 //! Each module uses only those before it:
 //!

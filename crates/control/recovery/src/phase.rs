@@ -21,7 +21,7 @@ pub enum Phase {
     Promised,
     /// The new generation has replaced the old one. There is no way back, except another restore.
     Committed,
-    /// A restored store takes in its disks, and gets the data that they lack. It serves no clients.
+    /// A restored store takes in its disks, and gets the data that they lack. It is not ready.
     Filling,
     /// The store serves clients, but deletes nothing from its disks.
     Held,
@@ -121,7 +121,7 @@ fn next_phase(source: Source, phase: Phase, change: Change) -> Result<Phase, &'s
         (Phase::Committed, Change::Fill) if is_restore => Ok(Phase::Filling),
         (Phase::Committed, Change::Hold { .. }) if !is_restore => Ok(Phase::Held),
         (Phase::Filling, Change::Hold { lacks_data }) => {
-            require(!lacks_data, "a restore must get its data before it serves")?;
+            require(!lacks_data, "a restore must get its data first")?;
             Ok(Phase::Held)
         }
         (

@@ -2,8 +2,14 @@
 //! members recover` write straight into its directory.
 //!
 //! This host has no peers and shows no plan. The operator has stopped the other servers, and has
-//! accepted the losses with a flag. The job ends with its commit, and the store stays on hold until
-//! a later command has compared its disks with the new metadata.
+//! accepted the losses with a flag.
+//!
+//! Its commit moves several files, behind a marker that keeps the directory from being opened. So
+//! after a crash during the commit, the operator must repeat the command before the next start.
+//!
+//! The job ends with its commit. After a restore point, `kvfs backup fill` and `kvfs cluster
+//! resume` follow. After any other source, nothing is paused, and `kvfs meta release-hold` ends the
+//! hold.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -99,7 +105,10 @@ impl StoppedHost {
         let indexes = other_backups.iter();
         let indexes = indexes.map(|other| other.state_after_replay().index);
         let last_index = indexes.fold(backup.index, u64::max);
-        let candidate = Candidate::Tables(tables, backup.written_ms);
+        let candidate = Candidate::Tables {
+            tables,
+            written_ms: backup.written_ms,
+        };
         self.run(self.propose(candidate, facts, last_index)).await
     }
 

@@ -175,6 +175,9 @@ pub struct RecoveryPlan {
     /// nothing to recover.
     #[serde(rename = "has_hold")]
     pub ends_delete_hold: Option<bool>,
+    /// Whether the metadata comes from a backup file whose restore was interrupted, so that the
+    /// recovery finishes that restore.
+    pub finishes_restore: bool,
     /// The log index at which the recovered store begins. 0 if nothing will be replaced.
     pub first_index: u64,
     /// Number of objects in the metadata.

@@ -34,7 +34,7 @@ use crate::secrets::master_keys;
 const MAX_GOSSIP_ROUNDS: usize = 10;
 
 /// The parts of a server that a recovery or a restore works with.
-pub struct RecoveryHost {
+pub struct LocalServer {
     pub setup: Setup,
     pub process: Arc<Process>,
     pub settings: Arc<ClusterConfig>,
@@ -68,7 +68,7 @@ pub fn setup(
 }
 
 #[async_trait]
-impl Server for RecoveryHost {
+impl Server for LocalServer {
     fn setup(&self) -> &Setup {
         &self.setup
     }
@@ -127,8 +127,8 @@ impl Server for RecoveryHost {
             if previous_names.replace(names.clone()) == Some(names) {
                 return;
             }
-            // Wait a full interval, because a server that is still unknown here may gossip more slowly
-            // than this server.
+            // Wait a full interval, because a server that is still unknown here may gossip more
+            // slowly than this server.
             tokio::time::sleep(gossip::EVERY - gossip::FAST_EVERY).await;
             rounds.mark_unchanged();
         }

@@ -24,13 +24,13 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::process::routing::paths::PathRouter;
-use crate::recovery::host::RecoveryHost;
+use crate::recovery::host::LocalServer;
 use crate::recovery::next_metadata;
 
 /// What the handlers of these routes work with.
 #[derive(Clone)]
 struct SharedService {
-    host: Arc<RecoveryHost>,
+    host: Arc<LocalServer>,
     jobs: Arc<Jobs>,
 }
 
@@ -38,7 +38,7 @@ struct SharedService {
 /// The ports must already be bound, because this also removes the files of an interrupted job.
 pub fn add(
     router: PathRouter,
-    host: &Arc<RecoveryHost>,
+    host: &Arc<LocalServer>,
     jobs: &Arc<Jobs>,
     with_audit_log: &dyn Fn(Router) -> Router,
 ) -> PathRouter {

@@ -29,7 +29,7 @@ use crate::process::Process;
 use crate::process::environment::Platform;
 use crate::process::warnings::Warnings;
 use crate::recovery::generation::Generations;
-use crate::recovery::host::{self, RecoveryHost};
+use crate::recovery::host::{self, LocalServer};
 use crate::recovery::next_metadata;
 use crate::recovery::saved_changes::SavedChangeFiles;
 use crate::recovery::unsaved::{self, UnsavedChanges};
@@ -65,7 +65,7 @@ pub struct State {
     pub(super) secrets: Arc<Secrets>,
     pub(super) saved_files: Arc<SavedChangeFiles>,
     pub(super) generations: Arc<Generations>,
-    pub(super) host: Arc<RecoveryHost>,
+    pub(super) host: Arc<LocalServer>,
     pub(super) recovery: Arc<Jobs>,
     pub(super) reporter: Arc<Reporter>,
     pub(super) collector: Arc<Collector>,
@@ -129,7 +129,7 @@ impl State {
             network.clone(),
             local_disks.clone(),
         ));
-        let host = Arc::new(RecoveryHost {
+        let host = Arc::new(LocalServer {
             setup: host::setup(process, &settings, &platform, &identity),
             process: process.clone(),
             settings: settings.clone(),

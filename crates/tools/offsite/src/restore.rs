@@ -74,7 +74,10 @@ impl RestoreSource for ChosenPoint<'_> {
         };
         let loaded = load_restorable(self.repository, name, accepts_loss).await?;
         Ok(recovery::LoadedPoint {
-            candidate: Candidate::Tables(loaded.candidate, point.time_ms),
+            candidate: Candidate::Tables {
+                tables: loaded.candidate,
+                written_ms: point.time_ms,
+            },
             point,
             disk: self.repository.context.disk.clone(),
             lost_objects: loaded.lost_objects,

@@ -5,7 +5,7 @@
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use meta::placements::Placements;
@@ -14,7 +14,7 @@ use platform::disk::{Disk, DiskFile};
 use platform::sync::Mutex;
 use redb::{Builder, StorageBackend};
 
-use super::{FILE, NEW_FILE, OLD_FILES_PREFIX, RESTORING, Snapshot, read_rows, step};
+use super::{FILE, OLD_FILES_PREFIX, RESTORING, Snapshot, read_rows, step};
 use crate::log::{self, salvage};
 use crate::record::damaged;
 
@@ -31,34 +31,43 @@ pub fn peek<T>(
 }
 
 /// Like [`peek`], but also applies the rest of the log in memory, as far as it is readable. After a
-/// crash, the newest changes are only there. If a restore was interrupted while it replaced the
-/// files, this reads the tables of that restore, because the former ones may have been moved away.
+/// crash, the newest changes are only there. It also finds the files that an interrupted restore
+/// has moved aside.
 pub fn peek_newest<T>(
     dir: &Path,
     disk: &Arc<dyn Disk>,
     read: impl FnOnce(&Snapshot) -> Result<T, StorageError>,
 ) -> io::Result<T> {
-    let names = disk.list(dir)?;
-    let has = |wanted: &str| names.iter().any(|name| name == wanted);
-    let has_moved_files = names.iter().any(|name| name.starts_with(OLD_FILES_PREFIX));
-    if has(RESTORING) && has(NEW_FILE) && has_moved_files {
-        return with_rows(&dir.join(NEW_FILE), &**disk, |rows| {
-            read(&rows).map_err(io::Error::other)
-        });
-    }
-
-    with_rows(&dir.join(FILE), &**disk, |rows| {
+    let places = places_of_files(dir, &**disk)?;
+    let place = places.iter().find(|place| disk.exists(&place.join(FILE)));
+    let path = place.map_or(dir, PathBuf::as_path).join(FILE);
+    with_rows(&path, &**disk, |rows| {
         let mut rows = Arc::unwrap_or_clone(rows.0);
         let mut applied = rows.applied.clone();
-        // Without a log, the tables are the newest state that is left.
-        let (entries, _) = salvage::entries_after(disk, &dir.join(log::DIRECTORY), applied.index())
-            .unwrap_or_default();
-        for entry in &entries {
+        // The log of another generation has no entry that follows these tables. Without a log, the
+        // tables are the newest state that is left.
+        let later_entries = |place: &PathBuf| {
+            let log = place.join(log::DIRECTORY);
+            let (entries, _) = salvage::entries_after(disk, &log, applied.index()).ok()?;
+            (!entries.is_empty()).then_some(entries)
+        };
+        for entry in &places.iter().find_map(later_entries).unwrap_or_default() {
             step(&mut rows, entry, &mut applied, &mut Placements::default())?;
             rows.applied.clone_from(&applied);
         }
         read(&Snapshot(Arc::new(rows))).map_err(io::Error::other)
     })
+}
+
+/// Returns the directories that can have the tables and the log of `dir`, the newest first. An
+/// interrupted restore may have moved either of them, or both.
+fn places_of_files(dir: &Path, disk: &dyn Disk) -> io::Result<Vec<PathBuf>> {
+    let mut names = disk.list(dir)?;
+    let is_interrupted = names.iter().any(|name| name == RESTORING);
+    names.retain(|name| is_interrupted && name.starts_with(OLD_FILES_PREFIX));
+    names.sort_unstable();
+    let moved = names.iter().rev().map(|name| dir.join(name));
+    Ok([dir.into()].into_iter().chain(moved).collect())
 }
 
 fn with_rows<T>(

@@ -14,7 +14,7 @@ use membership::gossip;
 use tokio::time::Instant;
 
 use self::rules::Action;
-use super::flow::{Connection, Outcome, Steps};
+use super::flow::{Connection, Outcome, Procedure};
 use super::recovery::Recovery;
 
 /// Maximum number of plans that may fail. A plan fails, for example, if an operator makes another

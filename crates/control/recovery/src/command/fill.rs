@@ -1,6 +1,6 @@
 //! The *data restore*, which is `kvfs backup fill` and the phase `Filling` of a restore. It sends a
 //! store the chunks and stripes that its disks lack, and has the disks compared with the metadata.
-//! A restored store serves no clients until its data restore has finished.
+//! A restored store is not ready until its data restore has finished.
 
 mod space;
 
@@ -83,7 +83,7 @@ pub async fn fill(
 async fn release_if_harmless(store: &StoreClient) -> Result<Option<String>> {
     // The data restore may have taken days, so the store can have another hold by now.
     let inventory = store.fetch_with_retries(&HOLD).await?;
-    if !Releaser::DataRestore.finds_its_hold(&inventory) {
+    if !Releaser::DataRestore.may_end_hold_in(&inventory) {
         return Ok(inventory.hold);
     }
     let release = || hold::release(&store.0, Releaser::DataRestore, &inventory, false);

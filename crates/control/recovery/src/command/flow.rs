@@ -101,7 +101,7 @@ impl Report {
 }
 
 /// The requests in which recoveries and restores differ.
-pub(super) trait Steps {
+pub(super) trait Procedure {
     /// Has a server make a plan, or finds out how far an earlier command has come.
     async fn plan(&mut self) -> Result<Report>;
 
@@ -112,14 +112,14 @@ pub(super) trait Steps {
     async fn complete(&mut self, report: &mut Report) -> Result<()>;
 }
 
-/// Begins or continues a recovery or a restore. `review` gets each new plan before anything is
-/// changed, and can stop the command with an error.
+/// Begins or continues a recovery or a restore. `review` gets each new plan before it is
+/// applied, and can stop the command with an error.
 pub(super) async fn run(
-    mut steps: impl Steps,
+    mut procedure: impl Procedure,
     is_dry_run: bool,
     review: impl FnOnce(&Report) -> Result<()>,
 ) -> Result<Report> {
-    let mut report = Box::pin(steps.plan()).await?;
+    let mut report = Box::pin(procedure.plan()).await?;
     if report.plan.is_some() {
         review(&report)?;
     }
@@ -127,10 +127,10 @@ pub(super) async fn run(
         return Ok(report);
     }
     if report.outcome == Outcome::Planned {
-        Box::pin(steps.commit(&mut report)).await?;
+        Box::pin(procedure.commit(&mut report)).await?;
     }
     if report.outcome == Outcome::Unfinished {
-        Box::pin(steps.complete(&mut report)).await?;
+        Box::pin(procedure.complete(&mut report)).await?;
     }
     Ok(report)
 }

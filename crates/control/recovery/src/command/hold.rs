@@ -41,7 +41,7 @@ impl Releaser {
     }
 
     /// Returns whether a store has a hold that this command may end.
-    pub fn finds_its_hold(self, inventory: &InventoryReport) -> bool {
+    pub fn may_end_hold_in(self, inventory: &InventoryReport) -> bool {
         inventory
             .hold_cause()
             .is_some_and(|cause| self.may_end(&cause))

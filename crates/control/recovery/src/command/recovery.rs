@@ -10,6 +10,7 @@ use std::time::Duration;
 use admin_api::endpoints::requests::Nothing;
 use admin_api::endpoints::{AUDIT_HOLD, CHANGE_NAMED_KEYS, HOLD, RECOVER, STATUS};
 use admin_api::recovery::meta_admin::{InventoryCheckState, InventoryReport};
+use admin_api::recovery::offsite::{ORDER_ROUTE, OperatorRequest, encode};
 use admin_api::recovery::{
     RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoverySource, RecoveryState,
 };
@@ -19,9 +20,10 @@ use anyhow::{Context, Result, bail, ensure};
 use api::key_change::KeyChange;
 use api::pass::PassKind;
 use client::HttpAdmin;
+use client::backups::StoreClient;
 use domain::view::Health;
 
-use super::flow::{self, Connection, Outcome, Report, Steps};
+use super::flow::{self, Connection, Outcome, Procedure, Report};
 use super::hold::{self, Releaser};
 use crate::phase::{Change, Phase, PhaseTracker};
 use crate::{Plan, Source, Survey};
@@ -36,8 +38,8 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(300);
 const MAX_CHECKS: u32 = 5;
 
 /// Recovers the newest metadata that the servers or their disks have. `review` gets the plan before
-/// anything is changed, and can stop the recovery with an error. It can be interrupted at any time,
-/// and repeated.
+/// the metadata is replaced, and can stop the recovery with an error. It can be interrupted at any
+/// time, and repeated.
 pub async fn recover(
     connection: Connection<'_>,
     options: RecoveryOptions,
@@ -66,7 +68,7 @@ pub(super) struct Recovery<'a> {
     pub plan: RecoveryPlan,
 }
 
-impl Steps for Recovery<'_> {
+impl Procedure for Recovery<'_> {
     async fn plan(&mut self) -> Result<Report> {
         self.show(Survey::STEP);
         let state = self.send(RecoveryRequest::Plan(self.options.clone())).await;
@@ -145,17 +147,24 @@ impl<'a> Recovery<'a> {
             let give_up = KeyChange::GiveUp {};
             self.admin()?.send(&CHANGE_NAMED_KEYS, &give_up).await?;
         }
-        tracker.advance(Change::Hold { lacks_data: false })?;
 
         let working_disks = self.wait_for_listings(working_disks).await?;
         let inventory = self.compare_disks(working_disks).await?;
         let admin = self.admin()?;
+        if self.plan.finishes_restore {
+            let restored = encode(&OperatorRequest::DataRestored, &[]);
+            let store = StoreClient(admin.clone());
+            store
+                .send_with_retries::<()>(&ORDER_ROUTE, restored)
+                .await?;
+        }
+        tracker.advance(Change::Hold { lacks_data: false })?;
         report.failed_disks = disks::give_up_failed_disks(&admin, &self.plan).await?;
         self.plan.faulty_disks.extend(report.failed_disks.clone());
         report.plan = Some(Plan::Recovery(Box::new(self.plan.clone())));
         report.has_lost_objects = inventory.objects_hurt > 0;
         report.is_paused =
-            inventory.hold.is_some() && !Releaser::Recovery.finds_its_hold(&inventory);
+            inventory.hold.is_some() && !Releaser::Recovery.may_end_hold_in(&inventory);
 
         let awaits_choice = self.plan.awaits_choice();
         if !report.is_paused && !awaits_choice {

@@ -23,7 +23,7 @@ use membership::secret_proof::Prover;
 use tokio::time::Instant;
 
 use super::fill::fill;
-use super::flow::{self, Connection, Outcome, Report, Steps};
+use super::flow::{self, Connection, Outcome, Procedure, Report};
 use super::restore_client::RestoreClient;
 use crate::phase::{Change, Phase, PhaseTracker};
 use crate::{Plan, RestoreSource, Source};
@@ -82,7 +82,7 @@ struct Restore<'a> {
     record: RestoreRecord,
 }
 
-impl Steps for Restore<'_> {
+impl Procedure for Restore<'_> {
     async fn plan(&mut self) -> Result<Report> {
         match self.wait_until_stable(RESPONSE_TIMEOUT).await? {
             StableSituation::New { cluster_id } => {
@@ -199,7 +199,9 @@ impl Restore<'_> {
         );
         tracker.advance(Change::Hold { lacks_data })?;
         report.outcome = Outcome::Restored;
-        report.has_lost_objects = data.has_lost_objects;
+        // If no comparison of the disks has finished, only the plan knows the losses of a file.
+        report.has_lost_objects =
+            data.has_lost_objects || (self.options.is_file && report.lost_objects > 0);
         report.data = Some(data);
         report.unready_servers = self.until_ready(&servers).await;
         report.is_paused = true;

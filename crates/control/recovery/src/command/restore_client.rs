@@ -62,7 +62,7 @@ impl RestoreClient<'_> {
         progress: impl Fn(u64),
     ) -> anyhow::Result<()> {
         let mut blocks = match &mut candidate {
-            Candidate::Tables(tables, written_ms) => {
+            Candidate::Tables { tables, written_ms } => {
                 Either::Left(Stream::new(tables.backup(*written_ms)?, disk))
             }
             Candidate::File(path) => Either::Right(FileBlocks::new(disk, path)),

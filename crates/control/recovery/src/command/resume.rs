@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use admin_api::endpoints::{HOLD, STATUS};
-use admin_api::recovery::meta_admin::InventoryReport;
+use admin_api::recovery::meta_admin::{InventoryCheckState, InventoryReport};
 use admin_api::recovery::offsite::OperatorRequest;
 use admin_api::recovery::restore::{RESUME, Resume, Resumed, ensure_chosen};
 use admin_api::status::warning::WarningCode;
@@ -32,6 +32,9 @@ const LOST_CHANGES: (&str, &str) = (
     "the store has lost changes whose data its disks may still have",
     "Run `kvfs cluster recover`, which brings them back or lets you choose a history",
 );
+
+const UNCOMPARED_MESSAGE: &str =
+    "the comparison of the disks with the metadata has not finished; try again";
 
 type AdminResult<T> = Result<T, AdminError>;
 
@@ -63,16 +66,9 @@ pub async fn resume(
 ) -> anyhow::Result<Resumed> {
     // The server checks the same, but only after the comparison of the disks, which can take hours.
     let (facts, _) = ResumeFacts::fetch(store).await?;
-    facts.ensure_restore_is_held(request)?;
-    let count_orphans = async || {
-        if facts.hold.is_none() {
-            return AdminResult::Ok(0);
-        }
-        Ok(hold::compare_disks(store, show_progress)
-            .await?
-            .copies_unknown)
-    };
-    confirm_deletes(count_orphans().await?)?;
+    facts.ensure_no_other_step_is_due(request)?;
+    let has_hold = facts.hold.is_some();
+    confirm_deletes(count_orphans(store, has_hold, show_progress).await?)?;
 
     let mut attempts = 1;
     loop {
@@ -82,7 +78,7 @@ pub async fn resume(
             {
                 attempts += 1;
                 tokio::time::sleep(RETRY_PAUSE).await;
-                count_orphans().await?;
+                count_orphans(store, has_hold, show_progress).await?;
             }
             resumed => return Ok(resumed?),
         }
@@ -101,6 +97,26 @@ pub async fn cancels_kept_rollback(
     store.order(&OperatorRequest::IsSendingRollback).await
 }
 
+/// Has the disks compared with the metadata if there is a hold, and returns the number of files
+/// that its end would delete.
+async fn count_orphans(
+    store: &StoreClient,
+    has_hold: bool,
+    show_progress: &dyn Fn(&str),
+) -> AdminResult<u64> {
+    if !has_hold {
+        return Ok(0);
+    }
+    for _ in 0..MAX_ATTEMPTS {
+        let inventory = hold::compare_disks(store, show_progress).await?;
+        if inventory.state == InventoryCheckState::Done {
+            return Ok(inventory.copies_unknown);
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+    Err(AdminError::Unavailable(UNCOMPARED_MESSAGE.into()))
+}
+
 /// Lets a server end the pause, so that its audit log has one entry for that. The separate roles
 /// have no route for it, so the command then takes the same steps itself.
 async fn send(store: &StoreClient, request: Resume) -> AdminResult<Resumed> {
@@ -116,7 +132,7 @@ async fn send(store: &StoreClient, request: Resume) -> AdminResult<Resumed> {
 /// repeated after an interruption.
 pub async fn end_pause(leader: &StoreClient, request: Resume) -> AdminResult<Resumed> {
     let (facts, inventory) = ResumeFacts::fetch(leader).await?;
-    facts.ensure_restore_is_held(request)?;
+    facts.ensure_no_other_step_is_due(request)?;
     facts.ensure_disks_agree(request)?;
     // Both sources of a restore have the same phases.
     let mut tracker = PhaseTracker::new(Source::RestorePoint, Phase::Held);
@@ -172,7 +188,7 @@ impl ResumeFacts {
     }
 
     /// Fails if the store needs another command first, whatever its disks have.
-    fn ensure_restore_is_held(&self, request: Resume) -> AdminResult<()> {
+    fn ensure_no_other_step_is_due(&self, request: Resume) -> AdminResult<()> {
         let (problem, remedy) = match &self.hold {
             _ if self.lacks_data => (
                 "the restore has not copied all data yet",
@@ -199,23 +215,22 @@ impl ResumeFacts {
     fn ensure_disks_agree(&self, request: Resume) -> AdminResult<()> {
         let refuse = |why: String| Err(AdminError::Conflict(why));
         if self.hold.is_some() && !self.has_compared_disks {
-            let why = "the comparison of the disks with the metadata has not finished; try again";
-            return Err(AdminError::Unavailable(why.into()));
+            return Err(AdminError::Unavailable(UNCOMPARED_MESSAGE.into()));
         }
         if self.hold.is_none() || request.force {
             return Ok(());
         }
         if self.damaged_objects > 0 {
             return refuse(format!(
-                "{} chunks, and another restore point may have them. Restore that point first, or add \
-             --force to keep this one",
+                "{} chunks, and another restore point may have them. Restore that point first, or \
+                 add --force to keep this one",
                 counted_as(self.damaged_objects, "object lacks", "objects lack")
             ));
         }
         if !self.uncompared_disks.is_empty() {
             return refuse(format!(
                 "some disks could not be compared with the metadata ({}). Bring them back, or add \
-             --force",
+                 --force",
                 self.uncompared_disks.join("; ")
             ));
         }
@@ -249,7 +264,7 @@ mod tests {
             choice: (flags == "choice").then_some(RollbackChoice::Keep),
             force: flags == "force",
         };
-        facts.ensure_restore_is_held(request)?;
+        facts.ensure_no_other_step_is_due(request)?;
         facts.ensure_disks_agree(request)
     }
 

@@ -103,6 +103,7 @@ mod tests {
     #[test]
     fn the_stored_form_never_changes() {
         let record = RestoreRecord {
+            is_file: false,
             target: "t".into(),
             at: Some("2h ago".into()),
             point: RestorePoint {

@@ -57,7 +57,8 @@ impl GenerationWriter<'_> {
                 "access keys have changed since this backup, and only the cluster secret shows \
                  which of them must stay disabled, so nothing was changed. Set \
                  KVFS_CLUSTER_SECRET, and KVFS_OLD_CLUSTER_SECRET if the store had another secret \
-                 at the time of the backup"
+                 at the time of the backup. If that secret is lost, restore into an empty \
+                 directory, and revoke the keys again"
             );
             revocations.apply(tables)?;
             written.disabled_keys = Some(revocations.disabled_keys);

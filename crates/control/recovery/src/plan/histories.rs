@@ -15,7 +15,7 @@
 use admin_api::AdminError;
 use admin_api::recovery::{HistoryName, RecoveryOptions, RecoverySource};
 use admin_api::status::warning::{Warning, WarningCode};
-use membership::LogEnd;
+use membership::{LogEnd, Report};
 
 use crate::generation::settled_changes;
 use crate::plan::losses;
@@ -176,12 +176,9 @@ impl Histories<'_> {
 
     /// Returns a blocker for each server that warns of lost changes, but does not offer them.
     fn unavailable_file_blockers(&self) -> Vec<String> {
-        let is_about_changes = |warning: &Warning| warning.code == WarningCode::ChangesLost;
         let mut blockers = Vec::new();
         for (name, (_, report)) in &self.survey.servers {
-            if report.saved_changes.is_empty()
-                && report.notices.warnings.iter().any(is_about_changes)
-            {
+            if has_unreadable_file(report) {
                 blockers.push(format!(
                     "{name} has saved changes that a rollback has lost, and this plan may lack \
                      them. It cannot send them, because its file is damaged: read its warning \
@@ -394,6 +391,12 @@ impl TwoHistories {
         };
         (source, rejected)
     }
+}
+
+/// Returns whether a server warns of lost changes, but cannot offer them.
+pub fn has_unreadable_file(report: &Report) -> bool {
+    let is_about_changes = |warning: &Warning| warning.code == WarningCode::ChangesLost;
+    report.saved_changes.is_empty() && report.notices.warnings.iter().any(is_about_changes)
 }
 
 /// Refuses `--history` if it does not name the only history. A repeated command is accepted,

@@ -125,6 +125,7 @@ pub async fn make(
             .and_then(Result::err)
             .map(|loss| loss.describe(&names)),
         ends_delete_hold: Some(has_releasable_hold(tables)?),
+        finishes_restore: has_unfinished_file_restore(tables)?,
         objects: tables.count(Table::Objects)?,
         disks: survey.disks.keys().cloned().collect(),
         faulty_disks: faulty_disks(survey),
@@ -138,6 +139,7 @@ pub async fn make(
         ..RecoveryPlan::default()
     };
     add_lost_keys(planner, source, &mut plan)?;
+    add_lost_hold(source, unused.as_ref(), options, &mut plan)?;
 
     let blockers = &mut plan.blockers;
     if unreadable_objects > 0 {
@@ -204,7 +206,8 @@ fn has_unreviewed_losses(source: &MetadataSource, options: &RecoveryOptions) -> 
         return Ok(options.entry.is_some());
     }
     Ok(match hold_cause(&source.tables)? {
-        Some(HoldCause::ClusterRecovery) => false,
+        // The hold of a restore stays, so the recovery deletes nothing.
+        Some(HoldCause::ClusterRecovery | HoldCause::ClusterRestore { .. }) => false,
         Some(HoldCause::LostChanges) => options.history != Some(HistoryName::Current),
         _ => true,
     })
@@ -295,6 +298,35 @@ async fn add_other_history(
             .into(),
     };
     plan.blockers.push(blocker);
+    Ok(())
+}
+
+/// Says if the plan gives up metadata with the hold of a restore, because that hold ends with it.
+fn add_lost_hold(
+    source: &MetadataSource,
+    unused: Option<&UnusedMetadata>,
+    options: &RecoveryOptions,
+    plan: &mut RecoveryPlan,
+) -> Result<()> {
+    let given_up = match unused {
+        Some(UnusedMetadata::Newer(other) | UnusedMetadata::OtherHistory(other)) => other,
+        Some(UnusedMetadata::RejectedHistory(rejected)) => &rejected.source,
+        None => return Ok(()),
+    };
+    let stays_in_place = source.kind == RecoverySource::AlreadyRestored;
+    if stays_in_place || !has_restore_hold(&given_up.tables)? || has_restore_hold(&source.tables)? {
+        return Ok(());
+    }
+    plan.ends_delete_hold = Some(true);
+    // With `--entry`, the operator chooses among the backups, which is what that hold is for.
+    if options.entry.is_none() {
+        plan.blockers.push(
+            "this history lacks the last restore, so the recovery would end the pause after that \
+             restore, and delete the data that another restore point may need. To keep that data, \
+             run `kvfs cluster recover --history current`"
+                .into(),
+        );
+    }
     Ok(())
 }
 
@@ -574,8 +606,21 @@ pub fn has_releasable_hold(tables: &dyn Tables) -> Result<bool> {
     Ok(hold.is_some_and(|hold| !hold.cause.is_cluster_restore()))
 }
 
-/// Returns whether an interrupted recovery has put deletes on hold. In that case, the operator has
-/// already accepted the plan for this metadata.
+/// Returns whether a restore into running servers holds the deletes.
+pub fn has_restore_hold(tables: &dyn Tables) -> Result<bool> {
+    let hold = query::cluster(tables)?.and_then(|cluster| cluster.hold());
+    Ok(hold.is_some_and(|hold| hold.cause.is_cluster_restore()))
+}
+
+/// Returns whether the restore of a backup file has committed, and its command has not finished.
+/// The rest of that restore does not read the file, which may be gone, so a recovery finishes it.
+pub fn has_unfinished_file_restore(tables: &dyn Tables) -> Result<bool> {
+    let is_file = restore_record::read(tables)?.is_some_and(|record| record.is_file);
+    Ok(is_file && meta::offsite::row(tables)?.needs_data_restore)
+}
+
+/// Returns whether a recovery has written this metadata, and may not have brought the disks into it
+/// yet. Either the operator has accepted its plan, or the hold of a restore protects all data.
 pub fn is_recovery_hold(tables: &dyn Tables) -> Result<bool> {
     Ok(hold_cause(tables)? == Some(HoldCause::ClusterRecovery))
 }

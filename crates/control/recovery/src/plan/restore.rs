@@ -13,6 +13,8 @@ use consensus::Snapshot;
 use domain::plural::counted_as;
 use membership::generations::Lineage;
 use meta::{Table, Tables, query};
+use platform::Disk;
+use platform::workers::blocking;
 
 use super::{forceable, losses};
 use crate::generation::revocations::{Access, Relation, Revocations};
@@ -55,6 +57,10 @@ pub async fn make(
         query::level(&tables)? <= domain::level::LEVEL,
         "a later release of kvfs has written this restore point; upgrade the servers"
     );
+
+    if options.is_file {
+        ensure_same_file(&*workspace.disk, file, &options.target)?;
+    }
 
     let survey = server.survey(progress).await;
     let current = confirmed_tables(server)
@@ -101,6 +107,22 @@ pub async fn make(
         reuses_original_disks,
         secret_fingerprint: (!servers.has_store).then_some(secret_fingerprint),
     })
+}
+
+/// Fails unless the uploaded `file` ends with the digest that the command has announced. A
+/// scheduled backup may have replaced the command's file after it was verified.
+fn ensure_same_file(disk: &dyn Disk, file: &Path, announced_digest: &str) -> Result<()> {
+    let mut digest = [0; 32];
+    blocking(|| {
+        let file = disk.open_read_only(file)?;
+        let offset = file.len()?.saturating_sub(digest.len() as u64);
+        file.read_at(&mut digest, offset)
+    })?;
+    ensure!(
+        domain::id::hex(&digest) == announced_digest,
+        "the backup file has changed while it was read"
+    );
+    Ok(())
 }
 
 /// Returns whether a responding server has a disk that the restore point lists.

@@ -34,8 +34,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Clone)]
 pub struct RunningHost {
     pub server: Arc<dyn Server>,
-    /// The id of the job.
-    pub job: String,
+    pub job_id: String,
     /// The directory for the files of the job.
     pub scratch: PathBuf,
     pub steps: Arc<StepProgress>,
@@ -71,7 +70,7 @@ impl Host for RunningHost {
         let own_name = &self.server.setup().name;
         let promise = Promise {
             server: own_name.clone(),
-            job: self.job.clone(),
+            job: self.job_id.clone(),
             replaced: self.server.peers().lineage.generation,
             generation,
         };
@@ -131,6 +130,12 @@ impl Host for RunningHost {
 }
 
 impl RunningHost {
+    /// Returns the file with the uploaded metadata. Its name has the id of the job, so that a late
+    /// write of an abandoned job cannot change it.
+    pub fn uploaded_file(&self) -> PathBuf {
+        self.scratch.join(format!("{}.kvfs", self.job_id))
+    }
+
     /// Writes everything that the next start needs, apart from the rename that commits.
     async fn prepare(&self, staged: StagedRestore) -> Result<RestoreReport> {
         let disk = &*self.server.setup().environment.disk;

@@ -2,11 +2,13 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use admin_api::AdminError;
 use admin_api::recovery::RecoveryOptions;
 use admin_api::recovery::restore::{RestoreOptions, RestorePoint};
-use anyhow::Result;
+use anyhow::{Result, ensure};
+use domain::plural::counted;
 use platform::sync::Mutex;
 use platform::workers::blocking;
 use tokio::time::Instant;
@@ -15,7 +17,7 @@ use super::host::RunningHost;
 use super::steps::StepProgress;
 use crate::job::{Job, Proposal};
 use crate::server::Server;
-use crate::{Phase, Plan};
+use crate::{Phase, Plan, plan};
 
 /// The folder of the data directory in which a job keeps its files.
 const SCRATCH: &str = "meta.planned";
@@ -23,14 +25,21 @@ const SCRATCH: &str = "meta.planned";
 /// The folder in which release 0.9.0 has kept the files of a restore.
 const FORMER_SCRATCH: &str = "meta.uploaded";
 
+/// Time after the last part of an upload at which its command counts as gone. A part has only one
+/// mebibyte.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(15);
+
+pub(super) const BUSY_MESSAGE: &str = "this server is still busy with an earlier recovery or \
+    restore; wait for that, and run the command again";
+
 /// Runs recoveries and restores on one server, one at a time.
 pub struct Jobs {
     pub(super) server: Arc<dyn Server>,
-    pub(super) current: Mutex<Option<CurrentJob>>,
+    pub(super) current: Mutex<Option<JobState>>,
 }
 
 /// The last job that a command has begun.
-pub(super) struct CurrentJob {
+pub(super) struct JobState {
     pub id: String,
     pub request: Request,
     pub activity: Activity,
@@ -49,8 +58,9 @@ pub(super) enum Request {
 
 /// What the server does for a job.
 pub(super) enum Activity {
-    /// It receives the metadata of a restore, and has this number of bytes so far.
-    Uploading(u64),
+    /// It receives the metadata of a restore.
+    Uploading { bytes: u64, last_part_at: Instant },
+    /// It prepares the files of the job, or makes its plan.
     Planning,
     /// It waits for the operator to apply the plan.
     Waiting(Box<AllowedPlan>),
@@ -74,6 +84,8 @@ pub(super) struct AllowedPlan {
     /// so that it keeps the revocations until then. A recovery is staged with its plan, which names
     /// the first log index of the new generation.
     pub unstaged: Option<Proposal>,
+    /// The options of a restore from a file, unless the operator accepts unreadable objects.
+    pub unforced_file: Option<RestoreOptions>,
     pub planned_at: Instant,
 }
 
@@ -95,12 +107,12 @@ impl Jobs {
 
     /// Makes a new job the current one, and returns its host. It replaces a job that only waits
     /// for its command, which may have been killed. Returns `None` if the server is busy.
-    pub(super) fn begin(&self, request: Request, activity: Activity) -> Option<RunningHost> {
+    pub(super) fn begin(&self, request: Request) -> Option<RunningHost> {
         let id = format!("{:016x}", self.server.setup().environment.entropy.u64());
-        let new_job = CurrentJob {
+        let new_job = JobState {
             id,
             request,
-            activity,
+            activity: Activity::Planning,
             steps: Arc::default(),
             plan: None,
             failure: None,
@@ -108,7 +120,7 @@ impl Jobs {
         let host = self.host_of(&new_job);
         {
             let mut current = self.current.lock();
-            if current.as_ref().is_some_and(CurrentJob::is_busy) {
+            if current.as_ref().is_some_and(JobState::is_busy) {
                 return None;
             }
             *current = Some(new_job);
@@ -117,10 +129,10 @@ impl Jobs {
         Some(host)
     }
 
-    pub(super) fn host_of(&self, job: &CurrentJob) -> RunningHost {
+    pub(super) fn host_of(&self, job: &JobState) -> RunningHost {
         RunningHost {
             server: self.server.clone(),
-            job: job.id.clone(),
+            job_id: job.id.clone(),
             scratch: self.scratch(),
             steps: job.steps.clone(),
             is_restore: job.is_restore(),
@@ -162,6 +174,9 @@ impl Jobs {
             if let Some(proposal) = allowed.unstaged.take() {
                 job.stage(host, proposal).await?;
             }
+            if let Some(options) = &allowed.unforced_file {
+                ensure_chunks_are_left(host, options).await?;
+            }
             job.commit(host).await
         };
         let Err(error) = run.await else {
@@ -185,7 +200,7 @@ impl Jobs {
         Ok(())
     }
 
-    fn fail(&self, error: &anyhow::Error) {
+    pub(super) fn fail(&self, error: &anyhow::Error) {
         self.remove_scratch();
         self.end_activity(|job| {
             job.activity = Activity::Ended;
@@ -197,7 +212,7 @@ impl Jobs {
     }
 
     /// Changes the job with which the server is busy. No other job can have replaced it meanwhile.
-    fn end_activity(&self, change: impl FnOnce(&mut CurrentJob)) {
+    pub(super) fn end_activity(&self, change: impl FnOnce(&mut JobState)) {
         let steps = self.current.lock().as_mut().map(|job| {
             change(job);
             job.steps.clone()
@@ -227,13 +242,34 @@ impl Jobs {
     }
 }
 
-impl CurrentJob {
+/// Fails if chunks of a backup file have been deleted since its plan. The store collects garbage
+/// until the commit, and no data restore could bring those chunks back.
+async fn ensure_chunks_are_left(host: &RunningHost, options: &RestoreOptions) -> Result<()> {
+    let file = host.uploaded_file();
+    let planning = plan::restore::make(&*host.server, options, &host.scratch, &file, &*host.steps);
+    let objects = Box::pin(planning).await?.plan.unreadable_objects;
+    ensure!(
+        objects == 0,
+        "since the plan was made, the disks have lost chunks of {}. To see the new plan, run the \
+         command again",
+        counted(objects, "object")
+    );
+    Ok(())
+}
+
+impl JobState {
     pub fn is_restore(&self) -> bool {
         matches!(self.request, Request::Restore(..))
     }
 
     pub fn is_busy(&self) -> bool {
         matches!(self.activity, Activity::Planning | Activity::Applying)
+    }
+
+    /// Returns whether a command is sending the metadata of a restore right now.
+    pub fn is_uploading(&self) -> bool {
+        matches!(self.activity, Activity::Uploading { last_part_at, .. }
+            if last_part_at.elapsed() < UPLOAD_TIMEOUT)
     }
 
     /// Takes the plan in order to apply it, unless it may not be applied or was taken before.

@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::recovery::{
-    HistoryName, RecoveryJob, RecoveryOptions, RecoveryRequest, RecoveryState,
+    HistoryName, RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoveryState,
 };
 use anyhow::{Context, Result, anyhow, ensure};
 use membership::generation_rules::recovering_server;
 use tokio::sync::oneshot;
 
 use super::choice;
-use super::jobs::{Activity, CurrentJob, Jobs, Request};
+use super::jobs::{Activity, BUSY_MESSAGE, JobState, Jobs, Request};
 use crate::server::{Peers, confirmed_tables};
 use crate::{Plan, Survey};
 
@@ -28,9 +28,6 @@ const PLAN_LIFETIME: Duration = Duration::from_secs(60);
 
 const EXPIRED_MESSAGE: &str =
     "this recovery plan is invalid or has expired; run `kvfs cluster recover` again";
-
-const SWITCHING_MESSAGE: &str =
-    "the servers are switching to a restored backup; `kvfs status` has the next step";
 
 impl Jobs {
     /// Sends an operator's request for a recovery to the server that executes it.
@@ -53,7 +50,7 @@ impl Jobs {
     pub async fn recover(self: &Arc<Self>, request: RecoveryRequest) -> Result<RecoveryState> {
         let server = &*self.server;
         let id = match request {
-            RecoveryRequest::Plan(options) => return self.begin_recovery(options),
+            RecoveryRequest::Plan(options) => return self.begin_recovery(options).await,
             RecoveryRequest::Show(id) => id,
             RecoveryRequest::Apply(id) => {
                 self.apply_recovery(&id).await?;
@@ -67,46 +64,57 @@ impl Jobs {
         self.recovery_state(&id.id)
     }
 
-    fn begin_recovery(self: &Arc<Self>, options: RecoveryOptions) -> Result<RecoveryState> {
-        let request = Request::Recovery(options.clone());
-        if let Some(host) = self.begin(request.clone(), Activity::Planning) {
-            let id = host.job.clone();
-            self.plan_in_background(async move {
-                let peers = host.server.peers();
-                ensure_no_restore(&peers)?;
-                ensure!(
-                    peers.lineage.rival_generation.is_none(),
-                    "the store was already recovered on another server; `kvfs status` has the \
-                     next step"
-                );
-                Box::pin(planning::make(host, &options)).await
+    async fn begin_recovery(self: &Arc<Self>, options: RecoveryOptions) -> Result<RecoveryState> {
+        // A request that needs no job must not replace a restore that waits for its operator.
+        let job = RecoveryJob {
+            server: self.server.setup().name.clone(),
+            id: String::new(),
+        };
+        if let Err(why) = ensure_may_recover(&self.server.peers()) {
+            return Ok(RecoveryState {
+                job,
+                failure: Some(why.to_string()),
+                ..RecoveryState::default()
             });
+        }
+        if self.has_job(JobState::is_restore)
+            && let Some(tables) = confirmed_tables(&*self.server).await
+            && !planning::is_needed(&*self.server, &tables, &options)?
+        {
+            return Ok(RecoveryState {
+                job,
+                plan: Some(RecoveryPlan::default()),
+                ..RecoveryState::default()
+            });
+        }
+        ensure!(!self.has_job(JobState::is_uploading), BUSY_MESSAGE);
+
+        let request = Request::Recovery(options.clone());
+        if let Some(host) = self.begin(request.clone()) {
+            let id = host.job_id.clone();
+            self.plan_in_background(async move { Box::pin(planning::make(host, &options)).await });
             return self.recovery_state(&id);
         }
 
         // An operator who repeats an interrupted command sees the progress of its job.
-        let is_same = |job: &&CurrentJob| {
-            job.request == request && matches!(job.activity, Activity::Planning)
-        };
+        let is_same =
+            |job: &&JobState| job.request == request && matches!(job.activity, Activity::Planning);
         let same_job = self
             .current
             .lock()
             .as_ref()
             .filter(is_same)
             .map(|job| job.id.clone());
-        match (same_job, ensure_no_restore(&self.server.peers())) {
-            (Some(id), _) => self.recovery_state(&id),
-            (None, Ok(())) => Err(anyhow!("another recovery is being planned; try again")),
-            (None, Err(why)) => Ok(RecoveryState {
-                failure: Some(why.to_string()),
-                ..RecoveryState::default()
-            }),
-        }
+        self.recovery_state(&same_job.context(BUSY_MESSAGE)?)
+    }
+
+    fn has_job(&self, is_wanted: impl Fn(&JobState) -> bool) -> bool {
+        self.current.lock().as_ref().is_some_and(is_wanted)
     }
 
     async fn apply_recovery(self: &Arc<Self>, id: &RecoveryJob) -> Result<()> {
         let has_leader = confirmed_tables(&*self.server).await.is_some();
-        ensure_no_restore(&self.server.peers())?;
+        ensure_may_recover(&self.server.peers())?;
         let (allowed, request) =
             self.with_recovery(&id.id, |job| (job.take_plan(), job.request.clone()))?;
         let allowed = allowed.context(EXPIRED_MESSAGE)?;
@@ -153,7 +161,7 @@ impl Jobs {
 
     /// Finds a recovery by its id. It never finds a restore, whose requests must prove the cluster
     /// secret.
-    fn with_recovery<T>(&self, id: &str, action: impl FnOnce(&mut CurrentJob) -> T) -> Result<T> {
+    fn with_recovery<T>(&self, id: &str, action: impl FnOnce(&mut JobState) -> T) -> Result<T> {
         let mut current = self.current.lock();
         let job = current
             .as_mut()
@@ -165,8 +173,8 @@ impl Jobs {
     }
 }
 
-/// Fails if a restore excludes a recovery.
-fn ensure_no_restore(peers: &Peers) -> Result<()> {
+/// Fails if a restore or another recovery excludes a recovery.
+fn ensure_may_recover(peers: &Peers) -> Result<()> {
     ensure!(
         !peers.lineage.is_waiting(),
         "this server is empty, and waits for a restore: name the backup with --from"
@@ -175,7 +183,11 @@ fn ensure_no_restore(peers: &Peers) -> Result<()> {
     let is_switching = own_report.is_some_and(|report| report.switching.is_some());
     ensure!(
         !is_switching && peers.binding_promise().is_none(),
-        SWITCHING_MESSAGE
+        "the servers are switching to a restored backup; `kvfs status` has the next step"
+    );
+    ensure!(
+        peers.lineage.rival_generation.is_none(),
+        "the store was already recovered on another server; `kvfs status` has the next step"
     );
     Ok(())
 }

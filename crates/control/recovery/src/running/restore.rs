@@ -5,7 +5,6 @@
 //! 3. When the operator applies the plan, all servers switch to a new generation.
 
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use admin_api::AdminError;
@@ -21,7 +20,7 @@ use platform::workers::blocking;
 use tokio::time::Instant;
 
 use super::host::RunningHost;
-use super::jobs::{Activity, AllowedPlan, CurrentJob, Jobs, Request};
+use super::jobs::{Activity, AllowedPlan, BUSY_MESSAGE, JobState, Jobs, Request};
 use super::situation;
 use crate::generation::revocations::{Access, Relation};
 use crate::generation::{Facts, HostKind, ReplacedGeneration};
@@ -87,19 +86,18 @@ impl Jobs {
 
     /// Writes a part of the metadata. It need not be durable, because a crash ends the job.
     pub async fn upload(&self, id: &str, offset: u64, bytes: Bytes) -> AdminResult<()> {
-        let is_expected = self.with_restore(
-            id,
-            |job, _, _| matches!(job.activity, Activity::Uploading(length) if offset <= length),
-        )?;
-        if !is_expected {
+        let host = self.with_restore(id, |job, _, _| match job.activity {
+            Activity::Uploading { bytes, .. } if offset <= bytes => Some(self.host_of(job)),
+            _ => None,
+        })?;
+        let Some(host) = host else {
             let why = format!("the restore expects no metadata at offset {offset}");
             return Err(AdminError::Invalid(why));
-        }
+        };
 
         let end = offset + bytes.len() as u64;
         let files = &self.server.setup().environment.disk;
-        let (disk, directory) = (files.clone(), self.scratch());
-        let path = uploaded_file(&directory, id);
+        let (disk, path, directory) = (files.clone(), host.uploaded_file(), host.scratch);
         let write = move || {
             // The current metadata shares this file system, and must not run out of space. The
             // restored tables take about twice the bytes of the file.
@@ -112,8 +110,13 @@ impl Jobs {
         };
         let written = platform::disk::run(&**files, write).await;
         self.with_restore(id, |job, _, _| {
-            if let Activity::Uploading(length) = &mut job.activity {
-                *length = end.max(*length);
+            if let Activity::Uploading {
+                bytes,
+                last_part_at,
+            } = &mut job.activity
+            {
+                *bytes = end.max(*bytes);
+                *last_part_at = Instant::now();
             }
         })?;
         written.map_err(|error| {
@@ -138,23 +141,31 @@ impl Jobs {
         self.ensure_restore_not_begun(&options).await?;
 
         let request = Request::Restore(options, point);
-        let Some(host) = self.begin(request, Activity::Uploading(0)) else {
-            let why = "this server is still busy with an earlier recovery or restore";
-            return Err(AdminError::Unavailable(why.into()));
+        let Some(host) = self.begin(request) else {
+            return Err(AdminError::Unavailable(BUSY_MESSAGE.into()));
         };
         let disk = &self.server.setup().environment.disk;
-        blocking(|| {
+        let created = blocking(|| {
             disk.create_dir_all(&host.scratch)?;
-            disk.create(&uploaded_file(&host.scratch, &host.job))
-                .map(drop)
-        })
-        .map_err(|error| self.write_error(&error))?;
-        Ok(host.job)
+            disk.create(&host.uploaded_file()).map(drop)
+        });
+        if let Err(error) = created {
+            let error = self.write_error(&error);
+            self.fail(&error.clone().into());
+            return Err(error);
+        }
+        self.end_activity(|job| {
+            job.activity = Activity::Uploading {
+                bytes: 0,
+                last_part_at: Instant::now(),
+            }
+        });
+        Ok(host.job_id)
     }
 
     fn plan_restore(self: &Arc<Self>, id: &str) -> AdminResult<()> {
         let planning = self.with_restore(id, |job, options, point| {
-            if !matches!(job.activity, Activity::Uploading(_)) {
+            if !matches!(job.activity, Activity::Uploading { .. }) {
                 return None;
             }
             job.activity = Activity::Planning;
@@ -203,7 +214,7 @@ impl Jobs {
     fn with_restore<T>(
         &self,
         id: &str,
-        action: impl FnOnce(&mut CurrentJob, RestoreOptions, RestorePoint) -> T,
+        action: impl FnOnce(&mut JobState, RestoreOptions, RestorePoint) -> T,
     ) -> AdminResult<T> {
         let mut current = self.current.lock();
         if let Some(job) = current.as_mut().filter(|job| job.id == id)
@@ -221,19 +232,13 @@ impl Jobs {
     }
 }
 
-/// Returns the file with the uploaded metadata. Its name has the id of the job, so that a late
-/// write of an abandoned job cannot change it.
-fn uploaded_file(scratch: &Path, job: &str) -> PathBuf {
-    scratch.join(format!("{job}.kvfs"))
-}
-
 /// Returns the plan, and its job if the plan may be applied.
 async fn make_plan(
     mut host: RunningHost,
     options: RestoreOptions,
     point: RestorePoint,
 ) -> Result<(Plan, Option<AllowedPlan>)> {
-    let file = uploaded_file(&host.scratch, &host.job);
+    let file = host.uploaded_file();
     let planning = plan::restore::make(&*host.server, &options, &host.scratch, &file, &*host.steps);
     let prepared = Box::pin(planning).await?;
     let plan = prepared.plan;
@@ -242,6 +247,7 @@ async fn make_plan(
     }
 
     let source = Source::of_restore(options.is_file);
+    let unforced_file = (options.is_file && !options.force).then(|| options.clone());
     let facts = Facts {
         is_newest_point: point.is_newest,
         reuses_original_disks: prepared.reuses_original_disks,
@@ -275,6 +281,7 @@ async fn make_plan(
         job: Job::new(source),
         host,
         unstaged: Some(proposal),
+        unforced_file,
         planned_at: Instant::now(),
     };
     Ok((Plan::Restore(Box::new(plan)), Some(allowed)))

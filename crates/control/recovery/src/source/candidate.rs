@@ -39,8 +39,13 @@ impl Progress for () {
 
 /// The metadata that a source supplies for a new generation.
 pub enum Candidate {
-    /// Temporary tables, and the time of their last change in Unix milliseconds.
-    Tables(CandidateTables, u64),
+    /// Metadata that was read into temporary tables.
+    Tables {
+        /// Those tables.
+        tables: CandidateTables,
+        /// The time of the backup that they were read from, in Unix milliseconds.
+        written_ms: u64,
+    },
     /// An unencrypted backup file.
     File(PathBuf),
 }

@@ -1,8 +1,8 @@
 //! Chooses the metadata with which a store continues.
 //!
 //! That is usually the newest metadata that exists. But a regression can split the log into two
-//! histories, of which neither contains the other (see [`divergence`](crate::source::divergence)). The
-//! source then names the other [`DivergedHistory`], so that the operator can choose (ADR 180).
+//! histories, of which neither contains the other (see [`super::divergence`]). The source then
+//! names the other [`DivergedHistory`], so that the operator can choose (ADR 180).
 
 mod newest;
 

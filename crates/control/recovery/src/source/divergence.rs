@@ -11,7 +11,7 @@
 //! The same is true if its term is out of order, because terms never fall along one log.
 //!
 //! **Limit:** a sample from before the full backup can only be judged by its term. Counters on the
-//! disks, which reveal a regression, cover the remaining cases (see [`proof`](crate::source::proof)).
+//! disks, which reveal a regression, cover the remaining cases (see [`super::proof`]).
 
 use std::collections::BTreeSet;
 

@@ -7,8 +7,8 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Source {
-    /// The backup of the metadata that the store keeps on its own disks, or the changes that one of
-    /// its servers has saved after a regression.
+    /// The backup of the metadata that the store keeps on its data disks. The file in which a
+    /// server has saved its changes after a regression counts as such a backup.
     Disks,
     /// The log of a member of the Raft group that has lost its majority.
     Survivor,

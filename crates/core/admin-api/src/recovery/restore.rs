@@ -126,12 +126,13 @@ impl RestoreRecord {
         self.target == options.target && self.at == options.at
     }
 
-    /// Returns the command that continues this restore, with a placeholder for the backup.
+    /// Returns the command that continues this restore, with a placeholder for the target. A file
+    /// is no longer needed.
     pub fn command(&self) -> String {
-        let backup = if self.is_file { "FILE" } else { "TARGET" };
         match &self.at {
-            Some(at) => format!("kvfs cluster recover --from {backup} --at '{at}'"),
-            None => format!("kvfs cluster recover --from {backup}"),
+            _ if self.is_file => "kvfs cluster recover".into(),
+            Some(at) => format!("kvfs cluster recover --from TARGET --at '{at}'"),
+            None => "kvfs cluster recover --from TARGET".into(),
         }
     }
 }

@@ -174,8 +174,10 @@ fn connect(store: &ClientOptions) -> Result<HttpAdmin> {
 /// Shows a plan, and asks on a terminal before a rollback.
 fn review(session: &mut Session<'_>, planned: &Report, is_dry_run: bool) -> Result<()> {
     if session.output == Output::Text {
-        report::show_plan(session.out, planned)?;
-        session.out.flush()?;
+        // A closed pipe must not end the command here, because that counts as a success. Any error
+        // of the output shows again when the result is printed.
+        let shown = report::show_plan(session.out, planned);
+        shown.and_then(|()| session.out.flush()).ok();
     }
     let restore = planned.plan.as_ref().and_then(Plan::restore);
     if let Some(point) = &planned.point

@@ -240,7 +240,8 @@ pub async fn recover(
         }
         writeln!(
             out,
-            "no chunk is deleted from any disk until `kvfs meta release-hold` has finished"
+            "no chunk is deleted from any disk until `{}` has finished",
+            stopped::release_command(&recovered)
         )
     })
 }

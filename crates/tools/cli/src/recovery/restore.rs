@@ -340,7 +340,8 @@ impl MetaRestore {
         } else {
             "start the coordinator on it"
         };
-        writeln!(out, "next: {start}, then run `kvfs meta release-hold`")?;
+        let command = stopped::release_command(restored);
+        writeln!(out, "next: {start}, then run `{command}`")?;
         writeln!(
             out,
             "no chunk is deleted from any disk until that command has finished"

@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use async_trait::async_trait;
 use bootstrap::seal::Sealer;
 use bootstrap::{RealDisk, Secret, SystemClock, SystemEntropy, secrets};
+use consensus::RestoreReport;
 use recovery::Environment;
 use recovery::stopped::StoppedHost;
 
@@ -46,6 +47,15 @@ pub fn all_secrets(session: &Session<'_>, dir: &Path) -> Result<Sealer> {
         all.extend(generated.iter().flat_map(membership::secret::forms));
     }
     Ok(Sealer::new(all.iter().map(Secret::expose)))
+}
+
+/// Returns the command that ends the hold of a new generation. A recovery during the pause after a
+/// restore keeps the hold of that restore.
+pub fn release_command(restored: &RestoreReport) -> &'static str {
+    match restored.new_generation.cluster.hold() {
+        Some(hold) if hold.cause.is_cluster_restore() => "kvfs cluster resume",
+        _ => "kvfs meta release-hold",
+    }
 }
 
 /// Shows the steps of a job as lines of text.

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::generation::revocations::{Access, Relation, Revocations};
 use crate::generation::{Facts, HostKind, ReplacedGeneration, settled_changes};
 use crate::job::{Job, Proposal, ReplacedStore};
-use crate::plan::histories::{Histories, HistoryChoice};
+use crate::plan::histories::{self, Histories, HistoryChoice};
 use crate::plan::recovery::{self as rules, Planner, UnusedMetadata};
 use crate::running::host::RunningHost;
 use crate::running::jobs::AllowedPlan;
@@ -36,8 +36,7 @@ pub async fn make(
     let server = host.server.clone();
     let confirmed = confirmed_tables(&*server).await;
     if let Some(tables) = &confirmed
-        && options.entry.is_none()
-        && !has_unfinished_work(&*server, tables)?
+        && !is_needed(&*server, tables, options)?
     {
         return Ok((Plan::Recovery(Box::default()), None));
     }
@@ -78,7 +77,10 @@ pub async fn make(
         access: replaced_access,
     };
     let proposal = Proposal {
-        candidate: Candidate::Tables(tables, server.setup().environment.clock.wall_ms()),
+        candidate: Candidate::Tables {
+            tables,
+            written_ms: server.setup().environment.clock.wall_ms(),
+        },
         facts: Facts::new(kind, HostKind::Running),
         read_replaced: Box::new(|| Ok(replaced)),
         last_index,
@@ -89,24 +91,38 @@ pub async fn make(
         job,
         host,
         unstaged: None,
+        unforced_file: None,
         planned_at: Instant::now(),
     };
     Ok((Plan::Recovery(Box::new(plan)), Some(allowed)))
 }
 
-/// Returns whether a store that works still needs a recovery: to end its hold, or to choose between
-/// two histories during the pause after a restore, which has a hold of its own.
-fn has_unfinished_work(server: &dyn Server, tables: &Snapshot) -> Result<bool> {
-    if rules::has_releasable_hold(tables)? || rules::is_recovery_hold(tables)? {
+/// Returns whether a store whose `tables` work still needs a recovery.
+pub fn is_needed(
+    server: &dyn Server,
+    tables: &Snapshot,
+    options: &RecoveryOptions,
+) -> Result<bool> {
+    if options.entry.is_some()
+        || rules::has_releasable_hold(tables)?
+        || rules::is_recovery_hold(tables)?
+        || rules::has_unfinished_file_restore(tables)?
+    {
         return Ok(true);
     }
-    if meta::query::cluster(tables)?.is_none_or(|row| row.hold_deletes.is_none()) {
+
+    // Lost changes put deletes on hold, unless the hold of a restore is already in place.
+    if !rules::has_restore_hold(tables)? {
         return Ok(false);
     }
-    let reports = server.peers().reports.into_values();
-    for end in reports.flat_map(|report| report.saved_changes) {
-        if !settled_changes::contains(tables, end)? {
+    for report in server.peers().reports.into_values() {
+        if histories::has_unreadable_file(&report) {
             return Ok(true);
+        }
+        for end in report.saved_changes {
+            if !settled_changes::contains(tables, end)? {
+                return Ok(true);
+            }
         }
     }
     Ok(false)

@@ -85,7 +85,8 @@ pub(super) fn show_result(
     }
     let title = "unready   `kvfs status` says why these servers are not ready yet:";
     show_names(out, title, &report.unready_servers)?;
-    if report.is_paused {
+    let recovery = report.plan.as_ref().and_then(Plan::recovery);
+    if report.is_paused && !recovery.is_some_and(RecoveryPlan::awaits_choice) {
         writeln!(
             out,
             "next      check the store, and then run `kvfs cluster resume`, unless this is only a \
@@ -170,7 +171,9 @@ fn show_recovery(out: &mut dyn Write, plan: &RecoveryPlan) -> io::Result<()> {
     let disks = counted(plan.disks.len(), "disk");
     writeln!(out, "found     {objects} on {disks}")?;
     let stays_in_place = plan.source == RecoverySource::AlreadyRestored;
-    if stays_in_place {
+    if stays_in_place && plan.finishes_restore {
+        writeln!(out, "plan      finish the rollback to a backup file")?;
+    } else if stays_in_place {
         writeln!(out, "plan      compare the disks with this metadata")?;
     } else {
         writeln!(out, "plan      restart the servers with this metadata")?;
@@ -211,7 +214,7 @@ fn show_recovery(out: &mut dyn Write, plan: &RecoveryPlan) -> io::Result<()> {
 fn show_restore(out: &mut dyn Write, planned: &Report, plan: &RestorePlan) -> io::Result<()> {
     let point = planned.point.clone().unwrap_or_default();
     let after = format_time(point.time_ms);
-    writeln!(out, "may lack  all changes after {after}")?;
+    writeln!(out, "may lack  any change that is newer than this backup")?;
     let objects = counted(plan.objects, "object");
     writeln!(out, "point     {}, with {objects}", describe(&point))?;
     let servers = OneLine(plan.servers.join(", "));

@@ -36,8 +36,13 @@ class Server(Machine):
 
     def run(self, line, code=0, directory=None, **variables):
         """Returns the JSON of a command, or its error."""
+        done = self.execute(f"{line} --output json", code, directory, **variables)
+        return json.loads(done.stdout) if done.stdout else done.stderr
+
+    def execute(self, line, code=0, directory=None, **variables):
+        """Runs a command, checks its exit code, and returns the finished process."""
         done = subprocess.run(
-            [KVFS, *line.split(), "--output", "json"],
+            [*self.place.prefix, KVFS, *line.split()],
             cwd=directory or self.name,
             env=os.environ | variables,
             capture_output=True,
@@ -48,7 +53,7 @@ class Server(Machine):
         assert done.returncode == code, (
             f"{self.name}: kvfs {line}: {done.returncode} {done.stdout}{done.stderr}\n{self.log()[-3000:]}"
         )
-        return json.loads(done.stdout) if done.stdout else done.stderr
+        return done
 
     def with_secrets(self, line, code=0):
         return self.run(line, code, **{name: value for name, value in self.settings.items() if "SECRET" in name})
@@ -57,9 +62,7 @@ class Server(Machine):
         return self.with_secrets(f"backup {line}", code)
 
     def add(self, name="target"):
-        Path(f"{name}.key").write_bytes(
-            subprocess.check_output([KVFS, "backup", "add", name], cwd=self.name, stderr=subprocess.DEVNULL)
-        )
+        Path(f"{name}.key").write_text(self.execute(f"backup add {name}").stdout)
 
     def pull(self, target="../target", key="target", more="", code=0):
         """Adds a point from the other site, which has only the key file."""

@@ -9,7 +9,7 @@ use crate::source::Source::{Disks, File, RestorePoint, Survivor};
 /// a restore in the source, `descendant` for a source that descends from generation 2, and
 /// `key-file` for a store without a cluster secret.
 fn records(host: HostKind, source: Source, words: &str) -> Records {
-    let has = |word: &str| words.contains(word);
+    let has = |wanted: &str| words.split(' ').any(|word| word == wanted);
     let replaced = ReplacedGeneration {
         generation: 2,
         succession: Succession {

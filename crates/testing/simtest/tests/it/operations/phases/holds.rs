@@ -85,37 +85,66 @@ fn resume_leaves_the_hold_of_an_interrupted_recovery_alone() {
 
 #[test]
 fn resume_waits_for_the_choice_between_two_histories() {
-    // After 25 seconds, the disks of the first server prove the regression, and the store stops.
-    for seconds in [0, 25] {
-        on_one_thread(Box::pin(async move {
-            println!("the earlier history lasts {seconds} seconds");
-            let store = rolled_back(THREE).await;
-            let site = &store.site;
-            let hold = store.hold().await;
-            split_history(site, seconds).await;
+    choose_a_history_during_the_pause(0);
+}
 
-            for line in [RESUME, "kvfs cluster resume --force"] {
-                expect(site, 1, line, 4, "`kvfs cluster recover`").await;
-            }
-            let plan = site.run(1, RECOVER).await;
-            assert_eq!(plan.code, 4, "{plan:?}");
-            for part in [
-                "earlier (set aside after the rollback) has 3 objects",
-                "current (in use since the rollback) has 3 objects",
-            ] {
-                assert!(plan.text.contains(part), "{plan:?}");
-            }
+/// After 25 seconds, the disks of the first server prove the regression, and the store stops.
+#[test]
+#[ignore = "soak test"]
+fn resume_waits_for_the_choice_between_two_histories_in_an_outdated_store_soak() {
+    choose_a_history_during_the_pause(25);
+}
 
-            let choice = "kvfs cluster recover --history current";
-            expect(site, 1, choice, 0, "is given up, and has 3 objects").await;
-            store.assert_at(Moment::Earlier, 0..3).await;
-            assert_eq!(store.hold().await, hold);
-            assert!(store.is_paused().await);
-            expect(site, 1, RESUME, 0, "no longer on hold").await;
-            assert_done(&store, Moment::Earlier).await;
-            read(site, 0, TUESDAY).await;
-        }))
-    }
+/// Lets a regression give up a history that has lasted this many seconds.
+fn choose_a_history_during_the_pause(seconds: u32) {
+    on_one_thread(Box::pin(async move {
+        let store = rolled_back(THREE).await;
+        let site = &store.site;
+        let hold = store.hold().await;
+        split_history(site, seconds).await;
+
+        for line in [RESUME, "kvfs cluster resume --force"] {
+            expect(site, 1, line, 4, "`kvfs cluster recover`").await;
+        }
+        let plan = site.run(1, RECOVER).await;
+        assert_eq!(plan.code, 4, "{plan:?}");
+        for part in [
+            "earlier (set aside after the rollback) has 3 objects",
+            "current (in use since the rollback) has 3 objects",
+        ] {
+            assert!(plan.text.contains(part), "{plan:?}");
+        }
+
+        let choice = "kvfs cluster recover --history current";
+        expect(site, 1, choice, 0, "is given up, and has 3 objects").await;
+        store.assert_at(Moment::Earlier, 0..3).await;
+        assert_eq!(store.hold().await, hold);
+        assert!(store.is_paused().await);
+        expect(site, 1, RESUME, 0, "no longer on hold").await;
+        assert_done(&store, Moment::Earlier).await;
+        read(site, 0, TUESDAY).await;
+    }))
+}
+
+#[test]
+fn history_from_before_a_rollback_has_an_obstacle_during_the_pause() {
+    on_one_thread(Box::pin(async {
+        let store = Box::pin(BackedUp::with_files(1, THREE)).await;
+        let site = &store.site;
+        split_history(site, 0).await;
+        store.command(1, "--rollback").expect(Restored).await;
+        until_warning(site, 1, WarningCode::ChangesLost).await;
+        let (hold, restored) = (store.hold().await, generation(site, 1));
+        assert!(hold.as_ref().unwrap().is_cluster_restore());
+
+        expect(site, 1, RESUME, 4, "`kvfs cluster recover`").await;
+        let earlier = "kvfs cluster recover --history earlier";
+        expect(site, 1, earlier, 4, "this history lacks the last restore").await;
+        expect(site, 1, "kvfs cluster recover --history current", 0, "").await;
+        assert_eq!((store.hold().await, generation(site, 1)), (hold, restored));
+        expect(site, 1, RESUME, 0, "no longer on hold").await;
+        assert_done(&store, Moment::Earlier).await;
+    }))
 }
 
 /// Returns a store during the pause after a rollback to the earlier restore point.

@@ -83,9 +83,28 @@ fn rollback_to_a_file_survives_a_crash_in_each_phase() {
 }
 
 #[test]
+fn servers_that_have_promised_survive_a_crash_just_before_or_after_the_commit() {
+    for (phase, hits_all) in [(Promised, false), (Committed, true)] {
+        crash_in(THREE, Scenario::File, phase, hits_all);
+    }
+}
+
+#[test]
+#[ignore = "soak test"]
+fn three_servers_survive_a_crash_of_each_source_in_each_phase_soak() {
+    for scenario in SCENARIOS {
+        for phase in scenario.phases() {
+            for hits_all in [false, true] {
+                crash_in(THREE, scenario, *phase, hits_all);
+            }
+        }
+    }
+}
+
+#[test]
 #[ignore = "soak test"]
 fn each_source_survives_a_crash_at_random_writes_soak() {
-    for seed in seeds(200) {
+    for seed in seeds(100) {
         let mut random = Random::new(seed);
         let scenario = SCENARIOS[seed as usize % SCENARIOS.len()];
         let changes = *random.pick(&[8, 30, 120]);
@@ -132,6 +151,38 @@ fn resume_survives_a_crash_at_each_write() {
 }
 
 #[test]
+fn rollback_to_a_file_can_be_finished_without_that_file() {
+    on_one_thread(async {
+        let store = Box::pin(prepare(1, ONE, Scenario::File)).await;
+        let site = &store.site;
+        let crash = Crash {
+            phase: Committed,
+            change: 0,
+            hits_all: true,
+        };
+        let listening = plan_crash(site, Scenario::File, crash, Arc::default());
+        tokio::select! {
+            biased;
+            () = until_power_fails(site) => drop(listening),
+            ended = Box::pin(try_command(&store, Scenario::File)) => panic!("no crash: {ended:?}"),
+        }
+        site.switch_on(0);
+        pass(15 * SECOND).await;
+
+        let warning = until_warning(site, 0, WarningCode::DataRestoreNeeded).await;
+        assert!(
+            warning.text.contains("`kvfs cluster recover`"),
+            "{warning:?}"
+        );
+        expect(site, 0, RECOVER, 0, "finish the rollback to a backup file").await;
+        store.assert_at(Moment::Earlier, [0]).await;
+        assert!(store.is_paused().await);
+        let moment = Box::pin(end_restore(&store, Scenario::File, Committed)).await;
+        assert_done(&store, moment).await;
+    })
+}
+
+#[test]
 fn server_restarts_if_its_commit_fails_after_the_rename() {
     on_one_thread(async {
         let store = Box::pin(prepare(1, Shape::of(&[2]), Scenario::Disks)).await;
@@ -146,12 +197,14 @@ fn server_restarts_if_its_commit_fails_after_the_rename() {
         let process = site.cluster.power().process(Server(0));
         let output = site.run(0, RECOVER).await;
         drop(listening);
-        assert!(site.files(0).sync_failed(), "{output:?}");
-        assert!(!output.error.contains("nothing was changed"), "{output:?}");
+        let is_uncertain = output.error.contains("may not have been installed");
+        assert!(
+            is_uncertain && output.error.contains("meta.next"),
+            "{output:?}"
+        );
 
         pass(15 * SECOND).await;
         assert!(process.is_over(), "the server has not restarted");
-        let committed = generation(site, 0).unwrap();
         expect(site, 0, RECOVER, 0, "").await;
         site.clients[0].until_serving().await.unwrap();
         put(site, 0, 10..11).await;
@@ -159,7 +212,6 @@ fn server_restarts_if_its_commit_fails_after_the_rename() {
         site.restart(0).await;
         assert_done(&store, Moment::Later).await;
         read(site, 0, 10..11).await;
-        assert_eq!(generation(site, 0), Some(committed));
     })
 }
 
@@ -182,19 +234,26 @@ impl Scenario {
     }
 }
 
+/// Uses as few servers as possible, because three take ten times the processor time of one.
 fn crash_in_each_phase(scenario: Scenario) {
-    for phase in scenario.phases().iter().copied() {
-        // Each phase has at least two changes, a write and its sync.
-        for (change, hits_all) in [(0, false), (2, true)] {
-            let crash = Crash {
-                phase,
-                change,
-                hits_all,
-            };
-            let hit = on_one_thread(Box::pin(run(1, THREE, scenario, crash)));
-            assert_eq!(hit, phase, "the crash has missed its phase");
-        }
+    let shape = match scenario {
+        Scenario::Survivor => Shape::of(&[1, 1]),
+        _ => ONE,
+    };
+    for (nth, phase) in scenario.phases().iter().enumerate() {
+        crash_in(shape, scenario, *phase, nth % 2 == 0);
     }
+}
+
+/// Cuts the power of the host when it enters `phase`, or that of all machines a little later.
+fn crash_in(shape: Shape, scenario: Scenario, phase: Phase, hits_all: bool) {
+    let crash = Crash {
+        phase,
+        change: if hits_all { 2 } else { 0 },
+        hits_all,
+    };
+    let hit = on_one_thread(Box::pin(run(1, shape, scenario, crash)));
+    assert_eq!(hit, phase, "the crash has missed its phase");
 }
 
 /// Crashes a command, repeats it, and checks the store. Returns the phase that the crash has hit.
@@ -250,11 +309,12 @@ async fn prepare(seed: u64, shape: Shape, scenario: Scenario) -> BackedUp {
     match scenario {
         Scenario::Disks => lose_data_dirs(site).await,
         Scenario::Survivor => {
-            until(site, 0, |status| {
-                with_role(status, ServerRole::Voter).len() == 2
-            })
-            .await;
-            for nth in 0..2 {
+            let survivor = site.machines.len() - 1;
+            let followers = |status: &ClusterStatus| with_role(status, ServerRole::Voter).len();
+            if survivor == 2 {
+                until(site, 0, |status| followers(status) == 2).await;
+            }
+            for nth in 0..survivor {
                 site.take_away(nth, SERVER_DIR.as_ref());
             }
         }

@@ -18,19 +18,12 @@ use recovery::Phase::{Committed, Planned, Promised, Staged};
 use recovery::stopped::StoppedHost;
 use recovery::{BackupSource, Backups, Workspace};
 use simio::clock::SimClock;
+use simio::sim_disk::SimDisk;
 use simtest::stopped_host;
 
 use super::*;
 use crate::operations::backups::backed_up::REVOKED_KEY;
 use crate::operations::backups::other_site::fill;
-
-/// The point at which the power fails.
-#[derive(Clone, Copy, Debug)]
-enum Crash {
-    AtChange(u64),
-    /// Some phases have no change of the disk, so only this can hit them.
-    Entering(Phase),
-}
 
 #[test]
 fn recovery_from_the_disks_survives_a_crash_at_each_write() {
@@ -89,43 +82,59 @@ fn restore_with_a_slow_clock_begins_above_the_generation_that_it_replaces() {
 }
 
 /// Crashes the command at each change of the disk and at each change of phase, repeats it, and
-/// checks the metadata. Starts the server after one crash in each phase, or after every crash.
+/// checks the metadata. Starts the server after the last crash in each phase, or after every crash.
 fn crash_at_each_write(seed: u64, source: Source, starts_after_every_crash: bool) {
     on_one_thread(Box::pin(async move {
         let store = prepare(seed, source).await;
-        let (site, files) = (&store.site, store.site.files(0));
-        let image = files.image();
+        let site = &store.site;
         let host = || StoppedHost {
             force: source != Source::Disks,
             ..host(&store)
         };
-        let before = files.counters().changes;
-        run_command(&store, &host(), source).await.unwrap();
-        let changes = files.counters().changes - before;
+        let states = record_states(&store, &host(), source).await;
 
-        let mut phases = BTreeSet::from([Planned, Staged, Committed]);
-        phases.extend(source.is_restore().then_some(Promised));
-        let entering = phases.iter().skip(1).copied().map(Crash::Entering);
         let mut hit_phases = BTreeSet::new();
-        // The writes come in reverse order, so that the server starts after the last of a phase.
-        for crash in (1..=changes).rev().map(Crash::AtChange).chain(entering) {
-            site.restore(0, &image);
-            let hit = crash_command(&store, &host(), source, crash).await;
-            println!("seed {seed}: {crash:?} has hit {hit:?}");
-            files.restart();
+        let mut lost_tables = 0;
+        for (nth, (phase, state)) in states.into_iter().enumerate().rev() {
+            state.crash();
+            state.restart();
+            site.restore(0, &state);
+            let mut paths = state.files();
+            paths.retain(|path| path.starts_with(meta_dir()));
+            println!("seed {seed}: crash {nth} in {phase:?} has left {paths:?}");
+            // Unlike a journaling file system, the simulated disk can lose both names of a file
+            // that is moved to another directory. Then nothing can tell which keys were revoked.
+            let has_old_tables = paths.iter().any(|path| path.ends_with("tables.redb"));
+            let keeps_revocations = source.is_restore() && has_old_tables;
+            lost_tables += u32::from(source.is_restore() && !has_old_tables);
+
             pass(5 * SECOND).await;
+            if keeps_revocations && phase >= Staged {
+                assert_refused_without_secret(&store, source).await;
+            }
             if let Err(error) = run_command(&store, &host(), source).await {
                 // Without `--force`, the command keeps the result of one that was complete.
-                let is_complete = !host().force && hit >= Staged;
+                let is_complete = !host().force && phase >= Staged;
                 let text = format!("{error:#}");
                 assert!(is_complete && text.contains("holds metadata"), "{text}");
             }
-            check_metadata(site, source);
-            if hit_phases.insert(hit) || starts_after_every_crash {
+            let key = check_metadata(site);
+            if keeps_revocations {
+                assert_eq!(key, Some(CredentialState::Disabled));
+            } else {
+                assert_eq!(key.is_some(), source.is_restore());
+            }
+            if hit_phases.insert(phase) || starts_after_every_crash {
                 finish(&store, source).await;
             }
         }
+        let mut phases = BTreeSet::from([Planned, Staged, Committed]);
+        phases.extend(source.is_restore().then_some(Promised));
         assert_eq!(hit_phases, phases);
+        assert!(
+            lost_tables <= 1,
+            "a sync must follow the move of the tables"
+        );
     }))
 }
 
@@ -204,35 +213,47 @@ async fn restore_from_nodes(store: &BackedUp, host: &StoppedHost) -> Result<()> 
     recovery.await.map(drop)
 }
 
-/// Runs the command until the power fails, and returns the phase in which that has happened.
-async fn crash_command(
+/// Runs the command, and returns a copy of the disk from before each of its changes, with the phase
+/// of that moment. Some phases have no change, so there is also a copy from the start of each.
+async fn record_states(
     store: &BackedUp,
     host: &StoppedHost,
     source: Source,
-    crash: Crash,
-) -> Phase {
+) -> Vec<(Phase, SimDisk)> {
     let files = store.site.files(0).clone();
-    if let Crash::AtChange(change) = crash {
-        files.crash_at(change);
-    }
-    let hit = Arc::new(Mutex::new(Planned));
-    let reached = hit.clone();
+    let states = Arc::new(Mutex::new(vec![(Planned, files.image())]));
+    files.record_states();
+    let recorded = states.clone();
     let _listening = listen(move |line| {
-        if let Some(phase) = line.phase().filter(|_| !files.is_down()) {
-            assert!(line.has("source", source));
-            *reached.lock() = phase;
-            if matches!(crash, Crash::Entering(wanted) if wanted == phase) {
-                files.crash();
-            }
-        }
+        let Some(next) = line.phase() else { return };
+        assert!(line.has("source", source));
+        let mut recorded = recorded.lock();
+        let phase = recorded[recorded.len() - 1].0;
+        recorded.extend(files.take_states().into_iter().map(|state| (phase, state)));
+        recorded.push((next, files.image()));
     });
-    let result = run_command(store, host, source).await;
-    assert!(store.site.files(0).is_down(), "{crash:?}: {result:?}");
-    *hit.lock()
+    run_command(store, host, source).await.unwrap();
+    let last_states = store.site.files(0).take_states().into_iter();
+    let mut states = std::mem::take(&mut *states.lock());
+    states.extend(last_states.map(|state| (Committed, state)));
+    states
 }
 
-/// Asserts that the directory has the objects of the source, a hold, and the revocation.
-fn check_metadata(site: &Site, source: Source) {
+/// Makes an attempt that fails after it has begun to write. It is refused only if it has found the
+/// revocation in the replaced metadata, and it must leave that for the next attempt.
+async fn assert_refused_without_secret(store: &BackedUp, source: Source) {
+    let host = StoppedHost {
+        sealer: Sealer::default(),
+        ..host(store)
+    };
+    let error = run_command(store, &host, source).await.unwrap_err();
+    let text = format!("{error:#}");
+    assert!(text.contains("KVFS_CLUSTER_SECRET"), "{text}");
+}
+
+/// Asserts that the directory has the objects of the source and a hold. Returns the state of the
+/// key that was revoked between the two moments, if it exists.
+fn check_metadata(site: &Site) -> Option<CredentialState> {
     let (objects, cluster, keys) = peek(site, |tables| {
         let keys = query::credentials(tables, None, usize::MAX)?;
         Ok((tables.count(Table::Objects)?, query::cluster(tables)?, keys))
@@ -240,8 +261,7 @@ fn check_metadata(site: &Site, source: Source) {
     assert_eq!(objects, 5);
     assert!(cluster.unwrap().hold().is_some());
     let key = keys.into_iter().find(|(id, _)| id == REVOKED_KEY);
-    let expected = source.is_restore().then_some(CredentialState::Disabled);
-    assert_eq!(key.map(|(_, row)| row.state), expected);
+    key.map(|(_, row)| row.state)
 }
 
 /// Starts the server, and runs the remaining commands of the procedure. Each of them is first

@@ -1,7 +1,10 @@
 //! A file from `kvfs meta backup` that is given to running servers is a rollback.
 
-use recovery::Source;
+use admin_api::recovery::restore::RestoreOptions;
+use membership::secret_proof::Prover;
 use recovery::command::Outcome::{AlreadyRestored, Planned, Refused, Restored};
+use recovery::command::RestoreClient;
+use recovery::{BackupFile, RestoreSource, Source};
 
 use super::*;
 use crate::operations::backups::backed_up::REVOKED_KEY;
@@ -100,6 +103,38 @@ fn objects_whose_chunks_are_gone_need_force() {
 }
 
 #[test]
+fn rollback_is_given_up_if_chunks_were_deleted_since_its_plan() {
+    on_one_thread(async {
+        let store = start_store().await;
+        let site = &store.site;
+        let before = generation(site, 0);
+        let collect_garbage = expect(site, 0, "kvfs gc --apply", 0, "");
+        let error = apply_after(&store, collect_garbage).await.unwrap_err();
+        let text = error.to_string();
+        assert!(text.contains("have lost chunks of 2 objects"), "{text}");
+
+        store.assert_at(Moment::Later, [0]).await;
+        put(site, 0, 10..11).await;
+        assert_eq!(generation(site, 0), before);
+    })
+}
+
+#[test]
+fn needless_recovery_does_not_replace_a_restore_that_waits_with_its_plan() {
+    on_one_thread(async {
+        let store = start_store().await;
+        let line = "kvfs cluster recover --dry-run";
+        let dry_run = expect(&store.site, 0, line, 0, "nothing to recover");
+        apply_after(&store, dry_run).await.unwrap();
+
+        let command = store.file_command(Moment::Earlier, "--rollback");
+        let restored = command.expect(Restored).await;
+        assert!(restored.plan.is_none(), "the first job has not committed");
+        store.assert_at(Moment::Earlier, [0]).await;
+    })
+}
+
+#[test]
 fn new_servers_refuse_a_file() {
     on_one_thread(async {
         let store = start_store().await;
@@ -131,6 +166,32 @@ fn servers_refuse_the_file_of_another_store() {
         assert_eq!(generation(&store.site, 0), before);
         store.assert_at(Moment::Later, [0]).await;
     })
+}
+
+/// Plans the rollback to the earlier file, and applies that plan after `meanwhile`, as if the
+/// operator had hesitated at the prompt.
+async fn apply_after(store: &BackedUp, meanwhile: impl Future<Output = ()>) -> Result<()> {
+    let disk = Arc::new(store.far.disk.clone());
+    let file = BackupFile::open(disk, Moment::Earlier.file(), &()).await?;
+    let options = RestoreOptions {
+        target: file.id(),
+        is_file: true,
+        rollback: true,
+        ..RestoreOptions::default()
+    };
+    let client = RestoreClient {
+        admin: &store.site.clients[0].admin(),
+        prover: &Prover::new(&store.secret),
+    };
+    let loaded = file.load(false).await?;
+    let job = client.begin(&options, &loaded.point).await?;
+    let upload = client.upload(&job, loaded.candidate, loaded.disk, |_| {});
+    upload.await?;
+    let plan = client.plan(&job, |_| {}).await?;
+    assert!(plan.blockers.is_empty(), "{plan:?}");
+
+    Box::pin(meanwhile).await;
+    Ok(client.apply(&job, |_| {}).await?)
 }
 
 async fn start_store() -> BackedUp {

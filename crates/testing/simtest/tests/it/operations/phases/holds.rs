@@ -127,7 +127,7 @@ fn choose_a_history_during_the_pause(seconds: u32) {
 }
 
 #[test]
-fn history_from_before_a_rollback_has_an_obstacle_during_the_pause() {
+fn history_from_before_a_rollback_is_refused_during_the_pause() {
     on_one_thread(Box::pin(async {
         let store = Box::pin(BackedUp::with_files(1, THREE)).await;
         let site = &store.site;

@@ -22,6 +22,8 @@ from offsite_server import SECRET, Server, prepare_directory
 from stores import KVFS, refusal, until
 
 GOLDEN = Path(__file__).parents[2] / "formats/phases"
+# The archive of release 0.9.0, whose rollbacks have kept no revocations.
+WITHOUT_REVOCATIONS = "7e581831.tar.xz"
 OBJECTS = {"kept": b"kept" * 2000, "second": b"second" * 2000}
 LATER = {"later": b"later" * 2000}
 PASSWORD = "the-password-of-ann"
@@ -269,7 +271,14 @@ def finish_meta_restore(case, site):
     server.start().ready().run("meta release-hold --force")
 
 
-def check_finished(case, site):
+def knows_revocation(case, archive):
+    """Returns whether the finished store can know that a key was disabled after its backup."""
+    if case.command == ROLLBACK and case.is_committed:
+        return archive.name != WITHOUT_REVOCATIONS
+    return case.command != NEW_SERVERS
+
+
+def check_finished(case, site, archive):
     expected = OBJECTS | LATER if case.command == RECOVERY else OBJECTS
     for server in site:
         server.ready().has(expected)
@@ -280,9 +289,8 @@ def check_finished(case, site):
     put(first, {"new": b"new"})
     site[-1].has({"new": b"new"})
 
-    # New servers cannot know what the lost store has revoked after its restore point.
     denial = refusal(first.store("ann-key", PASSWORD).s3.head_object, Bucket="docs", Key="kept")
-    assert denial == (None if case.command == NEW_SERVERS else "403"), denial
+    assert denial == ("403" if knows_revocation(case, archive) else None), denial
     assert first.run("status")["hold_deletes"] is None
     assert not first.warnings() & {"fill-needed", "rules-paused"}
 
@@ -306,7 +314,7 @@ def golden(scale=None):
             check_phase(case, site)
             finish = {RECOVERY: finish_recovery, META_RESTORE: finish_meta_restore}.get(case.command, finish_restore)
             finish(case, site)
-            check_finished(case, site)
+            check_finished(case, site, archive)
             clear(site)
             finished.add(directory.name)
             print(f"{directory} is finished", flush=True)

@@ -86,7 +86,8 @@ def check_refusals(server):
     assert "obstacle" in labels(shown) and "add --rollback" in shown, shown
 
     assert "in this terminal" in server.run(f"{FROM_FILE} --rollback", 2)
-    assert "mistyped" in server.run(f"{FROM_FILE} --rollback --force", 4, KVFS_CLUSTER_SECRET=NEW_SECRET)
+    error = server.run(f"{FROM_FILE} --rollback --force", 4, KVFS_CLUSTER_SECRET=NEW_SECRET)
+    assert "is not that of the server" in error, error
     assert "after the time in --at" in text(server, f"{FROM_FILE} --rollback --at 2020-01-01", 3)
 
 
@@ -191,7 +192,7 @@ def file(scale=None):
     for server in site:
         server.kill()
     check_new_server()
-    print(f"{len(site)} servers have rolled back to a file")
+    print("these servers have rolled back to a file:", *(server.name for server in site))
 
 
 def check_form(server, line, source):

@@ -190,6 +190,7 @@ fn write_tables(
 
     let (mut facts, read_replaced) = (proposal.facts, proposal.read_replaced);
     let mut written = Written::default();
+    let mut edit_error = None;
     let edit = |summary: &Summary, tables: &mut dyn TablesMut| {
         progress.set_progress("verifying the metadata", 0, 0);
         let edited = read_replaced().and_then(|replaced| {
@@ -205,14 +206,21 @@ fn write_tables(
             writer.write(summary, tables)
         });
         let hold;
-        (hold, written) = edited.map_err(|error| io::Error::other(format!("{error:#}")))?;
+        (hold, written) = edited.map_err(|error| {
+            edit_error = Some(error);
+            io::Error::other("the tables were not changed")
+        })?;
         Ok(hold)
     };
     let show_rows = |done| progress.set_progress("writing the metadata", done, row_count);
     show_rows(0);
     let disk = &environment.disk;
-    let staged = consensus::stage_restore(settings, disk, &params, rows, show_rows, edit)?;
-    Ok((staged, written))
+    let staged = consensus::stage_restore(settings, disk, &params, rows, show_rows, edit);
+    match edit_error {
+        // Report such an error by itself, because it says nothing about the backup.
+        Some(error) => Err(error),
+        None => Ok((staged?, written)),
+    }
 }
 
 /// Returns the time from which the number and the first log index of a new generation derive. Both

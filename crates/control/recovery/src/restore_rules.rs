@@ -137,6 +137,8 @@ pub struct PlannedServers {
     pub is_other_store: bool,
     /// The servers of the store that do not respond.
     pub absent: BTreeSet<String>,
+    /// The servers of release 0.9.0, which cannot finish the restore of a file.
+    pub not_upgraded: BTreeSet<String>,
     /// The addresses in `KVFS_JOIN` with neither a server of the plan nor one of another store.
     pub silent_addresses: BTreeSet<String>,
 }
@@ -170,6 +172,13 @@ pub fn blockers(servers: &PlannedServers, options: &RestoreOptions) -> Vec<Block
              up all later changes, add --rollback"
                 .into(),
         ));
+    }
+    if options.is_file && !servers.not_upgraded.is_empty() {
+        let names = Vec::from_iter(servers.not_upgraded.iter().map(String::as_str)).join(", ");
+        blockers.push(unforceable(format!(
+            "a backup file needs this release on all servers: upgrade {names}, or stop the servers \
+             and use `kvfs meta restore`"
+        )));
     }
     let is_lost = |name: &str| options.lost.iter().any(|lost| lost == name);
     if !servers.absent.iter().all(|name| is_lost(name)) {
@@ -350,6 +359,8 @@ mod tests {
             ("it is left out by force",  "silent",        "force",          "",   true),
             ("a file for new servers",   "",              "file force",     "",   false),
             ("a file for a store",       "store",         "file force",     "",   false),
+            ("a file during an upgrade", "store mixed",   "file rollback",  "",   false),
+            ("a point, likewise",        "store mixed",   "rollback",       "",   true),
             ("a rollback to a file",     "store",         "file rollback",  "",   true),
             ("an outdated address",      "store silent",  "rollback",       "",   true),
         ];
@@ -361,6 +372,7 @@ mod tests {
                 has_store: words.contains("store"),
                 is_other_store: words.contains("other"),
                 absent: set_if("absent", "c"),
+                not_upgraded: set_if("mixed", "b"),
                 silent_addresses: set_if("silent", "c.example.com:9002"),
             };
             let options = options("", flags, lost);

@@ -162,5 +162,7 @@ fn write_backup(store: &Store, disk: &dyn Disk, path: &Path, now_ms: u64) -> io:
     {
         return Err(error);
     }
-    Writer::new(store.snapshot()?, now_ms)?.save(disk, path)
+    Writer::new(store.snapshot()?, now_ms)?.save(disk, path)?;
+    // The name must be durable before the restore begins, because a repeated restore needs it.
+    disk.sync_dir(path.parent().unwrap_or(path))
 }

@@ -245,10 +245,7 @@ pub fn restored_at_ms(generation: u64) -> u64 {
 
 /// Creates and locks the directory.
 fn create_and_lock(dir: &Path, disk: &dyn Disk) -> io::Result<Box<dyn Send + Sync>> {
-    disk.create_dir_all(dir)?;
-    if let Some(parent) = dir.parent().filter(|parent| !parent.as_os_str().is_empty()) {
-        disk.sync_dir(parent)?;
-    }
+    platform::disk::make_dir(disk, dir)?;
     disk.lock(dir)
 }
 

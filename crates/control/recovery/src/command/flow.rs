@@ -63,6 +63,9 @@ pub struct Report {
     pub failed_disks: Vec<String>,
     /// The servers that were still not ready some time after a restore had copied the data.
     pub unready_servers: Vec<String>,
+    /// Whether a recovery has brought back a restore that still has to copy its data.
+    #[serde(skip)]
+    pub lacks_data: bool,
     /// Whether the store waits for `kvfs cluster resume`.
     pub is_paused: bool,
 }
@@ -82,6 +85,7 @@ impl Report {
             has_lost_objects: false,
             failed_disks: Vec::new(),
             unready_servers: Vec::new(),
+            lacks_data: false,
             is_paused: false,
         }
     }

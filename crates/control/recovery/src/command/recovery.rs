@@ -15,6 +15,7 @@ use admin_api::recovery::{
     RecoveryJob, RecoveryOptions, RecoveryPlan, RecoveryRequest, RecoverySource, RecoveryState,
 };
 use admin_api::status::NodeInfo;
+use admin_api::status::warning::WarningCode;
 use admin_api::{AdminError, AdminErrorKind};
 use anyhow::{Context, Result, bail, ensure};
 use api::key_change::KeyChange;
@@ -182,6 +183,11 @@ impl<'a> Recovery<'a> {
                 released?;
             }
             tracker.advance(finish)?;
+        }
+        if report.is_paused {
+            let warnings = admin.fetch(&STATUS).await?.warnings;
+            let mut codes = warnings.iter().map(|warning| warning.code);
+            report.lacks_data = codes.any(|code| code == WarningCode::DataRestoreNeeded);
         }
         report.outcome = Outcome::Recovered;
         Ok(())

@@ -281,8 +281,8 @@ impl Restore<'_> {
                 // Release 0.9.0 refuses the option that announces a file.
                 Err(AdminError::Invalid(_)) if self.options.is_file => bail!(AdminError::Conflict(
                     "this server runs a release that cannot take a backup file while it is \
-                     running, so nothing was changed. Upgrade it, or run the command on a server \
-                     that is upgraded"
+                     running, so nothing was changed. Upgrade all servers, or stop them and use \
+                     `kvfs meta restore`"
                         .into()
                 )),
                 Err(error) => return Err(error.into()),

@@ -22,6 +22,9 @@ use crate::restore_rules::{self, PlannedServers};
 use crate::server::{Peers, Server, confirmed_tables, own_tables};
 use crate::{CandidateTables, Progress, Survey, Workspace};
 
+/// The level of the first release whose servers know the restore of a file.
+const FILE_RESTORE_LEVEL: u32 = 21;
+
 /// A plan, and what its job must know besides.
 pub struct PreparedPlan {
     pub plan: RestorePlan,
@@ -73,6 +76,7 @@ pub async fn make(
     let servers = PlannedServers {
         absent: absent_servers(&peers, &survey, known_disks, current.is_some())?,
         silent_addresses: silent_addresses(&setup.join, &peers, &survey),
+        not_upgraded: servers_before_level(&survey, FILE_RESTORE_LEVEL),
         ..compare_stores(&peers, &tables)?
     };
     let non_peers = peers.non_peers.iter();
@@ -172,6 +176,14 @@ fn absent_servers(
     }
     servers.retain(|name| !survey.servers.contains_key(name));
     Ok(servers)
+}
+
+/// Returns the responding servers whose release does not know `level`.
+fn servers_before_level(survey: &Survey, level: u32) -> BTreeSet<String> {
+    let is_before = |version: &String| domain::level::split_holder(version).1 < level;
+    let servers = survey.servers.iter();
+    let old = servers.filter(|(_, (_, report))| report.version.as_ref().is_some_and(is_before));
+    old.map(|(name, _)| name.clone()).collect()
 }
 
 /// Returns the addresses in `join` with neither a server of the plan nor one of another store.

@@ -105,7 +105,8 @@ impl Recover {
             bail!(AdminError::Conflict(refusal(report.plan.as_ref())));
         }
         // A recovery has only the losses of its plan, which the operator has accepted.
-        let is_restore = self.restore.from.is_some();
+        let recovery = report.plan.as_ref().and_then(Plan::recovery);
+        let is_restore = recovery.is_none_or(|plan| plan.finishes_restore);
         ensure!(
             !(is_restore && report.has_lost_objects),
             Incomplete(Verdict::Unreadable)

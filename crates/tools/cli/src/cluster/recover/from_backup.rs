@@ -1,12 +1,14 @@
 //! `kvfs cluster recover --from`: opens a backup as the source of a restore. That is either a
 //! *target*, the directory or bucket of `kvfs backup run`, or a file from `kvfs meta backup`.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::AdminError;
 use admin_api::recovery::restore::RestoreOptions;
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, bail};
 use bootstrap::text::variable;
 use bootstrap::{RealDisk, Secret, SystemClock};
 use clap::Args;
@@ -18,6 +20,7 @@ use recovery::{BackupFile, RestoreSource};
 use super::secrets::Secrets;
 use super::{connect, review};
 use crate::backup::place::{self, add_scratch_dir_in, format_time, open_target};
+use crate::errors::WrongUsage;
 use crate::moment::Moment;
 use crate::output::progress::Progress;
 use crate::output::terminal::quoted;
@@ -90,7 +93,7 @@ impl FromBackup {
         let secrets = Secrets::find(session, self.env_file.as_deref())?;
         let progress = Progress::of_text().delayed();
 
-        if Path::new(backup).is_file() {
+        if is_file(backup)? {
             let file = self.open_file(Path::new(backup)).await?;
             let report = restore(session, &file, &secrets.cluster, options, &progress).await?;
             let at = || distinct_time(file.written_ms(), self.at.as_deref());
@@ -157,6 +160,23 @@ impl FromBackup {
             command += &format!(" --env-file {}", quoted(&file.to_string_lossy()));
         }
         (report, Some(command + " --rollback"))
+    }
+}
+
+/// Returns whether `backup` names a file. Otherwise it is left to be opened as a target.
+fn is_file(backup: &str) -> Result<bool> {
+    let is_local_path = !backup.is_empty() && !backup.contains(':') && !backup.starts_with('~');
+    match std::fs::metadata(backup) {
+        Ok(found) if found.is_file() || found.is_dir() => Ok(found.is_file()),
+        Ok(_) => bail!(WrongUsage(format!(
+            "{backup:?} is a pipe or a device; copy the backup to a file first"
+        ))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound && is_local_path => {
+            bail!(AdminError::NotFound(format!(
+                "there is no backup file or target {backup:?}; is it mounted?"
+            )))
+        }
+        Err(_) => Ok(false),
     }
 }
 

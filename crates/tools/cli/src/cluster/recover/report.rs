@@ -86,7 +86,13 @@ pub(super) fn show_result(
     let title = "unready   `kvfs status` says why these servers are not ready yet:";
     show_names(out, title, &report.unready_servers)?;
     let recovery = report.plan.as_ref().and_then(Plan::recovery);
-    if report.is_paused && !recovery.is_some_and(RecoveryPlan::awaits_choice) {
+    if report.lacks_data {
+        writeln!(
+            out,
+            "next      an earlier restore has not copied all data yet; `kvfs status` names the \
+             command that finishes it"
+        )?;
+    } else if report.is_paused && !recovery.is_some_and(RecoveryPlan::awaits_choice) {
         writeln!(
             out,
             "next      check the store, and then run `kvfs cluster resume`, unless this is only a \
@@ -195,7 +201,7 @@ fn show_recovery(out: &mut dyn Write, plan: &RecoveryPlan) -> io::Result<()> {
     let title = format!("lost      {} keys:", plan.lost_keys.len());
     show_names(out, &title, &plan.lost_keys)?;
     show_disabled_keys(out, &plan.disabled_keys)?;
-    if plan.unknown_chunks > 0 && !plan.is_complete {
+    if plan.unknown_chunks > 0 && !plan.is_complete && !plan.finishes_restore {
         writeln!(
             out,
             "lost      {} chunks of no object: later writes, interrupted uploads or old backups",

@@ -3,38 +3,43 @@
 //! The new metadata comes from a [`Source`], and becomes a new *generation* of the store: a higher
 //! number, by which servers and disks tell it from the metadata that it replaces.
 //!
-//! - A *recovery* takes the newest metadata that the store itself has left, from its disks or from
-//!   a surviving member of its Raft group. It normally loses nothing.
+//! - A *recovery* takes the newest metadata that the store itself has left: the copy that it keeps
+//!   on its data disks, or the log of a surviving member of its Raft group. It normally loses
+//!   nothing.
 //! - A *restore* takes older metadata, from a restore point of a backup or from a backup file. A
 //!   restore that replaces an existing store is a *rollback*.
+//!
+//! The operator runs `kvfs cluster recover` for both. The one server that gets the new metadata is
+//! the *host*, and the other servers fetch that metadata from it.
 //!
 //! # The phases
 //!
 //! ```text
-//! recovery  Planned ─► Staged ──────────────► Committed ────────────► Held ─► Done
+//! recovery  Planned ─► Staged ─────────────► Committed ────────────► Held ─► Done
 //! restore   Planned ─► Staged ─► Promised ─► Committed ─► Filling ─► Held ─► Done
-//!              └──────────┴─────────┴─► Abandoned
 //! ```
 //!
-//! | Phase | What is true | After a crash |
+//! | Phase | What is true | After a crash of the host |
 //! |---|---|---|
 //! | `Planned` | The [`Plan`] names all losses, and nothing is written. | The store is unchanged. |
 //! | `Staged` | The new generation is written beside the current one. | The store is unchanged. |
-//! | `Promised` | All other servers have stopped serving. | They serve the old metadata again. |
-//! | `Committed` | The new generation has replaced the old one. | The other servers join it. |
-//! | `Filling` | The missing data is copied, and no server is ready. | The command continues. |
+//! | `Promised` | All servers but the host have stopped serving. | They wait for its return. |
+//! | `Committed` | The host restarts with the new generation. | The other servers join it. |
+//! | `Filling` | The disks get the data that only the backup has. | No server is ready. |
 //! | `Held` | Clients are served, but the disks delete nothing. | The hold stays. |
-//! | `Done` | The disks delete what the new metadata does not know. | |
+//! | `Done` | The disks delete what the new metadata does not know. | Nothing is left to do. |
 //!
-//! The commit is one rename on one server, so a crash leaves either generation, and never a mix.
+//! The commit is one rename on the host, so a crash leaves either generation, and never a mix. Any
+//! failure before the commit ends in the phase `Abandoned`, and the host removes its files.
 //! The operator runs the same command again after any interruption. Before the commit, that command
 //! begins anew. After the commit, it continues, because the new metadata records how far it is.
 //!
-//! A restore needs the *promises* of the other servers, because they have working metadata, and
-//! could go on serving the state that the operator gives up. A promise lasts until its server hears
-//! from the restoring one whether that has committed. A recovery needs no promises, because the
-//! store has stopped or has lost changes, and its servers follow as soon as they meet the new
-//! generation.
+//! A restore needs the *promises* of the other servers, because they could otherwise go on serving
+//! the state that the operator gives up. New servers promise too, which makes them join. A promise
+//! is durable, and ends when the host says whether it has committed, or when the operator declares
+//! the host lost. A recovery needs no promises, because it gives up nothing on purpose. A server
+//! that has changes which the recovery lacks stops when it meets the new generation, and lets the
+//! operator choose.
 //!
 //! Every new generation begins with a *hold* on deletes, because the disks may have data that its
 //! metadata does not know. A recovery ends that hold itself, once it has compared the disks with
@@ -44,13 +49,12 @@
 //!
 //! # Who does what
 //!
-//! A *job* runs the phases up to the commit, on the machine that gets the new metadata, its *host*.
-//! The operator's command, `kvfs cluster recover`, runs the phases after the commit, through the
-//! admin API of the restarted store.
+//! A *job* on the host runs the phases up to the commit. The operator's command runs the phases
+//! after the commit, through the admin API of the restarted store.
 //!
 //! The host is normally a running server, as described above. It can also be the directory of a
-//! [`stopped`] one, for the separate roles and for emergencies. The operator then stops the other
-//! servers in place of their promises, and runs the later phases with commands of their own.
+//! [`stopped`] server or coordinator, into which `kvfs meta restore` and `kvfs coord members
+//! recover` write. The operator then stops the other servers in place of their promises.
 //!
 //! Each module uses only those before it:
 //!
@@ -65,7 +69,7 @@
 //! | [`running`], [`stopped`] | the two hosts |
 //! | [`command`] | the operator's side: has a plan made and applied, and runs the later phases |
 //!
-//! `kvfs fsck` and the leader's daily restore test read the backups on the disks with the same
+//! `kvfs fsck` and the leader's daily restore test read the copy on the disks with the same
 //! [`Backups`], so a restore test that passes shows that a recovery would work.
 
 pub mod command;

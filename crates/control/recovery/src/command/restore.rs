@@ -110,7 +110,8 @@ impl Procedure for Restore<'_> {
         match self.wait_until_stable(START_TIMEOUT).await? {
             StableSituation::New { .. } => bail!(AdminError::Unavailable(
                 "the servers were interrupted before they switched to the restored metadata, so \
-                 nothing was changed; run the same command again"
+                 nothing was changed; run the same command again, unless `kvfs status` shows that \
+                 another command has restored the store meanwhile"
                     .into()
             )),
             StableSituation::Incomplete(record) => {

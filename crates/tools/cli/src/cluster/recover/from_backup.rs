@@ -127,15 +127,16 @@ impl FromBackup {
     }
 
     async fn open_file(&self, path: &Path) -> Result<BackupFile> {
-        let now = format_time(SystemClock::new().wall_ms());
-        let until = self.at.as_deref().map(|text| Moment::parse(text, &now));
-        let until = until.transpose();
-        let until = until.context("with a file, --at takes only a time, and is not needed")?;
-
         let progress = Progress::of_one(None);
         let opened = BackupFile::open(Arc::new(RealDisk), path, &progress).await;
         progress.end();
         let mut file = opened?;
+
+        // The clock that has dated the file may have been ahead of this one.
+        let now = format_time(SystemClock::new().wall_ms().max(file.written_ms() + 1000));
+        let until = self.at.as_deref().map(|text| Moment::parse(text, &now));
+        let until = until.transpose();
+        let until = until.context("with a file, --at takes only a time, and is not needed")?;
         file.until_ms = until.map(|moment| moment.ms);
         Ok(file)
     }

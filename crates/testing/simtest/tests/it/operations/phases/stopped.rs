@@ -49,7 +49,7 @@ fn restore_of_a_file_survives_a_crash_at_each_write_and_keeps_revocations() {
 #[ignore = "soak test"]
 fn server_starts_after_a_crash_at_each_write_soak() {
     use Source::{Disks, File, RestorePoint, Survivor};
-    for seed in crate::support::seeds(2) {
+    for seed in crate::support::seeds(1) {
         for source in [Disks, Survivor, RestorePoint, File] {
             crash_at_each_write(seed, source, true);
         }

@@ -241,7 +241,9 @@ def finish_restore(case, site):
     if not case.is_committed:
         for server in site:
             server.ready().has(LATER)
-    elif not is_complete:
+    elif is_complete:
+        first.ready().has(OBJECTS)
+    else:
         advice = "`kvfs cluster recover`" if case.command == FILE_ROLLBACK else "kvfs cluster recover --from TARGET"
         first.until(f"the status advises {advice}", lambda status: advice in json.dumps(status), "status")
         assert first.send("GET", "/docs/kept", token="root")[0] == 503

@@ -94,8 +94,9 @@ fn crash_at_each_write(seed: u64, source: Source, starts_after_every_crash: bool
         let states = record_states(&store, &host(), source).await;
 
         let mut hit_phases = BTreeSet::new();
-        let mut lost_tables = 0;
         for (nth, (phase, state)) in states.into_iter().enumerate().rev() {
+            // The old log is moved before the tables, and the new one begins after their sync.
+            let is_moving_files = phase > Planned && !state.exists(&meta_dir().join("log"));
             state.crash();
             state.restart();
             site.restore(0, &state);
@@ -106,7 +107,7 @@ fn crash_at_each_write(seed: u64, source: Source, starts_after_every_crash: bool
             // that is moved to another directory. Then nothing can tell which keys were revoked.
             let has_old_tables = paths.iter().any(|path| path.ends_with("tables.redb"));
             let keeps_revocations = source.is_restore() && has_old_tables;
-            lost_tables += u32::from(source.is_restore() && !has_old_tables);
+            assert!(keeps_revocations || is_moving_files || !source.is_restore());
 
             pass(5 * SECOND).await;
             if keeps_revocations && phase >= Staged {
@@ -131,10 +132,6 @@ fn crash_at_each_write(seed: u64, source: Source, starts_after_every_crash: bool
         let mut phases = BTreeSet::from([Planned, Staged, Committed]);
         phases.extend(source.is_restore().then_some(Promised));
         assert_eq!(hit_phases, phases);
-        assert!(
-            lost_tables <= 1,
-            "a sync must follow the move of the tables"
-        );
     }))
 }
 

@@ -1,7 +1,7 @@
 //! Prints the plan and the result of `kvfs cluster recover`.
 //!
 //! Every plan has the same parts in the same order: where the metadata comes from, whether it is
-//! complete, what it contains, what the command does, what is lost, and the obstacles.
+//! complete, what it contains, what the command does, what is lost, and the blockers.
 
 use std::io::{self, Write};
 
@@ -246,7 +246,7 @@ fn show_restore(out: &mut dyn Write, planned: &Report, plan: &RestorePlan) -> io
         "others    these servers stay as they are:",
         &plan.other_servers,
     )?;
-    // Both are zero if an obstacle has kept the server from looking at the disks.
+    // Both are zero if a blocker has kept the server from looking at the disks.
     if plan.missing_bytes > 0 || plan.free_bytes > 0 {
         writeln!(
             out,

@@ -15,6 +15,7 @@ mod fuzz;
 pub mod hashing;
 pub mod operation;
 pub mod pattern;
+pub mod plans;
 pub mod query;
 pub mod settings;
 pub mod signature;

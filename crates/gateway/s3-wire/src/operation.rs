@@ -14,7 +14,7 @@ use http::{HeaderMap, Method};
 
 use super::address::Address;
 use super::error::{Code, Result, S3Error};
-use super::query;
+use super::{plans, query};
 
 /// Declares the operations, so that each name is written once.
 macro_rules! operations {
@@ -137,6 +137,8 @@ operations! {
     ResetBucketReplication,
     /// Gives keys an earlier state. Only kvfs has this operation.
     RevertChanges,
+    /// Works out or applies a [plan](crate::plans). Only kvfs has this operation.
+    RunPlan,
     UploadPart,
     UploadPartCopy,
 }
@@ -213,6 +215,7 @@ const READ: &[&str] = &[
 #[rustfmt::skip]
 const ROUTES: &[Route] = &[
     (Method::GET, On::Service, "", Operation::ListBuckets, PAGE_BUCKETS),
+    (Method::PUT, On::Service, plans::PARAMETER, Operation::RunPlan, &["name"]),
 
     (Method::PUT, On::Bucket, "", Operation::CreateBucket, &[]),
     (Method::DELETE, On::Bucket, "", Operation::DeleteBucket, &[]),
@@ -229,6 +232,7 @@ const ROUTES: &[Route] = &[
     (Method::GET, On::Bucket, "changes", Operation::ListChanges, CHANGES),
     (Method::PUT, On::Bucket, "changes", Operation::MoveMirror, MIRROR),
     (Method::POST, On::Bucket, "revert", Operation::RevertChanges, &["prefix"]),
+    (Method::PUT, On::Bucket, plans::PARAMETER, Operation::RunPlan, &["name"]),
     (Method::GET, On::Bucket, "kvfs-replicas", Operation::GetReplicaTarget, TARGET),
     (Method::POST, On::Bucket, "kvfs-replicas", Operation::PutReplicas, REPLICAS),
     (Method::POST, On::Bucket, "kvfs-pairing", Operation::PairBucket, PAIRING),
@@ -361,7 +365,7 @@ pub fn identify(
 pub fn examples(bucket: &str, key: &str) -> Vec<(Operation, Method, String)> {
     let example = |(method, on, selecting, operation, _): &Route| {
         let target = match on {
-            On::Service => "/".into(),
+            On::Service => format!("/?{selecting}"),
             On::Bucket => format!("/{bucket}?{selecting}"),
             On::Object => format!("/{bucket}/{key}?{selecting}"),
         };

@@ -22,6 +22,7 @@ mod keywords;
 mod operations;
 mod origin;
 mod outdated;
+mod plans;
 mod proxy_warnings;
 mod recognition;
 mod refusal;
@@ -429,6 +430,7 @@ async fn dispatch(
         ListChanges => changes::list(call).await,
         MoveMirror => changes::mirror(call).await,
         RevertChanges => Box::pin(revert::revert(call)).await,
+        RunPlan => Box::pin(plans::run(call, parts)).await,
         ListenBucketNotification => notifications::listen(call).await,
         GetBucketNotificationConfiguration | PutBucketNotificationConfiguration => {
             notifications::rules(call).await

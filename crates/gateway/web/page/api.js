@@ -48,6 +48,16 @@ export async function readSetting(bucket, key, name) {
 export const writeSetting = (bucket, key, name, body) =>
   send(body ? 'PUT' : 'DELETE', bucket, key, { parameters: { [name]: '' }, body });
 
+/**
+ * Asks the server to work out a plan, or to apply one. A plan about users has an empty bucket.
+ * @type {(bucket: string, name: string, request: object, signal?: AbortSignal | null) => Promise<any>}
+ */
+export async function plan(bucket, name, request, signal) {
+  const parameters = { 'kvfs-plan': '', name };
+  const response = await send('PUT', bucket, '', { parameters, body: JSON.stringify(request), signal });
+  return JSON.parse(response.responseText);
+}
+
 /** @type {(bucket: string, change: Admin.HistoryChange) => Promise<Admin.HistoryReport>} */
 export const changeHistory = (bucket, change) => admin('POST', `bucket/history?${query({ bucket })}`, change);
 

@@ -61,6 +61,8 @@ impl Expected {
 
         if matches!(bucket, "v1" | "minio") && key.starts_with(b"admin/") {
             Self::Admin
+        } else if query.iter().any(|pair| pair.0 == "kvfs-plan") {
+            Self::Json
         } else if is_about_object && is_read && has_only(&["versionId", "partNumber"]) {
             Self::Object
         } else if headers.contains_key("x-amz-copy-source") {

@@ -28,17 +28,8 @@ impl S3 {
     pub async fn iam(&self, action: &str, pairs: Pairs<'_>) -> Result<Node, NativeError> {
         let form = serde_urlencoded::to_string([&[("Action", action)], pairs].concat());
         let form = form.expect("pairs of texts are a form");
-        // Sign the form's hash, and put the signature into a header. Otherwise anyone who sees the
-        // request, or its signed URL in a log, could reuse the signature for any action.
-        let mut headers = self.iam_headers.clone();
-        let hash = domain::ChunkId::of(form.as_bytes()).to_hex();
-        headers.insert(
-            "x-amz-content-sha256",
-            hash.parse().expect("hex fits into a header"),
-        );
-        let client = self.clone().signing_headers();
-        let sending = client.send_request(Method::POST, S3Path::default(), headers, form);
-        let (_, response) = sending.await?;
+        let sending = self.send_signed_document(Method::POST, S3Path::default(), form.into());
+        let response = sending.await?;
 
         let name = format!("{action}Response");
         let document = Node::parse(&response).filter(|root| root.children.contains_key(&name));

@@ -47,7 +47,7 @@ pub struct S3 {
     clock: Arc<dyn Clock>,
     settings: Arc<Settings>,
     /// Extra headers for IAM requests, such as the admin token.
-    pub(crate) iam_headers: HeaderMap,
+    iam_headers: HeaderMap,
 }
 
 /// Where requests go, and how they are signed.
@@ -190,6 +190,30 @@ impl S3 {
         })?;
         let body = response.bytes(MAX_RESPONSE_BYTES).await?;
         Ok((response.headers, body))
+    }
+
+    /// Sends a request whose document says what to do, as those for IAM and for plans do. Returns
+    /// the document of the response.
+    pub async fn send_signed_document(
+        &self,
+        method: Method,
+        target: S3Path<'_>,
+        document: Bytes,
+    ) -> Result<Bytes, NativeError> {
+        // Sign the document's hash, and put the signature into a header. Otherwise anyone who sees
+        // the request, or its signed URL in a log, could reuse the signature for any action.
+        let mut headers = HeaderMap::new();
+        if target.bucket.is_empty() {
+            headers.clone_from(&self.iam_headers);
+        }
+        let hash = domain::ChunkId::of(&document).to_hex();
+        headers.insert(
+            "x-amz-content-sha256",
+            hash.parse().expect("hex fits into a header"),
+        );
+        let client = self.clone().signing_headers();
+        let sending = client.send_request(method, target, headers, document);
+        Ok(sending.await?.1)
     }
 
     /// Sends a request. Returns as soon as the head of the response has arrived, whatever its

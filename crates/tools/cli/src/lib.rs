@@ -27,6 +27,7 @@ mod moment;
 mod objects;
 pub mod output;
 mod package;
+mod plans;
 mod profiles;
 mod recovery;
 mod remotes;

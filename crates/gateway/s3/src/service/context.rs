@@ -27,7 +27,7 @@ use super::body::CheckedBody;
 use super::budget::DocumentPermit;
 use super::headers::{self, MAX_TAGS};
 use super::origin::{Origin, Place, ReplicationReader, Signing};
-use super::signer::Signer;
+use super::signer::{Delegation, Signer};
 use super::{Listener, S3Service};
 use crate::model::{Bucket, Tags, VersionId};
 use crate::store::{ObjectLookup, Store};
@@ -101,7 +101,7 @@ pub(super) struct RequestContext<'a> {
     /// Limits the work of evaluating policies. The contexts that `as_put` derives from this one
     /// share the limit.
     budget: Arc<Budget>,
-    listener: &'a Listener,
+    pub listener: &'a Listener,
     /// The place of a long anonymous upload.
     upload_permit: OnceLock<OwnedSemaphorePermit>,
     /// The body, once it was read as a document.
@@ -173,7 +173,9 @@ impl<'a> RequestContext<'a> {
             call.origin.is_replication = true;
             return Ok(call);
         }
-        if let Some(signature) = SigV2::find(&request)? {
+        if let Some(delegation) = parts.extensions.get::<Delegation>() {
+            call.set_caller(delegation.current_signer()?, delegation.signing);
+        } else if let Some(signature) = SigV2::find(&request)? {
             call.identify_old_caller(&signature, &request)?;
             call.payload = Payload::of_anonymous(headers)?;
         } else if let Some(signature) = Signature::find(&request)? {

@@ -12,6 +12,7 @@ use platform::sync::Mutex;
 use s3_wire::error::{Code, Result, S3Error};
 
 use super::S3Service;
+use super::origin::Signing;
 use crate::store::Store;
 
 /// The access key id of a request, and its caller.
@@ -107,6 +108,25 @@ impl Signer {
             return Err(policies_changed());
         }
         Ok(())
+    }
+}
+
+/// A request extension that stands in for a signature in the steps of a plan. Only code in this
+/// process can attach an extension, so no client can send one.
+#[derive(Clone)]
+pub(super) struct Delegation {
+    /// Who has signed the request for the plan.
+    pub signer: Signer,
+    pub signing: Signing,
+}
+
+impl Delegation {
+    /// Returns the signer with its current policies, if its credentials still exist.
+    pub fn current_signer(&self) -> Result<Signer> {
+        Ok(Signer {
+            caller: self.signer.current_caller()?,
+            ..self.signer.clone()
+        })
     }
 }
 

@@ -284,13 +284,13 @@ fn add_error(
 
 /// Returns the event of a successful request, if that has changed a bucket or an identity.
 fn change(parts: &Parts, audit: &AuditContext, request: &TracedRequest) -> Option<Authorship> {
-    use Operation::{CreateBucket, MoveMirror};
+    use Operation::{CreateBucket, MoveMirror, RunPlan};
     let is_setting = matches!(parts.method, Method::PUT | Method::DELETE)
         && request.key.is_empty()
         && audit
             .operation
             .get()
-            .is_some_and(|operation| !matches!(operation, CreateBucket | MoveMirror));
+            .is_some_and(|operation| !matches!(operation, CreateBucket | MoveMirror | RunPlan));
     let action = audit
         .changed
         .get()

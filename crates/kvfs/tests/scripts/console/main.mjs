@@ -1,7 +1,7 @@
 // Runs one scenario of the console: `node main.mjs SCENARIO short|long`, in a network namespace of its own.
 //
 // KVFS names the binary, and AXE the script of axe-core. With PICTURES, `console` and `crowded` save each view in that directory.
-// DEADLINE shortens the wait before a check fails, in seconds.
+// DEADLINE shortens the wait before a check fails, in seconds. With KEEP_GOING, the steps after a failed one still run.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -41,6 +41,8 @@ const browser = new Browser(home);
 const store = new Store(home);
 const tab = await browser.tab(store.url);
 
+let hasFailed = false;
+
 async function step(what, work) {
   const begun = Date.now();
   try {
@@ -48,7 +50,11 @@ async function step(what, work) {
     assert.deepEqual(browser.errors, [], 'the page has errors');
   } catch (error) {
     console.error(`failed: ${what}`);
-    throw error;
+    if (!process.env.KEEP_GOING) throw error;
+    console.error(error);
+    hasFailed = true;
+    browser.errors.length = 0;
+    return;
   }
   console.log(`   ${what}: works (${Date.now() - begun} ms)`);
 }
@@ -66,4 +72,4 @@ try {
 }
 await Promise.all([browser.close(), store.stop()]);
 rmSync(home, { recursive: true, force: true, maxRetries: 5 });
-process.exit(0);
+process.exit(hasFailed ? 1 : 0);

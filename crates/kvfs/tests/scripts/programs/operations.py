@@ -109,7 +109,7 @@ def supported():
     }
     unknown_to_boto3 |= {"ListenBucketNotification", "GetBucketReplicationStatus", "ResetBucketReplication"}
     unknown_to_boto3 |= {"GetBucketReplicationMetrics", "GetBucketReplicationResetStatus"}
-    unknown_to_boto3 |= {"CheckBucketReplication", "PairBucket"}
+    unknown_to_boto3 |= {"CheckBucketReplication", "PairBucket", "RunPlan"}
     return sorted({*names, "CopyObject", "UploadPartCopy"} - unknown_to_boto3)
 
 

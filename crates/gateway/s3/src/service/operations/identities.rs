@@ -30,7 +30,7 @@ use sha2::{Digest, Sha256};
 use crate::model::Bucket;
 use crate::service::audit::AuditContext;
 use crate::service::origin::{Origin, Place, Signing};
-use crate::service::signer::{Signer, may_be_new, with_new_keys};
+use crate::service::signer::{Delegation, Signer, may_be_new, with_new_keys};
 use crate::service::{S3Service, headers};
 
 /// Maximum size of a body, in bytes. Two of the longest policies fit, with each byte
@@ -225,6 +225,9 @@ fn parameters(parts: &Parts, body: &Bytes) -> Result<Parameters> {
 
 /// Returns how a verified request was signed: in its URL or in a header.
 pub(in crate::service) fn signing(parts: &Parts) -> Signing {
+    if let Some(delegation) = parts.extensions.get::<Delegation>() {
+        return delegation.signing;
+    }
     if parts.headers.contains_key("authorization") {
         return Signing::v4(Place::Header, None);
     }
@@ -242,6 +245,11 @@ pub(in crate::service) async fn authenticate(
     body: &Bytes,
     audit: &AuditContext,
 ) -> Result<Signer> {
+    if let Some(delegation) = parts.extensions.get::<Delegation>() {
+        let signer = delegation.current_signer()?;
+        audit.note_signer(&signer, delegation.signing.name());
+        return Ok(signer);
+    }
     let request = sigv4::Request {
         method: parts.method.as_str(),
         path: parts.uri.path(),

@@ -45,6 +45,8 @@ fn a_user_without_policies_is_refused_everything() {
                 .replace("uploadId", "uploadId=$upload")
                 .replace("list-type", "list-type=2");
             let (rest, expected) = match operation {
+                // A plan needs no permission of its own, because each of its steps is checked.
+                Operation::RunPlan => (String::new(), "501"),
                 Operation::UploadPart => ("&partNumber=1 | x".into(), "403"),
                 Operation::PostObject => (
                     format!(" content-type:multipart/form-data;~boundary=b | {form}"),

@@ -1,0 +1,24 @@
+//! The documents of *plans*: changes that the server works out and applies for the console and for
+//! the commands, so that both make each decision with the same code.
+//!
+//! A client sends `PUT /BUCKET?kvfs-plan&name=NAME` with JSON, and gets JSON back. A plan about
+//! users has no bucket. The server keeps no state between requests, so the client shows the plan,
+//! asks for confirmation, and then sends back what is to be applied.
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// The parameter that selects the operation.
+pub const PARAMETER: &str = "kvfs-plan";
+
+/// Maximum size of a request, in bytes.
+pub const MAX_REQUEST_BYTES: usize = 1 << 20;
+
+/// A request that works out a plan, or applies a part of one.
+pub trait PlanRequest: Serialize + DeserializeOwned {
+    /// The value of the parameter `name`.
+    const NAME: &'static str;
+
+    /// The document of a successful response.
+    type Response: Serialize + DeserializeOwned;
+}

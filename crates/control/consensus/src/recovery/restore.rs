@@ -398,6 +398,8 @@ fn move_aside(
         .unwrap_or_default();
     let old_files_dir = dir.join(name);
     disk.create_dir_all(&old_files_dir)?;
+    // Otherwise a crash could keep the renames, and lose the directory that has the files.
+    disk.sync_dir(dir)?;
     for name in old_file_names {
         disk.rename(&dir.join(name), &old_files_dir.join(name))?;
     }

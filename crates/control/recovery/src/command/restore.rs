@@ -231,7 +231,8 @@ impl Restore<'_> {
     /// Reports the state of a complete restore. The command that has completed it may have been
     /// interrupted before it could report a loss or name the next step.
     async fn already_restored(&self, record: RestoreRecord) -> Result<Report> {
-        let status = self.admin()?.fetch(&STATUS).await?;
+        let admin = self.admin()?;
+        let status = with_retries(|| admin.fetch(&STATUS)).await?;
         let mut codes = status.warnings.iter().map(|warning| warning.code);
         let is_held = status
             .hold()

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 
-use api::headers::WANT_EXACT_TIMES;
+use api::headers::{WANT_AUTHOR, WANT_EXACT_TIMES};
 use domain::timestamp::{parse_http_date, parse_rfc3339_ms};
 use http::{HeaderMap, Method};
 use s3_wire::attributes::SourceMark;
@@ -63,6 +63,8 @@ pub(crate) struct Listing {
     pub wants_labels: bool,
     /// Whether kvfs is asked for times with milliseconds.
     pub wants_exact_times: bool,
+    /// Whether kvfs is asked who has made each version.
+    pub wants_authors: bool,
     /// Whether the list includes the objects in which `kvfs mirror` keeps its own records.
     pub shows_own_keys: bool,
     /// Whether each folder is listed as one entry, with an empty version. This is used only with
@@ -88,6 +90,7 @@ impl Listing {
             wants_metadata: true,
             wants_labels: false,
             wants_exact_times: false,
+            wants_authors: false,
             shows_own_keys: false,
             groups_folders: false,
             read: VecDeque::new(),
@@ -208,6 +211,9 @@ impl Listing {
         }
         if self.wants_exact_times {
             request = request.header(WANT_EXACT_TIMES, "true")?;
+        }
+        if self.wants_authors {
+            request = request.header(WANT_AUTHOR, "true")?;
         }
         request.query.extend(position.clone());
         let wants_labels = self.wants_labels;
@@ -372,6 +378,7 @@ fn version(element: &Element<'_>, wants_labels: bool) -> Parsed<Version> {
         listed: Properties::in_list(element)?,
         content_type: content_type.map(|field| field.text.to_string()),
         labels: labels.transpose()?,
+        author: element.text_of(s3_wire::authors::ELEMENT)?.map(Into::into),
         ambiguous_until: None,
     })
 }

@@ -51,6 +51,8 @@ pub struct Version {
     pub(crate) content_type: Option<String>,
     /// Its tags and user metadata, if the list was read for a search.
     pub(crate) labels: Option<Box<Labels>>,
+    /// Who has made it, if the list was asked for that.
+    pub(crate) author: Option<String>,
     /// Until this time, a later write could get the same [identity](Self::identity).
     pub(crate) ambiguous_until: Option<Instant>,
 }

@@ -1,5 +1,6 @@
 //! The commands for daily tasks, against `kvfs server`, with only an address and an access key.
 
+mod authors;
 mod broken_lists;
 mod buckets;
 mod careful_copies;

@@ -4,10 +4,11 @@
 pub(crate) mod protection;
 
 use anyhow::{Context, Result};
+use api::headers::WANT_AUTHOR;
 use client::S3;
 use client::s3::S3Path;
 use domain::BucketName;
-use http::{HeaderMap, Method};
+use http::{HeaderMap, HeaderValue, Method};
 use s3_wire::changes::{ChangeJson, ChangesPage};
 use serde::de::DeserializeOwned;
 
@@ -59,9 +60,9 @@ impl Keys {
             key: b"",
             query: &[query, &[("prefix", &self.prefix)]].concat(),
         };
-        let (_, document) = s3
-            .send_request(method, place, HeaderMap::new(), body)
-            .await?;
+        let mut headers = HeaderMap::new();
+        headers.insert(WANT_AUTHOR, HeaderValue::from_static("true"));
+        let (_, document) = s3.send_request(method, place, headers, body).await?;
         serde_json::from_slice(&document)
             .context("the response is not about a history; is this a kvfs store?")
     }

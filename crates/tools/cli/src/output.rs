@@ -50,6 +50,15 @@ pub fn space(out: &mut dyn Write, label: &str, space: &SpaceReport) -> io::Resul
     protection(out, "", space)
 }
 
+/// Returns the author of a change as a column of a list. An unknown author is a dash, so that the
+/// key in the next column cannot pass for one.
+pub(crate) fn author_column(author: Option<&str>) -> String {
+    format!(
+        "{:<14}",
+        terminal::OneLine(author.unwrap_or("-")).to_string()
+    )
+}
+
 /// Describes the usable capacity.
 pub(crate) fn usable(space: &SpaceReport) -> String {
     let redundancy = terminal::OneLine(&space.redundancy);

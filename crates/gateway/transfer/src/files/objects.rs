@@ -40,6 +40,8 @@ pub struct Listed {
     pub content_type: Option<String>,
     /// Only known after [`Objects::with_labels`].
     pub labels: Option<Box<Labels>>,
+    /// Only known after [`Objects::with_authors`], and to the administrator and operators.
+    pub author: Option<String>,
 }
 
 /// An iterator over all objects with a prefix, in the order of their keys. It keeps one page of the
@@ -86,6 +88,12 @@ impl Objects {
         self
     }
 
+    /// Also asks who has made each version.
+    pub fn with_authors(mut self) -> Self {
+        self.listing.wants_authors = true;
+        self
+    }
+
     /// Also asks for the media types.
     pub fn with_types(mut self) -> Self {
         self.listing.wants_metadata = true;
@@ -114,6 +122,7 @@ impl Objects {
                 is_latest: version.is_latest,
                 content_type: version.content_type,
                 labels: version.labels,
+                author: version.author,
             }))
         })
     }
@@ -157,6 +166,19 @@ impl Remote {
         object: &'a Listed,
     ) -> BoxFuture<'a, Result<HeaderMap>> {
         Box::pin(async move { self.call_head(&object.request(Method::HEAD, bucket)).await })
+    }
+
+    /// Like [`Self::head`], and also asks who has made the object.
+    pub fn head_with_author<'a>(
+        &'a self,
+        bucket: &'a str,
+        object: &'a Listed,
+    ) -> BoxFuture<'a, Result<HeaderMap>> {
+        Box::pin(async move {
+            let request = object.request(Method::HEAD, bucket);
+            let request = request.header(api::headers::WANT_AUTHOR, "true")?;
+            self.call_head(&request).await
+        })
     }
 
     /// Returns the tags of an object.

@@ -13,6 +13,7 @@ import { send } from '../api.js';
  * @property {State | null} after
  * @property {boolean} is_kept
  * @property {string | null} restored
+ * @property {string} [author] Only the administrator and operators get it.
  */
 
 /**
@@ -26,7 +27,8 @@ import { send } from '../api.js';
 /** @type {(folder: Folder, start: Start, signal?: AbortSignal | null) => Promise<FeedPage>} */
 export async function readPage({ bucket, prefix }, start, signal) {
   const parameters = { changes: '', history: true, prefix, ...start };
-  return JSON.parse((await send('GET', bucket, '', { parameters, signal })).responseText);
+  const headers = { 'x-kvfs-want-author': 'true' };
+  return JSON.parse((await send('GET', bucket, '', { parameters, headers, signal })).responseText);
 }
 
 /**

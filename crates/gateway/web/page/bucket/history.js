@@ -10,7 +10,7 @@ import { attempt } from '../state.js';
 import { clockTime, day, number } from '../text.js';
 import { alert, exactly, inputOf, named, onClock, quiet, when } from '../widgets.js';
 import { numberOf, readFeed } from './feed.js';
-import { authorOf, barsOf, eventsOf, isSame, isSameEvent, markMoves, momentAt, pointsOf } from './moments.js';
+import { barsOf, eventsOf, isSame, isSameEvent, markMoves, momentAt, pointsOf } from './moments.js';
 import { addressOf, folderOf } from './place.js';
 import { Preview } from './preview.js';
 import { askForHistory } from './settings.js';
@@ -70,8 +70,6 @@ class History {
   zoomed;
   /** @type {string | undefined} */
   problem;
-  /** @type {Admin.TracedRequest[]} The recent requests for the bucket, which name the authors of changes. */
-  requests = [];
   span = { from: 0, to: 1 };
   /** The times that can be restored, by the clock of the store. */
   restorable = { from: 0, to: 1 };
@@ -137,16 +135,6 @@ class History {
       pages.push(page);
       if (points.length > MOST_CHANGES) break;
     }
-    if (points.length && may('operate')) {
-      // The timeline neither needs the authors, nor waits for a dead server.
-      get('trace', { bucket: this.place.bucket, limit: 1000 }).then(
-        trace => {
-          this.requests = trace.requests;
-          this.visit.draw();
-        },
-        () => {},
-      );
-    }
     return { points, first: pages[0], last: pages[pages.length - 1] };
   }
 
@@ -198,12 +186,11 @@ class History {
     const isSnapshot = stop.kind === 'snapshot';
     const isChosen = isSame(moment, stop);
     const where = isSnapshot ? 'snapshot' : stop.where.slice(this.place.prefix.length);
-    const author = stop.last && authorOf(stop.last, this.requests);
     return html`<li class=${moment && (isChosen || stop.time > moment.time) ? 'undone' : ''}>
       <button aria-current=${isChosen ? 'true' : nothing} @click=${() => this.preview.pick(stop)}>
         <i class=${`sign ${stop.kind}`}></i> <strong>${named(stop.title)}</strong>
         <time class="soft">${clockTime(stop.time)}</time>
-        <span class="soft">${named([author && `last by ${author}`, where].filter(Boolean).join(' · '))}</span>
+        <span class="soft">${named([stop.by && `by ${stop.by}`, where].filter(Boolean).join(' · '))}</span>
         <span class="soft">${day(stop.time)}</span></button></li>`;
   }
 

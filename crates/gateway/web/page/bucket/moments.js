@@ -2,16 +2,15 @@
 //
 // If 400 files are deleted within seconds, that is one event, and its moment is the place before the first delete.
 import { count, number } from '../text.js';
-import { callerOf } from '../trace.js';
 import { cursorBefore } from './feed.js';
 import { folderOf } from './place.js';
 
 /** @typedef {'added' | 'changed' | 'deleted' | 'restored'} Kind */
 /** @typedef {Record<Kind, number>} Counts */
-/** @typedef {{ time: number, kind: Kind, key: string, cursor: string, etag?: string, isMove?: boolean }} Point A change of a current object. */
+/** @typedef {{ time: number, kind: Kind, key: string, cursor: string, etag?: string, author?: string, isMove?: boolean }} Point A change of a current object. */
 /** @typedef {{ from: number, to: number }} Span In ms since 1970. */
 /** @typedef {{ time: number, start: import('./feed.js').Start }} Moment */
-/** @typedef {Moment & { kind: Kind | 'moved' | 'snapshot', title: string, where: string, last?: Point }} Stop An event or a snapshot. */
+/** @typedef {Moment & { kind: Kind | 'moved' | 'snapshot', title: string, where: string, by?: string }} Stop An event or a snapshot. */
 
 /** @type {Kind[]} */
 export const KINDS = ['added', 'changed', 'deleted', 'restored'];
@@ -21,16 +20,8 @@ export const BARS = 96;
 /** A longer pause ends an event, in ms. In a long span, the width of a bar counts instead. */
 const PAUSE = 2000;
 
-/** The clocks of two servers may differ by so many ms for a request to count as the cause of a change. */
-const SKEW = 50;
-
-/** @type {Record<Kind, RegExp>} The operations that cause each kind of change. */
-const CAUSES = {
-  added: /^((Put|Post|Copy)Object|CompleteMultipartUpload)$/,
-  changed: /^((Put|Post|Copy|Delete)Object|CompleteMultipartUpload)/,
-  deleted: /^DeleteObjects?$/,
-  restored: /^RevertChanges$/,
-};
+/** An event names at most so many authors. */
+const MOST_AUTHORS = 3;
 
 /** With more events than this, those of each bar become one. */
 const MOST_EVENTS = 150;
@@ -44,6 +35,7 @@ export const pointsOf = changes =>
       kind: (it.restored !== null && 'restored') || (!it.after && 'deleted') || (it.before ? 'changed' : 'added'),
       key: it.key,
       cursor: it.cursor,
+      author: it.author,
       etag: (it.after ?? it.before)?.etag,
     }));
 
@@ -63,24 +55,6 @@ export function markMoves(points) {
     copy.isMove = true;
     point.isMove = true;
   }
-}
-
-/**
- * Returns who made a change, if the requests of exactly one caller fit. The history itself stores no author.
- * @type {(point: Point, requests: Admin.TracedRequest[]) => string | undefined}
- */
-export function authorOf({ time, kind, key }, requests) {
-  const causes = requests.filter(
-    it =>
-      time <= it.time_ms + SKEW &&
-      time >= it.time_ms - it.duration_ms - SKEW &&
-      it.status < 300 &&
-      !it.error &&
-      (!it.key || it.key === key) &&
-      CAUSES[kind].test(it.operation),
-  );
-  const callers = new Set(causes.map(it => callerOf(it) || 'the public'));
-  return callers.size === 1 ? [...callers][0] : undefined;
 }
 
 /** @type {(points: Point[], span: Span) => Counts[]} */
@@ -163,6 +137,14 @@ function describe(points) {
     kind: kinds[0],
     title,
     where,
-    last: points.at(-1),
+    by: authorsOf(points),
   };
+}
+
+/** @param {Point[]} points Returns who has made these changes, or `undefined` if the store names nobody. */
+function authorsOf(points) {
+  const known = [...new Set(points.flatMap(it => it.author ?? []))];
+  if (known.length === 0) return undefined;
+  const hasOthers = known.length > MOST_AUTHORS || points.some(it => !it.author);
+  return `${known.slice(0, MOST_AUTHORS).join(', ')}${hasOthers ? ' and others' : ''}`;
 }

@@ -124,6 +124,7 @@ impl Ls {
             etag: row.object.etag,
             content_type: Some(row.object.content_type),
             labels: None,
+            author: None,
             modified_ms: row.object.created_ms,
             version_id: self.versions.then(|| version.id.to_string()),
             is_latest: version.is_latest,

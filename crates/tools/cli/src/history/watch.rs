@@ -11,7 +11,7 @@ use super::Keys;
 use crate::errors::exit_code;
 use crate::moment::Moment;
 use crate::output::terminal::OneLine;
-use crate::output::{Output, human};
+use crate::output::{Output, author_column, human};
 use crate::session::Session;
 
 /// The exit code of transient errors.
@@ -46,7 +46,9 @@ pub struct Watch {
 impl Watch {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
-        let (s3, keys, is_text) = (session.s3()?, &self.keys, session.output == Output::Text);
+        // The store tells no author to a presigned URL.
+        let s3 = session.s3()?.signing_headers();
+        let (keys, is_text) = (&self.keys, session.output == Output::Text);
         let mut page = match &self.after {
             Some(cursor) => keys.page(&s3, &[("after", cursor)]).await?,
             None => keys.page(&s3, &[]).await?,
@@ -97,7 +99,8 @@ fn show(out: &mut dyn Write, change: &ChangeJson) -> io::Result<()> {
     } = change;
     writeln!(
         out,
-        "{time}  {cursor}  {kind:<13} {size:>9}  {}",
+        "{time}  {cursor}  {kind:<13} {size:>9}  {}  {}",
+        author_column(change.author.as_deref()),
         OneLine(&change.key)
     )
 }

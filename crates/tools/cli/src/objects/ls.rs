@@ -34,7 +34,7 @@ pub struct Ls {
     /// Show sizes and times even if the output is not a terminal.
     #[arg(short, long)]
     long: bool,
-    /// Show all versions and delete markers with their ids, the newest first.
+    /// Show all versions and delete markers with their ids and authors, the newest first.
     #[arg(long, requires = "target")]
     versions: bool,
     /// Show one level: the objects and the folders directly in BUCKET/FOLDER.
@@ -69,7 +69,8 @@ impl Ls {
         if self.folders {
             target.key = target.folder().into();
         }
-        let rows = Rows::new(session, self.long || self.versions);
+        let mut rows = Rows::new(session, self.long || self.versions);
+        rows.shows_authors = self.versions;
         let mut results = Results::new(&self.search, rows);
         let listed = match &store {
             Store::Native(native) => native_objects(native, &target, &mut results).await,
@@ -142,9 +143,11 @@ impl Ls {
             };
             let mut objects = list(store, &target.bucket, prefix);
             // The commands that restore versions compare whole seconds.
-            if !self.versions {
-                objects = objects.with_exact_times();
-            }
+            objects = if self.versions {
+                objects.with_authors()
+            } else {
+                objects.with_exact_times()
+            };
             if self.search.needs_labels() {
                 objects.with_labels()
             } else if output == Output::Json {

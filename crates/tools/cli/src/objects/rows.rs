@@ -9,7 +9,7 @@ use serde_json::json;
 use transfer::files::Listed;
 
 use crate::output::terminal::OneLine;
-use crate::output::{Output, human};
+use crate::output::{Output, author_column, human};
 use crate::session::Session;
 
 /// Writes objects as they arrive, so that long lists need little memory. In JSON, they form one
@@ -18,6 +18,8 @@ pub(crate) struct Rows<'a> {
     out: &'a mut dyn Write,
     output: Output,
     is_long: bool,
+    /// Whether each version has a column for its author.
+    pub shows_authors: bool,
     has_begun: bool,
 }
 
@@ -28,6 +30,7 @@ impl<'a> Rows<'a> {
             output: session.output,
             out: &mut *session.out,
             is_long: is_long || std::io::stdout().is_terminal(),
+            shows_authors: false,
             has_begun: false,
         }
     }
@@ -77,6 +80,10 @@ impl<'a> Rows<'a> {
             json["version_id"] = json!(id);
             json["is_latest"] = json!(object.is_latest);
             json["is_delete_marker"] = json!(object.is_marker);
+        }
+        if self.shows_authors {
+            details += &format!("  {}", author_column(object.author.as_deref()));
+            json["author"] = json!(object.author);
         }
         self.add(&json, &details, &object.key)
     }

@@ -8,6 +8,7 @@ use admin_api::status::MetaInfo;
 use anyhow::Result;
 use clap::Args;
 use http::HeaderMap;
+use s3_wire::authors;
 use serde::Serialize;
 
 use crate::objects::api::client;
@@ -47,6 +48,8 @@ struct ObjectStat {
     etag: String,
     content_type: String,
     last_modified: String,
+    /// Who has made this version. Only the administrator and operators see it.
+    author: Option<String>,
     chunks: Option<u64>,
     /// `none`, `SSE-S3`, or `SSE-KMS` with its key. `None` if the session has no access key that
     /// may read the object through S3.
@@ -66,31 +69,30 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
             .to_string()
     };
 
-    // Only the S3 API returns tags and user metadata. Without an access key or the permission to
-    // read them, show the other fields anyway.
+    // Only the S3 API returns tags, user metadata and the author. Without an access key or the
+    // permission to read them, show the other fields anyway.
     let mut of_s3 = session.uses_s3()?.then(|| headers.clone());
     let mut tags = None;
     if let Ok(store) = own_store(session) {
-        if of_s3.is_none() {
-            of_s3 = store.head(&target.bucket, &target.listed()).await.ok();
-        }
+        let object = target.listed();
+        let head = store.head_with_author(&target.bucket, &object).await;
+        of_s3 = head.ok().or(of_s3);
         if of_s3.is_some() {
-            tags = store.tags(&target.bucket, &target.listed()).await.ok();
+            tags = store.tags(&target.bucket, &object).await.ok();
         }
     }
-    let version_id = of_s3
-        .as_ref()
-        .and_then(|headers| headers.get("x-amz-version-id")?.to_str().ok());
+    let in_s3 = |name| of_s3.as_ref()?.get(name)?.to_str().ok();
 
     let stat = ObjectStat {
         bucket: target.bucket.clone(),
         key: String::from_utf8_lossy(&target.key).into_owned(),
         size: text("content-length").parse().unwrap_or(0),
         version: text(api::routes::HEADER_VERSION).parse().ok(),
-        version_id: version_id.map(Into::into),
+        version_id: in_s3("x-amz-version-id").map(Into::into),
         etag: ::client::bare_etag(&text("etag")).into(),
         content_type: text("content-type"),
         last_modified: text("last-modified"),
+        author: in_s3(authors::HEADER).map(authors::from_header),
         chunks: text(api::routes::HEADER_CHUNKS).parse().ok(),
         encryption: of_s3.as_ref().map(encryption),
         metadata: of_s3.as_ref().map(user_metadata),
@@ -113,6 +115,9 @@ async fn one(session: &mut Session<'_>, target: &RemotePath) -> Result<()> {
             writeln!(out, "  version   {version}")?;
         }
         writeln!(out, "  modified  {}", stat.last_modified)?;
+        if let Some(author) = &stat.author {
+            writeln!(out, "  author    {}", OneLine(author))?;
+        }
         writeln!(out, "  type      {}", OneLine(&stat.content_type))?;
         writeln!(out, "  etag      {}", stat.etag)?;
         if let Some(chunks) = stat.chunks {

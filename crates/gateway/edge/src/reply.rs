@@ -5,6 +5,7 @@ use api::{ErrorCode, routes};
 use axum::Json;
 use axum::http::{HeaderName, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
+use bootstrap::browsers::sandbox;
 use objects::{ObjectError, ObjectHead};
 
 use crate::path::PathError;
@@ -65,10 +66,6 @@ impl From<ObjectError> for Failure {
     }
 }
 
-/// The content security policy for objects that somebody uploaded. Their scripts run in an origin
-/// of their own, so they cannot use the session of a person who has the web console open.
-const SANDBOX: &str = "sandbox allow-scripts allow-forms allow-popups allow-downloads";
-
 /// Adds the headers for an object to a response.
 pub(crate) fn describe(response: &mut Response, head: &ObjectHead) {
     let modified = std::time::UNIX_EPOCH + std::time::Duration::from_millis(head.row.created_ms);
@@ -80,7 +77,6 @@ pub(crate) fn describe(response: &mut Response, head: &ObjectHead) {
         (HeaderName::from_static(routes::HEADER_VERSION), head.row.revision.to_string()),
         (header::CONTENT_TYPE, head.row.content_type.clone()),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff".to_string()),
-        (header::CONTENT_SECURITY_POLICY, SANDBOX.to_string()),
     ];
 
     let count = match head.row.size {
@@ -105,4 +101,5 @@ pub(crate) fn describe(response: &mut Response, head: &ObjectHead) {
             response.headers_mut().insert(name, value);
         }
     }
+    sandbox::isolate(response.status(), response.headers_mut());
 }

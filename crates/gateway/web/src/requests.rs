@@ -16,17 +16,21 @@ use std::sync::Arc;
 
 use admin_api::caller::WithAdminToken;
 use admin_api::keys::sign_on::{REVOCATION_MARK, SignOn};
+use admin_api::trace::FromConsole;
 use api::ErrorCode;
 use api::query::raw_pairs;
 use api::reads::Credential;
-use api::routes::OperationName;
+use api::routes::{FromSession, OperationName};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::Request;
+use axum::http::request::Parts;
 use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use bootstrap::browsers::{link_type, sandbox};
 use bootstrap::respond::{Respond, Service};
+use bootstrap::short_body;
 use domain::sigv4::{AccessKey, Unsigned};
 use futures_util::future::BoxFuture;
 use platform::Clock;
@@ -71,10 +75,6 @@ const AT_ONCE_S: u32 = 60;
 
 /// The longest validity of a link in seconds. S3 allows no more.
 const MOST_SECONDS: u32 = 7 * 24 * 3600;
-
-/// The content security policy for objects that somebody uploaded. Their scripts run in an origin
-/// of their own, so they cannot read the session.
-const SANDBOX: &str = "sandbox allow-scripts allow-forms allow-popups allow-downloads";
 
 /// What the console needs to know about its gateway.
 pub struct Console {
@@ -153,6 +153,10 @@ async fn pass_on(Layer { server, next }: &Layer, mut request: Request) -> Respon
         Ok(has_session) => has_session,
         Err(refusal) => return refusal.into_response(),
     };
+    if has_session && !is_api {
+        request.extensions_mut().insert(FromSession);
+        request.extensions_mut().insert(FromConsole);
+    }
     let mut response = next.respond(request).await;
     if has_session {
         // Forbid caching, so that after a sign-out the next person at this browser cannot see the
@@ -162,7 +166,10 @@ async fn pass_on(Layer { server, next }: &Layer, mut request: Request) -> Respon
             .headers_mut()
             .insert(header::CACHE_CONTROL, no_store);
     }
-    if is_api { response } else { isolated(response) }
+    if !is_api {
+        sandbox::isolate(response.status(), response.headers_mut());
+    }
+    response
 }
 
 /// Responds to a path of the console.
@@ -174,10 +181,8 @@ async fn handle(Layer { server, next }: &Layer, request: Request) -> Response {
             server.sign_out(headers).await.into_response()
         }
         SESSION => server.sign_in(request).await.into_response(),
-        LINK => server.link(request).await.into_response(),
-        ZIP => archive::respond(server.clone(), request, next.clone())
-            .await
-            .into_response(),
+        LINK => server.link(request, next).await.into_response(),
+        ZIP => archive::respond(server.clone(), request, next.clone()).await,
         PROVIDER => server.single_sign_on(request).await.into_response(),
         _ => page(&request).into_response(),
     };
@@ -213,14 +218,6 @@ fn is_opened_in_browser(request: &Request) -> bool {
         && accepted.is_some_and(|accepted| accepted.contains("text/html"))
 }
 
-/// Adds the header that keeps the scripts of an object away from the console.
-fn isolated(mut response: Response) -> Response {
-    let sandbox = const { HeaderValue::from_static(SANDBOX) };
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_SECURITY_POLICY, sandbox);
-    response
-}
-
 /// Why a request was refused.
 struct Refusal(ErrorCode, String);
 
@@ -247,7 +244,8 @@ struct LinkedObject {
     query: String,
     /// The time for which the link is valid.
     seconds: u32,
-    /// Whether the link uses the public URL of the store, if there is one.
+    /// Whether the link is for other people. It then uses the public URL of the store, if there is
+    /// one, and the type with which their browsers show the object.
     #[serde(default)]
     is_shared: bool,
 }
@@ -296,7 +294,7 @@ impl Server {
         !services.contains(&"") && services.iter().any(|s3_service| s3_service.ends_with('.'))
     }
 
-    async fn link(&self, request: Request) -> Result<Response, Refusal> {
+    async fn link(&self, request: Request, next: &Service) -> Result<Response, Refusal> {
         let host = host(request.headers());
         let subject = self.subject(request.headers()).await?;
         let subject = subject.ok_or_else(|| {
@@ -304,7 +302,8 @@ impl Server {
             Refusal::new(ErrorCode::Unsigned, why)
         })?;
         let expected = "{\"path\": \"/photos/cat.jpg\", \"seconds\": 60}";
-        let headers = request.headers().clone();
+        let (parts, body) = request.into_parts();
+        let request = Request::from_parts(parts.clone(), body);
         let mut target: LinkedObject = read(request, expected).await?;
         if !(1..=MOST_SECONDS).contains(&target.seconds) || !target.path.starts_with('/') {
             let why = format!("expected {expected}, with 1 to {MOST_SECONDS} seconds");
@@ -316,6 +315,12 @@ impl Server {
             return Err(Refusal::new(ErrorCode::BadRequest, why));
         }
 
+        if target.is_shared
+            && !raw_pairs(&target.query).any(|(name, _)| name == link_type::PARAMETER)
+            && let Some(parameter) = self.type_parameter(&parts, &target, next).await
+        {
+            target.query += &format!("&{parameter}");
+        }
         if let (Subject::Key(id), Some(sign_on)) = (&subject, &self.console.sign_on)
             && let Some(mark) = sign_on.revocation_mark(id)
         {
@@ -325,7 +330,7 @@ impl Server {
         // that changes with each revocation and so invalidates older links. If the user was revoked
         // while this request's body arrived, the link would have the new mark, and would survive
         // that revocation.
-        self.known_subject(&headers)?;
+        self.known_subject(&parts.headers)?;
 
         let public = self
             .console
@@ -345,6 +350,37 @@ impl Server {
         let mut response = Json(json!({ "url": url.as_str() })).into_response();
         self.name_caller(&subject, &mut response);
         Ok(response)
+    }
+
+    /// Returns the parameter with which a browser shows the object correctly, if it needs one. An
+    /// object that is empty or cannot be read needs none, and the link itself reports any error.
+    async fn type_parameter(
+        &self,
+        parts: &Parts,
+        target: &LinkedObject,
+        next: &Service,
+    ) -> Option<String> {
+        // Such a path belongs to another API than S3.
+        if target.path.starts_with("/v1/") {
+            return None;
+        }
+        let uri = format!("{}?{}", target.path, target.query).parse().ok()?;
+        let mut request = read_for(parts, uri);
+        let range = HeaderValue::from_static(link_type::SAMPLE_RANGE);
+        request.headers_mut().insert(header::RANGE, range);
+        self.translate(&mut request, false).await.ok()?;
+
+        let (head, body) = next.respond(request).await.into_parts();
+        if !head.status.is_success() {
+            return None;
+        }
+        let sample = short_body::read(body, link_type::SAMPLE_BYTES).await?;
+        let needed = link_type::needed(&head.headers, &sample)?;
+        Some(format!(
+            "{}={}",
+            link_type::PARAMETER,
+            archive::encode(needed.as_bytes())
+        ))
     }
 
     /// Replaces the session of a request with the credentials that the receiving API checks.
@@ -458,6 +494,24 @@ impl Server {
     }
 }
 
+/// Returns a GET on behalf of another request, with the same connection and session.
+fn read_for(parts: &Parts, uri: Uri) -> Request {
+    let kept = [
+        header::AUTHORIZATION,
+        header::HOST,
+        header::REFERER,
+        header::USER_AGENT,
+    ];
+    let mut request = Request::from_parts(parts.clone(), Body::empty());
+    *request.method_mut() = Method::GET;
+    *request.uri_mut() = uri;
+    *request.headers_mut() = kept
+        .into_iter()
+        .filter_map(|name| Some((name.clone(), parts.headers.get(name)?.clone())))
+        .collect();
+    request
+}
+
 fn host(headers: &HeaderMap) -> String {
     let host = headers.get(header::HOST);
     let host = host.and_then(|host| host.to_str().ok());
@@ -470,7 +524,7 @@ async fn read<T: DeserializeOwned>(request: Request<Body>, expected: &str) -> Re
         let why = "this path supports only POST";
         return Err(Refusal::new(ErrorCode::MethodNotAllowed, why));
     }
-    let body = bootstrap::short_body::read(request.into_body(), MOST_BYTES).await;
+    let body = short_body::read(request.into_body(), MOST_BYTES).await;
     let value = body.and_then(|body| serde_json::from_slice(&body).ok());
     value.ok_or_else(|| {
         let why = format!("expected a JSON body like {expected}");

@@ -14,6 +14,7 @@ pub mod anonymous;
 pub mod audit;
 pub mod backup_key;
 pub mod bearer;
+pub mod browsers;
 pub mod checked_body;
 pub mod client_file;
 mod closing;

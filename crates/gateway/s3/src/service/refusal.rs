@@ -10,6 +10,7 @@ use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, header};
 use axum::response::Response;
+use bootstrap::browsers::navigation::{self, is_navigation};
 use futures_util::StreamExt;
 use s3_wire::address::Address;
 use s3_wire::error::{Code, S3Error};
@@ -39,7 +40,12 @@ pub(super) fn refusal(
     }
 
     let has_body = parts.method != Method::HEAD && error.code != Code::NotModified;
-    let document = document(&error, parts.uri.path(), id);
+    let is_for_person = parts.method == Method::GET && is_navigation(&parts.headers);
+    let (content_type, document) = if is_for_person {
+        (navigation::ERROR_TYPE, sentences(&error, id))
+    } else {
+        ("application/xml", document(&error, parts.uri.path(), id))
+    };
     let mut response = Response::new(if has_body {
         Body::from(document)
     } else {
@@ -48,10 +54,7 @@ pub(super) fn refusal(
     *response.status_mut() = error.code.status();
     let headers = response.headers_mut();
     if has_body {
-        headers.insert(
-            header::CONTENT_TYPE,
-            HeaderValue::from_static("application/xml"),
-        );
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     }
     for (name, value) in error.headers {
         if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
@@ -175,6 +178,15 @@ fn document(error: &S3Error, resource: &str, request_id: &str) -> String {
             xml.text(name, readable(text));
         }
     })
+}
+
+/// Returns an error as text for a person who has opened a link.
+fn sentences(error: &S3Error, request_id: &str) -> String {
+    format!(
+        "This link cannot be opened.\n\n{}\n\nError code: {}\nRequest ID: {request_id}\n",
+        readable(&error.full_message()),
+        error.code.name()
+    )
 }
 
 /// Replaces the characters that XML 1.0 forbids. Clients could not parse a document with them.

@@ -13,16 +13,17 @@ use api::{ErrorCode, query};
 use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::Request;
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bootstrap::anonymous::mark_caller_known;
+use bootstrap::browsers::navigation;
 use bootstrap::respond::Service;
 use bootstrap::short_body;
 use futures_util::{StreamExt, stream};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use zip::write::{SimpleFileOptions, StreamWriter, ZipWriter};
 
-use super::{Refusal, Server};
+use super::{Refusal, Server, read_for};
 use crate::session::Subject;
 
 /// Maximum number of archives that a gateway sends at the same time. One account gets at most half.
@@ -48,8 +49,21 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~');
 const ENCODED_PATH: &AsciiSet = &ENCODED.remove(b'/');
 
+/// Responds with the archive, or with the reason why there is none.
+pub(super) async fn respond(server: Arc<Server>, request: Request, next: Service) -> Response {
+    let is_for_person = navigation::is_navigation(request.headers());
+    match begin_response(server, request, next).await {
+        Err(Refusal(code, why)) if is_for_person => {
+            let headers = [(header::CONTENT_TYPE, navigation::ERROR_TYPE)];
+            let text = format!("The ZIP file cannot be created: {why}.\n");
+            (code.response().0, headers, text).into_response()
+        }
+        result => result.into_response(),
+    }
+}
+
 /// Lists the objects, and then begins the response.
-pub(super) async fn respond(
+async fn begin_response(
     server: Arc<Server>,
     request: Request,
     next: Service,
@@ -77,14 +91,9 @@ pub(super) async fn respond(
     let field = |name| values(name).next();
 
     let session = HeaderValue::try_from(format!("Bearer {}", field("session").ok_or_else(wrong)?));
-    let kept = [header::HOST, header::USER_AGENT, header::REFERER].into_iter();
-    parts.headers = kept
-        .filter_map(|name| Some((name.clone(), parts.headers.get(name)?.clone())))
-        .collect();
     parts
         .headers
         .insert(header::AUTHORIZATION, session.map_err(|_| wrong())?);
-    parts.method = Method::GET;
     let subject = server.subject(&parts.headers).await?.ok_or_else(wrong)?;
     mark_caller_known(&parts.extensions);
     let place = server.archives.try_take(&share_of(&server, &subject));
@@ -93,13 +102,13 @@ pub(super) async fn respond(
     let bucket =
         domain::BucketName::parse(&field("bucket").ok_or_else(wrong)?).map_err(|_| wrong())?;
     let prefix = field("prefix").unwrap_or_default();
-    let title = prefix
-        .rsplit('/')
-        .find(|segment| !segment.is_empty())
-        .unwrap_or(bucket.as_str());
+    let names: Vec<String> = values("name").collect();
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let system = System::of(&parts.headers);
+    let title = title(bucket.as_str(), &prefix, &names);
     let disposition = format!(
         "attachment; filename*=UTF-8''{}.zip",
-        encode(file_name(title.as_bytes()).as_bytes())
+        encode(file_name(title.as_bytes(), system).as_bytes())
     );
     let source = Source {
         server,
@@ -108,8 +117,6 @@ pub(super) async fn respond(
         bucket: encode(bucket.as_str().as_bytes()),
         prefix,
     };
-    let names: Vec<String> = values("name").collect();
-    let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let keys = source
         .keys(if names.is_empty() { &[""] } else { &names })
         .await?;
@@ -117,6 +124,7 @@ pub(super) async fn respond(
     let (sender, written) = mpsc::channel();
     let archive = Archive {
         source,
+        system,
         keys: keys.into_iter(),
         object: None,
         zip: Some(ZipWriter::new_stream(Pieces(sender))),
@@ -133,6 +141,16 @@ pub(super) async fn respond(
         (header::CONTENT_DISPOSITION, disposition),
     ];
     Ok((headers, Body::from_stream(pieces)).into_response())
+}
+
+/// Returns the name of an archive: that of the only selected folder, or else of the open one.
+fn title(bucket: &str, prefix: &str, names: &[&str]) -> String {
+    let path = match names {
+        [only] if only.ends_with('/') => format!("{prefix}{only}"),
+        _ => prefix.into(),
+    };
+    let last = path.rsplit('/').find(|segment| !segment.is_empty());
+    last.unwrap_or(bucket).into()
 }
 
 /// Returns the account against whose limit of concurrent archives a download counts. Administrators
@@ -161,10 +179,9 @@ struct Source {
 
 impl Source {
     async fn get(&self, rest: &str) -> Result<Response, Refusal> {
-        let mut request = Request::from_parts(self.parts.clone(), Body::empty());
         let uri = format!("/{}{rest}", self.bucket).parse();
-        *request.uri_mut() =
-            uri.map_err(|_| Refusal::new(ErrorCode::BadRequest, "a name is too long"))?;
+        let uri = uri.map_err(|_| Refusal::new(ErrorCode::BadRequest, "a name is too long"))?;
+        let mut request = read_for(&self.parts, uri);
         self.server.translate(&mut request, false).await?;
         Ok(self.next.respond(request).await)
     }
@@ -250,6 +267,7 @@ impl Write for Pieces {
 
 struct Archive {
     source: Source,
+    system: System,
     keys: std::vec::IntoIter<Vec<u8>>,
     /// The rest of the object that is being written.
     object: Option<axum::body::BodyDataStream>,
@@ -313,8 +331,8 @@ impl Archive {
         let is_folder = key.ends_with(b"/") && size == Some(0);
         let mut name = match relative.strip_suffix(b"/") {
             _ if is_folder && relative.is_empty() => return Ok(()),
-            Some(folder) if is_folder => file_name(folder) + "/",
-            _ => file_name(relative),
+            Some(folder) if is_folder => file_name(folder, self.system) + "/",
+            _ => file_name(relative, self.system),
         };
         if status.is_client_error() {
             self.missing += &format!("{status}: {name}\n");
@@ -374,12 +392,35 @@ fn options(modified: Option<&str>) -> SimpleFileOptions {
         .last_modified_time(time().unwrap_or_default())
 }
 
+/// The operating system that downloads an archive.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum System {
+    /// It allows no colon in a file name.
+    Windows,
+    Other,
+}
+
+impl System {
+    fn of(headers: &HeaderMap) -> Self {
+        let agent = headers.get(header::USER_AGENT);
+        match agent.and_then(|agent| agent.to_str().ok()) {
+            Some(agent) if !agent.contains("Windows") => Self::Other,
+            _ => Self::Windows,
+        }
+    }
+}
+
 /// Returns a path that stays below its directory on every operating system. Characters that could
-/// leave the directory or disguise a name are percent-encoded.
-fn file_name(key: &[u8]) -> String {
+/// leave the directory or disguise a name are percent-encoded, and so are colons for Windows.
+fn file_name(key: &[u8], system: System) -> String {
+    // The archive may be passed on to Windows, where a name such as `C:x` is on another drive.
+    let has_drive = key
+        .split(|byte| *byte == b'/')
+        .any(|part| part.get(1) == Some(&b':'));
     let is_unsafe = |character: char| {
         character.is_control()
-            || matches!(character, '\\' | ':' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+            || matches!(character, '\\' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+            || character == ':' && (has_drive || system == System::Windows)
     };
     let all = |bytes: &[u8]| percent_encode(bytes, NON_ALPHANUMERIC).to_string();
     let part = |part: &[u8]| match std::str::from_utf8(part) {
@@ -404,7 +445,7 @@ fn file_name(key: &[u8]) -> String {
         .join("/")
 }
 
-fn encode(bytes: &[u8]) -> String {
+pub(super) fn encode(bytes: &[u8]) -> String {
     percent_encode(bytes, ENCODED).to_string()
 }
 
@@ -432,7 +473,24 @@ mod tests {
             (b"\xff",                "%FF"),
         ];
         for (key, expected) in cases {
-            assert_eq!(file_name(key), expected);
+            assert_eq!(file_name(key, System::Windows), expected);
+            assert_eq!(file_name(key, System::Other), expected);
         }
+    }
+
+    #[test]
+    fn only_windows_loses_its_colons() {
+        assert_eq!(file_name(b"at 12:30.log", System::Other), "at 12:30.log");
+        assert_eq!(
+            file_name(b"at 12:30.log", System::Windows),
+            "at 12%3A30.log"
+        );
+    }
+
+    #[test]
+    fn an_archive_has_the_name_of_its_folder() {
+        assert_eq!(title("b", "", &["My Project/"]), "My Project");
+        assert_eq!(title("b", "a/", &["c/", "d/"]), "a");
+        assert_eq!(title("b", "", &[]), "b");
     }
 }

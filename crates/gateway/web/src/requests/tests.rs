@@ -236,7 +236,7 @@ async fn paths_belong_to_the_console_or_to_others() {
         let policy = policy.map(|policy| policy.to_str().unwrap());
         let found = match policy {
             _ if response.status().is_redirection() => "redirect",
-            Some(SANDBOX) => "S3",
+            Some(sandbox::OWN_ORIGIN) => "S3",
             Some(_) => "console",
             None if path.starts_with("/v1/") => "API",
             None if body.starts_with(path) => "bucket",

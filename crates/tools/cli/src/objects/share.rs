@@ -1,11 +1,14 @@
 //! `kvfs share`: a presigned URL of S3.
 
 use anyhow::{Context, Result};
+use bootstrap::browsers::link_type;
 use bootstrap::{SystemClock, durations};
 use clap::Args;
 use client::NativeError;
+use client::s3::S3Path;
 use domain::sigv4::Unsigned;
 use domain::timestamp::{parse_rfc3339_ms, rfc3339};
+use http::{HeaderMap, HeaderValue, Method, header};
 use platform::Clock;
 use s3_wire::query::encode;
 use serde_json::json;
@@ -54,13 +57,19 @@ impl Share {
         let path = format!("/{}/{}", target.bucket, whole.replace("%2F", "/"));
         let token = session.session_token()?;
         let token = token.map(|token| format!("X-Amz-Security-Token={}", encode(token.as_bytes())));
+        let content_type = if self.upload {
+            None
+        } else {
+            type_parameter(session, &target).await
+        };
+        let parameters: Vec<String> = token.iter().cloned().chain(content_type).collect();
         let request = Unsigned {
             method,
             // Sign the host without a default port (80 or 443), because clients omit that from the
             // `Host` header.
             host: &endpoint.authority(),
             path: &path,
-            query: token.as_slice(),
+            query: &parameters,
             headers: &[],
             payload: None,
         };
@@ -105,6 +114,27 @@ impl Share {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns the parameter with which a browser shows the object correctly, if it needs one. An
+/// object that is empty or cannot be read needs none, and the link itself reports any error.
+async fn type_parameter(session: &Session<'_>, target: &RemotePath) -> Option<String> {
+    let path = S3Path {
+        bucket: &target.bucket,
+        key: &target.key,
+        query: &[],
+    };
+    let range = HeaderValue::from_static(link_type::SAMPLE_RANGE);
+    let headers = HeaderMap::from_iter([(header::RANGE, range)]);
+    let store = session.s3().ok()?;
+    let response = store.send_request(Method::GET, path, headers, "").await;
+    let (headers, sample) = response.ok()?;
+    let needed = link_type::needed(&headers, &sample)?;
+    Some(format!(
+        "{}={}",
+        link_type::PARAMETER,
+        encode(needed.as_bytes())
+    ))
 }
 
 /// Returns when the access key expires. Returns `None` if the key does not expire, or if the store

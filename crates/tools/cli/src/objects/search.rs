@@ -12,6 +12,7 @@ use transfer::files::Labels;
 
 use super::attributes::{is_list, split_pair};
 use super::ranking::{MAX_SORTED, Order};
+use super::unicode::nfc;
 use crate::errors::WrongUsage;
 use crate::moment::{Moment, duration_unless_time};
 
@@ -140,14 +141,14 @@ impl Search {
                 .rsplit('/')
                 .next()
                 .unwrap_or_default();
-            matches(
-                pattern,
-                if pattern.contains('/') {
-                    key
-                } else {
-                    last_part
-                },
-            )
+            let name = if pattern.contains('/') {
+                key
+            } else {
+                last_part
+            };
+            // An exact match counts too, because `*` can stand for a mark that NFC would combine
+            // with the letter before it.
+            matches(pattern, name) || matches(&nfc(pattern), &nfc(name))
         };
         let conditions = [
             self.name.as_deref().map(has_name),

@@ -13,6 +13,19 @@ export const visible = text =>
     .replace(/^\s+|\s+(?=\/?$)/g, it => '␣'.repeat(it.length));
 
 /**
+ * Throws if a new name of a file or a folder is probably a mistake. S3 would accept it, but file systems do not.
+ * @param {string} name
+ */
+export function checkName(name) {
+  if (/^\.{0,2}$/.test(name.trim())) throw new Error('A name cannot be empty, “.” or “..”.');
+  if (name !== name.trim()) throw new Error(`The name “${visible(name)}” begins or ends with a space. Remove it.`);
+  if (name.includes('/')) throw new Error('A name cannot contain “/”.');
+}
+
+/** @param {string} text Returns the form in which a search compares names: `É` is `é`, and so is `e` with an accent. */
+export const searchable = text => text.toLowerCase().normalize('NFC');
+
+/**
  * Returns a word that a shell reads as this text.
  * @param {string} text
  */

@@ -9,12 +9,14 @@ import { alert, focus, inputOf, named, quiet, when } from '../widgets.js';
 import * as deleted from './deleted.js';
 import { downloadZip } from './download.js';
 import { listPage, objectsOf } from './listing.js';
-import { askToCopy, askToMove } from './move.js';
+import { askToCopy, askToMove, askToRename } from './move.js';
 import * as object from './object.js';
 import { addressOf, canHere, folderOf } from './place.js';
+import { publicButton } from './public.js';
+import { publicMark } from './public-marks.js';
 import { askToDelete } from './remove.js';
 import { describe, MOST_ROWS, Rows } from './rows.js';
-import { askForFolder, chosenFiles, droppedFiles, upload } from './upload.js';
+import { askForFolder, droppedFiles, upload, uploadChosen } from './upload.js';
 import { listsVersions, restoreButtons } from './version-dialogs.js';
 
 /** @typedef {import('./listing.js').Entry} Entry */
@@ -32,7 +34,7 @@ export async function open(visit, place) {
   return {
     view: () => files.view(),
     move(next) {
-      const isHere = next.parts[0] === place.bucket && !next.tab && folderOf(keyIn(next)) === place.prefix;
+      const isHere = next.parts[0] === place.bucket && !next.tab && files.contains(keyIn(next));
       return isHere ? files.show(keyIn(next)) : undefined;
     },
   };
@@ -67,7 +69,10 @@ class Files {
     this.visit = visit;
     this.place = place;
     const hasDeleted = listsVersions(place) && sessionStorage.getItem(SHOWS_DELETED) === 'true';
-    this.rows = new Rows(visit, place, { hasDeleted });
+    const { folder, search } = history.state ?? {};
+    /** @type {string | undefined} The search that this folder had when the reader left it. */
+    this.earlierSearch = folder === addressOf(place.bucket, place.prefix) ? search : undefined;
+    this.rows = new Rows(visit, place, { hasDeleted, contains: this.earlierSearch });
     this.deleted = deleted.create(place);
     this.table = virtualTable({
       label: 'Files',
@@ -82,6 +87,11 @@ class Files {
   }
 
   async load() {
+    // A search can take long, so the page does not wait for it.
+    if (this.earlierSearch) {
+      this.rows.load(Infinity);
+      return;
+    }
     await this.rows.load(1);
     // A policy can allow the list of versions only in other folders.
     if (this.rows.problem && this.rows.filter.hasDeleted) {
@@ -110,6 +120,17 @@ class Files {
     this.visit.draw();
   }
 
+  /** @param {string} key Returns whether this list can show the details of a key: it is in the folder, or was found. */
+  contains(key) {
+    return folderOf(key) === this.place.prefix || this.rows.entries.some(it => it.key === key && !it.isFolder);
+  }
+
+  /** Stores the search in the browser's history, so that "Back" and a reload return to its results. */
+  rememberSearch() {
+    const state = { folder: addressOf(this.place.bucket, this.place.prefix), search: this.rows.filter.contains };
+    if (state.search || history.state?.search) history.replaceState(state, '');
+  }
+
   /** @param {string} key */
   async choose(key) {
     this.key = key;
@@ -121,6 +142,7 @@ class Files {
   /** @param {string} key Opens or closes the details, and takes the focus along. */
   async show(key) {
     const link = /** @type {HTMLElement | null} */ (document.querySelector('.objects [aria-current]'));
+    this.rememberSearch();
     await this.choose(key);
     this.visit.draw();
     if (this.details) focus('.details');
@@ -134,7 +156,7 @@ class Files {
     if (this.reloaded !== old) this.reloaded?.cancel();
     this.reloaded = rows;
     await Promise.all([
-      rows.load(old.filter.order ? Infinity : old.entries.length || 1).then(() => this.lookForDeleted(rows)),
+      rows.load(this.isScanning() ? Infinity : old.entries.length || 1).then(() => this.lookForDeleted(rows)),
       this.choose(this.key),
       this.deleted.load(),
     ]);
@@ -152,6 +174,7 @@ class Files {
     this.reloaded?.cancel();
     this.rows = new Rows(this.visit, this.place, { ...this.rows.filter, ...change });
     this.selected.clear();
+    this.rememberSearch();
     this.rows.load(this.isScanning() ? Infinity : 1);
     this.visit.draw();
   }
@@ -164,7 +187,7 @@ class Files {
 
   sort() {
     const { by, sign } = this.order;
-    this.filter({ order: by === 'Name' && sign > 0 ? undefined : { by, sign } });
+    this.filter({ order: by === 'Name' && sign > 0 ? undefined : { by, sign }, isUncut: false });
     document.querySelector('.objects')?.scrollTo(0, 0);
   }
 
@@ -186,10 +209,13 @@ class Files {
 
   /** @param {HTMLInputElement} box */
   async selectAll(box) {
+    const isChecked = box.checked;
+    const needsRest = isChecked && (this.rows.isCut() || !this.isScanning());
+    if (isChecked && this.rows.isCut()) this.filter({ isUncut: true });
     const { rows } = this;
-    if (box.checked && !this.isScanning()) await rows.load(Infinity);
+    if (needsRest) await rows.load(Infinity);
     if (rows === this.rows)
-      this.selected = new Set(box.checked ? rows.entries.filter(isSelectable).map(it => it.key) : []);
+      this.selected = new Set(isChecked ? rows.entries.filter(isSelectable).map(it => it.key) : []);
     box.checked = this.selected.size > 0;
     this.visit.draw();
   }
@@ -215,7 +241,7 @@ class Files {
         <input type="checkbox" aria-label="Select all" .checked=${chosen > 0} .indeterminate=${chosen > 0 && chosen < length}
           @change=${(/** @type {Event} */ event) => this.selectAll(inputOf(event))}></label></th>`,
     )}
-      ${heading('Name', '')}${heading('Size', 'number short')}${heading('Changed', 'date wide')}`;
+      ${heading('Name', '')}${heading('Size', 'number short')}${heading('Changed', 'date')}`;
   }
 
   /** @param {Entry} entry */
@@ -236,10 +262,11 @@ class Files {
           @click=${(/** @type {MouseEvent} */ event) => this.select(entry, event)}></label>`,
         )}</td>`,
     )}
-      <td><a class=${isFolder ? 'folder' : 'file'} href=${entry.isBinary ? nothing : addressOf(this.place.bucket, key)}
-        title=${visible(name)} aria-current=${key === this.key ? 'true' : nothing}>${named(name)}</a></td>
+      <td><div class="entry"><a class=${`${isFolder ? 'folder' : 'file'}${entry.isDeleted ? ' gone' : ''}`} href=${entry.isBinary ? nothing : addressOf(this.place.bucket, key)}
+        title=${visible(name)} aria-current=${key === this.key ? 'true' : nothing}>${named(name)}</a>
+        ${when(!entry.isDeleted, () => publicMark(this.place.summary, key))}</div></td>
       <td class="number">${entry.isDeleted ? html`<span class="soft">deleted</span>` : isFolder ? folderSize() : size(entry.size)}</td>
-      <td class="soft wide">${entry.changed && moment(entry.changed)}</td>`;
+      <td class="soft date">${entry.changed && moment(entry.changed)}</td>`;
   }
 
   tools() {
@@ -247,16 +274,16 @@ class Files {
     /** @param {SubmitEvent} event */
     const search = event => {
       event.preventDefault();
-      this.filter({ begins: '', contains: inputOf(event).querySelector('input')?.value });
+      this.filter({ begins: '', contains: inputOf(event).querySelector('input')?.value.trim() });
     };
     /** @param {Event} event */
-    const add = event => attempt(this, () => upload(place, chosenFiles(inputOf(event))));
+    const add = event => attempt(this, () => uploadChosen(place, inputOf(event)));
     return html`<div class="tools">
       ${when(
         !this.rows.isRefused,
         () => html`<form role="search" @submit=${search}>
         <input type="search" name="find" aria-label="Find a name, or tag:NAME=VALUE" placeholder="Name or tag:name=value" autocomplete="off"
-          @input=${(/** @type {Event} */ event) => this.filter({ begins: inputOf(event).value, contains: '' })}>
+          value=${this.earlierSearch ?? ''} @input=${(/** @type {Event} */ event) => this.filter({ begins: inputOf(event).value, contains: '' })}>
         <button>Search</button></form>`,
       )}
       ${when(
@@ -275,11 +302,16 @@ class Files {
     const action = (text, run) =>
       quiet(text, () => attempt(this, () => run(place, this.selection())), `${text} the selection`);
     if (this.selected.size) {
+      const [only] = this.selected.size === 1 ? this.selection() : [];
+      const canMove = canHere(place, 'read') && canHere(place, 'delete');
       return html`<strong role="status">${number(this.selected.size)} selected</strong>
         ${when(canHere(place, 'read'), () => action('Download', (_, all) => downloadZip(place, this.isWhole() ? [] : all)))}
         ${when(canHere(place, 'read'), () => action('Copy', askToCopy))}
-        ${when(canHere(place, 'read') && canHere(place, 'delete'), () => action('Move', askToMove))}
-        ${when(canHere(place, 'delete'), () => action('Delete', askToDelete))}`;
+        ${when(canMove && only, () => action('Rename', askToRename))}
+        ${when(canMove, () => action('Move', askToMove))}
+        ${when(only?.isFolder, () => publicButton(place, only.key))}
+        ${when(canHere(place, 'delete'), () => action('Delete', askToDelete))}
+        ${when((rows.next && this.selected.size > 1) || rows.isCut(), () => html`<span class="soft">${describe(rows)}</span>`)}`;
     }
     const canContinue = rows.next && rows.entries.length < MOST_ROWS;
     const hasVersions = listsVersions(place) && !rows.isRefused;
@@ -297,11 +329,11 @@ class Files {
       )}`;
   }
 
-  /** Returns whether everything in the folder is selected. */
+  /** Returns whether the folder has several items, and all are selected. A single item gives the download its name. */
   isWhole() {
     const { next, entries, filter } = this.rows;
     const isComplete = !next && !filter.begins && !filter.contains && !this.rows.isCut();
-    return isComplete && this.selected.size === entries.length;
+    return isComplete && entries.length > 1 && this.selected.size === entries.length;
   }
 
   /** @param {DragEvent} event */

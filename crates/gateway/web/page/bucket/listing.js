@@ -10,28 +10,32 @@ import { parseXml } from '../xml.js';
  * @property {number} size
  * @property {boolean} [isFolder] It stands for all keys that begin with its key.
  * @property {string} [changed]
+ * @property {string} [author] Who has made a version.
  * @property {string} [version]
  * @property {string} [etag] With its quotes.
  * @property {string} [tags] As a query string. Absent if they were not requested, or the caller may not read them.
  * @property {boolean} [isOld]
- * @property {boolean} [isDeleted] It is a delete marker.
+ * @property {boolean} [isDeleted] It is a delete marker, or a folder whose files are all deleted.
  * @property {boolean} [isBinary] Its key is not UTF-8, and is still percent-encoded.
  */
 
-/** @typedef {{ prefix: string, delimiter?: string, hasVersions?: boolean, hasTags?: boolean, signal: AbortSignal }} Query */
+/** @typedef {{ prefix: string, delimiter?: string, hasVersions?: boolean, hasTags?: boolean, hasAuthors?: boolean,
+ *   signal?: AbortSignal }} Query */
 /** @typedef {import('../api.js').Parameters} Parameters */
+
+/** The header that asks who has made a version. Only the administrator and operators are told. */
+export const WANTS_AUTHOR = { 'x-kvfs-want-author': 'true' };
 
 /**
  * Returns up to 1,000 entries, with the folders first, and the parameters for the next page.
  * @type {(bucket: string, query: Query, after?: Parameters) => Promise<{ entries: Entry[], next?: Parameters }>}
  */
-export async function listPage(bucket, { prefix, delimiter, hasVersions, hasTags, signal }, after) {
+export async function listPage(bucket, { prefix, delimiter, hasVersions, hasTags, hasAuthors, signal }, after) {
   const kind = hasVersions ? { versions: '' } : { 'list-type': 2 };
   const details = hasTags ? { metadata: 'true' } : {};
   const parameters = { ...kind, prefix, delimiter, 'encoding-type': 'url', ...details, ...after };
-  // Milliseconds order the files of one second. The restores of versions compare whole seconds.
-  /** @type {Record<string, string>} */
-  const headers = hasVersions ? {} : { 'x-kvfs-want-exact-times': 'true' };
+  // Milliseconds order the files of one second.
+  const headers = { 'x-kvfs-want-exact-times': 'true', ...(hasAuthors ? WANTS_AUTHOR : {}) };
   const response = await send('GET', bucket, '', { parameters, headers, signal });
   const page = response.responseXML?.documentElement ?? parseXml(response.responseText);
 
@@ -44,6 +48,7 @@ export async function listPage(bucket, { prefix, delimiter, hasVersions, hasTags
     ...keyOf(text(it, 'Key')),
     size: Number(text(it, 'Size')),
     changed: text(it, 'LastModified'),
+    author: text(it, 'Author') || undefined,
     version: text(it, 'VersionId') || undefined,
     etag: text(it, 'ETag'),
     tags: hasTags ? (it.querySelector('UserTags')?.textContent ?? undefined) : undefined,

@@ -1,24 +1,26 @@
 // The details of an object: a preview, its metadata, its versions, and the disks that have it.
-import { html, nothing } from '../view.js';
+import { html } from '../view.js';
 import { clusterStatus, failure, get, ifFound, readSetting, send } from '../api.js';
 import { endpoint, may } from '../caller.js';
 import { ask } from '../dialog.js';
 import { ifAllowed } from '../iam.js';
 import { command, uri, visible } from '../names.js';
 import { isAway } from '../node.js';
-import { enqueue } from '../queue.js';
-import { link, path } from '../requests.js';
+import { path } from '../requests.js';
 import { squares } from '../squares.js';
-import { attempt, state } from '../state.js';
-import { size } from '../text.js';
+import { attempt } from '../state.js';
+import { decode, size } from '../text.js';
 import { alert, copyable, exactly, facts, named, quiet, when } from '../widgets.js';
 import { lockView, tagsView } from './attributes.js';
+import { previewOf } from './content.js';
 import { askToShare, download } from './download.js';
-import { listPage } from './listing.js';
-import { askToCopy, askToMove, carriedHeaders } from './move.js';
+import { listPage, WANTS_AUTHOR } from './listing.js';
+import { askToCopy, askToMove, askToRename } from './move.js';
 import { addressOf, can, placeOf } from './place.js';
+import { publicNote } from './public.js';
 import { askToDelete } from './remove.js';
-import { restoreVersion } from './version-restore.js';
+import { restoreVersion } from './restore.js';
+import { carriedHeaders } from './transfer.js';
 
 /** @typedef {import('./place.js').Place} Place */
 /** @typedef {import('./listing.js').Entry} Entry */
@@ -33,16 +35,9 @@ import { restoreVersion } from './version-restore.js';
  * @property {string} [problem]
  */
 
-/** The bytes of a text that are shown, the chunks, and the versions that each "Show more" adds. */
-const EXCERPT = 2000;
+/** The maximum number of chunks that are shown, and the versions that each "Show more" adds. */
 const MOST_CHUNKS = 8;
 const VERSIONS = 20;
-
-/** The validity of the link of a preview, in seconds. A player uses it each time that it seeks. */
-const PREVIEW_SECONDS = 4 * 3600;
-
-/** A PDF is loaded into memory for its preview. */
-const MOST_PDF_BYTES = 32 * 2 ** 20;
 
 /**
  * Fetches an object, and returns a function that draws it. If that fails, the function shows why.
@@ -69,14 +64,14 @@ async function describe(place, key, reload, signal) {
   const [rights, head, listed] = await Promise.all([
     placeOf(bucket, key),
     // An object with a key of its client refuses a HEAD without that key.
-    ifFound(send('HEAD', bucket, key)).catch(error => {
+    ifFound(send('HEAD', bucket, key, { headers: WANTS_AUTHOR })).catch(error => {
       throw error.status === 400
         ? new Error('The console cannot read this file. It may need the encryption key of its client.')
         : error;
     }),
     summary.versioning === 'never'
       ? undefined
-      : ifAllowed(listPage(bucket, { prefix: key, hasVersions: true, signal })),
+      : ifAllowed(listPage(bucket, { prefix: key, hasVersions: true, hasAuthors: true, signal })),
   ]);
   const versions = listed?.entries.filter(it => it.key === key) ?? [];
   /** @type {Chosen} */
@@ -87,9 +82,10 @@ async function describe(place, key, reload, signal) {
   }
 
   const entry = { key, size: Number(head.getResponseHeader('content-length')) };
-  const [preview, tags, record] = await Promise.all([
+  const [preview, publicity, tags, record] = await Promise.all([
     // The places of an object matter most when its content cannot be read.
     previewOf(bucket, entry, head.getResponseHeader('content-type') ?? '').catch(error => alert(error.message)),
+    publicNote(place, key, signal),
     ifAllowed(readSetting(bucket, key, 'tagging')),
     may('operate') ? ifFound(get('object', { bucket, key })) : undefined,
   ]);
@@ -99,51 +95,14 @@ async function describe(place, key, reload, signal) {
       <button @click=${() => askToCopy(place, [entry])}>Copy</button>
       ${when(
         can(rights, 'DeleteObject'),
-        () => html`<button @click=${() => askToMove(place, [entry])}>Move</button>
+        () => html`<button @click=${() => askToRename(place, [entry])}>Rename</button>
+        <button @click=${() => askToMove(place, [entry])}>Move</button>
         <button class="risk" @click=${() => attempt(chosen, () => askToDelete(place, [entry]))}>Delete</button>`,
       )}</p>
-    ${metadata(head)}<h3>Address</h3>${copyable(visible(uri(bucket, key)), 'the S3 address')}
+    ${publicity}${metadata(head)}<h3>Address</h3>${copyable(visible(uri(bucket, key)), 'the S3 address')}
     ${copyable(endpoint() + path(bucket, key), 'the URL')}
     ${tags && tagsView(chosen, tags)}${when(summary.is_locked, () => lockView(chosen, head))}
     ${versionsView(chosen, versions)}${record && places(record)}`;
-}
-
-/** @type {(bucket: string, entry: Entry, type: string) => Promise<unknown>} */
-async function previewOf(bucket, entry, type) {
-  if (entry.size === 0) return nothing;
-  const source = () => link(bucket, entry.key, PREVIEW_SECONDS);
-  if (type.startsWith('image/')) return html`<img src=${await source()} alt=${`Preview of ${visible(entry.key)}`}>`;
-  if (type.startsWith('audio/')) return html`<audio controls preload="metadata" src=${await source()}></audio>`;
-  if (type.startsWith('video/')) return html`<video controls preload="metadata" src=${await source()}></video>`;
-  if (/^application\/pdf\b/.test(type) && navigator.pdfViewerEnabled && entry.size <= MOST_PDF_BYTES)
-    return pdfView(await source(), entry.key);
-  if (!/^text\/|(json|\/xml)(;|$)/.test(type)) return nothing;
-  const { responseText } = await send('GET', bucket, entry.key, { headers: { range: `bytes=0-${EXCERPT - 1}` } });
-  return html`<pre tabindex="0" role="group" aria-label="Beginning of the text">${responseText}</pre>`;
-}
-
-/**
- * Returns a frame that shows a PDF once it is loaded. Browsers show none in the sandbox that objects have, so it gets a
- * blob. The fixed type hands that to the viewer of the browser, which has its own origin, even if the file is HTML.
- * @type {(url: string, key: string) => Element}
- */
-function pdfView(url, key) {
-  const box = Object.assign(document.createElement('div'), { className: 'pdf' });
-  fetch(url, { cache: 'no-store', signal: state.signal })
-    .then(async response => {
-      if (!response.ok) throw new Error(response.statusText);
-      const blob = URL.createObjectURL(new Blob([await response.blob()], { type: 'application/pdf' }));
-      // The viewer has read it long before.
-      setTimeout(() => URL.revokeObjectURL(blob), 60_000);
-      box.append(
-        Object.assign(document.createElement('iframe'), {
-          src: `${blob}#toolbar=0&view=FitH`,
-          title: `Preview of ${visible(key)}`,
-        }),
-      );
-    })
-    .catch(() => box.append('The preview could not be loaded.'));
-  return box;
 }
 
 /** @param {XMLHttpRequest} head */
@@ -155,6 +114,7 @@ function metadata(head) {
     ['Size', size(Number(header('content-length')))],
     ['Type', header('content-type')],
     ['Changed', exactly(header('last-modified'))],
+    ['Changed by', visible(decode(head.getResponseHeader('x-kvfs-author') ?? ''))],
     ['ETag', html`<code>${header('etag').replaceAll('"', '')}</code>`],
     ['Encryption', header('x-amz-server-side-encryption-aws-kms-key-id') || header('x-amz-server-side-encryption')],
     ['Class', header('x-amz-storage-class')],
@@ -196,10 +156,7 @@ function versionsView(chosen, versions) {
         `${bucket}/${key}?versionId=${entry.version}`,
         await carriedFlags(bucket, key, entry),
       ),
-      run: async () => {
-        const { gaps = [] } = await restoreVersion(bucket, entry, versions[0]).finally(reload);
-        if (gaps.length) enqueue(`Restored ${key}`, async job => Object.assign(job, { problem: gaps.join(' ') }));
-      },
+      run: () => restoreVersion(bucket, entry, versions[0]).finally(reload),
     });
   /** @param {Entry} entry */
   const remove = ({ version, changed, isOld, isDeleted }) =>
@@ -218,6 +175,7 @@ function versionsView(chosen, versions) {
     const isReadable = !entry.isDeleted && can(rights, 'GetObjectVersion');
     return html`<li><p>${exactly(entry.changed ?? 0)}
         <span class="soft">${entry.isDeleted ? 'deleted' : size(entry.size)}</span>
+        ${entry.author && html`<span class="soft">by ${named(entry.author)}</span>`}
         ${when(!entry.isOld, () => html`<span class="badge">current</span>`)}</p>
       <p>${when(isReadable, () => quiet('Download', () => attempt(chosen, () => download(bucket, key, entry.version)), `Download ${which}`))}
         ${when(isReadable && entry.isOld && can(rights, 'PutObject'), () => quiet('Restore', () => askToRestore(entry), `Restore ${which}`))}

@@ -1,6 +1,7 @@
 // A folder of a bucket with the server's summary of it. The pages only show what the summary says.
 import { html } from '../view.js';
 import { get } from '../api.js';
+import { publicBadge } from './public-marks.js';
 
 /** @typedef {{ bucket: string, prefix: string, summary: Admin.BucketSummary }} Place */
 
@@ -35,16 +36,14 @@ export function canHere(place, right) {
 }
 
 /** @param {Admin.BucketBrief} bucket */
-export function badges(bucket) {
+export function badges(bucket, prefix = '') {
   const all = {
-    public: bucket.is_public,
     versioned: bucket.versioning === 'enabled',
     history: bucket.has_history,
     encrypted: bucket.is_encrypted,
     locked: bucket.is_locked,
     website: bucket.is_website,
   };
-  return Object.entries(all)
-    .filter(([, isOn]) => isOn)
-    .map(([name]) => html`<span class=${name === 'public' ? 'badge risk' : 'badge'}>${name}</span> `);
+  const names = Object.entries(all).flatMap(([name, isOn]) => (isOn ? [name] : []));
+  return [publicBadge(bucket, prefix), names.map(name => html`<span class="badge">${name}</span> `)];
 }

@@ -1,5 +1,6 @@
 // The rows of the tab "Files": the entries of a folder, or the results of a search in it.
 import { failure } from '../api.js';
+import { searchable } from '../names.js';
 import { count, number } from '../text.js';
 import { listPage } from './listing.js';
 import { folderOf } from './place.js';
@@ -13,6 +14,7 @@ import { folderOf } from './place.js';
  * @property {string} [contains] The text of a search: a part of a name, or `tag:NAME=VALUE`.
  * @property {boolean} [hasDeleted]
  * @property {Order} [order] Absent for the order of S3. Any other order needs the whole folder.
+ * @property {boolean} [isUncut] A sorted list keeps all its entries, so that all can be selected.
  */
 
 /** The most rows. Browsers limit the height of an element, some to 17 million px. */
@@ -42,6 +44,9 @@ export class Rows {
   loading;
   #stop = new AbortController();
   #wanted = 0;
+  /** @type {string[]} The prefixes that remain to be listed. The first one is being read. */
+  #prefixes;
+  #current = new CurrentFolders();
 
   /**
    * @param {import('../console.js').Visit} visit
@@ -53,6 +58,11 @@ export class Rows {
     this.place = place;
     this.filter = filter;
     this.tag = tagIn(filter.contains);
+    this.needle = searchable(filter.contains ?? '');
+    // S3 compares the bytes of a prefix, so each Unicode form of the typed beginning needs a list of its own.
+    const { begins = '' } = filter;
+    const forms = new Set([begins.normalize('NFD'), begins, begins.normalize('NFC')]);
+    this.#prefixes = [...forms].map(it => place.prefix + it);
   }
 
   /** @param {number} wanted Loads pages until there are so many entries. */
@@ -80,16 +90,17 @@ export class Rows {
 
   async #fetch() {
     const { bucket, prefix } = this.place;
-    const { begins = '', contains = '', hasDeleted } = this.filter;
+    const { contains, hasDeleted } = this.filter;
     const signal = AbortSignal.any([this.visit.signal, this.#stop.signal]);
-    const delimiter = contains ? undefined : '/';
-    const query = { prefix: prefix + begins, delimiter, hasVersions: hasDeleted, hasTags: Boolean(this.tag), signal };
     this.problem = '';
     while (this.next && this.entries.length < this.#wanted) {
-      const { entries, next } = await listPage(bucket, query, this.next);
+      const query = { prefix: this.#prefixes[0], delimiter: contains ? undefined : '/', signal };
+      const details = { hasVersions: hasDeleted, hasTags: Boolean(this.tag) };
+      const { entries, next } = await listPage(bucket, { ...query, ...details }, this.next);
+      if (hasDeleted && !contains) await this.#current.markDeleted(bucket, query, entries);
       for (const entry of entries) {
         // The marker of this folder has no name in it.
-        const name = entry.key.slice(prefix.length).toLowerCase();
+        const name = entry.key.slice(prefix.length);
         if (!name || entry.isOld || !this.#matches(entry, name)) continue;
         this.entries.push({ ...entry, isFolder: name.endsWith('/') });
         this.matched += 1;
@@ -97,6 +108,11 @@ export class Rows {
       this.#sort();
       this.seen += entries.length;
       this.next = next;
+      if (!next && this.#prefixes.length > 1) {
+        this.#prefixes.shift();
+        this.#current = new CurrentFolders();
+        this.next = {};
+      }
       this.visit.draw();
     }
   }
@@ -104,10 +120,10 @@ export class Rows {
   /**
    * Returns whether the search selects an entry, and counts the entry if its tags are hidden.
    * @param {Entry} entry
-   * @param {string} name In lowercase.
+   * @param {string} name
    */
   #matches(entry, name) {
-    if (!this.tag) return name.includes(this.filter.contains?.toLowerCase() ?? '');
+    if (!this.tag) return !this.needle || searchable(name).includes(this.needle);
     // A folder's marker can have the tag. But deleting or moving that row would also affect files without the tag.
     if (name.endsWith('/')) return false;
     if (entry.tags === undefined && !entry.isDeleted) this.hidden += 1;
@@ -117,12 +133,12 @@ export class Rows {
 
   /** Keeps the first folders and the first files in the order. The sort is stable, so equal values stay ordered by key. */
   #sort() {
-    const { order } = this.filter;
+    const { order, isUncut } = this.filter;
     if (!order) return;
     const value = COLUMNS[order.by];
     this.entries.sort((a, b) => order.sign * (Number(value(a) > value(b)) - Number(value(a) < value(b))));
     this.entries = [true, false].flatMap(isFolder =>
-      this.entries.filter(it => it.isFolder === isFolder).slice(0, MOST_SORTED),
+      this.entries.filter(it => it.isFolder === isFolder).slice(0, isUncut ? undefined : MOST_SORTED),
     );
   }
 
@@ -142,6 +158,33 @@ export class Rows {
     this.#sort();
     this.next = undefined;
     this.isRefused = true;
+  }
+}
+
+/** The folders that have current files. A list of versions does not say which of its folders these are. */
+class CurrentFolders {
+  /** @type {Set<string>} */
+  keys = new Set();
+  /** @type {import('../api.js').Parameters | undefined} */
+  next = {};
+  /** How many more entries were read from the current objects than from the versions. */
+  lead = 0;
+
+  /**
+   * Marks the deleted folders in the next page of versions. The current entries are a part of the versions, in the same
+   * order, so the same number of them reaches at least as far.
+   * @type {(bucket: string, query: import('./listing.js').Query, versions: Entry[]) => Promise<void>}
+   */
+  async markDeleted(bucket, query, versions) {
+    const folders = versions.filter(it => it.isFolder);
+    while (folders.length && this.next && this.lead < versions.length) {
+      const { entries, next } = await listPage(bucket, query, this.next);
+      for (const { key, isFolder } of entries) if (isFolder) this.keys.add(key);
+      this.lead += entries.length;
+      this.next = next;
+    }
+    this.lead -= versions.length;
+    for (const folder of folders) folder.isDeleted = !this.keys.has(folder.key);
   }
 }
 
@@ -167,7 +210,7 @@ export function describe(rows) {
   }
   if (rows.isCut()) sentences.push(`The list shows the first ${number(entries.length)} in this order`);
   if (hidden) sentences.push(`More may match, because you may not read the tags of ${count(hidden, 'file')}`);
-  if (!rows.tag && (filter.begins || filter.contains)?.startsWith('tag:')) {
+  if (!rows.tag && /^tag:/i.test(filter.begins || filter.contains || '')) {
     sentences.push('To find a tag, write tag:NAME=VALUE and choose “Search”');
   } else if (filter.begins) {
     sentences.push('“Search” looks inside names and subfolders');
@@ -177,5 +220,5 @@ export function describe(rows) {
 
 /** Returns the tag in a search such as `tag:state=draft`. Without `tag:`, it is a name, which can also contain `=`. */
 function tagIn(search = '') {
-  return /^tag: *([^=]+=.*)$/.exec(search)?.[1];
+  return /^tag: *([^=]+=.*)$/i.exec(search)?.[1];
 }

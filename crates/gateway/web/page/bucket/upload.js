@@ -1,14 +1,17 @@
-// Uploads files and folders. A file replaces another one for good only after a question.
+// Uploads files and folders. A file replaces another one only after a question.
 import { html } from '../view.js';
 import { failure, send } from '../api.js';
 import { ask, field } from '../dialog.js';
-import { command, uri } from '../names.js';
+import { ifAllowed } from '../iam.js';
+import { checkName, command, uri } from '../names.js';
 import { forget, PART, sendParts } from '../parts.js';
 import { dismiss, enqueue } from '../queue.js';
 import { path } from '../requests.js';
 import { count, number, size } from '../text.js';
 import { named } from '../widgets.js';
+import { readPage } from './feed.js';
 import { addressOf, placeOf } from './place.js';
+import { offerUndo } from './restore.js';
 
 /** @typedef {import('./place.js').Place} Place */
 /** @typedef {import('../queue.js').Job} Job */
@@ -20,12 +23,17 @@ const TOO_MANY = `An upload has at most ${number(MOST_FILES)} files. Use \`kvfs 
 /** Above this size, the page looks for an existing object before it sends any bytes. */
 const LOOK_FIRST = 2 ** 16;
 
-/** @param {HTMLInputElement} input */
-export function chosenFiles(input) {
+/** The maximum number of names in the question before files are replaced. */
+const MOST_NAMED = 10;
+
+/** @type {(place: Place, input: HTMLInputElement) => void} Uploads what was chosen in the browser's dialog. */
+export function uploadChosen(place, input) {
   const files = [...(input.files ?? [])].map(file => ({ key: file.webkitRelativePath || file.name, file }));
   // Otherwise, the same file could not be chosen again.
   input.value = '';
-  return files;
+  // That dialog tells a page only about files, so the page cannot even know whether there were empty folders.
+  const note = input.webkitdirectory ? ' Browsers leave out empty folders, unless you drag the folder here.' : '';
+  upload(place, files, { note });
 }
 
 /**
@@ -67,8 +75,9 @@ export async function droppedFiles(dropped) {
 /**
  * @param {Place} place
  * @param {Upload[]} files
+ * @param {{ replaces?: boolean, note?: string }} options The note follows the result.
  */
-export function upload(place, files, mayReplace = false) {
+export function upload(place, files, { replaces = false, note = '' } = {}) {
   if (files.length === 0) return;
   if (files.length > MOST_FILES) throw new Error(TOO_MANY);
   enqueue(
@@ -77,9 +86,9 @@ export function upload(place, files, mayReplace = false) {
       job.format = size;
       job.total = files.reduce((sum, it) => sum + it.file.size, 0);
       const rest = new Set(files);
-      job.offers = { 'Try again': () => upload(place, [...rest], mayReplace) };
-      const replaces = mayReplace || (await placeOf(place.bucket, place.prefix, job.signal)).summary.can_undo;
+      job.offers = { 'Try again': () => upload(place, [...rest], { replaces }) };
 
+      const before = replaces && place.summary.has_history && (await ifAllowed(readPage(place, {}, job.signal)));
       /** @type {Upload[]} */
       const existing = [];
       await job.each(files, async one => {
@@ -88,11 +97,21 @@ export function upload(place, files, mayReplace = false) {
           throw new Error('It already exists, and was not replaced.');
         }
         rest.delete(one);
-        job.result = `Uploaded ${count(files.length - rest.size, 'file')}.`;
+        const done = files.length === 1 && replaces ? one.key : count(files.length - rest.size, 'file');
+        job.result = `${replaces ? 'Replaced' : 'Uploaded'} ${done}.${note}`;
       });
 
       if (rest.size === 0) job.offers = {};
-      if (existing.length && !document.querySelector('dialog[open]')) askToReplace(place, existing, job);
+      if (before && rest.size < files.length) {
+        offerUndo(job, 'Undo the upload', place, {
+          goal: { from: 'history', start: { after: before.end }, until: (await readPage(place, {}, null)).end },
+          keys: files.filter(it => !rest.has(it)).map(it => place.prefix + it.key),
+        });
+      }
+      if (existing.length === 0) return;
+      // The settings may have changed since the page was opened.
+      const current = await placeOf(place.bucket, place.prefix, job.signal);
+      if (!document.querySelector('dialog[open]')) askToReplace(current, existing, job);
     },
     `${place.bucket}/${place.prefix}`,
   );
@@ -108,8 +127,7 @@ export const askForFolder = ({ bucket, prefix }) =>
       command('aws s3api put-object --bucket', bucket, '--key', `${prefix}${name?.replace(/\/$/, '') || 'NAME'}/`),
     run: async (/** @type {{ name: string }} */ { name }) => {
       const parts = name.replace(/\/$/, '').split('/');
-      if (parts.some(part => /^\.{0,2}$/.test(part.trim())))
-        throw new Error('The name of a folder cannot be empty, “.” or “..”.');
+      parts.forEach(checkName);
       const key = `${prefix}${parts.join('/')}/`;
       await send('PUT', bucket, key, { headers: { 'if-none-match': '*' } }).catch(error => {
         throw error.status === 412 ? new Error('This folder already exists.') : error;
@@ -151,18 +169,25 @@ async function put(job, { bucket, prefix }, { key: name, file }, replaces) {
   }
 }
 
+/** @param {Admin.BucketSummary} summary */
+function fateOfReplaced({ can_undo, has_history }) {
+  if (!can_undo) return 'This bucket keeps neither old versions nor a history, so this cannot be undone.';
+  if (has_history) return 'The bucket keeps the replaced content in its history, so this can be undone.';
+  return 'The bucket keeps the replaced content as an old version, which you can restore in the details of the file.';
+}
+
 /** @type {(place: Place, files: Upload[], job: Job) => void} */
 const askToReplace = (place, files, job) =>
   ask({
     title: `Replace ${count(files.length, 'file')}?`,
-    body: html`<p>This bucket keeps neither old versions nor a history, so this cannot be undone.</p>
-    <ul class="names">${files.slice(0, 5).map(it => html`<li>${named(it.key)}</li>`)}
-      ${files.length > 5 ? html`<li class="soft">and ${number(files.length - 5)} more</li>` : ''}</ul>`,
+    body: html`<p>${fateOfReplaced(place.summary)}</p>
+    <ul class="names">${files.slice(0, MOST_NAMED).map(it => html`<li>${named(it.key)}</li>`)}
+      ${files.length > MOST_NAMED ? html`<li class="soft">and ${number(files.length - MOST_NAMED)} more</li>` : ''}</ul>`,
     action: 'Replace',
-    isDanger: true,
+    isDanger: !place.summary.can_undo,
     command: files.map(it => command('kvfs cp', `./${it.key}`, uri(place.bucket, place.prefix + it.key))),
     run: () => {
       if (job.failed === files.length) dismiss(job);
-      upload(place, files, true);
+      upload(place, files, { replaces: true });
     },
   });

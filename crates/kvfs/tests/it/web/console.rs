@@ -48,6 +48,16 @@ fn uploads_sessions_and_restores_work_soak() {
 }
 
 #[test]
+fn restores_keep_newer_writes_and_their_undo() {
+    scenario::run(NEEDS, async { run("undo", Scale::Test) });
+}
+
+#[test]
+fn links_show_their_files_and_files_behave_as_in_a_file_manager() {
+    scenario::run(NEEDS, async { run("file-manager", Scale::Test) });
+}
+
+#[test]
 fn folders_are_sorted_and_searched_by_tag() {
     scenario::run(NEEDS, async { run("search", Scale::Test) });
 }
@@ -61,6 +71,37 @@ fn servers_and_bucket_settings_are_managed() {
 #[ignore = "soak test"]
 fn servers_and_bucket_settings_are_managed_soak() {
     scenario::run(NEEDS, async { run("servers", Scale::Soak) });
+}
+
+#[test]
+fn figures_and_the_list_of_requests_are_right() {
+    scenario::run(NEEDS, async { run("figures", Scale::Test) });
+}
+
+#[test]
+fn lab_shows_what_its_stories_tell() {
+    scenario::run(NEEDS, async { run("lab", Scale::Test) });
+}
+
+#[test]
+#[ignore = "soak test"]
+fn lab_shows_what_its_stories_tell_soak() {
+    scenario::run(NEEDS, async { run("lab", Scale::Soak) });
+}
+
+#[test]
+fn saving_a_setting_changes_nothing_else() {
+    scenario::run(NEEDS, async { run("settings", Scale::Test) });
+}
+
+#[test]
+fn access_is_given_and_withdrawn() {
+    scenario::run(NEEDS, async { run("access", Scale::Test) });
+}
+
+#[test]
+fn disks_are_drained_and_removed() {
+    scenario::run(NEEDS, async { run("disks", Scale::Test) });
 }
 
 #[test]

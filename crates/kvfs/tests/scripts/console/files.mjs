@@ -77,7 +77,7 @@ async function names({ tab, store, step }) {
     const moved = { ...objects('out/'), 'out/': '', up: 'stays' };
     await tab.open('/buckets/names/');
     await tab.dialog(['Select in/', 'Move the selection'], { to: 'names/in/deeper' }, { refusal: /into itself/ });
-    await tab.dialog('Move the selection', { to: 'names/out' });
+    await tab.dialog('Rename the selection', { name: 'out' });
     await eventually(() => store.has('names', moved));
     await tab.press('Select out/', 'Delete the selection');
     await tab.shows('dialog', /7 files.*can be undone: the bucket keeps a history/);
@@ -127,9 +127,7 @@ async function uploads({ tab, store, step, isLong }) {
     await tab.shows('dialog', /Replace 1 file\?.*cannot be undone/);
     await store.has('plain', { a: 'old', b: 'other' });
     await tab.dialog([]);
-    await tab.dialog(['b', 'Move'], { to: 'plain/a' });
-    await tab.ended(/1 failure b Its new name already exists/);
-    await tab.press('Dismiss');
+    await tab.dialog(['b', 'Rename'], { name: 'a' }, { refusal: /A file with this name already exists/ });
     await eventually(() => store.has('plain', { a: 'new', b: 'other' }));
   });
 
@@ -202,12 +200,12 @@ async function uploads({ tab, store, step, isLong }) {
 }
 
 async function rights({ tab, store, step }) {
-  await step('"Make private" reaches its goal, or names the statement', async () => {
+  await step('"Make private" removes the statement of a setting, and one of your own', async () => {
     await store.write('seeded', { a: 'one' });
     await tab.open('/buckets/seeded/?access');
     await tab.dialog('Make private');
     assert.equal((await store.send('GET', '/seeded/a', { session: null })).status, 403);
-    await tab.shows('main', /Private\..*Public ACLs.*have no effect/s);
+    await tab.shows('main', /Private\..*ignores public ACLs/s);
 
     const Statement = {
       Sid: 'theirs',
@@ -219,7 +217,8 @@ async function rights({ tab, store, step }) {
     const policy = JSON.stringify({ Version: '2012-10-17', Statement });
     await tab.dialog('Edit the policy', { policy }, { refusal: /Confirm that it may/ });
     await tab.dialog('Edit the policy', { policy, mayPublish: true });
-    await tab.dialog('Make private', {}, { refusal: /still public.*(theirs|statement 1)/ });
+    await tab.dialog('Make private');
+    assert.equal((await store.send('GET', '/seeded/a', { session: null })).status, 403);
   });
 
   await step('a reader of one folder finds it, and sees no action that it may not take', async () => {
@@ -228,7 +227,7 @@ async function rights({ tab, store, step }) {
     assert.doesNotMatch(await tab.text('main'), /Create a|versions/);
     await tab.press('plain', 'new/trip/', 'day/', 'Select 1.txt', '1.txt');
     await tab.shows('.details', /first day/);
-    assert.doesNotMatch(await tab.text('main'), /Upload|New folder|Delete|Move|Set a tag/);
+    assert.doesNotMatch(await tab.text('main'), /Upload|New folder|Delete|Move|Rename|Set a tag/);
     await tab.press('Settings');
     await tab.shows('main', /Versions/);
     assert.equal(await tab.count('main button'), 0);

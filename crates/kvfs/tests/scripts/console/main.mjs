@@ -6,25 +6,39 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { networkInterfaces, tmpdir } from 'node:os';
+import { access } from './access.mjs';
 import { Browser } from './browser.mjs';
+import { disks } from './disks.mjs';
+import { fileManager } from './file-manager.mjs';
+import { figures } from './figures.mjs';
 import { files } from './files.mjs';
+import { lab } from './lab.mjs';
 import { large } from './large.mjs';
 import { crowded, looks } from './looks.mjs';
 import { nginx } from './nginx.mjs';
 import { search } from './search.mjs';
 import { servers, verdicts } from './servers.mjs';
+import { settings } from './settings.mjs';
 import { HOST, Store } from './store.mjs';
 import { tasks } from './tasks.mjs';
+import { undo } from './undo.mjs';
 
 const SCENARIOS = {
   tasks: it => tasks(it, 1),
   'tasks-three': it => tasks(it, 3),
   files,
+  'file-manager': fileManager,
+  undo,
   search,
+  access,
   servers,
+  disks,
+  settings,
   console: looks,
   crowded,
   verdicts,
+  figures,
+  lab,
   large,
   nginx,
 };

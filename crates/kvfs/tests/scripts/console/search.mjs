@@ -33,7 +33,7 @@ export async function search({ tab, store, step }) {
     assert.equal(await tab.run(() => document.querySelector('.objects table').ariaRowCount), '1001');
     await tab.inspect('sorted-folder');
     await tab.press('Select all');
-    await tab.shows('.strip', /^1,000 selected/);
+    await tab.shows('.strip', /^1,200 selected/);
     await tab.press('Sort by Name');
     await tab.shows('.strip', /^The first 1,000 items/);
   });

@@ -171,10 +171,10 @@ function table(tab, store, b, servers) {
       check: stored(`/v1/admin/bucket/history?bucket=${b}`, /"name":"good"/),
     },
     {
-      task: 'move a folder',
+      task: 'rename a folder',
       command: `kvfs mv --no-clobber -r s3://${b}/site/ s3://${b}/www/`,
       at: files,
-      browser: () => tab.dialog(['Select site/', 'Move the selection'], { to: `${b}/www` }),
+      browser: () => tab.dialog(['Select site/', 'Rename the selection'], { name: 'www' }),
       check: has({ 'a.txt': 'one', ...site('www') }),
     },
     {
@@ -195,7 +195,7 @@ function table(tab, store, b, servers) {
       task: 'copy a file',
       command: `kvfs cp --no-clobber s3://${b}/a.txt s3://${b}/site/b.txt`,
       at: `${files}a.txt`,
-      browser: () => tab.dialog('Copy', { to: `${b}/site/b.txt` }),
+      browser: () => tab.dialog('Copy', { to: `${b}/site`, name: 'b.txt' }),
       check: has({ 'a.txt': 'one', 'site/b.txt': 'one', ...site('site') }),
     },
     {
@@ -221,7 +221,7 @@ function table(tab, store, b, servers) {
     },
     {
       task: 'make it private',
-      command: `kvfs bucket access ${b} --remove public`,
+      command: `kvfs bucket access ${b} --private`,
       at: access,
       browser: () => tab.dialog('Make private'),
       check: () => gets(403, null, 'GET', 'a.txt'),
@@ -337,7 +337,7 @@ function table(tab, store, b, servers) {
     {
       task: 'raise a permission',
       command: `kvfs user add ${user} --write ${b}/in/`,
-      browser: () => tab.dialog('Add a permission', { place: `${b}/in`, right: 'write' }),
+      browser: () => tab.dialog('Add a permission', { place: `${b}/in/`, right: 'write' }),
       check: () => gets(200, app, 'PUT', 'in/x'),
     },
     {
@@ -499,7 +499,11 @@ function table(tab, store, b, servers) {
       task: 'send events to a webhook',
       command: `kvfs target add ${b} http://127.0.0.1:9/ --account admin\nkvfs bucket notify ${b} --target ${b} --events put --suffix .jpg`,
       browser: () =>
-        tab.dialog('Add a webhook or broker', { target: b, url: 'http://127.0.0.1:9/', events: 'put', suffix: '.jpg' }),
+        tab.dialog(
+          'Add a webhook or broker',
+          { target: b, url: 'http://127.0.0.1:9/', events: 'put', suffix: '.jpg' },
+          { result: /test has failed/ },
+        ),
       check: stored(`/${b}?notification`, /ObjectCreated.*\.jpg/),
     },
     {
@@ -522,12 +526,16 @@ function table(tab, store, b, servers) {
       command: `kvfs target add amqp-${b} '${broker}' --account admin --token-file FILE\nkvfs bucket notify ${b} --target amqp-${b} --events put`,
       before: () => writeFiles({ FILE: 'ann:pass word' }),
       browser: () =>
-        tab.dialog('Add a webhook or broker', {
-          target: `amqp-${b}`,
-          url: broker,
-          token: 'ann:pass word',
-          events: 'put',
-        }),
+        tab.dialog(
+          'Add a webhook or broker',
+          {
+            target: `amqp-${b}`,
+            url: broker,
+            token: 'ann:pass word',
+            events: 'put',
+          },
+          { result: /test has failed/ },
+        ),
       check: async () => {
         await stored(`/${b}?notification`, new RegExp(`:amqp-${b}<`))();
         writeFiles({ 'broker.toml': `[targets.amqp-${b}]\nurl = '${broker}'\ntoken_file = 'FILE'` });

@@ -9,6 +9,7 @@ pub(crate) mod entities;
 mod keys;
 mod managed;
 mod profiles;
+mod removal;
 mod simulation;
 mod tagging;
 
@@ -53,7 +54,7 @@ actions! {
     "iam" GetUser UserOrSelf, entities::get_user;
     "iam" ListUsers Account, |r, xml| entities::list(r, User, xml);
     "iam" UpdateUser Entity(User), |r, _| entities::rename(r, User);
-    "iam" DeleteUser Entity(User), |r, _| entities::delete(r, User);
+    "iam" DeleteUser Entity(User), |r, xml| removal::delete(r, User, xml);
     "iam" PutUserPolicy Entity(User), |r, _| attachments::put(r, User);
     "iam" GetUserPolicy Entity(User), |r, xml| attachments::get(r, User, xml);
     "iam" ListUserPolicies Entity(User), |r, xml| attachments::list(r, User, xml);
@@ -67,7 +68,7 @@ actions! {
     "iam" GetGroup Entity(Group), entities::get_group;
     "iam" ListGroups Account, |r, xml| entities::list(r, Group, xml);
     "iam" UpdateGroup Entity(Group), |r, _| entities::rename(r, Group);
-    "iam" DeleteGroup Entity(Group), |r, _| entities::delete(r, Group);
+    "iam" DeleteGroup Entity(Group), |r, xml| removal::delete(r, Group, xml);
     "iam" PutGroupPolicy Entity(Group), |r, _| attachments::put(r, Group);
     "iam" GetGroupPolicy Entity(Group), |r, xml| attachments::get(r, Group, xml);
     "iam" ListGroupPolicies Entity(Group), |r, xml| attachments::list(r, Group, xml);

@@ -231,7 +231,10 @@ pub(crate) fn summary(request: &Request<'_>, xml: &mut XmlWriter) -> Rows {
     Ok(Vec::new())
 }
 
-fn users_in<'a>(request: &Request<'a>, group: &'a Entity) -> impl Iterator<Item = &'a Parsed> {
+pub(super) fn users_in<'a>(
+    request: &Request<'a>,
+    group: &'a Entity,
+) -> impl Iterator<Item = &'a Parsed> {
     let users = request.account().all(Kind::User);
     users.filter(|user| user.entity.groups.contains(&group.id))
 }

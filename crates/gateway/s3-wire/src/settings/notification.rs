@@ -307,13 +307,21 @@ pub fn parse(document: &[u8]) -> Result<Vec<Rule>> {
         return Err(malformed(format!("expected at most {MAX_RULES} rules")));
     }
 
-    let mut rules: Vec<Rule> = Vec::new();
-    for (nth, element) in root.children.iter().enumerate() {
-        let rule = rule(element, nth + 1)?;
-        if rules.iter().any(|other| other.id == rule.id) {
-            return Err(invalid(format!("Two rules have the id {}.", rule.id)));
+    let mut rules: Vec<Rule> = root.children.iter().map(rule).collect::<Result<_>>()?;
+    for nth in 0..rules.len() {
+        // A rule without an id is named after its position, or after the next number that is free.
+        let mut number = nth + 1;
+        while rules[nth].id.is_empty() {
+            let id = format!("{}-{number}", rules[nth].target);
+            if rules.iter().all(|other| other.id != id) {
+                rules[nth].id = id;
+            }
+            number += 1;
         }
-        rules.push(rule);
+        let id = &rules[nth].id;
+        if rules[..nth].iter().any(|other| other.id == *id) {
+            return Err(invalid(format!("Two rules have the id {id}.")));
+        }
     }
     Ok(rules)
 }
@@ -338,17 +346,16 @@ pub fn target_of(arn: &str) -> Option<String> {
     }
 }
 
-fn rule(element: &Element<'_>, number: usize) -> Result<Rule> {
+fn rule(element: &Element<'_>) -> Result<Rule> {
     element.only(&["Id", "Queue", "Event", "Filter"])?;
     let arn = element.required("Queue")?.trim();
     let target = target_of(arn)
         .ok_or_else(|| invalid(format!("The Queue is {arn}; expected arn:kvfs:sqs:::NAME.")))?;
-    let id = element.text_of("Id")?.filter(|id| !id.is_empty());
     let events = element
         .all("Event")
         .map(|event| event.text.trim().to_string());
     let mut rule = Rule {
-        id: id.map_or_else(|| format!("{target}-{number}"), str::to_string),
+        id: element.text_of("Id")?.unwrap_or_default().into(),
         target,
         arn: arn.into(),
         events: events.collect(),
@@ -437,6 +444,21 @@ fn invalid(message: String) -> S3Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rule_without_an_id_gets_one_that_no_other_rule_has() {
+        let rule = |id: &str| {
+            format!(
+                "<QueueConfiguration><Id>{id}</Id><Queue>arn:kvfs:sqs:::hook</Queue>\
+                 <Event>s3:ObjectCreated:*</Event></QueueConfiguration>"
+            )
+        };
+        let rules = ["hook-2", "", "", "hook-4"].map(rule).concat();
+        let text = format!("<NotificationConfiguration>{rules}</NotificationConfiguration>");
+        let rules = parse(text.as_bytes()).unwrap();
+        let ids: Vec<_> = rules.iter().map(|rule| &rule.id).collect();
+        assert_eq!(ids, ["hook-2", "hook-3", "hook-5", "hook-4"]);
+    }
 
     #[test]
     fn an_arn_names_its_target_and_is_returned_as_it_was_put() {

@@ -6,7 +6,10 @@
 
 use admin_api::caller::{AdminPermission, HEADER_ADMIN_TOKEN, SignedIn, UsedKey, WithAdminToken};
 use admin_api::diagnostics::Authorship;
-use admin_api::endpoints::{self, PLAN_REPAIRS, RECOVER, Route, STATUS};
+use admin_api::endpoints::requests::NodeDrain;
+use admin_api::endpoints::{
+    self, DRAIN_NODE, PLAN_REPAIRS, RECOVER, REMOVE_ACCESS_KEY, Route, STATUS, SWITCH_ACCESS_KEY,
+};
 use admin_api::{AdminCode, AdminError};
 use api::routes::{ADMIN_PREFIX, CallerName};
 use axum::body::Bytes;
@@ -28,6 +31,7 @@ use s3_wire::{address, query};
 use subtle::ConstantTimeEq;
 
 use crate::named_keys::KeyService;
+use crate::steps::StepOf;
 
 /// Maximum size of a request body. It is small, because the body is read before the signature is
 /// checked.
@@ -71,8 +75,9 @@ impl Respond for AccessCheck {
             return self.next.respond(request);
         };
         Box::pin(async move {
-            let has_key =
-                request.extensions().get::<SignedIn>().is_some() || is_for_bucket(&request, None);
+            let has_key = request.extensions().get::<SignedIn>().is_some()
+                || request.extensions().get::<StepOf>().is_some()
+                || is_for_bucket(&request, None);
             let response = if has_key {
                 self.admit(route, request).await
             } else if has_token(request.headers(), &self.token) {
@@ -160,7 +165,11 @@ impl AccessCheck {
             return refusal(StatusCode::BAD_REQUEST, &why);
         };
         let is_urgent = route.needs <= AdminPermission::Monitor || route.name == RECOVER.route.name;
-        let who = match AdminCaller::verify(&self.s3_service, &parts, &body, is_urgent).await {
+        let verified = match parts.extensions.get::<StepOf>().cloned() {
+            Some(StepOf(who)) => Ok(who),
+            None => AdminCaller::verify(&self.s3_service, &parts, &body, is_urgent).await,
+        };
+        let who = match verified {
             Ok(who) => who,
             Err(error) if error.code.status().is_server_error() => {
                 return refusal(error.code.status(), &error.message);
@@ -217,6 +226,12 @@ impl AccessCheck {
             return ErrorResponse::from(error).into_response();
         }
 
+        if ends_own_session(route, &parts) {
+            let why = "you are signed in with this key, so you would lock yourself out: sign in \
+                       with the admin token, or use `kvfs keys`";
+            return refusal(StatusCode::CONFLICT, why);
+        }
+
         // Operators have no limit, because they must get through while tenants overload a server.
         let account = who.caller.account().unwrap_or_default();
         let permit =
@@ -243,7 +258,7 @@ impl AccessCheck {
 
         let change = Authorship {
             who: author(&name, account, who.key.as_deref().unwrap_or_default()),
-            action: route.name.to_lowercase(),
+            action: action_of(route, &body),
             is_administration: route.needs >= AdminPermission::Operate,
             subject: fields(&SUBJECTS, parts.uri.query().unwrap_or_default(), &body).join(", "),
         };
@@ -271,11 +286,35 @@ impl AccessCheck {
             .respond(Request::from_parts(parts, body.into()))
             .await;
         let changes = route.method != Method::GET
+            && !crate::steps::only_sends_steps(route.path)
             && ![PLAN_REPAIRS.route.name, RECOVER.route.name].contains(&route.name);
         if changes && response.status().is_success() {
             self.s3_service.requests.note_change(change);
         }
         response
+    }
+}
+
+/// Returns whether a session of the console asks to disable or remove its own access key. The key
+/// of a session is enabled, so switching it can only disable it. Commands may do both, because
+/// that is how an administrator withdraws the root key.
+fn ends_own_session(route: &Route, parts: &Parts) -> bool {
+    let ending = [SWITCH_ACCESS_KEY.route.name, REMOVE_ACCESS_KEY.route.name];
+    let is_named = |session: &SignedIn| {
+        let query = parts.uri.query().unwrap_or_default();
+        fields(&["id"], query, &[]).contains(&session.id)
+    };
+    ending.contains(&route.name) && parts.extensions.get::<SignedIn>().is_some_and(is_named)
+}
+
+/// Returns the name of a change in the events. One endpoint both begins and cancels a drain.
+fn action_of(route: &Route, body: &[u8]) -> String {
+    let cancels_drain = route.name == DRAIN_NODE.route.name
+        && serde_json::from_slice(body).is_ok_and(|asked: NodeDrain| !asked.drain);
+    if cancels_drain {
+        "keep_node".into()
+    } else {
+        route.name.to_lowercase()
     }
 }
 

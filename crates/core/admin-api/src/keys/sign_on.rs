@@ -113,6 +113,8 @@ pub trait SignOn: Send + Sync + 'static {
     /// Returns the account of an access key, or with `token` of temporary credentials. `None`
     /// unless they are valid.
     fn account_of(&self, id: &str, token: Option<&str>) -> Option<String>;
+    /// Returns the name of the user who has this access key, if that user is disabled.
+    fn disabled_user(&self, id: &str) -> Option<String>;
     /// Returns the point at which all sessions of this access key were last ended, or 0 if they
     /// never were. The point is a revision number, which grows with every change of keys or
     /// identities.

@@ -143,6 +143,13 @@ impl SignOn for ConsoleSignOn {
         found.ok()?.caller.account().map(String::from)
     }
 
+    fn disabled_user(&self, id: &str) -> Option<String> {
+        let account = self.account_of(id, None)?;
+        let directory = self.store.directory();
+        let user = directory.user_of_key(&account, id)?;
+        directory.is_disabled(&account, user).then(|| user.into())
+    }
+
     fn sessions_since(&self, id: &str) -> u64 {
         self.store.directory().key_since(id)
     }

@@ -154,6 +154,7 @@ impl Server {
             return Err(Refusal::new(ErrorCode::Unavailable, why));
         }
         let (key, subject) = found.ok_or_else(|| Refusal::new(ErrorCode::Unsigned, wrong))?;
+        self.refuse_disabled(&subject)?;
         let kind = if wants_link {
             Kind::Link
         } else {
@@ -172,6 +173,19 @@ impl Server {
         let why = "too many sign-ins: try again in a few seconds";
         let token = token.ok_or_else(|| Refusal::new(ErrorCode::Busy, why))?;
         Ok(Json(json!({ "session": token })).into_response())
+    }
+
+    /// Fails if the subject is a disabled user, whose session would only get refusals. Disabling a
+    /// user also ends its earlier sessions.
+    fn refuse_disabled(&self, subject: &Subject) -> Result<(), Refusal> {
+        let (Subject::Key(id), Some(sign_on)) = (subject, &self.console.sign_on) else {
+            return Ok(());
+        };
+        let Some(user) = sign_on.disabled_user(id) else {
+            return Ok(());
+        };
+        let why = format!("the user {user} is disabled: ask an administrator to enable it");
+        Err(Refusal::new(ErrorCode::Forbidden, why))
     }
 
     /// Fails if the link has been used before, and otherwise revokes it. A link must work only

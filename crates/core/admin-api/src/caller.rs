@@ -48,6 +48,16 @@ pub struct CallerInfo {
     pub admin: AdminPermission,
     /// Whether it may create at least some buckets.
     pub may_create_buckets: bool,
+    /// Patterns for the names of those buckets, such as `logs`, `team-*` or `*`.
+    #[serde(default)]
+    pub creatable_buckets: Vec<String>,
+    /// Whether it may enable versioning for at least some buckets.
+    #[serde(default)]
+    pub may_enable_versioning: bool,
+    /// Those of `iam:ListUsers`, `iam:ListGroups`, `iam:ListRoles` and `iam:ListAccessKeys` that it
+    /// may call. The last one refers to the keys of its own user.
+    #[serde(default)]
+    pub iam_listings: Vec<String>,
     /// The region for its signatures.
     pub region: String,
     /// `KVFS_PUBLIC_URL`, without a slash at its end.

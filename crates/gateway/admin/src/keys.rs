@@ -10,7 +10,10 @@ use admin_api::traffic::Scrape;
 use bootstrap::Secret;
 use domain::timestamp::rfc3339;
 use iam::Identities;
+use iam::access::arn::account_number;
+use iam::access::{MemberKind, Scope};
 use iam::operators::user_keys;
+use s3::service::AdminCaller;
 
 use crate::context::{Call, Outcome, failed};
 use crate::local::{KeyUses, Setup, Topic};
@@ -21,16 +24,41 @@ pub async fn caller(call: Call, _: Nothing, _: Nothing) -> Outcome<CallerInfo> {
         .urls
         .iter()
         .filter(|_| call.who.permission == AdminPermission::Root);
+    let creatable_buckets = call.who.caller.bucket_patterns("s3:CreateBucket");
     Ok(CallerInfo {
         name: call.who.caller.name(),
         account: call.who.caller.account().unwrap_or_default().into(),
         access_key: call.who.key.clone(),
         admin: call.who.permission,
-        may_create_buckets: call.who.caller.has_statement_for("s3:CreateBucket"),
+        may_create_buckets: !creatable_buckets.is_empty(),
+        creatable_buckets,
+        may_enable_versioning: call.who.caller.has_statement_for("s3:PutBucketVersioning"),
+        iam_listings: iam_listings(&call.who),
         region: call.s3_service.settings.own_region().into(),
         public_url: call.public_url.clone(),
         urls: urls.cloned().collect(),
     })
+}
+
+/// Returns the value of [`CallerInfo::iam_listings`].
+fn iam_listings(who: &AdminCaller) -> Vec<String> {
+    let own_arn = who
+        .caller
+        .arn_in(&account_number(who.caller.account().unwrap_or_default()));
+    let mut listings = vec![
+        ("iam:ListUsers", "*"),
+        ("iam:ListGroups", "*"),
+        ("iam:ListRoles", "*"),
+    ];
+    let member = who.caller.member();
+    if member.is_some_and(|member| member.kind == MemberKind::User) {
+        listings.push(("iam:ListAccessKeys", &own_arn));
+    }
+    listings
+        .into_iter()
+        .filter(|(action, resource)| who.decide(Scope::Account, action, resource).is_allowed())
+        .map(|(action, _)| action.into())
+        .collect()
 }
 
 pub async fn list(call: Call, _: Nothing, _: Nothing) -> Outcome<AllKeys> {

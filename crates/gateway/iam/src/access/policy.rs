@@ -12,6 +12,7 @@
 
 mod actions;
 mod binding;
+mod bucket_patterns;
 pub mod caller;
 mod condition;
 mod denials;
@@ -64,6 +65,11 @@ pub fn is_managed_public(statement: &serde_json::Value, bucket: &str) -> bool {
         "Resource": format!("arn:aws:s3:::{bucket}/*"),
     });
     statement["Sid"] == *format!("{MANAGED_SID}public") || *statement == of_setting
+}
+
+/// Returns the value of the header [`s3_wire::plans::access::OLD_POLICY`] for the text of a policy.
+pub fn digest(text: Option<&str>) -> String {
+    domain::ChunkId::of(text.unwrap_or_default().as_bytes()).to_hex()
 }
 
 /// A stored bucket policy can have extra lines that say which identities its principals refer to.

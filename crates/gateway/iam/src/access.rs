@@ -15,6 +15,7 @@ mod authorization;
 mod budget;
 #[cfg(test)]
 mod fuzz;
+pub mod grants;
 pub mod lock;
 pub mod policy;
 pub mod survey;
@@ -75,13 +76,22 @@ impl PublicAccess {
         restrict: true,
     };
 
+    /// Returns the flags with their names in S3.
+    pub fn flags(self) -> [(&'static str, bool); 4] {
+        [
+            ("BlockPublicAcls", self.block_acls),
+            ("IgnorePublicAcls", self.ignore_acls),
+            ("BlockPublicPolicy", self.block_policy),
+            ("RestrictPublicBuckets", self.restrict),
+        ]
+    }
+
     /// Returns the block as an XML document.
     pub fn document(self) -> String {
         XmlWriter::document("PublicAccessBlockConfiguration", NAMESPACE, |xml| {
-            xml.text("BlockPublicAcls", self.block_acls);
-            xml.text("IgnorePublicAcls", self.ignore_acls);
-            xml.text("BlockPublicPolicy", self.block_policy);
-            xml.text("RestrictPublicBuckets", self.restrict);
+            for (name, is_set) in self.flags() {
+                xml.text(name, is_set);
+            }
         })
     }
 }

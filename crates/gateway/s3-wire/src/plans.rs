@@ -5,6 +5,9 @@
 //! users has no bucket. The server keeps no state between requests, so the client shows the plan,
 //! asks for confirmation, and then sends back what is to be applied.
 
+pub mod access;
+pub mod restore;
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -4,6 +4,7 @@
 //! progress to stderr ([`progress`]). Commands return only when the last byte is acknowledged or
 //! verified.
 
+mod access_plans;
 mod apply;
 mod backup;
 pub mod bench;

@@ -96,6 +96,10 @@ pub struct BucketBrief {
     pub created_at: String,
     /// Whether its policy or its ACL allows anything to anonymous callers.
     pub is_public: bool,
+    /// Where anonymous callers can list, read, write or delete. The empty prefix stands for the
+    /// whole bucket.
+    #[serde(default)]
+    pub public_folders: Vec<Folder>,
     /// `never`, `enabled` or `suspended`.
     pub versioning: String,
     /// Whether the bucket has a history, which keeps replaced and deleted objects for restores.

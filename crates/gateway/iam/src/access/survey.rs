@@ -92,6 +92,39 @@ impl<'a> Survey<'a> {
         }
     }
 
+    /// Returns the folders in which the caller has permissions. The empty prefix stands for the
+    /// whole bucket, and is listed if the permissions are not limited to folders.
+    pub fn places(self) -> Vec<Folder> {
+        let whole = self.permissions("");
+        let mut outside = whole;
+        let mut places = Vec::new();
+        if reaches(whole).contains(&Reach::Some) {
+            outside = self.permissions(ELSEWHERE);
+            places = self.folders(outside);
+        }
+
+        // Leave out the permissions that the caller has only in folders.
+        let [list, read, write, delete] = std::array::from_fn(|at| match reaches(outside)[at] {
+            Reach::None if !places.is_empty() => Reach::None,
+            _ => reaches(whole)[at],
+        });
+        let permissions = ObjectPermissions {
+            list,
+            read,
+            write,
+            delete,
+        };
+        if permissions != ObjectPermissions::default() {
+            let prefix = String::new();
+            let bucket = Folder {
+                prefix,
+                permissions,
+            };
+            places.insert(0, bucket);
+        }
+        places
+    }
+
     /// Returns the actions that can be allowed for the bucket, or for a key with a prefix.
     pub fn actions(self, prefix: &str) -> Vec<String> {
         let all = bucket_actions().map(|(action, _)| action);

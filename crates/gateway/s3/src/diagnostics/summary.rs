@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use admin_api::buckets::summary::{
-    BucketBrief, BucketSummary, Holder, MAX_HOLDERS, ObjectPermissions,
+    BucketBrief, BucketSummary, Folder, Holder, MAX_HOLDERS, ObjectPermissions, Reach,
 };
 use admin_api::caller::AdminPermission;
 use admin_api::status::warning::Step;
@@ -49,6 +49,44 @@ impl<'a> Subject<'a> {
     /// Returns the permissions of callers without a key, if they have any.
     pub fn public(&self) -> Option<Holder> {
         Some(self.holder(&Caller::Anonymous)).filter(|holder| !holder.text.is_empty())
+    }
+
+    /// Returns where callers without a key have permissions.
+    pub fn public_folders(&self) -> Vec<Folder> {
+        self.survey(&Caller::Anonymous).places()
+    }
+
+    /// Returns whether a caller may take an action on all, some or none of the keys with a prefix.
+    pub fn reach(&self, caller: &Caller, action: &str, prefix: &str) -> Reach {
+        self.survey(caller).reach(action, prefix)
+    }
+
+    /// Returns the permissions of an account or a user, if they go beyond those of any stranger.
+    pub fn beyond_strangers(&self, caller: &Caller) -> Option<Holder> {
+        let stranger = match caller.member() {
+            Some(_) => Caller::Anonymous,
+            None => Caller::Account(ANY_ACCOUNT.into()),
+        };
+        Some(self.holder(caller)).filter(|holder| has_more(holder, &self.holder(&stranger)))
+    }
+
+    /// Returns whether `who` may see the setting that `action` reads.
+    pub fn shows(&self, who: &AdminCaller, action: &str) -> bool {
+        let arn = format!("arn:aws:s3:::{}", self.name);
+        who.permission >= AdminPermission::Operate
+            || who.decide(self.bucket.scope(), action, &arn).is_allowed()
+    }
+
+    /// Returns whether `who` may see the permissions of other accounts.
+    pub fn shows_accounts(&self, who: &AdminCaller) -> bool {
+        self.shows(who, "s3:GetBucketPolicy") && self.shows(who, "s3:GetBucketAcl")
+    }
+
+    /// Returns whether `who` may also see the permissions of users and roles.
+    pub fn shows_users(&self, who: &AdminCaller) -> bool {
+        let check = who.decide(Scope::Account, "iam:SimulatePrincipalPolicy", "*");
+        who.permission >= AdminPermission::Operate
+            || self.is_own(who) && check.is_allowed() && self.shows_accounts(who)
     }
 
     /// Returns the least invasive advice that would end the access of anonymous callers.
@@ -109,9 +147,7 @@ impl<'a> Subject<'a> {
             return Err(Code::AccessDenied.into());
         }
         let bucket = self.bucket;
-        let arn = format!("arn:aws:s3:::{}", self.name);
-        let is_operator = who.permission >= AdminPermission::Operate;
-        let may = |action| is_operator || who.decide(bucket.scope(), action, &arn).is_allowed();
+        let may = |action| self.shows(who, action);
 
         let mut summary = BucketSummary {
             brief,
@@ -130,11 +166,8 @@ impl<'a> Subject<'a> {
             notification_rules: may("s3:GetBucketNotification")
                 .then_some(bucket.notifications.len()),
         };
-        if may("s3:GetBucketPolicy") && may("s3:GetBucketAcl") {
-            let may_check = who
-                .decide(Scope::Account, "iam:SimulatePrincipalPolicy", "*")
-                .is_allowed();
-            let sees_users = is_operator || self.is_own(who) && may_check;
+        if self.shows_accounts(who) {
+            let sees_users = self.shows_users(who);
             let holders = self.holders(store, sees_users).await?;
             summary.access_notes = self.notes(&holders, sees_users);
             summary.omits_users = !sees_users;
@@ -263,11 +296,17 @@ impl<'a> Subject<'a> {
             Versioning::Enabled => "enabled",
             Versioning::Suspended => "suspended",
         };
+        let is_public = self.public().is_some();
         BucketBrief {
             name: self.name.into(),
             owner,
             created_at: rfc3339(bucket.created_ms),
-            is_public: self.public().is_some(),
+            is_public,
+            public_folders: if is_public {
+                self.public_folders()
+            } else {
+                Vec::new()
+            },
             versioning: versioning.into(),
             has_history,
             can_undo: has_history || bucket.versioning == Versioning::Enabled,

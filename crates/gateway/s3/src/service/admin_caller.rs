@@ -13,6 +13,7 @@ use s3_wire::error::{Code, Result, S3Error};
 
 use super::S3Service;
 use super::audit::AuditContext;
+use super::context::RequestContext;
 use super::operations::identities::{authenticate, signing};
 use super::origin::Origin;
 use super::signer::Signer;
@@ -103,6 +104,23 @@ impl AdminCaller {
             .requests
             .note_use(&signer.id, s3_service.clock.wall_ms());
         found.key = Some(signer.id);
+        Ok(found)
+    }
+
+    /// Returns the sender of a signed S3 request, with the policies that this gateway knows now.
+    pub(super) fn of_request(call: &RequestContext<'_>) -> Result<Self> {
+        let signer = call.signer.as_ref().ok_or(Code::AccessDenied)?;
+        let mut found = Self {
+            caller: signer.current_caller()?,
+            key: Some(signer.id.clone()),
+            permission: AdminPermission::Root,
+            s3_service: call.s3_service.clone(),
+            origin: call.origin,
+            headers: call.headers.clone(),
+        };
+        if !signer.is_root() {
+            found.permission = operators::permission_of(&found.caller, &|key, _| found.value(key));
+        }
         Ok(found)
     }
 

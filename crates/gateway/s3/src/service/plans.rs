@@ -3,11 +3,14 @@
 //! A plan needs no permission of its own. Its handler reads and changes the store through
 //! [`Steps`], which are ordinary S3 and IAM requests of the same caller.
 
+mod access;
+mod restore;
 mod steps;
 
 use axum::http::request::Parts;
 use axum::response::Response;
 use s3_wire::error::{Code, Result, S3Error};
+use s3_wire::plans::access::{AccessRequest, BucketChange, FindPublicObjects, HolderChange};
 use s3_wire::plans::{MAX_REQUEST_BYTES, PlanRequest};
 
 use self::steps::Steps;
@@ -29,7 +32,14 @@ pub(super) async fn run(call: &RequestContext<'_>, parts: &Parts) -> Result<Resp
             })*
         };
     }
-    dispatch! {}
+    dispatch! {
+        s3_wire::plans::restore::Scan => restore::scan,
+        s3_wire::plans::restore::Check => restore::check,
+        s3_wire::plans::restore::Apply => restore::apply,
+        AccessRequest<BucketChange> => access::bucket::run,
+        AccessRequest<HolderChange> => access::holder::run,
+        FindPublicObjects => access::public_objects::run,
+    }
 
     let message = "This server does not know this plan.";
     Err(S3Error::new(Code::NotImplemented, message))

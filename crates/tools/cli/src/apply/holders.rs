@@ -7,11 +7,12 @@
 use anyhow::Result;
 use iam::DISABLED;
 use s3::replicas::pairing::{SITE_POLICY_NAME, site_policy};
+use s3_wire::plans::access::HolderChange;
 
 use super::file::{Entity, File};
 use super::keys::switch_user_key;
 use crate::identities::iam::Iam;
-use crate::identities::iam::permissions::{self, Holder};
+use crate::identities::iam::permissions::{self, GrantMode, Holder};
 use crate::identities::iam::surplus::{Listed, Surplus};
 use crate::identities::replicate::ReplicationPermissions;
 use crate::identities::user::suspend;
@@ -52,6 +53,7 @@ pub(super) async fn check(
         groups: wanted.groups.as_deref(),
     };
 
+    permissions::check_buckets(iam, &buckets_of(holder, wanted)?).await?;
     if wanted.enabled == Some(false) {
         suspend::refuse_own(session, iam, holder.name).await?;
     }
@@ -60,6 +62,12 @@ pub(super) async fn check(
         permissions: Surplus::find(iam, holder, listed).await?,
         key_ids: wanted.all_keys.check_for_user(session, &known).await?,
     })
+}
+
+/// Returns the change that leaves exactly the permissions for buckets that the file lists.
+fn buckets_of(holder: Holder<'_>, wanted: &Entity) -> Result<HolderChange> {
+    let buckets = permissions::bucket_permissions(&wanted.read, &wanted.write)?;
+    Ok(holder.granting(&buckets, GrantMode::Replace))
 }
 
 /// Returns the names of the inline policies that kvfs writes for other fields of the file.
@@ -128,8 +136,7 @@ pub(super) async fn set(
         holder.join(iam, groups).await?;
     }
     withdrawn.permissions.remove(iam, holder).await?;
-    let buckets = permissions::bucket_permissions(&wanted.read, &wanted.write)?;
-    holder.set_buckets(iam, &buckets).await?;
+    permissions::change_buckets(iam, &buckets_of(holder, wanted)?).await?;
     set_site_policy(iam, holder, wanted).await?;
     set_replicated_buckets(iam, holder, wanted, new_buckets).await?;
 

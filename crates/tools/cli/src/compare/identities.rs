@@ -11,6 +11,7 @@ use client::iam::Node;
 use domain::timestamp::parse_rfc3339;
 use futures_util::{StreamExt, stream};
 use iam::DISABLED;
+use iam::access::grants::place_of;
 use platform::Clock;
 
 use super::inventory::{CONCURRENCY, Fields, Inventory, Item, Kind, Value, unordered, value_of};
@@ -147,7 +148,7 @@ impl Reader<'_> {
             let mut statements = permissions::statements_in(&text);
             // Leave out the statements that kvfs has generated for bucket permissions. They can
             // vary between releases, so they are compared as `read` and `write` instead.
-            statements.retain(|statement| name != BUCKETS || !permissions::is_generated(statement));
+            statements.retain(|statement| name != BUCKETS || place_of(statement).is_none());
             inline.extend(statements);
         }
         let mut attached = holder.attached(iam).await?;

@@ -141,6 +141,9 @@ impl Add {
         for role in groups.chain(subjects) {
             role?.add_to(&mut roles);
         }
+        for role in &roles {
+            role.check(iam).await?;
+        }
         let url = self.put_issuer(session, &mut iam.changes).await?;
 
         let identity = iam.call("GetCallerIdentity", &[]).await?;

@@ -12,14 +12,14 @@ use clap::{Args, Subcommand};
 use client::ErrorCode;
 use iam::access::Verdict;
 use iam::credentials::TEMPORARY;
-use iam::operators::is_admin_policy;
+use s3_wire::plans::access::HolderChange;
 use serde_json::json;
 
 use super::grants;
 use super::key_format::NewKey;
 use super::replicate::ReplicationPermissions;
 use crate::bucket_settings::Settings;
-use crate::identities::iam::permissions::{self, BucketPermissions, Holder};
+use crate::identities::iam::permissions::{self, BucketPermissions, GrantMode, Holder};
 use crate::identities::iam::trust::warn_about_other_roles;
 use crate::identities::iam::{Iam, has_code};
 use crate::output::terminal::OneLine;
@@ -197,24 +197,7 @@ impl User {
                     warn_about_other_roles(&iam, &name).await;
                 }
             }
-            Self::Remove { name } => {
-                // An administrator may not remove a user with operator permissions, but may delete
-                // its keys. `remove` would thus delete the keys and then fail. Revoking the
-                // sessions is refused for the same users, so try that first. For other users,
-                // ignore a refusal, because the removal does not need the permission to revoke.
-                let revoked = iam
-                    .call("RevokeUserSessions", &[("UserName", name.as_str())])
-                    .await;
-                if let Err(error) = revoked
-                    && has_code(&error, ErrorCode::AccessDenied)
-                    && has_admin_policy(&iam, Holder::user(&name)).await
-                {
-                    return Err(error);
-                }
-                if let Err(error) = remove(&mut iam, Holder::user(&name)).await {
-                    return Err(undo(&mut iam, &[], error).await);
-                }
-            }
+            Self::Remove { name } => remove(&mut iam, Holder::user(&name)).await?,
         }
         show_changes(session, &iam)
     }
@@ -251,9 +234,15 @@ impl Add {
             check_key(id, secret)?;
         }
 
+        let user = Holder::user(&self.name);
+        let buckets =
+            (!new_permissions.is_empty()).then(|| user.granting(&new_permissions, GrantMode::Add));
+        if let Some(buckets) = &buckets {
+            permissions::check_buckets(&iam, buckets).await?;
+        }
+
         // The store can still refuse a step, for example if the id of the key is taken. Remember
         // the new user and groups, so that they can be removed again.
-        let user = Holder::user(&self.name);
         let mut created = Vec::new();
         let steps = async {
             let groups = self.group.iter().map(|name| Holder::group(name));
@@ -269,7 +258,9 @@ impl Add {
             iam.changes.extend(paired);
             user.attach(&mut iam, &attached).await?;
             user.join(&mut iam, &self.group).await?;
-            user.add_buckets(&mut iam, &new_permissions).await?;
+            if let Some(buckets) = &buckets {
+                permissions::change_buckets(&mut iam, buckets).await?;
+            }
             match &given {
                 Some((id, secret)) => set_key(&mut iam, &self.name, id, secret, &[]).await,
                 None => Ok(()),
@@ -441,20 +432,6 @@ async fn remove_key(iam: &mut Iam, user: &str, id: &str) -> Result<()> {
         .await
 }
 
-/// Returns whether a user is known to have a policy for operating or monitoring the store, directly
-/// or through a group.
-async fn has_admin_policy(iam: &Iam, user: Holder<'_>) -> bool {
-    // Ignore errors, because a caller may be allowed to remove users but not to read groups.
-    let groups = user.groups(iam).await.unwrap_or_default();
-    for holder in groups.iter().map(|name| Holder::group(name)).chain([user]) {
-        let policies = holder.attached(iam).await.unwrap_or_default();
-        if policies.values().any(|arn| is_admin_policy(arn)) {
-            return true;
-        }
-    }
-    false
-}
-
 async fn check(
     session: &mut Session<'_>,
     iam: &Iam,
@@ -515,17 +492,17 @@ async fn detach(
     policies: &[String],
 ) -> Result<()> {
     iam.call("GetUser", &[user.pair()]).await?;
-    let remove = |permissions: &mut BucketPermissions| {
+    if !buckets.is_empty() {
+        // A malformed name is a mistake on the command line, which has its own exit code.
         for bucket in buckets {
-            permissions
-                .remove(&permissions::place(bucket)?)
-                .with_context(|| {
-                    format!("the {user} has no permission for {bucket} from `kvfs user add`")
-                })?;
+            permissions::place(bucket)?;
         }
-        Ok(())
-    };
-    user.edit_buckets(iam, remove).await?;
+        let change = HolderChange {
+            remove: buckets.to_vec(),
+            ..user.granting(&BucketPermissions::new(), GrantMode::Add)
+        };
+        permissions::change_buckets(iam, &change).await?;
+    }
     for group in groups {
         user.leave(iam, group).await?;
     }
@@ -544,18 +521,35 @@ async fn detach(
     Ok(())
 }
 
+/// Removes a user together with its keys and policies, which the server does in one commit.
 async fn remove(iam: &mut Iam, user: Holder<'_>) -> Result<()> {
-    // Remove the access keys first. Otherwise the user could act while a `Deny` is already gone and
-    // an `Allow` is still attached.
+    let mut parts = Vec::new();
     for id in key_ids(iam, user.name).await? {
-        remove_key(iam, user.name, &id).await?;
+        parts.push(format!("remove the key {id}"));
     }
     for name in user.inline_names(iam).await? {
-        user.set_inline(iam, &name, None).await?;
+        parts.push(format!("remove the policy {name} of the {user}"));
     }
-    for (name, arn) in user.attached(iam).await? {
-        user.detach(iam, &name, &arn).await?;
+    for name in user.attached(iam).await?.into_keys() {
+        parts.push(format!("detach {name} from the {user}"));
     }
-    iam.change(format!("remove the {user}"), "DeleteUser", &[user.pair()])
-        .await
+
+    let what = format!("remove the {user}");
+    let pairs = [user.pair(), ("KvfsForce", "true")];
+    loop {
+        let error = match iam.call("DeleteUser", &pairs).await {
+            Ok(result) if result.get("IsTruncated") == "true" => continue,
+            Ok(_) => break,
+            Err(error) => error,
+        };
+        // A server without plans ignores the parameter, and refuses a user that has keys or
+        // policies. The error of a plan says that it needs an upgrade.
+        let nothing = user.granting(&BucketPermissions::new(), GrantMode::Add);
+        let outdated = permissions::check_buckets(iam, &nothing).await.err();
+        let outdated = outdated.filter(|error| has_code(error, ErrorCode::NotImplemented));
+        return Err(outdated.unwrap_or(error.context(what)));
+    }
+    iam.changes.extend(parts);
+    iam.changes.push(what);
+    Ok(())
 }

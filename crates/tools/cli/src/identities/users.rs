@@ -7,8 +7,8 @@
 
 use std::time::Duration;
 
+use admin_api::endpoints;
 use admin_api::endpoints::requests::{Nothing, WhichUser};
-use admin_api::endpoints::{self, ACCESS_KEYS};
 use anyhow::Result;
 
 use crate::session::Session;
@@ -18,13 +18,6 @@ const WITHIN: Duration = Duration::from_secs(5);
 
 /// Maximum number of buckets that a warning names.
 const MAX_SHOWN: usize = 10;
-
-/// Returns the names of all accounts, or `None` if the caller cannot list them.
-pub(crate) async fn all(session: &Session<'_>) -> Option<Vec<String>> {
-    let admin = session.admin().ok()?;
-    let keys = tokio::time::timeout(WITHIN, admin.fetch(&ACCESS_KEYS)).await;
-    Some(keys.ok()?.ok()?.into_iter().map(|key| key.user).collect())
-}
 
 /// Warns if a user has the name of a new account.
 pub(crate) async fn warn_about_namesake(session: &Session<'_>, name: &str) {

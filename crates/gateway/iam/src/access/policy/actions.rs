@@ -125,6 +125,7 @@ pub const READER_ACTIONS: &[&str] = &[
     "s3:GetObjectVersion",
     "s3:GetObjectAttributes",
     "s3:GetObjectTagging",
+    "s3:GetObjectVersionTagging",
     "s3:GetBucketLocation",
     "s3:ListBucket",
     "s3:ListBucketVersions",

@@ -107,6 +107,17 @@ impl Policy {
         })
     }
 
+    /// Returns whether the statement at an index names a user or role that has since been removed
+    /// or renamed.
+    pub fn names_former_holder(&self, at: usize, names: &dyn Names) -> bool {
+        at < self.statements().len()
+            && self.principals_of(at).any(|(principal, revision)| {
+                principal
+                    .name()
+                    .is_some_and(|name| revision < names.since(name))
+            })
+    }
+
     /// Returns the revision that a principal of a statement is bound to.
     pub(super) fn written_at(&self, statement: usize, nth: usize) -> u64 {
         let found = self

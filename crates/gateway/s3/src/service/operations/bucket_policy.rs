@@ -8,6 +8,7 @@ use iam::access::arn::{Arn, is_number};
 use iam::access::policy::{self, Policy};
 use s3_wire::error::{Code, Result, S3Error};
 use s3_wire::operation::Operation;
+use s3_wire::plans::access::OLD_POLICY;
 use s3_wire::xml::{NAMESPACE, XmlWriter};
 
 use super::buckets::change;
@@ -38,10 +39,12 @@ pub(in crate::service) async fn policy(call: &RequestContext<'_>) -> Result<Resp
         }
         Operation::DeleteBucketPolicy => {
             let bucket = call.bucket("s3:DeleteBucketPolicy", None).await?;
+            check_unchanged(call, bucket.policy.as_ref())?;
             change(call, &bucket, Setting::Policy(None)).await
         }
         _ => {
             let bucket = call.bucket("s3:PutBucketPolicy", None).await?;
+            check_unchanged(call, bucket.policy.as_ref())?;
             let text = call.document(policy::MAX_BYTES).await?;
             let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
             let text = String::from_utf8(text.to_vec())
@@ -77,6 +80,17 @@ pub(in crate::service) async fn policy(call: &RequestContext<'_>) -> Result<Resp
             }
             change(call, &bucket, Setting::Policy(Some(policy))).await
         }
+    }
+}
+
+/// Compare-and-swap for the policy. Otherwise, a plan that reads, changes and writes it could bring
+/// back a statement that was removed meanwhile.
+fn check_unchanged(call: &RequestContext<'_>, current: Option<&Policy>) -> Result<()> {
+    match call.header(OLD_POLICY) {
+        Some(seen) if seen != policy::digest(current.map(Policy::text)) => {
+            Err(Code::ConcurrentModification.into())
+        }
+        _ => Ok(()),
     }
 }
 

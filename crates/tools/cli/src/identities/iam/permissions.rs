@@ -1,28 +1,20 @@
 //! Gives users, groups and roles their permissions. Each step first compares with the current
 //! state, so it can be repeated.
 //!
-//! The read and write permissions for buckets are stored as statements of one inline policy,
-//! [`BUCKETS`]. So they need no mechanism besides policies, and every IAM client sees them. The
-//! `Sid` of a statement says which permission it stands for.
+//! The server plans and applies the changes of the permissions to read and write buckets.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use client::ErrorCode;
-use domain::BucketName;
-use iam::access::policy::{Kind, Policy, READER_ACTIONS, WRITER_ACTIONS};
-use serde::Serialize;
-use serde_json::{Value, json};
+pub(crate) use iam::access::grants::{BUCKETS, describe, place, statements_in};
+use iam::access::grants::{permissions_in, widen};
+use iam::access::policy::{Kind, Policy};
+pub(crate) use s3_wire::plans::access::{BucketPermissions, GrantMode, Permission};
+use s3_wire::plans::access::{HolderChange, HolderKind};
 
-use super::{Iam, has_code};
-
-/// The name of the inline policy with the permissions for buckets.
-pub(crate) const BUCKETS: &str = "kvfs-buckets";
-
-/// Maximum number of attempts to edit a policy. An attempt is repeated only if another client has
-/// changed the policy in the meantime.
-const ATTEMPTS: usize = 50;
+use super::Iam;
+use crate::access_plans;
 
 /// Short names for built-in policies. All but the first three are MinIO's.
 #[rustfmt::skip]
@@ -35,17 +27,6 @@ const ALIASES: [(&str, &[&str]); 7] = [
     ("writeonly", &["ObjectWriteAccess"]),
     ("consoleAdmin", &["AdministratorAccess"]),
 ];
-
-/// A permission for a bucket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Permission {
-    Read,
-    Write,
-}
-
-/// Permissions by `BUCKET` or `BUCKET/PREFIX`.
-pub(crate) type BucketPermissions = BTreeMap<String, Permission>;
 
 /// A user, group or role.
 #[derive(Clone, Copy)]
@@ -118,17 +99,7 @@ impl<'a> Holder<'a> {
     /// Sets an inline policy, or removes it.
     pub async fn set_inline(self, iam: &mut Iam, name: &str, text: Option<&str>) -> Result<()> {
         let old = self.inline(iam, name).await?;
-        self.replace_inline(iam, name, old.as_deref(), text).await
-    }
-
-    /// Replaces an inline policy, if it is still `old`.
-    async fn replace_inline(
-        self,
-        iam: &mut Iam,
-        name: &str,
-        old: Option<&str>,
-        text: Option<&str>,
-    ) -> Result<()> {
+        let old = old.as_deref();
         if old == text {
             return Ok(());
         }
@@ -137,10 +108,7 @@ impl<'a> Holder<'a> {
         } else {
             ("remove", "Delete")
         };
-        let what = match (name, text) {
-            (BUCKETS, Some(text)) => format!("let the {self} {}", describe(&permissions_in(text))),
-            _ => format!("{verb} the policy {name} of the {self}"),
-        };
+        let what = format!("{verb} the policy {name} of the {self}");
         let pairs = [
             self.pair(),
             ("PolicyName", name),
@@ -153,64 +121,23 @@ impl<'a> Holder<'a> {
 
     /// Returns the bucket permissions of this user, group or role.
     pub async fn buckets(self, iam: &Iam) -> Result<BucketPermissions> {
-        Ok(permissions_in(
-            &self.inline(iam, BUCKETS).await?.unwrap_or_default(),
-        ))
+        let text = self.inline(iam, BUCKETS).await?.unwrap_or_default();
+        Ok(permissions_in(&statements_in(&text)))
     }
 
-    /// Adds permissions for buckets. An existing permission to write is never reduced to reading.
-    pub async fn add_buckets(self, iam: &mut Iam, new: &BucketPermissions) -> Result<()> {
-        self.edit_buckets(iam, |permissions| {
-            merge(permissions, new);
-            Ok(())
-        })
-        .await
-    }
-
-    /// Replaces all permissions for buckets.
-    pub async fn set_buckets(self, iam: &mut Iam, new: &BucketPermissions) -> Result<()> {
-        self.edit_buckets(iam, |permissions| {
-            permissions.clone_from(new);
-            Ok(())
-        })
-        .await
-    }
-
-    /// Changes the bucket permissions of this user, group or role. Other statements in the policy
-    /// `BUCKETS` stay. If another client changes that policy at the same time, the edit is
-    /// repeated, so that neither change is lost.
-    pub async fn edit_buckets(
-        self,
-        iam: &mut Iam,
-        edit: impl Fn(&mut BucketPermissions) -> Result<()>,
-    ) -> Result<()> {
-        for _ in 0..ATTEMPTS {
-            let old = self.inline(iam, BUCKETS).await?;
-            let before = permissions_in(old.as_deref().unwrap_or_default());
-            let mut permissions = before.clone();
-            edit(&mut permissions)?;
-            if permissions == before {
-                return Ok(());
-            }
-
-            let mut all = statements_in(old.as_deref().unwrap_or_default());
-            all.retain(|statement| !is_generated(statement));
-            all.extend(
-                permissions
-                    .iter()
-                    .flat_map(|(place, permission)| statements(place, *permission)),
-            );
-            let text = json!({ "Version": "2012-10-17", "Statement": all }).to_string();
-            let text = (!all.is_empty()).then_some(&*text);
-            match self
-                .replace_inline(iam, BUCKETS, old.as_deref(), text)
-                .await
-            {
-                Err(error) if has_code(&error, ErrorCode::ConcurrentModification) => {}
-                done => return done,
-            }
+    /// Returns the change that gives it these permissions for buckets.
+    pub fn granting(self, new: &BucketPermissions, mode: GrantMode) -> HolderChange {
+        HolderChange {
+            kind: match self.kind {
+                "User" => HolderKind::User,
+                "Group" => HolderKind::Group,
+                _ => HolderKind::Role,
+            },
+            name: self.name.into(),
+            grant: new.clone(),
+            mode,
+            remove: Vec::new(),
         }
-        bail!("the permissions of the {self} keep changing; try again")
     }
 
     /// Returns the ARNs of its attached policies, by their names.
@@ -290,6 +217,21 @@ impl<'a> Holder<'a> {
     }
 }
 
+/// Fails if the server would refuse a change of permissions for buckets, or cannot plan it. A
+/// command calls this before its first change.
+pub(crate) async fn check_buckets(iam: &Iam, change: &HolderChange) -> Result<()> {
+    access_plans::plan(&iam.s3, "", change).await.map(drop)
+}
+
+/// Changes the permissions that a user, group or role has for buckets.
+pub(crate) async fn change_buckets(iam: &mut Iam, change: &HolderChange) -> Result<()> {
+    let plan = access_plans::apply(&iam.s3, "", change, iam.is_dry_run).await?;
+    if !plan.changes.is_empty() {
+        iam.changes.push(plan.result.summary);
+    }
+    Ok(())
+}
+
 /// Returns whether a name is in a list. IAM ignores the case of names.
 pub(crate) fn has_name<'a>(names: impl IntoIterator<Item = &'a String>, name: &str) -> bool {
     names
@@ -308,33 +250,8 @@ pub(crate) fn bucket_permissions(read: &[String], write: &[String]) -> Result<Bu
 /// Adds permissions to others. Of two permissions for the same place, the wider one counts.
 pub(crate) fn merge(permissions: &mut BucketPermissions, new: &BucketPermissions) {
     for (place, permission) in new {
-        let known = permissions.entry(place.clone()).or_insert(*permission);
-        *known = (*known).max(*permission);
+        widen(permissions, place.clone(), *permission);
     }
-}
-
-/// Returns the usual spelling of `BUCKET` or `BUCKET/FOLDER/`.
-pub(crate) fn place(text: &str) -> Result<String> {
-    let text = text.strip_prefix("s3://").unwrap_or(text);
-    let (bucket, folder) = text.split_once('/').unwrap_or((text, ""));
-    BucketName::parse(bucket)?;
-    // End a folder with a slash. Otherwise a permission for `logs/app` would also cover
-    // `logs/app2`.
-    Ok(match folder.trim_end_matches('*').trim_end_matches('/') {
-        "" => bucket.into(),
-        folder => format!("{bucket}/{folder}/"),
-    })
-}
-
-/// Describes permissions in words, such as `write logs, read assets`.
-pub(crate) fn describe(permissions: &BucketPermissions) -> String {
-    let all = permissions
-        .iter()
-        .map(|(place, permission)| match permission {
-            Permission::Read => format!("read {place}"),
-            Permission::Write => format!("write {place}"),
-        });
-    all.collect::<Vec<_>>().join(", ")
 }
 
 /// Returns the names and ARNs of all managed policies.
@@ -409,78 +326,6 @@ pub(crate) fn check_policy(text: &str) -> Result<()> {
         eprintln!("warning: {}", crate::output::terminal::OneLine(warning));
     }
     Ok(())
-}
-
-/// Returns whether a statement of the policy [`BUCKETS`] stands for a [`Permission`].
-pub(crate) fn is_generated(statement: &Value) -> bool {
-    let sid = statement["Sid"].as_str();
-    sid.is_some_and(|sid| sid.starts_with("kvfs-"))
-}
-
-pub(crate) fn statements_in(policy: &str) -> Vec<Value> {
-    // A missing policy is passed as an empty text, which gives no statements.
-    let mut policy: Value = serde_json::from_str(policy).unwrap_or_default();
-    match policy.get_mut("Statement").map(Value::take) {
-        Some(Value::Array(all)) => all,
-        one => Vec::from_iter(one),
-    }
-}
-
-fn permissions_in(policy: &str) -> BucketPermissions {
-    let permission = |statement: &Value| match statement["Sid"].as_str()?.split_once(' ')? {
-        ("kvfs-read", place) => Some((place.to_string(), Permission::Read)),
-        ("kvfs-write", place) => Some((place.to_string(), Permission::Write)),
-        _ => None,
-    };
-    statements_in(policy)
-        .iter()
-        .filter_map(permission)
-        .collect()
-}
-
-/// Returns the policy statements for one permission.
-fn statements(place: &str, permission: Permission) -> Vec<Value> {
-    let (sid, mut actions) = match permission {
-        Permission::Read => (format!("kvfs-read {place}"), READER_ACTIONS.to_vec()),
-        Permission::Write => (
-            format!("kvfs-write {place}"),
-            [READER_ACTIONS, WRITER_ACTIONS].concat(),
-        ),
-    };
-    let (bucket, folder) = place.split_once('/').unwrap_or((place, ""));
-    let bucket = format!("arn:aws:s3:::{bucket}");
-    if folder.is_empty() {
-        // Let a writer create the bucket, because many programs try to do that at each start, and
-        // fail if it is denied.
-        actions.extend((permission == Permission::Write).then_some("s3:CreateBucket"));
-        let resources = [format!("{bucket}/*"), bucket];
-        return vec![
-            json!({"Sid": sid, "Effect": "Allow", "Action": actions, "Resource": resources}),
-        ];
-    }
-
-    let literal = |character: char| {
-        if "*?$".contains(character) {
-            format!("${{{character}}}")
-        } else {
-            character.into()
-        }
-    };
-    let pattern = folder.chars().map(literal).collect::<String>() + "*";
-    let (lists, on_objects): (Vec<&str>, Vec<&str>) = actions
-        .into_iter()
-        .partition(|action| action.contains("Bucket"));
-    let objects = format!("{bucket}/{pattern}");
-    vec![
-        json!({"Sid": sid, "Effect": "Allow", "Action": on_objects, "Resource": objects}),
-        // Only list requests have an `s3:prefix`. `IfExists` keeps the condition from refusing the
-        // other bucket actions, such as `GetBucketLocation`.
-        json!({
-            "Sid": format!("kvfs-list {place}"), "Effect": "Allow",
-            "Action": lists, "Resource": bucket,
-            "Condition": {"StringLikeIfExists": {"s3:prefix": pattern}},
-        }),
-    ]
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 
 use crate::errors::WrongUsage;
 use crate::identities::iam::Iam;
-use crate::identities::iam::permissions::{self, BucketPermissions, Holder};
+use crate::identities::iam::permissions::{self, BucketPermissions, GrantMode, Holder};
 use crate::identities::iam::surplus::{Listed, Surplus, inline_has};
 use crate::identities::iam::trust::{Members, Trust};
 use crate::output::terminal::OneLine;
@@ -107,6 +107,13 @@ impl<'a> Role<'a> {
         ]
     }
 
+    /// Fails if the server would refuse the permissions for buckets.
+    pub async fn check(&self, iam: &Iam) -> Result<()> {
+        let [_, name] = &self.names();
+        let role = Holder { kind: "Role", name };
+        permissions::check_buckets(iam, &role.granting(&self.buckets, GrantMode::Replace)).await
+    }
+
     /// Creates the role for the tokens of a provider's client, and gives it its permissions.
     pub async fn set_up(
         self,
@@ -182,7 +189,8 @@ impl<'a> Role<'a> {
             }
         };
         role.attach(iam, &self.policies).await?;
-        role.set_buckets(iam, &self.buckets).await?;
+        let buckets = role.granting(&self.buckets, GrantMode::Replace);
+        permissions::change_buckets(iam, &buckets).await?;
         Ok(outcome)
     }
 

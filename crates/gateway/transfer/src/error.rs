@@ -183,12 +183,6 @@ impl TransferError {
             || self.is_one_of(&[ErrorCode::Other("PreconditionFailed".into())])
     }
 
-    /// Returns whether a conditional write has failed because a client has changed the key.
-    pub fn is_overtaken(&self) -> bool {
-        // If the client has deleted the key, `If-Match` fails with another code.
-        self.is_failed_precondition() || self.is_one_of(&[ErrorCode::NoSuchKey])
-    }
-
     /// Returns whether a store has refused the request with one of these codes.
     pub fn is_one_of(&self, codes: &[ErrorCode]) -> bool {
         matches!(self, Self::Refused { code, .. } if codes.contains(code))

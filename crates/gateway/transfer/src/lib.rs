@@ -50,6 +50,7 @@ pub use bucket::{buckets, count, dated_buckets, transfer};
 pub use deletions::{Deletions, mass_deletion};
 pub use error::{Result, TransferError};
 pub use job::{Options, SkipSyntax, Skipped, Transfer};
+pub use listing::UNNAMED;
 pub use mirror::{Mirror, MirrorOptions, Round};
 pub use parts::Written;
 pub use report::{Amount, Report, Tally};

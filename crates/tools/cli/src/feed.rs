@@ -10,6 +10,7 @@ use client::s3::S3Path;
 use domain::BucketName;
 use http::{HeaderMap, HeaderValue, Method};
 use s3_wire::changes::{ChangeJson, ChangesPage};
+use s3_wire::plans::restore::{Reach, Scope};
 use serde::de::DeserializeOwned;
 
 /// A bucket, or those of its keys that have a prefix.
@@ -29,6 +30,14 @@ impl Keys {
             bucket: bucket.into(),
             prefix: prefix.into(),
         })
+    }
+
+    /// Returns the object and the folder that have the prefix as their name.
+    pub fn scope(&self) -> Scope {
+        Scope {
+            prefix: self.prefix.clone(),
+            reach: Reach::Name,
+        }
     }
 
     /// Returns whether the bucket is known to have a history.

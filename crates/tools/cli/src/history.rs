@@ -1,7 +1,7 @@
 //! The commands that read the change feed of a bucket, which is the ordered list of changes to its
 //! objects, and what these commands share.
 
-mod old_version;
+mod driver;
 pub(crate) mod restore;
 pub(crate) mod snapshot;
 pub(crate) mod undo;
@@ -14,10 +14,6 @@ use crate::confirmation::counted;
 pub(crate) use crate::feed::Keys;
 use crate::output::span;
 use crate::output::terminal::OneLine;
-
-/// The reason why a restore or an undo leaves a key as it is, after its conditional write has
-/// failed.
-const OVERTAKEN: &str = "a client has changed it during the restore, and that change stays";
 
 /// Says in one line how far a snapshot, a webhook, a replication target or a mirror is behind the
 /// newest change.

@@ -1,5 +1,6 @@
 //! The context of a request whose signature was checked: its parameters, its caller and its body.
 
+mod authors;
 mod conditions;
 mod permissions;
 
@@ -79,7 +80,7 @@ pub(super) struct RequestContext<'a> {
     pub signer: Option<Signer>,
     /// The request body, or `None` once a handler has taken it.
     body: &'a Mutex<Option<Body>>,
-    extensions: &'a Extensions,
+    pub extensions: &'a Extensions,
     /// For the audit log.
     pub audit: &'a AuditContext,
     /// The tags that an object gets, if they are not in a header.

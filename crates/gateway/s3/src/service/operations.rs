@@ -7,6 +7,7 @@ pub(super) mod copy;
 pub(super) mod deletes;
 pub(super) mod forms;
 pub(super) mod identities;
+pub(super) mod latest;
 pub(super) mod list;
 pub(super) mod list_metadata;
 pub(super) mod notifications;

@@ -3,17 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use client::Payload;
 use futures_util::future::BoxFuture;
-use http::{HeaderMap, Method, StatusCode};
-use md5::{Digest, Md5};
+use http::{HeaderMap, Method};
 use s3_wire::attributes::STORAGE_CLASS;
 use s3_wire::query::{encode, pairs};
 use s3_wire::settings::website::REDIRECT_LOCATION;
 
 use crate::encryption::Encryption;
 use crate::error::Result;
-use crate::headers::other_header;
 use crate::labels::Labels;
 use crate::listing::{Listing, UNNAMED};
 use crate::properties::Kind;
@@ -200,65 +197,6 @@ impl Remote {
         })
     }
 
-    /// Returns whether `copy` has all that [a restore](Self::restore_version) of `original` would
-    /// have: its content, headers, tags, encryption and ACL.
-    pub fn is_copy<'a>(
-        &'a self,
-        bucket: &'a str,
-        copy: &'a Listed,
-        original: &'a Listed,
-    ) -> BoxFuture<'a, Result<bool>> {
-        Box::pin(async move {
-            // If the store has encrypted the copy of a multipart object, that copy has the ETag of
-            // a single part. Only the bytes can then show that both are equal.
-            let needs_bytes = copy.etag != original.etag;
-            let may_be_rewritten = original.etag.contains('-') && !copy.etag.contains('-');
-            if copy.bytes != original.bytes || (needs_bytes && !may_be_rewritten) {
-                return Ok(false);
-            }
-
-            let theirs = self.head(bucket, original).await?;
-            let ours = self.head(bucket, copy).await?;
-            // The copy of an unencrypted object gets the default encryption of the bucket.
-            let wanted = Encryption::of_object(&theirs);
-            if other_header(&theirs, &ours).is_some()
-                || theirs.get(STORAGE_CLASS) != ours.get(STORAGE_CLASS)
-                || (wanted.is_some() && wanted != Encryption::of_object(&ours))
-                || !self.shares_alike(bucket, copy, original).await?
-            {
-                return Ok(false);
-            }
-            match self.tags(bucket, original).await {
-                // Whoever may not read the tags cannot copy them either.
-                Err(error) if error.status() == Some(StatusCode::FORBIDDEN) => {}
-                tags => {
-                    let tags = tags?;
-                    if tags != self.tags(bucket, copy).await? {
-                        return Ok(false);
-                    }
-                }
-            }
-            if !needs_bytes {
-                return Ok(true);
-            }
-            let digest = self.md5_of_listed(bucket, original).await?;
-            Ok(digest == self.md5_of_listed(bucket, copy).await?)
-        })
-    }
-
-    async fn md5_of_listed(&self, bucket: &str, object: &Listed) -> Result<Vec<u8>> {
-        let request = object.request(Method::GET, bucket).for_stored_bytes();
-        let attempt = || async {
-            let mut found = self.send(&request, Payload::EMPTY).await?;
-            let mut digest = Md5::new();
-            while let Some(bytes) = found.next().await.map_err(|error| self.failed(error))? {
-                digest.update(bytes);
-            }
-            Ok(digest.finalize().to_vec())
-        };
-        self.retrying(attempt).await
-    }
-
     /// Deletes an object. If its ETag is known, a replacement with a different ETag is not deleted.
     pub fn delete<'a>(&'a self, bucket: &'a str, object: &'a Listed) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
@@ -279,37 +217,24 @@ impl Remote {
         &'a self,
         bucket: &'a str,
         object: &'a Listed,
-        to: (&'a str, &'a str),
+        (to_bucket, to_key): (&'a str, &'a str),
         headers: HeaderMap,
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let found = self.head(bucket, object).await?;
-            let copied = self.copy_found(bucket, object, &found, to, headers);
-            copied.await.map(drop)
-        })
-    }
-
-    /// Like [`Self::copy_with`], for an object whose headers are `found`. Returns the headers of
-    /// the response.
-    pub(super) async fn copy_found(
-        &self,
-        bucket: &str,
-        object: &Listed,
-        found: &HeaderMap,
-        (to_bucket, to_key): (&str, &str),
-        headers: HeaderMap,
-    ) -> Result<HeaderMap> {
-        let mut request = Request::new(Method::PUT, to_bucket, to_key);
-        request.headers = headers;
-        request.work_time = Duration::from_secs(object.bytes / MIN_COPY_RATE);
-        // `CopyObject` drops these headers, so set them again.
-        for name in [REDIRECT_LOCATION, STORAGE_CLASS] {
-            if let Some(value) = found.get(name) {
-                request.headers.insert(name, value.clone());
+            let mut request = Request::new(Method::PUT, to_bucket, to_key);
+            request.headers = headers;
+            request.work_time = Duration::from_secs(object.bytes / MIN_COPY_RATE);
+            // `CopyObject` drops these headers, so set them again.
+            for name in [REDIRECT_LOCATION, STORAGE_CLASS] {
+                if let Some(value) = found.get(name) {
+                    request.headers.insert(name, value.clone());
+                }
             }
-        }
-        let request = Encryption::of_object(found).add_to(request)?;
-        let request = object.copied_by(request, bucket)?;
-        self.commit(&request, b"", "CopyObjectResult").await
+            let request = Encryption::of_object(&found).add_to(request)?;
+            let request = object.copied_by(request, bucket)?;
+            let copied = self.commit(&request, b"", "CopyObjectResult").await;
+            copied.map(drop)
+        })
     }
 }

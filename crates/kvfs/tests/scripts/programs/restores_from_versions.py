@@ -116,6 +116,51 @@ def writes_of_clients_win(b):
     assert contents(b) == {"d/deleted": "client", "d/replaced": "client", "d/new": "client", "d2": "new"}
 
 
+@check
+def a_change_that_keeps_the_etag_wins(b):
+    run(f"bucket versions {b} on")
+    put(b, "d/retagged", "d/retyped", "d/revived", body="old")
+    time = moment()
+    put(b, "d/retagged", "d/retyped", "d/new", body="new")
+    S3.delete_object(Bucket=b, Key="d/revived")
+
+    def clients_write():
+        for key in ["d/retyped", "d/new"]:
+            S3.put_object(Bucket=b, Key=key, Body="new", ContentType="image/png")
+        S3.put_object_tagging(Bucket=b, Key="d/retagged", Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+        put(b, "d/revived", body="brief")
+        S3.delete_object(Bucket=b, Key="d/revived")
+
+    with before_the_first_write(clients_write) as home:
+        text = run(f"restore {b}/d --to {time} --delete-new", "0 objects restored, 0 deleted", code=10, **home)
+    assert text.count("a client has changed it") == 4, text
+    assert contents(b) == {"d/retagged": "new", "d/retyped": "new", "d/new": "new"}
+
+
+@check
+def a_user_without_the_permission_for_old_tags_restores_them(b):
+    run(f"bucket versions {b} on")
+    key = json.loads(run("user add tagger --json"))
+    user = {"KVFS_ACCESS_KEY_ID": key["id"], "KVFS_SECRET_ACCESS_KEY": key["secret"]}
+    # Like the users that 0.9.0 has created, this one lacks s3:GetObjectVersionTagging.
+    actions = "ListBucket ListBucketVersions GetObject GetObjectVersion GetObjectTagging PutObject PutObjectTagging"
+    allow = {
+        "Effect": "Allow",
+        "Principal": {"AWS": "arn:aws:iam::admin:user/tagger"},
+        "Action": [f"s3:{it}" for it in actions.split()],
+        "Resource": [f"arn:aws:s3:::{b}", f"arn:aws:s3:::{b}/*"],
+    }
+    deny = allow | {"Effect": "Deny", "Action": "s3:GetObjectVersionTagging"}
+    S3.put_object(Bucket=b, Key="a", Tagging="a=b")
+    S3.delete_object(Bucket=b, Key="a")
+
+    S3.put_bucket_policy(Bucket=b, Policy=json.dumps({"Version": "2012-10-17", "Statement": [allow, deny]}))
+    run(f"undo {b}/a", "s3:GetObjectVersionTagging", code=4, **user)
+    S3.put_bucket_policy(Bucket=b, Policy=json.dumps({"Version": "2012-10-17", "Statement": [allow]}))
+    run(f"undo {b}/a", "restored", **user)
+    assert S3.get_object_tagging(Bucket=b, Key="a")["TagSet"] == [{"Key": "a", "Value": "b"}]
+
+
 @contextlib.contextmanager
 def before_the_first_write(write: Callable[[], object]) -> Iterator[dict[str, str]]:
     """Yields the variables for commands whose copies and deletes reach the store only after `write` has run."""
@@ -131,7 +176,7 @@ def before_the_first_write(write: Callable[[], object]) -> Iterator[dict[str, st
                     ready = select.select(list(other), [], [])[0][0]
                     if not (piece := ready.recv(65536)):
                         return
-                    if b"x-amz-copy-source" in piece or piece.startswith(b"DELETE "):
+                    if b"name=restore-apply" in piece:
                         with lock:
                             if waiting:
                                 waiting.pop()()

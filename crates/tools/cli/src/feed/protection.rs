@@ -1,8 +1,7 @@
 //! Finds out how a bucket keeps deleted objects, and which command brings them back. A bucket can
 //! keep them as S3 versions, or in its *history*, a log of changes with the earlier objects.
 
-use admin_api::AdminError;
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use domain::timestamp::rfc3339;
 use jiff::Timestamp;
 use s3_wire::changes::ChangesPage;
@@ -137,25 +136,6 @@ impl Protection {
         }
         Ok(times_ms.into_iter().min().map(rfc3339))
     }
-}
-
-/// Fails if a write to the bucket would keep no version of what it replaces.
-pub(crate) async fn refuse_suspended(session: &Session<'_>, bucket: &str) -> Result<()> {
-    ensure!(
-        !is_suspended(session, bucket).await,
-        AdminError::Conflict(format!(
-            "{bucket} keeps no new versions, so this could destroy its current objects; run \
-             `kvfs bucket versions {bucket} on` first"
-        ))
-    );
-    Ok(())
-}
-
-/// Returns whether versioning is suspended. It reads kvfs's bucket summary, because most users lack
-/// `s3:GetBucketVersioning`. Returns `false` for other S3 stores, which have no such summary.
-async fn is_suspended(session: &Session<'_>, bucket: &str) -> bool {
-    let summary = session.summary(bucket).await;
-    summary.is_ok_and(|summary| summary.brief.versioning == "suspended")
 }
 
 /// Returns the flags with which another command reaches the same store.

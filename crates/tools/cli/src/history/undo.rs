@@ -2,31 +2,22 @@
 //! S3 versions, or from the bucket's *history*, which lists its changes and keeps the earlier
 //! objects.
 
-mod deleted;
 mod folder;
 
 use admin_api::AdminError;
 use anyhow::{Result, bail};
 use clap::Args;
-use client::{NativeError, S3};
-use http::Method;
-use s3_wire::changes::{ChangeJson, RevertRequest, RevertResponse, Undone};
+use client::NativeError;
+use s3_wire::plans::restore::{Action, Goal, HistoryGoal, Reach, Scope, Start, Wanted};
 use serde::Serialize;
-use transfer::TransferError;
-use transfer::files::Objects;
 
-use super::restore::COPY_TIMEOUT;
-use super::{Keys, old_version};
+use super::driver::Restore;
 use crate::errors::NotFound;
-use crate::feed::protection::{Protection, refuse_suspended};
+use crate::feed::protection::Protection;
 use crate::objects::target::RemotePath;
 use crate::output::human;
 use crate::output::terminal::{OneLine, quoted};
 use crate::session::Session;
-
-/// The numbers of recent changes to search in successive attempts. The first is small, because most
-/// undos come soon after the change.
-const SEARCHES: [u32; 3] = [1000, 100_000, i32::MAX as u32];
 
 /// Bring back an object that was deleted or replaced.
 #[derive(Args)]
@@ -80,11 +71,7 @@ impl Undo {
         }
         let target = RemotePath::object(&self.object)?;
         let name = OneLine(&target);
-        let previous = match self.use_history(session, &target).await? {
-            None => self.use_versions(session, &target).await?,
-            found => found,
-        };
-        let Some(previous) = previous else {
+        let Some(previous) = self.run_on_object(session, &target).await? else {
             let word = OneLine(quoted(&target.to_string()));
             bail!(NotFound(format!(
                 "found no delete or replacement of {name} in a history or in versions. If it is a \
@@ -123,136 +110,74 @@ impl Undo {
             .transpose()?;
         match since {
             Some(since) if protection.has_versions && !self.no_clobber => {
-                folder::undo(session, &target, &since, self.dry_run).await
+                folder::undo_changes(session, &target, &protection, &since, self.dry_run).await
             }
-            since => deleted::undo(session, &protection, since, self.dry_run).await,
+            since => folder::undo_deletes(session, &protection, since, self.dry_run).await,
         }
     }
 
-    async fn use_history(
+    async fn run_on_object(
         &self,
         session: &Session<'_>,
         target: &RemotePath,
     ) -> Result<Option<Previous>> {
-        let s3 = session.s3()?;
-        let keys = Keys {
-            bucket: target.bucket.clone(),
-            prefix: target.key_text(),
-        };
-        let change = match last_change(&s3, &keys).await {
+        let last_change = Goal::History(HistoryGoal {
+            start: Start::LastChange,
+            until: None,
+            only_deletes: false,
+            deletes_new: false,
+        });
+        let in_history = match plan(session, target, last_change).await {
             // A refusal usually means that the bucket has no history. If it has another cause,
             // listing the versions reports that.
             Err(error) if is_refusal(&error) => None,
-            change => change?,
+            found => found?,
         };
-        let Some(ChangeJson {
-            before: Some(before),
-            is_kept: true,
-            cursor,
-            time,
-            ..
-        }) = change
-        else {
+        let (from, restore) = match in_history {
+            Some(restore) => ("history", Some(restore)),
+            None => {
+                let previous = Goal::Versions {
+                    wanted: Wanted::Previous,
+                    deletes_new: false,
+                };
+                ("versions", plan(session, target, previous).await?)
+            }
+        };
+        let Some(mut restore) = restore else {
             return Ok(None);
         };
 
-        let body = serde_json::to_vec(&RevertRequest {
-            changes: vec![Undone {
-                first: cursor.clone(),
-                last: cursor,
-            }],
-            dry_run: self.dry_run,
-            hold: None,
-            is_last: false,
-        })?;
-        let s3 = s3.with_timeout(COPY_TIMEOUT);
-        let response: RevertResponse = keys
-            .send_request(&s3, Method::POST, &[("revert", "")], body)
-            .await?;
-        if let Some(error) = response.errors.into_iter().flatten().next() {
+        if !self.dry_run {
+            restore.apply().await?;
+        }
+        let planned = restore.plan.keys.swap_remove(0).planned;
+        if let Some(error) = planned.error {
+            let reason = OneLine(&error.message);
+            let name = OneLine(target);
+            let code = &error.code;
             bail!(AdminError::Conflict(format!(
-                "{}: {}",
-                error.code, error.message
+                "{name} was not restored: {code}: {reason}"
             )));
         }
-        Ok(Some(Previous {
-            from: "history",
-            size: before.size,
-            etag: before.etag,
-            changed_at: time,
+        Ok(planned.earlier.map(|earlier| Previous {
+            from,
+            size: earlier.size,
+            etag: earlier.etag,
+            changed_at: earlier.changed_at,
         }))
-    }
-
-    async fn use_versions(
-        &self,
-        session: &Session<'_>,
-        target: &RemotePath,
-    ) -> Result<Option<Previous>> {
-        let store = crate::objects::api::s3(session)?;
-        let key = target.key_text();
-        let mut versions = Objects::versions(&store, &target.bucket, &key);
-        let mut changed_ms = 0;
-        let mut is_unversioned = false;
-        let mut newest = None;
-        while let Some(version) = versions.read().await?.filter(|version| version.key == key) {
-            let current = newest.get_or_insert_with(|| version.clone());
-            if version.is_latest || version.is_marker {
-                changed_ms = version.modified_ms;
-                is_unversioned |=
-                    !version.is_marker && version.version_id.as_deref() == Some("null");
-                continue;
-            }
-            if is_unversioned {
-                refuse_suspended(session, &target.bucket).await?;
-            }
-            // Copy the old version instead of deleting the newer one. A copy needs no permission to
-            // delete versions, and works with object lock.
-            if !self.dry_run {
-                match old_version::restore(&store, &target.bucket, &version, current).await {
-                    Err(error)
-                        if error.is_overtaken()
-                            || matches!(error, TransferError::NeedsClientKey) =>
-                    {
-                        let reason = old_version::explain(&error, &target.bucket, current);
-                        let name = OneLine(target);
-                        bail!(AdminError::Conflict(format!(
-                            "{name} was not restored: {reason}"
-                        )))
-                    }
-                    copied => copied?,
-                }
-            }
-            return Ok(Some(Previous {
-                from: "versions",
-                size: version.bytes,
-                etag: version.etag,
-                changed_at: domain::timestamp::rfc3339(changed_ms),
-            }));
-        }
-        Ok(None)
     }
 }
 
-/// Returns the newest change of the object whose key equals the prefix in `keys`.
-async fn last_change(s3: &S3, keys: &Keys) -> Result<Option<ChangeJson>> {
-    let is_wanted = |change: &ChangeJson| {
-        change.key == keys.prefix && change.key_hex.is_none() && change.before != change.after
+/// Returns the restore of one object, if its earlier state is kept.
+async fn plan(session: &Session<'_>, target: &RemotePath, goal: Goal) -> Result<Option<Restore>> {
+    let scope = Scope {
+        prefix: target.key_text(),
+        reach: Reach::Key,
     };
-    for count in SEARCHES {
-        let mut last = None;
-        let mut next = Some(("last", count.to_string()));
-        while let Some((name, value)) = next {
-            let page = keys
-                .page(s3, &[("history", "true"), (name, &value)])
-                .await?;
-            last = page.changes.into_iter().rfind(is_wanted).or(last);
-            next = page.more.then_some(("after", page.cursor));
-        }
-        if last.is_some() {
-            return Ok(last);
-        }
-    }
-    Ok(None)
+    let restore = Restore::plan(session, &target.bucket, scope, goal).await?;
+    let key = restore.plan.keys.first();
+    let is_kept = key.is_some_and(|key| key.planned.action != Action::Forgotten);
+    Ok(is_kept.then_some(restore))
 }
 
 fn is_refusal(error: &anyhow::Error) -> bool {

@@ -15,6 +15,7 @@ use s3_wire::error::{Code, Result, S3Error};
 use s3_wire::settings::website::REDIRECT_LOCATION;
 use s3_wire::xml::{NAMESPACE, XmlWriter};
 
+use super::latest::{Latest, Unchanged};
 use super::objects::{describe_new_version, write_checksum};
 use super::uploads::part_number;
 use crate::model::{Bucket, StoredChecksum, Tags, VersionId, Versioning};
@@ -26,6 +27,8 @@ use crate::store::{ObjectLookup, Opened};
 
 /// The stored headers that a copy gets only from its request.
 const NOT_INHERITED: [&str; 2] = [STORAGE_CLASS, REDIRECT_LOCATION];
+
+const READ_TAGS: &str = "s3:GetObjectTagging";
 
 /// The object that a copy reads.
 struct Source {
@@ -159,8 +162,21 @@ impl Source {
     /// permission of its own.
     fn tags(&self, call: &RequestContext<'_>) -> Result<Tags> {
         let tags = &self.opened.object.attributes.tags;
-        if tags.is_empty() || self.is_authorized(call, "s3:GetObjectTagging", None) {
+        if tags.is_empty() || self.is_authorized(call, READ_TAGS, None) {
             return Ok(tags.clone());
+        }
+        // A restore makes these the tags of the current object, so the permission to read those is
+        // enough, unless a policy denies more. The users that 0.9.0 has created have no other one.
+        if call.extensions.get::<Unchanged>().is_some() {
+            let current = target(&self.name, None, tags);
+            let version = target(&self.name, self.version, tags);
+            if call.is_authorized(&self.bucket, READ_TAGS, None, current)
+                && !call.is_denied(&self.bucket, READ_TAGS, version)
+            {
+                return Ok(tags.clone());
+            }
+            let message = "its tags cannot be copied without s3:GetObjectVersionTagging";
+            return Err(S3Error::new(Code::AccessDenied, message));
         }
         let message = "You cannot read the tags. Set x-amz-tagging-directive to REPLACE.";
         Err(S3Error::new(Code::AccessDenied, message))
@@ -225,7 +241,10 @@ pub(in crate::service) async fn object(call: &RequestContext<'_>) -> Result<Resp
     }
     // Nor may it bring back the tags that it has read, if they were changed meanwhile.
     let keeps_tags = is_pinned && keeps(call, "x-amz-tagging-directive")?;
-    let seen = keeps_tags.then_some(source.opened.object.origin.changed_at);
+    let seen = match Latest::expected_by(call).await? {
+        Some(latest) => Some(latest.changed_at),
+        None => keeps_tags.then_some(source.opened.object.origin.changed_at),
+    };
     let (version, tags) = (source.shown_version(), attributes.tags.clone());
     // In two cases, the copy must not share the stored content of its source. Copying an encrypted
     // object onto itself is the way to encrypt it again with the newest version of its KMS key. And

@@ -11,6 +11,7 @@ use s3_wire::documents;
 use s3_wire::error::{Code, Result, S3Error};
 use s3_wire::xml::{NAMESPACE, XmlWriter};
 
+use super::latest::Latest;
 use crate::model::{Bucket, Deleted, Deletion, NewMarker};
 use crate::service::context::{RequestContext, Resource};
 use crate::service::{ATTEMPTS, document, empty, outdated, set};
@@ -59,7 +60,7 @@ async fn delete_in(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Respons
         key: name.key,
         version,
         when: call.precondition().await?,
-        seen: None,
+        seen: Latest::expected_by(call).await?.map(|latest| latest.number),
         bypass: call.bypasses_retention(bucket, target),
     };
     let (size, time) = (call.header(IF_SIZE), call.header(IF_TIME));

@@ -21,6 +21,7 @@ use s3_wire::query::{ENCODED_PATH, encode};
 use s3_wire::xml::Element;
 
 use crate::service::context::{EXPECTED_OWNER, RequestContext};
+use crate::service::operations::latest::Unchanged;
 use crate::service::signer::Delegation;
 use crate::service::{Listener, handle};
 
@@ -63,6 +64,8 @@ pub(super) struct Step<'a> {
     pub key: &'a str,
     pub query: Pairs<'a>,
     pub headers: Pairs<'a>,
+    /// The state in which the key must still be, for a copy or a delete.
+    pub unchanged: Option<Unchanged>,
     pub body: Bytes,
 }
 
@@ -103,23 +106,21 @@ impl<'a> Steps<'a> {
             target += &format!("/{}", percent_encode(step.key.as_bytes(), ENCODED_PATH));
         }
         target += &format!("?{}", form(step.query));
-        self.send(step.method, &target, step.headers, step.body)
-            .await
+        let mut request = self.request(step.method, &target, step.headers, step.body)?;
+        if let Some(unchanged) = step.unchanged {
+            request.extensions_mut().insert(unchanged);
+        }
+        self.send(request).await
     }
 
     /// Calls an action of IAM, and returns its XML document.
     pub async fn iam(&self, action: &str, parameters: Pairs<'_>) -> Result<Bytes> {
         let body = form(&[&[("Action", action)], parameters].concat());
-        Ok(self.send(Method::POST, "/", &[], body.into()).await?.body)
+        let request = self.request(Method::POST, "/", &[], body.into())?;
+        Ok(self.send(request).await?.body)
     }
 
-    async fn send(
-        &self,
-        method: Method,
-        target: &str,
-        headers: Pairs<'_>,
-        body: Bytes,
-    ) -> Result<Reply> {
+    async fn send(&self, request: Request) -> Result<Reply> {
         let number = self.sent.fetch_add(1, Ordering::Relaxed) + 1;
         if number > MAX_STEPS {
             let message = format!("A request for a plan can take at most {MAX_STEPS} steps.");
@@ -128,7 +129,6 @@ impl<'a> Steps<'a> {
         let id = request_id::current().unwrap_or_default();
         let id = format!("{id:.MAX_ID_CHARS$}-{number:04}");
 
-        let request = self.request(method, target, headers, body)?;
         let response = respond(self.call.listener, request);
         let (head, body) = request_id::scope(Some(id.into()), response)
             .await

@@ -3,13 +3,14 @@
 
 use std::io::{self, Write};
 
-use crate::restore_plan::{Action, BucketRestorePlan, PlannedKey};
+use s3_wire::plans::restore::Action;
 use serde::Serialize;
 
 use crate::confirmation::counted;
 use crate::history::Keys;
 use crate::output::human;
 use crate::output::terminal::OneLine;
+use crate::restore_plan::{BucketRestorePlan, PlannedKey};
 
 #[rustfmt::skip]
 const ACTIONS: [(Action, &str, &str, &str); 5] = [
@@ -77,7 +78,7 @@ pub(super) fn show_plan(
         return writeln!(out, "plan      no object differs from that state");
     }
     let planned = planned(plan, |key| {
-        key.error.is_none() || key.action == Action::Forgotten
+        key.planned.error.is_none() || key.planned.action == Action::Forgotten
     });
     for (action, verb, singular, plural) in ACTIONS {
         let keys = planned.iter().filter(|key| key.action == action);
@@ -105,8 +106,9 @@ pub(super) fn show_plan(
 
 impl<'a> Report<'a> {
     /// Takes the numbers from a plan that was checked, or executed.
-    pub fn count(&mut self, plan: &'a BucketRestorePlan) {
-        let count = |action| plan.allowed().filter(|key| key.action == action).count();
+    pub fn with_numbers(mut self, plan: &'a BucketRestorePlan) -> Self {
+        let actions = plan.allowed().map(|key| key.planned.action);
+        let count = |action| actions.clone().filter(|found| *found == action).count();
         self.undeleted = count(Action::Undelete);
         self.reverted = count(Action::Revert);
         self.deleted = count(Action::Delete);
@@ -115,6 +117,7 @@ impl<'a> Report<'a> {
         self.failed = failed(&plan.keys).collect();
         self.failed.sort_by_key(|failure| failure.key);
         self.plan = self.is_dry_run.then(|| planned(plan, |_| true));
+        self
     }
 
     /// Shows the result. `attempted` has the keys for which the plan found no problem.
@@ -167,7 +170,7 @@ fn planned(plan: &BucketRestorePlan, is_chosen: fn(&&PlannedKey) -> bool) -> Vec
         .keys
         .iter()
         .filter(is_chosen)
-        .map(|key| (&key.key, key.action));
+        .map(|key| (&key.key, key.planned.action));
     let kept = plan.kept.iter().map(|key| (key, Action::Keep));
     let mut all: Vec<_> = changed
         .chain(kept)
@@ -179,13 +182,13 @@ fn planned(plan: &BucketRestorePlan, is_chosen: fn(&&PlannedKey) -> bool) -> Vec
 
 fn copied_bytes(plan: &BucketRestorePlan) -> u64 {
     plan.allowed()
-        .map(|key| key.cost.copied_bytes)
+        .map(|key| key.planned.copied_bytes)
         .fold(0, u64::saturating_add)
 }
 
 fn failed(keys: &[PlannedKey]) -> impl Iterator<Item = FailedKey<'_>> {
     keys.iter().filter_map(|key| {
-        let error = key.error.as_ref()?;
+        let error = key.planned.error.as_ref()?;
         Some(FailedKey {
             key: &key.key,
             code: &error.code,

@@ -1,7 +1,11 @@
 //! Restores a bucket with the plan of `kvfs restore`. Whatever its dry run promises must happen.
 
-use cli::restore_plan::{Action as Planned, BucketRestorePlan, ChangedKeys};
-use s3_wire::changes::RevertRequest;
+use cli::restore_plan::{BucketRestorePlan, Candidates, PlannedKey};
+use domain::feed::ONLY_RESTORES;
+use s3_wire::plans::PlanRequest;
+use s3_wire::plans::restore::{
+    self as wire, Action as Planned, Applied, Apply, Goal, HistoryGoal, Reach, Scan, Token,
+};
 
 use super::history::Past;
 use super::*;
@@ -31,16 +35,14 @@ impl World {
         strict: Option<u64>,
         is_undo: bool,
     ) -> Checked {
-        let mut plan = self.plan(name, past, is_undo).await?;
-        let refusal = plan.decide();
+        let (plan, mut state) = self.plan(name, past, is_undo).await?;
         let changes = self.change_history(name, None).await?.changes;
         let fits = strict.is_none_or(|most| changes + plan.keys.len() as u64 <= most);
         let is_possible = fits && self.is_possible(name, past, &plan);
         // With suspended versioning, an old version `null` blocks the restore of its own key only.
-        let is_blocked = |key: &cli::restore_plan::PlannedKey| {
-            key.error
-                .as_ref()
-                .is_some_and(|error| error.message.contains("old version null"))
+        let is_blocked = |key: &PlannedKey| {
+            let error = key.planned.error.as_ref();
+            error.is_some_and(|error| error.message.contains("old version null"))
         };
         if !is_possible && plan.keys.iter().any(is_blocked) {
             return Ok(());
@@ -51,21 +53,23 @@ impl World {
                 plan.keys
             ));
         }
-        if let Some(refusal) = refusal {
+        if let Some(refusal) = &plan.refusal {
             self.steps
                 .push(format!("{name} is not restored: {refusal:?}"));
             return Ok(());
         }
 
         // Each key has a request of its own, so that its version gets its own log position.
-        for (nth, planned) in plan.keys.iter().enumerate() {
-            let (key, then) = past.of(&planned.key);
-            if !self
-                .revert(name, key, then, &plan.request(nth..nth + 1, false))
-                .await?
-            {
+        for PlannedKey { key, planned, .. } in &plan.keys {
+            let (key, then) = past.of(key);
+            let request = Apply {
+                state,
+                steps: vec![planned.step.clone()],
+            };
+            let Some(next) = self.revert(name, key, then, &request).await? else {
                 return Ok(());
-            }
+            };
+            state = next;
             if planned.action != Planned::Delete {
                 let version = self.state[name].keys[key][0].clone();
                 self.check_redundancy(name, key, &version).await?;
@@ -95,37 +99,56 @@ impl World {
         Ok(())
     }
 
-    /// Returns the plan after its dry run.
-    async fn plan(&self, name: Name, past: &Past, is_undo: bool) -> Checked<BucketRestorePlan> {
-        let page = self
-            .page(name, &format!("&history=true&after={}", past.cursor))
-            .await?;
-        let mut changed = ChangedKeys::default();
-        for change in page
-            .changes
-            .into_iter()
-            .filter(|change| !is_undo || change.restored.is_some())
-        {
-            changed.add(change);
+    /// Returns the checked plan, and the state for its first step.
+    async fn plan(
+        &self,
+        name: Name,
+        past: &Past,
+        is_undo: bool,
+    ) -> Checked<(BucketRestorePlan, Token)> {
+        let end = self.page(name, "").await?.end;
+        let scope = wire::Scope {
+            prefix: String::new(),
+            reach: Reach::Name,
+        };
+        let goal = Goal::History(HistoryGoal {
+            start: wire::Start::After(past.cursor.clone()),
+            until: is_undo.then(|| end + ONLY_RESTORES),
+            only_deletes: false,
+            deletes_new: true,
+        });
+        let page = self.ask_plan(name, &Scan::Begin { scope, goal }).await?;
+        let mut candidates = Candidates::default();
+        candidates.add(page.candidates);
+        let keys = candidates.into_keys();
+        let mut plan = BucketRestorePlan::default();
+        if keys.is_empty() {
+            return Ok((plan, page.state));
         }
-        let mut plan = changed.plan(page.start, true);
 
-        let all = 0..plan.keys.len();
-        let head = format!("{} POST /{name}?revert", draw::owner(&self.state[name]));
+        let request = wire::Check {
+            state: page.state,
+            keys: keys.iter().map(|key| key.ends.clone()).collect(),
+        };
+        let checked = self.ask_plan(name, &request).await?;
+        plan.add(name, &keys, checked.keys);
+        plan.arrange(checked.decision);
+        Ok((plan, checked.state))
+    }
+
+    async fn ask_plan<R: PlanRequest>(&self, name: Name, request: &R) -> Checked<R::Response> {
+        let head = self.plan_head::<R>(name);
         let service = &self.gateways[0].service;
-        let body = serde_json::to_vec(&plan.request(all.clone(), true)).unwrap();
-        let response = service
-            .router
-            .clone()
-            .oneshot(service.request(&head, body))
-            .await
-            .unwrap();
-        let body = to_bytes(response.into_body(), usize::MAX).await.unwrap();
-        plan.record_dry_run(
-            all,
-            serde_json::from_slice(&body).map_err(|_| format!("{head}: {body:?}"))?,
-        );
-        Ok(plan)
+        let body = serde_json::to_vec(request).unwrap();
+        let sending = service.router.clone().oneshot(service.request(&head, body));
+        let body = sending.await.unwrap().into_body();
+        let body = to_bytes(body, usize::MAX).await.unwrap();
+        serde_json::from_slice(&body).map_err(|_| format!("{head}: {body:?}"))
+    }
+
+    fn plan_head<R: PlanRequest>(&self, name: Name) -> String {
+        let owner = draw::owner(&self.state[name]);
+        format!("{owner} PUT /{name}?kvfs-plan&name={}", R::NAME)
     }
 
     /// Returns whether the model allows the two keys of a plan in any order.
@@ -143,17 +166,18 @@ impl World {
         })
     }
 
-    /// Sends a request, perhaps with a fault, and compares its effect. Returns whether it had one.
+    /// Sends a request, perhaps with a fault, and compares its effect. Returns the state for the
+    /// next step, if the request had an effect.
     async fn revert(
         &mut self,
         name: Name,
         key: Name,
         then: Option<&Version>,
-        request: &RevertRequest,
-    ) -> Checked<bool> {
+        request: &Apply,
+    ) -> Checked<Option<Token>> {
         let gateway = self.random.pick(&self.gateways);
         let message = Message {
-            head: format!("{} POST /{name}?revert", draw::owner(&self.state[name])),
+            head: self.plan_head::<Apply>(name),
             body: serde_json::to_vec(request).unwrap(),
         };
         let sending = gateway
@@ -161,12 +185,17 @@ impl World {
             .router
             .clone()
             .oneshot(gateway.request(message, None));
+        let (send_state, next_state) = std::sync::mpsc::channel();
         let response = tokio::spawn(async move {
             let (head, body) = sending.await.unwrap().into_parts();
-            match String::from_utf8(to_bytes(body, usize::MAX).await.unwrap().into()).unwrap() {
-                text if text == r#"{"errors":[null]}"# => Response::Success,
-                text if head.status.is_server_error() => Response::Unknown(text),
-                text => Response::Refused(text),
+            let text = String::from_utf8(to_bytes(body, usize::MAX).await.unwrap().into()).unwrap();
+            match serde_json::from_str::<Applied>(&text) {
+                Ok(applied) if applied.outcomes[0].error.is_none() => {
+                    send_state.send(applied.state).unwrap();
+                    Response::Success
+                }
+                _ if head.status.is_server_error() => Response::Unknown(text),
+                _ => Response::Refused(text),
             }
         });
         let is_disturbed = self.random.chance(150);
@@ -221,7 +250,9 @@ impl World {
             self.read(name, key, &version).await?;
         }
         self.replay_feeds().await?;
-        Ok(is_done)
+        // If the response is lost, the next step continues from the earlier state.
+        let next = next_state.try_recv();
+        Ok(is_done.then(|| next.unwrap_or_else(|_| request.state.clone())))
     }
 }
 

@@ -2,6 +2,7 @@
 import { html, render } from './view.js';
 import { failure } from './api.js';
 import { visible } from './names.js';
+import { subject } from './requests.js';
 import { count, number, span } from './text.js';
 import { named, prose, quiet, when } from './widgets.js';
 
@@ -14,6 +15,13 @@ const REQUESTS = 2;
 /** The most jobs in the list, and the most failures that a job names. */
 const MOST_JOBS = 20;
 const MOST_FAILURES = 100;
+
+/** The most successes that are kept for their undo, and how many of them are shown without unfolding the list. */
+const MOST_UNDOS = 10;
+const SHOWN_UNDOS = 2;
+
+/** The name under which the tab stores the offers that survive a reload. */
+const STORED = 'tasks';
 
 /** The time for which a success without an undo is shown, in ms. */
 const SHOWN_MS = 6000;
@@ -29,6 +37,8 @@ export const events = new EventTarget();
 /** @type {Job[]} */
 let jobs = [];
 let isDrawDue = false;
+
+/** @typedef {(() => unknown) & { saved?: object }} Offer With `saved`, the offer survives a reload. See `recall`. */
 
 export class Job {
   /** @type {'waits' | 'runs' | 'ended'} */
@@ -46,8 +56,10 @@ export class Job {
   /** Says what has been done so far. It is shown at the end, also after an error. */
   result = '';
   problem = '';
-  /** @type {Record<string, () => unknown>} Buttons such as "Undo", which appear at the end. */
+  /** @type {Record<string, Offer>} Buttons such as "Undo", which appear at the end. */
   offers = {};
+  /** @type {Offer | undefined} The offer that has started this job. It returns unless the job succeeds. */
+  cause;
   /** `BUCKET/FOLDER/`, for an upload. */
   destination = '';
   /** @type {{ at: number, done: number }[]} The recent progress, once a second. */
@@ -104,12 +116,22 @@ export class Job {
  * @param {(job: Job) => Promise<unknown>} work
  */
 export function enqueue(title, work, destination = '') {
-  // Of the successes, only the last one with an undo stays.
-  const undoable = jobs.findLast(job => isSuccess(job) && job.offers.Undo);
-  jobs = jobs.filter(job => !isSuccess(job) || job === undoable);
+  const undoable = jobs.filter(job => isSuccess(job) && job.offers.Undo).slice(-MOST_UNDOS);
+  jobs = jobs.filter(job => !isSuccess(job) || undoable.includes(job));
   if (jobs.length >= MOST_JOBS) throw new Error(`There are ${MOST_JOBS} tasks already. Wait for one, or dismiss one.`);
   jobs.push(Object.assign(new Job(title, work), { destination }));
   startNext();
+}
+
+/** @param {(saved: any) => Offer} offerOf Brings back the offers that the same user had before a reload. */
+export function recall(offerOf) {
+  const stored = JSON.parse(sessionStorage.getItem(STORED) ?? 'null');
+  for (const { offers, ...ended } of stored?.subject && stored.subject === subject() ? stored.jobs : []) {
+    const job = Object.assign(new Job('', async () => {}), ended, { state: 'ended' });
+    for (const [text, saved] of offers) job.offers[text] = offerOf(saved);
+    jobs.push(job);
+  }
+  draw();
 }
 
 /** @param {string} folder */
@@ -118,17 +140,51 @@ export const isUploadingTo = folder => jobs.some(job => job.state !== 'ended' &&
 /** Cancels and forgets all jobs, because their session has ended. */
 export function clear() {
   for (const job of jobs.splice(0)) job.stop.abort();
+  store();
   draw();
 }
 
 /** @param {Job} job */
 export function dismiss(job) {
   jobs = jobs.filter(other => other !== job);
+  store();
   draw();
 }
 
 /** @param {Job} job */
 const isSuccess = job => job.state === 'ended' && !job.failed && !job.problem;
+
+/** @type {(job: Job, offer: Offer) => void} Runs an offer, and passes it on to the job that it starts. */
+function accept(job, offer) {
+  const earlier = new Set(jobs);
+  jobs = jobs.filter(other => other !== job);
+  offer();
+  for (const started of jobs) if (!earlier.has(started)) started.cause = offer;
+  dismiss(job);
+}
+
+/** @param {Job} job */
+const offersOf = job => (job.cause && !isSuccess(job) ? { 'Try again': job.cause, ...job.offers } : job.offers);
+
+/** Stores the offers that can survive a reload. If they do not all fit, the newest ones are stored. */
+function store() {
+  const all = jobs.map(job => ({
+    title: job.title,
+    result: job.result,
+    problem: job.state === 'ended' ? job.problem : 'The page was reloaded before this task had ended.',
+    failed: job.failed,
+    failures: job.failures,
+    offers: Object.entries(offersOf(job)).flatMap(([text, { saved }]) => (saved ? [[text, saved]] : [])),
+  }));
+  sessionStorage.removeItem(STORED);
+  for (const rest = all.filter(it => it.offers.length); rest.length; rest.shift()) {
+    try {
+      return sessionStorage.setItem(STORED, JSON.stringify({ subject: subject(), jobs: rest }));
+    } catch {
+      // The offer stays on the page.
+    }
+  }
+}
 
 function startNext() {
   const next = jobs.find(job => job.state === 'waits');
@@ -146,6 +202,7 @@ async function run(job) {
   }
   job.state = 'ended';
   if (isSuccess(job) && !job.offers.Undo) setTimeout(() => dismiss(job), SHOWN_MS);
+  store();
   events.dispatchEvent(new Event('ended'));
   startNext();
 }
@@ -173,11 +230,8 @@ function pace({ samples, done, total, format }) {
 }
 
 /** @param {Job} job */
-const ending = job => html`<p class="several">${Object.entries(job.offers).map(([text, act]) =>
-  quiet(text, () => {
-    dismiss(job);
-    act();
-  }),
+const ending = job => html`<p class="several">${Object.entries(offersOf(job)).map(([text, offer]) =>
+  quiet(text, () => accept(job, offer)),
 )}${quiet('Dismiss', () => dismiss(job))}</p>
   ${when(job.problem, () => html`<p class="risk small" role="alert">${prose(job.problem)}</p>`)}`;
 
@@ -188,19 +242,25 @@ const failures = job => html`<details open><summary class="risk small">${count(j
   <ul class="small">${job.failures.map(it => html`<li><strong>${named(it.key)}</strong> ${prose(it.message)}</li>`)}</ul>
 </details>`;
 
+/** @param {Job} job */
+const jobView = job => html`<div class=${`job ${job.state}`}>
+  <p role="status">${visible((job.state === 'ended' && job.result) || job.title)}</p>
+  ${job.state === 'ended' ? ending(job) : progress(job)}${when(job.failed, () => failures(job))}
+</div>`;
+
 function draw() {
   isDrawDue = false;
+  const newestFirst = jobs.toReversed();
+  const folded = newestFirst.filter(job => isSuccess(job) && job.offers.Undo).slice(SHOWN_UNDOS);
+  const shown = newestFirst.filter(job => !folded.includes(job));
+  const earlier = () =>
+    html`<details class="earlier"><summary class="small">${count(folded.length, 'earlier task')}</summary>
+      ${folded.map(jobView)}</details>`;
   render(
     when(
       jobs.length,
       () =>
-        html`<section class="jobs" aria-label="Tasks">${jobs.toReversed().map(
-          job => html`
-    <div class=${`job ${job.state}`}>
-      <p role="status">${visible((job.state === 'ended' && job.result) || job.title)}</p>
-      ${job.state === 'ended' ? ending(job) : progress(job)}${when(job.failed, () => failures(job))}
-    </div>`,
-        )}</section>`,
+        html`<section class="jobs" aria-label="Tasks">${shown.map(jobView)}${when(folded.length, earlier)}</section>`,
     ),
     element,
   );

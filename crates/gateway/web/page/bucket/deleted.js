@@ -5,6 +5,7 @@ import { attempt } from '../state.js';
 import { number, size } from '../text.js';
 import { alert, exactly, named, quiet, when } from '../widgets.js';
 import { cursorBefore, readFeed } from './feed.js';
+import { markMoves, pointsOf } from './moments.js';
 import { addressOf, can, canHere } from './place.js';
 import { enqueueRestore } from './restore.js';
 
@@ -23,29 +24,35 @@ export function create(place) {
 
   async function load() {
     if (!place.summary.has_history || !can(place, 'ListBucketVersions') || !canHere(place, 'write')) return;
+    // The files are shown even if this fails. The tab "History" shows the error.
+    const changes = await read(widestFolder(place))
+      .catch(() => read(place.prefix))
+      .catch(() => []);
+    const points = pointsOf(changes);
+    markMoves(points);
+    const moves = new Set(points.filter(it => it.isMove).map(it => it.cursor));
     const found = new Map();
-    try {
-      for await (const page of readFeed(place, { last: DEPTH })) {
-        for (const change of page.changes) {
-          if (change.before || change.after) found.delete(change.key);
-          if (change.before && !change.after && change.is_kept) found.set(change.key, change);
-        }
-      }
-    } catch {
-      // The files are shown without this list. The tab "History" shows the error.
-      found.clear();
+    for (const change of changes.filter(it => it.key.startsWith(place.prefix))) {
+      if (change.before || change.after) found.delete(change.key);
+      if (change.before && !change.after && change.is_kept && !moves.has(change.cursor)) found.set(change.key, change);
     }
     deletes = [...found.values()];
   }
 
+  /** @param {string} prefix */
+  async function read(prefix) {
+    const changes = [];
+    for await (const page of readFeed({ bucket: place.bucket, prefix }, { last: DEPTH })) changes.push(...page.changes);
+    return changes;
+  }
+
   /** @param {Change[]} changes */
   function restore(changes) {
-    const cursors = new Set(changes.map(it => it.cursor));
+    const start = { after: cursorBefore(changes[0].cursor) };
     attempt(progress, () =>
       enqueueRestore('Restore deleted files', place, {
-        start: { after: cursorBefore(changes[0].cursor) },
-        until: changes.at(-1)?.cursor,
-        only: it => cursors.has(it.cursor),
+        goal: { from: 'history', start, until: changes.at(-1)?.cursor, only_deletes: true },
+        keys: changes.map(it => it.key),
       }),
     );
   }
@@ -67,4 +74,11 @@ export function create(place) {
       <a href=${addressOf(place.bucket, place.prefix, 'history')}>The history</a> goes further back.</p></details>`,
     );
   return { load, view };
+}
+
+/** @param {import('./place.js').Place} place Returns the folder in which the caller can see where files have moved. */
+function widestFolder({ prefix, summary: { own } }) {
+  if (own.rights.read === 'all') return '';
+  const granted = own.folders.filter(it => it.rights.read !== 'none' && prefix.startsWith(it.prefix));
+  return granted.reduce((widest, it) => (it.prefix.length < widest.length ? it.prefix : widest), prefix);
 }

@@ -7,6 +7,7 @@ import { send } from '../api.js';
  * @typedef {object} Change
  * @property {string} cursor The place after it.
  * @property {string} time
+ * @property {string} kind The operation, such as `put` or `copy`.
  * @property {string} key
  * @property {string} [key_hex]
  * @property {State | null} before

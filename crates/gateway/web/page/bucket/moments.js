@@ -7,7 +7,10 @@ import { folderOf } from './place.js';
 
 /** @typedef {'added' | 'changed' | 'deleted' | 'restored'} Kind */
 /** @typedef {Record<Kind, number>} Counts */
-/** @typedef {{ time: number, kind: Kind, key: string, cursor: string, etag?: string, author?: string, isMove?: boolean }} Point A change of a current object. */
+/**
+ * @typedef {{ time: number, kind: Kind, key: string, cursor: string, etag?: string, author?: string,
+ *   isCopy: boolean, isMove?: boolean }} Point A change of a current object.
+ */
 /** @typedef {{ from: number, to: number }} Span In ms since 1970. */
 /** @typedef {{ time: number, start: import('./feed.js').Start }} Moment */
 /** @typedef {Moment & { kind: Kind | 'moved' | 'snapshot', title: string, where: string, by?: string }} Stop An event or a snapshot. */
@@ -19,6 +22,9 @@ export const BARS = 96;
 
 /** A longer pause ends an event, in ms. In a long span, the width of a bar counts instead. */
 const PAUSE = 2000;
+
+/** The longest time between the copy and the delete of a move, in ms. It is a guess. */
+const MOVE_MS = 10_000;
 
 /** An event names at most so many authors. */
 const MOST_AUTHORS = 3;
@@ -36,22 +42,35 @@ export const pointsOf = changes =>
       key: it.key,
       cursor: it.cursor,
       author: it.author,
+      isCopy: it.kind === 'copy',
       etag: (it.after ?? it.before)?.etag,
     }));
 
-/** @param {Point[]} points Marks each delete that follows a copy of its file in another folder, and that copy. */
+/**
+ * Marks each delete that follows a copy of its file, and that copy. An upload counts as a copy only if it has the same
+ * name in another folder.
+ * @param {Point[]} points
+ */
 export function markMoves(points) {
   /** @type {Map<string, Point[]>} */
   const added = new Map();
   for (const point of points.filter(it => !it.isMove)) {
-    const file = `${point.etag} ${point.key.slice(folderOf(point.key).length)}`;
-    const copies = added.get(file) ?? [];
+    const [named, copied] = [`${point.etag} ${point.key.slice(folderOf(point.key).length)}`, `${point.etag}`];
     if (point.kind === 'added') {
-      copies.push(point);
-      added.set(file, copies);
+      for (const file of point.isCopy ? [named, copied] : [named]) {
+        if (!added.get(file)?.push(point)) added.set(file, [point]);
+      }
     }
-    const copy = point.kind === 'deleted' && copies.pop();
-    if (!copy || copy.key === point.key || point.time - copy.time > PAUSE) continue;
+    if (point.kind !== 'deleted') continue;
+    /** @param {string} file */
+    const take = file => {
+      const copies = added.get(file) ?? [];
+      while (copies.at(-1)?.isMove) copies.pop();
+      const copy = copies.pop();
+      return copy && copy.key !== point.key && point.time - copy.time <= MOVE_MS ? copy : undefined;
+    };
+    const copy = take(named) ?? take(copied);
+    if (!copy) continue;
     copy.isMove = true;
     point.isMove = true;
   }

@@ -1,142 +1,123 @@
-// The plan of a restore: which keys it changes, in which order, and whether it may begin. It sends no request.
-//
-// It must agree with crates/tools/cli/src/restore_plan.rs, which has the rules. The browser tests compare both.
-import { count, size } from '../text.js';
+// Asks the server for the plan of a restore. The types are those of crates/gateway/s3-wire/src/plans/restore.rs.
+import { plan as ask } from '../api.js';
+import { count, number, sentence } from '../text.js';
 
-/** @typedef {import('./feed.js').State} State */
+/** @typedef {{ bucket: string, prefix: string, reach?: 'key' }} Scope */
 /** @typedef {'undelete' | 'revert' | 'delete' | 'keep' | 'forgotten'} Action */
 /** @typedef {{ code: string, message: string }} Obstacle */
-/** @typedef {{ growth: { bytes: number, objects: number }, copied_bytes: number }} Cost */
-/** @typedef {{ bytes: number | null, objects: number | null, changes: number }} Room */
+/** @typedef {{ key: string, key_hex?: string, first: string | null, last: string }} Candidate */
+/** @typedef {{ first_ms: number, deleted: number, replaced: number }} Series */
+/** @typedef {{ signal?: AbortSignal, report?: (text: string) => void }} Work */
 
 /**
- * @typedef {object} Changed A key that has changed since the moment.
- * @property {string} key
- * @property {string} first The cursors of its first and last change.
- * @property {string} last
- * @property {State | null} earlier
- * @property {State | null} present
- * @property {boolean} isKept
- * @property {boolean} isAsThen
+ * @typedef {{ from: 'history', start: import('./feed.js').Start, until?: string, only_deletes?: boolean,
+ *   deletes_new?: boolean } | { from: 'versions', wanted: object | string, deletes_new?: boolean }} Goal
  */
 
-/** @typedef {Changed & { action: Action, cost: Cost, error?: Obstacle | null }} Planned */
-/** @typedef {{ start: string, keys: Planned[], kept: Planned[], room?: Room, refusal?: Obstacle }} Plan */
+/**
+ * @typedef {object} Request
+ * @property {Goal} goal
+ * @property {string[]} [keys] If it is set, only these keys are restored.
+ * @property {Candidate[]} [candidates] The keys that an earlier restore has reported for its undo.
+ */
 
-/** A request ends after so many keys, or bytes to copy. */
-const BATCH_KEYS = 1000;
-const BATCH_BYTES = 256 * 2 ** 20;
+/**
+ * @typedef {object} Planned
+ * @property {string} key
+ * @property {Action} action
+ * @property {Obstacle | null} error
+ * @property {{ size: number } | null} earlier
+ * @property {number | null} current_size
+ * @property {number} copied_bytes
+ * @property {string} stage
+ * @property {string} step
+ */
 
-const NO_COST = { growth: { bytes: 0, objects: 0 }, copied_bytes: 0 };
+/**
+ * @typedef {object} Plan
+ * @property {Planned[]} keys In the order of their steps. Those with an error come last.
+ * @property {Planned[]} kept The new files that stay.
+ * @property {string[]} leftOut The names that are not UTF-8.
+ * @property {Obstacle} [refusal] Why nothing is changed.
+ * @property {{ start: string, end: string }} findings
+ * @property {string} state
+ * @property {number} batch
+ */
 
-/** @type {(changed: Map<string, Changed>, change: import('./feed.js').Change) => void} Adds the next change. */
-export function addChange(changed, { key, key_hex, cursor, before, after, is_kept, restored }) {
-  if (before?.state === after?.state) return;
-  const id = `${key_hex ?? ''}/${key}`;
-  const { first, earlier, isKept } = changed.get(id) ?? { first: cursor, earlier: before, isKept: is_kept };
-  // An interrupted restore has brought some keys back already.
-  const isAsThen = earlier?.state === after?.state || (earlier !== null && earlier.state === restored);
-  changed.set(id, { key, first, last: cursor, earlier, present: after, isKept, isAsThen });
-}
+/** The most keys in a plan. */
+const MOST_KEYS = 200_000;
 
-/** @type {(changed: Map<string, Changed>, start: string, deletesNew: boolean) => Plan} */
-export function planOf(changed, start, deletesNew) {
-  /** @type {(key: Changed) => Action} */
-  const actionOf = ({ earlier, present, isKept }) => {
-    if (!earlier) return deletesNew ? 'delete' : 'keep';
-    if (!isKept) return 'forgotten';
-    return present ? 'revert' : 'undelete';
-  };
-  const all = [...changed.values()]
-    .filter(it => !it.isAsThen)
-    .map(it => ({ ...it, action: actionOf(it), cost: NO_COST }));
-  all.sort((a, b) => deletesLast(a, b) || (a.key < b.key ? -1 : 1));
-  return { start, keys: all.filter(it => it.action !== 'keep'), kept: all.filter(it => it.action === 'keep') };
-}
-
-/** @type {(plan: Plan, from: number) => Planned[]} Returns the keys of the next request, and none at the end. */
-export function batchOf({ keys }, from) {
-  const batch = [];
-  let bytes = 0;
-  for (const key of keys.slice(from, from + BATCH_KEYS)) {
-    if (bytes >= BATCH_BYTES || key.error || (isDelete(key) && !isDelete(keys[from]))) break;
-    bytes += key.cost.copied_bytes;
-    batch.push(key);
+/**
+ * Returns the plan after a check of all its keys. Nothing is changed.
+ * @type {(scope: Scope, request: Request, work: Work) => Promise<Plan>}
+ */
+export async function prepare(scope, request, work) {
+  const { candidates, leftOut, page } = await scan(scope, request, work);
+  /** @type {Planned[]} */
+  const all = [];
+  let { state } = page;
+  /** @type {{ order: string[], refusal?: Obstacle }} */
+  let decision = { order: [] };
+  for (let at = 0; at < candidates.length; ) {
+    work.report?.(`Checked ${number(at)} of ${count(candidates.length, 'file')}…`);
+    const batch = candidates.slice(at, at + page.batch);
+    const keys = batch.map(it => [it.first, it.last]);
+    const checked = await ask(scope.bucket, 'restore-check', { state, keys }, work.signal);
+    ({ state, decision } = checked);
+    for (const [nth, planned] of checked.keys.entries()) if (planned) all.push({ ...planned, key: batch[nth].key });
+    at += checked.keys.length;
   }
-  return batch;
+
+  const { order } = decision;
+  const keys = all.filter(it => it.action !== 'keep');
+  for (const key of keys) if (order.length && !order.includes(key.stage)) key.error ??= decision.refusal ?? null;
+  keys.sort((a, b) => Number(!b.error) - Number(!a.error) || order.indexOf(a.stage) - order.indexOf(b.stage));
+  const kept = all.filter(it => it.action === 'keep');
+  const refusal = order.length ? undefined : decision.refusal;
+  return { keys, kept, leftOut, refusal, findings: page.findings, state, batch: page.batch };
 }
 
-/** @param {Plan} plan Puts the keys in order after the dry run. Sets `refusal` if the restore must not begin. */
-export function decide(plan) {
-  // Deletes come last, unless the other keys need their room in the quota.
-  plan.keys.sort(
-    (a, b) =>
-      errorsLast(a, b) ||
-      deletesLast(a, b) ||
-      a.cost.growth.bytes - b.cost.growth.bytes ||
-      a.cost.growth.objects - b.cost.growth.objects,
-  );
-  if (!plan.room || lackOfRoom(plan)) plan.keys.sort((a, b) => errorsLast(a, b) || deletesLast(b, a));
-  plan.refusal = lackOfRoom(plan) ?? againstDeletes(plan);
-}
-
-/** @type {(plan: Plan, from: number) => void} Gives up the later deletes, if an object has not come back. */
-export function stopDeletes(plan, from) {
-  const refusal = againstDeletes(plan);
-  if (refusal) for (const key of plan.keys.slice(from).filter(isDelete)) key.error ??= refusal;
+/**
+ * Returns the series of deletes and overwrites in the versions of a folder, the newest first.
+ * @type {(scope: Scope, onlyDeleted: boolean, work: Work) => Promise<Series[]>}
+ */
+export async function findSeries(scope, onlyDeleted, work) {
+  const wanted = { series: { only_deleted: onlyDeleted } };
+  return (await scan(scope, { goal: { from: 'versions', wanted } }, work)).page.findings.series;
 }
 
 /** @param {Plan} plan */
 export const allowed = plan => plan.keys.filter(it => !it.error);
 
-/** @param {Planned} key */
-const isDelete = key => key.action === 'delete';
+/** @param {Plan} plan Returns the first few reasons why keys cannot be restored. */
+export const reasonsOf = plan =>
+  [...new Set(plan.keys.flatMap(it => (it.error ? sentence(it.error.message) : [])))].slice(0, 3).join(' ');
 
-/** @type {(a: Planned, b: Planned) => number} */
-const deletesLast = (a, b) => Number(isDelete(a)) - Number(isDelete(b));
-
-/** @type {(a: Planned, b: Planned) => number} */
-const errorsLast = (a, b) => Number(!b.error) - Number(!a.error);
-
-/** @param {Plan} plan */
-function lackOfRoom(plan) {
-  const { room } = plan;
-  if (!room) return undefined;
-  const growth = allowed(plan).map(it => it.cost.growth);
-  const changes = growth.length - room.changes;
-  const bytes = excess(
-    room.bytes,
-    growth.map(it => it.bytes),
-  );
-  const objects = excess(
-    room.objects,
-    growth.map(it => it.objects),
-  );
-  const lack =
-    (changes > 0 && `${count(changes, 'more change')} in the history. Raise \`kvfs bucket history --max-changes\``) ||
-    (bytes > 0 && `${size(bytes)} more in the quota. Raise it in the settings`) ||
-    (objects > 0 && `${count(objects, 'more object')} in the quota. Raise it in the settings`);
-  return lack ? { code: 'QuotaExceeded', message: `The restore needs room for ${lack}.` } : undefined;
-}
-
-/** @param {Plan} plan A new object can be the last copy of one that does not come back, as after a rename. */
-function againstDeletes(plan) {
-  const isStuck = plan.keys.some(
-    ({ action, error }) =>
-      (action === 'undelete' || action === 'revert') && error && error.code !== 'PreconditionFailed',
-  );
-  const message =
-    'Other files cannot come back, so no new ones are deleted. Remove that obstacle, or keep the new files.';
-  return isStuck && allowed(plan).some(isDelete) ? { code: 'OperationAborted', message } : undefined;
-}
-
-/** @type {(room: number | null, steps: number[]) => number} As in a quota, only a step that grows can exceed the room. */
-function excess(room, steps) {
-  let left = room ?? Infinity;
-  let most = 0;
-  for (const step of steps) {
-    left -= step;
-    if (step > 0) most = Math.max(most, -left);
+/** @type {(scope: Scope, request: Request, work: Work) => Promise<{ candidates: Candidate[], leftOut: string[], page: any }>} */
+async function scan({ bucket, prefix, reach }, { goal, keys, candidates = [] }, { signal, report }) {
+  const chosen = keys && new Set(keys);
+  /** @param {Candidate} it */
+  const idOf = it => `${it.key_hex ?? ''}/${it.key}`;
+  const found = new Map(candidates.map(it => [idOf(it), it]));
+  const leftOut = [];
+  let read = 0;
+  /** @type {object} */
+  let request = { begin: { scope: { prefix, reach }, goal } };
+  for (;;) {
+    const page = await ask(bucket, 'restore-scan', request, signal);
+    for (const candidate of page.candidates) {
+      const first = found.get(idOf(candidate))?.first ?? candidate.first;
+      if (first && (!chosen || chosen.has(candidate.key))) found.set(idOf(candidate), { ...candidate, first });
+    }
+    leftOut.push(...page.left_out);
+    if (found.size + leftOut.length > MOST_KEYS) {
+      throw new Error(
+        `More than ${number(MOST_KEYS)} files have changed. Restore single folders, or use \`kvfs restore\`.`,
+      );
+    }
+    if (!page.more) return { candidates: [...found.values()], leftOut, page };
+    read += page.read;
+    report?.(`Read ${count(read, goal.from === 'history' ? 'change' : 'version')}…`);
+    request = { continue: { state: page.state } };
   }
-  return most;
 }

@@ -7,13 +7,13 @@ import { command, flag, visible } from '../names.js';
 import { enqueue } from '../queue.js';
 import { attempt } from '../state.js';
 import { virtualTable } from '../table.js';
-import { count, number, size } from '../text.js';
+import { count, number, sentence, size } from '../text.js';
 import { alert, copyable, inputOf, named, prose, quiet, when } from '../widgets.js';
 import { askToFork } from './fork.js';
 import { isSame } from './moments.js';
 import { canHere } from './place.js';
-import { allowed } from './plan.js';
-import { carryOut, enqueueRestore, prepare } from './restore.js';
+import { allowed, prepare, reasonsOf } from './plan.js';
+import { carryOut, enqueueRestore } from './restore.js';
 import { describeMoment } from './timeline.js';
 
 /** @typedef {import('./moments.js').Moment} Moment */
@@ -73,7 +73,7 @@ export class Preview {
       look: 'planned',
       head: () => html`<th>File</th><th class="effect">Effect</th><th class="number short wide">Now</th>
         <th class="number short wide">Then</th><th class="short wide"><span class="hidden">Actions</span></th>`,
-      key: (/** @type {Planned} */ it) => it.first,
+      key: (/** @type {Planned} */ it) => it.step || it.key,
       cells: it => this.cells(it),
     });
   }
@@ -102,7 +102,9 @@ export class Preview {
     if (moment && !problem) {
       report('Comparing…');
       await new Promise(done => setTimeout(done, REST));
-      plan = await prepare(this.place, { start: moment.start, deletesNew }, signal, report).catch(error => {
+      /** @type {import('./plan.js').Goal} */
+      const goal = { from: 'history', start: moment.start, deletes_new: deletesNew };
+      plan = await prepare(this.place, { goal }, { signal, report }).catch(error => {
         if (!signal.aborted) this.problem = failure(error).message;
         return undefined;
       });
@@ -146,20 +148,19 @@ export class Preview {
   }
 
   /** @param {Planned} row */
-  cells({ key, action, error, earlier, present, last }) {
+  cells({ key, action, error, earlier, current_size }) {
     const name = key.slice(this.place.prefix.length) || './';
     const restore = () =>
       attempt(this, () =>
         enqueueRestore(`Restore ${name}`, this.place, {
-          start: { after: this.plan?.start },
-          until: last,
-          only: it => it.key === key,
+          goal: { from: 'history', start: { after: this.plan?.findings.start }, until: this.plan?.findings.end },
+          keys: [key],
         }),
       );
     const isBlocked = error && this.mayRestore && action !== 'forgotten';
     return html`<td title=${visible(name)}>${named(name)}</td>
       <td><span class=${`badge ${isBlocked ? 'risk' : action}`}>${isBlocked ? 'is blocked' : EFFECTS[action]}</span></td>
-      <td class="number soft wide">${present ? size(present.size) : '–'}</td>
+      <td class="number soft wide">${current_size === null ? '–' : size(current_size)}</td>
       <td class="number wide">${earlier ? size(earlier.size) : '–'}</td>
       <td class="act wide">${when(
         earlier && !error && !this.working,
@@ -216,9 +217,8 @@ export class Preview {
 /** @param {Plan} plan Returns its obstacles, and the data that it writes again. */
 function notes(plan) {
   const blocked = plan.keys.filter(it => it.error);
-  const reasons = [...new Set(blocked.map(it => it.error?.message))].slice(0, 3);
-  const copied = allowed(plan).reduce((sum, it) => sum + it.cost.copied_bytes, 0);
-  return html`${plan.refusal && html`<p class="banner" role="alert">${prose(plan.refusal.message)}</p>`}
-    ${when(blocked.length, () => html`<p class="banner">${count(blocked.length, 'file')} cannot be restored. ${prose(reasons.join(' '))}</p>`)}
+  const copied = allowed(plan).reduce((sum, it) => sum + it.copied_bytes, 0);
+  return html`${plan.refusal && html`<p class="banner" role="alert">${prose(sentence(plan.refusal.message))}</p>`}
+    ${when(blocked.length, () => html`<p class="banner">${count(blocked.length, 'file')} cannot be restored. ${prose(reasonsOf(plan))}</p>`)}
     ${when(copied, () => html`<p class="soft small">${size(copied)} are written again, for the redundancy or encryption of the bucket.</p>`)}`;
 }

@@ -14,7 +14,7 @@ import { parseXml, tag } from '../xml.js';
 import { readPage } from './feed.js';
 import { exactKey, objectsOf, pages } from './listing.js';
 import { addressOf, can, placeOf } from './place.js';
-import { enqueueRestore } from './restore.js';
+import { offerUndo } from './restore.js';
 
 /** @typedef {import('./listing.js').Entry} Entry */
 /** @typedef {import('./place.js').Place} Place */
@@ -81,7 +81,10 @@ export function askToRemoveBucket({ bucket, summary }) {
         throw new Error('Nothing was deleted. The history of this bucket is strict: end it first.');
       }
       enqueue(`Remove ${bucket}`, async job => {
-        for await (const page of versions(job.signal)) await deletePage(job, bucket, page);
+        const note = () => {
+          job.result = `Deleted ${count(job.done, 'file')} in ${bucket}.`;
+        };
+        for await (const page of versions(job.signal)) await deletePage(job, bucket, page, note);
         if (job.failed) throw new Error('The bucket stays, because it is not empty.');
         await abortUploads(job, bucket);
         // The history goes last, so it can still undo a removal that has failed or was cancelled.
@@ -130,27 +133,32 @@ async function deleteSelection(job, place, selection) {
   const before = summary.has_history && (await ifAllowed(readPage(place, {}, job.signal)));
   /** @type {Entry[]} */
   const deleted = [];
+  const [only] = selection.length === 1 ? selection : [];
+  const where = `${only && !only.isFolder ? ':' : ' in'} ${bucket}/${only?.key ?? place.prefix}.`;
   if (!selection.some(it => it.isFolder)) job.total = selection.length;
   try {
     for await (const page of objectsOf(bucket, selection, job.signal)) {
-      await deletePage(job, bucket, page, entry => deleted.length < MOST_UNDONE && deleted.push(entry));
+      await deletePage(job, bucket, page, entry => {
+        if (deleted.length < MOST_UNDONE) deleted.push(entry);
+        job.result = `Deleted ${count(job.done, 'file')}${where}`;
+      });
     }
   } finally {
     const isRemembered = job.done > 0 && deleted.length === job.done;
     if (isRemembered && before) {
-      const keys = new Set(deleted.map(it => it.key));
       const until = (await readPage(place, {}, null)).end;
-      job.offers.Undo = () =>
-        enqueueRestore('Undo the delete', place, {
-          start: { after: before.end },
-          until,
-          only: change => !change.after && keys.has(change.key),
-        });
+      offerUndo(job, 'Undo the delete', place, {
+        goal: { from: 'history', start: { after: before.end }, until, only_deletes: true },
+        keys: deleted.map(it => it.key),
+      });
     } else if (isRemembered && summary.versioning === 'enabled' && can(place, 'DeleteObjectVersion')) {
       job.offers.Undo = () =>
         enqueue('Undo the delete', async undo => {
           const markers = deleted.filter(it => it.version);
-          while (markers.length) await deletePage(undo, bucket, markers.splice(0, 1000), undefined, 'Restored');
+          const note = () => {
+            undo.result = `Restored ${count(undo.done, 'file')}${where}`;
+          };
+          while (markers.length) await deletePage(undo, bucket, markers.splice(0, 1000), note);
         });
     }
   }
@@ -161,14 +169,13 @@ async function deleteSelection(job, place, selection) {
  * @param {Job} job
  * @param {string} bucket
  * @param {Entry[]} entries
- * @param {(deleted: Entry) => unknown} [note] Gets each success, with the version of its delete marker.
+ * @param {(deleted: Entry) => unknown} note Gets each success, with the version of its delete marker.
  */
-async function deletePage(job, bucket, entries, note, verb = 'Deleted') {
+async function deletePage(job, bucket, entries, note) {
   /** @type {(key: string, marker: string | null) => void} */
   const done = (key, marker) => {
-    note?.({ key, size: 0, version: marker || undefined });
     job.advance(1);
-    job.result = `${verb} ${count(job.done, 'file')}.`;
+    note({ key, size: 0, version: marker || undefined });
   };
 
   /** @param {Entry} entry */

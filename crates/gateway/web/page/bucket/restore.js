@@ -1,118 +1,103 @@
-// Checks and carries out a restore, with the same requests as `kvfs restore`.
-import { send } from '../api.js';
-import { enqueue } from '../queue.js';
-import { count, number } from '../text.js';
-import { numberOf, readFeed, readPage } from './feed.js';
-import { addChange, allowed, batchOf, decide, planOf, stopDeletes } from './plan.js';
+// Has the server apply the plan of a restore, batch by batch, and offers its undo.
+import { plan as ask } from '../api.js';
+import { enqueue, Job, recall } from '../queue.js';
+import { count, number, sentence } from '../text.js';
+import { allowed, prepare } from './plan.js';
 
-/** @typedef {import('./feed.js').Folder} Folder */
 /** @typedef {import('./plan.js').Plan} Plan */
-/** @typedef {import('./plan.js').Planned} Planned */
+/** @typedef {import('./plan.js').Request} Request */
+/** @typedef {import('./plan.js').Scope} Scope */
 
-/**
- * @typedef {object} Goal
- * @property {import('./feed.js').Start} start The moment to go back to.
- * @property {string} [until] The cursor of the last change that is undone.
- * @property {(change: import('./feed.js').Change) => boolean} [only] Selects the changes that are undone.
- * @property {boolean} [deletesNew]
- */
-
-/** The most keys in a plan. */
-const MOST_KEYS = 200_000;
-
-/**
- * Returns the plan for a goal, after a dry run of all its keys.
- * @type {(folder: Folder, goal: Goal, signal: AbortSignal, report?: (text: string) => void) => Promise<Plan>}
- */
-export async function prepare(folder, { start, until, only, deletesNew = false }, signal, report) {
-  const changed = new Map();
-  const last = until ? numberOf(until) : Infinity;
-  let cursor = '';
-  for await (const page of readFeed(folder, start, signal)) {
-    cursor ||= page.start;
-    for (const change of page.changes) {
-      if (numberOf(change.cursor) <= last && (!only || only(change))) addChange(changed, change);
-    }
-    if (changed.size > MOST_KEYS) {
-      throw new Error(
-        `More than ${number(MOST_KEYS)} files have changed. Restore single folders, or use \`kvfs restore\`.`,
-      );
-    }
-    if (numberOf(page.cursor) >= last) break;
-    report?.(`Found ${count(changed.size, 'changed file')}…`);
-  }
-
-  const plan = planOf(changed, cursor, deletesNew);
-  for (let at = 0; at < plan.keys.length; ) {
-    report?.(`Checked ${number(at)} of ${count(plan.keys.length, 'file')}…`);
-    const batch = batchOf(plan, at);
-    plan.room = (await revert(folder, batch, { dry_run: true, hold: plan.start }, signal)) ?? plan.room;
-    at += batch.length;
-  }
-  decide(plan);
-  return plan;
-}
-
-/** @type {(title: string, folder: Folder, goal: Goal) => void} */
-export const enqueueRestore = (title, folder, goal) =>
-  enqueue(title, async job => carryOut(job, folder, await prepare(folder, goal, job.signal)));
-
-/**
- * Carries out a checked plan, and offers its undo, also after an interruption.
- * @type {(job: import('../queue.js').Job, folder: Folder, plan: Plan) => Promise<void>}
- */
-export async function carryOut(job, folder, plan) {
-  /** @type {Set<string>} */
-  const changed = new Set();
-  const after = (await readPage(folder, {}, job.signal)).end;
-  let deleted = 0;
-  job.total = allowed(plan).length;
-  job.result = 'Nothing was changed.';
-  try {
-    if (plan.refusal) throw new Error(plan.refusal.message);
-    for (let batch = batchOf(plan, 0); batch.length; batch = batchOf(plan, job.done)) {
-      job.signal.throwIfAborted();
-      const isLast = job.done + batch.length === plan.keys.length && plan.keys.every(it => !it.error);
-      // A request is not aborted, because its effect would be unknown.
-      job.result = 'The restore is incomplete. Repeat it to continue.';
-      await revert(folder, batch, plan.room ? { hold: plan.start, is_last: isLast } : {});
-      job.advance(batch.length);
-      if (batch.some(it => it.error)) stopDeletes(plan, job.done);
-
-      for (const { key, action } of batch.filter(it => !it.error)) {
-        changed.add(key);
-        if (action === 'delete') deleted += 1;
-      }
-      job.result = `Restored ${count(changed.size - deleted, 'file')}${deleted ? `, and deleted ${number(deleted)}` : ''}.`;
-    }
-  } finally {
-    for (const { key, error } of plan.keys) if (error) job.fail(key, error.message);
-    if (changed.size) {
-      const until = (await readPage(folder, {}, null)).end;
-      // The undo leaves the writes of clients alone.
-      job.offers.Undo = () =>
-        enqueueRestore('Undo the restore', folder, {
-          start: { after },
-          until,
-          deletesNew: true,
-          only: it => it.restored !== null && changed.has(it.key),
-        });
-    }
-  }
-}
-
-/**
- * Sends keys, and notes the error and the cost of each. A dry run returns the room.
- * @type {(folder: Folder, keys: Planned[], more: object, signal?: AbortSignal) => Promise<Plan['room']>}
- */
-async function revert({ bucket, prefix }, keys, more, signal) {
-  const body = JSON.stringify({ changes: keys.map(({ first, last }) => ({ first, last })), ...more });
-  const response = await send('POST', bucket, '', { parameters: { revert: '', prefix }, body, signal });
-  const { errors, costs = [], room } = JSON.parse(response.responseText);
-  if (errors.length !== keys.length) throw new Error('The response lacks keys.');
-  keys.forEach((key, nth) => {
-    key.error = errors[nth];
-    key.cost = costs[nth] ?? key.cost;
+/** @type {(title: string, scope: Scope, request: Request) => void} */
+export const enqueueRestore = (title, scope, request) =>
+  enqueue(title, async job => {
+    job.result = `Nothing was changed in ${nameOf(scope)}.`;
+    await carryOut(job, scope, await prepare(scope, request, { signal: job.signal }));
   });
-  return room;
+
+/**
+ * Gives a job an "Undo" that runs this restore. It survives a reload of the page.
+ * @type {(job: Job, title: string, scope: Scope, request: Request) => void}
+ */
+export function offerUndo(job, title, { bucket, prefix, reach }, request) {
+  job.offers.Undo = offerOf({ title, scope: { bucket, prefix, reach }, request });
 }
+
+/**
+ * Applies a checked plan, and offers its undo, also after an interruption.
+ * @type {(job: Job, scope: Scope, plan: Plan) => Promise<void>}
+ */
+export async function carryOut(job, scope, plan) {
+  const steps = allowed(plan);
+  job.total = steps.length;
+  job.result = `Nothing was changed in ${nameOf(scope)}.`;
+  for (const { key, error } of plan.keys) if (error) job.fail(key, sentence(error.message));
+  for (const key of plan.leftOut) job.fail(key, 'Its name is not UTF-8.');
+  if (plan.refusal) throw new Error(sentence(plan.refusal.message));
+
+  /** @type {string[]} */
+  const keys = [];
+  /** @type {import('./plan.js').Candidate[]} */
+  const candidates = [];
+  let { state } = plan;
+  let deleted = 0;
+  let note = '';
+  while (job.done < steps.length) {
+    job.signal.throwIfAborted();
+    const batch = steps.slice(job.done, job.done + plan.batch);
+    // The request is not aborted, because its effect would be unknown.
+    const applied = await ask(scope.bucket, 'restore-apply', { state, steps: batch.map(it => it.step) }, null).catch(
+      error => {
+        const isRefused = error.status >= 400 && error.status < 500;
+        if (keys.length || !isRefused) job.result = `The restore of ${nameOf(scope)} is incomplete.`;
+        throw error;
+      },
+    );
+    state = applied.state;
+    for (const [nth, { error, gaps = [], undo }] of applied.outcomes.entries()) {
+      const { key, action } = batch[nth];
+      if (error) job.fail(key, sentence(error.message));
+      else keys.push(key);
+      if (undo) candidates.push(undo);
+      if (!error && action === 'delete') deleted += 1;
+      for (const gap of gaps) {
+        if (gap.is_common) note = ' Files whose ACL you may not read come back private.';
+        else job.fail(key, `It is restored, but ${gap.message}${gap.message.endsWith('.') ? '' : '.'}`);
+      }
+    }
+    job.advance(applied.outcomes.length);
+    if (keys.length === 0) continue;
+
+    const deletes = deleted ? `, and deleted ${number(deleted)},` : '';
+    job.result = `Restored ${count(keys.length - deleted, 'file')}${deletes} in ${nameOf(scope)}.${note}`;
+    const goal = applied.undo;
+    offerUndo(job, 'Undo the restore', scope, candidates.length ? { goal, candidates } : { goal, keys });
+  }
+}
+
+/**
+ * Makes a copy of one version the current one, unless a client has changed the file since `latest` was read.
+ * @type {(bucket: string, source: import('./listing.js').Entry, latest: import('./listing.js').Entry) => Promise<void>}
+ */
+export async function restoreVersion(bucket, { key, version }, latest) {
+  /** @type {Scope} */
+  const scope = { bucket, prefix: key, reach: 'key' };
+  const wanted = { version: { id: version, latest: latest.version } };
+  const plan = await prepare(scope, { goal: { from: 'versions', wanted } }, {});
+  if (plan.keys.length === 0) throw new Error('A client has changed the file, and this is not an old version of it.');
+
+  // The dialog waits for the result, so the work must not wait for other tasks. The queue only gets its undo.
+  const job = new Job(`Restore ${nameOf(scope)}`, async () => {});
+  await carryOut(job, scope, plan);
+  const { result, offers, failed, failures } = job;
+  if (!offers.Undo) throw new Error(failures[0].message);
+  enqueue(job.title, async shown => Object.assign(shown, { result, offers, failed, failures }));
+}
+
+/** @param {Scope} scope */
+export const nameOf = ({ bucket, prefix }) => `${bucket}/${prefix}`;
+
+/** @param {{ title: string, scope: Scope, request: Request }} saved */
+const offerOf = saved => Object.assign(() => enqueueRestore(saved.title, saved.scope, saved.request), { saved });
+
+recall(offerOf);

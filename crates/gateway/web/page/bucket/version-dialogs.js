@@ -7,15 +7,14 @@ import { enqueue } from '../queue.js';
 import { count, number } from '../text.js';
 import { alert, exactly, inputOf, named, onClock, prose, quiet, when } from '../widgets.js';
 import { can, canHere } from './place.js';
+import { allowed, findSeries, prepare, reasonsOf } from './plan.js';
 import { EFFECTS, totalsView } from './preview.js';
-import { lastDelete, lossesOf, stateAt } from './version-plan.js';
-import { carryOut, findSeries, prepare, refuseSuspended, writesOf } from './version-restore.js';
+import { carryOut, nameOf } from './restore.js';
 
-/** @typedef {import('./listing.js').Entry} Entry */
 /** @typedef {import('./place.js').Place} Place */
-/** @typedef {import('./version-plan.js').Losses} Losses */
-/** @typedef {import('./version-restore.js').Step} Step */
-/** @typedef {import('./version-restore.js').Work} Work */
+/** @typedef {import('./plan.js').Plan} Plan */
+/** @typedef {import('./plan.js').Series} Series */
+/** @typedef {import('./plan.js').Work} Work */
 
 /**
  * @typedef {object} Mode
@@ -23,18 +22,14 @@ import { carryOut, findSeries, prepare, refuseSuspended, writesOf } from './vers
  * @property {string} timeLabel
  * @property {string} nothing What the dialog says if the folder has no such series.
  * @property {string} note
- * @property {(entries: Entry[]) => Losses[]} lossesOf
- * @property {(series: Losses) => number} timeFor Returns the time that takes back a series and all later ones.
- * @property {(entries: Entry[], time: number) => import('./version-plan.js').Earlier} choose
+ * @property {boolean} onlyDeleted Whether a series consists only of the deletes of files that are still deleted.
+ * @property {(series: Series) => number} timeFor Returns the time that takes back a series and all later ones.
+ * @property {(time: number) => object} wanted Returns the versions to restore.
  * @property {(place: Place, time: string) => string} command
  */
 
-/** The most series to choose from, and the most files that the preview names. */
-const MOST_SERIES = 20;
+/** The most files that the preview names. */
 const MOST_ROWS = 200;
-
-/** @param {Place} place */
-const nameOf = ({ bucket, prefix }) => `${bucket}/${prefix}`;
 
 /** @type {Mode} */
 const DELETED = {
@@ -42,12 +37,9 @@ const DELETED = {
   timeLabel: 'Files that were deleted since',
   nothing: 'This folder has no deleted file of which a version is left.',
   note: 'Each file comes back as it was when it was deleted. No existing file changes.',
-  lossesOf: entries => [lastDelete(entries) ?? []].flat().map(({ time }) => ({ time, deleted: 1, replaced: 0 })),
-  timeFor: series => series.time,
-  choose(entries, since) {
-    const last = lastDelete(entries);
-    return last && last.time >= since ? { action: 'undelete', source: last.source } : {};
-  },
+  onlyDeleted: true,
+  timeFor: series => series.first_ms,
+  wanted: time => ({ 'deleted-since': time }),
   command: (place, time) => command('kvfs undo -r', nameOf(place), '--since', time, '--no-clobber'),
 };
 
@@ -57,10 +49,10 @@ const TO_A_TIME = {
   timeLabel: 'Time to restore',
   nothing: 'The versions of this folder show no delete and no overwrite.',
   note: 'Changes up to the end of that second stay, and so do new files. All versions are kept.',
-  lossesOf,
+  onlyDeleted: false,
   // A list of versions has only whole seconds.
-  timeFor: series => series.time - 1000,
-  choose: stateAt,
+  timeFor: series => series.first_ms - 1000,
+  wanted: time => ({ at: time }),
   command: (place, time) =>
     command('kvfs restore', nameOf(place), '--to', time, place.summary.has_history && '--from-versions'),
 };
@@ -75,14 +67,14 @@ export const restoreButtons = place =>
   );
 
 class Restore {
-  /** @type {Losses[]} */
+  /** @type {Series[]} */
   series = [];
   /** The chosen time, or `NaN`. */
   time = Number.NaN;
   /** The last complete value of the field for that time. */
   entered = '';
-  /** @type {Step[] | undefined} Absent until the plan for the chosen time is complete. */
-  steps;
+  /** @type {Plan | undefined} Absent until the plan for the chosen time is complete. */
+  plan;
   /** @type {string | undefined} */
   problem;
   working = '';
@@ -99,7 +91,7 @@ class Restore {
 
   async open() {
     const { place, mode } = this;
-    const amount = () => writesOf(this.steps ?? []).length;
+    const amount = () => (this.plan ? allowed(this.plan).length : 0);
     ask({
       title: `${mode.title}: ${nameOf(place)}`,
       body: () => this.view(),
@@ -109,23 +101,23 @@ class Restore {
       command: () => mode.command(place, Number.isNaN(this.time) ? 'TIME' : new Date(this.time).toISOString()),
       closed: () => this.#stop.abort(),
       run: () => {
-        const { steps = [] } = this;
+        const { plan } = this;
         // Enter in a field submits the form, also while it has no button.
-        if (amount() === 0) throw new Error('Wait for the preview, or choose a time at which the files differ.');
-        enqueue(`Restore ${nameOf(place)}`, job => carryOut(job, place, steps));
+        if (!plan || amount() === 0)
+          throw new Error('Wait for the preview, or choose a time at which the files differ.');
+        enqueue(`Restore ${nameOf(place)}`, job => carryOut(job, place, plan));
       },
     });
     await this.compute(async work => {
-      await refuseSuspended(place);
-      this.series = (await findSeries(place, mode.lossesOf, work)).slice(0, MOST_SERIES);
-      if (this.series.length === 0) return [];
+      this.series = await findSeries(place, mode.onlyDeleted, work);
+      if (this.series.length === 0) return undefined;
       this.time = mode.timeFor(this.series[0]);
       this.entered = onClock(this.time);
-      return this.plan(work);
+      return this.find(work);
     });
   }
 
-  /** @param {(work: Work) => Promise<Step[]>} find Replaces the plan, and cancels the search for an earlier one. */
+  /** @param {(work: Work) => Promise<Plan | undefined>} find Replaces the plan, and cancels the search for an earlier one. */
   async compute(find) {
     this.#stop.abort();
     this.#stop = new AbortController();
@@ -136,11 +128,11 @@ class Restore {
       this.working = text;
       redraw();
     };
-    Object.assign(this, { steps: undefined, problem: undefined });
+    Object.assign(this, { plan: undefined, problem: undefined });
     report('Reading the versions…');
 
     const found = await find({ signal, report }).then(
-      steps => ({ steps }),
+      plan => ({ plan }),
       error => ({ problem: failure(error).message }),
     );
     if (!signal.aborted) Object.assign(this, found);
@@ -148,11 +140,10 @@ class Restore {
   }
 
   /** @param {Work} work */
-  async plan(work) {
+  async find(work) {
     const { place, mode, time } = this;
-    if (Number.isNaN(time)) throw new Error('Enter a date and a time.');
-    const steps = await prepare(place, entries => mode.choose(entries, time), work);
-    return steps.sort((a, b) => Number(!a.error) - Number(!b.error));
+    if (!(time >= 0)) throw new Error('Enter a date since 1970, and a time.');
+    return prepare(place, { goal: { from: 'versions', wanted: mode.wanted(time) } }, work);
   }
 
   /** @type {(time: number, entered?: string) => void} */
@@ -160,23 +151,24 @@ class Restore {
     this.time = time;
     // While one part of the field is cleared, its value is empty. Writing that back would clear the other parts.
     this.entered = entered || this.entered;
-    this.compute(work => this.plan(work));
+    this.compute(work => this.find(work));
   }
 
   view() {
-    const { mode, series, steps } = this;
-    const isUnchanged = steps?.length === 0;
-    const result = isUnchanged ? (series.length ? 'No file has to be restored for this time.' : mode.nothing) : '';
+    const { mode, series, plan } = this;
+    const differs = plan && plan.keys.length + plan.kept.length + plan.leftOut.length > 0;
+    const unchanged = series.length ? 'No file has to be restored for this time.' : mode.nothing;
+    const result = differs || this.problem ? '' : unchanged;
     return html`${when(series.length, () => this.choice())}
       <div class="outcome" aria-busy=${Boolean(this.working)}>
         <p class="soft" role="status">${this.working || result}</p>${alert(this.problem)}
-        ${when(steps?.length, () => this.preview(steps ?? []))}</div>`;
+        ${plan && when(differs, () => this.preview(plan))}</div>`;
   }
 
   choice() {
     const { mode, series, time } = this;
     const isListed = series.some(it => mode.timeFor(it) === time);
-    /** @param {Losses} it */
+    /** @param {Series} it */
     const option = it =>
       html`<option value=${mode.timeFor(it)} .selected=${mode.timeFor(it) === time}>${describe(it)}</option>`;
     return html`<label class="field"><span>Go back to before</span>
@@ -187,11 +179,12 @@ class Restore {
           @change=${(/** @type {Event} */ event) => this.pick(new Date(inputOf(event).value).getTime(), inputOf(event).value)}></label>`;
   }
 
-  /** @param {Step[]} steps */
-  preview(steps) {
+  /** @param {Plan} plan */
+  preview(plan) {
+    const steps = [...plan.keys, ...plan.kept];
+    steps.sort((a, b) => Number(!a.error) - Number(!b.error) || (a.key < b.key ? -1 : 1));
     const blocked = steps.filter(it => it.error);
-    const reasons = [...new Set(blocked.map(it => it.error))].slice(0, 3);
-    /** @param {Step} step */
+    /** @param {import('./plan.js').Planned} step */
     const row = ({ key, action, error }) => {
       const name = key.slice(this.place.prefix.length) || './';
       const isBlocked = error && action !== 'forgotten';
@@ -202,7 +195,8 @@ class Restore {
       steps.filter(it => !it.error),
       this.mode === DELETED ? ['undelete'] : ['undelete', 'revert', 'keep'],
     )}
-      ${when(blocked.length, () => html`<p class="banner">${count(blocked.length, 'file')} cannot be restored. ${prose(reasons.join(' '))}</p>`)}
+      ${when(blocked.length, () => html`<p class="banner">${count(blocked.length, 'file')} cannot be restored. ${prose(reasonsOf(plan))}</p>`)}
+      ${when(plan.leftOut.length, () => html`<p class="banner">Names that are not UTF-8 are left out: ${count(plan.leftOut.length, 'file')}.</p>`)}
       <div class="planned" tabindex="0" role="group" aria-label="Files that differ">
         <table><tbody>${steps.slice(0, MOST_ROWS).map(row)}</tbody></table></div>
       ${when(steps.length > MOST_ROWS, () => html`<p class="soft small">and ${number(steps.length - MOST_ROWS)} more</p>`)}
@@ -210,8 +204,8 @@ class Restore {
   }
 }
 
-/** @param {Losses} series */
-function describe({ time, deleted, replaced }) {
+/** @param {Series} series */
+function describe({ first_ms, deleted, replaced }) {
   const parts = [deleted && count(deleted, 'delete'), replaced && count(replaced, 'overwrite')];
-  return `${exactly(time)}: ${parts.filter(Boolean).join(' and ')}`;
+  return `${exactly(first_ms)}: ${parts.filter(Boolean).join(' and ')}`;
 }

@@ -1,9 +1,17 @@
 // In a bucket with versioning, the console restores folders by the rules of `kvfs restore` and `kvfs undo -r`.
 import assert from 'node:assert/strict';
-import { readFileSync } from 'node:fs';
 import { eventually } from './store.mjs';
 
-const CASES = new URL('../../../../tools/cli/src/history/restore/version-cases.json', import.meta.url);
+/** Waits until the clock of the store is in another second, because versions have only whole seconds. */
+export async function nextSecondOf(store) {
+  const tick = async () => {
+    await store.write('clock', { tick: '' });
+    return Date.parse((await store.send('HEAD', '/clock/tick')).headers['last-modified']);
+  };
+  const now = await tick();
+  await eventually(async () => assert((await tick()) > now));
+  return now;
+}
 
 export async function versions({ tab, store, step, isLong }) {
   const setVersioning = (bucket, status) =>
@@ -14,45 +22,7 @@ export async function versions({ tab, store, step, isLong }) {
     );
   const idsOf = async bucket => (await store.ok('GET', `/${bucket}?versions`)).match(/(?<=<VersionId>)[^<]+/g);
   const shownCommand = () => tab.run('document.querySelector("dialog .same pre").textContent');
-
-  /** Waits until the clock of the store is in another second, because versions have only whole seconds. */
-  async function nextSecond() {
-    const tick = async () => {
-      await store.write('clock', { tick: '' });
-      return Date.parse((await store.send('HEAD', '/clock/tick')).headers['last-modified']);
-    };
-    const now = await tick();
-    await eventually(async () => assert((await tick()) > now));
-    return now;
-  }
-
-  await step('each key has the action of `kvfs restore`', async () => {
-    const { moment, cases } = JSON.parse(readFileSync(CASES, 'utf8'));
-    const found = await tab.run(
-      async (all, time) => {
-        const { stateAt, timeOf } = await import('/ui/bucket/version-plan.js');
-        const entryOf = it => ({ isDeleted: it[0] === 'm', changed: new Date(Number(it.slice(1))).toISOString() });
-        return all.map(it => {
-          const { action = null, source } = stateAt(it.entries.split(' ').map(entryOf), time);
-          return { ...it, action, source: source ? timeOf(source) : null };
-        });
-      },
-      cases,
-      moment,
-    );
-    assert.deepEqual(found, cases);
-  });
-
-  await step('a long pause separates two series of losses', async () => {
-    const series = await tab.run(async () => {
-      const { seriesOf } = await import('/ui/bucket/version-plan.js');
-      return seriesOf([61, 0, 181, 121].map(second => ({ time: second * 1000, deleted: 1, replaced: 0 })));
-    });
-    assert.deepEqual(
-      series.map(it => `${it.deleted} from ${it.time}`),
-      ['3 from 61000', '1 from 0'],
-    );
-  });
+  const nextSecond = () => nextSecondOf(store);
 
   const reports = { 'reports/<b> +%41?.txt': '1', 'reports/2026/may.csv': '2', 'reports/summary.md': '3' };
   const plans = { 'plans/budget.ods': '1', 'plans/gone.txt': '2', 'plans/same.txt': '3', 'plans/typed.txt': '4' };
@@ -142,7 +112,9 @@ export async function versions({ tab, store, step, isLong }) {
     await tab.shows('dialog .main', /^Restore 4 files$/);
     await store.write('busy', { deleted: 'client', removed: null, replaced: 'client' });
     await tab.press('Restore 4 files');
-    await tab.ended(/Restored 1 file.*3 failures( \w+ A client has changed it meanwhile, and that change stays\.){3}$/);
+    await tab.ended(
+      /Restored 1 file.*3 failures( \w+ A client has changed it during the restore, and that change stays\.){3}$/,
+    );
     await store.has('busy', { deleted: 'client', quiet: 'old', replaced: 'client' });
     await tab.press('Dismiss');
 
@@ -176,7 +148,7 @@ export async function versions({ tab, store, step, isLong }) {
     await store.write('shared', { logo: null });
     await tab.open('/buckets/shared/');
     await tab.press('Restore deleted files', 'Restore 1 file');
-    await tab.ended(/Restored 1 file.*logo It is restored without its ACL/);
+    await tab.ended(/Restored 1 file.*logo It is restored, but its ACL was not restored/);
     await tab.press('Dismiss');
   });
 

@@ -12,18 +12,18 @@ use api::reads::{self, FoundBucket, FoundObject, FoundVersion, Read, ReadRespons
 use async_trait::async_trait;
 use consensus::Snapshot;
 use domain::change::site::{SiteChange, SiteStep};
-use domain::change::{Change, FeedChange, Renewal, Session};
+use domain::change::{Change, ChangeOptions, FeedChange, Renewal, Session};
 use domain::compression::Encoding;
 use domain::config::Value;
-use domain::feed::Step;
+use domain::feed::{Cursor, MAX_CHANGES, Step};
 use domain::keys_version::KeysVersion;
 use domain::level::MAX_HOLDER_CHARS;
 use domain::record::{BodyKind, BucketRow};
 use domain::urlkey::UrlKey;
 use domain::version::ListRequest;
 use domain::view::ClusterView;
-use domain::{BucketName, ClassId, LogPosition, NodeId};
-use meta::{Command, Reply, Tables, query, sites, usage};
+use domain::{BucketName, ClassId, LogPosition, NodeId, ObjectKey};
+use meta::{Command, Reply, Tables, authors, query, sites, usage};
 
 use crate::core::Core;
 use crate::leases::lifecycle_turn;
@@ -72,18 +72,25 @@ impl Metadata for Coordinator {
         self.commit(Command::Change { session, change }).await
     }
 
-    async fn keyed_change(
+    async fn change_with(
         &self,
-        keys: KeysVersion,
         session: Session,
         change: Change,
+        options: ChangeOptions,
     ) -> Result<Changed, MetaError> {
-        self.commit(Command::KeyedChange {
-            keys,
-            session,
-            change,
-        })
-        .await
+        let command = match options.only_keys() {
+            Some(keys) => Command::KeyedChange {
+                keys,
+                session,
+                change,
+            },
+            None => Command::ChangeWith {
+                session,
+                change,
+                options,
+            },
+        };
+        self.commit(command).await
     }
 
     async fn extent(&self, body: LogPosition, extent: u32) -> Result<FoundExtent, MetaError> {
@@ -348,6 +355,8 @@ impl Coordinator {
                 ReadResponse::Waiting(Vec::new())
             }
             Read::Waiting => ReadResponse::Waiting(meta::feed::waiting(tables)?),
+            Read::VersionAuthors(bucket, versions) => version_authors(tables, bucket, versions)?,
+            Read::ChangeAuthors(bucket, cursors) => change_authors(tables, bucket, cursors)?,
             Read::Credentials => ReadResponse::Credentials(self.core.open_credentials(tables)?),
         })
     }
@@ -379,6 +388,26 @@ impl Coordinator {
             None => ReadResponse::Version(found),
         })
     }
+}
+
+fn version_authors(
+    tables: &dyn Tables,
+    bucket: &BucketName,
+    versions: &[(ObjectKey, LogPosition)],
+) -> Result<ReadResponse, MetaError> {
+    let versions = versions.iter().take(MAX_LIST);
+    let found = versions.map(|(key, at)| authors::of_version(tables, bucket, key, *at));
+    Ok(ReadResponse::Authors(found.collect::<Result<_, _>>()?))
+}
+
+fn change_authors(
+    tables: &dyn Tables,
+    bucket: &BucketName,
+    cursors: &[Cursor],
+) -> Result<ReadResponse, MetaError> {
+    let cursors = cursors.iter().take(MAX_CHANGES);
+    let found = cursors.map(|cursor| authors::of_change(tables, bucket, *cursor));
+    Ok(ReadResponse::Authors(found.collect::<Result<_, _>>()?))
 }
 
 fn parts_of_body(tables: &dyn Tables, id: LogPosition) -> Result<ReadResponse, MetaError> {
@@ -508,7 +537,8 @@ fn adds_rows(change: &Change) -> bool {
     }
     matches!(
         change,
-        Change::PutObject(_)
+        Change::Put(_)
+            | Change::PutObject(_)
             | Change::CreateBucket { .. }
             | Change::BeginBody { .. }
             | Change::Append { .. }

@@ -17,6 +17,10 @@ pub const CONTENT_LENGTH_COPY: &str = "x-kvfs-content-length";
 /// are otherwise whole seconds. Its value is ignored.
 pub const WANT_EXACT_TIMES: &str = "x-kvfs-want-exact-times";
 
+/// The request header with which the administrator or an operator asks who has written an object, a
+/// version or a change. Its value is ignored.
+pub const WANT_AUTHOR: &str = "x-kvfs-want-author";
+
 /// The request header with which a client accepts a listing from metadata that is known to be
 /// outdated, because it deletes nothing on account of that listing. Its value is ignored.
 pub const ACCEPT_OUTDATED: &str = "x-kvfs-accept-outdated";

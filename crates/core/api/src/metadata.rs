@@ -9,7 +9,7 @@ mod query;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use domain::change::{Change, Outcome, Refusal, Renewal, Session};
+use domain::change::{Change, ChangeOptions, Outcome, Refusal, Renewal, Session};
 use domain::compression::Compressed;
 use domain::config::Value;
 use domain::encryption::Envelope;
@@ -247,13 +247,13 @@ pub trait Metadata: Send + Sync + 'static {
     /// identities, so that the gateway can tell whether its cache of them is outdated.
     async fn keyed_read(&self, read: &Read) -> Result<(KeysVersion, ReadResponse), MetaError>;
 
-    /// Does the same as [`Self::change`], but is refused if the access keys or identities have
-    /// changed since `keys`, the version with which the gateway has authorized the request.
-    async fn keyed_change(
+    /// Does the same as [`Self::change`], with options. If [`ChangeOptions::only_keys`] applies,
+    /// the coordinators need only the minimum level.
+    async fn change_with(
         &self,
-        keys: KeysVersion,
         session: Session,
         change: Change,
+        options: ChangeOptions,
     ) -> Result<Changed, MetaError>;
 }
 

@@ -3,6 +3,7 @@
 //! A *body* is the stored content of an object version: a list of chunks, divided into *extents*. A
 //! *feed* is the ordered list of a bucket's changes, and a *cursor* is a position in it.
 
+use domain::author::Author;
 use domain::change::rewrite::RewriteRow;
 use domain::change::{Forecast, Refusal};
 use domain::clock_history::ClockHistory;
@@ -113,6 +114,12 @@ pub enum Read {
     RemovedKeys(BucketName, Vec<u8>, Option<ObjectKey>),
     /// The ids of the rewrites that also compress.
     CompressingRewrites,
+    /// The authors of versions and delete markers, each given by its key and its number. At most
+    /// [`MAX_LIST`](crate::metadata::MAX_LIST) are read.
+    VersionAuthors(BucketName, Vec<(ObjectKey, LogPosition)>),
+    /// The authors of the changes just before these cursors. At most
+    /// [`MAX_CHANGES`](domain::feed::MAX_CHANGES) are read.
+    ChangeAuthors(BucketName, Vec<Cursor>),
 }
 
 /// The value of `known` for a reader that needs no bucket settings.
@@ -167,6 +174,8 @@ pub enum ReadResponse {
     Tombstones(Vec<Tombstone>),
     RemovedKeys(RemovedKeys),
     CompressingRewrites(Vec<LogPosition>),
+    /// To `VersionAuthors` and `ChangeAuthors`, in the order of the request.
+    Authors(Vec<Option<Author>>),
 }
 
 /// The response to [`Read::Redundancy`].

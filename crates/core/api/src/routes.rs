@@ -101,3 +101,8 @@ pub const MEDIA_RECORD: &str = "application/x-kvfs-record";
 /// The health check of `kvfs server` for rolling updates. It succeeds if the server can serve reads
 /// and is ready.
 pub const SERVING: &str = "/v1/health/serving";
+
+/// An extension of an S3 request which says that the console has signed its URL for the holder of a
+/// session. Without it, a signed URL is a link, which anybody may hold.
+#[derive(Clone, Copy, Debug)]
+pub struct FromSession;

@@ -5,7 +5,7 @@
 //! requests.
 
 use async_trait::async_trait;
-use domain::change::{Change, Renewal, Session};
+use domain::change::{Change, ChangeOptions, Renewal, Session};
 use domain::config::Value;
 use domain::keys_version::KeysVersion;
 use domain::record::{BucketRow, ObjectName};
@@ -50,11 +50,23 @@ pub enum MetaRequest {
     SetConfig(u64, Vec<(String, Value)>),
     /// [`Metadata::keyed_read`].
     KeyedRead(Read),
-    /// [`Metadata::keyed_change`].
+    /// [`Metadata::change_with`], if the version of the keys is the only option.
     KeyedChange(KeysVersion, Session, Box<Change>),
+    /// [`Metadata::change_with`].
+    ChangeWith(Session, Box<Change>, ChangeOptions),
 }
 
 impl MetaRequest {
+    /// Returns the change that the request commits.
+    pub fn change(&self) -> Option<&Change> {
+        match self {
+            Self::Change(_, change)
+            | Self::KeyedChange(_, _, change)
+            | Self::ChangeWith(_, change, _) => Some(change),
+            _ => None,
+        }
+    }
+
     /// Returns `true` if the request may have changed something when its reply was lost.
     pub fn changes(&self) -> bool {
         matches!(
@@ -64,6 +76,7 @@ impl MetaRequest {
                 | Self::CloseLease(_)
                 | Self::Change(..)
                 | Self::KeyedChange(..)
+                | Self::ChangeWith(..)
                 | Self::SetConfig(..)
         )
     }
@@ -157,7 +170,11 @@ pub async fn respond_to(meta: &dyn Metadata, request: MetaRequest) -> Result<Met
             MetaReply::KeyedAnswer(keys, response)
         }
         Request::KeyedChange(keys, session, change) => {
-            MetaReply::Changed(meta.keyed_change(keys, session, *change).await?)
+            let options = ChangeOptions::with_keys(keys);
+            MetaReply::Changed(meta.change_with(session, *change, options).await?)
+        }
+        Request::ChangeWith(session, change, options) => {
+            MetaReply::Changed(meta.change_with(session, *change, options).await?)
         }
     })
 }
@@ -253,13 +270,17 @@ impl<C: Transport> Metadata for Remote<C> {
         request!(self, request, MetaReply::KeyedAnswer(keys, response) => (keys, response))
     }
 
-    async fn keyed_change(
+    async fn change_with(
         &self,
-        keys: KeysVersion,
         session: Session,
         change: Change,
+        options: ChangeOptions,
     ) -> Result<Changed, MetaError> {
-        let request = MetaRequest::KeyedChange(keys, session, Box::new(change));
+        let change = Box::new(change);
+        let request = match options.only_keys() {
+            Some(keys) => MetaRequest::KeyedChange(keys, session, change),
+            None => MetaRequest::ChangeWith(session, change, options),
+        };
         request!(self, request, MetaReply::Changed(changed) => changed)
     }
 }

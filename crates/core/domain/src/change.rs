@@ -14,11 +14,15 @@ mod body;
 pub mod dated;
 pub mod guarded;
 mod of_feed;
+mod options;
+mod put;
 pub mod replica;
 pub mod rewrite;
 pub mod site;
 
 pub use self::of_feed::{FeedChange, Forecast};
+pub use self::options::ChangeOptions;
+pub use self::put::{Put, PutOptions, VersionDetails};
 
 use serde::{Deserialize, Serialize};
 
@@ -34,7 +38,8 @@ use crate::feed;
 use crate::keys_version::KeysVersion;
 use crate::level::{
     ATOMIC_LEVEL, COMPRESSION_LEVEL, DATED_LEVEL, ENCRYPTION_LEVEL, ENFORCING_LEVEL,
-    FALLBACK_LEVEL, FEED_LEVEL, LOWEST_LEVEL, REPLICA_LEVEL, SCALE_LEVEL, VERSIONS_LEVEL,
+    FALLBACK_LEVEL, FEED_LEVEL, LOWEST_LEVEL, OPTIONS_LEVEL, REPLICA_LEVEL, SCALE_LEVEL,
+    VERSIONS_LEVEL,
 };
 use crate::record::{BodyKind, ChunkRef, ObjectName, RepairCause};
 use crate::stripe::{StripeRef, Unit, rows_of};
@@ -324,7 +329,7 @@ pub enum Change {
         /// The body.
         body: LogPosition,
     },
-    /// Writes a new version of an object.
+    /// A [`Change::Put`] without options, as it is written below [`OPTIONS_LEVEL`].
     PutObject(PutObject),
     /// Removes an object.
     DeleteObject {
@@ -365,7 +370,7 @@ pub enum Change {
         /// All other settings.
         attributes: Vec<u8>,
     },
-    /// Writes a new version of an object.
+    /// A [`Change::Put`] of S3, as it is written below [`OPTIONS_LEVEL`].
     PutVersion(PutVersion),
     /// Changes the Object Lock and the attributes of a version.
     SetVersion(SetVersion),
@@ -453,6 +458,8 @@ pub enum Change {
         /// The new version.
         put: Box<PutVersion>,
     },
+    /// Writes a new version of an object. A new kind of put is an option of this variant.
+    Put(Put),
 }
 
 impl Change {
@@ -485,13 +492,11 @@ impl Change {
 
     /// Returns the objects that the change writes or removes.
     pub fn objects(&self) -> Vec<ObjectName> {
+        if let Some(put) = self.put_object() {
+            return vec![put.name.clone()];
+        }
         match self {
-            Change::PutObject(PutObject { name, .. })
-            | Change::DeleteObject { name, .. }
-            | Change::PutVersion(PutVersion {
-                put: PutObject { name, .. },
-                ..
-            }) => vec![name.clone()],
+            Change::DeleteObject { name, .. } => vec![name.clone()],
             Change::DeleteVersions {
                 bucket, deletions, ..
             } => {
@@ -505,9 +510,6 @@ impl Change {
             Change::Dated { change, .. } => change.undated().objects(),
             Change::Replica(change) => vec![change.name().clone()],
             Change::Site(change) => change.objects(),
-            Change::Feed(FeedChange::Put(_, put)) | Change::CopyOntoItself { put, .. } => {
-                vec![put.put.name.clone()]
-            }
             Change::Feed(FeedChange::RevertAs { bucket, key, .. }) => vec![ObjectName {
                 bucket: bucket.clone(),
                 key: key.key.clone(),
@@ -530,20 +532,12 @@ impl Change {
     /// Returns the content that the change writes.
     pub fn body(&self) -> Option<&NewBody> {
         match self {
-            Change::PutObject(put) | Change::PutVersion(PutVersion { put, .. }) => Some(&put.body),
             Change::PutPart(put)
             | Change::Guarded {
                 change: BucketChange::PutPart(put),
                 ..
             } => Some(&put.body),
             Change::PutBackup(put) => Some(&put.body),
-            Change::Feed(FeedChange::Put(_, put))
-            | Change::CopyOntoItself { put, .. }
-            | Change::Replica(ReplicaChange::Put(_, put))
-            | Change::Dated {
-                change: DatedChange::Put(put),
-                ..
-            } => Some(&put.put.body),
             Change::Dated {
                 change: DatedChange::Delete(_, change),
                 ..
@@ -552,13 +546,14 @@ impl Change {
                 _ => None,
             },
             Change::Feed(FeedChange::RevertAs { body, .. }) => Some(body),
-            _ => None,
+            _ => self.put_object().map(|put| &put.body),
         }
     }
 
     /// Returns the feature level that a coordinator must support to apply the change.
     pub fn level(&self) -> u32 {
         match self {
+            Change::Put(_) => OPTIONS_LEVEL,
             Change::DeleteBucketAndUploads { .. } | Change::CopyOntoItself { .. } => ATOMIC_LEVEL,
             Change::Site(change) => change.level(),
             Change::Replica(_) => REPLICA_LEVEL,
@@ -613,7 +608,7 @@ pub enum Outcome {
         /// Wall clock of its commit, in milliseconds.
         created_ms: u64,
     },
-    /// A version or a part was written with [`Change::PutVersion`] or [`Change::PutPart`].
+    /// A version or a part was written through S3.
     Stored {
         /// The id of the version. Parts have none.
         version: Option<VersionId>,

@@ -30,6 +30,13 @@ pub enum CodecError {
     Damaged(String),
 }
 
+impl CodecError {
+    /// Returns the error for bytes after the end of a record.
+    pub(crate) fn followed_by(rest: &[u8]) -> Self {
+        Self::Damaged(format!("{} bytes follow it", rest.len()))
+    }
+}
+
 /// The format of all records. Formats 2 to 4 were never released.
 pub const FORMAT: u8 = 5;
 
@@ -62,10 +69,7 @@ pub fn decode_as<T: DeserializeOwned>(format: u8, bytes: &[u8]) -> Result<T, Cod
     if rest.is_empty() {
         Ok(record)
     } else {
-        Err(CodecError::Damaged(format!(
-            "{} bytes follow it",
-            rest.len()
-        )))
+        Err(CodecError::followed_by(rest))
     }
 }
 
@@ -74,7 +78,8 @@ pub fn decode_first<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), Cod
     decode_first_as(FORMAT, bytes)
 }
 
-fn decode_first_as<T: DeserializeOwned>(
+/// Like [`decode_first`], for a record that begins with `format`.
+pub(crate) fn decode_first_as<T: DeserializeOwned>(
     format: u8,
     bytes: &[u8],
 ) -> Result<(T, &[u8]), CodecError> {

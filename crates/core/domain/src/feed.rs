@@ -31,9 +31,11 @@ use serde::{Deserialize, Serialize};
 
 pub use self::requests::*;
 pub use self::safeguards::{HOLD_MS, Hold, Safeguards};
+use crate::author::RowFields;
 pub use crate::clock_history::Now;
+use crate::codec::{self, CodecError};
 use crate::version::VersionId;
-use crate::{LogPosition, ObjectKey};
+use crate::{LogPosition, ObjectKey, optional};
 
 /// Maximum number of changes in a page, in a step of trimming, and in a request to revert.
 pub const MAX_CHANGES: usize = 1000;
@@ -276,6 +278,23 @@ pub struct ChangeRow {
     /// The encoded [`VersionRow`](crate::version::VersionRow) of `before`, as long as a history
     /// keeps it. It holds a reference to the version's content, which is therefore not deleted.
     pub kept: Option<Vec<u8>>,
+    /// The optional fields, which only [`Self::encode`] writes.
+    #[serde(skip)]
+    pub optional: RowFields,
+}
+
+impl ChangeRow {
+    /// Encodes the row for its table.
+    pub fn encode(&self) -> Vec<u8> {
+        optional::append(&self.optional, codec::encode(self))
+    }
+
+    /// The reverse of [`Self::encode`].
+    pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
+        let (row, rest): (Self, _) = codec::decode_first(bytes)?;
+        let optional = optional::decode(rest)?;
+        Ok(Self { optional, ..row })
+    }
 }
 
 /// A position in a feed. As text, it is `GENERATION-FEED-NUMBER`.

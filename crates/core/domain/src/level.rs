@@ -182,6 +182,10 @@ pub const SENDERS_LEVEL: u32 = 20;
 /// longer as a sentence. Gateways do not need this level.
 pub const TYPED_HOLD_LEVEL: u32 = 21;
 
+/// From this level on, puts, commands and rows have numbered optional fields, and changes record
+/// their [author](crate::author). Gateways below this level keep working, and record none.
+pub const OPTIONS_LEVEL: u32 = 21;
+
 /// The longest name of a lease's holder, in characters, including its level.
 pub const MAX_HOLDER_CHARS: usize = 128;
 

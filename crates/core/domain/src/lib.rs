@@ -5,6 +5,7 @@
 //! input gives the same result on every machine. So a gateway can place a chunk without a request,
 //! and a coordinator can check the placement.
 
+pub mod author;
 pub mod backup;
 pub mod capacity;
 pub mod cdc;
@@ -36,6 +37,7 @@ pub mod merkle;
 pub mod names;
 pub mod network;
 pub mod offsite;
+mod optional;
 pub mod packets;
 pub mod passes;
 pub mod peer_auth;

@@ -26,6 +26,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 pub use self::origin::{AttributeClocks, Origin};
+use crate::author::RowFields;
 use crate::codec::{self, CodecError};
 use crate::condition::Precondition;
 use crate::record::ObjectRow;
@@ -128,6 +129,9 @@ pub struct VersionInfo {
     /// Attributes for gateways. The bytes can begin with an [`Origin`], which
     /// [`Self::gateway_attributes`] skips.
     pub attributes: Vec<u8>,
+    /// The optional fields, which only [`VersionRow::encode_packed`] writes.
+    #[serde(skip)]
+    pub optional: RowFields,
 }
 
 /// A version, as it is stored: an [`ObjectRow`], followed by a [`VersionInfo`] unless that is the

@@ -1,6 +1,7 @@
 //! Applies a log entry to the tables. The function is pure: the same tables and entry always give
 //! the same tables and replies.
 
+use domain::change::ChangeOptions;
 use domain::event::{Event, EventKind};
 use domain::hold::{Hold, HoldCause};
 use domain::record::{ClusterRow, RepairSettings, TotalsRow};
@@ -190,7 +191,10 @@ impl Machine<'_> {
 
     fn step_and_record(&mut self, command: &Command) -> Result<Reply, CommandError> {
         let event = self.event_of(command)?;
-        let reply = self.step(command)?;
+        let reply = match (&self.cluster.outdated, command.change()) {
+            (Some(reason), Some(_)) => Reply::Refused(reason.to_string()),
+            _ => self.step(command)?,
+        };
         if let Some(event) = event {
             self.record_change(event, &reply)?;
         }
@@ -198,20 +202,20 @@ impl Machine<'_> {
     }
 
     fn step(&mut self, command: &Command) -> Result<Reply, CommandError> {
-        if let (Some(reason), Some(_)) = (&self.cluster.outdated, command.change()) {
-            return Ok(Reply::Refused(reason.to_string()));
-        }
         let sentence = |reason: &String| StoredHold::Sentence(reason.clone());
         match command {
             Command::InitCluster { cluster_id } => self.init_cluster(*cluster_id),
-            Command::Change { session, change } => {
-                self.once(*session, change, None).map(Reply::Changed)
-            }
+            Command::Change { session, change } => self.once(*session, change, &Default::default()),
             Command::KeyedChange {
                 keys,
                 session,
                 change,
-            } => self.once(*session, change, Some(*keys)).map(Reply::Changed),
+            } => self.once(*session, change, &ChangeOptions::with_keys(*keys)),
+            Command::ChangeWith {
+                session,
+                change,
+                options,
+            } => self.once(*session, change, options),
             Command::OpenLease { holder, known } => self.open_lease(holder, *known),
             Command::RenewLease { lease, renewal } => self.renew_lease(*lease, renewal),
             Command::CloseLease { lease } => self.close_lease(*lease),

@@ -14,7 +14,7 @@
 //!   feed that also keeps the replaced objects.
 //! - *URL keys* sign the URLs of the native API. A *sealed* secret is an encrypted one.
 
-use domain::change::{Change, Outcome, Refusal, Renewal, Session};
+use domain::change::{Change, ChangeOptions, Outcome, Refusal, Renewal, Session};
 use domain::codec::{self, CodecError};
 use domain::config::{
     BUCKET_COMPRESSION, COMPRESSION, IDENTITIES, NAME_TOMBSTONES, REDUNDANCY, REQUIRED_LEVELS,
@@ -27,7 +27,7 @@ use domain::level::{
     ATOMIC_LEVEL, AUTHOR_LEVEL, BOUND_LEVEL, COMPRESSING_REWRITE_LEVEL, COMPRESSION_LEVEL,
     ENCRYPTION_LEVEL, EVENTS_LEVEL, FALLBACK_LEVEL, FEED_LEVEL, FORK_LEVEL, HISTORY_LEVEL,
     IDENTITY_LEVEL, KEY_ID_LEVEL, KEYED_LEVEL, LOWEST_LEVEL, NAMED_LEVEL, OFFSITE_LEVEL,
-    PASSES_LEVEL, REDUNDANCY_LEVEL, RETENTION_LEVEL, SCALE_LEVEL, SIGN_OUT_LEVEL,
+    OPTIONS_LEVEL, PASSES_LEVEL, REDUNDANCY_LEVEL, RETENTION_LEVEL, SCALE_LEVEL, SIGN_OUT_LEVEL,
     TARGET_RECORD_LEVEL, TYPED_HOLD_LEVEL, USAGE_LEVEL,
 };
 use domain::passes::{RestoreTestRow, RowCursor};
@@ -486,6 +486,15 @@ pub enum Command {
         /// Why deletes are suspended.
         cause: HoldCause,
     },
+    /// A [`Command::Change`] with options, such as its author.
+    ChangeWith {
+        /// The lease and the number of the request.
+        session: Session,
+        /// The change.
+        change: Change,
+        /// Its options.
+        options: ChangeOptions,
+    },
 }
 
 /// The content of [`Command::Fork`].
@@ -581,7 +590,8 @@ impl Command {
             | Self::TrimFeed { .. }
             | Self::DropCopies { .. }
             | Self::Fork { .. }
-            | Self::KeyedChange { .. } => false,
+            | Self::KeyedChange { .. }
+            | Self::ChangeWith { .. } => false,
         }
     }
 
@@ -635,7 +645,9 @@ impl Command {
     /// Returns the change, if a gateway has requested this command.
     pub fn change(&self) -> Option<&Change> {
         match self {
-            Self::Change { change, .. } | Self::KeyedChange { change, .. } => Some(change),
+            Self::Change { change, .. }
+            | Self::KeyedChange { change, .. }
+            | Self::ChangeWith { change, .. } => Some(change),
             _ => None,
         }
     }
@@ -655,6 +667,7 @@ impl Command {
         match self {
             Self::Change { change, .. } => change.level(),
             Self::KeyedChange { change, .. } => change.level().max(KEYED_LEVEL),
+            Self::ChangeWith { change, .. } => change.level().max(OPTIONS_LEVEL),
             Self::Record { events }
                 if events
                     .iter()

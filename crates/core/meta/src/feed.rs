@@ -25,7 +25,8 @@ mod rule_details;
 mod rules;
 mod trim;
 
-use domain::change::{FeedChange, NewBody, Outcome};
+use domain::author::RowFields;
+use domain::change::{FeedChange, NewBody, Outcome, PutOptions};
 use domain::feed::{ChangeKind, ChangeRow, FeedRow, Problem, Step, Summary, Time};
 use domain::level::HISTORY_LEVEL;
 use domain::record::ObjectName;
@@ -161,6 +162,9 @@ impl Machine<'_> {
             after,
             restored: label.restored,
             kept: kept.map(|(_, row)| row.encode_packed()),
+            optional: RowFields {
+                author: self.author,
+            },
         };
         self.append_change(&name.bucket, feed, &row)?;
         Ok(version)
@@ -175,7 +179,7 @@ impl Machine<'_> {
         feed.newest += 1;
         self.note_revival(bucket, feed.newest, row)?;
         let key = keys::change(bucket, feed.id, feed.newest);
-        self.put(Table::Changes, &key, row)?;
+        self.put_change(&key, row)?;
         if feed.earliest.is_none() && feed.kept_versions == 0 {
             feed.released = feed.newest;
         }
@@ -226,7 +230,13 @@ impl Machine<'_> {
         change: &FeedChange,
     ) -> Result<Outcome, CommandError> {
         match change {
-            FeedChange::Put(kind, put) => self.put_version_of(lease, put, Some(*kind)),
+            FeedChange::Put(kind, put) => {
+                let options = PutOptions {
+                    kind: Some(*kind),
+                    ..put.options()
+                };
+                self.put_object(lease, &put.put, &options)
+            }
             FeedChange::Set {
                 kind,
                 settings,

@@ -2,12 +2,12 @@
 //! uploads, and the replaced versions that a bucket's change history keeps. Each such row points at
 //! a *body*, which is its stored content.
 
-use domain::feed::{ChangeRow, Cursor};
+use domain::feed::Cursor;
 use domain::record::ObjectName;
 use domain::version::{VersionId, VersionRow};
 use domain::{BucketName, LogPosition};
 
-use crate::machine::{damaged_key, decode};
+use crate::machine::{damaged_key, decode_change};
 use crate::tables::{StorageError, Table, Tables};
 use crate::versions::FoundRow;
 use crate::{keys, uploads};
@@ -70,7 +70,7 @@ pub fn in_history(
     value: &[u8],
 ) -> Result<Option<(ObjectName, VersionId, LogPosition)>, StorageError> {
     let (bucket, _) = keys::parse_bucket(key).ok_or_else(|| damaged_key(Table::Changes))?;
-    let row: ChangeRow = decode(Table::Changes, value)?;
+    let row = decode_change(value)?;
     let kept = crate::feed::kept(&row)?.zip(row.before);
     Ok(kept.map(|(version, before)| {
         let name = ObjectName {

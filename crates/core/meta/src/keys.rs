@@ -13,6 +13,7 @@
 //! position in it. A *level* says which features a release supports. A *lease* is a gateway's
 //! permission to commit.
 
+use domain::author::{Author, AuthorId};
 use domain::feed::Reader;
 use domain::record::ObjectName;
 use domain::repair::Rank;
@@ -108,6 +109,9 @@ pub const ADMINISTRATION_EVENTS: &[u8] = b"administration-events";
 /// The key of the list of event numbers that are kept because they concern access keys and
 /// identities.
 pub const IDENTITY_EVENTS: &[u8] = b"identity-events";
+
+/// The key of the number of authors.
+pub const AUTHOR_COUNT: &[u8] = b"author-count";
 
 /// The placeholder for the node in the key of a shard that is on no node yet. Real nodes have lower
 /// numbers.
@@ -245,6 +249,19 @@ pub fn parse_part(key: &[u8]) -> Option<u16> {
 /// A row named by a log position: bodies and leases.
 pub fn position(id: LogPosition) -> Vec<u8> {
     id.0.to_be_bytes().to_vec()
+}
+
+/// The row of an author, by its id.
+pub fn author(id: AuthorId) -> Vec<u8> {
+    [&b"author/"[..], &id.0.to_be_bytes()].concat()
+}
+
+/// The row with the id of an author.
+pub fn author_id(author: &Author) -> Vec<u8> {
+    let mut key = Vec::with_capacity(128);
+    key.extend(b"author-id/");
+    domain::codec::append(author, &mut key);
+    key
 }
 
 /// A segment of the backup log, by its last log index.

@@ -8,7 +8,7 @@
 //! changes nothing. `objects::lease` is the gateway's side.
 
 use domain::LogPosition;
-use domain::change::{Change, MAX_NAMED_BODIES, Outcome, Refusal, Renewal, Session};
+use domain::change::{Change, ChangeOptions, MAX_NAMED_BODIES, Refusal, Renewal, Session};
 use domain::keys_version::KeysVersion;
 use domain::record::LeaseRow;
 
@@ -27,12 +27,12 @@ impl Machine<'_> {
         &mut self,
         session: Session,
         change: &Change,
-        checked_with: Option<KeysVersion>,
-    ) -> Result<Result<Outcome, Refusal>, CommandError> {
+        options: &ChangeOptions,
+    ) -> Result<Reply, CommandError> {
         let mut lease = self.lease(session.lease)?.ok_or(Refusal::LeaseGone)?;
         let key = keys::pair(session.lease, session.request);
         if let Some(recorded) = self.get(Table::Sessions, &key)? {
-            return Ok(recorded);
+            return Ok(Reply::Changed(recorded));
         }
         if session.request < lease.lowest {
             return Err(Refusal::Forgotten {
@@ -42,11 +42,16 @@ impl Machine<'_> {
         }
 
         let present = KeysVersion::from(&self.cluster);
-        if checked_with.is_some_and(|keys| keys < present) {
+        if options.keys.is_some_and(|keys| keys < present) {
             return Err(Refusal::OldKeys(present).into());
         }
 
-        let outcome = match self.change(session.lease, change) {
+        if let Some(author) = &options.author {
+            self.author = self.author_id(author)?;
+        }
+        let executed = self.change(session.lease, change);
+        self.author = None;
+        let outcome = match executed {
             Ok(outcome) => Ok(outcome),
             Err(CommandError::Refused(refusal)) => Err(refusal),
             Err(error) => return Err(error),
@@ -58,7 +63,7 @@ impl Machine<'_> {
         }
 
         self.forget_replies(session.lease, lease.lowest)?;
-        Ok(outcome)
+        Ok(Reply::Changed(outcome))
     }
 
     fn forget_replies(&mut self, lease: LogPosition, lowest: u64) -> Result<(), CommandError> {

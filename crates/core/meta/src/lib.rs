@@ -29,6 +29,7 @@
 
 mod accounts;
 mod apply;
+pub mod authors;
 pub mod backups;
 mod blocker;
 pub mod browse;

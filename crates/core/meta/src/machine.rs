@@ -6,9 +6,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use domain::author::AuthorId;
 use domain::change::Refusal;
 use domain::change::replica::Replica;
 use domain::fallback::CodedExtent;
+use domain::feed::ChangeRow;
 use domain::layout::Layout;
 use domain::level::SCALE_LEVEL;
 use domain::record::{
@@ -147,6 +149,17 @@ pub fn newest(
 pub fn decode_version(table: Table, bytes: &[u8]) -> Result<VersionRow, StorageError> {
     VersionRow::decode(bytes)
         .map_err(|error| StorageError(format!("table {}: {error}", table.name())))
+}
+
+/// Returns the row of `Changes` at `key`.
+pub fn change(tables: &dyn Tables, key: &[u8]) -> Result<Option<ChangeRow>, StorageError> {
+    let value = tables.get(Table::Changes, key)?;
+    value.map(|bytes| decode_change(&bytes)).transpose()
+}
+
+/// Decodes a row of `Changes`.
+pub fn decode_change(bytes: &[u8]) -> Result<ChangeRow, StorageError> {
+    ChangeRow::decode(bytes).map_err(|error| StorageError(format!("table changes: {error}")))
 }
 
 /// Returns the record of a chunk or stripe.
@@ -288,6 +301,8 @@ pub(crate) struct Machine<'a> {
     /// The number and the time of the new version, while a command stores a version from another
     /// site.
     pub replica: Option<Replica>,
+    /// The author of the change that is being executed, if its gateway has named one.
+    pub author: Option<AuthorId>,
     /// Who is deleting: a lifecycle rule during an expiry, and otherwise a client.
     pub remover: RemovedBy,
     /// A lower bound for new version numbers. It is 0, except when an old version is written again
@@ -334,6 +349,7 @@ impl<'a> Machine<'a> {
             now_ms,
             version_ms: now_ms,
             replica: None,
+            author: None,
             remover: RemovedBy::Client,
             number_above: VersionNumber::default(),
             is_backdating: false,
@@ -390,6 +406,11 @@ impl<'a> Machine<'a> {
             row.encode()
         };
         self.put_bytes(table, key, &value)
+    }
+
+    /// Writes a row of `Changes`.
+    pub fn put_change(&mut self, key: &[u8], row: &ChangeRow) -> Result<(), CommandError> {
+        self.put_bytes(Table::Changes, key, &row.encode())
     }
 
     pub fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), CommandError> {

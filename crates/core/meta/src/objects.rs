@@ -11,7 +11,9 @@
 
 use std::fmt::Display;
 
-use domain::change::{Change, NewBody, Outcome, Precondition, PutObject, Refusal, WrittenUnits};
+use domain::change::{
+    Change, NewBody, Outcome, Precondition, PutObject, PutOptions, Refusal, WrittenUnits,
+};
 use domain::event::EventKind;
 use domain::fallback::{self, CodedExtent};
 use domain::feed::ChangeKind;
@@ -59,7 +61,8 @@ impl Machine<'_> {
                 let row = self.building(lease, *body)?;
                 self.discard_building(lease, *body, row)?;
             }
-            Change::PutObject(put) => return self.put_object(lease, put),
+            Change::Put(put) => return self.put_object(lease, &put.object, &put.options),
+            Change::PutObject(put) => return self.put_object(lease, put, &PutOptions::default()),
             Change::PutBackup(put) => return self.put_backup(lease, put),
             Change::PutBackupLog { segment, body } => {
                 return self.put_log_segment(lease, segment, body);
@@ -83,9 +86,14 @@ impl Machine<'_> {
                 versioning,
                 attributes,
             } => self.set_bucket(bucket, *seen, *versioning, attributes)?,
-            Change::PutVersion(put) => return self.put_version_of(lease, put, None),
+            Change::PutVersion(put) => return self.put_object(lease, &put.put, &put.options()),
             Change::CopyOntoItself { seen, put } => {
-                return self.copy_onto_itself(lease, *seen, put);
+                let options = PutOptions {
+                    kind: Some(ChangeKind::Copy),
+                    replaces: Some(*seen),
+                    ..put.options()
+                };
+                return self.put_object(lease, &put.put, &options);
             }
             Change::Feed(change) => return self.change_feed(lease, change),
             Change::SetVersion(set) => self.set_version(set, ChangeKind::Attributes)?,
@@ -104,10 +112,8 @@ impl Machine<'_> {
                 return self.change(lease, &change.unguarded());
             }
             Change::Dated { created_ms, change } => {
-                self.version_ms = self.now_ms.min(*created_ms);
-                let outcome = self.change(lease, &change.undated());
-                self.version_ms = self.now_ms;
-                return outcome;
+                let change = change.undated();
+                return self.dated(Some(*created_ms), |machine| machine.change(lease, &change));
             }
             Change::Replica(change) => return self.receive_replica(lease, change),
             Change::Site(change) => return self.change_site(lease, change),
@@ -241,15 +247,6 @@ impl Machine<'_> {
         self.put_body(id, &body)?;
         self.delete(Table::Uploads, &keys::pair(lease, id.0))?;
         self.put(Table::Trash, &keys::pair(self.at, id.0), &())
-    }
-
-    fn put_object(&mut self, lease: LogPosition, put: &PutObject) -> Result<Outcome, CommandError> {
-        let (revision, _) = self.write_object(lease, put, VersionInfo::default(), None)?;
-        Ok(Outcome::Put {
-            version: self.at,
-            revision,
-            created_ms: self.now_ms,
-        })
     }
 
     /// Writes a new version. Returns its revision (its count among the writes of its key) and its

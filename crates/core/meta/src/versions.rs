@@ -19,7 +19,7 @@
 mod received;
 pub(crate) mod tombstones;
 
-use domain::change::{Outcome, PutVersion, Refusal, SetVersion};
+use domain::change::{Outcome, PutObject, PutOptions, Refusal, SetVersion, VersionDetails};
 use domain::feed::ChangeKind;
 use domain::record::{ObjectName, ObjectRow};
 use domain::usage::Usage;
@@ -204,39 +204,71 @@ impl Machine<'_> {
         Ok(())
     }
 
-    /// Writes a new version of an object, with everything that S3 stores with it.
-    pub fn put_version_of(
+    /// Executes a put, in whichever variant the log has it.
+    pub(crate) fn put_object(
         &mut self,
         lease: LogPosition,
-        put: &PutVersion,
-        kind: Option<ChangeKind>,
+        object: &PutObject,
+        options: &PutOptions,
     ) -> Result<Outcome, CommandError> {
-        within("bytes of attributes", put.attributes.len(), MAX_ATTRIBUTES)?;
-        self.check_settings(&put.put.name.bucket, put.settings)?;
-        let info = VersionInfo {
-            lock: self.timed(put.lock),
-            attributes: put.attributes.clone(),
-            ..VersionInfo::default()
-        };
-        let (_, id) = self.write_object(lease, &put.put, info, kind.map(Label::from))?;
-        Ok(Outcome::Stored {
-            version: Some(id),
-            created_ms: self.version_ms,
+        self.dated(options.created_ms, |machine| match options.replica {
+            None => machine.put_checked(lease, object, options),
+            Some(replica) => machine.put_replica(object, replica, |machine| {
+                machine.put_checked(lease, object, options)
+            }),
         })
     }
 
-    /// Writes a copy of an object onto itself, if the last change of that object is still `seen`.
-    pub fn copy_onto_itself(
+    /// Runs `change`, whose new versions get the time `created_ms` unless that is in the future.
+    pub(crate) fn dated(
+        &mut self,
+        created_ms: Option<u64>,
+        change: impl FnOnce(&mut Self) -> Result<Outcome, CommandError>,
+    ) -> Result<Outcome, CommandError> {
+        let before = self.version_ms;
+        self.version_ms = created_ms.map_or(before, |created_ms| self.now_ms.min(created_ms));
+        let outcome = change(self);
+        self.version_ms = before;
+        outcome
+    }
+
+    /// Checks the conditions in the options of a put, and writes its version.
+    fn put_checked(
         &mut self,
         lease: LogPosition,
-        seen: LogPosition,
-        put: &PutVersion,
+        object: &PutObject,
+        options: &PutOptions,
     ) -> Result<Outcome, CommandError> {
-        let current = find(&*self.tables, &put.put.name, None)?;
-        if current.is_none_or(|current| current.row.origin(current.at).changed_at != seen) {
-            return Err(Refusal::Changed.into());
+        if let Some(seen) = options.replaces {
+            let current = find(&*self.tables, &object.name, None)?;
+            if current.is_none_or(|current| current.row.origin(current.at).changed_at != seen) {
+                return Err(Refusal::Changed.into());
+            }
         }
-        self.put_version_of(lease, put, Some(ChangeKind::Copy))
+        let mut info = VersionInfo::default();
+        if let Some(VersionDetails { lock, attributes }) = &options.details {
+            within("bytes of attributes", attributes.len(), MAX_ATTRIBUTES)?;
+            info.lock = self.timed(*lock);
+            info.attributes = attributes.clone();
+        }
+        if options.settings.is_some() {
+            self.check_settings(&object.name.bucket, options.settings)?;
+        }
+
+        let label = options.kind.map(Label::from);
+        let (revision, id) = self.write_object(lease, object, info, label)?;
+        let created_ms = self.version_ms;
+        Ok(match options.details {
+            Some(_) => Outcome::Stored {
+                version: Some(id),
+                created_ms,
+            },
+            None => Outcome::Put {
+                version: self.at,
+                revision,
+                created_ms,
+            },
+        })
     }
 
     /// Changes the attributes and the object lock of an existing version.
@@ -284,12 +316,13 @@ impl Machine<'_> {
     }
 
     /// Adds a version or a delete marker, which becomes the newest one of its key unless it comes
-    /// from another site. Returns its id. `row.info.has_id` is set here.
+    /// from another site. Returns its id. `row.info.has_id` and the author are set here.
     pub fn add_version(
         &mut self,
         name: &ObjectName,
         mut row: VersionRow,
     ) -> Result<VersionId, CommandError> {
+        row.info.optional.author = self.author;
         if let Some(replica) = self.replica {
             return self.insert_replica(name, replica, row);
         }

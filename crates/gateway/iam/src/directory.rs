@@ -4,6 +4,7 @@
 //! A directory is immutable, so a request sees a consistent snapshot. A change creates a new
 //! directory that shares all unchanged entities, with their parsed policies.
 
+mod authors;
 mod limits;
 pub(crate) mod sessions;
 mod tombstones;

@@ -55,6 +55,9 @@ pub struct ChangeJson {
     /// If the change is a restore: the `state` of the object that it has brought back, or `0` if it
     /// has deleted the key.
     pub restored: Option<String>,
+    /// [Who](crate::authors) has made the change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
 }
 
 /// The current object of a key.

@@ -2,6 +2,7 @@
 
 pub mod address;
 pub mod attributes;
+pub mod authors;
 pub mod changes;
 pub mod checksum;
 pub mod chunked;

@@ -237,6 +237,7 @@ async fn handle(listener: &Listener, request: Request) -> Response {
         headers.insert(const { HeaderName::from_static("x-amz-id-2") }, value);
     }
     add_cors(&mut response, sites);
+    keep_author_private(&mut response);
     spell_like_aws(&mut response);
 
     // Pass the error's code to the website layer, which shows it in its own error page.
@@ -505,6 +506,19 @@ pub(crate) fn add_cors(response: &mut Response, allowed: Option<Vec<(&'static st
     response.headers_mut().insert(header::VARY, origin);
     for (name, value) in allowed.unwrap_or_default() {
         set(response, name, &value);
+    }
+}
+
+/// Keeps a cache from serving an author to another client. An object's own `Cache-Control` can
+/// allow a shared cache to store even the response to a signed request.
+fn keep_author_private(response: &mut Response) {
+    let headers = response.headers_mut();
+    if headers.contains_key(const { HeaderName::from_static(s3_wire::authors::HEADER) }) {
+        headers.append(header::VARY, HeaderValue::from_static("Authorization"));
+        headers.append(
+            header::VARY,
+            HeaderValue::from_static(api::headers::WANT_AUTHOR),
+        );
     }
 }
 

@@ -12,6 +12,7 @@
 //! Buckets that were created through the native API belong to the user [`iam::ADMIN`].
 
 mod attributes;
+mod authors;
 mod buckets;
 mod content;
 mod destinations;

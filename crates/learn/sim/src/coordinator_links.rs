@@ -97,10 +97,7 @@ impl Links {
     /// If the network decides to duplicate this request, delivers it again after a delay. Only
     /// changes and lease renewals are duplicated.
     fn perhaps_again(&self, nth: usize, request: MetaRequest) {
-        if !matches!(
-            request,
-            MetaRequest::Change(..) | MetaRequest::KeyedChange(..) | MetaRequest::RenewLease(..)
-        ) {
+        if request.change().is_none() && !matches!(request, MetaRequest::RenewLease(..)) {
             return;
         }
 
@@ -131,14 +128,11 @@ impl Links {
             return;
         }
         watching::record_logs(&self.directory, recorder);
-        match (request, response) {
+        match (request.change(), response) {
             (_, Ok(MetaReply::View(view))) => {
                 watching::record_view(&self.directory, view, recorder)
             }
-            (
-                MetaRequest::Change(_, change) | MetaRequest::KeyedChange(_, _, change),
-                Ok(MetaReply::Changed(changed)),
-            ) => {
+            (Some(change), Ok(MetaReply::Changed(changed))) => {
                 recorder.note(What::Entry {
                     index: changed.index,
                     what: name_of(change).into_owned(),
@@ -154,11 +148,9 @@ impl Links {
 
 /// Describes a request for people who watch the simulation.
 fn letter_for(request: &MetaRequest) -> Letter {
-    match request {
-        MetaRequest::Change(_, change) | MetaRequest::KeyedChange(_, _, change) => {
-            Letter::new(name_of(change))
-        }
-        _ => Letter::routine("metadata"),
+    match request.change() {
+        Some(change) => Letter::new(name_of(change)),
+        None => Letter::routine("metadata"),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use domain::change::{Change, NewBody, WrittenUnits};
+use domain::change::{Change, NewBody, Put, WrittenUnits};
 use domain::record::ObjectName;
 use domain::view::{ClusterView, Health};
 use domain::{ChunkId, Incarnation, NodeId};
@@ -54,7 +54,7 @@ pub fn record_change(directory: &Directory, change: &Change, recorder: &Recorder
         Change::DeleteObject { name, .. } => recorder.note(What::Deleted {
             name: text_of(name),
         }),
-        Change::PutObject(put) => {
+        Change::Put(Put { object: put, .. }) | Change::PutObject(put) => {
             let (NewBody::Whole { units, .. } | NewBody::Finish { last: units, .. }) = &put.body
             else {
                 return;
@@ -102,7 +102,9 @@ fn stored(directory: &Directory, units: &WrittenUnits) -> Vec<StoredUnit> {
 /// Returns a change in a few words.
 pub fn name_of(change: &Change) -> Cow<'static, str> {
     match change {
-        Change::PutObject(put) => format!("put {}", text_of(&put.name)).into(),
+        Change::Put(Put { object: put, .. }) | Change::PutObject(put) => {
+            format!("put {}", text_of(&put.name)).into()
+        }
         Change::DeleteObject { name, .. } => format!("delete {}", text_of(name)).into(),
         Change::CreateBucket { .. } => "create a bucket".into(),
         Change::DeleteBucket { .. } | Change::DeleteBucketAndUploads { .. } => {

@@ -311,12 +311,12 @@ impl Coordinators {
 fn uses_frames(request: &MetaRequest) -> bool {
     use Read::{Admission, Bucket, PartsOfBody, Upload, Version};
     match request {
-        MetaRequest::Change(..) | MetaRequest::KeyedChange(..) | MetaRequest::Extent(..) => true,
+        MetaRequest::Extent(..) => true,
         MetaRequest::Read(read) | MetaRequest::KeyedRead(read) => matches!(
             read,
             Version { .. } | Bucket(_) | Admission(..) | Upload(..) | PartsOfBody(_)
         ),
-        _ => false,
+        _ => request.change().is_some(),
     }
 }
 

@@ -8,7 +8,7 @@ use api::reads::{ClusterFacts, Read, ReadResponse};
 use api::{ChunkStore, MetaError, Metadata};
 use async_trait::async_trait;
 use datapath::Connect;
-use domain::change::{Change, Outcome, Renewal, Session};
+use domain::change::{Change, ChangeOptions, Outcome, Renewal, Session};
 use domain::keys_version::KeysVersion;
 use domain::level::LEVEL;
 use domain::record::{BucketRow, ObjectName};
@@ -160,11 +160,11 @@ impl Metadata for FakeMetadata {
         Ok((KeysVersion::default(), self.read(read).await?))
     }
 
-    async fn keyed_change(
+    async fn change_with(
         &self,
-        _: KeysVersion,
         session: Session,
         change: Change,
+        _: ChangeOptions,
     ) -> Result<Changed, MetaError> {
         self.change(session, change).await
     }

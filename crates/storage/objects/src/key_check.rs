@@ -19,7 +19,8 @@ use std::sync::Arc;
 use api::MetaError;
 use api::metadata::Changed;
 use api::reads::{Read, ReadResponse};
-use domain::change::{Change, NewBody, Refusal};
+use domain::author::Author;
+use domain::change::{Change, ChangeOptions, NewBody, Refusal};
 use domain::encryption::Parent;
 use domain::keys_version::KeysVersion;
 use futures_util::future::BoxFuture;
@@ -43,6 +44,9 @@ pub trait Credentials: Send + Sync + 'static {
     /// Returns whether the credentials still give the same permissions with keys of at least this
     /// version.
     fn recheck(&self, version: KeysVersion) -> BoxFuture<'_, Result<bool, MetaError>>;
+
+    /// Returns the author of the changes that the request makes.
+    fn author(&self) -> Author;
 
     /// Returns a name for the sender, so that its uploads leave memory for those of others.
     fn client(&self) -> String {
@@ -98,6 +102,10 @@ impl KeyCheck {
 
     pub(crate) fn client(&self) -> String {
         self.0.credentials.client()
+    }
+
+    pub(crate) fn author(&self) -> Author {
+        self.0.credentials.author()
     }
 
     /// Returns the check of the current request, or `None` for background work. Fails if the
@@ -164,15 +172,17 @@ impl Objects {
         &self,
         request: &ChangeNumber,
         change: &Change,
+        author: Option<Author>,
     ) -> Result<Changed, ObjectError> {
         let check = KeyCheck::unless_revoked()?;
+        let mut options = ChangeOptions { keys: None, author };
         let mut rechecks = 0;
         loop {
-            let keys = check
+            options.keys = check
                 .as_ref()
                 .filter(|_| rechecks < RECHECKS)
                 .map(|check| check.state().version);
-            let changed = self.send_change(request, change, keys).await?;
+            let changed = self.send_change(request, change, &options).await?;
             let Some(check) = &check else {
                 return Ok(changed);
             };

@@ -44,6 +44,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::reads::ClusterFacts;
 use api::{MetaError, Metadata, Query};
 use domain::LogPosition;
 use domain::change::{MAX_NAMED_BODIES, Renewal, Session};
@@ -51,6 +52,8 @@ use domain::level::UPGRADE_RULE;
 use platform::sync::{Mutex, watch};
 use tokio::sync::Notify;
 use tokio::time::Instant;
+
+use crate::options_support::OptionsSupport;
 
 /// Interval between renewals.
 pub const RENEW_EVERY: Duration = Duration::from_secs(5);
@@ -87,6 +90,7 @@ struct LeaseState {
     lease: Option<LogPosition>,
     /// The reason why there is no lease, while the store is below the minimum level.
     level_problem: Option<String>,
+    options_support: OptionsSupport,
     /// Time at which the coordinator last granted or renewed the lease.
     acknowledged: Option<Instant>,
     /// The highest log index in any response.
@@ -236,8 +240,9 @@ impl LeaseKeeper {
         &self,
         meta: &dyn Metadata,
         minimum_level: u32,
-    ) -> Result<(), MetaError> {
-        let level = Query::cluster().send(meta).await?.level;
+    ) -> Result<ClusterFacts, MetaError> {
+        let facts = Query::cluster().send(meta).await?;
+        let level = facts.level;
         let problem = (level < minimum_level).then(|| {
             format!(
                 "the store has level {level}, and this release needs level {minimum_level}, which \
@@ -245,7 +250,9 @@ impl LeaseKeeper {
             )
         });
         let before = std::mem::replace(&mut self.state.lock().level_problem, problem.clone());
-        let Some(reason) = problem else { return Ok(()) };
+        let Some(reason) = problem else {
+            return Ok(facts);
+        };
         if before.is_none() {
             tracing::info!(
                 reason,
@@ -253,6 +260,19 @@ impl LeaseKeeper {
             );
         }
         Err(MetaError::Unavailable { reason })
+    }
+
+    /// Returns whether a change under `lease` may have optional fields. `None` if the caller must
+    /// read the levels, and pass them to [`Self::note_levels`].
+    pub(crate) fn allows_options(&self, lease: LogPosition) -> Option<bool> {
+        self.state.lock().options_support.allows(lease)
+    }
+
+    /// Records the levels of the store, and returns whether they allow optional fields.
+    pub(crate) fn note_levels(&self, facts: &ClusterFacts, lease: LogPosition) -> bool {
+        let support = OptionsSupport::of(facts, lease);
+        self.state.lock().options_support = support;
+        matches!(support, OptionsSupport::Confirmed(_))
     }
 
     /// Sets a lease for tests.
@@ -300,12 +320,18 @@ impl LeaseKeeper {
         let mut is_reported = false;
         loop {
             let opened = async {
-                self.check_level(meta, minimum_level).await?;
-                meta.open_lease(holder).await
+                let facts = self.check_level(meta, minimum_level).await?;
+                meta.open_lease(holder).await.map(|grant| (grant, facts))
             };
             match opened.await {
-                Ok(grant) => {
+                Ok((grant, facts)) => {
                     let mut state = self.state.lock();
+                    // A new store reaches its level just after its first leases are opened, so let
+                    // the first change check again after a negative result.
+                    state.options_support = match OptionsSupport::of(&facts, grant.lease) {
+                        OptionsSupport::Lacking(_) => OptionsSupport::Unchecked,
+                        support => support,
+                    };
                     state.known = state.known.max(grant.index);
                     state.acknowledged = Some(Instant::now());
                     (state.lease, state.request) = (Some(grant.lease), 0);
@@ -529,6 +555,11 @@ impl Drop for WatermarkGuard {
 }
 
 impl ChangeNumber {
+    /// Returns the lease under which the change is sent.
+    pub(crate) fn lease(&self) -> LogPosition {
+        self.lease
+    }
+
     /// Returns the lease and the request numbers by which the coordinator recognizes a repeated
     /// change, so that it executes the change only once.
     pub fn session(&self) -> Session {

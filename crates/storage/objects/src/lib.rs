@@ -28,6 +28,7 @@ pub mod lease;
 mod lookups;
 mod memory;
 mod named_keys;
+mod options_support;
 mod part_lists;
 mod parts;
 mod paused;

@@ -25,7 +25,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use datapath::{KeepAlive, WriteError, WriteRequest, compute};
 use domain::cdc::{Cutter, Profile};
-use domain::change::{Change, NewBody, Outcome, Precondition, PutObject, WrittenUnits};
+use domain::change::{
+    Change, NewBody, Outcome, Precondition, Put, PutObject, PutOptions, WrittenUnits,
+};
 use domain::chunking::{ChunkMode, MAX_CHUNK_BYTES};
 use domain::compression::{Codec, Compressed, CompressedLength, Encoding};
 use domain::encryption::{Encryption, Envelope};
@@ -216,7 +218,7 @@ impl Objects {
             api: self.api_of(&request),
         };
         let change = |stored: &StoredBody| {
-            Change::PutObject(PutObject {
+            let object = PutObject {
                 name: request.name,
                 make_bucket: request.make_bucket,
                 when: request.when,
@@ -225,7 +227,9 @@ impl Objects {
                 etag: stored.etag.clone(),
                 content_type: request.content_type,
                 user_metadata: request.user_metadata,
-            })
+            };
+            let options = PutOptions::default();
+            Change::Put(Put { object, options })
         };
 
         let (outcome, stored) = self.put_body(wanted, body, change).await?;

@@ -12,7 +12,8 @@ use api::metadata::{Changed, ListPage, ListQuery, RESPONSE_WITHIN};
 use api::reads::{Read, ReadResponse};
 use api::{MetaError, Metadata, Query};
 use datapath::{Connect, LateAck, Nodes};
-use domain::change::{Change, Outcome, Precondition, Refusal};
+use domain::author::Author;
+use domain::change::{Change, ChangeOptions, Outcome, Precondition, Refusal};
 use domain::chunking::ChunkMode;
 use domain::encryption::{BucketEncryption, DEFAULT_KEY};
 use domain::failure_forecast::{self, Store};
@@ -35,6 +36,7 @@ use crate::error::ObjectError;
 use crate::follow;
 use crate::full_buckets::FullBuckets;
 use crate::incoming::SLOWEST_WHEN_SHORT;
+use crate::key_check::KeyCheck;
 use crate::lease::{ChangeNumber, LeaseKeeper, WatermarkGuard};
 use crate::lookups::Lookups;
 use crate::memory::Memory;
@@ -495,11 +497,14 @@ impl Objects {
     /// check, because they need a lease.
     pub fn check_minimum_level(&self) -> BoxFuture<'_, Result<(), MetaError>> {
         let inner = &self.inner;
-        Box::pin(
+        Box::pin(async move {
+            let level = inner.settings.minimum_level;
             inner
                 .keeper
-                .check_level(&*inner.meta, inner.settings.minimum_level),
-        )
+                .check_level(&*inner.meta, level)
+                .await
+                .map(drop)
+        })
     }
 
     /// Returns the reason if the store is known to be below the minimum level.
@@ -590,27 +595,45 @@ impl Objects {
         request: &ChangeNumber,
         change: Change,
     ) -> Result<Outcome, ObjectError> {
+        let has_options = change.records_author() && self.allows_options(request).await?;
+        let author = has_options.then(|| author_of(&change)).flatten();
+        let change = match change {
+            Change::Put(put) if !has_options => put.into_fixed_variant(),
+            change => change,
+        };
         let _forget = self.inner.lookups.forget_after(|| change.objects());
-        let changed = self.checked_change(request, &change).await?;
+        let changed = self.checked_change(request, &change, author).await?;
         Ok(changed.outcome?)
     }
 
-    /// Repeats a change until it gets a reply. If `keys` is given, the change is refused when the
-    /// metadata has a newer version of the keys.
+    /// Returns whether this change may have [optional fields](crate::options_support).
+    async fn allows_options(&self, request: &ChangeNumber) -> Result<bool, ObjectError> {
+        let keeper = &self.inner.keeper;
+        let lease = request.lease();
+        if let Some(is_allowed) = keeper.allows_options(lease) {
+            return Ok(is_allowed);
+        }
+        // Box this rarely used future, so that it does not enlarge the future of every change.
+        let query = Query::cluster();
+        let facts = Box::pin(self.retrying(|| query.send(&*self.inner.meta))).await?;
+        Ok(keeper.note_levels(&facts, lease))
+    }
+
+    /// Repeats a change until it gets a reply.
     pub(crate) async fn send_change(
         &self,
         request: &ChangeNumber,
         change: &Change,
-        keys: Option<KeysVersion>,
+        options: &ChangeOptions,
     ) -> Result<Changed, ObjectError> {
         let (meta, doubtful) = (&self.inner.meta, AtomicBool::new(false));
         let attempt = || async {
-            let response = match keys {
-                Some(keys) => {
-                    meta.keyed_change(keys, request.session(), change.clone())
-                        .await
-                }
-                None => meta.change(request.session(), change.clone()).await,
+            let session = request.session();
+            let response = if *options == ChangeOptions::default() {
+                meta.change(session, change.clone()).await
+            } else {
+                meta.change_with(session, change.clone(), options.clone())
+                    .await
             };
             doubtful.fetch_or(
                 matches!(response, Err(MetaError::OutcomeUnknown { .. })),
@@ -681,6 +704,12 @@ impl Objects {
             .and_then(|class| self.inner.view.get().class(class))
             .unwrap_or_default()
     }
+}
+
+/// Returns who makes a change. `None` for background work that has no author of its own.
+fn author_of(change: &Change) -> Option<Author> {
+    let of_request = || KeyCheck::current().map(|check| check.author());
+    change.implied_author().or_else(of_request)
 }
 
 /// Returns whether `quorum` nodes are formatted and, with `all`, no other node is about to be.

@@ -159,14 +159,11 @@ fn lookups_of(entries: &[LogEntry]) -> Vec<Lookup> {
                     wanted.push(Lookup::Version(name, deletion.version));
                 }
             }
-            let put = match change {
-                Change::PutObject(put) => put,
-                Change::PutVersion(version) => &version.put,
-                Change::DeleteObject { name, .. } => {
-                    wanted.push(Lookup::Version(name.clone(), None));
-                    continue;
-                }
-                _ => continue,
+            if let Change::DeleteObject { name, .. } = change {
+                wanted.push(Lookup::Version(name.clone(), None));
+            }
+            let Some(put) = change.put_object() else {
+                continue;
             };
             let name = keys::versions_of(&put.name.bucket, put.name.key.as_bytes());
             wanted.push(Lookup::Row(Table::Objects, name));

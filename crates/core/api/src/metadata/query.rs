@@ -7,6 +7,7 @@
 //! On the wire, all responses are variants of [`ReadResponse`]. Only this file matches on the
 //! variant, so no caller needs code for a response of the wrong kind.
 
+use domain::author::Author;
 use domain::change::rewrite::RewriteRow;
 use domain::change::{Forecast, Refusal};
 use domain::compression::Encoding;
@@ -226,6 +227,14 @@ queries! {
     /// Reads the next object keys from which clients have removed a version or a delete marker.
     removed_keys(bucket: BucketName, prefix: Vec<u8>, after: Option<ObjectKey>) -> RemovedKeys:
         Read::RemovedKeys(bucket, prefix, after), RemovedKeys(found) => found;
+
+    /// Reads the authors of versions and delete markers, each given by its key and its number.
+    version_authors(bucket: BucketName, of: Vec<(ObjectKey, LogPosition)>) -> Vec<Option<Author>>:
+        Read::VersionAuthors(bucket, of), Authors(found) => found;
+
+    /// Reads the authors of the changes just before these cursors.
+    change_authors(bucket: BucketName, of: Vec<Cursor>) -> Vec<Option<Author>>:
+        Read::ChangeAuthors(bucket, of), Authors(found) => found;
 
     /// Acquires or releases the exclusive turn to apply lifecycle rules. Returns whether the
     /// gateway with this lease (its session with the coordinators) has the turn.

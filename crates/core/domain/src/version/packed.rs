@@ -4,14 +4,15 @@
 //! A store has one such row for each object, so its size matters. An ETag of 32 hex digits takes 16
 //! bytes, a common media type takes one byte, and rarely used fields take no space when they are
 //! absent. The first byte distinguishes this form from the plain one, and both can be read.
+//! The row's [optional fields](crate::author::RowFields) follow its fixed ones.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Lock, VersionInfo, VersionRow};
-use crate::LogPosition;
 use crate::codec::{self, CodecError};
 use crate::id::hex;
 use crate::record::ObjectRow;
+use crate::{LogPosition, optional};
 
 /// The first byte of a packed row. It differs from every format number with which plain rows begin.
 pub(super) const MARK: u8 = 0x87;
@@ -94,11 +95,11 @@ pub(super) fn encode(VersionRow { object, info }: &VersionRow) -> Vec<u8> {
         rare: (rare != Rare::default()).then_some(rare),
     });
     bytes[0] = MARK;
-    bytes
+    optional::append(&info.optional, bytes)
 }
 
 pub(super) fn decode(bytes: &[u8]) -> Result<VersionRow, CodecError> {
-    let packed: Packed = codec::decode_as(MARK, bytes)?;
+    let (packed, rest): (Packed, _) = codec::decode_first_as(MARK, bytes)?;
     let rare = packed.rare.unwrap_or_default();
     let content_type = match usize::from(packed.media_type).checked_sub(1) {
         None => rare.media_type,
@@ -126,6 +127,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<VersionRow, CodecError> {
             changed_at: rare.changed_at,
             lock: rare.lock,
             attributes: packed.attributes,
+            optional: optional::decode(rest)?,
         },
     })
 }
@@ -135,6 +137,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::author::{AuthorId, RowFields};
 
     fn version(etag: &str, content_type: &str) -> VersionRow {
         let object = ObjectRow {
@@ -164,12 +167,14 @@ mod tests {
             user_metadata in prop::collection::vec((".{0,4}", ".{0,4}"), 0..2),
             (has_id, is_marker, is_held) in any::<(bool, bool, bool)>(),
             (changed_at, until_ms) in (0..2_u64, 0..2_u64),
+            author in any::<Option<u32>>(),
         ) {
             let mut row = version(&etag, &media_type);
             row.object.user_metadata = user_metadata;
             let lock = Lock { until_ms, until_ticks: 7 * until_ms, can_bypass: has_id, is_held };
             let (changed_at, attributes) = (LogPosition(changed_at), etag.into_bytes());
-            row.info = VersionInfo { has_id, is_marker, changed_at, lock, attributes };
+            let optional = RowFields { author: author.map(AuthorId) };
+            row.info = VersionInfo { has_id, is_marker, changed_at, lock, attributes, optional };
             prop_assert_eq!(VersionRow::decode(&encode(&row)), Ok(row));
         }
     }

@@ -91,7 +91,7 @@ impl Machine<'_> {
             self.count_kept(&mut feed, number, &version.object)?;
 
             row.kept = Some(version.encode_packed());
-            self.put(Table::Changes, &keys::change(bucket, feed.id, number), &row)?;
+            self.put_change(&keys::change(bucket, feed.id, number), &row)?;
             self.add_reference(new)?;
             self.drop_reference(old, &row.key)?;
         }

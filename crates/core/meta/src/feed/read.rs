@@ -149,11 +149,7 @@ pub fn change(
     feed: &FeedRow,
     number: u64,
 ) -> Result<ChangeRow, StorageError> {
-    let row = machine::get(
-        tables,
-        Table::Changes,
-        &keys::change(bucket, feed.id, number),
-    )?;
+    let row = machine::change(tables, &keys::change(bucket, feed.id, number))?;
     row.ok_or_else(|| StorageError(format!("change {number} of bucket {bucket} is missing")))
 }
 
@@ -170,7 +166,7 @@ pub fn changes(
         let number = key
             .last_chunk()
             .ok_or_else(|| damaged_key(Table::Changes))?;
-        Ok((u64::from_be_bytes(*number), decode(Table::Changes, &value)?))
+        Ok((u64::from_be_bytes(*number), machine::decode_change(&value)?))
     };
     let rows = tables.scan(Table::Changes, &from, &to, limit)?;
     rows.into_iter().map(parse).collect()
@@ -185,7 +181,7 @@ pub fn rows_before(
 ) -> Result<Vec<Option<KeptChange>>, StorageError> {
     let read = |place: &Cursor| {
         let key = keys::change(bucket, place.feed, place.after);
-        let Some(row) = machine::get::<ChangeRow>(tables, Table::Changes, &key)? else {
+        let Some(row) = machine::change(tables, &key)? else {
             return Ok(None);
         };
         let version = super::kept(&row)?;

@@ -94,11 +94,7 @@ impl Machine<'_> {
                     let mut row = change(&*self.tables, bucket, &feed, *number)?;
                     if self.has_level(HISTORY_LEVEL)? {
                         self.erase_summaries(bucket, &mut row)?;
-                        self.put(
-                            Table::Changes,
-                            &keys::change(bucket, feed.id, *number),
-                            &row,
-                        )?;
+                        self.put_change(&keys::change(bucket, feed.id, *number), &row)?;
                     }
                     self.release_version(bucket, &mut feed, *number, row)?;
                 }

@@ -211,7 +211,7 @@ impl Machine<'_> {
         };
         row.kept = None;
         self.uncount_kept(feed, number, &version.object)?;
-        self.put(Table::Changes, &keys::change(bucket, feed.id, number), &row)?;
+        self.put_change(&keys::change(bucket, feed.id, number), &row)?;
         self.drop_reference(version.object.body, &row.key)
     }
 

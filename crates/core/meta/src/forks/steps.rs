@@ -146,8 +146,8 @@ impl Machine<'_> {
         Ok(next)
     }
 
-    /// Adds a key that the fork does not have. The object keeps its creation time, and loses its
-    /// Object Lock.
+    /// Adds a key that the fork does not have. The object keeps its creation time and its author,
+    /// and loses its Object Lock.
     fn add_to_fork(
         &mut self,
         fork: &mut ForkRow,
@@ -160,6 +160,7 @@ impl Machine<'_> {
         })?;
         let info = VersionInfo {
             attributes,
+            optional: info.optional,
             ..VersionInfo::default()
         };
         let bucket = fork.target.clone();

@@ -8,7 +8,7 @@
 //! versions have arrived.
 
 use domain::change::replica::{Replica, ReplicaChange};
-use domain::change::{Outcome, Refusal};
+use domain::change::{Outcome, PutObject, PutOptions, Refusal};
 use domain::feed::{ChangeKind, Problem};
 use domain::record::ObjectName;
 use domain::version::{AttributeClocks, MAX_ATTRIBUTES, Origin, VersionId, VersionRow, Versioning};
@@ -34,56 +34,70 @@ impl Machine<'_> {
         change: &ReplicaChange,
     ) -> Result<Outcome, CommandError> {
         let name = change.name();
-        self.must_exist(&name.bucket)?;
-        // Without versioning, a replica would destroy the object that it displaces.
-        if bucket_info(&*self.tables, &name.bucket)?.versioning != Versioning::Enabled {
-            let why = "a bucket accepts replicas only while its versioning is enabled";
-            return Err(Problem::Invalid.because(why).into());
-        }
-
-        let outcome = self.apply_replica_change(lease, change)?;
-        let count = arrivals(&*self.tables, &name.bucket)? + 1;
-        self.put(Table::Settings, &keys::arrivals(&name.bucket), &count)?;
-        Ok(outcome)
-    }
-
-    fn apply_replica_change(
-        &mut self,
-        lease: LogPosition,
-        change: &ReplicaChange,
-    ) -> Result<Outcome, CommandError> {
-        let name = change.name();
         match change {
             ReplicaChange::Put(replica, put) => {
-                self.write_replica(name, *replica, &put.put.etag, |machine| {
-                    machine.put_version_of(lease, put, None)
-                })
+                let options = PutOptions {
+                    replica: Some(*replica),
+                    ..put.options()
+                };
+                self.put_object(lease, &put.put, &options)
             }
             ReplicaChange::Marker {
                 replica,
                 settings,
                 attributes,
                 ..
-            } => {
+            } => self.receive(&name.bucket, |machine| {
                 within("bytes of attributes", attributes.len(), MAX_ATTRIBUTES)?;
-                self.check_settings(&name.bucket, *settings)?;
-                self.write_replica(name, *replica, "", |machine| {
+                machine.check_settings(&name.bucket, *settings)?;
+                machine.write_replica(name, *replica, "", |machine| {
                     machine.delete_current(name, attributes, None)?;
                     Ok(Outcome::Done)
                 })
-            }
+            }),
             ReplicaChange::Merge {
                 set,
                 settings,
                 clocks,
-            } => {
-                self.check_settings(&name.bucket, *settings)?;
-                self.check_foreign_clocks(&name.bucket, *clocks)?;
-                self.use_clock_numbers(&name.bucket)?;
-                self.set_attributes(set, ChangeKind::Attributes, Some(*clocks))?;
+            } => self.receive(&name.bucket, |machine| {
+                machine.check_settings(&name.bucket, *settings)?;
+                machine.check_foreign_clocks(&name.bucket, *clocks)?;
+                machine.use_clock_numbers(&name.bucket)?;
+                machine.set_attributes(set, ChangeKind::Attributes, Some(*clocks))?;
                 Ok(Outcome::Done)
-            }
+            }),
         }
+    }
+
+    /// Runs `put`, whose version gets the number and the time of `replica`.
+    pub(super) fn put_replica(
+        &mut self,
+        object: &PutObject,
+        replica: Replica,
+        put: impl FnOnce(&mut Self) -> Result<Outcome, CommandError>,
+    ) -> Result<Outcome, CommandError> {
+        self.receive(&object.name.bucket, |machine| {
+            machine.write_replica(&object.name, replica, &object.etag, put)
+        })
+    }
+
+    /// Runs a change from another site if the bucket accepts it, and counts its arrival.
+    fn receive(
+        &mut self,
+        bucket: &BucketName,
+        change: impl FnOnce(&mut Self) -> Result<Outcome, CommandError>,
+    ) -> Result<Outcome, CommandError> {
+        self.must_exist(bucket)?;
+        // Without versioning, a replica would destroy the object that it displaces.
+        if bucket_info(&*self.tables, bucket)?.versioning != Versioning::Enabled {
+            let why = "a bucket accepts replicas only while its versioning is enabled";
+            return Err(Problem::Invalid.because(why).into());
+        }
+
+        let outcome = change(self)?;
+        let count = arrivals(&*self.tables, bucket)? + 1;
+        self.put(Table::Settings, &keys::arrivals(bucket), &count)?;
+        Ok(outcome)
     }
 
     /// Inserts a replica among the versions of its key. Returns its id.

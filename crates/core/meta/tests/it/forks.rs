@@ -173,13 +173,13 @@ fn write(cluster: &mut Cluster, changes: &[(usize, u8)]) {
     }
 }
 
-fn begin(cluster: &mut Cluster, target: &str, is_of_past: bool) -> Reply {
+pub(crate) fn begin(cluster: &mut Cluster, target: &str, is_of_past: bool) -> Reply {
     let source = bucket("b");
     let start = is_of_past.then(|| Start::Named(Reader::Snapshot, "then".into()));
     take(cluster, target, ForkStep::Begin { source, start })
 }
 
-fn finish(cluster: &mut Cluster, target: &str) -> Phase {
+pub(crate) fn finish(cluster: &mut Cluster, target: &str) -> Phase {
     while take(cluster, target, ForkStep::Advance { rows: 2 }) == Reply::More {}
     assert_eq!(consistency::check(&cluster.tables), Ok(Vec::new()));
     let fork = forks::of_target(&cluster.tables, &bucket(target));
@@ -203,6 +203,6 @@ fn rule(cluster: &Cluster) -> Option<Rule> {
     feed.map(|feed| feed.rule)
 }
 
-fn bucket(name: &str) -> BucketName {
+pub(crate) fn bucket(name: &str) -> BucketName {
     BucketName::parse(name).unwrap()
 }

@@ -259,7 +259,7 @@ impl Cluster {
 
     /// Replaces the gateway's lease by one that states the gateway's feature level, because a feed
     /// locks out older gateways.
-    fn renew_as_new_gateway(&mut self) {
+    pub(crate) fn renew_as_new_gateway(&mut self) {
         self.run(Command::CloseLease { lease: self.lease });
         let holder = domain::level::holder("edge");
         let Reply::Lease(lease) = self.run(Command::OpenLease { holder, known: 0 }) else {
@@ -274,7 +274,7 @@ impl Cluster {
             .unwrap()
     }
 
-    fn place(&self, after: u64) -> Cursor {
+    pub(crate) fn place(&self, after: u64) -> Cursor {
         Cursor {
             generation: 1,
             feed: self.feed().id,
@@ -304,14 +304,14 @@ impl Cluster {
         .unwrap()
     }
 
-    fn delete(&mut self, key: &str) -> Result<Outcome, Refusal> {
+    pub(crate) fn delete(&mut self, key: &str) -> Result<Outcome, Refusal> {
         self.change(Change::DeleteObject {
             name: name(key),
             when: Default::default(),
         })
     }
 
-    fn tag(&mut self, key: &str) {
+    pub(crate) fn tag(&mut self, key: &str) {
         let found = query::version(&self.tables, &name(key), None)
             .unwrap()
             .unwrap();
@@ -326,7 +326,7 @@ impl Cluster {
     }
 
     /// Undoes the changes with these numbers in one command.
-    fn undo(&mut self, numbers: &[u64]) -> Result<(), Refusal> {
+    pub(crate) fn undo(&mut self, numbers: &[u64]) -> Result<(), Refusal> {
         let reversal = |number: &u64| {
             let row = feed::change(&self.tables, &name("a").bucket, &self.feed(), *number);
             Reversal {

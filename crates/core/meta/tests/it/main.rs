@@ -1,5 +1,6 @@
 //! Tests the state machine through its public interface.
 
+mod authors;
 mod backups;
 mod classes;
 mod contradictions;
@@ -18,6 +19,7 @@ mod model;
 mod moves;
 mod placements;
 mod policies;
+mod puts;
 mod reads;
 mod registry;
 mod reports;

@@ -7,6 +7,7 @@ use domain::compression::{Codec, Compressed, CompressedLength, Encoding};
 use domain::level::{COMPRESSING_REWRITE_LEVEL, SCALE_LEVEL, holder};
 use meta::{Command, Reply, compression, consistency, query, rewrites};
 
+use crate::authors::{author_of, user};
 use crate::state_machine::{Cluster, name, whole, written};
 
 fn start() -> Command {
@@ -116,4 +117,16 @@ fn a_compressed_body_replaces_only_a_plain_one_of_its_original_length() {
     cluster.empty_trash();
     let problems = consistency::check(&cluster.tables).unwrap();
     assert!(problems.is_empty(), "{problems:?}");
+}
+
+#[test]
+fn a_rewritten_version_keeps_its_author() {
+    let mut cluster = upgraded();
+    cluster.author = Some(user("ann"));
+    cluster.put("k", b"aaaa").unwrap();
+    cluster.author = None;
+    cluster.run(start());
+    replace(&mut cluster, stage(b"z", 4)).unwrap();
+    assert_eq!(cluster.letters("k").unwrap(), b"z");
+    assert_eq!(author_of(&cluster, "b", "k"), Some(user("ann")));
 }

@@ -4,9 +4,10 @@
 //! Unreferenced chunks (garbage) can be reclaimed once all watermarks have passed an empty log
 //! entry, the *barrier*.
 
+use domain::author::Author;
 use domain::change::{
-    BadCopy, Change, LateReplica, NewBody, Outcome, Precondition, PutObject, Refusal, Renewal,
-    Session, ShardAt, WrittenChunk, WrittenUnits,
+    BadCopy, Change, ChangeOptions, LateReplica, NewBody, Outcome, Precondition, PutObject,
+    Refusal, Renewal, Session, ShardAt, WrittenChunk, WrittenUnits,
 };
 use domain::located::LocatedExtent;
 use domain::record::{BodyKind, ChunkRef, ObjectName, RepairCause, ReplicaState, ScanRow};
@@ -26,6 +27,8 @@ pub(crate) struct Cluster {
     pub(crate) ticks_ms: u64,
     pub(crate) lease: LogPosition,
     pub(crate) request: u64,
+    /// The author of the next changes.
+    pub(crate) author: Option<Author>,
 }
 
 impl Cluster {
@@ -37,6 +40,7 @@ impl Cluster {
             ticks_ms: 0,
             lease: LogPosition::default(),
             request: 0,
+            author: None,
         };
 
         cluster.run(Command::InitCluster { cluster_id: 7 });
@@ -89,7 +93,15 @@ impl Cluster {
             request,
             lowest: request.saturating_sub(3),
         };
-        match self.run(Command::Change { session, change }) {
+        let command = match self.author.clone() {
+            None => Command::Change { session, change },
+            author => Command::ChangeWith {
+                session,
+                change,
+                options: ChangeOptions { keys: None, author },
+            },
+        };
+        match self.run(command) {
             Reply::Changed(outcome) => outcome,
             other => panic!("{other:?}"),
         }

@@ -15,7 +15,7 @@ use s3_wire::operation::Operation;
 use s3_wire::query;
 
 use super::S3Service;
-use super::signer::{Signer, SignerSlot};
+use super::signer::{Purpose, Signer, SignerSlot};
 
 /// The first permission that a request has lacked.
 pub(super) struct Lack {
@@ -65,6 +65,13 @@ impl AuditContext {
         self.caller
             .set((signer.caller.clone(), signer.id.clone(), signature))
             .ok();
+    }
+
+    /// Records why the signer makes its changes. Call it only after the permission was checked.
+    pub fn note_purpose(&self, purpose: Purpose) {
+        if let Some(signer) = &mut *self.signer.lock() {
+            signer.purpose = purpose;
+        }
     }
 
     pub fn note_source(&self, name: &ObjectName) {

@@ -90,6 +90,11 @@ impl Signing {
         }
     }
 
+    /// Returns whether the signature is in a header. A URL or a form is signed for others to use.
+    pub fn is_in_header(self) -> bool {
+        self.place == Place::Header
+    }
+
     /// Returns the age of a presigned URL's or a form's signature, in milliseconds. An unknown age
     /// counts as the maximum, so that it cannot pass a policy's limit.
     fn age_ms(self, now_ms: u64) -> Option<i64> {

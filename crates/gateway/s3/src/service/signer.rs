@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::MetaError;
+use domain::author::{Author, Principal};
 use domain::keys_version::KeysVersion;
 use futures_util::future::BoxFuture;
 use iam::Identities;
@@ -26,9 +27,22 @@ pub(super) struct Signer {
     /// when the key's user is revoked or replaced. See [`Self::with_mark`].
     mark: Option<String>,
     pub caller: Caller,
+    /// On whose behalf the request changes objects.
+    pub purpose: Purpose,
     /// Wall clock at the start of the request. Expiry is checked against this time, so that a long
     /// upload does not fail if its credentials expire meanwhile.
     begun_ms: u64,
+}
+
+/// Why a signer changes objects, which decides the author that the changes record.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose {
+    /// The changes are the signer's own.
+    Own,
+    /// The signer imports the objects of another store.
+    Import,
+    /// The signer is another site, which replicates its changes.
+    Replication,
 }
 
 impl Signer {
@@ -56,6 +70,7 @@ impl Signer {
             token,
             mark: None,
             caller: credential.caller,
+            purpose: Purpose::Own,
             begun_ms,
         };
         Ok((signer, verified))
@@ -141,6 +156,19 @@ pub(super) struct RequestCredentials {
 }
 
 impl objects::Credentials for RequestCredentials {
+    fn author(&self) -> Author {
+        let directory = self.store.directory();
+        let signer = self.signer.lock();
+        let Some(signer) = &*signer else {
+            return Author::Client(Principal::Anonymous);
+        };
+        match signer.purpose {
+            Purpose::Own => Author::Client(directory.principal_of(&signer.caller)),
+            Purpose::Import => Author::Import(directory.principal_of(&signer.caller)),
+            Purpose::Replication => Author::OtherSite,
+        }
+    }
+
     fn client(&self) -> String {
         let signer = self.signer.lock();
         let caller = signer

@@ -11,6 +11,7 @@ use s3_wire::error::{Code, Result, S3Error};
 use s3_wire::xml::XmlWriter;
 
 use super::context::RequestContext;
+use super::signer::Purpose;
 use crate::model::{Attribute, Bucket, Object, Versioning};
 
 pub(super) const HEADER: &str = "x-amz-kvfs-source";
@@ -37,6 +38,7 @@ pub(super) fn sent(call: &RequestContext<'_>, bucket: &Bucket) -> Result<Option<
             "An import needs the permission s3:ReplicateObject, which the bucket's owner has.";
         return Err(S3Error::new(Code::AccessDenied, message));
     }
+    call.audit.note_purpose(Purpose::Import);
     Ok(Some(SourceMark::new(id)))
 }
 

@@ -7,9 +7,9 @@ use api::Query;
 use api::reads::NO_SETTINGS;
 use domain::change::dated::DatedChange;
 use domain::change::guarded::BucketChange;
-use domain::change::replica::ReplicaChange;
 use domain::change::{
-    Change, FeedChange, NewBody, Outcome, Precondition, PutObject, PutVersion, Refusal, SetVersion,
+    Change, FeedChange, NewBody, Outcome, Precondition, Put, PutObject, PutOptions, Refusal,
+    SetVersion, VersionDetails,
 };
 use domain::encryption::Encryption;
 use domain::feed::ChangeKind;
@@ -64,18 +64,11 @@ impl Store {
             Content::Copy { .. } => Some(ChangeKind::Copy),
             Content::New(_) => attributes.is_from_form.then_some(ChangeKind::Post),
         };
-        let put = |body: NewBody, size, summary: &Summary| match (
-            new_version(name, &attributes, summary, body, size, condition),
-            kind,
-        ) {
-            (Change::PutVersion(put), _) if let Some(seen) = seen => {
-                let put = Box::new(put);
-                Change::CopyOntoItself { seen, put }
-            }
-            (Change::PutVersion(put), Some(kind)) => {
-                Change::Feed(FeedChange::Put(kind, Box::new(put)))
-            }
-            (change, _) => change,
+        let put = |body: NewBody, size, summary: &Summary| {
+            let mut put = new_version(name, &attributes, summary, body, size, condition);
+            put.options.kind = kind;
+            put.options.replaces = seen;
+            Change::Put(put)
         };
         let to = Destination::Version(name.clone(), when.clone());
         let (outcome, size, summary) = self
@@ -348,7 +341,7 @@ fn kind_of(attribute: &Attribute) -> ChangeKind {
     }
 }
 
-/// Returns the change that writes a new version.
+/// Returns the put that writes a new version.
 pub(super) fn new_version(
     name: &ObjectName,
     attributes: &Attributes,
@@ -356,11 +349,11 @@ pub(super) fn new_version(
     body: NewBody,
     size: u64,
     when: Precondition,
-) -> Change {
+) -> Put {
     let (content_type, user_metadata) = divide(&attributes.headers);
-    let upload = body.upload();
-    let put = PutVersion {
-        put: PutObject {
+    let stored = StoredAttributes::new(attributes, summary.checksum.clone(), body.upload());
+    Put {
+        object: PutObject {
             name: name.clone(),
             make_bucket: false,
             when,
@@ -370,16 +363,16 @@ pub(super) fn new_version(
             content_type,
             user_metadata,
         },
-        lock: lock(&attributes.lock),
-        attributes: StoredAttributes::new(attributes, summary.checksum.clone(), upload).encode(),
-        settings: attributes.decided_at,
-    };
-    if let Some(replica) = &attributes.replica {
-        return Change::Replica(ReplicaChange::Put(**replica, Box::new(put)));
-    }
-    match attributes.original_ms {
-        None => Change::PutVersion(put),
-        time => DatedChange::Put(Box::new(put)).at(time),
+        options: PutOptions {
+            details: Some(VersionDetails {
+                lock: lock(&attributes.lock),
+                attributes: stored.encode(),
+            }),
+            settings: attributes.decided_at,
+            created_ms: attributes.original_ms,
+            replica: attributes.replica.as_deref().copied(),
+            ..PutOptions::default()
+        },
     }
 }
 

@@ -8,7 +8,7 @@
 use ::objects::ObjectError;
 use api::Query;
 use domain::change::guarded::BucketChange;
-use domain::change::{NewBody, Outcome, PutPart, Refusal};
+use domain::change::{Change, NewBody, Outcome, PutPart, Refusal};
 use domain::encryption::{Encryption, Envelope};
 use domain::record::ObjectName;
 use domain::usage::Destination;
@@ -174,7 +174,7 @@ impl Store {
             plain_bytes: size,
             ..envelope
         }));
-        let change = new_version(
+        let put = new_version(
             &name,
             &upload.attributes,
             &summary,
@@ -182,7 +182,7 @@ impl Store {
             size,
             when.clone(),
         );
-        let outcome = self.objects.commit(change).await;
+        let outcome = self.objects.commit(Change::Put(put)).await;
         // A part that was sent again meanwhile can still have the ETag that the client has named.
         if matches!(
             outcome,

@@ -24,10 +24,10 @@ pub const FILE: &str = "responses.jsonl";
 
 /// Headers that describe what is stored.
 #[rustfmt::skip]
-const HEADERS: [&str; 9] = [
+const HEADERS: [&str; 10] = [
     "etag", "content-type", "last-modified", "x-amz-version-id", "x-amz-meta-color",
     "x-amz-tagging-count", "x-amz-object-lock-mode", "x-amz-object-lock-retain-until-date",
-    "x-amz-object-lock-legal-hold",
+    "x-amz-object-lock-legal-hold", "x-kvfs-author",
 ];
 
 /// The fields of a node that are stored. The others describe the moment or the machine.

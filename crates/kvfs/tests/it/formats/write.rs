@@ -1,6 +1,7 @@
 //! Writes a golden store, which is saved so that all later releases must open it. A feature that
 //! stores something new adds its example here. A level is a numbered set of such features.
 
+mod authors;
 mod brokers;
 mod bucket_rules;
 mod compression;
@@ -61,6 +62,7 @@ pub fn store(to: &Path) {
         requests.extend(write_forks(&store));
         requests.extend(write_deleted_uploads(&store));
         requests.extend(write_copy_onto_itself(&store));
+        requests.extend(authors::write(&store));
         requests.extend(write_fallback(&store));
         requests.extend(write_quota(&store));
         requests.push(write_class(&store));

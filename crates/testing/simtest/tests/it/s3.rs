@@ -13,6 +13,7 @@
 //! line. `wait 2` lets two days pass. In place of a user, `ID/SECRET/TOKEN` are temporary
 //! credentials. A request with `host:BUCKET.sites` goes to the listener for websites.
 
+mod authors;
 mod ended_access;
 mod events;
 mod failover;

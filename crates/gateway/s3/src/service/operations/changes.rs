@@ -71,10 +71,12 @@ pub(in crate::service) async fn list(call: &RequestContext<'_>) -> Result<Respon
             .map_or(Ok(()), |signer| signer.check_still_valid())?;
         call.bucket(READ, None).await?;
     }
-    json(&ChangesPage {
-        begins_at,
-        ..shown(page)
-    })
+    let authors = call.authors_of_changes(&page).await?;
+    let mut page = shown(page);
+    for (change, author) in page.changes.iter_mut().zip(authors) {
+        change.author = author;
+    }
+    json(&ChangesPage { begins_at, ..page })
 }
 
 /// Returns a page. Switches the feed on if it is missing, and the caller may do so.
@@ -155,6 +157,7 @@ fn shown(page: Page) -> ChangesPage {
             after: row.after.clone().map(object),
             is_kept: listed.is_kept,
             restored: row.restored.map(|position| format!("{:x}", position.0)),
+            author: None,
         }
     };
     ChangesPage {

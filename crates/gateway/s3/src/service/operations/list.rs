@@ -108,7 +108,10 @@ pub(in crate::service) async fn list(call: &RequestContext<'_>) -> Result<Respon
     }
     let hidden = list_metadata::find_hidden(call, &bucket, &page).await?;
     Ok(document(match call.operation {
-        Operation::ListObjectVersions => versions(call, &bucket, encoding, &query, &page, &hidden)?,
+        Operation::ListObjectVersions => {
+            let authors = call.authors_of_versions(&page).await?;
+            versions(call, &bucket, encoding, &query, &page, &hidden, authors)?
+        }
         Operation::ListMultipartUploads => uploads(call, encoding, &query, &page)?,
         _ => objects(call, &bucket, encoding, &query, &page, &hidden)?,
     }))
@@ -326,8 +329,15 @@ fn versions(
     query: &ListRequest,
     page: &Page,
     hidden: &Hidden,
+    authors: Vec<Option<String>>,
 ) -> Result<String> {
     let name = call.bucket_name()?;
+    let mut authors = authors.into_iter();
+    let mut write_author = |xml: &mut XmlWriter| {
+        if let Some(author) = authors.next().flatten() {
+            xml.text(s3_wire::authors::ELEMENT, author);
+        }
+    };
     Ok(XmlWriter::document(
         "ListVersionsResult",
         NAMESPACE,
@@ -348,6 +358,7 @@ fn versions(
                         xml.text("VersionId", object.version);
                         xml.text("IsLatest", is_latest);
                         write_user(xml, "Owner", &object.attributes.acl.owner);
+                        write_author(xml);
                     }),
                     Entry::Marker {
                         key,
@@ -363,6 +374,7 @@ fn versions(
                         xml.text("IsLatest", is_latest);
                         xml.text("LastModified", encoding.time(*modified_ms));
                         write_user(xml, "Owner", owner);
+                        write_author(xml);
                         source_marks::write(
                             source.as_ref().filter(|_| call.asks_for("metadata")),
                             xml,

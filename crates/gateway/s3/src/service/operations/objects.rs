@@ -10,6 +10,7 @@ use axum::response::Response;
 use domain::record::ObjectName;
 use futures_util::StreamExt;
 use iam::access::acl::Permission;
+use s3_wire::authors;
 use s3_wire::encryption::TARGET;
 use s3_wire::error::{Code, Result, S3Error};
 use s3_wire::operation::Operation;
@@ -201,6 +202,7 @@ pub(in crate::service) async fn get(call: &RequestContext<'_>) -> Result<Respons
         }
     }
 
+    let author = call.author_of_object(&object).await?;
     let wanted = wanted(call, &object, &content).await?;
     let range = wanted.range.clone().unwrap_or(0..object.size);
     let mut response = if call.operation == Operation::HeadObject {
@@ -218,6 +220,9 @@ pub(in crate::service) async fn get(call: &RequestContext<'_>) -> Result<Respons
 
     describe(&mut response, &bucket, &object);
     encryption::describe(&mut response, encryption.as_ref());
+    if let Some(author) = author {
+        set(&mut response, authors::HEADER, &authors::to_header(&author));
+    }
     if let Some(status) = super::replication::status(call, &bucket, &object).await {
         set(&mut response, "x-amz-replication-status", status);
     }

@@ -38,6 +38,7 @@ use crate::replicas::{
     TARGET_ROOT_ELEMENT, describe_suspension, digest, parse_batch, parse_item,
 };
 use crate::service::context::{RequestContext, Resource};
+use crate::service::signer::Purpose;
 use crate::service::{document, set};
 use crate::store::LocalVersion;
 
@@ -99,6 +100,7 @@ pub(in crate::service) async fn describe_target(call: &RequestContext<'_>) -> Re
 pub(in crate::service) async fn receive(call: &RequestContext<'_>) -> Result<Response> {
     let bucket: Arc<Bucket> = pairing::receiving_bucket(call).await?;
     check_may_replicate(call, &bucket).await?;
+    call.audit.note_purpose(Purpose::Replication);
     let sender = required_header(call, SITE_HEADER)?;
     let expected_arrivals = required_header(call, ARRIVALS_HEADER)?;
     let items = match call.number("length")? {

@@ -4,6 +4,7 @@
 //! permissions of `kvfs user add --replicate`. The gateways always have the right time, so that
 //! signatures stay valid while a test sets the clocks of a site's coordinators wrong.
 
+mod authors;
 mod capacity;
 mod clocks;
 mod confirmations;

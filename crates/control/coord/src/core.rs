@@ -23,7 +23,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use admin_api::AdminError;
-use admin_api::repair::{CheckReport, GcReport};
+use admin_api::repair::{CheckReport, CheckState, GcReport};
 use api::MetaError;
 use api::pass::Budget;
 use consensus::{Group, Snapshot};
@@ -91,6 +91,8 @@ pub(crate) struct Core {
     pub damaged: Mutex<Option<Damaged>>,
     /// Identifies the gateway that applies the lifecycle rules, by the id of its lease.
     pub lifecycle_turn: Mutex<Option<domain::LogPosition>>,
+    /// The number of missing or damaged files that checks have found, and no event mentions yet.
+    pub bad_files: AtomicU64,
     /// Whether an operator has asked for another check while one was running.
     pub check_again: AtomicBool,
     /// How many failures the chunks in the repair queue can survive, as last computed by
@@ -128,6 +130,15 @@ impl Core {
     pub fn disk_names(&self) -> DiskNames {
         let source = self.disk_name_source.get();
         source.map(|source| source()).unwrap_or_default()
+    }
+
+    /// Counts missing or damaged files for the events, and for a running check of all files.
+    pub fn note_bad_files(&self, files: u64) {
+        self.bad_files.fetch_add(files, Ordering::Relaxed);
+        let mut check = self.check.lock();
+        if matches!(check.state, CheckState::Comparing | CheckState::Reading) {
+            check.bad_files += files;
+        }
     }
 
     /// Returns the name of a node's disk. `None` for a separate role and for an unknown node.

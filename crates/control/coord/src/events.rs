@@ -1,21 +1,24 @@
-//! Records events that only the leader can see: elections, nodes that do not respond, and chunks
-//! that lack copies.
+//! Records events that only the leader can see: elections, nodes and servers that do not respond,
+//! bad files, and chunks that lack copies.
 //!
 //! All other events are changes of the metadata, which the state machine records by itself (see
 //! [`meta::events`]). The stored list of events also shows a new leader what was recorded last, so
 //! that it does not repeat those events.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use admin_api::status::CoordInfo;
 use api::MetaError;
-use domain::event::{Event, EventKind};
+use domain::event::{Event, EventKind, EventRow};
+use domain::member::{DiskId, DiskNames, server_of};
 use domain::repair::Rank;
 use domain::view::{Health, NodeView};
 use meta::{Command, Tables, events, query, totals};
 
 use crate::core::Core;
+use crate::core::probes::DOWN_AFTER;
 
 /// Interval between comparisons of the current state with the recorded events.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -46,7 +49,9 @@ impl Recorded {
         let node = &event.subject;
         match event.kind {
             EventKind::NodeDown => self.down.push(node.clone()),
-            EventKind::NodeUp | EventKind::NodeRemoved => self.down.retain(|down| down != node),
+            EventKind::NodeUp | EventKind::NodeRemoved | EventKind::CoordinatorRemoved => {
+                self.down.retain(|down| down != node);
+            }
             EventKind::DataReduced => self.is_reduced = true,
             EventKind::DataComplete => self.is_reduced = false,
             _ => {}
@@ -96,7 +101,18 @@ async fn look(
     let is_reduced = since.is_some_and(|since| now.saturating_sub(since) >= REDUCED_AFTER);
     let mut news: Vec<_> = elected.iter().cloned().collect();
     news.extend(changed_nodes(core, &known.down));
-    if is_reduced && !known.is_reduced {
+    news.extend(changed_servers(core, &known.down));
+    // During a repair, further bad files add up, so that a failing disk cannot flood the list.
+    let bad_files = if !known.is_reduced || lacking == 0 {
+        core.bad_files.load(Ordering::Relaxed)
+    } else {
+        0
+    };
+    if bad_files > 0 {
+        let noun = if bad_files == 1 { "file" } else { "files" };
+        let found = format!("a check has found {bad_files} missing or damaged {noun}");
+        news.push(Event::new(EventKind::DataReduced, "").with(found));
+    } else if is_reduced && !known.is_reduced {
         // The number is a lower bound. Unlike `kvfs status`, it does not treat copies on disks that
         // are merely down as missing.
         news.push(Event::new(EventKind::DataReduced, "").with(format!("at least {lacking}")));
@@ -108,6 +124,7 @@ async fn look(
     if !news.is_empty() {
         record(core, news.clone()).await?;
         *elected = None;
+        core.bad_files.fetch_sub(bad_files, Ordering::Relaxed);
         news.iter().for_each(|event| known.add(event));
     }
     *recorded = Some(known);
@@ -118,6 +135,61 @@ async fn look(
 pub(crate) async fn record(core: &Core, events: Vec<Event>) -> Result<(), MetaError> {
     let recorded = core.propose_in_term(Command::Record { events });
     recorded.await.map(drop)
+}
+
+/// Records the name of the disk at `addr` before the disk leaves, unless that was done before.
+pub(crate) async fn keep_name(core: &Core, addr: &str) -> Result<(), MetaError> {
+    let names = core.disk_names();
+    let Some(disk) = DiskId::from_address(addr).filter(|disk| names.knows(disk)) else {
+        return Ok(());
+    };
+    let naming = Event::naming(&disk, &names.disk(&disk));
+    let all = events::after(&core.read().await?, 0, usize::MAX)?;
+    if all.iter().any(|(_, row)| row.event == naming) {
+        return Ok(());
+    }
+    record(core, vec![naming]).await
+}
+
+/// Returns the names of the disks in `page`, including those that their servers no longer have.
+pub(crate) fn names_for(
+    core: &Core,
+    tables: &dyn Tables,
+    page: &[(u64, EventRow)],
+) -> Result<DiskNames, MetaError> {
+    let mut names = core.disk_names();
+    let mut disks = page
+        .iter()
+        .filter_map(|(_, row)| DiskId::from_address(&row.event.subject));
+    if disks.any(|disk| !names.knows(&disk)) {
+        let all = events::after(tables, 0, usize::MAX)?;
+        let newest_first = all.iter().rev();
+        for (disk, name) in newest_first.filter_map(|(_, row)| row.event.named_disk()) {
+            names.add(disk, name);
+        }
+    }
+    Ok(names)
+}
+
+/// Returns events for the servers that have stopped or begun to respond. A server counts as down if
+/// its disks and its coordinator are all silent.
+fn changed_servers(core: &Core, down: &[String]) -> Vec<Event> {
+    let view = core.view.get();
+    let members = core.group.members().into_iter();
+    let changes = members.filter_map(|member| {
+        let server = server_of(&member.address)?;
+        let nodes = view.nodes.iter();
+        let disks = Vec::from_iter(nodes.filter(|node| server_of(&node.addr) == Some(server)));
+        let are_down = !disks.is_empty() && disks.iter().all(|disk| disk.health == Health::Down);
+        let is_silent = member.silent_for.is_none_or(|time| time >= DOWN_AFTER);
+        let kind = match (is_silent, down.contains(&member.address)) {
+            (true, false) if are_down => EventKind::NodeDown,
+            (false, true) => EventKind::NodeUp,
+            _ => return None,
+        };
+        Some(Event::new(kind, &member.address))
+    });
+    changes.collect()
 }
 
 /// Returns events for the nodes that were `down` and respond again, and for the nodes that have

@@ -86,6 +86,7 @@ impl Coordinator {
                 repair: Mutex::default(),
                 work: Notify::new(),
                 check: Mutex::default(),
+                bad_files: Default::default(),
                 check_again: AtomicBool::new(false),
                 damaged: Mutex::default(),
                 lifecycle_turn: Mutex::default(),

@@ -8,6 +8,7 @@
 
 pub mod removal;
 pub mod replacement;
+pub mod rewrite;
 mod stripes;
 pub mod unready;
 

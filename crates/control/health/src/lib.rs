@@ -19,6 +19,7 @@ mod assess;
 mod detect;
 pub mod doctor;
 pub mod facts;
+mod garbage;
 mod json;
 pub mod leaderless;
 mod problem;
@@ -55,6 +56,7 @@ use crate::text::{Description, describe};
 pub fn status(figures: ClusterStatus, facts: &Facts) -> ClusterStatus {
     let mut status = figures;
     json::name_disks(&mut status, &facts.deployment);
+    garbage::explain(&mut status);
     if let Some(servers) = &facts.servers {
         json::add_servers(&mut status, servers);
     }

@@ -50,6 +50,8 @@ pub enum AdminErrorKind {
 pub enum AdminCode {
     /// The store has no backup with this name.
     NoSuchBackup,
+    /// The store has no such disk or server. Plans use it to differ from an unknown path.
+    NoSuchDisk,
     /// A disk cannot be drained, because stripes have more shards than disks would remain.
     StripesTooWide,
     /// The access key is valid, but lacks the permission to read the status.
@@ -64,7 +66,7 @@ impl AdminCode {
     /// Returns the kind of the errors with this code.
     pub fn kind(self) -> AdminErrorKind {
         match self {
-            Self::NoSuchBackup => AdminErrorKind::NotFound,
+            Self::NoSuchBackup | Self::NoSuchDisk => AdminErrorKind::NotFound,
             Self::StripesTooWide => AdminErrorKind::Conflict,
             Self::NeedsMonitor | Self::WrongToken | Self::WrongSignature => AdminErrorKind::Refused,
         }

@@ -12,6 +12,7 @@ pub mod error;
 mod hold;
 pub mod keys;
 pub mod recovery;
+pub mod removal;
 pub mod repair;
 mod route;
 pub mod status;

@@ -176,6 +176,9 @@ pub struct CheckReport {
     pub read_bytes: u64,
     /// Bytes on all nodes.
     pub all_bytes: u64,
+    /// The number of missing or damaged files that it has found.
+    #[serde(default)]
+    pub bad_files: u64,
     /// Why it was interrupted.
     pub failure: Option<String>,
 }
@@ -230,7 +233,7 @@ pub struct RepairPlan {
     pub reclaims: u64,
     /// Chunks and stripes that could not be read.
     pub unreadable: u64,
-    /// Chunks and stripes that would lack a file that no node can take.
+    /// Chunks and stripes that would lack a file that no node which is up can take.
     pub waiting: u64,
     /// The changes of each node.
     pub nodes: Vec<NodePlan>,

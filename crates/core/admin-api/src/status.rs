@@ -79,6 +79,9 @@ pub struct NodeInfo {
     /// rebuilt. Absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub missing_bytes: Option<u64>,
+    /// Whether the node is being drained, and its remaining files only belong to deleted objects.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_only_garbage: bool,
     /// Free bytes on its disk.
     pub free_bytes: Option<u64>,
     /// All bytes of its disk.
@@ -99,6 +102,11 @@ pub struct NodeInfo {
 }
 
 impl NodeInfo {
+    /// Returns the name for people, such as `a:/mnt/d1`, or the address of a separate data node.
+    pub fn display_name(&self) -> &str {
+        self.disk.as_ref().unwrap_or(&self.addr)
+    }
+
     /// Returns the disk of this node. `None` for a separate role.
     pub fn disk_id(&self) -> Option<DiskId> {
         DiskId::from_address(&self.addr)

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::member::{DiskNames, server_of};
-use crate::sentences::name_disks;
+use crate::member::{Address, DiskId, DiskNames, server_of};
+use crate::sentences::{name_disks, neutral_loss_cause};
 use crate::usage::NATIVE_OWNER;
 
 /// Number of events that are kept.
@@ -35,11 +35,13 @@ pub enum EventKind {
     NodeRemoved,
     /// A data node has another address.
     NodeMoved,
-    /// The storage class, failure domain or weight of a data node was changed.
+    /// The storage class, failure domain or weight of a data node was changed. With a detail, the
+    /// event instead records the name of a disk (see [`Event::naming`]).
     NodeLabelled,
-    /// A data node does not respond, or responds with another disk than the recorded one.
+    /// A data node does not respond, or responds with another disk than the recorded one. The
+    /// subject can also be a whole server.
     NodeDown,
-    /// A data node responds again.
+    /// A data node or a server responds again.
     NodeUp,
     /// A data node was declared lost, so its replicas are treated as missing.
     NodeLost,
@@ -139,6 +141,20 @@ impl Event {
         }
     }
 
+    /// Creates the event that keeps the name of a disk. Only a disk's server knows its path, so
+    /// without this event the name would be gone once the disk has left.
+    pub fn naming(disk: &DiskId, name: &str) -> Self {
+        Self::new(EventKind::NodeLabelled, disk.address()).with(name)
+    }
+
+    /// Returns the disk and the name of an event from [`Self::naming`].
+    pub fn named_disk(&self) -> Option<(DiskId, String)> {
+        if self.kind != EventKind::NodeLabelled || self.detail.is_empty() {
+            return None;
+        }
+        Some((DiskId::from_address(&self.subject)?, self.detail.clone()))
+    }
+
     /// Returns the event's retention class. `None` for events about buckets.
     pub fn retention(&self) -> Option<Retention> {
         use EventKind as Kind;
@@ -169,9 +185,15 @@ impl Event {
     /// Returns the name of the kind for programs, and a sentence for people.
     pub fn describe(&self, names: &DiskNames) -> (&'static str, String) {
         let Self { kind, subject, .. } = self;
+        if let Some((disk, name)) = self.named_disk() {
+            let DiskId { server, slot } = disk;
+            let text = format!("Disk {name} has the number {slot} in server {server}");
+            return ("node-named", text);
+        }
+        let is_server = matches!(Address::decode(subject), Address::Server(_));
         // Only the address of a disk or a server differs from its name.
         let it = names.name_of(subject);
-        let detail = name_disks(&self.detail, names);
+        let detail = name_disks(neutral_loss_cause(&self.detail), names);
         let member = if server_of(subject).is_some() {
             "Server"
         } else {
@@ -208,6 +230,12 @@ impl Event {
                 "node-labelled",
                 format!("The weight, class or failure domain of disk {it} was set"),
             ),
+            EventKind::NodeDown if is_server => {
+                ("server-down", format!("Server {it} does not respond"))
+            }
+            EventKind::NodeUp if is_server => {
+                ("server-up", format!("Server {it} is responding again"))
+            }
             EventKind::NodeDown => ("node-down", format!("Disk {it} does not respond")),
             EventKind::NodeUp => ("node-up", format!("Disk {it} is responding again")),
             EventKind::NodeLost => (
@@ -265,7 +293,8 @@ impl Event {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::member::{DiskId, server_address};
+    use crate::member::server_address;
+    use crate::registry::LossCause;
 
     #[test]
     fn events_name_disks_and_servers() {
@@ -279,6 +308,19 @@ mod tests {
             (
                 Event::new(EventKind::LeaderElected, server_address("b")),
                 "Server b is now the leader",
+            ),
+            (
+                Event::new(EventKind::NodeDown, server_address("b")),
+                "Server b does not respond",
+            ),
+            (
+                Event::new(EventKind::NodeLost, disk.address()).with(LossCause::Silent),
+                "Disk a:/mnt/d1 was given up, so its data is rebuilt where possible: it did not \
+                 respond",
+            ),
+            (
+                Event::naming(&DiskId::new("a", 2), "a:/mnt/d2"),
+                "Disk a:/mnt/d2 has the number 2 in server a",
             ),
             (
                 Event::new(EventKind::LeaderElected, "c1:9000"),

@@ -165,6 +165,16 @@ impl DiskNames {
         known.unwrap_or_else(|| disk.to_string())
     }
 
+    /// Returns whether the path of a disk is known.
+    pub fn knows(&self, disk: &DiskId) -> bool {
+        self.0.contains_key(disk)
+    }
+
+    /// Adds the name of a disk, unless it has one.
+    pub fn add(&mut self, disk: DiskId, name: String) {
+        self.0.entry(disk).or_insert(name);
+    }
+
     /// Returns the name of a disk or a server, or the host and port of a separate role.
     pub fn name(&self, address: &Address) -> String {
         match address {

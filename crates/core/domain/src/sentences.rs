@@ -11,6 +11,7 @@
 mod addresses;
 mod advice;
 mod hold;
+mod losses;
 pub mod refusals;
 pub mod regression;
 mod silent_nodes;
@@ -20,5 +21,6 @@ pub use addresses::{name_disks, source_failure_sentence};
 pub use advice::{node_error_for_servers, regression_without_advice, waits_for_new_disks};
 pub(crate) use hold::optional_hold;
 pub use hold::{StoredHold, hold_sentence, hold_sentence_after_data_restore, parse_hold};
+pub use losses::neutral_loss_cause;
 pub use silent_nodes::{is_about_node, silent_node_sentence};
 pub use tls::TlsProblem;

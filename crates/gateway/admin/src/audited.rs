@@ -18,6 +18,7 @@ use futures_util::future::BoxFuture;
 use platform::Clock;
 
 use crate::access_check::Subject;
+use crate::steps::only_sends_steps;
 
 /// Maximum number of characters of a path in an audit line. All routes are shorter.
 const MAX_PATH: usize = 200;
@@ -57,6 +58,7 @@ impl Audited {
         let request = Request::from_parts(parts.clone(), body);
         let response = self.next.respond(request).await;
         if response.extensions().get::<Routine>().is_some()
+            || response.status().is_success() && only_sends_steps(parts.uri.path())
             || is_routine(&parts.method, parts.uri.path(), response.status())
         {
             return response;

@@ -17,6 +17,7 @@ use serde::de::DeserializeOwned;
 
 use crate::local::{Local, OtherServers, Topic};
 use crate::named_keys::KeyService;
+use crate::steps::{Sender, Steps};
 
 /// Timeout of a request to another server.
 const PEER_WITHIN: Duration = Duration::from_secs(3);
@@ -39,6 +40,7 @@ pub struct Context {
     /// Sends admin requests to the coordinators, which keep the metadata. It uses the all-powerful
     /// admin token, so a handler must check its caller first.
     pub admin: HttpAdmin,
+    pub steps: Steps,
     pub serves_metrics: bool,
     /// A token that reads only the metrics. `None` if they need no token.
     pub scrape_token: Option<Secret>,
@@ -54,6 +56,7 @@ pub struct Context {
 pub struct Call {
     context: Arc<Context>,
     pub who: AdminCaller,
+    sender: Sender,
 }
 
 impl Call {
@@ -61,7 +64,16 @@ impl Call {
         let holder_of_key = parts.extensions.get::<AdminCaller>().cloned();
         let who =
             holder_of_key.unwrap_or_else(|| AdminCaller::with_token(&context.s3_service, parts));
-        Self { context, who }
+        Self {
+            context,
+            who,
+            sender: Sender::of(parts),
+        }
+    }
+
+    /// Returns a client whose requests are authorized and audited as those of this caller.
+    pub fn as_caller(&self) -> HttpAdmin {
+        self.steps.client_for(&self.sender)
     }
 }
 
@@ -95,8 +107,9 @@ impl Context {
                 asked.await.ok()?
             }
         };
-        let values = join_all(names.iter().cloned().map(ask)).await;
+        // Respond before waiting for a slow server, so that all responses describe the same moment.
         let here = Some(self.local.respond(&topic(&own)));
+        let values = join_all(names.iter().cloned().map(ask)).await;
 
         let mut responses = Vec::new();
         let mut unreachable = Vec::new();

@@ -40,7 +40,9 @@ pub async fn findings(call: Call, _: Nothing, _: Nothing) -> Outcome<Findings> {
     let mut status = None;
     let with_leader = async {
         let current = status.insert(current_status(&call).await?);
-        if current.offsite.is_empty() && call.others.is_some() {
+        // A backup that is registered, but has never completed a run, can restore nothing.
+        let mut backups = current.offsite.iter();
+        if backups.all(|backup| backup.point_age_seconds.is_none()) && call.others.is_some() {
             found.push(Problem::NoOffsiteBackup);
         }
         found.extend(of_buckets(&call).await?);

@@ -15,6 +15,7 @@ mod access_check;
 mod audited;
 mod buckets;
 mod context;
+mod disks;
 mod doctor;
 mod identities;
 mod keys;
@@ -24,6 +25,7 @@ mod requests;
 mod rewrites;
 mod sites;
 mod status;
+mod steps;
 pub mod traffic;
 
 use std::sync::Arc;
@@ -40,6 +42,7 @@ pub use crate::context::Context;
 pub use crate::local::{Local, OtherServers, Topic};
 pub use crate::named_keys::KeyService;
 pub use crate::requests::record_authors;
+pub use crate::steps::Steps;
 
 /// Returns the paths of the endpoints that every gateway serves itself, and their router.
 pub fn router(context: Context, token: &Secret) -> (Vec<&'static str>, Router) {
@@ -48,6 +51,10 @@ pub fn router(context: Context, token: &Secret) -> (Vec<&'static str>, Router) {
         .serve(&endpoints::SUMMARY, buckets::summary)
         .serve(&endpoints::DOCTOR, doctor::findings)
         .serve(&endpoints::REWRITE_PLAN, rewrites::plan)
+        .serve(&endpoints::PLAN_DRAIN, disks::plan_drain)
+        .serve(&endpoints::START_DRAIN, disks::start_drain)
+        .serve(&endpoints::PLAN_REMOVAL, disks::plan_removal)
+        .serve(&endpoints::ADVANCE_REMOVAL, disks::advance_removal)
         .serve(&endpoints::RIGHTS, identities::buckets_of)
         .serve(&endpoints::ACCOUNTS, identities::list_accounts)
         .serve(&endpoints::REMOVE_ACCOUNT, identities::remove_account)

@@ -3,10 +3,14 @@
 use std::time::Duration;
 
 use ::http::StatusCode;
+use admin_api::buckets::usage::{BucketUsage, UsageQuery};
 use admin_api::diagnostics::ObjectRecord;
 use admin_api::endpoints::requests::Nothing;
+use admin_api::endpoints::responses::Failure;
 use admin_api::endpoints::{self, Endpoint, Route};
+use admin_api::repair::DataState;
 use admin_api::status::CoordInfo;
+use admin_api::status::servers::Without;
 use admin_api::{AdminCode, AdminError};
 use api::query::raw_assignments;
 use api::routes;
@@ -144,6 +148,10 @@ impl HttpAdmin {
                     ..self.clone()
                 };
                 reply = without_key.send_to_leader(request).await?;
+                // A gateway with an admin token passes only the paths that it does not know to S3.
+                if refusal_code(&reply) == Some(AdminCode::WrongToken) {
+                    return Err(AdminError::NotFound("there is no such admin path".into()));
+                }
             }
             body_of(reply)
         })
@@ -158,6 +166,38 @@ impl HttpAdmin {
             Err(_) => self.forward(route, "here=1", Bytes::new()).await?,
         };
         decode(route, &json)
+    }
+
+    /// Returns whether the disks that are up are known to have every object.
+    pub async fn has_all_data(&self) -> Result<bool, AdminError> {
+        let without = Without::default();
+        match self.query(&endpoints::CHECK_SERVERS, &without).await {
+            Ok(check) => Ok(check.failure_forecast.has_all_data),
+            // The general status is less reliable than the stop check, so use it only for the
+            // separate roles, which have no such check.
+            Err(AdminError::NotFound(_)) => {
+                let status = self.fetch(&endpoints::STATUS).await?;
+                Ok(status.data.state != DataState::Unreadable)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the usage of one bucket, or of all buckets.
+    pub async fn usage(&self, bucket: Option<String>) -> Result<Vec<BucketUsage>, AdminError> {
+        let mut query = UsageQuery {
+            bucket,
+            after: None,
+        };
+        let mut buckets = Vec::new();
+        loop {
+            let page = self.query(&endpoints::USAGE, &query).await?;
+            buckets.extend(page.buckets);
+            query.after = page.next;
+            if query.after.is_none() {
+                return Ok(buckets);
+            }
+        }
     }
 
     /// Returns the record of an object. [`Self::query`] cannot encode a key that is not UTF-8.
@@ -341,6 +381,10 @@ fn is_refused_by_s3(reply: &Reply) -> bool {
     !reply.status.is_success() && reply.body.trim_ascii_start().starts_with(b"<?xml")
 }
 
+fn refusal_code(reply: &Reply) -> Option<AdminCode> {
+    serde_json::from_slice::<Failure>(&reply.body).ok()?.code
+}
+
 /// Converts a response to an error.
 fn refusal(status: StatusCode, body: &[u8]) -> AdminError {
     let mut json = serde_json::from_slice::<serde_json::Value>(body).unwrap_or_default();
@@ -464,6 +508,28 @@ mod tests {
             response("200 OK", "", r#"{"kids":[]}"#),
         ]);
         assert_eq!(keys.await.unwrap().len(), 0);
+    }
+
+    #[tokio::test]
+    async fn unknown_path_is_not_mistaken_for_a_wrong_token() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let no_token = r#"{"error":"send a token","code":"wrong-token"}"#;
+        let responses = vec![
+            response("404 Not Found", "", "<?xml?><Error/>"),
+            response("401 Unauthorized", "", no_token),
+        ];
+        let server = tokio::spawn(respond(listener, responses));
+        let http = Http::new(Arc::new(TcpConnector), Arc::new(Epoch), None);
+        let key = AccessKey {
+            id: "id".into(),
+            secret: "secret".into(),
+            region: "us-east-1".into(),
+        };
+        let admin = HttpAdmin::with_key(http, vec![address], key);
+        let result = admin.fetch(&endpoints::URL_KEYS).await;
+        server.await.unwrap();
+        assert!(matches!(result, Err(AdminError::NotFound(_))));
     }
 
     #[tokio::test]

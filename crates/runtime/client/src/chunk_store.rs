@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ::http::{Method, StatusCode};
+use admin_api::endpoints::responses::Failure;
 use api::bulk;
 use api::chunk_store::fetch::{FETCH_WITHIN, Fetch, Fetched};
 use api::chunk_store::{
@@ -605,7 +606,10 @@ fn error_of(address: &str, reply: &Reply) -> ChunkError {
         return ChunkError::Starting { progress };
     }
     let peer = peer_name(address);
-    let reason = format!("{peer} returned {}: {}", reply.status, reply.text());
+    let reason = match serde_json::from_slice::<Failure>(&reply.body) {
+        Ok(failure) => format!("{peer} reports: {}", failure.error),
+        Err(_) => format!("{peer} returned {}: {}", reply.status, reply.text()),
+    };
     match reply.status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => ChunkError::Refused { reason },
         _ => ChunkError::Unreachable { reason },
@@ -619,5 +623,21 @@ fn pass_of(reply: &Reply) -> Option<(PassKind, Progress)> {
 fn unreachable(error: &HttpError) -> ChunkError {
     ChunkError::Unreachable {
         reason: error.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_of_a_server_is_shown_as_its_message() {
+        let reply = Reply {
+            status: StatusCode::SERVICE_UNAVAILABLE,
+            headers: ::http::HeaderMap::new(),
+            body: r#"{"error":"the disk is read-only"}"#.into(),
+        };
+        let text = error_of("dn1:8080", &reply).to_string();
+        assert!(text.ends_with("reports: the disk is read-only"), "{text}");
     }
 }

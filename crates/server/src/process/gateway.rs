@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ::replication::Replicator;
 use admin::traffic::{Api, ByteCounters, Traffic};
-use admin::{AccessCheck, Audited, KeyService, Local, OtherServers};
+use admin::{AccessCheck, Audited, KeyService, Local, OtherServers, Steps};
 use api::broker::Publisher;
 use api::{ErrorCode, Metadata};
 use axum::Router;
@@ -210,6 +210,10 @@ impl<'a> Gateway<'a> {
         } else {
             routes
         };
+        self.audited(next)
+    }
+
+    fn audited(&self, next: Service) -> Service {
         let Some(audit) = self.audit.clone() else {
             return next;
         };
@@ -239,12 +243,13 @@ impl<'a> Gateway<'a> {
             .into_service()
         };
         let inner = protected(routes.clone()).into_router();
-        let http = Http::new(
-            Arc::new(InMemory(inner.clone())),
-            self.platform.clock.clone(),
-            None,
-        );
-        let admin = HttpAdmin::new(http, vec!["localhost:9000".into()], token.expose_text());
+        let clock = self.platform.clock.clone();
+        let own_token = token.clone();
+        let connect = move |router| {
+            let http = Http::new(Arc::new(InMemory(router)), clock.clone(), None);
+            HttpAdmin::new(http, vec!["localhost:9000".into()], own_token.expose_text())
+        };
+        let admin = connect(inner.clone());
 
         let Process { loops, metrics, .. } = self.process;
         let traffic = self.local.traffic.clone();
@@ -266,6 +271,10 @@ impl<'a> Gateway<'a> {
             local: self.local.clone(),
             others: with.others,
             admin,
+            steps: Steps {
+                service: self.audited(protected(routes.clone())),
+                connect: Box::new(connect),
+            },
             serves_metrics: with.metrics.is_served,
             scrape_token: with.metrics.token.as_ref().map(scrape_token),
             public_url: settings.public_url.clone(),

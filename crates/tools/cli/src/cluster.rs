@@ -4,11 +4,9 @@
 
 mod check;
 mod choose;
-mod conversion;
 pub(crate) mod diagnostics;
 pub(crate) mod disk;
 mod disk_name;
-mod forecast;
 pub(crate) mod go_commands;
 pub(crate) mod health;
 pub(crate) mod members;
@@ -45,6 +43,7 @@ use membership::secret::{fingerprint, forms};
 use serde_json::json;
 
 use crate::output::Column::{Left, Right};
+use crate::output::terminal::OneLine;
 use crate::output::{Table, human};
 use crate::session::Session;
 
@@ -166,15 +165,21 @@ fn of_other_role(error: AdminError) -> AdminError {
 }
 
 fn named(listing: Listing, name: &str) -> Result<Server, AdminError> {
-    let found = listing
-        .servers
-        .into_iter()
-        .find(|server| server.name == name);
-    found.ok_or_else(|| {
-        AdminError::NotFound(format!(
-            "there is no server {name:?}; see `kvfs cluster list`"
-        ))
-    })
+    listing.server(name).cloned()
+}
+
+/// Explains the failure of a request for a plan. An unknown path means that the server is older.
+fn of_plan(error: AdminError) -> AdminError {
+    match error {
+        AdminError::NotFound(_) => AdminError::Conflict(
+            "this server is too old to plan the change, so nothing was changed; use an upgraded \
+             server"
+                .into(),
+        ),
+        // The message can contain the names of objects.
+        AdminError::Conflict(why) => AdminError::Conflict(OneLine(why).to_string()),
+        other => other,
+    }
 }
 
 fn table(out: &mut dyn Write, servers: &[Server]) -> io::Result<()> {

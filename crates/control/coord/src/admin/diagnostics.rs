@@ -154,7 +154,8 @@ impl Coordinator {
         let tables = self.core.read().await?;
         let (newest, limit) = (events::newest(&tables)?, limit.min(MAX_PAGE_EVENTS));
         let after = after.unwrap_or(newest.saturating_sub(limit));
-        let names = self.core.disk_names();
+        let events = events::after(&tables, after, limit as usize)?;
+        let names = crate::events::names_for(&self.core, &tables, &events)?;
         let info = |(id, row): (u64, domain::event::EventRow)| {
             let (kind, text) = row.event.describe(&names);
             EventInfo {
@@ -165,7 +166,6 @@ impl Coordinator {
                 text,
             }
         };
-        let events = events::after(&tables, after, limit as usize)?;
         Ok(Events {
             newest,
             events: events.into_iter().map(info).collect(),

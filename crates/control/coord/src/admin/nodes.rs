@@ -28,6 +28,7 @@ use meta::{Command, Reply, StorageError, Tables, query};
 use super::routing::{Outcome, Routes, required};
 use crate::core::Core;
 use crate::core::probes::PROBE_TIMEOUT;
+use crate::events;
 use crate::nodes::check_address;
 use crate::nodes::identity::{self, Known};
 use crate::nodes::{domains, heartbeat};
@@ -190,6 +191,7 @@ impl Coordinator {
         let (_, nodes) = self.core.registered().await?;
         find(&nodes, addr)?;
         let _turn = self.core.must_keep_write_quorum(addr).await?;
+        events::keep_name(&self.core, addr).await?;
         let command = Command::RemoveNode {
             addr: addr.to_string(),
             copies: self.core.settings.fewest_nodes(),
@@ -230,7 +232,9 @@ impl Coordinator {
     /// Begins or cancels a drain, which moves all data away from a node.
     pub async fn drain_node(&self, addr: &str, drain: bool) -> Result<NodeInfo, AdminError> {
         let _turn = if drain {
-            Some(self.core.must_keep_write_quorum(addr).await?)
+            let turn = self.core.must_keep_write_quorum(addr).await?;
+            events::keep_name(&self.core, addr).await?;
+            Some(turn)
         } else {
             None
         };
@@ -347,6 +351,7 @@ impl Core {
             copies: files.files,
             copy_bytes: files.bytes,
             missing_bytes: is_refilling.then_some(earlier.bytes),
+            has_only_garbage: false,
         })
     }
 

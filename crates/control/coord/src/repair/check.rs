@@ -50,6 +50,7 @@ async fn run(core: &Arc<Core>) {
         }
         *report = CheckReport {
             state: CheckState::Comparing,
+            bad_files: report.bad_files,
             ..CheckReport::default()
         };
     };

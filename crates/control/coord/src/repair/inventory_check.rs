@@ -380,6 +380,7 @@ async fn compare(
         orphans: count_unexplained(core, &orphans),
     };
     if found.missing > 0 {
+        core.note_bad_files(found.missing);
         tracing::warn!(%node, files = found.missing, "files are missing on a node, and will be \
         repaired");
     }

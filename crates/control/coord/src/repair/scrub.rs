@@ -161,6 +161,7 @@ async fn step(core: &Core, scan: &ScanRow, is_paced: bool) -> Result<ScanRow, Me
             if copies.is_empty() {
                 continue;
             }
+            core.note_bad_files(copies.len() as u64);
             tracing::warn!(%unit, copies = copies.len(),
                 "damage was found in a stored file, and will be repaired; if this happens often, \
                  check the disk");

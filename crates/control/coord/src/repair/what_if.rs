@@ -1,7 +1,7 @@
 //! Computes what repairs and moves would do, for the current nodes or after hypothetical changes of
 //! them. Changes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use admin_api::AdminError;
@@ -12,6 +12,7 @@ use domain::layout::{Layout, LayoutNode};
 use domain::record::UnitRow;
 use domain::repair;
 use domain::repair::forecast::Forecast;
+use domain::repair::step::{Step, next_step};
 use domain::stripe::ClassUnit;
 use domain::view::Health;
 use domain::{ClassId, Incarnation, NodeId};
@@ -62,8 +63,11 @@ pub(crate) async fn plan(core: &Core, what_if: &WhatIf) -> Result<RepairPlan, Ad
         });
     }
 
+    let view = core.view.get();
+    let down = view.nodes.iter().filter(|node| node.health == Health::Down);
     let mut plan = Planner {
         layout,
+        down: down.map(|node| node.id).collect(),
         addresses,
         plan: RepairPlan::default(),
         nodes: BTreeMap::new(),
@@ -147,6 +151,8 @@ fn find<'a>(
 
 struct Planner {
     layout: Layout,
+    /// The nodes that cannot take a file, because they do not respond.
+    down: BTreeSet<NodeId>,
     addresses: BTreeMap<NodeId, String>,
     plan: RepairPlan,
     nodes: BTreeMap<NodeId, NodePlan>,
@@ -157,11 +163,20 @@ impl Planner {
     /// once these copies exist.
     fn add(&mut self, (class, unit): ClassUnit, mut row: UnitRow) {
         let first = repair::plan(class, &unit, &row, &self.layout);
-        if !first.copy.is_empty() {
+        // Like the repair itself, use other nodes in place of those that are down, or wait.
+        let can_take = |node: NodeId, _: bool| !self.down.contains(&node);
+        let copy = if first.copy.iter().all(|(_, node)| can_take(*node, true)) {
+            first.copy
+        } else if let Step::Copy(copy) = next_step((class, unit), &row, &self.layout, can_take) {
+            copy
+        } else {
+            Vec::new()
+        };
+        if !copy.is_empty() {
             self.plan.units += 1;
         }
         let bytes = u64::from(row.file_bytes);
-        for &(index, node) in &first.copy {
+        for &(index, node) in &copy {
             self.plan.copies += 1;
             self.plan.copy_bytes += bytes;
             let to = self.nodes.entry(node).or_default();

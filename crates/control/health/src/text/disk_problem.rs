@@ -41,11 +41,10 @@ impl DiskProblem {
                     }
                 };
             }
-            Self::Lost(cause @ LossCause::Silent) => (
-                format!(
-                    "{cause}; its replicas are created again on other disks. It is accepted when \
-                     it responds with the same directory"
-                ),
+            Self::Lost(LossCause::Silent) => (
+                "it was given up while it did not respond; its replicas are created again on other \
+                 disks. It is accepted when it responds with the same directory"
+                    .into(),
                 format!(
                     "after a new disk, run `kvfs node replace {addr}`, or after the repair `kvfs \
                      node remove {addr}`"

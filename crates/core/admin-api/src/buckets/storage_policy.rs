@@ -98,6 +98,13 @@ pub struct RewriteReport {
     pub last_error: Option<String>,
 }
 
+impl RewriteReport {
+    /// Returns whether the rewrite has begun and not ended.
+    pub fn runs(&self) -> bool {
+        matches!(self.state, RewriteState::Waiting | RewriteState::Running)
+    }
+}
+
 /// The state of a rewrite.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

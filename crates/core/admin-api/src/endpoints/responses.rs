@@ -199,6 +199,18 @@ pub struct Server {
     pub version: Option<String>,
 }
 
+impl Listing {
+    /// Returns the server with this name.
+    pub fn server(&self, name: &str) -> Result<&Server, crate::AdminError> {
+        let found = self.servers.iter().find(|server| server.name == name);
+        found.ok_or_else(|| {
+            crate::AdminError::NotFound(format!(
+                "there is no server {name:?}; see `kvfs cluster list`"
+            ))
+        })
+    }
+}
+
 /// A disk, as its server sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

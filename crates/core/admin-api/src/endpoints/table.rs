@@ -40,6 +40,7 @@ use crate::keys::sign_on::{IssuerInfo, NewIssuer, WhichIssuer};
 use crate::keys::{AccessKeyInfo, AccountInfo, AllKeys, NewAccessKey, Rotation, UrlKeyInfo};
 use crate::recovery::meta_admin::{BackupHistory, InventoryReport, StateHash};
 use crate::recovery::{RecoveryRequest, RecoveryState};
+use crate::removal::{DrainPlan, RemovalPlan, RemovalProgress, RemovalStep, RemovalTarget};
 use crate::repair::{
     DataReport, DrainForecast, GcReport, Leaving, RepairChange, RepairPlan, RepairRun, WhatIf,
 };
@@ -63,6 +64,10 @@ const fn usual_timeout(method: &str) -> Duration {
 const LONG: Duration = Duration::from_secs(600);
 
 const ADDRESS: &str = r#"{"addr": "host:port"}"#;
+const REMOVAL_STEP: &str = concat!(
+    r#"{"target": {"server": "c"}, "disks": [3], "rewritten": 0, "#,
+    r#""stage": {"name": "begin", "warnings": []}}"#
+);
 const ROTATION: &str = r#"{"kid": "v2", "secret_hex": "..."}"#;
 
 macro_rules! endpoints {
@@ -198,6 +203,18 @@ endpoints! {
     /// Declares an unresponsive node lost, so that its copies are created again elsewhere.
     LOSE_NODE: POST "/v1/admin/dns/lose" (Nothing, NodeLoss) -> Lost,
         example: ADDRESS, needs: Operate;
+    /// Returns what the drain of a disk would cost, or the reason why it must not begin.
+    PLAN_DRAIN: GET "/v1/admin/drain" (WhichNode, Nothing) -> DrainPlan,
+        by: Gateway, timeout: LONG, needs: Operate;
+    /// Checks the plan of a drain again, and begins the drain.
+    START_DRAIN: POST "/v1/admin/drain" (Nothing, WhichNode) -> NodeInfo,
+        by: Gateway, timeout: LONG, example: ADDRESS, needs: Operate;
+    /// Returns what the removal of a disk or a server would cost, and its first step.
+    PLAN_REMOVAL: GET "/v1/admin/removal" (RemovalTarget, Nothing) -> RemovalPlan,
+        by: Gateway, timeout: LONG, needs: Operate;
+    /// Executes one step of a removal, and returns the next one.
+    ADVANCE_REMOVAL: POST "/v1/admin/removal" (Nothing, RemovalStep) -> RemovalProgress,
+        by: Gateway, timeout: LONG, example: REMOVAL_STEP, needs: Operate;
     /// Returns whether the data is safe, and the progress of repairs.
     REPAIRS: GET "/v1/admin/repair" (Nothing, Nothing) -> DataReport, needs: Monitor;
     /// Pauses repairs, or changes their speed.
@@ -318,7 +335,7 @@ endpoints! {
     /// Returns the traffic of this gateway and the capacity of the cluster, for the last hour.
     TRAFFIC: GET "/v1/admin/traffic" (Nothing, Nothing) -> TrafficReport,
         by: Gateway, needs: Monitor;
-    /// Returns the sum of the traffic of all servers. Its percentiles are the slowest server's.
+    /// Returns the sum of the traffic of all servers, with the percentiles of all their requests.
     CLUSTER_TRAFFIC: GET "/v1/admin/traffic/cluster" (Nothing, Nothing) -> TrafficReport,
         by: Gateway, needs: Monitor;
     /// Returns the token that reads `/metrics`, and the addresses of the servers.

@@ -10,6 +10,7 @@ mod classes;
 mod compressing_rewrites;
 mod disk_advice;
 mod disk_commands;
+mod disk_plans;
 mod forks;
 mod full_disks;
 mod generations;

@@ -13,12 +13,13 @@ use admin_api::endpoints::{
     STOP_REWRITE,
 };
 use admin_api::status::space::{RewritePlan, WhichRewrite};
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use client::HttpAdmin;
 use domain::BucketName;
 use domain::change::rewrite::MAX_REWRITES;
 use domain::compression::CompressionMode;
+use health::advice::rewrite as advice;
 use tokio::time::Instant;
 
 use crate::output::human;
@@ -78,29 +79,6 @@ pub struct Rewrite {
     wait: bool,
 }
 
-/// Rewrites all buckets, or continues their rewrite, and waits for the end. Fails unless all
-/// objects then have the redundancy of their bucket.
-pub(crate) async fn all_buckets(admin: &HttpAdmin, progress: &Progress) -> Result<RewriteReport> {
-    let rewrite = Rewrite {
-        bucket: None,
-        all: true,
-        compress: false,
-        dry_run: false,
-        status: false,
-        stop: false,
-        wait: true,
-    };
-    let buckets = rewrite.execute(admin, progress).await?;
-    let report = sum(&buckets);
-    rewrite
-        .check_outcome(&buckets)
-        .map_err(|error| match &report.last_error {
-            Some(last) => anyhow!("{error}. The last error was: {}", OneLine(last)),
-            None => error,
-        })?;
-    Ok(report)
-}
-
 impl Rewrite {
     /// Runs the command.
     pub async fn run(self, session: &mut Session<'_>) -> Result<()> {
@@ -139,7 +117,7 @@ impl Rewrite {
             let which = WhichBucket::new(&BucketName::parse(name)?);
             buckets.push((which, RewriteReport::default()));
         } else {
-            for usage in super::usage::fetch(admin, None).await? {
+            for usage in admin.usage(None).await? {
                 let report = RewriteReport {
                     objects: usage.objects,
                     ..RewriteReport::default()
@@ -179,7 +157,7 @@ impl Rewrite {
             let first = if self.stop { &STOP_REWRITE } else { &REWRITE };
             *report = self.or_removed(admin.query(first, bucket).await)?;
             // A running rewrite begins again if it has passed objects without compressing them.
-            let is_under_way = runs(report) && (report.compresses || !self.compress);
+            let is_under_way = report.runs() && (report.compresses || !self.compress);
             if starts && !is_under_way {
                 if !std::mem::replace(&mut is_checked, true) {
                     self.check_space(admin).await?;
@@ -328,8 +306,7 @@ impl Rewrite {
             Err(AdminError::NotFound(_)) => return Ok(()),
             plan => plan?,
         };
-        let lacking = plan.lacking_bytes;
-        if lacking == 0 {
+        if plan.lacking_bytes == 0 {
             if self.compress {
                 let warning = self.sharing_warning(admin, &plan).await?;
                 eprintln!("{}{warning}", self.describe(&plan));
@@ -341,13 +318,9 @@ impl Rewrite {
         let remedy = if self.bucket.is_some() && self.plan(admin, None).await?.lacking_bytes == 0 {
             remedy_for_shared_chunks(self.compress)
         } else {
-            "Add or replace disks, delete objects, or choose a redundancy that needs less"
+            advice::MAKE_SPACE
         };
-        bail!(AdminError::Conflict(format!(
-            "with the new redundancy, the disks that are up lack room for about {} of objects, so \
-             the rewrite was not started. {remedy}",
-            human(lacking)
-        )))
+        bail!(advice::refusal(&plan, remedy))
     }
 
     /// Updates the reports until no rewrite runs.
@@ -358,7 +331,7 @@ impl Rewrite {
         progress: &Progress,
     ) -> Result<()> {
         let mut responded_at = Instant::now();
-        while let Some((bucket, report)) = buckets.iter_mut().find(|(_, report)| runs(report)) {
+        while let Some((bucket, report)) = buckets.iter_mut().find(|(_, report)| report.runs()) {
             match self.or_removed(admin.query(&REWRITE, bucket).await) {
                 Err(AdminError::Unavailable(_)) if responded_at.elapsed() < BACK_WITHIN => {}
                 outcome => {
@@ -366,7 +339,7 @@ impl Rewrite {
                     responded_at = Instant::now();
                 }
             }
-            if runs(report) {
+            if report.runs() {
                 let all = sum(buckets);
                 progress.show(format!(
                     "rewriting {} of {} objects",
@@ -404,20 +377,8 @@ fn remedy_for_shared_chunks(compresses: bool) -> &'static str {
     }
 }
 
-/// Returns a warning if a rewrite fits only thanks to compression, whose saving in its buckets is
-/// unknown.
 fn space_warning(plan: &RewritePlan) -> Option<String> {
-    (plan.possibly_lacking_bytes > 0).then(|| {
-        format!(
-            "warning: unless these objects are compressed, the disks lack room for up to {} of \
-             them. If the disks fill up, the rewrite waits, and `--stop` ends it",
-            human(plan.possibly_lacking_bytes)
-        )
-    })
-}
-
-fn runs(report: &RewriteReport) -> bool {
-    matches!(report.state, RewriteState::Waiting | RewriteState::Running)
+    advice::space_warning(plan).map(|warning| format!("warning: {warning}"))
 }
 
 fn count_left_out(buckets: &[(WhichBucket, RewriteReport)]) -> usize {

@@ -2,11 +2,9 @@
 
 use std::io::{self, Write};
 
-use admin_api::buckets::usage::{BucketUsage, UsageQuery};
-use admin_api::endpoints::USAGE;
+use admin_api::buckets::usage::BucketUsage;
 use anyhow::Result;
 use clap::Args;
-use client::HttpAdmin;
 use serde_json::json;
 
 use crate::output::Column::{Left, Right};
@@ -36,31 +34,13 @@ impl Usage {
             None => Some(crate::compression::totals(&admin).await?),
             Some(_) => None,
         };
-        let buckets = fetch(&admin, self.bucket).await?;
+        let buckets = admin.usage(self.bucket).await?;
         let report = json!({ "buckets": buckets, "compression": compression });
         session.show(&report, |out, _| {
             table(out, &buckets)?;
             crate::compression::write_saving(out, "", compression.unwrap_or_default())
         })
     }
-}
-
-/// Returns the usage of one bucket, or of all.
-pub(crate) async fn fetch(admin: &HttpAdmin, bucket: Option<String>) -> Result<Vec<BucketUsage>> {
-    let mut query = UsageQuery {
-        bucket,
-        after: None,
-    };
-    let mut buckets = Vec::new();
-    loop {
-        let page = admin.query(&USAGE, &query).await?;
-        buckets.extend(page.buckets);
-        query.after = page.next;
-        if query.after.is_none() {
-            break;
-        }
-    }
-    Ok(buckets)
 }
 
 /// Writes a line for each bucket, below a line with the titles.

@@ -5,8 +5,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use admin_api::AdminError;
-use admin_api::endpoints::{CHECK_SERVERS, STATUS};
-use admin_api::repair::DataState;
+use admin_api::endpoints::CHECK_SERVERS;
 use admin_api::status::servers::{Check, Without};
 use anyhow::Result;
 use bootstrap::durations;
@@ -79,19 +78,6 @@ impl CheckArgs {
             }
             tokio::time::sleep(ASK_EVERY).await;
         }
-    }
-}
-
-/// Returns whether the disks that are up are known to have every object.
-pub(super) async fn has_all_data(admin: &HttpAdmin) -> Result<bool, AdminError> {
-    match admin.query(&CHECK_SERVERS, &Without::default()).await {
-        Ok(check) => Ok(check.failure_forecast.has_all_data),
-        // The general status is less reliable than the stop check, so use it only for the separate
-        // roles, which have no such check.
-        Err(AdminError::NotFound(_)) => {
-            Ok(admin.fetch(&STATUS).await?.data.state != DataState::Unreadable)
-        }
-        Err(error) => Err(error),
     }
 }
 
@@ -214,7 +200,7 @@ mod tests {
             let http = Http::new(Arc::new(InMemory(router)), clock, None);
             let admin = HttpAdmin::new(http, vec!["a:9000".into()], "token");
 
-            let error = has_all_data(&admin).await.unwrap_err().to_string();
+            let error = admin.has_all_data().await.unwrap_err().to_string();
             assert!(error.contains(expected), "{text}: {error}");
         }
     }

@@ -3,16 +3,17 @@
 mod lose;
 mod service;
 
+use admin_api::endpoints::PLAN_DRAIN;
+use admin_api::endpoints::requests::WhichNode;
 use anyhow::Result;
 use clap::Subcommand;
 
 use super::disk_name::DiskName;
-use super::forecast::{check_space, warn};
-use super::node::{self, Labels};
+use super::node::{self, DrainRequest, Labels};
 use super::remove::RemoveDisk;
 use super::replace::Replace;
 use super::servers::labelled_disk_table;
-use super::{list, named};
+use super::{list, named, of_plan};
 use crate::session::Session;
 
 /// Disks: list, replace, detach, attach, remove, drain, lose, relabel.
@@ -103,10 +104,14 @@ impl Disk {
             Self::Remove(remove) => remove.run(session).await,
             Self::Drain { disk, wait, undo } => {
                 let address = disk.fetch(&admin).await?.addr;
-                if !undo {
-                    warn(&check_space(&admin, &[&address]).await?);
+                if undo {
+                    return node::node_drain(session, &address, wait, DrainRequest::Undo).await;
                 }
-                node::node_drain(session, &address, wait, !undo).await
+                let plan = admin.query(&PLAN_DRAIN, &WhichNode::new(&address)).await;
+                for warning in plan.map_err(of_plan)?.warnings {
+                    eprintln!("warning: {warning}");
+                }
+                node::node_drain(session, &address, wait, DrainRequest::Planned).await
             }
             Self::Lose(lose) => lose.run(session).await,
             Self::Relabel { disk, labels } => {

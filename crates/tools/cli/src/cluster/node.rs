@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use admin_api::endpoints::requests::{NodeDrain, NodeLoss, NodeMove, WhichNode};
 use admin_api::endpoints::{
-    ADD_NODE, DRAIN_NODE, LABEL_NODE, LOSE_NODE, MOVE_NODE, REMOVE_NODE, REPLACE_NODE, STATUS,
+    ADD_NODE, DRAIN_NODE, LABEL_NODE, LOSE_NODE, MOVE_NODE, REMOVE_NODE, REPLACE_NODE, START_DRAIN,
+    STATUS,
 };
 use admin_api::status::warning::{Warning, WarningCode};
 use admin_api::status::{ClusterStatus, NodeInfo};
@@ -168,7 +169,14 @@ impl Node {
             Node::Replace { addr, force } => node_replace(session, &addr, force).await,
             Node::Relabel { addr, labels } => node_label(session, &addr, &labels.into()).await,
             Node::Move { addr, to } => node_move(session, &addr, &to).await,
-            Node::Drain { addr, wait, undo } => node_drain(session, &addr, wait, !undo).await,
+            Node::Drain { addr, wait, undo } => {
+                let request = if undo {
+                    DrainRequest::Undo
+                } else {
+                    DrainRequest::Direct
+                };
+                node_drain(session, &addr, wait, request).await
+            }
             Node::Lose { addr, force } => node_lose(session, &addr, &addr, force).await,
             Node::List => node_list(session).await,
         }
@@ -223,7 +231,7 @@ async fn node_remove(session: &mut Session<'_>, addr: &str) -> Result<()> {
 /// Registers a node again whose data directory was replaced by a new one.
 async fn node_replace(session: &mut Session<'_>, addr: &str, force: bool) -> Result<()> {
     let admin = session.admin()?;
-    if !force && !super::check::has_all_data(&admin).await? {
+    if !force && !admin.has_all_data().await? {
         let nodes = admin.fetch(&STATUS).await?.nodes;
         let mut named = nodes
             .iter()
@@ -299,18 +307,28 @@ async fn node_move(session: &mut Session<'_>, addr: &str, to: &str) -> Result<()
     })
 }
 
+/// The request that begins or stops a drain.
+#[derive(Clone, Copy)]
+pub(super) enum DrainRequest {
+    /// A server checks its plan, and begins the drain.
+    Planned,
+    /// The coordinator begins the drain. This needs no gateway, which separate roles may lack.
+    Direct,
+    Undo,
+}
+
 /// Moves everything away from a node, or stops that.
 pub(super) async fn node_drain(
     session: &mut Session<'_>,
     addr: &str,
     wait: bool,
-    drain: bool,
+    request: DrainRequest,
 ) -> Result<()> {
     let admin = session.admin()?;
     // Look the name up first, because a server removes a missing disk as soon as it is empty.
     let names = super::disk_name::all(&admin).await;
     let disk = domain::DiskId::from_address(addr).map(|disk| names.disk(&disk));
-    let mut node = self::drain(&admin, addr, wait, drain).await?;
+    let mut node = drain(&admin, addr, wait, request).await?;
     node.disk.clone_from(&disk);
 
     let group = if disk.is_some() { "disk" } else { "node" };
@@ -332,10 +350,24 @@ pub(super) async fn node_drain(
 }
 
 /// Begins or stops a drain, and returns the last state of the node.
-async fn drain(admin: &HttpAdmin, addr: &str, wait: bool, drain: bool) -> Result<NodeInfo> {
-    let mut node = admin
-        .send(&DRAIN_NODE, &NodeDrain::new(addr, drain))
-        .await?;
+async fn drain(
+    admin: &HttpAdmin,
+    addr: &str,
+    wait: bool,
+    request: DrainRequest,
+) -> Result<NodeInfo> {
+    let mut node = match request {
+        DrainRequest::Planned => {
+            let started = admin.send(&START_DRAIN, &WhichNode::new(addr)).await;
+            started.map_err(super::of_plan)?
+        }
+        DrainRequest::Direct => admin.send(&DRAIN_NODE, &NodeDrain::new(addr, true)).await?,
+        DrainRequest::Undo => {
+            admin
+                .send(&DRAIN_NODE, &NodeDrain::new(addr, false))
+                .await?
+        }
+    };
     let all = node.copies;
     let progress = Progress::of_text();
     while wait && node.copies > 0 {
@@ -382,13 +414,12 @@ fn drain_state(status: &ClusterStatus, node: &NodeInfo, all: u64) -> String {
     };
     let copies = node.copies;
     let bytes = human(node.copy_bytes);
-    let reason = match (status.data.waiting, status.data.misplaced) {
-        (0, 0) if status.garbage > 0 => {
-            "; they belong to removed objects and are deleted later, or now by `kvfs gc \
-            --apply`"
-        }
-        (0, _) => "",
-        _ => "; there are fewer nodes than copies, add one",
+    let reason = if node.has_only_garbage {
+        "; they belong to removed objects and are deleted later, or now by `kvfs gc --apply`"
+    } else if status.data.waiting > 0 {
+        "; there are fewer nodes than copies, add one"
+    } else {
+        ""
     };
     let waits = |warning: &&Warning| {
         warning.code == WarningCode::DrainWaits && warning.subject == node.addr

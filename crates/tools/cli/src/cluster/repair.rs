@@ -13,6 +13,7 @@ use domain::record::Paused;
 use health::facts::GatewayFacts;
 
 use crate::cluster::{disk_name, status};
+use crate::confirmation::counted;
 use crate::output::progress::Progress;
 use crate::output::{human, span};
 use crate::session::Session;
@@ -243,7 +244,17 @@ async fn check(session: &mut Session<'_>) -> Result<()> {
         report = admin.fetch(&STATUS).await?.data;
     }
     progress.end();
-    session.show(&report, |out, report| status::data(out, report))?;
+    session.show(&report, |out, report| {
+        status::data(out, report)?;
+        match report.check.bad_files {
+            0 => Ok(()),
+            files => writeln!(
+                out,
+                "found     {} missing or damaged",
+                counted(files, "file")
+            ),
+        }
+    })?;
     let mut current = admin.fetch(&STATUS).await?;
     health::complete(&mut current, &GatewayFacts::default());
     status::require_safe(report.state, current.health.unwrap_or_default().code)

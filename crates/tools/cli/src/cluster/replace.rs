@@ -13,7 +13,6 @@ use domain::member::DiskId;
 use health::advice::{LAST_COPIES, replacement};
 use serde_json::json;
 
-use super::check::has_all_data;
 use super::{list, named};
 use crate::output::terminal::OneLine;
 use crate::session::Session;
@@ -40,7 +39,7 @@ impl Replace {
         let admin = session.admin()?;
         // Run this check before listing the servers. It makes the leader probe the disks, so that
         // the list is up to date even for a server that has only just started.
-        let has_all_data = match has_all_data(&admin).await {
+        let has_all_data = match admin.has_all_data().await {
             // Ignore the error, because `--force` continues whatever the result is.
             Err(_) if self.force => false,
             checked => checked?,
@@ -158,7 +157,7 @@ fn faults(server: &Server, has_all_data: bool) -> Vec<String> {
 async fn is_accepted(admin: &HttpAdmin, server: &str, disk: &NodeInfo) -> Result<bool, AdminError> {
     // `disk` can already have the new incarnation, beside the result of an earlier probe. So let
     // the leader probe the disks again. The result of the check itself does not matter here.
-    has_all_data(admin).await.ok();
+    admin.has_all_data().await.ok();
     let now = named(list(admin).await?, server)?;
     Ok(now.disks.iter().any(|other| {
         let is_known = other.incarnation != disk.incarnation || other.directory.is_none();

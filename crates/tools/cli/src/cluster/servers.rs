@@ -146,7 +146,7 @@ pub(super) fn loss_name(loss: &Loss) -> String {
 }
 
 pub(super) fn disk_name(node: &NodeInfo) -> &str {
-    node.disk.as_ref().unwrap_or(&node.addr)
+    node.display_name()
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@ use clap::Args;
 use domain::view::Health;
 use membership::disk_names;
 
-use crate::cluster::check::has_all_data;
 use crate::cluster::disk_name::DiskName;
 use crate::cluster::node::node_lose;
 use crate::cluster::servers::disk_name;
@@ -45,7 +44,7 @@ impl Lose {
         // is up.
         if disk.health != Health::Up
             && disk.copies > 0
-            && !has_all_data(&admin).await.unwrap_or(false)
+            && !admin.has_all_data().await.unwrap_or(false)
         {
             loss.warnings.push(format!(
                 "{name} may have the last copies of some objects, which kvfs cannot rebuild. Do \

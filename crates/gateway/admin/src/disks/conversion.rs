@@ -11,22 +11,19 @@ use std::fmt;
 use admin_api::AdminError;
 use admin_api::endpoints::requests::WhichBucket;
 use admin_api::endpoints::{
-    BUCKET_POLICY, FOOTPRINT, REWRITE_PLAN, SET_STORE_REDUNDANCY, STATUS, STORE_REDUNDANCY,
+    BUCKET_POLICY, FOOTPRINT, SET_STORE_REDUNDANCY, STATUS, STORE_REDUNDANCY,
 };
 use admin_api::status::NodeInfo;
 use admin_api::status::servers::{NewRedundancy, RedundancyReport};
-use admin_api::status::space::WhichRewrite;
-use anyhow::Result;
+use bootstrap::sizes::human;
 use client::HttpAdmin;
 use domain::Scheme;
 use domain::capacity::{Disk, Layout};
 use domain::redundancy::{StoreRedundancy, fits, narrower};
 use domain::registry::NodeState;
 
-use crate::bucket::{rewrite, usage};
-use crate::output::human;
-use crate::output::progress::Progress;
-use crate::output::terminal::OneLine;
+use super::rewrite::{self, if_found};
+use crate::context::Call;
 
 /// The plan of a conversion. It is displayed as a description of its steps.
 pub(super) struct Conversion {
@@ -34,6 +31,8 @@ pub(super) struct Conversion {
     change: Option<Change>,
     /// The bytes of the objects whose stripes are too wide.
     bytes: u64,
+    /// The number of objects in all buckets.
+    pub objects: u64,
     /// A sentence about unfinished uploads, or nothing.
     uploads: String,
 }
@@ -62,9 +61,10 @@ impl Conversion {
     /// Plans the conversion that lets the disks `leaving` be drained. The inner error says what the
     /// owner has to do first, if a conversion cannot succeed.
     pub(super) async fn plan(
+        call: &Call,
         admin: &HttpAdmin,
         leaving: &[NodeInfo],
-    ) -> Result<Result<Self, String>> {
+    ) -> Result<Result<Self, String>, AdminError> {
         let mut status = admin.fetch(&STATUS).await?;
         let before = status.free_space();
         status.nodes.retain(|node| {
@@ -79,7 +79,9 @@ impl Conversion {
         };
 
         // A bucket's own policy is a choice of its owner, which a removal must not change.
-        for bucket in usage::fetch(admin, None).await? {
+        let mut objects = 0;
+        for bucket in admin.usage(None).await? {
+            objects += bucket.objects;
             let which = WhichBucket {
                 bucket: bucket.bucket,
             };
@@ -89,19 +91,24 @@ impl Conversion {
                     "Or give the bucket {name}, which asks for {scheme}, a redundancy that fits on \
                      {} disks with `kvfs bucket redundancy {name}`, and run this command again",
                     after.len(),
-                    name = OneLine(&which.bucket)
+                    name = which.bucket
                 )));
             }
         }
 
+        let uploads = blocking_uploads(call).await;
         let footprint = admin.fetch(&FOOTPRINT).await?;
-        let kinds = footprint.kinds.iter();
-        let stripes =
-            kinds.filter(|kind| kind.copies.is_none() && too_wide(kind.ec.as_deref()).is_some());
+        let bytes = footprint
+            .kinds
+            .iter()
+            .filter(|kind| kind.copies.is_none() && too_wide(kind.ec.as_deref()).is_some())
+            .map(|kind| kind.bytes)
+            .sum();
         let mut plan = Self {
             change: None,
-            bytes: stripes.map(|kind| kind.bytes).sum(),
-            uploads: blocking_uploads(admin).await,
+            bytes,
+            objects,
+            uploads,
         };
 
         let report = if_found(admin.fetch(&STORE_REDUNDANCY).await)?.unwrap_or_default();
@@ -150,8 +157,13 @@ impl Conversion {
         )
     }
 
-    /// Changes the setting and rewrites the objects. Returns the number of rewritten objects.
-    pub(super) async fn execute(&self, admin: &HttpAdmin) -> Result<u64> {
+    /// Returns the setting that the store gets, or `None` if it keeps its setting.
+    pub(super) fn setting(&self) -> Option<String> {
+        Some(self.change.as_ref()?.setting.to_string())
+    }
+
+    /// Gives the store the setting with which the objects are rewritten.
+    pub(super) async fn change_setting(&self, admin: &HttpAdmin) -> Result<(), AdminError> {
         if let Some(Change { setting, usual }) = &self.change {
             let new = NewRedundancy {
                 setting: setting.to_string(),
@@ -159,11 +171,7 @@ impl Conversion {
             };
             admin.send(&SET_STORE_REDUNDANCY, &new).await?;
         }
-
-        let progress = Progress::of_text();
-        let report = rewrite::all_buckets(admin, &progress).await?;
-        progress.finish(format!("rewriting done, {}", human(report.bytes)));
-        Ok(report.rewritten)
+        Ok(())
     }
 }
 
@@ -186,7 +194,7 @@ impl fmt::Display for Conversion {
             usual: Some(usual), ..
         }) = &self.change
         {
-            write!(f, "It then returns to the setting {}. ", OneLine(usual))?;
+            write!(f, "It then returns to the setting {usual}. ")?;
         }
         write!(
             f,
@@ -211,13 +219,13 @@ pub(super) async fn end_interim_setting(admin: &HttpAdmin) -> Result<(), AdminEr
 
 /// Returns a sentence about unfinished multipart uploads, if there are any. A rewrite does not
 /// convert their stripes.
-pub(super) async fn blocking_uploads(admin: &HttpAdmin) -> String {
-    match admin.query(&REWRITE_PLAN, &WhichRewrite::default()).await {
+pub(super) async fn blocking_uploads(call: &Call) -> String {
+    match rewrite::estimate(call).await {
         Ok(plan) if plan.striped_uploads.is_empty() => String::new(),
         Ok(plan) => format!(
             "Unfinished uploads keep their stripes, so first complete or abort these with an S3 \
              client: {}. ",
-            OneLine(plan.striped_uploads.join(", "))
+            plan.striped_uploads.join(", ")
         ),
         // The list only adds detail to the advice, so any error leads to the general advice.
         Err(_) => "First complete or abort any unfinished uploads. ".into(),
@@ -250,14 +258,6 @@ fn choose(facts: &Facts<'_>) -> Result<(StoreRedundancy, bool), u64> {
     // form for which there is not enough free space.
     let setting = narrower(facts.after, facts.scheme, facts.bytes)?;
     Ok((setting, setting == StoreRedundancy::Copies))
-}
-
-/// Returns `None` for a bucket that was just removed, or an endpoint that the separate roles lack.
-fn if_found<T>(response: Result<T, AdminError>) -> Result<Option<T>, AdminError> {
-    match response {
-        Err(AdminError::NotFound(_)) => Ok(None),
-        response => response.map(Some),
-    }
 }
 
 #[cfg(test)]
